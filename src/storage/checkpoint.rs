@@ -1,8 +1,8 @@
-//! Kafka's checkpoint files: a version, a count, one line per entry (`CheckpointFile`,
-//! `OffsetCheckpointFile`).
+//! Reads and writes Kafka's checkpoint files: a version line, an entry count, then one line per
+//! entry (`CheckpointFile`, `OffsetCheckpointFile`).
 //!
-//! `actors::log_dir` reads them at start and writes them from time to time. Invariant: a
-//! file is replaced as a whole, never seen half written.
+//! `actors::log_dir` reads them at startup and rewrites them periodically. A file is always
+//! replaced atomically, so a reader never sees a partial write.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,44 +12,44 @@ use super::StorageError;
 use super::disk::Disk;
 use milena_wire::model::{Offset, TopicPartition};
 
-/// Up to where each log is surely on the disk.
+/// File name of the checkpoint of recovery points, the offsets below which logs are flushed.
 pub const RECOVERY_POINT_CHECKPOINT: &str = "recovery-point-offset-checkpoint";
-/// Each partition's high watermark.
+/// File name of the checkpoint of high watermarks.
 pub const HIGH_WATERMARK_CHECKPOINT: &str = "replication-offset-checkpoint";
-/// Where each log starts, if not at its first segment.
+/// File name of the checkpoint of log start offsets that differ from the first segment's base.
 pub const LOG_START_CHECKPOINT: &str = "log-start-offset-checkpoint";
-/// Up to where each compacted log was cleaned.
+/// File name of the checkpoint of the offsets up to which compacted logs have been cleaned.
 pub const CLEANER_CHECKPOINT: &str = "cleaner-offset-checkpoint";
 
 const VERSION: &str = "0";
-/// A line has at most 280 bytes: room for a million partitions.
+/// Maximum file size: a million partitions at up to 280 bytes per line.
 const LENGTH_MAX: usize = 280 << 20;
 
-/// Why a text is no checkpoint.
+/// An error from parsing a checkpoint file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidCheckpoint {
-    /// A version that is not known.
+    /// The version is not supported.
     #[error("unrecognised version `{0}`, expected 0")]
     Version(String),
-    /// A line that is not what it should be.
+    /// A line cannot be parsed.
     #[error("malformed line {line}: `{text}`")]
     Malformed {
-        /// Its number, from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// Its text.
+        /// The content of the line.
         text: String,
     },
-    /// Lines are missing or too many.
+    /// The number of entries differs from the declared count.
     #[error("expected {expected} entries, found {found}")]
     Count {
-        /// What the second line says.
+        /// The count declared on the second line.
         expected: usize,
-        /// What there is.
+        /// The number of entries in the file.
         found: usize,
     },
 }
 
-/// Writes version, count and lines.
+/// Formats a checkpoint: the version, the entry count and the given lines.
 pub(super) fn write_lines(lines: impl ExactSizeIterator<Item = String>) -> String {
     let mut text = format!("{VERSION}\n{}\n", lines.len());
     for line in lines {
@@ -59,8 +59,8 @@ pub(super) fn write_lines(lines: impl ExactSizeIterator<Item = String>) -> Strin
     text
 }
 
-/// Reads what [`write_lines`] or Kafka wrote. An empty file, as a crash may leave it before the
-/// first write, has no entries.
+/// Parses the output of [`write_lines`] or of Kafka. An empty file, which a crash before the first
+/// write can leave, has no entries.
 pub(super) fn parse_lines<T>(
     text: &str,
     mut parse: impl FnMut(&str) -> Option<T>,
@@ -90,7 +90,7 @@ pub(super) fn parse_lines<T>(
     Ok(entries)
 }
 
-/// The text of an offset checkpoint, in order of partition.
+/// Formats an offset checkpoint, sorted by topic and partition.
 pub fn offsets_to_text(offsets: &BTreeMap<TopicPartition, Offset>) -> String {
     write_lines(
         offsets.iter().map(|(partition, offset)| {
@@ -99,9 +99,9 @@ pub fn offsets_to_text(offsets: &BTreeMap<TopicPartition, Offset>) -> String {
     )
 }
 
-/// Reads the text of an offset checkpoint. Of a partition that is there twice the later line counts.
+/// Parses an offset checkpoint. If a partition occurs twice, the later line wins.
 pub fn parse_offsets(text: &str) -> Result<BTreeMap<TopicPartition, Offset>, InvalidCheckpoint> {
-    // Partitions of a topic follow each other, and share its name: they may be very many.
+    // A topic can have very many partitions. Their lines are adjacent, so they share one name.
     let mut last: Arc<str> = "".into();
     let entries = parse_lines(text, |line| {
         let mut words = line.split_ascii_whitespace();
@@ -116,11 +116,11 @@ pub fn parse_offsets(text: &str) -> Result<BTreeMap<TopicPartition, Offset>, Inv
     Ok(entries.into_iter().collect())
 }
 
-/// Reads an offset checkpoint; a file that is not there has no entries.
+/// Reads an offset checkpoint. A missing file has no entries.
 ///
 /// # Errors
-/// [`StorageError::Corrupt`] names the file and the line. The caller then does without it: recovers
-/// everything, or starts from the oldest segment.
+/// Returns [`StorageError::Corrupt`] with the file and line if the content cannot be parsed. The
+/// caller decides whether it can continue without the checkpoint.
 pub fn read_offsets(
     disk: &dyn Disk,
     path: &Path,
@@ -131,7 +131,7 @@ pub fn read_offsets(
     }
 }
 
-/// Replaces an offset checkpoint.
+/// Replaces an offset checkpoint atomically.
 pub fn write_offsets(
     disk: &dyn Disk,
     path: &Path,
@@ -140,7 +140,7 @@ pub fn write_offsets(
     disk.write_file_atomically(path, offsets_to_text(offsets).as_bytes())
 }
 
-/// Reads a small text file; `None` when it is not there.
+/// Reads a small text file. Returns `None` if the file does not exist.
 pub(super) fn read_text(
     disk: &dyn Disk,
     path: &Path,

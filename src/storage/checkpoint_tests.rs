@@ -5,7 +5,7 @@ fn partition(topic: &str, partition: i32) -> TopicPartition {
 }
 
 #[test]
-fn an_offset_checkpoint_is_kafkas() {
+fn offset_checkpoint_matches_kafka_format() {
     let text = "0\n3\n__consumer_offsets 43 0\nsmall 0 17\nzstdtopic 0 1\n";
     let offsets = parse_offsets(text).unwrap();
     assert_eq!(offsets[&partition("small", 0)], Offset(17));
@@ -15,13 +15,13 @@ fn an_offset_checkpoint_is_kafkas() {
 }
 
 #[test]
-fn a_file_that_was_made_but_not_written_has_no_entries() {
+fn empty_checkpoint_has_no_entries() {
     assert_eq!(parse_offsets(""), Ok(BTreeMap::new()));
     assert_eq!(parse_offsets("0\n"), Ok(BTreeMap::new()));
 }
 
 #[test]
-fn a_damaged_checkpoint_names_the_line() {
+fn parse_error_names_the_line() {
     let version = InvalidCheckpoint::Version("1".to_owned());
     assert_eq!(parse_offsets("1\n0\n"), Err(version));
     let malformed = |line, text: &str| {

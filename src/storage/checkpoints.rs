@@ -1,7 +1,7 @@
-//! The four offset checkpoints of a log directory, taken together.
+//! Reads and writes the four offset checkpoints of a log directory as a set.
 //!
-//! Read before any log is opened, written by the log directory's actor. Old ones are safe: recovery
-//! then scans more, and the high watermark is found anew.
+//! They are read before any log is opened and written by the log directory's actor. Stale
+//! checkpoints are safe: recovery scans more data, and the high watermark is recomputed.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,22 +14,25 @@ use super::checkpoint::{
 use super::disk::Disk;
 use milena_wire::model::{Offset, TopicPartition};
 
-/// See the module.
+/// The contents of a log directory's offset checkpoints.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Checkpoints {
-    /// Up to where each log is known to be on the disk.
+    /// The offset below which each log is known to be flushed.
     pub recovery_points: BTreeMap<TopicPartition, Offset>,
-    /// Where each log starts, when that is not where its first segment does.
+    /// The start offset of each log that does not start at its first segment's base offset.
     pub log_starts: BTreeMap<TopicPartition, Offset>,
-    /// Up to where each partition is committed.
+    /// The high watermark of each partition.
     pub high_watermarks: BTreeMap<TopicPartition, Offset>,
-    /// Up to where each compacted log was cleaned.
+    /// The offset up to which each compacted log has been cleaned.
     pub cleaned: BTreeMap<TopicPartition, Offset>,
 }
 
 impl Checkpoints {
-    /// Reads what is there. A damaged one that is not of log starts only costs time and is told
-    /// through `report`; a damaged log start would bring deleted records back, and is an error.
+    /// Reads the checkpoints in `directory`.
+    ///
+    /// A corrupt log start checkpoint is an error, because ignoring it would expose deleted records
+    /// again. Any other corrupt checkpoint only costs time: it is passed to `report` and treated as
+    /// empty.
     pub fn read(
         disk: &dyn Disk,
         directory: &Path,
@@ -50,8 +53,10 @@ impl Checkpoints {
         })
     }
 
-    /// Writes those that differ from what the files say, or all when that is not known; the log
-    /// starts first: a recovery point must never be ahead of what it relies on.
+    /// Writes the checkpoints that differ from `before`, or all of them if `before` is `None`.
+    ///
+    /// Log start offsets are written first, so that a recovery point is never newer than the state
+    /// it relies on.
     pub fn write(
         &self,
         before: Option<&Checkpoints>,
@@ -95,7 +100,7 @@ mod tests {
     use crate::disk::MemoryDisk;
 
     #[test]
-    fn what_was_written_is_read_and_a_damaged_recovery_point_only_costs_time() {
+    fn checkpoints_round_trip_and_corrupt_recovery_points_are_tolerated() {
         let (disk, directory) = (MemoryDisk::new(), Path::new("/logs"));
         disk.create_dir_all(directory).unwrap();
         let offsets = |offset| [(TopicPartition::new("t", 0), Offset(offset))].into();
@@ -112,7 +117,7 @@ mod tests {
         let nothing = Checkpoints::default();
         nothing.write(None, &disk, directory).unwrap();
         let read = Checkpoints::read(&disk, directory, |error| panic!("{error}")).unwrap();
-        assert_eq!(read, nothing, "what is there no more goes");
+        assert_eq!(read, nothing, "removed entries must leave the files");
         checkpoints.write(None, &disk, directory).unwrap();
 
         let damaged = directory.join(RECOVERY_POINT_CHECKPOINT);

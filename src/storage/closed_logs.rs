@@ -1,10 +1,10 @@
-//! The file in which a clean stop describes all logs of a directory, so that the next start opens
-//! none of them.
+//! The `milena-closed-logs` file: a summary of every log in a directory, written at clean shutdown
+//! so that the next startup does not have to read the logs' files.
 //!
-//! Read before any log is opened, written when all are closed and on the device. The mark of the
-//! clean stop carries the file's checksum: without the mark, after a Kafka was here, or with any
-//! other content the file says nothing, and every log is opened by looking into it. Kafka leaves a
-//! file of this name alone.
+//! It is written after all logs are closed and flushed, and read before any log is opened. The
+//! clean shutdown marker holds its checksum. If the marker is missing, was rewritten by Kafka or
+//! has another checksum, the file is ignored and each log is loaded from its segments. Kafka
+//! ignores a file of this name.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,13 +18,13 @@ use super::quorum_log::codec::{self, digest};
 use super::recovery::ClosedLog;
 use milena_wire::model::TopicPartition;
 
-/// The file's name.
+/// The name of the file inside a log directory.
 pub const CLOSED_LOGS_FILE: &str = "milena-closed-logs";
 
-/// Raised when [`ClosedLog`] or what is around it changes: another version says nothing.
+/// Increment when [`ClosedLog`] or its envelope changes. Files of other versions are ignored.
 const VERSION: u32 = 1;
 
-/// The logs of a directory as they were closed.
+/// The state of each log in a directory at clean shutdown.
 pub type ClosedLogs = BTreeMap<TopicPartition, ClosedLog>;
 
 #[derive(Serialize, Deserialize)]
@@ -39,10 +39,10 @@ struct ClosedTopic {
     partitions: Vec<(i32, ClosedLog)>,
 }
 
-/// Replaces the file; what the mark of the clean stop must say of it.
+/// Replaces the file and returns the checksum to store in the clean shutdown marker.
 ///
 /// # Errors
-/// When it cannot be written.
+/// Fails if the file cannot be encoded or written.
 pub fn write_closed_logs(
     disk: &dyn Disk,
     directory: &Path,
@@ -70,13 +70,13 @@ pub fn write_closed_logs(
     Ok(digest(&bytes))
 }
 
-/// Reads the file of which the mark of the clean stop says this; without logs when it is another
-/// one, which only costs time.
+/// Reads the file if its checksum is `expected`, the value in the clean shutdown marker. Otherwise
+/// logs a warning and returns an empty map, which only slows down startup.
 pub fn read_closed_logs(disk: &dyn Disk, directory: &Path, expected: u64) -> ClosedLogs {
     match read(disk, directory, expected) {
         Ok(logs) => logs,
         Err(error) => {
-            log::warn!("every log is opened by looking into it: {error}");
+            log::warn!("ignoring the clean shutdown summary and loading logs from disk: {error}");
             ClosedLogs::new()
         }
     }
@@ -86,13 +86,13 @@ fn read(disk: &dyn Disk, directory: &Path, expected: u64) -> Result<ClosedLogs, 
     let path = directory.join(CLOSED_LOGS_FILE);
     let bytes = disk.read_file(&path, codec::VALUE_LENGTH_MAX)?;
     if digest(&bytes) != expected {
-        let detail = "it is not the one that the last stop left";
+        let detail = "its checksum does not match the clean shutdown marker";
         return Err(StorageError::corrupt(&path, detail));
     }
     let content: Content =
         codec::decode(&bytes).map_err(|error| StorageError::corrupt(&path, error.to_string()))?;
     if content.version != VERSION {
-        return Err(StorageError::corrupt(&path, "it is of another version"));
+        return Err(StorageError::corrupt(&path, "its version is not supported"));
     }
     let mut logs = ClosedLogs::new();
     for topic in content.topics {
@@ -110,7 +110,7 @@ mod tests {
     use crate::disk::MemoryDisk;
 
     #[test]
-    fn a_file_that_is_not_the_one_the_mark_speaks_of_says_nothing() {
+    fn file_is_ignored_unless_its_checksum_matches_the_marker() {
         let (disk, directory) = (MemoryDisk::new(), Path::new("/logs"));
         disk.create_dir_all(directory).unwrap();
         let digest = write_closed_logs(&disk, directory, ClosedLogs::new()).unwrap();

@@ -1,4 +1,4 @@
-//! What can go wrong while keeping records; one variant per decision of the caller.
+//! The storage error type. Each variant calls for a different reaction from the caller.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,66 +7,65 @@ use rustix::io::Errno;
 
 use milena_wire::model::shown_path;
 
-/// An error of storage.
+/// An error from a storage operation.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    /// ENOSPC or EDQUOT: nothing was changed, the same call may succeed once there is space.
+    /// ENOSPC or EDQUOT. Nothing was changed, and a retry can succeed once space is freed.
     #[error("no space left for {}", shown_path(.path))]
     OutOfSpace {
         /// The file that could not grow.
         path: PathBuf,
     },
-    /// EMFILE or ENFILE: nothing was changed, the same call may succeed once other files, or
-    /// connections, are closed.
+    /// EMFILE or ENFILE. Nothing was changed, and a retry can succeed once other files or
+    /// connections are closed.
     #[error("too many open files to open {}", shown_path(.path))]
     TooManyFiles {
         /// The file that could not be opened.
         path: PathBuf,
     },
-    /// There is no such file or directory.
+    /// The file or directory does not exist.
     #[error("{} does not exist", shown_path(.path))]
     NotFound {
-        /// What was looked for.
+        /// The missing path.
         path: PathBuf,
     },
-    /// The device refused: nobody knows what is on it now, so whatever was being written is
-    /// offline until restart and recovery.
+    /// Any other I/O error. The on-disk state is unknown, so the affected log stays offline until a
+    /// restart recovers it.
     #[error("cannot {operation} {}: {source}", shown_path(.path))]
     Failed {
-        /// What was tried, as a verb.
+        /// The failed operation, as a verb.
         operation: &'static str,
-        /// The file or directory it was tried on.
+        /// The file or directory that the operation was applied to.
         path: PathBuf,
-        /// What the system said.
+        /// The error from the operating system.
         source: io::Error,
     },
-    /// An earlier write or flush of this log failed: it takes no more writes until restart.
-    #[error("{} is offline since an earlier write failed", shown_path(.path))]
+    /// An earlier write or flush of this log failed, so it rejects writes until a restart.
+    #[error("{} is offline because an earlier write failed", shown_path(.path))]
     Poisoned {
         /// The directory of the log.
         path: PathBuf,
     },
-    /// A file was written in a way that came after this program, or long before it: it must be left
-    /// as it is.
-    #[error("{} is of version {version}, which is not known here; it is left as it is", shown_path(.path))]
+    /// The file has a format version that this release does not support. It must not be modified.
+    #[error("{} has unsupported version {version}; the file was not modified", shown_path(.path))]
     UnknownVersion {
         /// The file.
         path: PathBuf,
-        /// What it says of itself.
+        /// The version that the file declares.
         version: String,
     },
-    /// A file says something it cannot mean.
+    /// The file's content is invalid.
     #[error("{} is damaged: {detail}", shown_path(.path))]
     Corrupt {
         /// The damaged file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the corruption.
         detail: String,
     },
 }
 
 impl StorageError {
-    /// Sorts an error of the system into the caller's decisions.
+    /// Classifies an I/O error from `operation` on `path`.
     pub fn from_io(operation: &'static str, path: &Path, source: io::Error) -> StorageError {
         let path = path.to_owned();
         let exhausted = [Errno::MFILE, Errno::NFILE].map(Errno::raw_os_error);
@@ -89,7 +88,7 @@ impl StorageError {
         }
     }
 
-    /// A file that says something it cannot mean.
+    /// Creates a [`StorageError::Corrupt`].
     pub fn corrupt(path: &Path, detail: impl Into<String>) -> StorageError {
         StorageError::Corrupt {
             path: path.to_owned(),
@@ -97,29 +96,28 @@ impl StorageError {
         }
     }
 
-    /// Which file says what it cannot mean, or what only a later version means, and what is wrong
-    /// with it; any other error comes back.
+    /// Returns the path and a description if the error is about a corrupt file or an unsupported
+    /// version.
     ///
     /// # Errors
-    /// When this is not about what a file says.
+    /// Returns any other error unchanged.
     pub fn wrong_file(self) -> Result<(PathBuf, String), StorageError> {
         match self {
             StorageError::Corrupt { path, detail } => Ok((path, detail)),
-            StorageError::UnknownVersion { path, version } => Ok((
-                path,
-                format!("its version is {version}, which is not known here"),
-            )),
+            StorageError::UnknownVersion { path, version } => {
+                Ok((path, format!("unsupported version {version}")))
+            }
             error => Err(error),
         }
     }
 
-    /// Whether the file or directory was not there, which many callers take for "empty".
+    /// Returns whether the file or directory does not exist, which many callers treat as empty.
     pub fn is_not_found(&self) -> bool {
         matches!(self, StorageError::NotFound { .. })
     }
 
-    /// Whether nothing was changed and trying again later is right: there was no space, or too many
-    /// files were open.
+    /// Returns whether the error is transient (no space, or too many open files). Nothing was
+    /// changed, and the operation can be retried.
     pub fn is_passing(&self) -> bool {
         matches!(
             self,
@@ -127,12 +125,12 @@ impl StorageError {
         )
     }
 
-    /// Whether the device itself refused, so that nothing on it can be relied on.
+    /// Returns whether the device reported an I/O error, after which its data cannot be trusted.
     pub fn is_of_device(&self) -> bool {
         matches!(self, StorageError::Failed { .. })
     }
 
-    /// Whether there was no space, so that trying again later is right.
+    /// Returns whether the disk is full. The operation can be retried later.
     pub fn is_out_of_space(&self) -> bool {
         matches!(self, StorageError::OutOfSpace { .. })
     }

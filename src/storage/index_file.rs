@@ -1,9 +1,9 @@
-//! Files of index entries, each of one size and about a later offset than the one before: searched
-//! without mapping them into memory, read and written.
+//! Searches, reads and writes index files: arrays of fixed-size entries in ascending offset order.
+//! The files are not memory-mapped.
 //!
-//! What an entry says is up to the offset index and the time index. Files are exactly as long as
-//! their entries; those of a Kafka that was running when they were copied have a tail of zeroes,
-//! which counts as "behind everything". The caller says how many entries a file has.
+//! The offset index and the time index define the entries. Milena's files are exactly as long as
+//! their entries. A file copied from a running Kafka broker has a preallocated tail of zeroes,
+//! which sorts after every real entry. The caller supplies the entry count.
 
 use std::io::IoSlice;
 
@@ -12,27 +12,25 @@ use milena_wire::model::Offset;
 use super::StorageError;
 use super::disk::DiskFile;
 
-/// Entries that are fetched by one read at the end of a search: a page of the offset index, which
-/// costs little more than one entry.
+/// The number of entries loaded by the last read of a search. That is one page of the offset index,
+/// which costs little more to read than one entry.
 const BLOCK_ENTRIES: u32 = 512;
-/// Bytes of the largest entry there is.
+/// The size of the largest entry type.
 const ENTRY_BYTES_MAX: usize = 12;
 
-/// An entry of `SIZE` bytes, with its offset relative to the segment's base.
+/// An index entry of `SIZE` bytes whose offset is stored relative to the segment's base offset.
 pub(crate) trait IndexEntry<const SIZE: usize>: Copy {
-    /// Reads one.
     fn decode(bytes: &[u8; SIZE], base_offset: Offset) -> Self;
 
-    /// Its bytes.
     fn encode(self, base_offset: Offset) -> [u8; SIZE];
 
-    /// What it is about.
+    /// Returns the absolute offset that the entry refers to.
     fn offset(&self) -> Offset;
 
-    /// Whether what stands at this index is no entry, but room that Kafka had reserved.
-    fn is_reserved_room(&self, index: u32) -> bool;
+    /// Returns whether the entry at `index` is zeroed space that Kafka preallocated.
+    fn is_preallocated(&self, index: u32) -> bool;
 
-    /// The last entry for which `before` holds; it must hold for a prefix only.
+    /// Returns the last entry that satisfies `before`. The matching entries must form a prefix.
     fn floor(
         file: &dyn DiskFile,
         entries: u32,
@@ -47,7 +45,6 @@ pub(crate) trait IndexEntry<const SIZE: usize>: Copy {
         Ok(Some(Self::decode(&bytes, base_offset)))
     }
 
-    /// The last entry.
     fn last_entry(
         file: &dyn DiskFile,
         entries: u32,
@@ -56,12 +53,12 @@ pub(crate) trait IndexEntry<const SIZE: usize>: Copy {
         Self::floor(file, entries, base_offset, |_| true)
     }
 
-    /// How many entries are meant: all but reserved room at the end.
+    /// Returns the number of entries, excluding preallocated space at the end.
     fn entries_in_use(file: &dyn DiskFile, entries: u32) -> Result<u32, StorageError> {
         Self::partition_point(file, entries, Offset::ZERO, |_| true)
     }
 
-    /// How many leading entries are below `offset`.
+    /// Returns the number of entries below `offset`.
     fn entries_below(
         file: &dyn DiskFile,
         entries: u32,
@@ -71,8 +68,8 @@ pub(crate) trait IndexEntry<const SIZE: usize>: Copy {
         Self::partition_point(file, entries, base_offset, |entry| entry.offset() < offset)
     }
 
-    /// The number of leading entries for which `before` holds. A few small reads narrow the range,
-    /// one more brings in what is left of it.
+    /// Returns the number of leading entries that satisfy `before`. A binary search with
+    /// single-entry reads narrows the range, then one read loads the remaining block.
     fn partition_point(
         file: &dyn DiskFile,
         entries: u32,
@@ -82,7 +79,7 @@ pub(crate) trait IndexEntry<const SIZE: usize>: Copy {
         const { assert!(SIZE <= ENTRY_BYTES_MAX) };
         let before = |index, bytes: &[u8; SIZE]| {
             let entry = Self::decode(bytes, base_offset);
-            !entry.is_reserved_room(index) && before(&entry)
+            !entry.is_preallocated(index) && before(&entry)
         };
         let (mut low, mut high) = (0, entries);
         while high - low > BLOCK_ENTRIES {
@@ -102,7 +99,7 @@ pub(crate) trait IndexEntry<const SIZE: usize>: Copy {
         Ok(low + u32::try_from(found.count()).unwrap_or(0))
     }
 
-    /// The first `entries` entries, from a file that is known to have them.
+    /// Reads the first `entries` entries. The file must contain at least that many.
     fn read_entries(
         file: &dyn DiskFile,
         entries: u32,
@@ -115,13 +112,12 @@ pub(crate) trait IndexEntry<const SIZE: usize>: Copy {
         Ok(decoded.collect())
     }
 
-    /// The bytes of some entries.
     fn encode_entries(base_offset: Offset, entries: &[Self]) -> Vec<u8> {
         let encoded = entries.iter().flat_map(|entry| entry.encode(base_offset));
         encoded.collect()
     }
 
-    /// Writes entries behind the first `entries` ones.
+    /// Writes `new` after the first `entries` entries.
     fn write_entries(
         file: &dyn DiskFile,
         entries: u32,
@@ -133,7 +129,7 @@ pub(crate) trait IndexEntry<const SIZE: usize>: Copy {
     }
 }
 
-/// One entry; a file that ends before it is damaged.
+/// Reads one entry. A file that is too short is reported as corrupt.
 fn read_entry<const SIZE: usize>(
     file: &dyn DiskFile,
     index: u32,

@@ -1,8 +1,8 @@
-//! Where each leader epoch began in a partition, and the `leader-epoch-checkpoint` that keeps it
-//! (KIP-101, KIP-279; `LeaderEpochFileCache`).
+//! The leader epoch cache: the start offset of each leader epoch in a partition, persisted in
+//! `leader-epoch-checkpoint` (KIP-101, KIP-279; `LeaderEpochFileCache`).
 //!
-//! Owned by `storage::Log`, which writes the file whenever a method says that something changed.
-//! Invariant: entries rise in epoch and in start offset.
+//! `storage::Log` owns the cache and rewrites the file when a method reports a change. Entries are
+//! ordered by both epoch and start offset.
 
 use std::path::Path;
 
@@ -11,30 +11,31 @@ use super::checkpoint::{InvalidCheckpoint, parse_lines, read_text, write_lines};
 use super::disk::Disk;
 use milena_wire::model::{LeaderEpoch, Offset};
 
-/// The file's name inside a partition's directory.
+/// The name of the checkpoint file inside a partition directory.
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 
-/// A line has at most 32 bytes: room for two million elections.
+/// Maximum file size: two million elections at up to 32 bytes per line.
 const LENGTH_MAX: usize = 64 << 20;
 
-/// The beginning of one leader epoch.
+/// A leader epoch and its start offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEntry {
-    /// The leader's epoch.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// The first offset written in it.
+    /// The first offset written in the epoch.
     pub start_offset: Offset,
 }
 
-/// The leader epochs a log remembers.
+/// The leader epochs of a log, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LeaderEpochs {
     entries: Vec<EpochEntry>,
 }
 
 impl LeaderEpochs {
-    /// Notes that `epoch` starts at `start_offset`. Entries that contradict it go: they are of
-    /// batches that were cut off. Says whether anything changed. Negative numbers change nothing.
+    /// Records that `epoch` starts at `start_offset` and returns whether the cache changed.
+    /// Conflicting entries belong to truncated batches and are removed. A negative epoch or offset
+    /// is ignored.
     pub fn assign(&mut self, epoch: LeaderEpoch, start_offset: Offset) -> bool {
         if epoch.0 < 0 || start_offset < Offset::ZERO {
             return false;
@@ -63,32 +64,31 @@ impl LeaderEpochs {
         true
     }
 
-    /// Notes what a batch says: in which leader epoch it was written. Older ones than known ones say
-    /// nothing new.
+    /// Records the leader epoch of a batch if it is newer than the latest known epoch.
     pub(crate) fn note_batch(&mut self, epoch: LeaderEpoch, base_offset: Offset) {
         if self.latest().is_none_or(|latest| epoch > latest.epoch) {
             self.assign(epoch, base_offset);
         }
     }
 
-    /// The newest leader epoch.
+    /// Returns the latest entry.
     pub fn latest(&self) -> Option<EpochEntry> {
         self.entries.last().copied()
     }
 
-    /// The oldest leader epoch of which batches are left.
+    /// Returns the oldest entry that the log still has batches for.
     pub fn earliest(&self) -> Option<EpochEntry> {
         self.entries.first().copied()
     }
 
-    /// All of them, oldest first.
+    /// Returns all entries, oldest first.
     pub fn entries(&self) -> &[EpochEntry] {
         &self.entries
     }
 
-    /// Where the leader epoch asked for, or the last one before it, ended: what OffsetForLeaderEpoch
-    /// answers and what a follower truncates to. `None` when that cannot be known, because the
-    /// epoch is newer than any here (`endOffsetFor`).
+    /// Returns the largest known epoch at or below `epoch` and its end offset (Kafka's
+    /// `endOffsetFor`). This is the result of OffsetForLeaderEpoch and the offset that a follower
+    /// truncates to. Returns `None` if `epoch` is negative or newer than every known epoch.
     pub fn end_offset_for(
         &self,
         epoch: LeaderEpoch,
@@ -103,12 +103,12 @@ impl LeaderEpochs {
         let above = self.entries.partition_point(|entry| entry.epoch <= epoch);
         let next = self.entries.get(above)?;
         let floor = above.checked_sub(1).and_then(|at| self.entries.get(at));
-        // Older than all that is left: its batches are gone, the log begins behind them.
+        // An epoch older than all entries has no batches left, so it ends at the first entry.
         let epoch = floor.map_or(epoch, |entry| entry.epoch);
         Some((epoch, next.start_offset))
     }
 
-    /// The leader epoch in which an offset was written.
+    /// Returns the leader epoch in which `offset` was written.
     pub fn epoch_for(&self, offset: Offset) -> Option<LeaderEpoch> {
         let above = self
             .entries
@@ -117,7 +117,7 @@ impl LeaderEpochs {
         self.entries.get(at).map(|entry| entry.epoch)
     }
 
-    /// The log was cut back to `end_offset`. Says whether anything changed.
+    /// Removes the epochs that start at or after `end_offset`. Returns whether the cache changed.
     pub fn truncate_from_end(&mut self, end_offset: Offset) -> bool {
         if end_offset < Offset::ZERO {
             return false;
@@ -130,8 +130,8 @@ impl LeaderEpochs {
         changed
     }
 
-    /// The log now starts at `start_offset`: the leader epoch that covers it starts there, older
-    /// ones are gone. Says whether anything changed.
+    /// Applies a new log start offset: the epoch that covers `start_offset` now starts there, and
+    /// older epochs are removed. Returns whether the cache changed.
     pub fn truncate_from_start(&mut self, start_offset: Offset) -> bool {
         let above = self
             .entries
@@ -145,23 +145,24 @@ impl LeaderEpochs {
         changed
     }
 
-    /// Forgets all.
+    /// Removes all entries.
     pub fn clear(&mut self) {
         self.entries.clear();
     }
 
-    /// Reads the file in a partition's directory; when it is not there, no leader epoch is known.
+    /// Reads the checkpoint in a partition directory. A missing file yields an empty cache.
     ///
     /// # Errors
-    /// [`StorageError::Corrupt`] names the file and the line; the caller rebuilds it from the log.
+    /// Returns [`StorageError::Corrupt`] with the file and line. The caller then rebuilds the cache
+    /// from the log.
     pub fn read(disk: &dyn Disk, directory: &Path) -> Result<LeaderEpochs, StorageError> {
         LeaderEpochs::read_if_there(disk, directory).map(Option::unwrap_or_default)
     }
 
-    /// As [`Self::read`]; none when the file is not there.
+    /// Like [`Self::read`], but returns `None` if the file does not exist.
     ///
     /// # Errors
-    /// As [`Self::read`].
+    /// See [`Self::read`].
     pub fn read_if_there(
         disk: &dyn Disk,
         directory: &Path,
@@ -177,13 +178,13 @@ impl LeaderEpochs {
         })
     }
 
-    /// Replaces the file in a partition's directory.
+    /// Replaces the checkpoint in a partition directory atomically.
     pub fn write(&self, disk: &dyn Disk, directory: &Path) -> Result<(), StorageError> {
         let path = directory.join(LEADER_EPOCH_CHECKPOINT);
         disk.write_file_atomically(&path, self.to_text().as_bytes())
     }
 
-    /// The content of the file.
+    /// Formats the cache as the content of the checkpoint file.
     pub fn to_text(&self) -> String {
         write_lines(
             self.entries
@@ -192,10 +193,10 @@ impl LeaderEpochs {
         )
     }
 
-    /// Reads the content of the file. Entries that do not rise are cut like by [`Self::assign`].
+    /// Parses the checkpoint file. Out-of-order entries are resolved as in [`Self::assign`].
     pub fn parse(text: &str) -> Result<LeaderEpochs, InvalidCheckpoint> {
         let mut epochs = LeaderEpochs::default();
-        // The last number of a file that a loss of power has shortened would be another one.
+        // Require the final newline: a number cut short by a power loss would still parse.
         if let Some((at, torn)) = text
             .lines()
             .enumerate()

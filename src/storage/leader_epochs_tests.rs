@@ -19,7 +19,7 @@ fn end_offset(epochs: &LeaderEpochs, epoch: i32) -> Option<(i32, i64)> {
 }
 
 #[test]
-fn an_epoch_is_noted_once_and_only_where_it_begins() {
+fn assign_records_only_the_first_offset_of_an_epoch() {
     let mut epochs = epochs(&[(1, 0)]);
     assert!(!epochs.assign(LeaderEpoch(1), Offset(5)));
     assert!(epochs.assign(LeaderEpoch(3), Offset(5)));
@@ -29,7 +29,7 @@ fn an_epoch_is_noted_once_and_only_where_it_begins() {
 }
 
 #[test]
-fn entries_that_contradict_a_new_one_are_of_batches_that_were_cut_off() {
+fn assign_removes_conflicting_entries() {
     assert_eq!(
         shown(&epochs(&[(1, 0), (2, 10), (3, 20), (4, 15)])),
         [(1, 0), (2, 10), (4, 15)]
@@ -43,7 +43,7 @@ fn entries_that_contradict_a_new_one_are_of_batches_that_were_cut_off() {
 }
 
 #[test]
-fn the_end_of_an_epoch_is_where_the_next_known_one_begins() {
+fn epoch_ends_at_the_start_of_the_next_known_epoch() {
     let epochs = epochs(&[(2, 10), (4, 20), (7, 50)]);
     assert_eq!(end_offset(&epochs, 7), Some((7, 100)));
     assert_eq!(end_offset(&epochs, 4), Some((4, 50)));
@@ -56,7 +56,7 @@ fn the_end_of_an_epoch_is_where_the_next_known_one_begins() {
 }
 
 #[test]
-fn an_offset_belongs_to_the_epoch_that_began_at_or_before_it() {
+fn epoch_for_returns_the_epoch_that_covers_the_offset() {
     let epochs = epochs(&[(2, 10), (4, 20)]);
     let of = |offset| epochs.epoch_for(Offset(offset)).map(|epoch| epoch.0);
     assert_eq!(
@@ -66,7 +66,7 @@ fn an_offset_belongs_to_the_epoch_that_began_at_or_before_it() {
 }
 
 #[test]
-fn cutting_the_end_removes_the_epochs_that_began_there() {
+fn truncate_from_end_removes_epochs_at_or_after_the_offset() {
     let mut epochs = epochs(&[(2, 10), (4, 20)]);
     assert!(!epochs.truncate_from_end(Offset(21)));
     assert!(epochs.truncate_from_end(Offset(20)));
@@ -74,7 +74,7 @@ fn cutting_the_end_removes_the_epochs_that_began_there() {
 }
 
 #[test]
-fn cutting_the_start_leaves_the_epoch_that_covers_it() {
+fn truncate_from_start_keeps_the_covering_epoch() {
     let mut epochs = epochs(&[(2, 10), (4, 20), (7, 50)]);
     assert!(!epochs.truncate_from_start(Offset(5)));
     assert!(!epochs.truncate_from_start(Offset(10)));
@@ -85,7 +85,7 @@ fn cutting_the_start_leaves_the_epoch_that_covers_it() {
 }
 
 #[test]
-fn the_file_is_kafkas() {
+fn checkpoint_matches_kafka_format() {
     let text = "0\n2\n0 0\n5 42\n";
     let epochs = LeaderEpochs::parse(text).unwrap();
     assert_eq!(shown(&epochs), [(0, 0), (5, 42)]);

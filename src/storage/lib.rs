@@ -1,8 +1,8 @@
-//! Keeping: one partition's records in Kafka's own files, and the small files beside them.
+//! Partition logs in Kafka's on-disk format, their checkpoints, and the metadata quorum's log.
 //!
-//! No actor and nothing asynchronous lives here: a test, a benchmark or a tool opens a log without
-//! a runtime. Files are reached through [`disk::Disk`] alone, whose twin in memory forgets, tears
-//! and fails on demand.
+//! The crate is synchronous and has no actors, so a test, benchmark or tool can open a [`Log`]
+//! without a runtime. All file access goes through the [`disk::Disk`] trait, whose in-memory
+//! implementations can lose unflushed data, tear writes and inject errors.
 
 #![warn(missing_docs)]
 

@@ -1,55 +1,54 @@
-//! What a topic's settings mean to its logs. Made by the broker from topic and broker properties.
+//! Per-log configuration, which the broker derives from topic and broker properties.
 
-/// Settings of one log, with Kafka's meanings. Milliseconds and bytes are as configured, "no
-/// limit" is an absent value.
+/// The settings of one log, with the same meanings as in Kafka. `None` means no limit.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LogConfig {
-    /// A segment that would grow beyond this is rolled (`segment.bytes`).
+    /// The maximum size of a segment (`segment.bytes`).
     pub segment_bytes: u64,
-    /// A segment is rolled when a batch is this much later than its first one (`segment.ms`).
+    /// A batch this much newer than the segment's first batch rolls the segment (`segment.ms`).
     pub segment_ms: i64,
-    /// The most that is randomly taken off `segment_ms` (`segment.jitter.ms`).
+    /// The maximum random jitter subtracted from `segment_ms` (`segment.jitter.ms`).
     pub segment_jitter_ms: i64,
-    /// Bytes between two index entries (`index.interval.bytes`).
+    /// The number of log bytes between two index entries (`index.interval.bytes`).
     pub index_interval_bytes: u64,
-    /// The largest index file (`segment.index.bytes`).
+    /// The maximum size of an index file (`segment.index.bytes`).
     pub index_bytes_max: u32,
-    /// Unflushed records after which a flush is due (`flush.messages`).
+    /// The number of unflushed records that triggers a flush (`flush.messages`).
     pub flush_messages: u64,
-    /// Age of an unflushed record after which a flush is due (`flush.ms`).
+    /// The age of an unflushed record that triggers a flush (`flush.ms`).
     pub flush_ms: i64,
-    /// Whether old segments go by time and size (`cleanup.policy` has `delete`).
+    /// Whether time and size retention apply (`cleanup.policy` contains `delete`).
     pub deletes: bool,
-    /// Whether the topic is compacted (`cleanup.policy` has `compact`).
+    /// Whether the log is compacted (`cleanup.policy` contains `compact`).
     pub compacts: bool,
-    /// Age below which a record is not compacted (`min.compaction.lag.ms`).
+    /// The minimum age of a record before it is compacted (`min.compaction.lag.ms`).
     pub min_compaction_lag_ms: i64,
-    /// Age at which a record is to be compacted, however clean its log is, and its segment closed
-    /// for that (`max.compaction.lag.ms`).
+    /// The age at which a record is compacted regardless of the dirty ratio, rolling its segment if
+    /// necessary (`max.compaction.lag.ms`).
     pub max_compaction_lag_ms: i64,
-    /// The part of the log that must be dirty before it is compacted
+    /// The fraction of the log that must be dirty before it is compacted
     /// (`min.cleanable.dirty.ratio`).
     pub min_cleanable_dirty_ratio: f64,
-    /// How long a tombstone or the marker of an empty transaction stays behind the cleaning that
-    /// found it alone (`delete.retention.ms`).
+    /// How long a tombstone, or the marker of an empty transaction, is retained after the cleaning
+    /// that first found it removable (`delete.retention.ms`).
     pub delete_retention_ms: i64,
-    /// Age of a segment's largest timestamp beyond which it goes (`retention.ms`).
+    /// A segment is deleted once its largest timestamp is this old (`retention.ms`).
     pub retention_ms: Option<i64>,
-    /// Bytes of the log beyond which oldest segments go (`retention.bytes`).
+    /// The log size above which the oldest segments are deleted (`retention.bytes`).
     pub retention_bytes: Option<u64>,
-    /// How long a renamed file waits to be unlinked (`file.delete.delay.ms`).
+    /// The delay between renaming a deleted file and unlinking it (`file.delete.delay.ms`).
     pub file_delete_delay_ms: i64,
-    /// Whether space is reserved for the whole segment at once (`preallocate`).
+    /// Whether disk space is allocated for a whole segment at once (`preallocate`).
     pub preallocate: bool,
-    /// After which idle time a producer is forgotten (`producer.id.expiration.ms`).
+    /// The idle time after which a producer's state expires (`producer.id.expiration.ms`).
     pub producer_id_expiration_ms: i64,
-    /// After how long without a record an open transaction is taken for one that nobody ends
-    /// (`transaction.max.timeout.ms`, and a while for its coordinator).
+    /// The idle time after which an open transaction is considered hanging
+    /// (`transaction.max.timeout.ms` plus a grace period for the coordinator).
     pub hanging_transaction_ms: i64,
 }
 
 impl Default for LogConfig {
-    /// Kafka's defaults.
+    /// Returns Kafka's defaults.
     fn default() -> LogConfig {
         const DAY_MS: i64 = 24 * 60 * 60 * 1000;
         LogConfig {

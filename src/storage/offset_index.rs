@@ -1,7 +1,7 @@
-//! `.index`: from offsets to positions, 8 bytes an entry, sparse (Kafka's `OffsetIndex`).
+//! The `.index` file: a sparse map from offsets to file positions (Kafka's `OffsetIndex`).
 //!
-//! An entry says: the batch at this position ends with this offset. Called by the segment writer,
-//! by readers and by recovery, most of it through [`IndexEntry`].
+//! Each entry holds the last offset of a batch and the position where that batch starts. The
+//! segment writer, readers and recovery use it, mostly through [`IndexEntry`].
 
 use milena_wire::model::Offset;
 
@@ -9,15 +9,14 @@ use super::StorageError;
 use super::disk::DiskFile;
 use super::index_file::IndexEntry;
 
-/// Bytes of an entry: relative offset i32, position i32, big-endian.
+/// The size of an entry: relative offset (i32) and position (i32), big-endian.
 pub(crate) const ENTRY_SIZE: usize = 8;
 
-/// One entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OffsetEntry {
     /// The last offset of the batch.
     pub(crate) offset: Offset,
-    /// Where the batch begins in the segment.
+    /// The position of the batch in the segment.
     pub(crate) position: u32,
 }
 
@@ -31,7 +30,7 @@ impl IndexEntry<ENTRY_SIZE> for OffsetEntry {
     }
 
     fn encode(self, base_offset: Offset) -> [u8; ENTRY_SIZE] {
-        // Segments roll before an offset goes beyond what 31 bits can say.
+        // A segment is rolled before a relative offset exceeds 31 bits.
         let relative = i32::try_from(self.offset - base_offset).unwrap_or(i32::MAX);
         let mut bytes = [0; ENTRY_SIZE];
         bytes[..4].copy_from_slice(&relative.to_be_bytes());
@@ -43,13 +42,13 @@ impl IndexEntry<ENTRY_SIZE> for OffsetEntry {
         self.offset
     }
 
-    /// No entry points at the first batch.
-    fn is_reserved_room(&self, _: u32) -> bool {
+    /// The first batch is never indexed, so position 0 marks an unused entry.
+    fn is_preallocated(&self, _: u32) -> bool {
         self.position == 0
     }
 }
 
-/// The last entry whose offset is not above `target`.
+/// Returns the last entry whose offset is at most `target`.
 pub(crate) fn floor_by_offset(
     file: &dyn DiskFile,
     entries: u32,
@@ -59,7 +58,7 @@ pub(crate) fn floor_by_offset(
     OffsetEntry::floor(file, entries, base_offset, |entry| entry.offset <= target)
 }
 
-/// The last entry whose position is not above `limit`.
+/// Returns the last entry whose position is at most `limit`.
 pub(crate) fn floor_by_position(
     file: &dyn DiskFile,
     entries: u32,

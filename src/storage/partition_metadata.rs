@@ -1,7 +1,7 @@
-//! `partition.metadata`: the identity of the topic a directory belongs to (KIP-516).
+//! The `partition.metadata` file, which holds the topic id of a partition directory (KIP-516).
 //!
-//! Written when a log is made; read at start, so that the directory of a topic that was deleted
-//! and made anew is not taken for the new one's. Invariant: the identity is never zero.
+//! It is written when a log is created and read at startup, so that the directory of a deleted
+//! topic is not mistaken for that of a new topic with the same name. The id is never zero.
 
 use std::path::Path;
 
@@ -10,14 +10,14 @@ use super::checkpoint::read_text;
 use super::disk::Disk;
 use milena_wire::model::TopicId;
 
-/// The file's name inside a partition's directory.
+/// The name of the file inside a partition directory.
 pub const PARTITION_METADATA: &str = "partition.metadata";
 
-/// The file has 43 bytes; later versions may add lines.
+/// Maximum file size. Version 0 has 43 bytes, and later versions may add lines.
 const LENGTH_MAX: usize = 4096;
 
-/// Reads the file in a partition's directory; `None` when it is not there, as in directories that
-/// are older than topic ids.
+/// Reads the topic id of a partition directory. Returns `None` if the file is missing, as in
+/// directories that predate topic ids.
 pub fn read_partition_metadata(
     disk: &dyn Disk,
     directory: &Path,
@@ -36,7 +36,7 @@ pub fn read_partition_metadata(
     }
 }
 
-/// Writes the file into a partition's directory.
+/// Writes the topic id of a partition directory atomically.
 pub fn write_partition_metadata(
     disk: &dyn Disk,
     directory: &Path,
@@ -46,26 +46,26 @@ pub fn write_partition_metadata(
     disk.write_file_atomically(&directory.join(PARTITION_METADATA), text.as_bytes())
 }
 
-/// Why a text is no partition metadata.
+/// An error from parsing `partition.metadata`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidPartitionMetadata {
-    /// The version is not a number from 0.
+    /// The version is not a non-negative integer.
     #[error("unrecognised version line `{0}`")]
     Version(String),
-    /// A version that Kafka's reader refuses, too.
-    #[error("version {0} is not known, only 0")]
+    /// The version is above 0. Kafka rejects such a file too.
+    #[error("unsupported version {0}, expected 0")]
     Newer(String),
-    /// The topic's id is missing, malformed or zero.
+    /// The topic id is missing, malformed or zero.
     #[error("invalid topic id line `{0}`")]
     TopicId(String),
 }
 
-/// The content of the file; no newline ends it.
+/// Formats the file's content, which has no trailing newline.
 pub fn partition_metadata_to_text(topic_id: TopicId) -> String {
     format!("version: 0\ntopic_id: {topic_id}")
 }
 
-/// Reads the file's content. Of another version nobody knows what its directory holds.
+/// Parses the file's content. Other versions are rejected, since their directory layout is unknown.
 pub fn parse_partition_metadata(text: &str) -> Result<TopicId, InvalidPartitionMetadata> {
     let mut lines = text.lines();
     let version = lines.next().unwrap_or_default();
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_reads_as_kafka_writes_it() {
+    fn file_matches_kafka_format() {
         let text = "version: 0\ntopic_id: K6EJy_rPQjG_pUpkOpoHFA";
         let id = parse_partition_metadata(text).unwrap();
         assert_eq!(partition_metadata_to_text(id), text);
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_that_is_missing_or_zero_is_refused() {
+    fn missing_or_zero_topic_id_is_rejected() {
         let zero = partition_metadata_to_text(TopicId::ZERO);
         for text in ["", "version: 0", "version: 0\ntopic_id: x", &zero] {
             assert!(parse_partition_metadata(text).is_err(), "{text}");

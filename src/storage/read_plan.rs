@@ -1,7 +1,7 @@
-//! Where the bytes for a fetch are: made from memory by the log's reader, carried out by whoever
-//! has a thread to spend.
+//! The location of the bytes that a fetch returns.
 //!
-//! A plan keeps its file open: the segment may be deleted meanwhile and the bytes still come.
+//! The log reader builds a plan without reading the records, and the caller executes it on a thread
+//! of its choice. A plan keeps its file open, so it stays readable after the segment is deleted.
 
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -15,10 +15,10 @@ use super::StorageError;
 use super::disk::DiskFile;
 use milena_wire::protocol::{FileRange, RangeSource};
 
-/// Bytes read at once for their effect on the page cache.
+/// The size of each read that loads a range into the page cache.
 const WARM_UP_CHUNK: usize = 256 << 10;
 
-/// A segment's file as an answer holds it.
+/// Adapts a segment file to the [`RangeSource`] that a fetch response holds.
 struct SegmentBytes(Arc<dyn DiskFile>);
 
 impl RangeSource for SegmentBytes {
@@ -33,10 +33,10 @@ impl RangeSource for SegmentBytes {
     }
 }
 
-/// A range of whole batches in one file.
+/// A range of whole batches in one segment file.
 #[derive(Debug, Clone)]
 pub struct ReadPlan {
-    /// The segment's file and where in it to begin; none when there is nothing to read.
+    /// The segment file and the start position, or `None` if there is nothing to read.
     pub(crate) range: Option<(Arc<dyn DiskFile>, u64)>,
     pub(crate) length: usize,
     pub(crate) first_length: usize,
@@ -49,55 +49,55 @@ pub struct ReadPlan {
 }
 
 impl ReadPlan {
-    /// Bytes of the range.
+    /// Returns the length of the range in bytes.
     pub fn length(&self) -> usize {
         self.length
     }
 
-    /// Whether there is nothing to read.
+    /// Returns whether there is nothing to read.
     pub fn is_empty(&self) -> bool {
         self.length == 0
     }
 
-    /// Bytes of its first batch: who has room for less gets nothing of it.
+    /// Returns the size of the first batch, which is the smallest useful read.
     pub fn first_batch_length(&self) -> usize {
         self.first_length
     }
 
-    /// Bytes that may be read from the range's beginning on in the same segment, counted up to the
-    /// limit that was asked for: more than [`Self::length`] when the limit falls into a batch.
+    /// Returns the number of readable bytes in the segment from the start of the range, capped at
+    /// the requested limit. This exceeds [`Self::length`] when the limit falls inside a batch.
     pub fn available(&self) -> usize {
         self.available
     }
 
-    /// Whether no append will ever make more of this range: it lies in an older segment, or in front
-    /// of damaged bytes.
+    /// Returns whether appends can never extend the range, because it is in a closed segment or is
+    /// followed by damaged bytes.
     pub fn is_complete(&self) -> bool {
         self.complete
     }
 
-    /// The file and the position where the range begins.
+    /// Returns the file and the start position of the range.
     pub fn range(&self) -> Option<(&Arc<dyn DiskFile>, u64)> {
         self.range.as_ref().map(|(file, at)| (file, *at))
     }
 
-    /// Where to go on reading behind this range.
+    /// Returns the offset at which the next read should start.
     pub fn next_offset(&self) -> Offset {
         self.next_offset
     }
 
-    /// Whether the bytes were written so recently that they are surely in memory. Others may have
-    /// to be read from the device first, which is work for a disk thread.
+    /// Returns whether the range is recent enough to be assumed in the page cache. Other ranges may
+    /// need device I/O, which belongs on a disk thread.
     pub fn is_warm(&self) -> bool {
         self.warm
     }
 
-    /// Where the log began when the plan was made.
+    /// Returns the log start offset at the time of planning.
     pub fn log_start_offset(&self) -> Offset {
         self.log_start_offset
     }
 
-    /// Where the log ended when the plan was made.
+    /// Returns the log end offset at the time of planning.
     pub fn log_end_offset(&self) -> Offset {
         self.log_end_offset
     }
@@ -105,8 +105,8 @@ impl ReadPlan {
     /// Appends the range to `buffer`.
     ///
     /// # Errors
-    /// When the file ends before the range does, because the log was cut meanwhile, or when the
-    /// device fails. The buffer is then as it was.
+    /// Fails on an I/O error, or if the log was truncated and the file no longer covers the range.
+    /// The buffer is then unchanged.
     pub fn read(&self, buffer: &mut BytesMut) -> Result<(), StorageError> {
         let start = buffer.len();
         buffer.resize(start + self.length, 0);
@@ -117,7 +117,7 @@ impl ReadPlan {
         result
     }
 
-    /// Whether reading now would find everything in memory, so that it may be done on an arbiter.
+    /// Returns whether the range is in memory, so that reading it will not block an arbiter.
     pub fn is_in_memory(&self) -> bool {
         self.warm
             || self
@@ -126,16 +126,16 @@ impl ReadPlan {
                 .is_none_or(|(file, at)| file.is_cached(*at, self.length))
     }
 
-    /// The range without a copy, when it lies in memory in one piece.
+    /// Returns the range without copying, if the file holds it in one contiguous buffer.
     pub fn share(&self) -> Option<Bytes> {
         let (file, position) = self.range.as_ref()?;
         file.share_at(*position, self.length)
     }
 
-    /// Reads the range once, for its effect on the page cache. Work for a disk thread.
+    /// Reads the range to load it into the page cache. Call this on a disk thread.
     ///
     /// # Errors
-    /// As [`Self::read`].
+    /// See [`Self::read`].
     pub fn warm_up(&self) -> Result<(), StorageError> {
         let Some((file, position)) = &self.range else {
             return Ok(());
@@ -150,7 +150,7 @@ impl ReadPlan {
         Ok(())
     }
 
-    /// The range for sendfile(2); none when there is no file behind it.
+    /// Returns the range for sendfile(2), or `None` if it is not backed by a file descriptor.
     pub fn file_range(&self) -> Option<FileRange> {
         let (file, position) = self.range.as_ref()?;
         file.descriptor()?;
@@ -162,10 +162,10 @@ impl ReadPlan {
         })
     }
 
-    /// Reads the beginning of the range into a buffer that may be shorter.
+    /// Reads as much of the range as fits into `buffer`.
     ///
     /// # Errors
-    /// As [`Self::read`].
+    /// See [`Self::read`].
     pub fn read_into(&self, buffer: &mut [u8]) -> Result<(), StorageError> {
         let length = buffer.len().min(self.length);
         match &self.range {

@@ -1,9 +1,9 @@
-//! The largest timestamps of a log's closed segments, in a file of our own, so that after a crash a
-//! search by timestamp need not open the index of each segment in front of what it looks for.
+//! The `milena-segment-times` file, which caches the largest timestamp of each closed segment.
 //!
-//! Only logs of many segments have the file; the log replaces it every so many rolls, and recovery
-//! reads it. Invariant: the file only saves work. What it says of a segment
-//! counts when the segment has the length it had then, and a file that is damaged says nothing.
+//! After a crash it saves a timestamp lookup from opening the time index of every earlier segment.
+//! Only logs with many segments have the file. The log rewrites it periodically as segments roll,
+//! and recovery reads it. It is only a cache: an entry is used only if the segment's size is
+//! unchanged, and a corrupt file is ignored.
 
 use std::path::Path;
 
@@ -16,35 +16,35 @@ use crate::segment::SegmentInfo;
 use crate::time_index::TimeEntry;
 use milena_wire::model::{Offset, Timestamp};
 
-/// The file's name inside a partition's directory. Kafka leaves it alone.
+/// The name of the file inside a partition directory. Kafka ignores it.
 pub(crate) const SEGMENT_TIMES_FILE: &str = "milena-segment-times";
-/// Raised when the content changes: another version says nothing.
+/// Increment when the format changes. Files of other versions are ignored.
 const VERSION: u32 = 1;
-/// Bytes of the digest in front of the content.
+/// The size of the checksum that precedes the content.
 const DIGEST_SIZE: usize = 8;
-/// Room for a million segments and more.
+/// Maximum file size, enough for more than a million segments.
 const LENGTH_MAX: usize = 64 << 20;
 
 #[derive(Serialize, Deserialize)]
 struct Content {
     version: u32,
-    segments: Vec<Known>,
+    segments: Vec<SegmentTime>,
 }
 
-/// Of one segment: its base offset and bytes, its largest timestamp and where that is.
+/// A segment's base offset and size, with its largest timestamp and that timestamp's offset.
 #[derive(Serialize, Deserialize)]
-struct Known {
+struct SegmentTime {
     base_offset: i64,
     size: u64,
     timestamp: i64,
     offset: i64,
 }
 
-/// The content of the file; none when it cannot be written down.
+/// Returns the content of the file, or `None` if encoding fails.
 pub(crate) fn encode(segments: &[SegmentInfo]) -> Option<Vec<u8>> {
-    let known = segments.iter().filter_map(|segment| {
+    let entries = segments.iter().filter_map(|segment| {
         let largest = segment.max_timestamp?;
-        Some(Known {
+        Some(SegmentTime {
             base_offset: segment.base_offset.0,
             size: segment.size,
             timestamp: largest.timestamp.0,
@@ -53,7 +53,7 @@ pub(crate) fn encode(segments: &[SegmentInfo]) -> Option<Vec<u8>> {
     });
     let content = Content {
         version: VERSION,
-        segments: known.collect(),
+        segments: entries.collect(),
     };
     let content = codec::encode(&content).ok()?;
     let mut bytes = digest(&content).to_le_bytes().to_vec();
@@ -61,7 +61,7 @@ pub(crate) fn encode(segments: &[SegmentInfo]) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// Fills in what the file knows of segments that were only listed.
+/// Fills in the largest timestamps of segments that are known only from the directory listing.
 pub(crate) fn recall(
     disk: &dyn Disk,
     directory: &Path,
@@ -72,22 +72,22 @@ pub(crate) fn recall(
         Err(StorageError::Corrupt { .. } | StorageError::NotFound { .. }) => return Ok(()),
         Err(error) => return Err(error),
     };
-    for known in decode(&bytes).unwrap_or_default() {
-        let base_offset = Offset(known.base_offset);
+    for entry in decode(&bytes).unwrap_or_default() {
+        let base_offset = Offset(entry.base_offset);
         let at = segments.binary_search_by_key(&base_offset, |segment| segment.base_offset);
         if let Some(segment) = at.ok().and_then(|at| segments.get_mut(at))
-            && segment.size == known.size
+            && segment.size == entry.size
         {
             segment.max_timestamp.get_or_insert(TimeEntry {
-                timestamp: Timestamp(known.timestamp),
-                offset: Offset(known.offset),
+                timestamp: Timestamp(entry.timestamp),
+                offset: Offset(entry.offset),
             });
         }
     }
     Ok(())
 }
 
-fn decode(bytes: &[u8]) -> Option<Vec<Known>> {
+fn decode(bytes: &[u8]) -> Option<Vec<SegmentTime>> {
     let (expected, content) = bytes.split_first_chunk::<DIGEST_SIZE>()?;
     if digest(content) != u64::from_le_bytes(*expected) {
         return None;

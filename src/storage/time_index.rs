@@ -1,8 +1,8 @@
-//! `.timeindex`: from timestamps to offsets, 12 bytes an entry (Kafka's `TimeIndex`).
+//! The `.timeindex` file: a sparse map from timestamps to offsets (Kafka's `TimeIndex`).
 //!
-//! An entry says: up to this offset, no record of the segment is later than this timestamp, and
-//! the batch that ends with this offset has it. Timestamps rise strictly. Called by the segment
-//! writer, by readers and by recovery, most of it through [`IndexEntry`].
+//! An entry's timestamp is the largest in the segment up to its offset, and occurs in the batch
+//! that ends at that offset. Timestamps are strictly increasing. The segment writer, readers and
+//! recovery use the index, mostly through [`IndexEntry`].
 
 use milena_wire::model::{Offset, Timestamp};
 
@@ -10,15 +10,13 @@ use super::StorageError;
 use super::disk::DiskFile;
 use super::index_file::IndexEntry;
 
-/// Bytes of an entry: timestamp i64, relative offset i32, big-endian.
+/// The size of an entry: timestamp (i64) and relative offset (i32), big-endian.
 pub(crate) const ENTRY_SIZE: usize = 12;
 
-/// One entry: the largest timestamp so far, and the last offset of the first batch that had it.
+/// The largest timestamp so far, and the last offset of the first batch that contains it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TimeEntry {
-    /// The largest timestamp so far.
     pub(crate) timestamp: Timestamp,
-    /// The last offset of its batch.
     pub(crate) offset: Offset,
 }
 
@@ -43,13 +41,13 @@ impl IndexEntry<ENTRY_SIZE> for TimeEntry {
         self.offset
     }
 
-    /// Timestamps rise, so only the first can be zero.
-    fn is_reserved_room(&self, index: u32) -> bool {
+    /// Timestamps increase, so only the first entry can have timestamp zero.
+    fn is_preallocated(&self, index: u32) -> bool {
         index > 0 && self.timestamp == Timestamp(0)
     }
 }
 
-/// The last entry whose timestamp is not above `target`.
+/// Returns the last entry whose timestamp is at most `target`.
 pub(crate) fn floor_by_timestamp(
     file: &dyn DiskFile,
     entries: u32,

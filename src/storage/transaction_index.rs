@@ -1,8 +1,9 @@
-//! `.txnindex`: the aborted transactions whose markers lie in one segment (`TransactionIndex`).
+//! The `.txnindex` file: the aborted transactions whose markers are in one segment (Kafka's
+//! `TransactionIndex`).
 //!
-//! Owned by a segment of `storage::Log`; made with the first aborted transaction. Consumers of
-//! committed records are told which transactions to leave out. Invariant: entries rise in their
-//! last offset; the file holds exactly the entries in memory.
+//! Each segment of a `storage::Log` creates the file on its first abort. Fetch responses carry the
+//! entries so that `read_committed` consumers can skip aborted records. Entries are ordered by last
+//! offset, and the file always matches the entries in memory.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -13,30 +14,30 @@ use super::disk::{Disk, DiskFile, OpenMode};
 use super::producer_state::CompletedTransaction;
 use milena_wire::model::{Offset, ProducerId};
 
-/// How the files' names end.
+/// The file name suffix of a transaction index.
 pub const TRANSACTION_INDEX_SUFFIX: &str = ".txnindex";
-/// Bytes of one entry.
+/// The size of one entry in bytes.
 pub const ENTRY_SIZE: usize = 34;
 
 const VERSION: i16 = 0;
-/// Two million aborted transactions in one segment.
+/// Maximum file size: two million aborted transactions in one segment.
 const LENGTH_MAX: usize = 68 << 20;
 
-/// One aborted transaction.
+/// An entry of the transaction index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AbortedTransaction {
-    /// Whose it was.
+    /// The producer that owned the transaction.
     pub producer_id: ProducerId,
-    /// Its first record in this partition.
+    /// The offset of the transaction's first record in this partition.
     pub first_offset: Offset,
-    /// Its marker.
+    /// The offset of the abort marker.
     pub last_offset: Offset,
-    /// Everything below this was decided when it ended.
+    /// The last stable offset after the abort.
     pub last_stable_offset: Offset,
 }
 
 impl AbortedTransaction {
-    /// The entry of a transaction that just ended.
+    /// Creates the entry for a transaction that has just been aborted.
     pub fn new(completed: &CompletedTransaction, last_stable_offset: Offset) -> AbortedTransaction {
         AbortedTransaction {
             producer_id: completed.producer_id,
@@ -46,7 +47,7 @@ impl AbortedTransaction {
         }
     }
 
-    /// Kafka's bytes: a version and four numbers, big-endian.
+    /// Encodes the entry in Kafka's format: a version and four big-endian integers.
     pub fn encode(&self) -> [u8; ENTRY_SIZE] {
         let mut bytes = [0; ENTRY_SIZE];
         bytes[..2].copy_from_slice(&VERSION.to_be_bytes());
@@ -62,7 +63,7 @@ impl AbortedTransaction {
         bytes
     }
 
-    /// Reads one entry; `None` when its version is not known.
+    /// Decodes an entry. Returns `None` if its version is unknown.
     pub fn decode(bytes: &[u8; ENTRY_SIZE]) -> Option<AbortedTransaction> {
         let (version, numbers) = bytes.split_first_chunk::<2>()?;
         if i16::from_be_bytes(*version) != VERSION {
@@ -89,7 +90,7 @@ pub struct TransactionIndex {
 }
 
 impl TransactionIndex {
-    /// An index without entries; the file is made when there are some.
+    /// Creates an empty index. The file is created by the first append.
     pub fn empty(path: PathBuf) -> TransactionIndex {
         TransactionIndex {
             path,
@@ -98,10 +99,11 @@ impl TransactionIndex {
         }
     }
 
-    /// Reads the index of the segment that starts at `base_offset`. No file, no entries.
+    /// Opens the index of the segment at `base_offset`. A missing file yields an empty index.
     ///
     /// # Errors
-    /// [`StorageError::Corrupt`]: the caller rebuilds it from the log, after [`Self::reset`].
+    /// On [`StorageError::Corrupt`], the caller calls [`Self::reset`] and rebuilds the index from
+    /// the log.
     pub fn open(
         disk: &dyn Disk,
         path: PathBuf,
@@ -118,10 +120,10 @@ impl TransactionIndex {
         })
     }
 
-    /// Reads the entries alone; none when there is no file.
+    /// Reads the entries without keeping the file open. Returns `None` if there is no file.
     ///
     /// # Errors
-    /// As [`Self::open`].
+    /// See [`Self::open`].
     pub fn read(
         disk: &dyn Disk,
         path: &Path,
@@ -132,19 +134,19 @@ impl TransactionIndex {
             Err(error) if error.is_not_found() => return Ok(None),
             Err(error) => return Err(error),
         };
-        TransactionIndex::understand(&bytes, path, base_offset).map(Some)
+        TransactionIndex::parse_entries(&bytes, path, base_offset).map(Some)
     }
 
-    /// Understands the bytes of such a file, for looking only.
+    /// Parses the content of an index file into a read-only index.
     ///
     /// # Errors
-    /// As [`Self::open`].
+    /// See [`Self::open`].
     pub fn of_bytes(
         bytes: &[u8],
         path: PathBuf,
         base_offset: Offset,
     ) -> Result<TransactionIndex, StorageError> {
-        let entries = TransactionIndex::understand(bytes, &path, base_offset)?;
+        let entries = TransactionIndex::parse_entries(bytes, &path, base_offset)?;
         Ok(TransactionIndex {
             path,
             file: None,
@@ -152,7 +154,7 @@ impl TransactionIndex {
         })
     }
 
-    fn understand(
+    fn parse_entries(
         bytes: &[u8],
         path: &Path,
         base_offset: Offset,
@@ -168,15 +170,15 @@ impl TransactionIndex {
                 .ok_or_else(|| corrupt("it has an entry of an unknown version"))?;
             let after = entries.last().map_or(Offset(i64::MIN), |e| e.last_offset);
             if entry.last_offset < base_offset || entry.last_offset <= after {
-                return Err(corrupt("its entries do not rise from the segment's start"));
+                return Err(corrupt("its offsets are out of order or below the segment"));
             }
             entries.push(entry);
         }
         Ok(entries)
     }
 
-    /// Takes transactions whose markers lie at or above `offset` out of a file, which need not be
-    /// there, and what is left of an entry at its end that was not written whole.
+    /// Removes the entries whose markers are at or above `offset` from the file at `path`, along
+    /// with a partially written last entry. A missing file is not an error.
     pub fn cut(
         disk: &dyn Disk,
         path: PathBuf,
@@ -197,8 +199,9 @@ impl TransactionIndex {
         TransactionIndex::open(disk, path, base_offset)?.truncate_to(offset)
     }
 
-    /// Reads the entries whose markers lie below `from`, up to the first that cannot be one, and cuts
-    /// the file off behind them: a loss of power may have torn what was added last.
+    /// Opens the index with the entries whose markers are below `from`, stopping at the first
+    /// invalid entry, and truncates the file after them. A power loss may have torn the latest
+    /// appends.
     pub fn open_below(
         disk: &dyn Disk,
         path: PathBuf,
@@ -228,7 +231,7 @@ impl TransactionIndex {
         Ok(index)
     }
 
-    /// Adds a transaction that ended behind all others.
+    /// Appends an entry. Its marker must come after that of every existing entry.
     pub fn append(
         &mut self,
         disk: &dyn Disk,
@@ -239,7 +242,7 @@ impl TransactionIndex {
             .last()
             .is_some_and(|last| last.last_offset >= entry.last_offset)
         {
-            return Err(self.corrupt("an aborted transaction ends before the one in front of it"));
+            return Err(self.corrupt("aborted transactions are not in marker offset order"));
         }
         let file = match &self.file {
             Some(file) => Arc::clone(file),
@@ -251,8 +254,8 @@ impl TransactionIndex {
         Ok(())
     }
 
-    /// The aborted transactions that overlap the offsets `from..upper_bound`, and whether no later
-    /// segment can hold another.
+    /// Adds the aborted transactions that overlap `from..upper_bound` to `found`. Returns `true` if
+    /// later segments cannot contain any more.
     pub fn collect(
         &self,
         from: Offset,
@@ -270,7 +273,7 @@ impl TransactionIndex {
         false
     }
 
-    /// Removes transactions whose marker lies at or above `offset`: the log was cut back to it.
+    /// Removes the entries whose markers are at or above `offset`, after a log truncation.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<(), StorageError> {
         let kept = self.entries.partition_point(|e| e.last_offset < offset);
         if kept == self.entries.len() {
@@ -288,22 +291,22 @@ impl TransactionIndex {
         self.truncate_to(Offset(i64::MIN))
     }
 
-    /// The entries, in order of their markers.
+    /// Returns the entries in marker order.
     pub fn entries(&self) -> &[AbortedTransaction] {
         &self.entries
     }
 
-    /// The file, when there is one: to flush it, or to delete it with its segment.
+    /// Returns the file, if it exists, so that it can be flushed or deleted with its segment.
     pub fn file(&self) -> Option<&Arc<dyn DiskFile>> {
         self.file.as_ref()
     }
 
-    /// Where the file is or will be.
+    /// Returns the path of the file, which may not exist yet.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Bytes in the file.
+    /// Returns the size of the file in bytes.
     pub fn length(&self) -> u64 {
         (self.entries.len() as u64).saturating_mul(ENTRY_SIZE as u64)
     }

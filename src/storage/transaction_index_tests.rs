@@ -25,7 +25,7 @@ fn found(index: &TransactionIndex, from: i64, upper_bound: i64) -> (Vec<i64>, bo
 }
 
 #[test]
-fn an_entry_is_kafkas_34_bytes() {
+fn entry_matches_kafka_format() {
     let entry = aborted(1, 2, 0x0304, -1);
     let bytes = entry.encode();
     let mut expected = [0; 34];
@@ -39,7 +39,7 @@ fn an_entry_is_kafkas_34_bytes() {
 }
 
 #[test]
-fn a_range_is_told_the_transactions_that_overlap_it() {
+fn collect_returns_overlapping_transactions() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("00000000000000000000.txnindex");
     let entries = [
@@ -57,7 +57,7 @@ fn a_range_is_told_the_transactions_that_overlap_it() {
 }
 
 #[test]
-fn the_file_is_made_with_the_first_entry_and_read_again() {
+fn file_is_created_by_the_first_append_and_can_be_reopened() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("00000000000000000000.txnindex");
     let mut written = index(&path, &[]);
@@ -76,7 +76,7 @@ fn the_file_is_made_with_the_first_entry_and_read_again() {
 }
 
 #[test]
-fn an_index_that_is_torn_or_makes_no_sense_is_refused() {
+fn torn_or_invalid_index_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("00000000000000000100.txnindex");
     let entry = aborted(1, 90, 110, 111).encode();

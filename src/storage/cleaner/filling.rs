@@ -1,6 +1,4 @@
-//! Putting the dirty part of a log into the map (Kafka's `Cleaner.buildOffsetMap`).
-//!
-//! Called by a cleaning for each dirty segment in turn.
+//! Builds the offset map from the dirty segments of a log (Kafka's `Cleaner.buildOffsetMap`).
 
 use std::path::Path;
 
@@ -13,28 +11,28 @@ use super::source::{BATCH_BYTES_MAX, Source};
 use super::transactions::Transactions;
 use super::{CleaningError, CleaningStats, OffsetMap, Pace};
 
-/// Buffers for looking into batches, used again from batch to batch.
+/// Reusable buffers for decoding the records of a batch.
 #[derive(Debug, Default)]
 pub(crate) struct Looking {
     pub(crate) scratch: Scratch,
     pub(crate) plain: Vec<u8>,
 }
 
-/// Fills the map.
+/// Adds the keys of dirty segments to an [`OffsetMap`], one segment at a time.
 #[derive(Debug)]
 pub(crate) struct Filling<'a> {
     pub(crate) map: &'a mut OffsetMap,
     pub(crate) first_dirty_offset: Offset,
     pub(crate) transactions: Transactions,
-    /// The last offset the map knows all about.
+    /// The last offset that the map fully covers.
     pub(crate) until: Offset,
     pub(crate) looking: &'a mut Looking,
     pub(crate) stats: &'a mut CleaningStats,
 }
 
 impl Filling<'_> {
-    /// Reads one segment; false when the map is full. It then knows all about the batches before the
-    /// one that did not fit.
+    /// Adds one segment. Returns `false` if the map is full, in which case it covers the batches
+    /// before the one that did not fit.
     pub(crate) fn add_segment(
         &mut self,
         source: &mut Source<'_>,
@@ -89,7 +87,7 @@ impl Filling<'_> {
     }
 }
 
-/// What a control batch marks; none when it is empty.
+/// Returns the type of a control batch's record, or `None` if the batch is empty.
 pub(crate) fn control_type(
     located: &Located,
     bytes: &[u8],
@@ -100,12 +98,12 @@ pub(crate) fn control_type(
     let Looking { scratch, plain } = looking;
     let walk = plain_records(&located.header, bytes, BATCH_BYTES_MAX, scratch, plain);
     let first = walk.map_err(fault)?.next().map_err(fault)?;
-    // What nobody can read ends no transaction, and stays.
+    // An unparsable control record ends no transaction and is retained.
     let unreadable = ControlType::Unknown(-1);
     Ok(first.map(|(record, _)| ControlType::parse(record.key).unwrap_or(unreadable)))
 }
 
-/// What is wrong with the records of a batch, whose checksum is right.
+/// Converts a record decoding error in a batch whose CRC is valid.
 pub(crate) fn faulty(path: &Path, located: &Located, fault: RecordFault) -> CleaningError {
     match fault {
         RecordFault::DecompressedTooLarge { bytes_max } => CleaningError::TooLarge {

@@ -1,15 +1,15 @@
-//! Which neighbouring segments become one (Kafka's `Cleaner.groupSegmentsBySize`).
+//! Groups adjacent segments to be merged into one (Kafka's `Cleaner.groupSegmentsBySize`).
 
 use crate::LogConfig;
 use crate::segment::{SegmentInfo, fits_relative};
 use crate::{offset_index, time_index};
 use milena_wire::model::Offset;
 
-/// Most segments of one group: while they are swapped nothing is appended, and each costs a few
-/// renames. What is left of longer groups grows together in later rounds.
+/// The maximum number of segments per group. Appends wait during a swap, and each segment costs a
+/// few renames. Later rounds merge the rest.
 const SEGMENTS_MAX: usize = 256;
 
-/// How many of the first segments go into one. `end` is the offset behind the last of them.
+/// Returns how many leading segments fit into one. `end` is the offset after the last segment.
 pub(crate) fn first_group(segments: &[SegmentInfo], end: Offset, config: &LogConfig) -> usize {
     let Some(first) = segments.first() else {
         return 0;
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn segments_go_together_while_bytes_indexes_and_offsets_fit() {
+    fn group_is_limited_by_log_size_index_size_and_offset_range() {
         assert_eq!(groups(&[(0, 400, 0), (10, 600, 0), (20, 1, 0)], 30), [2, 1]);
         assert_eq!(
             groups(&[(0, 2000, 0), (10, 0, 0), (20, 999, 0)], 30),
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_swapped_in_a_bounded_time() {
+    fn group_has_at_most_256_segments() {
         let many: Vec<_> = (0..600).map(|n| (n, 1, 0)).collect();
         assert_eq!(groups(&many, 600), [256, 256, 88]);
     }

@@ -1,9 +1,9 @@
-//! Compaction: of each key the latest record stays, as Kafka's `Cleaner` has it.
+//! The building blocks of log compaction, which retains the latest record of each key as Kafka's
+//! `Cleaner` does.
 //!
-//! The parts of a round, without the log they work on: what is known of keys ([`OffsetMap`]), which
-//! records and batches stay, how segments are grouped, and writing what is left of them. A round is
-//! put together in `storage::log` (`Cleaning`) and runs on a cleaner's thread. Invariant: offsets
-//! never change, and nothing that is part of the log is written to.
+//! This module has the [`OffsetMap`], the retention rules, segment grouping and rewriting.
+//! `Cleaning` in `storage::log` combines them into a round that runs on a cleaner thread. Offsets
+//! never change, and live segments are never written.
 
 pub(crate) mod filling;
 pub(crate) mod groups;
@@ -22,20 +22,20 @@ use milena_wire::model::Offset;
 
 use super::StorageError;
 
-/// Told of every byte a cleaning reads or writes: waits for the I/O budget, or ends the cleaning.
+/// Throttles the I/O of a compaction round and can cancel it.
 pub trait Pace {
-    /// So many bytes were moved from or to the disk just now.
+    /// Accounts for `bytes` just read or written, blocking if the I/O budget is exceeded.
     ///
     /// # Errors
-    /// When the cleaning is to stop: its log moves, is deleted or closed.
+    /// Fails if the round must stop because its log is being moved, deleted or closed.
     fn moved(&mut self, bytes: u64) -> Result<(), CleaningStopped>;
 }
 
-/// Somebody wants the log for something else.
+/// The compaction round was cancelled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CleaningStopped;
 
-/// What a cleaning has done so far.
+/// The statistics of a compaction round.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct CleaningStats {
     /// Bytes read to fill the map.
@@ -44,71 +44,71 @@ pub struct CleaningStats {
     pub map_records_read: u64,
     /// Keys in the map.
     pub map_keys: u64,
-    /// Slots of the map that were in use, of 1.
+    /// The fraction of the map's slots in use.
     pub map_utilization: f64,
-    /// Bytes read to be written again.
+    /// Bytes read by the rewrite.
     pub bytes_read: u64,
-    /// Bytes written, indexes left out.
+    /// Bytes written, excluding indexes.
     pub bytes_written: u64,
-    /// Batches read to be written again.
+    /// Batches read by the rewrite.
     pub batches_read: u64,
-    /// Batches that stayed, some of them without records.
+    /// Batches retained, including those reduced to a header.
     pub batches_kept: u64,
-    /// Records read to be written again.
+    /// Records read by the rewrite.
     pub records_read: u64,
-    /// Records that stayed.
+    /// Records retained.
     pub records_kept: u64,
-    /// Records that went because they have no key (`invalidMessagesRead`).
+    /// Records discarded because they have no key (`invalidMessagesRead`).
     pub records_without_key: u64,
-    /// Segments that were replaced, or found as they are to be.
+    /// Segments read by the rewrite, including those that needed no change.
     pub segments_read: u64,
-    /// Segments written for them.
+    /// New segments written.
     pub segments_written: u64,
 }
 
-/// Why a cleaning ended early. Nothing in the log has changed but what was replaced already.
+/// The reason why a round ended early. Replacements that were already installed remain.
 #[derive(Debug, thiserror::Error)]
 pub enum CleaningError {
-    /// [`Pace`] said so.
+    /// [`Pace`] cancelled the round.
     #[error("the cleaning was stopped")]
     Stopped,
-    /// Segments were cut off, deleted or replaced meanwhile: begin another round.
+    /// Segments were truncated, deleted or replaced during the round. Start a new one.
     #[error("the log has changed since the cleaning began")]
     Changed,
-    /// Not one batch fits into the map: it would never come to an end
-    /// (`log.cleaner.dedupe.buffer.size`).
+    /// The keys of a single batch exceed the map, so cleaning cannot progress. Increase
+    /// `log.cleaner.dedupe.buffer.size`.
     #[error("the keys of the batch at offset {offset} do not fit into a map of {keys_max}")]
     MapTooSmall {
         /// The first offset of the batch.
         offset: Offset,
-        /// Keys the map takes.
+        /// The capacity of the map in keys.
         keys_max: u64,
     },
-    /// A batch, or what it decompresses to, is larger than a cleaner takes into memory.
+    /// A batch, or its decompressed form, exceeds the cleaner's memory limit.
     #[error("the batch at byte {position} of {} has {bytes} bytes, more than {bytes_max}", .path.display())]
     TooLarge {
         /// The segment's file.
         path: PathBuf,
-        /// Where the batch begins.
+        /// The position of the batch.
         position: u64,
-        /// Its bytes, as far as known.
+        /// The size of the batch, or a lower bound for it.
         bytes: u64,
-        /// The most there may be.
+        /// The limit in bytes.
         bytes_max: u64,
     },
-    /// A segment has bytes that are no batch, or not the batch that was appended.
+    /// A segment contains a corrupt batch.
     #[error("{} is damaged at byte {position}: {detail}", .path.display())]
     Damaged {
         /// The segment's file.
         path: PathBuf,
-        /// Where the batch begins that is damaged.
+        /// The position of the corrupt batch.
         position: u64,
         /// The first offset that may be affected.
         offset: Offset,
-        /// What is wrong.
+        /// A description of the damage.
         detail: String,
     },
-    /// Files could not be read or written. When there is no space the log goes on as it is.
+    /// A file could not be read or written. A full disk leaves the log usable and unchanged.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }

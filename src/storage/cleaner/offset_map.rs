@@ -1,24 +1,24 @@
-//! The last offset of each key in the part of a log that is dirty, in memory of a fixed size.
+//! A fixed-size map from each key in the dirty range to its latest offset.
 //!
-//! Owned by a cleaner's thread, lent to each cleaning in turn. 24 bytes for a key whatever its length:
-//! a hash of 128 bits, which nobody can aim at without the seed, stands for it (Kafka's
-//! `SkimpyOffsetMap`, with MD5). Invariant: the memory never grows, and what a small log does not
-//! need of it is not touched.
+//! Each cleaner thread owns one and reuses it across rounds. An entry takes 24 bytes, because the
+//! key is replaced by a 128-bit hash (Kafka's `SkimpyOffsetMap` uses MD5). The hash is seeded, so
+//! collisions cannot be crafted. The map never grows, and a small log touches only the part it
+//! needs.
 
 use std::hash::{DefaultHasher, Hasher};
 
 use milena_wire::model::Offset;
 
-/// Bytes of one slot: the hash, and the offset plus one; zero is an empty slot.
+/// The size of a slot: the hash and the offset plus one. Zero marks an empty slot.
 const SLOT_BYTES: usize = 24;
 
 type Slot = [u64; 3];
 
-/// Keys and their last offsets.
+/// The latest offset of each key, as collected by a compaction round.
 pub struct OffsetMap {
     slots: Vec<Slot>,
     load_factor: f64,
-    /// How many of the slots this cleaning uses.
+    /// The number of slots used by the current round.
     used_slots: usize,
     keys: usize,
     keys_max: usize,
@@ -34,18 +34,16 @@ impl std::fmt::Debug for OffsetMap {
     }
 }
 
-/// What became of a key.
+/// The result of inserting a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Put {
-    /// It is in the map.
     Done,
-    /// There is no room for another key.
     Full,
 }
 
 impl OffsetMap {
-    /// A map of so many bytes (`log.cleaner.dedupe.buffer.size`, the share of one thread), filled up
-    /// to `load_factor` (`log.cleaner.io.buffer.load.factor`). The seed is random.
+    /// Creates a map of `bytes` bytes (one thread's share of `log.cleaner.dedupe.buffer.size`) that
+    /// fills up to `load_factor` (`log.cleaner.io.buffer.load.factor`). `seed` must be random.
     pub fn new(bytes: usize, load_factor: f64, seed: [u8; 16]) -> OffsetMap {
         let hashers = [0u8, 1].map(|prefix| {
             let mut hasher = DefaultHasher::new();
@@ -54,7 +52,7 @@ impl OffsetMap {
             hasher
         });
         let mut map = OffsetMap {
-            // Zeroes come from the system untouched, so memory that is not needed is not taken.
+            // Zeroed pages are mapped lazily, so unused slots take no physical memory.
             slots: vec![[0; 3]; (bytes / SLOT_BYTES).max(2)],
             load_factor: load_factor.clamp(0.01, 0.99),
             used_slots: 0,
@@ -66,21 +64,21 @@ impl OffsetMap {
         map
     }
 
-    /// Forgets all keys. At most so many are to come: fewer slots are used for few.
+    /// Clears the map and sizes its used part for at most `keys_expected` keys.
     pub(crate) fn begin(&mut self, keys_expected: u64) {
-        // Where no key was put the slots are empty, and may not even be in memory yet.
+        // Do not touch the slots of an empty map, which may not be mapped yet.
         if self.keys > 0 {
             self.slots[..self.used_slots].fill([0; 3]);
         }
         let wanted = (keys_expected as f64 / self.load_factor).ceil() as usize;
         self.used_slots = wanted.saturating_add(1).clamp(2, self.slots.len());
-        // One stays empty, so that every search ends.
+        // Keep one slot empty, so that every probe terminates.
         let loaded = (self.used_slots as f64 * self.load_factor) as usize;
         self.keys_max = loaded.clamp(1, self.used_slots - 1);
         self.keys = 0;
     }
 
-    /// Notes that a key has a record at this offset, which is above those noted before.
+    /// Sets the latest offset of a key. Offsets must be inserted in ascending order.
     pub(crate) fn put(&mut self, key: &[u8], offset: Offset) -> Put {
         let (at, hash) = self.find(key);
         let Some(slot) = self.slots.get_mut(at) else {
@@ -96,14 +94,14 @@ impl OffsetMap {
         Put::Done
     }
 
-    /// The last offset that was noted for a key.
+    /// Returns the latest offset of a key.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Offset> {
         let (at, _) = self.find(key);
         let noted = self.slots.get(at)?[2].checked_sub(1)?;
         Some(Offset(noted.cast_signed()))
     }
 
-    /// The slot that has a key, or the empty one where it belongs.
+    /// Returns the key's hash and the index of its slot, or of the empty slot where it belongs.
     fn find(&self, key: &[u8]) -> (usize, [u64; 2]) {
         let [first, second] = &self.hashers;
         let hash = [first, second].map(|hasher| {
@@ -123,17 +121,17 @@ impl OffsetMap {
         (found, hash)
     }
 
-    /// How many keys are in it.
+    /// Returns the number of keys in the map.
     pub fn keys(&self) -> usize {
         self.keys
     }
 
-    /// How many keys the whole of it takes.
+    /// Returns the capacity of the whole map in keys.
     pub fn keys_max(&self) -> usize {
         ((self.slots.len() as f64 * self.load_factor) as usize).clamp(1, self.slots.len() - 1)
     }
 
-    /// Keys of all slots there are, of 1 (`max-buffer-utilization-percent`).
+    /// Returns the fraction of all slots in use (`max-buffer-utilization-percent`).
     pub fn utilization(&self) -> f64 {
         self.keys as f64 / self.slots.len() as f64
     }
@@ -148,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn of_each_key_the_last_offset_is_known() {
+    fn get_returns_the_latest_offset_of_each_key() {
         let mut map = OffsetMap::new(24 * 1000, 0.9, [7; 16]);
         map.begin(600);
         for offset in 0..1800 {
@@ -166,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_map_takes_known_keys_only_and_still_answers() {
+    fn full_map_updates_existing_keys_and_rejects_new_ones() {
         for load_factor in [0.5, 0.9, 1.0] {
             let mut map = OffsetMap::new(24 * 100, load_factor, [1; 16]);
             let all = (0..200).filter(|n| map.put(&key(*n), Offset(*n as i64)) == Put::Done);
@@ -179,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_round_knows_nothing_of_the_last_one() {
+    fn begin_clears_the_map() {
         let mut map = OffsetMap::new(24 * 100, 0.9, [1; 16]);
         for expected in [1000, 3, 1000, 0] {
             map.begin(expected);
@@ -193,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn another_seed_puts_keys_elsewhere() {
+    fn hash_depends_on_the_seed() {
         let place = |seed| OffsetMap::new(24 * 100_000, 0.9, [seed; 16]).find(b"key");
         assert_ne!(place(1), place(2));
         assert_eq!(place(1), place(1));

@@ -1,7 +1,8 @@
-//! Writing what stays of a group of segments (Kafka's `Cleaner.cleanSegments`).
+//! Rewrites a group of segments into one that holds only the retained records (Kafka's
+//! `Cleaner.cleanSegments`).
 //!
-//! Called by a cleaning for each group, segment by segment. Invariant: batches of which everything
-//! stays are written as they are; a single segment of which everything stays is not written at all.
+//! A fully retained batch is copied unchanged. A group of one fully retained segment is not
+//! rewritten.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,7 +24,7 @@ use super::transactions::{Marker, Transactions};
 use super::verdict::{BatchVerdict, RecordVerdict, Rules, delete_horizon};
 use super::{CleaningError, CleaningStats, Pace};
 
-/// Buffers that are used again from batch to batch and from group to group.
+/// Buffers reused across batches and groups.
 #[derive(Debug, Default)]
 pub(crate) struct Buffers {
     pub(crate) looking: Looking,
@@ -33,7 +34,7 @@ pub(crate) struct Buffers {
     copied: Vec<u8>,
 }
 
-/// Where the group's segment is made.
+/// The location and settings of the output segment.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Place<'a> {
     pub(crate) disk: &'a Arc<dyn Disk>,
@@ -41,7 +42,7 @@ pub(crate) struct Place<'a> {
     pub(crate) config: &'a LogConfig,
 }
 
-/// One group being written.
+/// The rewrite of one group of segments.
 pub(crate) struct Rewriting<'a> {
     pub(crate) place: Place<'a>,
     pub(crate) rules: Rules<'a>,
@@ -49,25 +50,23 @@ pub(crate) struct Rewriting<'a> {
     pub(crate) buffers: &'a mut Buffers,
     pub(crate) stats: &'a mut CleaningStats,
     base_offset: Offset,
-    /// None as long as all of the only segment stays.
+    /// The output. For a single-segment group it is created only when the first batch changes.
     target: Option<Target>,
-    /// Aborted transactions whose markers stay.
+    /// The aborted transactions whose markers are retained.
     aborted: Vec<AbortedTransaction>,
-    /// That of the batch before.
+    /// The leader epoch of the previous batch.
     leader_epoch: Option<LeaderEpoch>,
 }
 
-/// What is written of a batch.
+/// The part of a batch that is written to the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stays {
-    /// All of it.
     AsItIs,
-    /// Its header.
     Header,
-    /// Its header, only to say where the group ends or a leader epoch begins: without a time, so that no time is
-    /// found here and a producer that was forgotten stays so.
+    /// Only the header, to mark the end of the group or the start of a leader epoch. Its timestamp
+    /// is cleared, so that it matches no timestamp lookup and revives no expired producer.
     Bound,
-    /// Some records, or all of them with this delete horizon from now on.
+    /// The retained records, with a new delete horizon if one is given.
     Records(Option<Timestamp>),
     Nothing,
 }
@@ -77,12 +76,12 @@ struct Reading {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
     info: SegmentInfo,
-    /// Whether the group has no batches behind it.
+    /// Whether this is the last non-empty segment of the group.
     is_last: bool,
 }
 
 impl<'a> Rewriting<'a> {
-    /// Begins a group of so many segments, whose first begins at `base_offset`.
+    /// Starts the rewrite of a group of `segments` segments at `base_offset`.
     pub(crate) fn begin(
         place: Place<'a>,
         rules: Rules<'a>,
@@ -118,9 +117,8 @@ impl<'a> Rewriting<'a> {
         Target::create(disk, directory, self.base_offset, config, out)
     }
 
-    /// Reads the next segment of the group and writes what stays of it. Of the last batch of all the
-    /// header stays in any case: from it a start knows which segments this one takes the place of,
-    /// and sees no hole.
+    /// Rewrites the next segment of the group. The group's last batch is always kept at least as a
+    /// header, so that recovery knows which segments the output replaces and sees no hole.
     pub(crate) fn add_segment(
         &mut self,
         file: &Arc<dyn DiskFile>,
@@ -184,7 +182,7 @@ impl<'a> Rewriting<'a> {
         Ok(())
     }
 
-    /// What the rules say of a batch, and whether an entry of the transaction index goes with it.
+    /// Returns the verdict for a batch, and whether its transaction index entry is dropped.
     fn judge(
         &mut self,
         located: &Located,
@@ -205,7 +203,7 @@ impl<'a> Rewriting<'a> {
         Ok((self.rules.of_control(header, marker), index_changed))
     }
 
-    /// Picks the records that stay.
+    /// Selects the records to retain and decides how to write the batch.
     fn pick(
         &mut self,
         located: &Located,
@@ -243,7 +241,7 @@ impl<'a> Rewriting<'a> {
         })
     }
 
-    /// Picks the records of a batch that is not discarded; says whether tombstones are among them.
+    /// Selects the records to retain and returns whether they include tombstones.
     fn pick_records(
         &mut self,
         located: &Located,
@@ -266,7 +264,8 @@ impl<'a> Rewriting<'a> {
             };
             match verdict {
                 RecordVerdict::Stays => {
-                    // Behind what the map knows all about nobody has found it the latest yet.
+                    // A tombstone beyond the map's range is not yet known to be its key's latest
+                    // record.
                     tombstones |= record.value.is_none()
                         && header.base_offset + i64::from(record.offset_delta)
                             <= self.rules.map_until;
@@ -279,7 +278,7 @@ impl<'a> Rewriting<'a> {
         Ok(tombstones)
     }
 
-    /// Writes what was picked of a batch.
+    /// Writes the retained part of a batch.
     fn write(
         &mut self,
         located: &Located,
@@ -308,7 +307,7 @@ impl<'a> Rewriting<'a> {
             }
             Stays::Records(horizon) => {
                 let Buffers { looking, kept, .. } = &mut *self.buffers;
-                // What a batch decompressed to is still there.
+                // The decode buffer still holds the decompressed records.
                 let plain: &[u8] = match located.header.codec() {
                     Ok(milena_wire::record::Codec::None) => bytes
                         .get(milena_wire::record::HEADER_SIZE..)
@@ -322,7 +321,7 @@ impl<'a> Rewriting<'a> {
         target.added(header, pace)
     }
 
-    /// Writes the batches before `end`, which all stay as they are.
+    /// Copies the fully retained batches before position `end` to a newly created output.
     fn copy_before(
         &mut self,
         target: &mut Target,
@@ -343,7 +342,7 @@ impl<'a> Rewriting<'a> {
         Ok(())
     }
 
-    /// Ends the group; none when everything stays as it is.
+    /// Finishes the output. Returns `None` if the group needs no change.
     pub(crate) fn finish(
         mut self,
         modified: Option<Timestamp>,
@@ -370,7 +369,7 @@ fn not_built(path: &Path, located: &Located, error: BuildError) -> CleaningError
         },
         BuildError::Compression { .. } => {
             let source = io::Error::other(error);
-            StorageError::from_io("write again", path, source).into()
+            StorageError::from_io("rewrite", path, source).into()
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Reading the batches of a segment one after the other, checked, at the pace a cleaner is given.
+//! A throttled, validating batch reader for compaction.
 //!
-//! Owned by a cleaning, which lends its buffer from segment to segment. Invariant: what is handed out
-//! is whole, has the right checksum and lies behind what was handed out before; memory is bounded.
+//! Every batch returned is complete, has a valid CRC and follows the previous one in offset order.
+//! The caller's buffer is reused across segments, and its size is bounded.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,19 +15,19 @@ use milena_wire::record::{BatchHeader, HEADER_SIZE, verify_crc};
 
 use super::{CleaningError, Pace};
 
-/// Bytes of one read.
+/// The size of one read.
 const CHUNK_BYTES: usize = 1 << 20;
-/// The largest batch that is taken into memory; `segment.bytes` bounds what was ever appended.
+/// The largest batch loaded into memory. Appends are separately bounded by `segment.bytes`.
 pub(crate) const BATCH_BYTES_MAX: usize = 1 << 29;
 
-/// One segment being read.
+/// Reads the batches of one segment in order.
 #[derive(Debug)]
 pub(crate) struct Source<'a> {
     file: Arc<dyn DiskFile>,
     base_offset: Offset,
     expected: Offset,
     end: u64,
-    /// Bytes of the file from `buffer_position` on, as far as they were read.
+    /// The file's content from `buffer_position`, valid up to `filled`.
     buffer: &'a mut Vec<u8>,
     buffer_position: u64,
     filled: usize,
@@ -58,12 +58,12 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Where the next batch begins.
+    /// Returns the position of the next batch.
     fn position(&self) -> u64 {
         self.buffer_position + self.used as u64
     }
 
-    /// The next batch; none at the end.
+    /// Returns the next batch, or `None` at the end of the segment.
     pub(crate) fn next(
         &mut self,
         pace: &mut dyn Pace,
@@ -102,15 +102,15 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    /// Has at least `wanted` unused bytes in the buffer.
+    /// Buffers at least `wanted` unread bytes.
     fn fill(&mut self, wanted: usize, pace: &mut dyn Pace) -> Result<(), CleaningError> {
         let unused = self.filled - self.used;
         if unused >= wanted {
             return Ok(());
         }
-        // Only what the file has may decide an allocation.
+        // Check against the file size first, so that a corrupt length cannot force an allocation.
         if self.end - self.position() < wanted as u64 {
-            return Err(self.damaged("the last batch is not whole".to_owned()));
+            return Err(self.damaged("the last batch is incomplete".to_owned()));
         }
         self.buffer_position = self.position();
         self.buffer.copy_within(self.used..self.filled, 0);
@@ -134,7 +134,7 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    /// The next batch cannot be what was appended.
+    /// Returns a corruption error for the next batch.
     fn damaged(&self, detail: String) -> CleaningError {
         damaged(&*self.file, self.position(), self.expected, detail)
     }
@@ -148,7 +148,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// The file, for messages.
+    /// Returns the segment's path, for error messages.
     pub(crate) fn path(&self) -> PathBuf {
         self.file.path().to_owned()
     }

@@ -1,8 +1,7 @@
-//! Writing a compacted segment, under names that are not part of the log yet.
+//! Writes a compacted segment as `.cleaned` files, which become a `storage::log::Replacement`.
 //!
-//! Made for a group of segments, finished into a `storage::log::Replacement`. Invariant: when it is
-//! finished everything of it is on the device, the names included; dropped before, nothing of it
-//! stays.
+//! A finished segment is durable, including its directory entries. Dropping it before the swap
+//! deletes its files.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -24,13 +23,13 @@ use milena_wire::record::BatchHeader;
 
 use super::{CleaningError, Pace};
 
-/// Bytes that are gathered before they are written.
+/// The number of bytes buffered before a write.
 const OUT_BYTES: usize = 1 << 20;
 /// Positions in a segment are 31 bits in Kafka's indexes.
 const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
 
-/// The files of a segment in the making. In this order they become `.swap`: the log last, so that
-/// where it is one the others are, too; and the other way round they get their names.
+/// The files of a new segment, in the order in which they are renamed to `.swap`. The log file is
+/// last, so its `.swap` name implies the others. Final names are assigned in reverse order.
 pub(crate) const KINDS: [FileKind; 4] = [
     FileKind::TransactionIndex,
     FileKind::TimeIndex,
@@ -38,7 +37,7 @@ pub(crate) const KINDS: [FileKind; 4] = [
     FileKind::Log,
 ];
 
-/// The names of a segment in the making, which go when this is dropped.
+/// A guard that deletes a new segment's `.cleaned` files when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Files {
     disk: Arc<dyn Disk>,
@@ -63,7 +62,7 @@ impl Files {
         self.disk.open(&path, OpenMode::Truncate)
     }
 
-    /// From now on they are not removed: they are under other names.
+    /// Disarms the guard once the files have been renamed.
     pub(crate) fn keep(&mut self) {
         self.kept = true;
     }
@@ -78,7 +77,9 @@ impl Drop for Files {
             let path = self.path(kind, Stage::Cleaned);
             match self.disk.remove_file(&path) {
                 Err(error) if !error.is_not_found() => {
-                    log::warn!("an unfinished segment stays until the next start: {error}");
+                    log::warn!(
+                        "cannot delete an unfinished compacted segment; the next startup removes it: {error}"
+                    );
                 }
                 _ => {}
             }
@@ -86,28 +87,28 @@ impl Drop for Files {
     }
 }
 
-/// A segment being written.
+/// A compacted segment being written.
 pub(crate) struct Target {
     files: Files,
     log: Arc<dyn DiskFile>,
-    /// What is to be written next: whole batches.
+    /// Whole batches waiting to be written.
     pub(crate) out: Vec<u8>,
-    /// Bytes that were written.
+    /// The number of bytes written to the file.
     position: u64,
     indexes: IndexBuilder,
 }
 
-/// A segment that is written and on the device.
+/// A compacted segment that is completely written and flushed.
 #[derive(Debug)]
 pub(crate) struct Finished {
     pub(crate) files: Files,
     pub(crate) info: SegmentInfo,
-    /// The open files, to be read from until they have their names.
+    /// The open files, which serve reads until they have their final names.
     pub(crate) open: Vec<(FileKind, Arc<dyn DiskFile>)>,
 }
 
 impl Target {
-    /// Begins a segment; `out` is a buffer to use.
+    /// Creates the segment's log file, reusing `out` as the write buffer.
     pub(crate) fn create(
         disk: &Arc<dyn Disk>,
         directory: &Path,
@@ -132,7 +133,7 @@ impl Target {
         })
     }
 
-    /// Takes note of a batch that was put at the end of `out`.
+    /// Indexes the batch that was just appended to `out`, and writes the buffer if it is full.
     pub(crate) fn added(
         &mut self,
         header: BatchHeader,
@@ -168,9 +169,9 @@ impl Target {
         Ok(())
     }
 
-    /// Writes what is left, and the indexes; waits for the device. `modified` is when the newest of
-    /// the segments was last written that this one is made from, `aborted` are the transactions
-    /// whose markers are in it. Gives the buffer back.
+    /// Writes the remaining batches and the indexes, flushes everything and returns the buffer.
+    /// `modified` is the latest modification time of the input segments, and `aborted` lists the
+    /// transactions whose markers were retained.
     pub(crate) fn finish(
         mut self,
         aborted: &[AbortedTransaction],
@@ -213,7 +214,7 @@ impl Target {
         if let Some(modified) = modified {
             self.log.set_modified(modified)?;
         }
-        // The names must not be lost where another name of the same segment is there already.
+        // All four directory entries must be durable before any of them is renamed.
         self.files.disk.sync_dir(&self.files.directory)?;
         let finished = Finished {
             files: self.files,

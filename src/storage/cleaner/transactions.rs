@@ -1,7 +1,7 @@
-//! Which transactions a cleaning has met: so that the records of aborted ones go, and a marker stays
-//! as long as records of its transaction do (Kafka's `CleanedTransactionMetadata`).
+//! Tracks transactions during compaction (Kafka's `CleanedTransactionMetadata`).
 //!
-//! Owned by one walk over a log from its beginning, batch by batch.
+//! Records of aborted transactions are discarded, and a marker is retained as long as any record of
+//! its transaction is. Batches must be passed in log order.
 
 use std::collections::{HashMap, HashSet};
 
@@ -9,31 +9,31 @@ use crate::transaction_index::AbortedTransaction;
 use milena_wire::model::{Offset, ProducerId};
 use milena_wire::record::{BatchHeader, ControlType};
 
-/// An aborted transaction the walk is inside of.
+/// An aborted transaction whose marker has not been reached yet.
 #[derive(Debug)]
 struct Ongoing {
     transaction: AbortedTransaction,
     has_batches: bool,
 }
 
-/// See the module.
+/// The transaction state at the current position of a pass over the log.
 #[derive(Debug, Default)]
 pub(crate) struct Transactions {
-    /// Aborted ones, by their first offsets.
+    /// The aborted transactions, sorted by first offset.
     aborted: Vec<AbortedTransaction>,
-    /// How many of those the walk has come to.
+    /// The number of entries of `aborted` that the pass has reached.
     reached: usize,
     ongoing_aborted: HashMap<ProducerId, Ongoing>,
     ongoing_committed: HashSet<ProducerId>,
 }
 
-/// What becomes of a marker.
+/// The decision for a transaction marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Marker {
-    /// It stays; when it ended an aborted transaction, the index has that, too.
+    /// The marker is retained. An abort marker also keeps its transaction index entry.
     Stays(Option<AbortedTransaction>),
-    /// Nothing of its transaction is left: it may go when its time is over. An entry of the index
-    /// that it had goes now, if it had one.
+    /// The transaction has no records left, so the marker can be removed after its delete horizon.
+    /// Its index entry is dropped now.
     MayGo {
         /// Whether the index had an entry.
         was_indexed: bool,
@@ -41,7 +41,7 @@ pub(crate) enum Marker {
 }
 
 impl Transactions {
-    /// A walk over a log with these aborted transactions.
+    /// Starts a pass over a log with these aborted transactions.
     pub(crate) fn new(mut aborted: Vec<AbortedTransaction>) -> Transactions {
         aborted.sort_unstable_by_key(|transaction| transaction.first_offset);
         Transactions {
@@ -64,7 +64,7 @@ impl Transactions {
         }
     }
 
-    /// The walk has come to a batch of records; says whether its transaction was aborted.
+    /// Processes a data batch and returns whether its transaction was aborted.
     pub(crate) fn on_records(&mut self, header: &BatchHeader) -> bool {
         self.reach(header.last_offset());
         if !header.is_transactional() {
@@ -82,7 +82,7 @@ impl Transactions {
         }
     }
 
-    /// The walk has come to a control batch, whose record is of this type; none when it is empty.
+    /// Processes a control batch. `control` is its record's type, or `None` if the batch is empty.
     pub(crate) fn on_control(
         &mut self,
         header: &BatchHeader,
@@ -90,7 +90,7 @@ impl Transactions {
     ) -> Marker {
         self.reach(header.last_offset());
         match control {
-            // It was cleaned before, so all of it may go.
+            // An earlier round already removed the record.
             None => Marker::MayGo { was_indexed: false },
             Some(ControlType::Abort) => match self.ongoing_aborted.remove(&header.producer_id) {
                 Some(ongoing) if ongoing.has_batches => Marker::Stays(Some(ongoing.transaction)),
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_lies_inside_an_aborted_transaction_is_aborted() {
+    fn only_batches_inside_an_aborted_transaction_are_aborted() {
         let mut walk = Transactions::new(vec![aborted(1, 10, 12), aborted(1, 3, 5)]);
         let abort = Some(ControlType::Abort);
         assert!(!walk.on_records(&header(1, 2)));
@@ -147,7 +147,7 @@ mod tests {
         let stays = Marker::Stays(None);
         let commit = Some(ControlType::Commit);
         assert_eq!(walk.on_control(&header(1, 7), commit), stays);
-        // Its records are gone already.
+        // This transaction has no records left.
         let gone = Marker::MayGo { was_indexed: true };
         assert_eq!(walk.on_control(&header(1, 12), abort), gone);
         let gone = Marker::MayGo { was_indexed: false };

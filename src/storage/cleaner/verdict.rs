@@ -1,6 +1,5 @@
-//! Which batches and records stay (Kafka's `Cleaner.cleanInto` and `shouldRetainRecord`).
-//!
-//! Asked by the rewriting of a group for each batch, then for each record. Decides only.
+//! Decides which batches and records compaction retains (Kafka's `Cleaner.cleanInto` and
+//! `shouldRetainRecord`). The rules are pure and do no I/O.
 
 use std::collections::HashMap;
 
@@ -11,15 +10,15 @@ use milena_wire::record::{BatchHeader, RecordView};
 use super::OffsetMap;
 use super::transactions::Marker;
 
-/// What must stay of a producer that is still known, so that it is known after a start, too.
+/// Identifies the batch to retain so that an active producer's state survives a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct LastOfProducer {
     data_offset: Option<Offset>,
     epoch: ProducerEpoch,
 }
 
-/// The producers that were known when the cleaning began. Those that wrote since have their last
-/// batch above what is cleaned.
+/// The producers that were active when the round started. Any that have written since have their
+/// last batch above the cleaned range.
 #[derive(Debug, Default)]
 pub(crate) struct ActiveProducers(HashMap<ProducerId, LastOfProducer>);
 
@@ -35,7 +34,7 @@ impl ActiveProducers {
         ActiveProducers(producers.collect())
     }
 
-    /// Whether a batch has what is known of its producer: the last sequence, or only the epoch.
+    /// Returns whether the batch carries its producer's last sequence or, failing that, its epoch.
     fn ends_with(&self, header: &BatchHeader) -> bool {
         let last = self.0.get(&header.producer_id);
         header.has_producer_id()
@@ -46,13 +45,13 @@ impl ActiveProducers {
     }
 }
 
-/// The rules of one round.
+/// The retention rules of one round.
 #[derive(Debug)]
 pub(crate) struct Rules<'a> {
     pub(crate) map: &'a OffsetMap,
-    /// The last offset the map knows all about.
+    /// The last offset that the map fully covers.
     pub(crate) map_until: Offset,
-    /// Behind the last batch that could be cleaned in this round.
+    /// The first uncleanable offset of this round.
     pub(crate) round_end: Offset,
     pub(crate) now: Timestamp,
     pub(crate) producers: &'a ActiveProducers,
@@ -60,39 +59,41 @@ pub(crate) struct Rules<'a> {
     pub(crate) keeps_for_replicas: bool,
 }
 
-/// What becomes of a batch.
+/// The decision for a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BatchVerdict {
-    /// Its records go, whatever they are.
+    /// Whether all its records are discarded.
     pub(crate) discards_records: bool,
-    /// Without records it stays as a bare header.
+    /// Whether its header is retained even if no record is.
     pub(crate) stays_empty: bool,
-    /// It is a marker that may go once its delete horizon is passed.
+    /// Whether it is a marker that can be removed after its delete horizon.
     pub(crate) is_spent_marker: bool,
 }
 
-/// What becomes of a record.
+/// The decision for a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RecordVerdict {
     Stays,
     Goes,
-    /// It has no key, and so no place in a compacted log.
+    /// The record is discarded because it has no key.
     HasNoKey,
 }
 
-/// When tombstones and spent markers of a batch may go, if that was decided (KIP-534).
+/// Returns the time after which the batch's tombstones or marker can be removed, if set (KIP-534).
 pub(crate) fn delete_horizon(header: &BatchHeader) -> Option<Timestamp> {
     let known = header.attributes.has_delete_horizon();
     known.then_some(header.base_timestamp)
 }
 
 impl Rules<'_> {
-    fn is_passed(&self, header: &BatchHeader) -> bool {
+    /// Returns whether the batch's delete horizon has passed, so that its tombstones can be
+    /// removed.
+    pub(crate) fn horizon_passed(&self, header: &BatchHeader) -> bool {
         !self.keeps_for_replicas
             && delete_horizon(header).is_some_and(|horizon| horizon <= self.now)
     }
 
-    /// Judges a batch of records, whose transaction may have been aborted.
+    /// Returns the verdict for a data batch.
     pub(crate) fn of_records(&self, header: &BatchHeader, aborted: bool) -> BatchVerdict {
         BatchVerdict {
             discards_records: aborted,
@@ -101,22 +102,23 @@ impl Rules<'_> {
         }
     }
 
-    /// Judges a control batch.
+    /// Returns the verdict for a control batch.
     pub(crate) fn of_control(&self, header: &BatchHeader, marker: Marker) -> BatchVerdict {
         let may_go = matches!(marker, Marker::MayGo { .. });
         BatchVerdict {
-            discards_records: may_go && self.is_passed(header),
+            discards_records: may_go && self.horizon_passed(header),
             stays_empty: self.stays_empty(header),
             is_spent_marker: may_go,
         }
     }
 
-    /// The last batch of a round stays, so that the log is known to reach there.
+    /// Keeps the header of the round's last batch, to preserve its end offset, and of each active
+    /// producer's last batch.
     fn stays_empty(&self, header: &BatchHeader) -> bool {
         header.next_offset() == self.round_end || self.producers.ends_with(header)
     }
 
-    /// Judges a record of a batch that is not discarded and no marker.
+    /// Returns the verdict for a record of a data batch that is not discarded as a whole.
     #[inline]
     pub(crate) fn of_record(
         &self,
@@ -131,7 +133,7 @@ impl Rules<'_> {
         let Some(key) = record.key else {
             return RecordVerdict::HasNoKey;
         };
-        // A tombstone whose time is over goes without a look at the map.
+        // An expired tombstone is discarded without a map lookup.
         if record.value.is_none() && horizon_passed {
             return RecordVerdict::Goes;
         }
@@ -139,10 +141,5 @@ impl Rules<'_> {
             Some(latest) if offset < latest => RecordVerdict::Goes,
             _ => RecordVerdict::Stays,
         }
-    }
-
-    /// Whether tombstones of a batch may go.
-    pub(crate) fn horizon_passed(&self, header: &BatchHeader) -> bool {
-        self.is_passed(header)
     }
 }

@@ -1,5 +1,5 @@
-//! A disk that counts the calls made of it, in front of any other: how a test tells that work does
-//! not grow with what is on the disk.
+//! A [`Disk`] wrapper that counts calls. Tests use it to check that the cost of an operation does
+//! not grow with the amount of stored data.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -14,7 +14,7 @@ use crate::StorageError;
 
 type Counts = BTreeMap<&'static str, u64>;
 
-/// See the module. Clones count together.
+/// Counts the calls to another disk by kind. Clones share the counters.
 #[derive(Debug, Clone)]
 pub struct CountingDisk {
     inner: Arc<dyn Disk>,
@@ -22,7 +22,6 @@ pub struct CountingDisk {
 }
 
 impl CountingDisk {
-    /// Counts what is asked of `inner`.
     pub fn new(inner: Arc<dyn Disk>) -> CountingDisk {
         CountingDisk {
             inner,
@@ -30,7 +29,7 @@ impl CountingDisk {
         }
     }
 
-    /// The calls by kind since this was asked last.
+    /// Returns the counts and resets them.
     pub fn take(&self) -> Counts {
         std::mem::take(&mut self.counts.lock().unwrap_or_else(PoisonError::into_inner))
     }

@@ -1,8 +1,8 @@
-//! A disk that fails on demand, in front of any other.
+//! A [`Disk`] wrapper that injects failures.
 //!
-//! Tests say when: after so many bytes there is no space, at the n-th call of a kind the device
-//! fails. Together with [`super::MemoryDisk::lose_power`] and [`super::MemoryDisk::flip_bit`] it
-//! shows every way in which a disk lets a broker down. Clones share their faults.
+//! A test can limit the free space or fail the n-th call of a kind. For power loss and media
+//! corruption, see [`super::MemoryDisk::lose_power`] and [`super::MemoryDisk::flip_bit`]. Clones
+//! share their faults.
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -13,18 +13,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::{DirectoryEntry, Disk, DiskFile, OpenMode, Space};
 use crate::StorageError;
 
-/// What a call does to a disk.
+/// The kind of a disk operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Call {
-    /// Writes bytes into a file.
+    /// A write to a file.
     Write,
-    /// Reads bytes of a file.
+    /// A read from a file.
     Read,
-    /// Waits for the device.
+    /// A flush of a file or directory.
     Sync,
-    /// Cuts a file.
+    /// A file truncation.
     Truncate,
-    /// Opens, makes, renames, lists or removes by name.
+    /// An operation on a path: open, create, rename, list or remove.
     Name,
 }
 
@@ -32,12 +32,12 @@ pub enum Call {
 struct Faults {
     /// Bytes that may still be written.
     space_left: Option<u64>,
-    /// Kind of the calls that are counted, and how many more of them succeed.
+    /// The kind of call to fail, and how many such calls succeed first.
     failing: Option<(Call, u64)>,
     broken: bool,
 }
 
-/// A disk in front of another that fails when told to.
+/// A wrapper around another disk that fails calls on demand.
 #[derive(Clone)]
 pub struct FaultyDisk {
     inner: Arc<dyn Disk>,
@@ -53,12 +53,12 @@ impl fmt::Debug for FaultyDisk {
 }
 
 fn lock(faults: &Mutex<Faults>) -> MutexGuard<'_, Faults> {
-    // The faults are plain numbers: right whoever panicked.
+    // The state is plain counters, so it stays valid after a panic.
     faults.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Faults {
-    /// Whether a call may go on.
+    /// Counts a call and returns the injected error, if any.
     fn admit(&mut self, call: Call, path: &Path) -> Result<(), StorageError> {
         if let Some((kind, left)) = &mut self.failing
             && *kind == call
@@ -75,7 +75,7 @@ impl Faults {
         Ok(())
     }
 
-    /// How many of some bytes there is space for.
+    /// Consumes space for up to `wanted` bytes and returns how many fit.
     fn take_space(&mut self, wanted: usize) -> usize {
         let Some(left) = &mut self.space_left else {
             return wanted;
@@ -84,10 +84,8 @@ impl Faults {
         *left -= taken as u64;
         taken
     }
-}
 
-impl Faults {
-    /// What was cut off can be written again.
+    /// Makes truncated bytes available again.
     fn give_back_space(&mut self, bytes: u64) {
         if let Some(left) = &mut self.space_left {
             *left = left.saturating_add(bytes);
@@ -96,7 +94,7 @@ impl Faults {
 }
 
 impl FaultyDisk {
-    /// A disk that works until told otherwise.
+    /// Wraps `inner` with no faults enabled.
     pub fn new(inner: Arc<dyn Disk>) -> FaultyDisk {
         FaultyDisk {
             inner,
@@ -104,19 +102,20 @@ impl FaultyDisk {
         }
     }
 
-    /// From now on `bytes` more can be written, then there is no space; none for no limit.
+    /// Limits further writes to `bytes`, after which they fail for lack of space. `None` removes
+    /// the limit.
     pub fn limit_space(&self, bytes: Option<u64>) {
         lock(&self.faults).space_left = bytes;
     }
 
-    /// From now on `calls` more of this kind succeed, then all of them fail.
+    /// Lets `calls` more calls of this kind succeed and fails all later ones with EIO.
     pub fn fail_after(&self, call: Call, calls: u64) {
         let mut faults = lock(&self.faults);
         faults.failing = Some((call, calls));
         faults.broken = false;
     }
 
-    /// No call fails any more.
+    /// Clears all faults, including the space limit.
     pub fn repair(&self) {
         *lock(&self.faults) = Faults::default();
     }

@@ -1,9 +1,9 @@
-//! A disk that lives in memory, and remembers what of it would survive a loss of power.
+//! An in-memory [`Disk`] that tracks which data would survive a power loss.
 //!
-//! Used by tests, and by a broker whose data lives in memory. In tests a file keeps two images: what
-//! readers see, and what was flushed; [`MemoryDisk::lose_power`] goes back to the flushed one. They
-//! share their bytes. A [`MemoryDisk::volatile`] one keeps only the first. Invariant: nobody holds a
-//! lock while bytes are copied to a reader.
+//! Used by tests and by in-memory brokers. Each file has two images that share their bytes: the
+//! visible content and the flushed content. [`MemoryDisk::lose_power`] reverts to the flushed
+//! image. A [`MemoryDisk::volatile`] disk keeps only the visible one. No lock is held while bytes
+//! are copied to a reader.
 
 mod content;
 
@@ -21,17 +21,17 @@ use super::{DirectoryEntry, Disk, DiskFile, OpenMode, Space};
 use crate::StorageError;
 use content::Content;
 
-/// Bytes of one file: as seen, and as flushed.
+/// The visible and the flushed content of a file.
 #[derive(Debug, Default, Clone)]
 struct Images {
     seen: Content,
     flushed: Content,
 }
 
-/// A file's content, shared by its name and its open handles, as an inode is.
+/// A file's content, shared by its directory entry and its open handles.
 type Inode = Arc<Mutex<Images>>;
 
-/// A name: of a file, or of a directory.
+/// The target of a path.
 #[derive(Debug, Clone)]
 enum Node {
     Directory,
@@ -42,14 +42,14 @@ enum Node {
 struct Names {
     seen: BTreeMap<PathBuf, Node>,
     flushed: BTreeMap<PathBuf, Node>,
-    /// Directories that were renamed, from and to, since the directory they are in was flushed: with
-    /// that what is known to be in them has the new name, too.
+    /// Directory renames (from, to) whose parent has not been flushed yet. Flushing the parent also
+    /// moves the flushed entries inside them to the new path.
     renamed: Vec<(PathBuf, PathBuf)>,
     locks: BTreeMap<PathBuf, std::sync::Weak<MemoryFile>>,
 }
 
 impl Names {
-    /// Everything below a directory, in order of name.
+    /// Returns all descendants of a directory, sorted by path.
     fn below<'a>(&'a self, path: &'a Path) -> impl Iterator<Item = (&'a PathBuf, &'a Node)> {
         self.seen
             .range::<Path, _>((Bound::Excluded(path), Bound::Unbounded))
@@ -57,7 +57,7 @@ impl Names {
     }
 }
 
-/// A file system in memory. Clones share it.
+/// An in-memory file system. Clones share the same files.
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
     names: Arc<Mutex<Names>>,
@@ -73,7 +73,7 @@ impl fmt::Debug for MemoryDisk {
     }
 }
 
-/// A panic of another holder leaves bytes, not broken invariants: go on.
+/// Locks `mutex`, ignoring poisoning: a panic cannot leave the data inconsistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -89,13 +89,13 @@ fn refused(operation: &'static str, path: &Path, kind: io::ErrorKind) -> Storage
 }
 
 impl MemoryDisk {
-    /// An empty disk that knows what of it was flushed.
+    /// Creates an empty disk that tracks flushed data.
     pub fn new() -> MemoryDisk {
         MemoryDisk::default()
     }
 
-    /// An empty disk that forgets everything when it loses its power, and so need not remember what
-    /// was flushed. Nothing on it ever waits.
+    /// Creates an empty disk that does not track flushed data, because a power loss discards
+    /// everything. Its operations never block.
     pub fn volatile() -> MemoryDisk {
         MemoryDisk {
             volatile: true,
@@ -103,10 +103,11 @@ impl MemoryDisk {
         }
     }
 
-    /// Goes back to what was flushed. For each file `kept` is asked how many of the bytes that were
-    /// appended since its last flush reached the disk all the same (path, count → how many), which
-    /// is how a tail gets torn. Files and names that were never flushed are kept when `kept` keeps
-    /// a byte of them: real file systems write them back in any order.
+    /// Simulates a power loss by reverting to the flushed state.
+    ///
+    /// For each file with an unflushed tail, `kept(path, tail_length)` returns how many of those
+    /// bytes survive, which produces torn writes. A file whose directory entry was never flushed
+    /// survives if any of its tail does, because real file systems write back in any order.
     pub fn lose_power(&self, kept: &mut dyn FnMut(&Path, usize) -> usize) {
         let mut names = lock(&self.names);
         let mut survivors = names.flushed.clone();
@@ -134,10 +135,10 @@ impl MemoryDisk {
         names.renamed.clear();
     }
 
-    /// Turns one bit of a file, as a failing medium does.
+    /// Flips one bit of a file to simulate media corruption.
     ///
     /// # Errors
-    /// When there is no such file.
+    /// Fails if the file does not exist.
     pub fn flip_bit(&self, path: &Path, position: usize, bit: u8) -> Result<(), StorageError> {
         let inode = self.inode(path)?;
         let mut images = lock(&inode);
@@ -166,8 +167,8 @@ impl MemoryDisk {
     }
 }
 
-/// Lets a file fall back to its flushed bytes plus a lucky part of the tail appended since; tells
-/// whether anything at all of it is on the disk beyond what was flushed.
+/// Extends the flushed image by the part of the unflushed tail that `kept` selects. Returns whether
+/// any unflushed byte survived.
 fn lose_content(path: &Path, inode: &Inode, kept: &mut dyn FnMut(&Path, usize) -> usize) -> bool {
     let mut images = lock(inode);
     let Images { seen, flushed } = &mut *images;
@@ -408,7 +409,7 @@ impl Disk for MemoryDisk {
     }
 }
 
-/// An open file in memory; its content outlives its name, as with a real one.
+/// An open in-memory file. As on a real file system, it stays usable after it is unlinked.
 #[derive(Debug)]
 struct MemoryFile {
     images: Inode,
@@ -416,12 +417,12 @@ struct MemoryFile {
     path: PathBuf,
 }
 
-/// Positions are bounded by memory; one that is not cannot be meant.
+/// Converts a file position, rejecting one that cannot fit in memory.
 fn position_in_memory(path: &Path, position: u64) -> Result<usize, StorageError> {
     usize::try_from(position)
         .ok()
         .filter(|position| *position <= isize::MAX as usize / 2)
-        .ok_or_else(|| refused("reach a position of", path, io::ErrorKind::InvalidInput))
+        .ok_or_else(|| refused("seek in", path, io::ErrorKind::InvalidInput))
 }
 
 impl DiskFile for MemoryFile {

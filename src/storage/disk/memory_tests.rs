@@ -11,7 +11,7 @@ fn read(disk: &MemoryDisk, path: &str) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn what_was_not_flushed_is_lost_and_a_lucky_prefix_is_kept() {
+fn power_loss_keeps_flushed_data_and_the_selected_prefix_of_the_tail() {
     let disk = MemoryDisk::new();
     disk.create_dir_all(Path::new("/d")).unwrap();
     let file = write(&disk, "/d/a", b"flushed", 0);
@@ -29,7 +29,7 @@ fn what_was_not_flushed_is_lost_and_a_lucky_prefix_is_kept() {
 }
 
 #[test]
-fn a_rename_lasts_when_the_directory_was_flushed() {
+fn rename_is_durable_after_the_directory_is_flushed() {
     let disk = MemoryDisk::new();
     disk.create_dir_all(Path::new("/d")).unwrap();
     write(&disk, "/d/a", b"a", 0).sync_data().unwrap();
@@ -45,7 +45,7 @@ fn a_rename_lasts_when_the_directory_was_flushed() {
 }
 
 #[test]
-fn an_open_file_outlives_its_name() {
+fn open_file_is_readable_after_unlink() {
     let disk = MemoryDisk::new();
     disk.create_dir_all(Path::new("/d")).unwrap();
     let file = write(&disk, "/d/a", b"a", 0);

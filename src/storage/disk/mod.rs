@@ -1,8 +1,8 @@
-//! The only module that opens files: everything in `storage` reads and writes through [`Disk`].
+//! The file system abstraction. All storage code reads and writes through [`Disk`].
 //!
-//! [`SystemDisk`] is the operating system, [`MemoryDisk`] its twin in memory,
-//! [`FaultyDisk`] makes any of them fail. Every error names the file it is about and is already
-//! sorted into the decisions of a caller ([`StorageError`]).
+//! [`SystemDisk`] uses the operating system, [`MemoryDisk`] keeps files in memory, and
+//! [`FaultyDisk`] injects errors into either. Every error is a classified [`StorageError`] that
+//! names its file.
 
 #[cfg(any(test, feature = "test-support"))]
 #[doc(hidden)]
@@ -34,35 +34,35 @@ use milena_wire::model::Timestamp;
 /// How a file is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenMode {
-    /// For reading; it must exist.
+    /// Opens an existing file for reading.
     Read,
-    /// For reading and writing; it must exist.
+    /// Opens an existing file for reading and writing.
     Write,
-    /// For reading and writing; made when it is not there, kept as it is when it is.
+    /// Opens a file for reading and writing, creating it if necessary.
     Create,
-    /// For reading and writing, emptied; made when it is not there.
+    /// Like [`OpenMode::Create`], but also discards existing content.
     Truncate,
 }
 
-/// One name in a directory.
+/// An entry of a directory listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DirectoryEntry {
-    /// The last part of its path. A name that is not UTF-8 comes as something that is neither a
-    /// file nor a directory, with its wrong bytes replaced: none of ours is.
+    /// The file name. Milena creates only UTF-8 names, so any other name is converted lossily and
+    /// reported as neither a file nor a directory.
     pub name: String,
-    /// Whether it is a directory itself. A symbolic link to one is not.
+    /// Whether the entry is a directory. Symbolic links are not followed.
     pub is_directory: bool,
-    /// Whether it is a file. Symbolic links, pipes, sockets and devices are not.
+    /// Whether the entry is a regular file, as opposed to a symbolic link, pipe, socket or device.
     pub is_file: bool,
-    /// Its length in bytes; zero for what is no file.
+    /// The file size in bytes, or zero if the entry is not a regular file.
     pub length: u64,
-    /// When it was last written; none on a disk that keeps no such time.
+    /// The modification time, if the disk records one.
     pub modified: Option<Timestamp>,
 }
 
-/// Directory operations of a file system.
+/// The path-based operations of a file system.
 pub trait Disk: Send + Sync + fmt::Debug {
-    /// Makes a directory and those above it; content with what is there already.
+    /// Creates a directory and any missing parents. Succeeds if it already exists.
     fn create_dir_all(&self, path: &Path) -> Result<(), StorageError>;
 
     /// Lists a directory, sorted by name.
@@ -71,10 +71,10 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Opens a file.
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Arc<dyn DiskFile>, StorageError>;
 
-    /// Whether there is a file or directory of that name.
+    /// Returns whether a file or directory exists at `path`.
     fn exists(&self, path: &Path) -> Result<bool, StorageError>;
 
-    /// What is under a name; none when nothing is.
+    /// Returns the metadata of `path`, or `None` if it does not exist.
     fn look(&self, path: &Path) -> Result<Option<DirectoryEntry>, StorageError> {
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
             return Ok(None);
@@ -88,69 +88,73 @@ pub trait Disk: Send + Sync + fmt::Debug {
         }
     }
 
-    /// Whether what is written to an open file can be found under this name: not when the file, or
-    /// a directory it is in, was deleted or renamed, or its file system unmounted.
+    /// Returns whether `path` still refers to the open file. It does not if the file or a parent
+    /// directory was deleted or renamed, or if the file system was unmounted.
     fn leads_to(&self, path: &Path, _open: &dyn DiskFile) -> Result<bool, StorageError> {
         self.exists(path)
     }
 
-    /// Takes all rights to a file or directory from users who are neither its owner nor in its group. A disk
-    /// without users has nothing to do.
+    /// Removes all permissions for others (`chmod o-rwx`). Does nothing on a disk without
+    /// permissions.
     fn keep_from_others(&self, _path: &Path) -> Result<(), StorageError> {
         Ok(())
     }
 
-    /// Renames a file or directory, replacing a file that has the new name.
+    /// Renames a file or directory, replacing any file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> Result<(), StorageError>;
 
     /// Removes a file.
     fn remove_file(&self, path: &Path) -> Result<(), StorageError>;
 
-    /// Removes a directory and all that is in it.
+    /// Removes a directory recursively.
     fn remove_dir_all(&self, path: &Path) -> Result<(), StorageError>;
 
-    /// Makes the names in a directory last over a loss of power.
+    /// Flushes a directory, so that its entries survive a power loss.
     fn sync_dir(&self, path: &Path) -> Result<(), StorageError>;
 
-    /// Whether [`Self::sync_all`] works here.
+    /// Returns whether [`Self::sync_all`] is supported.
     fn can_sync_all(&self) -> bool {
         false
     }
 
-    /// Makes everything written so far last over a loss of power, names included, on the whole file
-    /// system of a file that was open all the time: what failed to be written meanwhile is told.
+    /// Flushes all data and directory entries of the file system that contains `open`. Write-back
+    /// errors are reported if they occurred while that file was open.
     fn sync_all(&self, open: &dyn DiskFile) -> Result<(), StorageError> {
         let refused = io::ErrorKind::Unsupported.into();
-        Err(StorageError::from_io("flush all of", open.path(), refused))
+        Err(StorageError::from_io(
+            "sync the file system of",
+            open.path(),
+            refused,
+        ))
     }
 
-    /// What changes whenever the machine loses what was written and not flushed; `None` where nobody can
-    /// tell.
+    /// Returns an id that changes whenever the machine may have lost unflushed writes, or `None` if
+    /// there is no such id.
     fn boot_id(&self) -> Option<String> {
         None
     }
 
-    /// Whether its operations may wait for a device. Those of a disk that never waits need no
-    /// thread of their own.
+    /// Returns whether operations can block on a device. A disk that never blocks needs no disk
+    /// threads.
     fn waits(&self) -> bool {
         true
     }
 
-    /// Bytes that an ordinary user may still write, and bytes of the whole file system.
+    /// Returns the free and total space of the file system that contains `path`.
     fn space(&self, path: &Path) -> Result<Space, StorageError>;
 
-    /// Takes the exclusive lock of a file, making it when needed. It is held as long as the
-    /// returned handle lives; `None` when another process holds it.
+    /// Locks a file exclusively, creating it if necessary. The lock is held until the returned
+    /// handle is dropped. Returns `None` if another process holds it.
     fn lock(&self, path: &Path) -> Result<Option<Arc<dyn DiskFile>>, StorageError>;
 
-    /// Reads a small file whole. Refuses one longer than `length_max` bytes as damaged.
+    /// Reads a whole file. A file longer than `length_max` bytes is reported as corrupt.
     fn read_file(&self, path: &Path, length_max: usize) -> Result<Vec<u8>, StorageError> {
         let file = self.open(path, OpenMode::Read)?;
         let length = usize::try_from(file.length()?).unwrap_or(usize::MAX);
         if length > length_max {
             return Err(StorageError::corrupt(
                 path,
-                format!("{length} bytes where at most {length_max} make sense"),
+                format!("its size of {length} bytes exceeds the limit of {length_max}"),
             ));
         }
         let mut bytes = vec![0; length];
@@ -159,8 +163,8 @@ pub trait Disk: Send + Sync + fmt::Debug {
         Ok(bytes)
     }
 
-    /// Replaces a small file so that after a crash it holds the old bytes or the new ones, never
-    /// a mixture: written beside it, flushed, renamed, and the directory flushed.
+    /// Replaces a small file atomically: writes and flushes a temporary file, renames it, and
+    /// flushes the directory. After a crash the file has either its old or its new content.
     fn write_file_atomically(&self, path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
         let mut beside = path.as_os_str().to_owned();
         beside.push(".tmp");
@@ -177,67 +181,67 @@ pub trait Disk: Send + Sync + fmt::Debug {
     }
 }
 
-/// Room on a file system, in bytes.
+/// The capacity of a file system, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Space {
-    /// Bytes that an ordinary user may still write.
+    /// The space available to an unprivileged user.
     pub free: u64,
-    /// Bytes of the whole file system.
+    /// The size of the file system.
     pub total: u64,
 }
 
-/// An open file. All operations say where they work: there is no cursor, so any number of readers
-/// may share one handle with the one writer.
+/// An open file. All I/O is positional, so any number of readers can share a handle with the single
+/// writer.
 pub trait DiskFile: Send + Sync + fmt::Debug {
-    /// Length in bytes.
+    /// Returns the file size in bytes.
     fn length(&self) -> Result<u64, StorageError>;
 
     /// Reads from `position` until the buffer is full or the file ends; returns the bytes read.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> Result<usize, StorageError>;
 
-    /// Reads like [`Self::read_at`], but leaves nothing in the page cache that was not there
-    /// before, and reads nothing ahead: for a pass over data that nobody is going to ask for. The
-    /// handle is the caller's own, for it remembers that.
+    /// Like [`Self::read_at`], but without read-ahead and without adding to the page cache. Meant
+    /// for background scans of cold data. The read-ahead setting sticks to the handle, so the
+    /// handle must not be shared.
     fn read_aside(&self, buffer: &mut [u8], position: u64) -> Result<usize, StorageError> {
         self.read_at(buffer, position)
     }
 
-    /// Writes all slices one after the other from `position`. After an error any part of them may
-    /// have been written.
+    /// Writes the slices consecutively at `position`. After an error, any part of them may have
+    /// been written.
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> Result<(), StorageError>;
 
-    /// Cuts the file to `length` bytes, or lengthens it with zeroes; gives back blocks that were
-    /// allocated beyond it.
+    /// Truncates the file to `length` bytes or extends it with zeroes, and releases any blocks
+    /// preallocated beyond that.
     fn truncate(&self, length: u64) -> Result<(), StorageError>;
 
-    /// Reserves blocks for a range without changing the length. Only a hint: what the file system
-    /// cannot reserve is not an error.
+    /// Preallocates blocks for a range without changing the file size. This is a hint: it is not an
+    /// error if the file system cannot allocate them.
     fn allocate(&self, position: u64, length: u64) -> Result<(), StorageError>;
 
-    /// Returns when everything written so far would survive a loss of power.
+    /// Flushes the file, so that all previous writes survive a power loss.
     fn sync_data(&self) -> Result<(), StorageError>;
 
-    /// Sets when the file was last written, for a file that takes the place of an older one. Only
-    /// where the file system keeps such times.
+    /// Sets the modification time, for a file that replaces an older one. Does nothing if the file
+    /// system does not record times.
     fn set_modified(&self, _modified: Timestamp) -> Result<(), StorageError> {
         Ok(())
     }
 
-    /// Whether reading the range would find it in memory, as far as can be told without reading it.
-    /// A file that cannot tell says yes.
+    /// Estimates whether the range is in the page cache, without reading it. Returns `true` if that
+    /// cannot be determined.
     fn is_cached(&self, _position: u64, _length: usize) -> bool {
         true
     }
 
-    /// The range without a copy, from a file that lives in memory and has it in one piece.
+    /// Returns the range without copying, if the file is in memory and the range is contiguous.
     fn share_at(&self, _position: u64, _length: usize) -> Option<Bytes> {
         None
     }
 
-    /// The descriptor, for sendfile(2); none for a file that lives in memory.
+    /// Returns the file descriptor for sendfile(2), or `None` for an in-memory file.
     fn descriptor(&self) -> Option<BorrowedFd<'_>>;
 
-    /// Fills the whole buffer from `position`; a file that ends before is damaged.
+    /// Fills `buffer` from `position`. A file that is too short is reported as corrupt.
     fn read_exact_at(&self, buffer: &mut [u8], position: u64) -> Result<(), StorageError> {
         let read = self.read_at(buffer, position)?;
         if read == buffer.len() {
@@ -249,6 +253,6 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         ))
     }
 
-    /// The name under which it was opened, for messages: it may have been renamed since.
+    /// Returns the path at the time of opening, for messages. The file may have been renamed since.
     fn path(&self) -> &Path;
 }

@@ -1,9 +1,9 @@
-//! Several devices behind one disk, as a machine has them, each of which can be made to hang; the
-//! machine can be switched off between any two calls.
+//! A [`Disk`] that routes paths to several mounted devices, for tests of brokers with multiple log
+//! directories.
 //!
-//! For tests of brokers with several log directories: put a [`super::FaultyDisk`] or a
-//! [`super::MemoryDisk`] under each path. Clones share their devices. Invariant: a path belongs to
-//! the device with the longest matching prefix, and nothing is renamed from one to another.
+//! Mount a [`super::FaultyDisk`] or [`super::MemoryDisk`] at each path. A test can make one device
+//! hang, or stop all of them between any two calls. A path belongs to the device with the longest
+//! matching prefix, and renames across devices fail.
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -14,7 +14,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use super::{DirectoryEntry, Disk, DiskFile, OpenMode, Space};
 use crate::StorageError;
 
-/// Whether a device hangs, and who waits for it.
+/// Blocks callers while a device hangs.
 #[derive(Debug, Default)]
 struct Gate {
     shut: Mutex<bool>,
@@ -23,7 +23,7 @@ struct Gate {
 
 impl Gate {
     fn shut(&self) -> MutexGuard<'_, bool> {
-        // A plain flag: right whoever panicked.
+        // A flag stays valid after a panic.
         self.shut.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -38,7 +38,7 @@ impl Gate {
     }
 }
 
-/// How many calls the machine still makes; none for no limit.
+/// The number of calls left until the disk stops, or `None` for no limit.
 #[derive(Debug, Default)]
 struct Power {
     left: Mutex<Option<u64>>,
@@ -46,7 +46,7 @@ struct Power {
 
 impl Power {
     fn left(&self) -> MutexGuard<'_, Option<u64>> {
-        // A plain number: right whoever panicked.
+        // A counter stays valid after a panic.
         self.left.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -72,7 +72,7 @@ struct Device {
     gate: Arc<Gate>,
 }
 
-/// See the module.
+/// Several disks mounted under one path hierarchy. Clones share the devices.
 #[derive(Clone)]
 pub struct MountedDisk {
     devices: Vec<Device>,
@@ -87,7 +87,7 @@ impl fmt::Debug for MountedDisk {
 }
 
 impl MountedDisk {
-    /// These devices, each at its path.
+    /// Mounts each disk at its path.
     pub fn new(devices: Vec<(&str, Arc<dyn Disk>)>) -> MountedDisk {
         let mut devices: Vec<Device> = devices
             .into_iter()
@@ -104,25 +104,25 @@ impl MountedDisk {
         }
     }
 
-    /// After so many more calls nothing works any more, until told otherwise: as for a process that
-    /// was killed, or a machine without power when the devices are told so as well.
+    /// Fails every call after `calls` more, which simulates a killed process. To simulate a power
+    /// loss, also drop the devices' unflushed data. `None` removes the limit.
     pub fn stop_after(&self, calls: Option<u64>) {
         *self.power.left() = calls;
     }
 
-    /// Whether nothing works any more.
+    /// Returns whether the limit set by [`Self::stop_after`] has been reached.
     pub fn is_off(&self) -> bool {
         *self.power.left() == Some(0)
     }
 
-    /// From now on every call for the device at this path waits until [`Self::go_on`].
+    /// Blocks every call to the device mounted at `at` until [`Self::go_on`] is called.
     pub fn hang(&self, at: &str) {
         for device in self.devices.iter().filter(|d| d.at == Path::new(at)) {
             *device.gate.shut() = true;
         }
     }
 
-    /// The device at this path works again.
+    /// Unblocks the device mounted at `at`.
     pub fn go_on(&self, at: &str) {
         for device in self.devices.iter().filter(|d| d.at == Path::new(at)) {
             *device.gate.shut() = false;

@@ -1,7 +1,7 @@
-//! The operating system's files.
+//! The [`Disk`] implementation for the operating system's file system.
 //!
-//! Buffered and positioned: pwritev(2) and pread(2), fallocate(2) that keeps the length,
-//! fdatasync(2). No memory maps: a bad sector is an error, not a signal.
+//! It uses buffered positional I/O: pwritev(2), pread(2), fallocate(2) with `KEEP_SIZE`, and
+//! fdatasync(2). Files are not memory-mapped, so a bad sector causes an error instead of a signal.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice, IoSliceMut};
@@ -22,10 +22,10 @@ use super::{DirectoryEntry, Disk, DiskFile, OpenMode, Space};
 use crate::StorageError;
 use milena_wire::model::Timestamp;
 
-/// Between two bytes looked at to tell whether a range is in memory.
+/// The distance between two bytes probed to estimate whether a range is in the page cache.
 const CACHE_PROBE_STEP: usize = 128 << 10;
 
-/// The file system of this machine.
+/// The local file system.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemDisk;
 
@@ -87,7 +87,7 @@ impl SystemDisk {
         };
         match entry.metadata() {
             Ok(metadata) => Ok(Some(described(name, &metadata))),
-            // Removed between the listing and the question: a deletion that was under way.
+            // The entry was deleted between readdir and stat.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
@@ -118,7 +118,7 @@ impl Disk for SystemDisk {
     }
 
     fn exists(&self, path: &Path) -> Result<bool, StorageError> {
-        sorted("look at", path, path.try_exists())
+        sorted("stat", path, path.try_exists())
     }
 
     fn look(&self, path: &Path) -> Result<Option<DirectoryEntry>, StorageError> {
@@ -126,21 +126,21 @@ impl Disk for SystemDisk {
         match fs::symlink_metadata(path) {
             Ok(metadata) => Ok(name.map(|name| described(name.to_owned(), &metadata))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => sorted("look at", path, Err(error)),
+            Err(error) => sorted("stat", path, Err(error)),
         }
     }
 
     fn leads_to(&self, path: &Path, open: &dyn DiskFile) -> Result<bool, StorageError> {
         let named = match stat(path) {
             Err(Errno::NOENT | Errno::NOTDIR) => return Ok(false),
-            named => sorted("look at", path, named.map_err(Into::into))?,
+            named => sorted("stat", path, named.map_err(Into::into))?,
         };
         let Some(descriptor) = open.descriptor() else {
             return Ok(true);
         };
-        let written = sorted("look at", path, fstat(descriptor).map_err(Into::into))?;
-        // Some network file systems give a file another number now and then, but not one that was
-        // deleted its name back: that is a copy which somebody has put there.
+        let written = sorted("stat", path, fstat(descriptor).map_err(Into::into))?;
+        // Some network file systems change inode numbers, so a mismatch alone proves nothing. If
+        // the open file also has no links left, the file at `path` is a replacement.
         Ok(
             (named.st_dev, named.st_ino) == (written.st_dev, written.st_ino)
                 || written.st_nlink > 0,
@@ -149,7 +149,7 @@ impl Disk for SystemDisk {
 
     fn keep_from_others(&self, path: &Path) -> Result<(), StorageError> {
         const OTHERS: u32 = 0o007;
-        let mode = sorted("look at", path, fs::metadata(path))?
+        let mode = sorted("stat", path, fs::metadata(path))?
             .permissions()
             .mode();
         if mode & OTHERS == 0 {
@@ -176,13 +176,13 @@ impl Disk for SystemDisk {
         sorted("flush", path, directory.sync_all())
     }
 
-    /// Linux's; elsewhere there is none.
+    /// Returns Linux's boot id. Other systems have none.
     fn boot_id(&self) -> Option<String> {
         let line = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
         Some(line.trim_end().to_owned())
     }
 
-    /// Since Linux 5.8 syncfs(2) tells of what could not be written.
+    /// syncfs(2) reports write-back errors only since Linux 5.8.
     fn can_sync_all(&self) -> bool {
         let uname = rustix::system::uname();
         let release = uname.release().to_string_lossy();
@@ -198,11 +198,19 @@ impl Disk for SystemDisk {
             Some(descriptor) => syncfs(descriptor),
             None => Err(Errno::BADF),
         };
-        sorted("flush all of", open.path(), flushed.map_err(Into::into))
+        sorted(
+            "sync the file system of",
+            open.path(),
+            flushed.map_err(Into::into),
+        )
     }
 
     fn space(&self, path: &Path) -> Result<Space, StorageError> {
-        let answer = sorted("ask the space of", path, statvfs(path).map_err(Into::into))?;
+        let answer = sorted(
+            "get the free space of",
+            path,
+            statvfs(path).map_err(Into::into),
+        )?;
         Ok(Space {
             free: answer.f_bavail.saturating_mul(answer.f_frsize),
             total: answer.f_blocks.saturating_mul(answer.f_frsize),
@@ -211,8 +219,8 @@ impl Disk for SystemDisk {
 
     fn lock(&self, path: &Path) -> Result<Option<Arc<dyn DiskFile>>, StorageError> {
         let file = sorted("open", path, open(path, OpenMode::Create))?;
-        // Brokers of ours exclude each other with the first, also within one process; Apache Kafka
-        // takes the second.
+        // flock excludes other Milena brokers, even in the same process. The fcntl lock excludes
+        // Apache Kafka.
         let lock = FlockOperation::NonBlockingLockExclusive;
         match flock(&file, lock).and_then(|()| fcntl_lock(&file, lock)) {
             Ok(()) => Ok(Some(Arc::new(SystemFile {
@@ -225,14 +233,14 @@ impl Disk for SystemDisk {
     }
 }
 
-/// A file of the operating system; closed with its last handle.
+/// An operating system file, closed when its last handle is dropped.
 #[derive(Debug)]
 struct SystemFile {
     file: File,
     path: PathBuf,
 }
 
-/// Bytes that are looked at to tell whether a range is in memory.
+/// Returns the positions to probe to estimate whether a range is in the page cache.
 fn probes(position: u64, length: usize) -> impl Iterator<Item = u64> {
     let end = position.saturating_add(length as u64);
     (position..end)
@@ -245,7 +253,7 @@ impl SystemFile {
         sorted(operation, &self.path, result)
     }
 
-    /// Whether a byte is in memory. A file system that cannot say is taken to have it.
+    /// Returns whether a byte is in the page cache. Assumes so if `RWF_NOWAIT` is unsupported.
     fn has_cached(&self, position: u64) -> bool {
         let mut byte = [0u8];
         let buffers = &mut [IoSliceMut::new(&mut byte)];
@@ -255,7 +263,7 @@ impl SystemFile {
         )
     }
 
-    /// What a first vectored write left over: rare, so it may cost a call per slice.
+    /// Completes a short vectored write. This is rare, so one call per slice is acceptable.
     fn write_rest(
         &self,
         slices: &[IoSlice<'_>],
@@ -276,7 +284,7 @@ impl SystemFile {
 
 impl DiskFile for SystemFile {
     fn length(&self) -> Result<u64, StorageError> {
-        self.sorted("measure", self.file.metadata())
+        self.sorted("get the size of", self.file.metadata())
             .map(|metadata| metadata.len())
     }
 
@@ -296,13 +304,13 @@ impl DiskFile for SystemFile {
         Ok(filled)
     }
 
-    /// Looks at one byte in every 128 KiB: reads ahead bring in runs of that.
+    /// Probes one byte per 128 KiB, the granularity of read-ahead.
     fn is_cached(&self, position: u64, length: usize) -> bool {
         probes(position, length).all(|at| self.has_cached(at))
     }
 
     fn read_aside(&self, buffer: &mut [u8], position: u64) -> Result<usize, StorageError> {
-        // Only hints: where they do nothing, the page cache holds some more for a while.
+        // These are hints. If they fail, the data only stays in the page cache for longer.
         let _ = fadvise(&self.file, 0, None, Advice::Random);
         let in_use = probes(position, buffer.len()).any(|at| self.has_cached(at));
         let read = self.read_at(buffer, position)?;
@@ -329,13 +337,13 @@ impl DiskFile for SystemFile {
     }
 
     fn truncate(&self, length: u64) -> Result<(), StorageError> {
-        self.sorted("cut", self.file.set_len(length))
+        self.sorted("truncate", self.file.set_len(length))
     }
 
     fn allocate(&self, position: u64, length: u64) -> Result<(), StorageError> {
         match fallocate(&self.file, FallocateFlags::KEEP_SIZE, position, length) {
             Err(Errno::IO) => self.sorted("allocate", Err(Errno::IO.into())),
-            // Not supported, or not that much space: the write itself will say so when it matters.
+            // Unsupported, or out of space. A later write reports the latter if it matters.
             Ok(()) | Err(_) => Ok(()),
         }
     }
@@ -368,7 +376,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_written_in_slices_are_read_back_and_cut() {
+    fn vectored_write_can_be_read_back_and_truncated() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         let file = SystemDisk.open(&path, OpenMode::Create).unwrap();
@@ -385,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_file_is_replaced_whole() {
+    fn write_file_atomically_replaces_the_whole_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("checkpoint");
         SystemDisk.write_file_atomically(&path, b"old").unwrap();
@@ -396,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_file_is_told_apart_from_a_failing_one() {
+    fn missing_file_is_reported_as_not_found() {
         let directory = tempfile::tempdir().unwrap();
         let missing = directory.path().join("missing");
         let error = SystemDisk.open(&missing, OpenMode::Read).unwrap_err();
@@ -405,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_is_held_by_one_at_a_time() {
+    fn lock_is_exclusive_until_dropped() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join(".lock");
         let held = SystemDisk.lock(&path).unwrap();

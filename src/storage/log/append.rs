@@ -1,7 +1,7 @@
-//! Appending: giving a batch its offsets and writing it, once.
+//! Assigns offsets to a batch and appends it to the active segment.
 //!
-//! The hot path of a broker: one vectored write of a 16-byte head and the batch's own bytes, no
-//! copy, nothing allocated per record.
+//! This is the broker's hot path: one vectored write of a rewritten 16-byte prefix and the rest of
+//! the original batch, with no copy and no allocation per record.
 
 use std::io::IoSlice;
 use std::sync::{Arc, Weak};
@@ -18,57 +18,57 @@ use milena_wire::record::{BatchHeader, ValidBatch, batches, verify_crc};
 use super::Log;
 use super::view::RecentBatch;
 
-/// Base offset, length and leader epoch: what a broker writes anew in front of a batch.
+/// The size of the prefix that the broker rewrites: base offset, length and leader epoch.
 pub(super) const HEAD_SIZE: usize = 16;
-/// From this size on blocks are reserved for a segment, as many again as it has: writing into
-/// reserved blocks costs a third less. A segment that stays small takes no more than it has.
+/// The segment size from which blocks are preallocated, doubling each time. Writing to preallocated
+/// blocks costs a third less, and small segments waste no space.
 const RESERVED_FROM: u64 = 1 << 20;
-/// The most that is reserved at once.
+/// The maximum size of one preallocation.
 const RESERVED_STEP_MAX: u64 = 64 << 20;
-/// Index entries that are gathered before they are written.
+/// The number of index entries buffered before they are written.
 const INDEX_ENTRIES_PENDING_MAX: usize = 32;
 
-/// Where a batch is now.
+/// The result of appending a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Appended {
-    /// The offset of its first record.
+    /// The offset of the first record.
     pub first_offset: Offset,
-    /// The offset of its last record.
+    /// The offset of the last record.
     pub last_offset: Offset,
-    /// Its largest timestamp: the time of append on topics that use it.
+    /// The largest timestamp, which is the append time on `LogAppendTime` topics.
     pub timestamp: Timestamp,
-    /// It was in the log already: nothing was written.
+    /// Whether the batch was a duplicate, in which case nothing was written.
     pub duplicate: bool,
-    /// A segment was closed: its flush is due, as Kafka's is.
+    /// Whether a segment was rolled. As in Kafka, the caller should then schedule a flush.
     pub rolled: bool,
-    /// Where the log begins.
+    /// The log start offset.
     pub log_start_offset: Offset,
 }
 
-/// Why a batch was not appended; nothing of it is in the log.
+/// The reason why a batch was rejected. No part of it is in the log.
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
-    /// The files could not take it.
+    /// The write failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The producer's sequence or epoch does not fit.
+    /// The producer's sequence number or epoch is invalid.
     #[error(transparent)]
     Sequence(#[from] SequenceError),
-    /// RECORD_LIST_TOO_LARGE: no segment can hold it.
+    /// The batch exceeds the segment size (RECORD_LIST_TOO_LARGE).
     #[error("a batch of {size} bytes does not fit into a segment of {segment_bytes}")]
     LargerThanSegment {
-        /// Bytes of the batch.
+        /// The size of the batch in bytes.
         size: usize,
         /// `segment.bytes`.
         segment_bytes: u64,
     },
-    /// A leader sent bytes that are no batches, or not those it means.
+    /// The leader sent a corrupt batch.
     #[error("the leader sent a damaged batch: {0}")]
     Damaged(String),
-    /// A leader sent offsets that are in the log already.
+    /// The leader sent offsets below the log end offset.
     #[error("the leader sent offset {sent}, the log ends at {log_end_offset}")]
     OutOfOrder {
-        /// The first offset that came.
+        /// The base offset of the batch.
         sent: Offset,
         /// The offset of the next record to be appended.
         log_end_offset: Offset,
@@ -76,12 +76,12 @@ pub enum AppendError {
 }
 
 impl Log {
-    /// Appends a batch a client sent: gives it offsets and the leader's epoch, unless its producer
-    /// has it in the log already.
+    /// Appends a client's batch, assigning its offsets and leader epoch. A duplicate from an
+    /// idempotent producer is not written again.
     ///
     /// # Errors
-    /// Nothing was appended. After [`StorageError::OutOfSpace`] the next append may succeed, after
-    /// other errors of the storage none does.
+    /// Nothing was appended. After a transient error such as [`StorageError::OutOfSpace`] a retry
+    /// may succeed. Any other storage error poisons the log.
     pub fn append_as_leader(
         &mut self,
         batch: &ValidBatch,
@@ -101,16 +101,16 @@ impl Log {
         }
         let header = BatchHeader {
             base_offset: self.log_end_offset,
-            // A leader epoch that has begun meanwhile has the batch: leader epochs never fall along
-            // a log.
+            // If a newer leader epoch has started meanwhile, use it: epochs must not decrease along
+            // the log.
             partition_leader_epoch: epoch.max(self.latest_epoch),
             ..batch.header
         };
         self.store(&header, &batch.bytes, now)
     }
 
-    /// Whether appending this batch would make files, which may block for long: the directory, or
-    /// the next segment.
+    /// Returns whether appending this batch would create the directory or a new segment, which can
+    /// block for a long time.
     pub fn makes_files(&self, header: &BatchHeader, now: Timestamp) -> bool {
         let placed = BatchHeader {
             base_offset: self.log_end_offset,
@@ -121,11 +121,11 @@ impl Log {
             .is_none_or(|active| active.should_roll(&placed, &self.config, now))
     }
 
-    /// Appends batches a leader sent, with the offsets and epochs it gave them. A partial batch at
-    /// the end is left out. Batches before one that is refused stay appended.
+    /// Appends batches from a leader, keeping their offsets and epochs. A partial batch at the end
+    /// is ignored. If a batch is rejected, the ones before it remain appended.
     ///
     /// # Errors
-    /// As [`Self::append_as_leader`], and when bytes or offsets are not what a leader sends.
+    /// See [`Self::append_as_leader`]. Also fails if a batch is corrupt or out of order.
     pub fn append_as_follower(
         &mut self,
         bytes: &[u8],
@@ -192,14 +192,15 @@ impl Log {
         Ok(Appended { rolled, ..appended })
     }
 
-    /// Has a segment that takes the batch; says whether one was closed for it.
+    /// Creates or rolls the active segment if the batch needs it. Returns whether it rolled.
     pub(super) fn prepare_segment(
         &mut self,
         header: &BatchHeader,
         now: Timestamp,
     ) -> Result<bool, StorageError> {
-        // Segments follow the log's start and each other without a gap, so that recovery finds that start and can see a
-        // hole; only a follower of a compacted log can get an offset too far away for that.
+        // A new segment starts at the log end offset, so that recovery can find the log start and
+        // detect holes. Only a follower of a compacted log can receive an offset too far ahead for
+        // that.
         let base_offset = match fits_relative(self.log_end_offset, header.last_offset()) {
             true => self.log_end_offset.min(header.base_offset),
             false => header.base_offset,
@@ -214,8 +215,8 @@ impl Log {
         }
     }
 
-    /// One write at the end of the active segment. After an error the file is as it was before, or
-    /// the log is poisoned.
+    /// Writes one batch to the active segment. After an error, either the file is unchanged or the
+    /// log is poisoned.
     fn write(&mut self, header: &BatchHeader, bytes: &[u8]) -> Result<(), StorageError> {
         let (log, position) = self.writable_log()?;
         let head = head_of(header);
@@ -224,7 +225,7 @@ impl Log {
             .map_err(|error| self.take_back(&*log, position, error))
     }
 
-    /// The open file of the active segment with blocks for a while, and where to write.
+    /// Returns the active segment's file and the write position, preallocating if necessary.
     pub(super) fn writable_log(&mut self) -> Result<(Arc<dyn DiskFile>, u64), StorageError> {
         let Some(active) = &mut self.active else {
             return Err(StorageError::NotFound {
@@ -266,8 +267,8 @@ impl Log {
         Ok((log, position))
     }
 
-    /// A write failed: without space the file is cut back to its whole batches, and blocks that
-    /// were only reserved are given back, too. Anything else poisons the log.
+    /// Handles a failed write. On a full disk, truncates the file to `size`, which also frees
+    /// preallocated blocks. Any other error poisons the log.
     pub(super) fn take_back(
         &mut self,
         log: &dyn DiskFile,
@@ -284,7 +285,7 @@ impl Log {
         error
     }
 
-    /// Shows a written batch to readers and indexes it.
+    /// Makes a written batch visible to readers and updates the indexes and producer state.
     pub(super) fn publish(
         &mut self,
         header: &BatchHeader,
@@ -330,7 +331,7 @@ impl Log {
             if due.offset {
                 view.tail.pending_offsets.push(OffsetEntry {
                     offset: header.last_offset(),
-                    // Segments are smaller than what 31 bits can say: `segment.bytes` is an int.
+                    // `segment.bytes` is a 32-bit int, so positions fit in 31 bits.
                     position: u32::try_from(position).unwrap_or(u32::MAX),
                 });
             }
@@ -345,16 +346,16 @@ impl Log {
         appended
     }
 
-    /// The batch is in the log, whatever happens to its index entry: without space it stays in
-    /// memory, after a failure the log is poisoned for the next append.
+    /// Writes buffered index entries without failing the append, which has already succeeded. On a
+    /// full disk they stay in memory. After any other error the next append finds the log poisoned.
     fn write_pending_indexes_or_keep(&mut self) {
         if let Err(error) = self.write_pending_indexes() {
-            log::warn!("index entries are not written: {error}");
+            log::warn!("cannot write index entries: {error}");
         }
     }
 }
 
-/// What a broker writes in front of a batch's own bytes.
+/// Encodes the batch prefix that the broker rewrites.
 pub(super) fn head_of(header: &BatchHeader) -> [u8; HEAD_SIZE] {
     let mut head = [0; HEAD_SIZE];
     head[..8].copy_from_slice(&header.base_offset.0.to_be_bytes());
@@ -363,7 +364,7 @@ pub(super) fn head_of(header: &BatchHeader) -> [u8; HEAD_SIZE] {
     head
 }
 
-/// A batch's own bytes behind that.
+/// Returns the bytes of a batch after that prefix.
 pub(super) fn body_of(bytes: &[u8]) -> &[u8] {
     bytes.get(HEAD_SIZE..).unwrap_or_default()
 }

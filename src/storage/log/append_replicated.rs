@@ -1,7 +1,7 @@
-//! Appending what a leader sent: many batches with one write, byte for byte at the leader's offsets.
+//! Appends the batches that a follower fetched, byte for byte and with as few writes as possible.
 //!
-//! Called by the log's actor on a follower. Invariant: bytes that a leader of this log cannot have
-//! sent change nothing, not even by the batches in front of them.
+//! Called by the log actor. The whole input is validated first, so one invalid batch also rejects
+//! the valid ones before it.
 
 use std::io::IoSlice;
 
@@ -12,27 +12,26 @@ use milena_wire::record::{BatchHeader, batches, verify_crc};
 use super::Log;
 use super::append::AppendError;
 
-/// What a follower's log took of the batches its leader sent.
+/// The result of a follower append.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Replicated {
-    /// How many batches.
+    /// The number of batches appended.
     pub batches: u64,
-    /// How many records they say they have.
+    /// The number of records, according to the batch headers.
     pub records: u64,
-    /// How many bytes.
+    /// The number of bytes appended.
     pub bytes: usize,
-    /// A segment was closed: its flush is due, as Kafka's is.
+    /// Whether a segment was rolled. As in Kafka, the caller should then schedule a flush.
     pub rolled: bool,
 }
 
 impl Log {
-    /// Appends the batches a leader sent from this log's end on, as they are. A partial batch at the
-    /// end is left out. When the files took only some of them, the leader is asked again for the
-    /// others.
+    /// Appends fetched batches unchanged. A partial batch at the end is ignored. If a transient
+    /// error stops the append midway, the result covers the batches written, and the follower
+    /// fetches the rest again.
     ///
     /// # Errors
-    /// Nothing was appended: the bytes are damaged, offsets or leader epochs do not follow, or the
-    /// files took nothing.
+    /// Fails if a batch is corrupt, offsets or leader epochs are out of order, or the write fails.
     pub fn append_run_as_follower(
         &mut self,
         bytes: &[u8],
@@ -73,7 +72,7 @@ impl Log {
         Ok(stored)
     }
 
-    /// The headers of all whole batches, if they are what a leader sends next.
+    /// Validates all complete batches as a continuation of this log and returns their headers.
     fn check_replicated(&self, bytes: &[u8]) -> Result<Vec<BatchHeader>, AppendError> {
         let mut headers: Vec<BatchHeader> = Vec::new();
         let (mut end, mut epoch) = (self.log_end_offset, self.latest_epoch);
@@ -87,7 +86,8 @@ impl Log {
             if !is_sound {
                 return Err(AppendError::Damaged(format!("at offset {offset}")));
             }
-            // A leader's log may begin inside of a batch; one that begins there as well gets it whole.
+            // The leader's log may start inside a batch. An empty follower accepts that whole
+            // batch.
             let begins = self.active.is_none() && headers.is_empty() && header.last_offset() >= end;
             if offset < end && !begins {
                 return Err(AppendError::OutOfOrder {
@@ -97,8 +97,8 @@ impl Log {
             }
             let sent = header.partition_leader_epoch;
             if sent < epoch {
-                let what = format!("leader epoch {sent} behind {epoch}, at offset {offset}");
-                return Err(AppendError::Damaged(what));
+                let detail = format!("leader epoch {sent} follows {epoch} at offset {offset}");
+                return Err(AppendError::Damaged(detail));
             }
             (end, epoch) = (header.next_offset(), sent);
             headers.push(header);
@@ -106,14 +106,15 @@ impl Log {
         Ok(headers)
     }
 
-    /// How many of these batches, at least one, go behind each other into the active segment with one
-    /// write.
+    /// Returns how many of the leading batches can share one write to the active segment. The
+    /// result is at least one.
     fn run_length(&self, headers: &[BatchHeader], now: Timestamp) -> usize {
         let mut bytes = 0;
         let goes = |(at, header): &(usize, &BatchHeader)| {
             let behind = (*at, bytes);
             bytes += header.size();
-            // What a marker aborts is found in the state that the batches before it leave.
+            // A marker is written alone, because it needs the producer state of all earlier
+            // batches.
             let is_alone = header.is_control() || headers[0].is_control();
             let rolls = self
                 .active
@@ -124,8 +125,8 @@ impl Log {
         headers.iter().enumerate().take_while(goes).count()
     }
 
-    /// One write at the end of the active segment. After an error the file is as it was before, or
-    /// the log is poisoned.
+    /// Writes a run to the active segment. After an error, either the file is unchanged or the log
+    /// is poisoned.
     fn write_replicated(&mut self, run: &[BatchHeader], bytes: &[u8]) -> Result<(), StorageError> {
         for header in run {
             if header.partition_leader_epoch > self.latest_epoch {
@@ -157,8 +158,8 @@ impl Log {
         written
     }
 
-    /// A leader epoch that was begun here and never got a batch says nothing about this log once
-    /// somebody else leads.
+    /// Removes leader epochs that were started on this replica but have no batches. They are
+    /// meaningless once another replica leads.
     pub(super) fn forget_epochs_without_batches(&mut self) {
         let mut view = self.shared.view();
         if view.epochs.truncate_from_end(self.log_end_offset) {

@@ -1,9 +1,8 @@
-//! Appending several batches with one write.
+//! Appends a run of client batches with one write.
 //!
-//! A producer that keeps requests in flight has several batches at the log at once. Written together
-//! they cost one system call, and the kernel takes their pages in larger pieces, which is most of
-//! what a small batch costs. Invariant: what comes out is what [`Log::append_as_leader`] would have
-//! made of them one after the other.
+//! A pipelining producer delivers several batches at once. Writing them together needs one system
+//! call and lets the kernel allocate pages in larger units, which dominates the cost of small
+//! batches. The result is the same as calling [`Log::append_as_leader`] for each batch.
 
 use std::io::IoSlice;
 
@@ -15,15 +14,14 @@ use milena_wire::record::{BatchHeader, ValidBatch, next_sequence};
 use super::Log;
 use super::append::{AppendError, Appended, HEAD_SIZE, body_of, head_of};
 
-/// Batches in one write; two slices each, and the system takes 1024.
+/// The maximum number of batches per write. Each needs two of the system's 1024 I/O vectors.
 pub const RUN_BATCHES_MAX: usize = 64;
-/// Bytes in one write of more than one batch: beyond it nothing is gained.
+/// The maximum size of a multi-batch write. Larger writes are no faster.
 pub const RUN_BYTES_MAX: usize = 1 << 20;
 
 impl Log {
-    /// Appends the first of these batches, each with the epoch to write, and as many of those behind
-    /// it as go into the same write. Answers one result for each batch that was dealt with; those
-    /// left over are to be given again.
+    /// Appends the first batch and as many following ones as fit into the same write, each with its
+    /// leader epoch. Returns one result per batch handled. The caller resubmits the rest.
     pub fn append_run_as_leader(
         &mut self,
         batches: &[(&ValidBatch, LeaderEpoch)],
@@ -41,7 +39,7 @@ impl Log {
                         .map(|(header, (batch, _))| Ok(self.publish(header, &batch.bytes, now)))
                         .collect();
                 }
-                // One by one as many are written as there is space for.
+                // Fall back to single appends, which write as many batches as there is space for.
                 Err(error) if error.is_passing() => {}
                 Err(error) => return vec![Err(error.into())],
             }
@@ -53,8 +51,8 @@ impl Log {
             .collect()
     }
 
-    /// The headers of the first batches, as they will be stored, as far as all of them go behind
-    /// each other into the active segment and nothing but a write is to be done for them.
+    /// Returns the final headers of the leading batches that fit into the active segment and need
+    /// nothing but a plain write.
     fn run(&self, batches: &[(&ValidBatch, LeaderEpoch)], now: Timestamp) -> Vec<BatchHeader> {
         let mut run: Vec<BatchHeader> = Vec::new();
         let Some(active) = self.active.as_ref().filter(|active| active.size > 0) else {
@@ -86,8 +84,8 @@ impl Log {
         run
     }
 
-    /// Whether the producer of a batch may go on with it once those in `run` are stored. What takes
-    /// more than a look at the sequence is left to be judged alone.
+    /// Returns whether the batch's producer sequence is valid after the batches in `run`. A batch
+    /// that needs more than a sequence check is left for a single append.
     fn follows(&self, run: &[BatchHeader], header: &BatchHeader) -> bool {
         if header.is_control() {
             return false;
@@ -106,7 +104,7 @@ impl Log {
         }
     }
 
-    /// One write of all; after an error the file is as it was before, or the log is poisoned.
+    /// Writes the run. After an error, either the file is unchanged or the log is poisoned.
     fn write_run(
         &mut self,
         run: &[BatchHeader],

@@ -1,8 +1,8 @@
-//! How much of a log is dirty, and how much of that may be cleaned now (Kafka's
-//! `LogCleanerManager` and `LogToClean`).
+//! Computes the dirty and the cleanable range of a compacted log (Kafka's `LogCleanerManager` and
+//! `LogToClean`).
 //!
-//! Asked by a cleaner's thread for every compacted log, beside the writer. Invariant: what may be
-//! cleaned is whole segments, below the active one, the last stable offset and the least age.
+//! Runs on a cleaner thread, concurrently with the writer. The cleanable range consists of whole
+//! closed segments below the last stable offset and older than `min.compaction.lag.ms`.
 
 use crate::StorageError;
 use crate::segment::SegmentInfo;
@@ -12,29 +12,29 @@ use milena_wire::model::{Offset, Timestamp};
 
 use super::{LogConfig, LogReader};
 
-/// What a cleaner needs to know to choose between logs.
+/// The cleanable range of a log, from which the cleaner chooses the log to compact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cleanable {
-    /// Below this offset the log was cleaned; records from here on are put into the map.
+    /// The offset below which the log is clean. Records from here on go into the offset map.
     pub first_dirty_offset: Offset,
-    /// Where the segment begins that must not be cleaned yet, and all behind it.
+    /// The base offset of the first segment that cannot be cleaned yet.
     pub first_uncleanable_offset: Offset,
-    /// Bytes of the segments that were cleaned.
+    /// The size of the clean segments.
     pub clean_bytes: u64,
-    /// Bytes of the segments that can be cleaned now.
+    /// The size of the dirty segments that can be cleaned now.
     pub cleanable_bytes: u64,
-    /// By how much `max.compaction.lag.ms` has passed for the oldest dirty batch, when it has.
+    /// How far the oldest dirty batch is past `max.compaction.lag.ms`, if it is.
     pub overdue_ms: Option<i64>,
-    /// The checkpoint was of no use, and what to write is [`Self::first_dirty_offset`].
+    /// Whether the checkpoint was out of range and should be reset to [`Self::first_dirty_offset`].
     pub checkpoint_reset: bool,
-    /// What the caller allowed: the last stable offset.
+    /// The caller's upper bound, the last stable offset.
     pub(super) upper: Offset,
-    /// Whether the active segment has to be closed to clean what is overdue.
+    /// Whether the active segment holds overdue records and must be rolled.
     pub(super) rolls: bool,
 }
 
 impl Cleanable {
-    /// The part of the bytes that is dirty, of 1 (`min.cleanable.dirty.ratio` compares with this).
+    /// Returns the dirty fraction, which is compared with `min.cleanable.dirty.ratio`.
     pub fn dirty_ratio(&self) -> f64 {
         match self.clean_bytes.saturating_add(self.cleanable_bytes) {
             0 => 0.0,
@@ -42,7 +42,7 @@ impl Cleanable {
         }
     }
 
-    /// Whether the log is to be cleaned: it is dirtier than `ratio`, or dirty for too long.
+    /// Returns whether the log needs cleaning: its dirty ratio exceeds `ratio`, or it is overdue.
     pub fn is_due(&self, ratio: f64) -> bool {
         self.cleanable_bytes > 0 && (self.dirty_ratio() > ratio || self.overdue_ms.is_some())
             || self.rolls
@@ -50,12 +50,15 @@ impl Cleanable {
 }
 
 impl LogReader {
-    /// What is dirty and may be cleaned. `checkpoint` is what `cleaner-offset-checkpoint` says,
-    /// `upper` the lower of high watermark and last stable offset. Reads the first batch of dirty
-    /// segments when there is a greatest age, and is work for a cleaner's thread.
+    /// Computes the cleanable range. `checkpoint` is the log's entry in
+    /// `cleaner-offset-checkpoint`, and `upper` is the lower of the high watermark and the last
+    /// stable offset.
+    ///
+    /// With `max.compaction.lag.ms` set, this reads the first batch of each dirty segment, so call
+    /// it on a cleaner thread.
     ///
     /// # Errors
-    /// When files cannot be read.
+    /// Fails if a file cannot be read.
     pub fn cleanable(
         &self,
         config: &LogConfig,
@@ -118,7 +121,7 @@ impl LogReader {
         })
     }
 
-    /// The first segment with records that are too young to be cleaned.
+    /// Returns the base offset of the first segment with records within `min.compaction.lag.ms`.
     fn first_young(
         &self,
         config: &LogConfig,
@@ -131,7 +134,7 @@ impl LogReader {
         let before = now.0.saturating_sub(config.min_compaction_lag_ms);
         for segment in dirty {
             let largest = match self.max_timestamp_of(segment) {
-                // It was deleted meanwhile.
+                // The segment was deleted concurrently.
                 Err(error) if error.is_not_found() => continue,
                 largest => largest?.timestamp,
             };
@@ -146,7 +149,7 @@ impl LogReader {
         Ok(None)
     }
 
-    /// How long ago the first batch of one of these segments had to be cleaned.
+    /// Returns how far the oldest first batch of these segments is past `max.compaction.lag.ms`.
     fn overdue_ms(
         &self,
         config: &LogConfig,
@@ -160,13 +163,14 @@ impl LogReader {
         let mut earliest: Option<i64> = None;
         for segment in dirty.iter().filter(|segment| segment.size > 0) {
             let log = match self.shared.handle(segment.base_offset, FileKind::Log) {
-                // It was deleted meanwhile.
+                // The segment was deleted concurrently.
                 Err(error) if error.is_not_found() => continue,
                 log => log?,
             };
             let mut scan = HeaderScan::new(log, 0, segment.size);
             let mut first = scan.next()?;
-            // A replica may have copied bare headers, which have no time.
+            // Skip empty batches without a timestamp, which may have been replicated from a
+            // compacted log.
             while first
                 .is_some_and(|it| it.header.records_count == 0 && it.header.max_timestamp.0 <= 0)
             {
@@ -183,7 +187,7 @@ impl LogReader {
     }
 }
 
-/// The segment that has an offset, or the first one.
+/// Returns the index of the segment that contains `offset`, or 0 if it precedes all segments.
 pub(super) fn floor(segments: &[SegmentInfo], offset: Offset) -> usize {
     let above = segments.partition_point(|segment| segment.base_offset <= offset);
     above.saturating_sub(1)

@@ -1,8 +1,8 @@
-//! One round of compaction of one log.
+//! One round of log compaction.
 //!
-//! Made by the log's writer ([`Log::begin_cleaning`]), worked off on a cleaner's thread, and put in
-//! place by the writer again ([`Log::replace_segments`]), group by group. Invariant: until then
-//! nothing that is part of the log is changed; what is cleaned lies below the recovery point.
+//! The writer starts the round with [`Log::begin_cleaning`]. A cleaner thread rewrites one group of
+//! segments at a time, and the writer installs each result with [`Log::replace_segments`]. The
+//! cleaner never modifies live files and only cleans data below the recovery point.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,43 +26,45 @@ use super::cleanable::floor;
 use super::replacing::{Identity, Replacement};
 use super::{Cleanable, Log, LogConfig, LogReader};
 
-/// A round under way. It reads through handles of its own, and any thread may have it.
+/// A compaction round in progress. It has its own file handles and can run on any thread.
 #[derive(Debug)]
 pub struct Cleaning {
     reader: LogReader,
     config: Arc<LogConfig>,
     now: Timestamp,
-    /// All segments below the one that must not be cleaned.
+    /// All segments below the first uncleanable offset.
     segments: Vec<SegmentInfo>,
     first_dirty_offset: Offset,
     first_uncleanable_offset: Offset,
     producers: ActiveProducers,
     keeps_for_replicas: bool,
-    /// What the log was when the round began, to see whether it is that still.
+    /// Detects a truncation or a newer round since this one started.
     identity: Identity,
     clean_until: Offset,
-    /// The walk over the transactions of the log, once the map is filled.
+    /// The transaction tracker for the rewrite, created once the offset map is built.
     transactions: Option<Transactions>,
-    /// The segments that are still to be written again.
+    /// The indexes of the segments that remain to be rewritten.
     left: Range<usize>,
     buffers: Buffers,
     refused: Arc<AtomicBool>,
     stats: CleaningStats,
 }
 
-/// See [`Log::hold_cleaning`].
+/// A guard that pauses compaction until it is dropped. See [`Log::hold_cleaning`].
 #[derive(Debug)]
 pub struct CleaningHold {
     _held: Arc<()>,
 }
 
 impl Log {
-    /// Begins a round; none when there is nothing to clean after all, or it is held. Closes the
-    /// active segment when `max.compaction.lag.ms` demands it, and waits for the device when what
-    /// is to be cleaned is not on it yet: work for a disk thread.
+    /// Starts a compaction round. Returns `None` if there is nothing to clean or cleaning is
+    /// paused.
+    ///
+    /// Rolls the active segment if `max.compaction.lag.ms` requires it and flushes the range to be
+    /// cleaned, so call it on a disk thread.
     ///
     /// # Errors
-    /// When the log is poisoned, or files cannot be made or flushed.
+    /// Fails if the log is poisoned, or if the roll or the flush fails.
     pub fn begin_cleaning(
         &mut self,
         cleanable: &Cleanable,
@@ -93,8 +95,8 @@ impl Log {
         if segments.is_empty() || end <= cleanable.first_dirty_offset {
             return Ok(None);
         }
-        // Above the recovery point a gap is taken for lost batches; and the snapshot of the
-        // producers tells what their batches soon will not.
+        // Flush first. Above the recovery point, recovery would take offset gaps for lost batches.
+        // The producer snapshot must also be durable before the batches it covers are removed.
         if (self.recovery_point < end || self.names_changed) && !self.flush_now()? {
             return Ok(None);
         }
@@ -118,9 +120,8 @@ impl Log {
         }))
     }
 
-    /// Has no round begin as long as the hold lives; what a round under way still writes is not put
-    /// in place. What is copied meanwhile must not change behind the copy (Kafka's
-    /// `abortAndPauseCleaning`).
+    /// Pauses compaction while the returned guard lives and discards the output of a running round,
+    /// so that segments do not change while they are copied (Kafka's `abortAndPauseCleaning`).
     pub fn hold_cleaning(&mut self) -> CleaningHold {
         self.cleanings += 1;
         CleaningHold {
@@ -135,7 +136,7 @@ impl Log {
         }
     }
 
-    /// Whether everything there is is on the device now.
+    /// Flushes the log synchronously. Returns `false` if no flush could be started.
     fn flush_now(&mut self) -> Result<bool, StorageError> {
         let Some(job) = self.flush_job() else {
             self.refuse_if_poisoned()?;
@@ -149,17 +150,20 @@ impl Log {
 }
 
 impl Cleaning {
-    /// Has this round keep what a replica needs that is not in sync. Tombstones and markers stay whatever their age:
-    /// it may have the records that they end. Of the first batch of each leader epoch the header stays: it may have
-    /// records of the epoch before at those offsets, and whoever copies this log must be able to tell it so.
+    /// Makes this round retain the data that an out-of-sync replica needs.
+    ///
+    /// Tombstones and markers are kept regardless of age, because the replica may still have the
+    /// records they apply to. The first batch of each leader epoch is kept at least as a header,
+    /// because the replica may have records of the previous epoch at those offsets, and any copy of
+    /// this log must be able to detect that divergence.
     pub fn keep_for_replicas(&mut self) {
         self.keeps_for_replicas = true;
     }
 
-    /// Reads the dirty part of the log into the map, as much of it as the map takes.
+    /// Builds the offset map from as much of the dirty range as fits into it.
     ///
     /// # Errors
-    /// [`CleaningError`]: the round is over.
+    /// Any error ends the round.
     pub fn fill(&mut self, map: &mut OffsetMap, pace: &mut dyn Pace) -> Result<(), CleaningError> {
         let filled = self.try_fill(map, pace);
         filled.map_err(|error| self.sorted(error))
@@ -216,18 +220,18 @@ impl Cleaning {
         Ok(())
     }
 
-    /// Where the segments before the one at `at` end.
+    /// Returns the end offset of the segments before index `at`.
     fn end_of(&self, at: usize) -> Offset {
         let next = self.segments.get(at);
         next.map_or(self.first_uncleanable_offset, |next| next.base_offset)
     }
 
-    /// Writes what is left of the next group of segments, flushed, for [`Log::replace_segments`].
-    /// None when all are written. Groups that are as they should be are passed over.
+    /// Rewrites and flushes the next group of segments for [`Log::replace_segments`], skipping
+    /// groups that need no change. Returns `None` when the round is complete.
     ///
     /// # Errors
-    /// [`CleaningError`]: the round is over. [`CleaningError::Changed`], too, when a replacement was
-    /// not put in place: then the round cannot be noted as done.
+    /// Any error ends the round. [`CleaningError::Changed`] is also returned if an earlier
+    /// replacement was not installed, in which case the round must not be checkpointed.
     pub fn next_replacement(
         &mut self,
         map: &OffsetMap,
@@ -302,7 +306,8 @@ impl Cleaning {
         }))
     }
 
-    /// What lies between the look and the read is nobody's damage: the log was cut or deleted.
+    /// Reports a missing or corrupt file as `Changed` if the log was truncated or deleted
+    /// meanwhile.
     fn sorted(&self, error: CleaningError) -> CleaningError {
         let may_be_gone = matches!(
             error,
@@ -317,7 +322,7 @@ impl Cleaning {
         error
     }
 
-    /// Whether the segments that are still to be worked on are part of the log.
+    /// Returns whether the remaining segments are still part of the log.
     fn is_all_there(&self) -> bool {
         if self.reader.has_moved() {
             return false;
@@ -330,13 +335,13 @@ impl Cleaning {
         })
     }
 
-    /// What `cleaner-offset-checkpoint` is to say once all replacements are in place. Known when the
-    /// map is filled.
+    /// Returns the offset to write to `cleaner-offset-checkpoint` once all replacements are
+    /// installed. Valid after [`Self::fill`].
     pub fn clean_until(&self) -> Offset {
         self.clean_until
     }
 
-    /// What was done so far.
+    /// Returns the statistics of the round so far.
     pub fn stats(&self) -> &CleaningStats {
         &self.stats
     }
@@ -354,8 +359,8 @@ fn open(
         .open(&shared.directory.join(name), OpenMode::Read)
 }
 
-/// Where the batch begins that reaches an offset; the beginning when that cannot be found: what is
-/// wrong is met there.
+/// Returns the position of the first batch that ends at or after `offset`. If the search fails,
+/// returns 0, so that the subsequent read reports the error.
 fn position_of(
     reader: &LogReader,
     info: &SegmentInfo,

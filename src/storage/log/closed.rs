@@ -1,9 +1,7 @@
-//! Closing a log and opening it again after a clean stop, for which nothing of it is read.
+//! Summarises a log at clean shutdown and reopens it from that summary without reading segments.
 //!
-//! A log that is closed describes itself ([`Log::closed`]); the next start compares the description
-//! with the names and lengths on the disk ([`Log::reopen`]) and, when they differ in anything, opens
-//! the log as if there were none. Invariant: a reopened log is what [`Log::open`] would have made of
-//! the same files.
+//! [`Log::closed`] produces the summary. [`Log::reopen`] compares it with the files on disk and
+//! ignores it on any mismatch. A reopened log is identical to the result of [`Log::open`].
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -21,11 +19,11 @@ use milena_wire::model::{Offset, Timestamp};
 use super::{Log, LogConfig};
 
 impl Log {
-    /// Opens a log that was closed in an orderly way and then left alone; none when its files are
-    /// not as they were left, or another topic's: open it with [`Log::open`] then.
+    /// Reopens a log from its clean shutdown summary. Returns `None` if the files have changed or
+    /// belong to another topic, in which case the caller uses [`Log::open`].
     ///
     /// # Errors
-    /// When the disk cannot be asked.
+    /// Fails on an I/O error.
     pub fn reopen(
         disk: Arc<dyn Disk>,
         directory: PathBuf,
@@ -47,7 +45,7 @@ impl Log {
         }))
     }
 
-    /// Whether nothing was changed since the log was opened in the state in which it was closed.
+    /// Returns whether the log is unchanged since [`Log::reopen`].
     pub fn is_untouched(&self) -> bool {
         self.untouched_since.is_some()
             && self.bytes_appended == 0
@@ -59,16 +57,16 @@ impl Log {
             && self.under_way.is_none()
     }
 
-    /// Whether closing it now would neither read nor write.
+    /// Returns whether closing the log needs no I/O.
     pub fn closes_at_once(&self) -> bool {
         self.active.is_none() || self.is_untouched()
     }
 
-    /// Describes a closed log. None for one that has no files, and where something is left to be
-    /// settled at the next start.
+    /// Returns the summary of a closed log. Returns `None` if the log has no files or needs
+    /// recovery at the next startup.
     ///
     /// # Errors
-    /// When its directory cannot be read.
+    /// Fails if the directory cannot be read.
     pub fn closed(&self) -> Result<Option<ClosedLog>, StorageError> {
         let Some(active) = &self.active else {
             return Ok(None);
@@ -84,7 +82,7 @@ impl Log {
             }
         };
         let view = self.shared.view();
-        // A leader epoch that is in memory alone begins anew with the next start.
+        // Leave out an epoch that exists only in memory. The next startup assigns one again.
         let written =
             |entry: &&EpochEntry| !self.epoch_unwritten || entry.start_offset < view.log_end_offset;
         let epochs = view.epochs.entries().iter().filter(written);
@@ -99,20 +97,15 @@ impl Log {
                 .last_time_entry
                 .map(|entry| (entry.timestamp.0, entry.offset.0)),
             epochs: epochs
-                .map(
-                    |EpochEntry {
-                         epoch,
-                         start_offset,
-                     }| (epoch.0, start_offset.0),
-                )
+                .map(|entry| (entry.epoch.0, entry.start_offset.0))
                 .collect(),
             has_producers: !self.producers.is_empty(),
         }))
     }
 
-    /// Compares the names on the disk with what the log knows, takes over when segments were
-    /// written last, and removes snapshots of no use any more. False when the names are not those
-    /// of a log to which nothing is left to do.
+    /// Checks the files on disk against the log's state, records their modification times and
+    /// deletes obsolete snapshots. Returns `false` if they do not match or an operation is
+    /// unfinished.
     fn settle_names(&self) -> Result<bool, StorageError> {
         let disk = &*self.shared.disk;
         let entries = disk.list(self.directory())?;
@@ -150,11 +143,11 @@ impl Log {
             match name.kind {
                 _ if name.stage != Stage::Live => return Ok(false),
                 FileKind::Snapshot if name.offset == end => has_snapshot = true,
-                // As Kafka keeps them: one for each segment, and the newest.
+                // Like Kafka, keep one snapshot per segment plus the newest.
                 FileKind::Snapshot if !is_base(name) => {
                     disk.remove_file(&self.directory().join(name.to_string()))?;
                 }
-                // Segments that were put here are no part of the log, and left alone.
+                // Foreign segments are not part of the log and are not touched.
                 _ => {}
             }
         }

@@ -1,34 +1,32 @@
-//! The ranges of one log that are known to be damaged, and where between them an offset is.
+//! Tracks the known damaged ranges of a log and finds the intact range around an offset.
 //!
-//! Invariant: while a range is known no reader is given a byte of it; what lies before and behind is
-//! served.
+//! Readers never receive bytes from a known damaged range. The data before and after it is served.
 
 use crate::recovery::RecoveryReport;
 use crate::scrub::damage::Damage;
 use milena_wire::model::Offset;
 
-/// The known ranges of one log, in order.
+/// The damaged ranges of one log, sorted by segment and position.
 #[derive(Debug, Default)]
 pub(super) struct Damages {
     pub(super) ranges: Vec<Damage>,
-    /// Where they were when the log was recovered without them: what the batches there said of producers
-    /// and transactions is not known.
+    /// The segment and position of each range that recovery skipped. Producer and transaction state
+    /// lacks their batches.
     unread: Vec<(Offset, u64)>,
-    /// Segments that must be looked at, met before anybody listened.
+    /// Segments reported as suspect before a `DamageWatch` was registered.
     pub(super) suspected: Vec<Offset>,
 }
 
-/// The part of a segment between two damaged ranges in which an offset is looked for.
+/// An intact part of a segment, bounded by damaged ranges or the segment's ends.
 #[derive(Debug)]
 pub(super) struct Island {
-    /// Where it begins.
+    /// The start position.
     pub(super) start: u64,
-    /// The range it ends at; the end of the segment when there is none.
+    /// The damaged range that follows, or `None` if the part extends to the end of the segment.
     pub(super) ends_at: Option<Box<Damage>>,
 }
 
 impl Island {
-    /// A whole segment.
     pub(super) const WHOLE: Island = Island {
         start: 0,
         ends_at: None,
@@ -36,7 +34,7 @@ impl Island {
 }
 
 impl Damages {
-    /// What recovery found.
+    /// Creates the set from the findings of recovery.
     pub(super) fn recovered(report: &RecoveryReport) -> Damages {
         let mut ranges = report.damages.clone();
         ranges.sort_by_key(|range| (range.segment, range.position));
@@ -47,7 +45,7 @@ impl Damages {
         }
     }
 
-    /// The ranges of a segment.
+    /// Returns the damaged ranges of a segment.
     pub(super) fn of(&self, segment: Offset) -> &[Damage] {
         let from = self.ranges.partition_point(|range| range.segment < segment);
         let ranges = &self.ranges[from..];
@@ -55,18 +53,19 @@ impl Damages {
         &ranges[..count]
     }
 
-    /// Whether the log would be right if this range was: it is known, and was read before it was damaged.
+    /// Returns whether overwriting this range would fully repair the log: the range is known, and
+    /// its batches were applied to the producer state before they were damaged.
     pub(super) fn may_be_repaired(&self, damage: &Damage) -> bool {
         let unread = self.unread.contains(&(damage.segment, damage.position));
         !unread && self.of(damage.segment).contains(damage)
     }
 
-    /// Whether a segment has any.
+    /// Returns whether a segment has any damaged range.
     pub(super) fn touch(&self, segment: Offset) -> bool {
         !self.ranges.is_empty() && !self.of(segment).is_empty()
     }
 
-    /// Where in a segment `offset` is to be looked for; the range it lies in when that is damaged.
+    /// Returns the intact range to search for `offset`, or the damaged range that contains it.
     pub(super) fn island(&self, segment: Offset, offset: Offset) -> Result<Island, Box<Damage>> {
         if self.ranges.is_empty() {
             return Ok(Island::WHOLE);
@@ -83,12 +82,12 @@ impl Damages {
         })
     }
 
-    /// Forgets what is known of a segment.
+    /// Removes the damaged ranges of a segment.
     pub(super) fn forget(&mut self, segment: Offset) {
         self.ranges.retain(|range| range.segment != segment);
     }
 
-    /// Says what is damaged in a segment.
+    /// Replaces the damaged ranges of a segment.
     pub(super) fn replace(&mut self, segment: Offset, ranges: Vec<Damage>) {
         self.forget(segment);
         self.ranges.extend(ranges);

@@ -1,8 +1,8 @@
-//! Flushing: a job any thread can run while the log goes on, and what its success means.
+//! Creates flush jobs and advances the recovery point when they succeed.
 //!
-//! One job covers everything appended before it was made, so that one fdatasync(2) serves every
-//! append that waits. The same job serves early write-back: what it flushed need not be flushed
-//! later. Invariant: the recovery point never passes a byte that was not flushed.
+//! A job runs on any thread while appends continue. It covers everything appended before it was
+//! created, so one fdatasync(2) serves all waiting appends. Early write-back uses the same jobs.
+//! The recovery point never passes unflushed data.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,22 +17,22 @@ use super::flush_job::{FlushJob, Flushed, UnderWay};
 use super::{Log, unless_full};
 
 impl Log {
-    /// Records above the recovery point (`flush.messages` counts these).
+    /// Returns the number of records above the recovery point, which `flush.messages` limits.
     pub fn unflushed_messages(&self) -> u64 {
         (self.log_end_offset - self.recovery_point).unsigned_abs()
     }
 
-    /// Bytes appended since the log was opened that are not known to be on the device.
+    /// Returns the number of bytes appended since the log was opened that are not flushed yet.
     pub fn unflushed_bytes(&self) -> u64 {
         self.bytes_appended - self.bytes_flushed
     }
 
-    /// When the oldest record was appended that may not be on the device (`flush.ms` counts from).
+    /// Returns the append time of the oldest unflushed record, from which `flush.ms` counts.
     pub fn unflushed_since(&self) -> Option<Timestamp> {
         self.unflushed_since
     }
 
-    /// Whether `flush.messages` or `flush.ms` demand a flush.
+    /// Returns whether `flush.messages` or `flush.ms` requires a flush.
     pub fn flush_is_due(&self, now: Timestamp) -> bool {
         let old = self
             .unflushed_since
@@ -41,15 +41,16 @@ impl Log {
         messages > 0 && (old || messages >= self.config.flush_messages)
     }
 
-    /// The job that flushes everything appended so far; none when there is nothing to flush.
-    /// None, too, when the log is poisoned, or files cannot be opened: that makes the log poisoned,
-    /// unless only too many of them are open at the moment.
+    /// Creates a job that flushes everything appended so far.
+    ///
+    /// Returns `None` if there is nothing to flush, the log is poisoned, or a file cannot be
+    /// opened. The last case poisons the log unless the error is transient.
     pub fn flush_job(&mut self) -> Option<FlushJob> {
         self.flush_job_with(false)
     }
 
-    /// The same; `all` has the indexes of the active segment flushed, too, which after a clean stop
-    /// nobody makes anew.
+    /// Like [`Self::flush_job`]. With `all`, also flushes the active segment's indexes, which are
+    /// not rebuilt after a clean shutdown.
     pub(super) fn flush_job_with(&mut self, all: bool) -> Option<FlushJob> {
         let nothing_new = self.log_end_offset <= self.recovery_point && !self.names_changed;
         let nothing_else = self.unflushed_files.is_empty() && self.under_way.is_none();
@@ -65,11 +66,11 @@ impl Log {
         {
             Ok(files) => files,
             Err(error) if error.is_passing() => {
-                log::warn!("a flush is put off: {error}");
+                log::warn!("postponing a log flush: {error}");
                 return None;
             }
             Err(error) => {
-                log::error!("cannot open what is to be flushed: {error}");
+                log::error!("cannot open the files to flush, taking the log offline: {error}");
                 self.poisoned = true;
                 return None;
             }
@@ -79,7 +80,7 @@ impl Log {
             directories.push(self.shared.directory.clone());
             directories.extend(self.shared.directory.parent().map(PathBuf::from));
         }
-        // What is appended from now on is the next job's.
+        // Later appends belong to the next job.
         self.unflushed_since = None;
         self.flush_jobs += 1;
         self.under_way = Some(UnderWay {
@@ -122,8 +123,8 @@ impl Log {
         Ok(())
     }
 
-    /// The log files of all segments that were touched. Closed ones come with their indexes and the
-    /// snapshot behind them, which nobody rebuilds once the recovery point has passed.
+    /// Opens the log files of all dirty segments. For closed segments it adds the indexes and the
+    /// producer snapshot at their end, which recovery does not rebuild below the recovery point.
     fn files_to_flush(&mut self, all: bool) -> Result<Vec<Arc<dyn DiskFile>>, StorageError> {
         let (segments, active) = {
             let view = self.shared.view();
@@ -157,12 +158,12 @@ impl Log {
             let path = self.shared.directory.join(&**name);
             match self.shared.disk.open(&path, OpenMode::Write) {
                 Ok(file) => files.push(file),
-                // It went with its segment.
+                // The file was deleted with its segment.
                 Err(error) if error.is_not_found() => {}
                 Err(error) => return Err(error),
             }
         }
-        // Nothing fails from here on. The active one may be touched again at any time.
+        // Nothing below can fail. The active segment stays dirty, since appends continue.
         self.dirty_from = active.unwrap_or(self.dirty_from);
         for closed in segments.iter().filter(|base| Some(**base) != active) {
             self.shared.handles.forget(*closed);
@@ -171,7 +172,8 @@ impl Log {
         Ok(files)
     }
 
-    /// Notes what a job has flushed. A job that began before offsets were given back says nothing.
+    /// Advances the recovery point after a successful job. A job from before a truncation is
+    /// ignored.
     pub fn flushed(&mut self, done: &Flushed) {
         if self
             .under_way
@@ -180,7 +182,7 @@ impl Log {
         {
             self.under_way = None;
         }
-        // After a flush that failed, one that succeeds says nothing of what the first one lost.
+        // A successful flush does not restore data that an earlier failed flush lost.
         if self.poisoned || done.generation != self.generation {
             return;
         }
@@ -192,7 +194,7 @@ impl Log {
         self.bytes_flushed = self.bytes_flushed.max(done.bytes_appended);
     }
 
-    /// Notes that a job failed: the log takes no more writes.
+    /// Poisons the log after a failed job, so that it rejects further writes.
     pub fn flush_failed(&mut self) {
         self.poisoned = true;
     }

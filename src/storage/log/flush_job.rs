@@ -1,4 +1,4 @@
-//! A flush that any thread can run while the log goes on.
+//! A flush that runs on any thread, concurrently with appends.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use crate::StorageError;
 use crate::disk::{Disk, DiskFile};
 use milena_wire::model::Offset;
 
-/// Files to be flushed, in order.
+/// The files and directories to flush, in order.
 #[derive(Debug)]
 pub struct FlushJob {
     pub(super) disk: Arc<dyn Disk>,
@@ -16,18 +16,18 @@ pub struct FlushJob {
     pub(super) done: Flushed,
 }
 
-/// What a finished job achieved.
+/// The result of a successful flush.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Flushed {
-    /// Everything below this offset is on the device.
+    /// All records below this offset are durable.
     pub upto: Offset,
     pub(super) number: u64,
     pub(super) generation: u64,
     pub(super) bytes_appended: u64,
 }
 
-/// What the newest job was given to flush. Until it is known to have done so, the next one is given
-/// the same again: who closes a log does not wait for the flush that is under way.
+/// The work handed to the latest job. Until that job is confirmed, the next one repeats the work,
+/// because closing a log does not wait for a flush in flight.
 #[derive(Debug)]
 pub(super) struct UnderWay {
     pub(super) number: u64,
@@ -37,16 +37,17 @@ pub(super) struct UnderWay {
 }
 
 impl FlushJob {
-    /// What will be on the device when the job has run.
+    /// Returns the offset below which records are durable once the job has run.
     pub fn upto(&self) -> Offset {
         self.done.upto
     }
 
-    /// Waits for the device. Any thread may do this; pass the result to [`Log::flushed`](super::Log::flushed), an error
-    /// to [`Log::flush_failed`](super::Log::flush_failed).
+    /// Flushes the files, blocking on the device. Pass the result to
+    /// [`Log::flushed`](super::Log::flushed), or call
+    /// [`Log::flush_failed`](super::Log::flush_failed) on an error.
     ///
     /// # Errors
-    /// When the device failed: nobody knows what is on it now.
+    /// Fails on an I/O error, after which the on-disk state is unknown.
     pub fn run(&self) -> Result<Flushed, StorageError> {
         for file in &self.files {
             file.sync_data()?;

@@ -1,8 +1,8 @@
-//! Noticing that the active segment was deleted, or its disk unmounted, under the running broker.
+//! Detects that the active segment was deleted, or its disk unmounted, while the broker is running.
 //!
-//! The system goes on taking writes to a file that has no name any more, and forgets them when it is
-//! closed. Asked before every append. Invariant: at most one look a second, however much is written;
-//! a log that was not written to for a second is looked at before it takes anything.
+//! The kernel accepts writes to an unlinked file and discards them when it is closed. Every append
+//! calls the check, which touches the file system at most once a second. The first append after a
+//! second of idleness is always checked.
 
 use std::sync::Weak;
 
@@ -15,7 +15,7 @@ use super::Log;
 const LOOK_EVERY_MS: u64 = 1_000;
 
 impl Log {
-    /// Puts the log offline when what it writes could not be found again.
+    /// Poisons the log if the active segment's path no longer refers to the open file.
     pub(super) fn refuse_if_gone(&mut self, now: Timestamp) -> Result<(), StorageError> {
         let Some(active) = &mut self.active else {
             return Ok(());
@@ -24,7 +24,7 @@ impl Log {
             return Ok(());
         }
         active.seen_in_place = now;
-        // One that is not open is opened by its name, which tells as well.
+        // A closed file is reopened by path, which detects the same problem.
         let Some(file) = active.log.as_ref().and_then(Weak::upgrade) else {
             return Ok(());
         };

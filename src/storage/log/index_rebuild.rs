@@ -1,7 +1,7 @@
-//! Making indexes anew of which readers found that they do not say what the batches do.
+//! Rebuilds the indexes that readers have found to be inconsistent with their batches.
 //!
-//! Called in the round that also deletes what retention allows, on a disk thread. Nothing is cut
-//! here: what is wrong with the batches themselves is found by whoever reads them.
+//! Runs on a disk thread as part of the retention pass. It never truncates a segment: damaged
+//! batches are left to inspections and readers.
 
 use crate::StorageError;
 use crate::recovery::{self, Site};
@@ -10,11 +10,11 @@ use milena_wire::model::Offset;
 use super::{Log, unless_full};
 
 impl Log {
-    /// Makes the suspect indexes of closed segments anew; how many segments had some. Those of the
-    /// active one wait until it is closed.
+    /// Rebuilds the suspect indexes of closed segments and returns the number of segments handled.
+    /// The active segment is skipped until it is closed.
     ///
     /// # Errors
-    /// When files cannot be read or written: the log is then poisoned.
+    /// Fails and poisons the log if a file cannot be read or written.
     pub fn rebuild_indexes(&mut self) -> Result<usize, StorageError> {
         self.refuse_if_poisoned()?;
         if self.shared.suspects.is_empty() {
@@ -30,10 +30,10 @@ impl Log {
         Ok(count)
     }
 
-    /// An older name of [`Self::rebuild_indexes`].
+    /// A deprecated alias of [`Self::rebuild_indexes`].
     ///
     /// # Errors
-    /// As there.
+    /// See [`Self::rebuild_indexes`].
     #[deprecated(note = "use `rebuild_indexes`")]
     pub fn mend_indexes(&mut self) -> Result<usize, StorageError> {
         self.rebuild_indexes()
@@ -55,7 +55,7 @@ impl Log {
         if !is_right {
             self.shared.suspect(base_offset);
         }
-        log::info!("the indexes of segment {base_offset} were made anew");
+        log::info!("rebuilt the indexes of segment {base_offset}");
         self.shared.handles.forget(base_offset);
         self.names_changed = true;
         let mut view = self.shared.view();

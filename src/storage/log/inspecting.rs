@@ -1,8 +1,8 @@
-//! Looking over a segment in which something may be damaged, and saying what was found.
+//! Inspects a segment for damage and records the damaged ranges.
 //!
-//! Whoever meets an impossible batch asks for it ([`LogReader::suspect`]), and the scrubber looks
-//! over all segments in turn. Nothing is cut off: the bytes stay as they are, for somebody to restore
-//! or to look at.
+//! Code that encounters an invalid batch requests an inspection with [`LogReader::suspect`], and
+//! the scrubber inspects all closed segments in turn. An inspection never modifies the file, so an
+//! operator can examine or restore it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,36 +19,35 @@ use milena_wire::record::{batches, verify_crc};
 use super::shared::{DamageWatch, Suspect};
 use super::{Log, LogReader};
 
-/// Ranges of one segment that are told apart; what is damaged behind them is one range with the
-/// last.
+/// The maximum number of ranges per segment. Further damage is merged into the last range.
 const RANGES_MAX: usize = 256;
 
 impl Suspect {
-    /// The log, unless it is gone meanwhile, and the offset in the segment's name.
+    /// Returns the log's reader and the segment's base offset, or `None` if the log was dropped.
     pub fn upgrade(&self) -> Option<(LogReader, Offset)> {
         let shared = self.log.upgrade()?;
         Some((LogReader { shared }, self.segment))
     }
 
-    /// Whether both name the same segment.
+    /// Returns whether both refer to the same segment of the same log.
     pub fn is(&self, other: &Suspect) -> bool {
         self.segment == other.segment && self.log.ptr_eq(&other.log)
     }
 }
 
-/// What came of an inspection.
+/// The result of an inspection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// What was known of the segment is still so.
+    /// The segment's known damage is unchanged.
     AsKnown,
-    /// Damage was found, or is gone.
+    /// New damage was found, or known damage is gone.
     Changed,
-    /// The segment was replaced, cut or deleted meanwhile.
+    /// The segment was replaced, truncated or deleted during the inspection.
     Outdated,
 }
 
-/// A segment being looked over, step by step. It reads through a handle of its own; the log goes on
-/// meanwhile.
+/// An incremental inspection of one segment. It has its own file handle and runs concurrently with
+/// appends.
 #[derive(Debug)]
 pub struct Inspection {
     reader: LogReader,
@@ -60,10 +59,11 @@ pub struct Inspection {
 }
 
 impl Inspection {
-    /// Goes on, for about a megabyte; whether it is at its end. Work for a disk thread.
+    /// Checks about a megabyte and returns whether the inspection is finished. Call this on a disk
+    /// thread.
     ///
     /// # Errors
-    /// When the file cannot be read at all.
+    /// Fails if the file is completely unreadable.
     pub fn step(&mut self) -> Result<bool, StorageError> {
         loop {
             match self.walk.next()? {
@@ -87,12 +87,12 @@ impl Inspection {
         }
     }
 
-    /// Bytes read so far.
+    /// Returns the number of bytes read so far.
     pub fn bytes_read(&self) -> u64 {
         self.walk.bytes_read()
     }
 
-    /// Says in the log what was found, when the walk is at its end. Short.
+    /// Publishes and logs the findings of a finished inspection. Does no disk I/O.
     pub fn conclude(self) -> Verdict {
         let base = self.info.base_offset;
         let path = self.walk.file().path().to_owned();
@@ -119,7 +119,7 @@ impl Inspection {
 fn tell(path: &std::path::Path, known: &[Damage], found: &[Damage]) {
     for damage in found.iter().filter(|damage| !known.contains(damage)) {
         log::error!(
-            "{}: bytes {} to {} are damaged: {}; offsets from {} up to {} are answered with CORRUPT_MESSAGE until the file is restored",
+            "{}: bytes {} to {} are damaged: {}; fetches of offsets from {} up to {} fail with CORRUPT_MESSAGE until the file is restored",
             path.display(),
             damage.position,
             damage.end,
@@ -129,29 +129,29 @@ fn tell(path: &std::path::Path, known: &[Damage], found: &[Damage]) {
         );
     }
     if found.is_empty() {
-        log::info!("{}: nothing is damaged any more", path.display());
+        log::info!("{}: the segment is no longer damaged", path.display());
     }
 }
 
 impl LogReader {
-    /// What is known to be damaged, in order.
+    /// Returns the known damaged ranges, in log order.
     pub fn damages(&self) -> Vec<Damage> {
         self.shared.view().damages.ranges.clone()
     }
 
-    /// How many ranges are known to be damaged.
+    /// Returns the number of known damaged ranges.
     pub fn damages_count(&self) -> usize {
         self.shared.view().damages.ranges.len()
     }
 
-    /// Has the segment inspected that has, or would have, this offset: something in it cannot be.
-    /// For the cleaner, for readers, for whoever meets it; any thread, any number of times.
+    /// Requests an inspection of the segment that covers `offset`. Can be called from any thread,
+    /// and repeatedly.
     pub fn suspect(&self, offset: Offset) {
         self.shared.suspect(offset);
     }
 
-    /// Reads the batches from an offset on, and has their segment inspected if one is damaged. Work for a
-    /// disk thread.
+    /// Verifies the CRCs of up to `bytes_max` bytes from `from`, and requests an inspection if one
+    /// fails. Call this on a disk thread.
     pub fn check(&self, from: Offset, bytes_max: usize) {
         let chunk = self.chunk(from, bytes_max);
         let damaged = chunk.is_ok_and(|chunk| {
@@ -163,7 +163,7 @@ impl LogReader {
         }
     }
 
-    /// The first rolled segment whose base offset is above `behind`, for the scrubber.
+    /// Returns the base offset of the first closed segment after `behind`. Used by the scrubber.
     pub fn rolled_segment_behind(&self, behind: Option<Offset>) -> Option<Offset> {
         let view = self.shared.view();
         let from = view
@@ -173,10 +173,10 @@ impl LogReader {
         rolled.get(from).map(|info| info.base_offset)
     }
 
-    /// Begins to look over a segment; none when it is not there any more.
+    /// Starts an inspection of a segment. Returns `None` if the segment no longer exists.
     ///
     /// # Errors
-    /// When its file cannot be opened.
+    /// Fails if the segment's file cannot be opened.
     pub fn inspect(&self, segment: Offset) -> Result<Option<Inspection>, StorageError> {
         let (info, extent, is_active, readings) = {
             let view = self.shared.view();
@@ -198,7 +198,7 @@ impl LogReader {
         };
         let name = FileName::live(segment, FileKind::Log).to_string();
         let path = self.shared.directory.join(name);
-        // While a compacted segment gets its place, the name may be that of the one before.
+        // During a compaction swap, the path may still refer to the old segment.
         let lent = self.shared.handles.lent(segment, FileKind::Log);
         let opened = lent.map_or_else(|| self.shared.disk.open(&path, OpenMode::Read), Ok);
         let file = match opened {
@@ -215,7 +215,8 @@ impl LogReader {
         }))
     }
 
-    /// Takes over what an earlier run knew to be damaged, until the segments were inspected anew.
+    /// Restores the damaged ranges recorded by an earlier run and requests a new inspection of
+    /// each.
     pub fn expect_damages(&self, ranges: &[Damage]) {
         let mut segments = Vec::new();
         {
@@ -230,7 +231,7 @@ impl LogReader {
                     continue;
                 }
                 log::error!(
-                    "{}/{range}; known since before the start, and looked at again now",
+                    "{}/{range}; recorded before this startup, inspecting it again",
                     self.shared.directory.display()
                 );
                 let mut known = view.damages.of(range.segment).to_vec();
@@ -242,19 +243,19 @@ impl LogReader {
             }
         }
         segments.dedup();
-        segments
-            .into_iter()
-            .for_each(|segment| self.suspect(segment));
+        for segment in segments {
+            self.suspect(segment);
+        }
     }
 
-    /// Where the log is, to tell it from others.
+    /// Returns the log's directory, which identifies it.
     pub fn directory(&self) -> &PathBuf {
         &self.shared.directory
     }
 }
 
 impl Log {
-    /// From now on `watch` is told of segments that must be inspected, those met so far included.
+    /// Registers `watch` to receive suspect segments, starting with those reported so far.
     pub fn watch_damage(&self, watch: Arc<dyn DamageWatch>) {
         // Set once, when the log is opened.
         let _ = self.shared.watch.set(watch);

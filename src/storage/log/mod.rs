@@ -1,12 +1,14 @@
-//! The log of one partition: its only writer, in Kafka's own files.
+//! A partition's log, stored in Kafka's segment format.
 //!
-//! A plain value: a log actor owns it, or a disk thread for a while. Reading happens beside it,
-//! through [`LogReader`]s. Invariants: offsets are given out once and without a gap; what readers
-//! see is whole batches in the files; a log whose device failed takes no more writes (poisoned), a
-//! log that ran out of space is as it was before the append.
+//! [`Log`] is the single writer. It is a plain value, owned by a log actor or temporarily by a disk
+//! thread. [`LogReader`]s read concurrently.
 //!
-//! Files are made at the first append. An idle log that was told so ([`Log::close_idle`]) holds no
-//! open file.
+//! - A leader assigns offsets once and without gaps.
+//! - Readers see only complete batches that have been written to the files.
+//! - An append that runs out of space leaves the log unchanged.
+//! - An I/O error poisons the log, which then rejects all writes.
+//!
+//! Files are created by the first append. After [`Log::close_idle`] the log has no open files.
 
 mod active;
 mod append;
@@ -67,82 +69,82 @@ use flush_job::UnderWay;
 use shared::Shared;
 use view::{Tail, View};
 
-/// The base of the segment that has `offset`, or the first one behind it.
+/// Returns the base offset of the segment that contains `offset`, or else of the first segment.
 fn floor_segment(segments: &[SegmentInfo], offset: Offset) -> Offset {
     let above = segments.partition_point(|segment| segment.base_offset <= offset);
     let floor = segments.get(above.saturating_sub(1));
     floor.map_or(Offset::ZERO, |segment| segment.base_offset)
 }
 
-/// The base of the first segment of which something may not be on the device: what a roll wrote is
-/// known to be there once the recovery point has passed the next one's base.
+/// Returns the base offset of the first segment that may have unflushed data. A roll's writes are
+/// known to be durable only once the recovery point is past the next segment's base offset.
 fn first_unsettled(segments: &[SegmentInfo], recovery_point: Offset) -> Offset {
     floor_segment(segments, Offset(recovery_point.0.saturating_sub(1)))
 }
 
-/// Takes a lack of space for something that did not happen, but said.
+/// Logs a transient error and maps it to `None`, for a step that can be skipped.
 fn unless_full<T>(result: Result<T, StorageError>) -> Result<Option<T>, StorageError> {
     match result {
         Err(error) if error.is_passing() => {
-            log::warn!("{error}; going on without");
+            log::warn!("{error}; skipping this step");
             Ok(None)
         }
         result => result.map(Some),
     }
 }
 
-/// One partition's log.
+/// The writer of one partition's log.
 #[derive(Debug)]
 pub struct Log {
     shared: Arc<Shared>,
     config: Arc<LogConfig>,
     producers: ProducerStates,
-    /// The segment that is appended to; none before the first append.
+    /// The active segment, or `None` before the first append.
     active: Option<Active>,
     log_end_offset: Offset,
     recovery_point: Offset,
     latest_epoch: LeaderEpoch,
     /// Whether the epochs in memory are newer than their checkpoint.
     epochs_changed: bool,
-    /// Whether the latest of them has no batch yet, and is in memory alone.
+    /// Whether the latest epoch has no batch yet and exists only in memory.
     epoch_unwritten: bool,
     topic_id: Option<TopicId>,
     random: u64,
     poisoned: bool,
-    /// Rises when offsets are given back, so that a flush that began before does not count.
+    /// Incremented by each truncation, which invalidates flushes that started earlier.
     generation: u64,
-    /// Of a copy: the generation of the log that its batches are from.
+    /// For a copy: the generation of the original log that its batches came from.
     copied_generation: u64,
-    /// How many rounds of compaction were begun.
+    /// The number of compaction rounds started.
     cleanings: u64,
-    /// Shared with everybody for whose sake none begins.
+    /// Cloned by every `CleaningHold`. No round starts while a clone exists.
     cleaning_held: Arc<()>,
     bytes_appended: u64,
     bytes_flushed: u64,
     unflushed_since: Option<Timestamp>,
-    /// The first segment of which something may not be on the device: batches, the cut of a torn
-    /// tail, or indexes that were completed when it was closed.
+    /// The first segment that may have unflushed changes: batches, a truncated tail, or index
+    /// entries written by a roll.
     dirty_from: Offset,
-    /// Whether names were made in the directory since it was last flushed.
+    /// Whether the directory's entries have changed since it was last flushed.
     names_changed: bool,
-    /// The names of small files that were written without waiting for the device.
+    /// The names of small files that were written but not flushed.
     unflushed_files: Vec<Box<str>>,
-    /// What a flush has begun to make last.
+    /// The work of the flush job in flight.
     under_way: Option<UnderWay>,
-    /// How many flushes were begun.
+    /// The number of flush jobs created.
     flush_jobs: u64,
-    /// What its directory's time of change was when the log was opened as it had been closed; the
-    /// outer one is none when it was opened in another way.
+    /// `Some` if the log was opened from its clean shutdown summary. Holds the directory's
+    /// modification time at that point, if known.
     untouched_since: Option<Option<Timestamp>>,
-    /// Whether it was said that records of the future keep a segment from expiring.
+    /// Whether the warning about future timestamps delaying retention has been logged.
     future_told: bool,
 }
 
 impl Log {
-    /// Opens the log in `directory`, which need not exist, after whatever happened to it.
+    /// Opens and recovers the log in `directory`, which need not exist.
     ///
     /// # Errors
-    /// When files cannot be read, or not be cut or written where that is needed.
+    /// Fails if a file cannot be read, or if a truncation or write that recovery needs fails.
     pub fn open(
         disk: Arc<dyn Disk>,
         directory: PathBuf,
@@ -157,11 +159,11 @@ impl Log {
         Ok((log, report))
     }
 
-    /// As [`Self::open`], telling how far it is; `closed` is how the previous run left the log, if
-    /// that is known: what was put there since is told apart.
+    /// Like [`Self::open`], but reports progress. `closed` is the log's clean shutdown summary, if
+    /// there is one, and is used to exclude segments that were added since.
     ///
     /// # Errors
-    /// As [`Self::open`].
+    /// See [`Self::open`].
     pub fn open_telling(
         disk: Arc<dyn Disk>,
         directory: PathBuf,
@@ -196,7 +198,7 @@ impl Log {
             active.map(|(facts, info)| Active::opened(info, &facts, &config, &mut random, now));
         let mut unflushed_files = recovered.unflushed_files;
         if !input.clean_shutdown {
-            // Nobody knows whether the checkpoint is on the device.
+            // After a crash the checkpoint may exist only in the page cache.
             unflushed_files.push(LEADER_EPOCH_CHECKPOINT.into());
         }
         let mut tail = Tail::default();
@@ -234,7 +236,7 @@ impl Log {
             bytes_flushed: 0,
             unflushed_since: None,
             dirty_from,
-            // An earlier life may have made names it never flushed.
+            // A crashed process may have left unflushed directory entries.
             names_changed: !input.clean_shutdown,
             unflushed_files,
             under_way: None,
@@ -244,95 +246,96 @@ impl Log {
         }
     }
 
-    /// A reader of this log, for any thread.
+    /// Returns a reader that can be used on any thread.
     pub fn reader(&self) -> LogReader {
         LogReader {
             shared: Arc::clone(&self.shared),
         }
     }
 
-    /// Where the files are, or will be.
+    /// Returns the partition directory, which may not exist yet.
     pub fn directory(&self) -> &Path {
         &self.shared.directory
     }
 
-    /// The settings in force.
+    /// Returns the current configuration.
     pub fn config(&self) -> &Arc<LogConfig> {
         &self.config
     }
 
-    /// Puts new settings in force, from the next append on.
+    /// Replaces the configuration, effective from the next append.
     pub fn set_config(&mut self, config: Arc<LogConfig>) {
         self.producers
             .set_expiration_ms(config.producer_id_expiration_ms);
         self.config = config;
     }
 
-    /// The first offset there is.
+    /// Returns the first offset of the log.
     pub fn log_start_offset(&self) -> Offset {
         self.shared.view().log_start_offset
     }
 
-    /// The offset of the next record to be appended.
+    /// Returns the offset of the next record to be appended.
     pub fn log_end_offset(&self) -> Offset {
         self.log_end_offset
     }
 
-    /// Below this offset everything is on the device.
+    /// Returns the offset below which all records are flushed.
     pub fn recovery_point(&self) -> Offset {
         self.recovery_point
     }
 
-    /// Bytes of all segments, for DescribeLogDirs.
+    /// Returns the total size of all segments, as reported by DescribeLogDirs.
     pub fn size(&self) -> u64 {
         self.shared.view().size()
     }
 
-    /// How many segments there are.
+    /// Returns the number of segments.
     pub fn segments(&self) -> usize {
         self.shared.view().segments.len()
     }
 
-    /// From now on the files this log opens count among those of all logs; said before it is used.
+    /// Makes this log's files count towards a shared limit. Call this before using the log.
     pub fn bound_open_files(&self, limit: Arc<OpenFiles>) {
         self.shared.handles.set_limit(limit);
     }
 
-    /// How many files are open.
+    /// Returns the number of open files.
     pub fn open_files(&self) -> usize {
         self.shared.handles.count()
     }
 
-    /// Whether an earlier failure of the device has put this log offline.
+    /// Returns whether an earlier I/O error has taken the log offline.
     pub fn is_poisoned(&self) -> bool {
         self.poisoned
     }
 
-    /// What is known of the producers that wrote here.
+    /// Returns the state of the log's idempotent and transactional producers.
     pub fn producers(&self) -> &ProducerStates {
         &self.producers
     }
 
-    /// Forgets producers that were idle too long.
+    /// Removes producers that have been idle for longer than `producer.id.expiration.ms`.
     pub fn expire_producers(&mut self, now: Timestamp) {
         self.producers.expire(now);
     }
 
-    /// Tells which part of the log is replicated, which decides when ended transactions are stable.
+    /// Updates the high watermark, which determines when completed transactions become stable.
     pub fn advance_high_watermark(&mut self, high_watermark: Offset) {
         self.producers.advance_high_watermark(high_watermark);
     }
 
-    /// Where the oldest transaction starts that is not decided for readers yet: with it the
-    /// partition computes its last stable offset.
+    /// Returns the first offset of the oldest open or unreplicated transaction. The partition
+    /// derives its last stable offset from it.
     pub fn first_unstable_offset(&self) -> Option<Offset> {
         self.producers.first_unstable_offset()
     }
 
-    /// Notes that a new leader epoch begins at the log's end: on becoming leader, and after every
-    /// unclean start. The checkpoint follows with its first batch: a leader epoch without any
-    /// leaves nothing that could diverge, and after a crash with 10,000 logs it would be as many
-    /// files to replace.
+    /// Starts a new leader epoch at the log end offset. Called on becoming leader and after every
+    /// unclean startup.
+    ///
+    /// The checkpoint is written only with the epoch's first batch. An empty epoch cannot diverge,
+    /// and a crash with 10,000 logs would otherwise rewrite as many files.
     pub fn assign_epoch(&mut self, epoch: LeaderEpoch) {
         if epoch <= self.latest_epoch {
             return;
@@ -343,7 +346,7 @@ impl Log {
         }
     }
 
-    /// Whether the checkpoint of epochs must be written before the next batch is.
+    /// Returns whether the epoch checkpoint must be written before the next batch.
     fn owes_epochs(&self) -> bool {
         self.epochs_changed || self.epoch_unwritten
     }
@@ -355,7 +358,7 @@ impl Log {
         }
     }
 
-    /// Replaces the checkpoint without waiting for the device; the next flush does that.
+    /// Replaces the epoch checkpoint. The next flush makes it durable.
     fn write_epochs(&mut self) -> Result<(), StorageError> {
         let text = self.shared.view().epochs.to_text();
         let path = self.directory().join(LEADER_EPOCH_CHECKPOINT);
@@ -366,7 +369,7 @@ impl Log {
         Ok(())
     }
 
-    /// Replaces a small file by renaming; the next flush waits for it.
+    /// Replaces a small file by renaming. The next flush makes it durable.
     fn replace_file(&mut self, path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
         let mut beside = path.as_os_str().to_owned();
         beside.push(".tmp");
@@ -380,7 +383,7 @@ impl Log {
         Ok(())
     }
 
-    /// The next flush waits for this file, too.
+    /// Adds a file to the next flush.
     fn note_unflushed(&mut self, path: &Path) {
         let name = path.file_name().and_then(|name| name.to_str());
         if let Some(name) = name
@@ -390,7 +393,7 @@ impl Log {
         }
     }
 
-    /// Whatever is not a lack of space leaves nobody knowing what is on the device.
+    /// Poisons the log on any non-transient error, since the on-disk state is then unknown.
     fn note_failure<T>(&mut self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         if let Err(error) = &result
             && !error.is_passing()
@@ -400,24 +403,23 @@ impl Log {
         result
     }
 
-    /// Says so when an earlier failure of the device has put this log offline.
+    /// Checks that the log has not been taken offline by an earlier I/O error.
     ///
     /// # Errors
-    /// [`StorageError::Poisoned`].
+    /// Returns [`StorageError::Poisoned`] if it has.
     pub fn refuse_if_poisoned(&self) -> Result<(), StorageError> {
-        match self.poisoned {
-            true => Err(StorageError::Poisoned {
+        if self.poisoned {
+            return Err(StorageError::Poisoned {
                 path: self.directory().to_owned(),
-            }),
-            false => Ok(()),
+            });
         }
+        Ok(())
     }
 
-    /// Closes all files that are open; they are opened again when they are needed. What an index
-    /// has in memory is written first.
+    /// Writes buffered index entries and closes all files. They are reopened on demand.
     ///
     /// # Errors
-    /// When index entries cannot be written.
+    /// Fails if the index entries cannot be written.
     pub fn close_idle(&mut self) -> Result<(), StorageError> {
         self.write_pending_indexes()?;
         if let Some(active) = &mut self.active {
@@ -428,12 +430,11 @@ impl Log {
         Ok(())
     }
 
-    /// Ends the log's life in this process: indexes complete, files trimmed, everything on the
-    /// device, the producers in a snapshot. The caller notes the recovery point and the clean
-    /// shutdown.
+    /// Closes the log: completes the indexes, trims preallocated space, writes a producer snapshot
+    /// and flushes everything. The caller then records the recovery point and the clean shutdown.
     ///
     /// # Errors
-    /// When the device fails; the next start must then recover.
+    /// Fails on an I/O error. The next startup must then recover the log.
     pub fn close(&mut self) -> Result<(), StorageError> {
         self.finish()?;
         if let Some(job) = self.flush_job_with(true) {
@@ -447,31 +448,31 @@ impl Log {
         self.close_idle()
     }
 
-    /// The part of [`Self::close`] that does not wait for the device: for who has it take all there
-    /// is, of all logs together, and notes the recovery point then.
+    /// Like [`Self::close`], but without the flush. For callers that sync the whole file system
+    /// once for all logs and record the recovery points afterwards.
     ///
     /// # Errors
-    /// As [`Self::close`].
+    /// See [`Self::close`].
     pub fn close_unflushed(&mut self) -> Result<(), StorageError> {
         self.finish()?;
         self.close_idle()
     }
 
-    /// A flush is put off when too many files are open; a close cannot be.
+    /// Fails if the final flush was postponed because too many files are open.
     fn refuse_if_unflushed(&self) -> Result<(), StorageError> {
-        match self.active.is_some() && self.unflushed_messages() > 0 {
-            true => Err(StorageError::TooManyFiles {
+        if self.active.is_some() && self.unflushed_messages() > 0 {
+            return Err(StorageError::TooManyFiles {
                 path: self.directory().to_owned(),
-            }),
-            false => Ok(()),
+            });
         }
+        Ok(())
     }
 
     fn finish(&mut self) -> Result<(), StorageError> {
         self.refuse_if_poisoned()?;
         if self.active.is_some() && !self.is_untouched() {
-            // On a full disk: shorter indexes make the next start slower, not wrong, and leader
-            // epochs that have batches are in the checkpoint already.
+            // A full disk is tolerated here. Short indexes only slow down the next startup, and
+            // every leader epoch that has batches is already in the checkpoint.
             let finished = self.finish_active();
             if unless_full(finished)?.is_none() {
                 self.shared.view().tail.restart(0);

@@ -1,4 +1,5 @@
-//! What batches say about their producers: checked before an append, and noted after it.
+//! Validates a batch against the producer state before an append, and updates that state and the
+//! transaction index afterwards.
 
 use std::sync::Arc;
 
@@ -18,7 +19,8 @@ use super::append::{AppendError, Appended};
 use super::shared::Shared;
 
 impl Log {
-    /// Decides about a batch before it is written; one that is in the log already comes back.
+    /// Validates a batch's producer epoch and sequence. For a duplicate, returns the original
+    /// batch.
     pub(super) fn check_producer(
         &self,
         header: &BatchHeader,
@@ -39,11 +41,11 @@ impl Log {
         }
     }
 
-    /// Appends the marker that ends a transaction, as [`Log::append_as_leader`] does. `is_raised` when its
-    /// epoch lies above that of the transaction's records, as with transaction version 2.
+    /// Appends a transaction marker. Set `is_raised` if the marker's producer epoch was bumped
+    /// above that of the transaction's records, as in transaction version 2.
     ///
     /// # Errors
-    /// As there, and when it comes late.
+    /// See [`Log::append_as_leader`]. Also rejects a late marker.
     pub fn append_marker_as_leader(
         &mut self,
         batch: &ValidBatch,
@@ -58,15 +60,14 @@ impl Log {
         self.append_as_leader(batch, epoch, now)
     }
 
-    /// Takes note of a batch that was written.
+    /// Applies a written batch to the producer state.
     pub(super) fn note_producer(&mut self, header: &BatchHeader, bytes: &[u8]) {
-        // What it aborts is in the index already.
+        // An aborted transaction was already indexed before the write.
         let _ = note(&mut self.producers, header, bytes);
     }
 
-    /// Puts the transaction that a marker is about to abort into the index: before the marker is
-    /// written, so that a marker that was written is never without its entry. Says whether there is
-    /// one.
+    /// If the batch is an abort marker, adds its transaction to the index and returns `true`. This
+    /// happens before the marker is written, so that a written marker always has its entry.
     pub(super) fn index_what_it_aborts(
         &mut self,
         header: &BatchHeader,
@@ -85,13 +86,13 @@ impl Log {
         let entry = AbortedTransaction::new(&completed, stable);
         let added = self.index_aborted(base_offset, entry);
         if added.is_err() {
-            // Half an entry may be there.
+            // The entry may have been partially written.
             self.unindex_from(header.base_offset)?;
         }
         self.note_failure(added).map(|()| true)
     }
 
-    /// The marker was not written.
+    /// Removes the index entry of a marker that could not be written.
     pub(super) fn unindex_from(&mut self, offset: Offset) -> Result<(), StorageError> {
         let base_offset = self.shared.view().segments.last().map(|s| s.base_offset);
         let Some(base_offset) = base_offset else {
@@ -119,20 +120,23 @@ impl Log {
         Ok(())
     }
 
-    /// Writes the producers' state at the log's end. Without space there is none: the next start
-    /// reads more of the log instead.
+    /// Writes a producer snapshot at the log end offset. A transient error is only logged, and the
+    /// next startup then replays more of the log.
     pub(super) fn write_snapshot(&mut self) -> Result<(), StorageError> {
         self.producers.set_end_offset(self.log_end_offset);
         let disk = Arc::clone(&self.shared.disk);
         match write_snapshot(&*disk, &self.shared.directory, &self.producers, false) {
             Err(error) if error.is_passing() => {
-                log::warn!("no producer snapshot at {}: {error}", self.log_end_offset);
+                log::warn!(
+                    "cannot write the producer snapshot at offset {}: {error}",
+                    self.log_end_offset
+                );
                 Ok(())
             }
             Err(error) => self.note_failure(Err(error)),
             Ok(offset) => {
                 self.names_changed = true;
-                // Else one of another history, which this one replaced, could come back.
+                // Otherwise a crash could restore a pre-truncation snapshot with the same name.
                 self.note_unflushed(&snapshot_path(self.directory(), offset));
                 Ok(())
             }
@@ -140,8 +144,8 @@ impl Log {
     }
 }
 
-/// Takes the transactions whose markers lie at or above `offset` out of a segment's index, and what
-/// is left of an entry that was not written whole.
+/// Removes the entries at or above `offset`, and any partial entry, from a segment's transaction
+/// index.
 pub(super) fn cut_transaction_index(
     shared: &Shared,
     base_offset: Offset,

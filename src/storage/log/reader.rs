@@ -1,7 +1,7 @@
-//! Reading a log beside its writer: which bytes answer a fetch.
+//! Plans fetches: finds the byte range to return, concurrently with the writer.
 //!
-//! Owned by partitions and request handlers, as many clones as they like. Near the end of the log it
-//! answers from memory; further back with a few small reads of index and headers.
+//! Partitions and request handlers hold clones of [`LogReader`]. Near the log end a plan comes from
+//! memory. Further back it takes a few small reads of the index and of batch headers.
 
 use std::sync::Arc;
 
@@ -20,27 +20,27 @@ use super::damages::Island;
 use super::shared::Shared;
 use super::view::{RecentBatch, View};
 
-/// Bytes behind the tail that are taken for being in memory.
+/// The number of bytes at the end of the active segment assumed to be in the page cache.
 const WARM_BYTES: u64 = 16 << 20;
-/// How often a plan is made anew because a segment vanished between the look and the open.
+/// The number of planning attempts when segments disappear between lookup and open.
 const ATTEMPTS: usize = 3;
 
-/// Why a read is refused.
+/// An error from reading a log.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// OFFSET_OUT_OF_RANGE: the log has no such offset, and will not have it next.
+    /// The offset is below the log start or above the log end (OFFSET_OUT_OF_RANGE).
     #[error(
         "offset {offset} is outside of the log, which has {log_start_offset} to {log_end_offset}"
     )]
     OffsetOutOfRange {
-        /// What was asked for.
+        /// The requested offset.
         offset: Offset,
-        /// The first offset there is.
+        /// The first offset of the log.
         log_start_offset: Offset,
         /// The offset of the next record to be appended.
         log_end_offset: Offset,
     },
-    /// CORRUPT_MESSAGE: the next batch lies in bytes that are known to be damaged.
+    /// The next batch is in a known damaged range (CORRUPT_MESSAGE).
     #[error("{0}")]
     Damaged(Box<Damage>),
     /// The files could not be read.
@@ -48,33 +48,33 @@ pub enum ReadError {
     Storage(#[from] StorageError),
 }
 
-/// A log for reading. Clones are cheap and may live on any thread.
+/// A read handle to a log. It is cheap to clone and usable on any thread.
 #[derive(Debug, Clone)]
 pub struct LogReader {
     pub(super) shared: Arc<Shared>,
 }
 
-/// What a fetch asks of one log.
+/// The parameters of a read.
 #[derive(Debug, Clone, Copy)]
 struct Wanted {
     from: Offset,
     bytes_max: u64,
-    /// The end of what may be read: the bound, or the end of the log.
+    /// The exclusive upper offset: the caller's bound or the log end offset, whichever is lower.
     upper: Offset,
     min_one_batch: bool,
 }
 
-/// Whole batches, and what there is behind them.
+/// A byte range of whole batches in a segment.
 struct Range {
     start: u64,
-    /// Where its first batch ends.
+    /// The end position of the first batch.
     first_end: u64,
     end: Boundary,
-    /// Up to where the segment may be read.
+    /// The position up to which the segment is readable, ignoring the size limit.
     readable: u64,
 }
 
-/// What one look at the view says about a fetch.
+/// The location of a read, as far as the in-memory view determines it.
 enum Look {
     /// There is nothing to read.
     Nothing,
@@ -84,29 +84,29 @@ enum Look {
         range: Range,
         warm: bool,
     },
-    /// The range is somewhere in this segment.
+    /// The range has to be searched for in this segment.
     Segment {
         info: SegmentInfo,
         pending: Vec<OffsetEntry>,
-        /// Where the readable part of the segment ends, if that is known.
+        /// The end of the segment's readable part, if known.
         end: Option<Boundary>,
-        /// The segment behind it.
+        /// The base offset of the next segment.
         next: Option<Offset>,
-        /// From this position on, bytes are surely in memory.
+        /// The position from which data is assumed to be in the page cache.
         warm_from: u64,
-        /// Where the range probably begins: where the read before it ended.
+        /// The likely start position, where the previous read ended.
         begins: Option<u64>,
-        /// The part of the segment that may be read.
+        /// The intact part of the segment.
         island: Island,
-        /// Whether no append adds to what may be read of it.
+        /// Whether appends can no longer extend the readable part.
         complete: bool,
-        /// What of the view this is.
+        /// The view's replacement count at the time of the lookup.
         replacements: u64,
     },
 }
 
 impl LogReader {
-    /// The place where the log is now: it may have moved since this reader was made.
+    /// Returns the log's current state, following any moves between directories.
     fn current(&self) -> &Arc<Shared> {
         let mut current = &self.shared;
         while let Some(next) = current.successor.get() {
@@ -115,20 +115,19 @@ impl LogReader {
         current
     }
 
-    /// Whether the log lives in another directory now.
+    /// Returns whether the log has moved to another directory.
     pub(super) fn has_moved(&self) -> bool {
         self.shared.successor.get().is_some()
     }
 
-    /// A reader of the place where the log is now, which does not follow it further: what it sees
-    /// fits together.
+    /// Returns a reader bound to the log's current directory, for consistent multi-step reads.
     pub(super) fn pinned(&self) -> LogReader {
         LogReader {
             shared: Arc::clone(self.current()),
         }
     }
 
-    /// Asks where the log is now, and once more if it moved meanwhile.
+    /// Runs a query on the current log, and retries once if it failed because the log moved.
     pub(super) fn follow<T>(
         &self,
         question: impl Fn(&LogReader) -> Result<T, StorageError>,
@@ -140,43 +139,43 @@ impl LogReader {
         }
     }
 
-    /// The first offset there is.
+    /// Returns the first offset of the log.
     pub fn log_start_offset(&self) -> Offset {
         self.current().view().log_start_offset
     }
 
-    /// The offset of the next record to be appended.
+    /// Returns the offset of the next record to be appended.
     pub fn log_end_offset(&self) -> Offset {
         self.current().view().log_end_offset
     }
 
-    /// Where the log starts and ends, both of the same moment.
+    /// Returns the log start and end offsets, read atomically.
     pub fn bounds(&self) -> (Offset, Offset) {
         let view = self.current().view();
         (view.log_start_offset, view.log_end_offset)
     }
 
-    /// The segments in which offsets lie, or will lie, by the offsets in their names.
+    /// Returns the base offset of the segment that contains, or will contain, each offset.
     pub fn segments_of<const N: usize>(&self, offsets: [Offset; N]) -> [Offset; N] {
         let view = self.current().view();
         offsets.map(|offset| {
             let segment = view.segment_at(offset).and_then(|at| view.segments.get(at));
-            // The first segment begins with the first append.
+            // An empty log's first segment will start at the first appended offset.
             segment.map_or(offset, |segment| segment.base_offset)
         })
     }
 
-    /// Bytes of all segments.
+    /// Returns the total size of all segments.
     pub fn size(&self) -> u64 {
         self.current().view().size()
     }
 
-    /// How many segments there are.
+    /// Returns the number of segments.
     pub fn segments_count(&self) -> usize {
         self.current().view().segments.len()
     }
 
-    /// The newest leader epoch that has, or is about to have, records.
+    /// Returns the latest leader epoch, which may have no records yet.
     pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
         self.current()
             .view()
@@ -185,23 +184,26 @@ impl LogReader {
             .map(|entry| entry.epoch)
     }
 
-    /// Where the records of `epoch`, or of the last one before it, end (OffsetForLeaderEpoch, KIP-101).
+    /// Returns the largest epoch at or below `epoch` and its end offset (OffsetForLeaderEpoch,
+    /// KIP-101).
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let view = self.current().view();
         view.epochs.end_offset_for(epoch, view.log_end_offset)
     }
 
-    /// The leader epoch in which an offset was written.
+    /// Returns the leader epoch in which `offset` was written.
     pub fn epoch_for(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.current().view().epochs.epoch_for(offset)
     }
 
-    /// Finds the batches from the one that contains `from`, or the next that exists, on: at most
-    /// `bytes_max` bytes of whole batches below `bound`, from one segment. When the first batch
-    /// alone is larger, it comes whole if `min_one_batch` says so (KIP-74), else nothing does.
+    /// Plans a read that starts at the batch containing `from`, or at the next existing one.
+    ///
+    /// The plan covers at most `bytes_max` bytes of whole batches below `bound`, from one segment.
+    /// If the first batch alone exceeds the limit, it is included only with `min_one_batch`
+    /// (KIP-74).
     ///
     /// # Errors
-    /// When the log does not reach `from`, or the next batch is damaged, or files cannot be read.
+    /// Fails if `from` is out of range, the next batch is damaged, or a file cannot be read.
     pub fn plan(
         &self,
         from: Offset,
@@ -213,7 +215,7 @@ impl LogReader {
         loop {
             let reader = self.pinned();
             match reader.try_plan(from, bytes_max, bound, min_one_batch) {
-                // The segment was deleted, cut or moved between the look and the reading: look again.
+                // The segment was deleted, truncated or moved after the lookup, so retry.
                 Err(ReadError::Storage(
                     StorageError::NotFound { .. } | StorageError::Corrupt { .. },
                 )) if attempt < ATTEMPTS => attempt += 1,
@@ -250,8 +252,8 @@ impl LogReader {
         Ok(plan)
     }
 
-    /// Fills the plan from one segment; the next segment's base when compaction took all that this
-    /// one had from the wanted offset on.
+    /// Fills the plan from one segment. If compaction has removed all its batches from the
+    /// requested offset on, returns the next segment's base offset instead.
     fn look_once(&self, wanted: &Wanted, plan: &mut ReadPlan) -> Result<Option<Offset>, ReadError> {
         let look = look(&mut self.shared.view(), wanted)?;
         match look {
@@ -278,7 +280,7 @@ impl LogReader {
             } => {
                 let search = self.shared.search(info, pending, &island)?;
                 if self.shared.view().replacements != replacements {
-                    // The files may be those of the segment that took the place of this one.
+                    // The opened files may belong to the segment that replaced this one.
                     let path = search.log.path().to_owned();
                     return Err(StorageError::NotFound { path }.into());
                 }
@@ -340,7 +342,7 @@ fn fill(plan: &mut ReadPlan, log: Arc<dyn DiskFile>, range: &Range, wanted: &Wan
 }
 
 impl Wanted {
-    /// The same, but no further than the damaged range behind.
+    /// Returns the request with its upper bound lowered to the next damaged range.
     fn up_to(&self, island: &Island) -> Wanted {
         let stop = island.ends_at.as_ref().map(|damage| damage.first_offset);
         Wanted {
@@ -399,7 +401,7 @@ fn look(view: &mut View, wanted: &Wanted) -> Result<Look, ReadError> {
     })
 }
 
-/// The batch with which a range begins.
+/// Finds the first batch of a read, trying the hinted position before the index.
 fn first_of(
     search: &SegmentSearch,
     begins: Option<u64>,
@@ -413,7 +415,7 @@ fn first_of(
     search.batch_reaching(from)
 }
 
-/// Answers from the newest batches, if they reach back far enough.
+/// Finds the range among the cached recent batches, if they reach back far enough.
 fn in_tail(view: &View, wanted: &Wanted) -> Option<Range> {
     let recent = &view.tail.recent;
     if recent.front()?.base_offset > wanted.from {
@@ -442,7 +444,7 @@ fn in_tail(view: &View, wanted: &Wanted) -> Option<Range> {
     })
 }
 
-/// Where the readable part of a segment ends, as far as the view knows.
+/// Returns the end of a segment's readable part, if the view alone determines it.
 fn readable_end(
     view: &View,
     info: &SegmentInfo,
@@ -467,7 +469,7 @@ fn readable_end(
     })
 }
 
-/// The range that begins with the batch `first`.
+/// Computes the range that starts with batch `first`.
 fn range_from(
     search: &SegmentSearch,
     first: Located,
@@ -495,7 +497,7 @@ fn range_from(
     })
 }
 
-/// Where a range that begins with the batch `first` ends.
+/// Returns the end of the range that starts with batch `first`.
 fn end_of(
     search: &SegmentSearch,
     first: Located,

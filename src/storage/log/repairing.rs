@@ -1,9 +1,8 @@
-//! Putting the right bytes in the place of damaged ones.
+//! Repairs a damaged range with the identical bytes fetched from another replica.
 //!
-//! Another replica has them, byte for byte; whoever asked it calls this on a disk thread. Invariant: only bytes
-//! that are known to be damaged are ever written over, and only by whole and right batches that fill
-//! their place exactly. A range that a recovery met stays: producers and transactions were read without
-//! it.
+//! Called on a disk thread. Only known damaged ranges are overwritten, and only with valid batches
+//! that fill the range exactly. A range that recovery skipped is not repaired, because producer and
+//! transaction state was built without it.
 
 use std::io::IoSlice;
 
@@ -16,11 +15,12 @@ use milena_wire::record::{BatchHeader, batches, verify_crc};
 use super::{Log, LogReader, Suspect};
 
 impl Log {
-    /// Writes batches over a damaged range and puts them on the device; whether they fit. The range is
-    /// served again once its segment was inspected.
+    /// Overwrites a damaged range with `batches` and flushes it. Returns `false` if the range
+    /// cannot be repaired or the batches do not fit. Reads resume after the segment's next
+    /// inspection.
     ///
     /// # Errors
-    /// When the file cannot be written. Then the range is as damaged as before.
+    /// Fails if the file cannot be written. The range then remains damaged.
     pub fn repair(&self, damage: &Damage, batches: &[u8]) -> Result<bool, StorageError> {
         let may_be = self.shared.view().damages.may_be_repaired(damage);
         if !may_be || !fits(damage, batches) {
@@ -36,7 +36,7 @@ impl Log {
 }
 
 impl LogReader {
-    /// A segment of this log, to have it inspected.
+    /// Returns the inspection request for the segment that contains `damage`.
     pub fn suspect_of(&self, damage: &Damage) -> Suspect {
         Suspect {
             log: std::sync::Arc::downgrade(&self.pinned().shared),
@@ -45,7 +45,7 @@ impl LogReader {
     }
 }
 
-/// Whether these are right batches, in order, that can have been in the range and fill it.
+/// Returns whether `bytes` are valid, ordered batches that match the range's size and offsets.
 fn fits(damage: &Damage, bytes: &[u8]) -> bool {
     if u64::try_from(bytes.len()).ok() != damage.end.checked_sub(damage.position) {
         return false;

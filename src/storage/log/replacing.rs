@@ -1,11 +1,14 @@
-//! Putting a compacted segment in the place of those it was made from.
+//! Swaps a compacted segment in for the segments it was built from.
 //!
-//! Called by the log's writer for each [`Replacement`] of a cleaning. The steps are those of Kafka's
-//! `LocalLog.replaceSegments`, each on the device before the next: the new files become `.swap`, from
-//! where on the next start finishes what a crash stopped; the old ones become `.deleted`; the new
-//! ones get their names. Readers change over at once, between the first step and the second: until
-//! the names are right the new files are lent from here. Invariant: at every step the directory holds
-//! all that was there, or all that replaces it.
+//! The writer calls this for each [`Replacement`]. The steps follow Kafka's
+//! `LocalLog.replaceSegments`:
+//!
+//! 1. The new files are renamed to `.swap` and flushed. From here on, recovery completes the swap.
+//! 2. Readers switch to the new segment, through pinned handles.
+//! 3. The old files are renamed to `.deleted`, and the directory is flushed.
+//! 4. The new files get their final names, and the directory is flushed.
+//!
+//! At every step the directory holds either all the old data or all the new data.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,24 +22,23 @@ use milena_wire::model::Offset;
 use super::retention::DeletionReason;
 use super::{DeletedFiles, Log};
 
-/// Which log, and which round of it.
+/// Identifies a compaction round, so that the output of a stale one is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Identity {
-    /// Rises when offsets are given back.
+    /// Incremented by each truncation.
     pub(super) generation: u64,
-    /// Rises with each round.
+    /// Incremented by each round.
     pub(super) round: u64,
 }
 
-/// A compacted segment, written and flushed under names that are not part of the log. Dropped, it
-/// removes them.
+/// A compacted segment, written and flushed as `.cleaned` files. Dropping it deletes the files.
 #[derive(Debug)]
 pub struct Replacement {
     new: Finished,
     old: Vec<SegmentInfo>,
     identity: Identity,
     in_place: bool,
-    /// Told when this never gets to its place.
+    /// Set if this is dropped without being installed.
     refused: Arc<AtomicBool>,
 }
 
@@ -64,17 +66,17 @@ impl Replacement {
         }
     }
 
-    /// The offset in the new segment's name.
+    /// Returns the base offset of the new segment.
     pub fn base_offset(&self) -> Offset {
         self.new.info.base_offset
     }
 
-    /// How many segments become this one.
+    /// Returns the number of segments being replaced.
     pub fn segments(&self) -> usize {
         self.old.len()
     }
 
-    /// Bytes of the segments that become this one, and of this one.
+    /// Returns the total size of the old segments and the size of the new one.
     pub fn bytes(&self) -> (u64, u64) {
         let old = self.old.iter().map(|segment| segment.size).sum();
         (old, self.new.info.size)
@@ -82,13 +84,13 @@ impl Replacement {
 }
 
 impl Log {
-    /// Puts a compacted segment in the place of those it was made from; their files come back, to be
-    /// unlinked later. None do when the segments are not all there any more, or not the same: then
-    /// the compacted one is removed. Waits for the device: work for a disk thread.
+    /// Installs a compacted segment and returns the old segments' files, to be unlinked later. If
+    /// the old segments have changed, discards the replacement and returns an empty list. Blocks on
+    /// the device, so call it on a disk thread.
     ///
     /// # Errors
-    /// When files cannot be renamed: nothing has changed when that is a lack of space, else the next
-    /// start finishes or undoes what was begun.
+    /// Fails if a file cannot be renamed. If the first step runs out of space, the log is
+    /// unchanged. Otherwise the next startup completes or rolls back the swap.
     pub fn replace_segments(
         &mut self,
         mut replacement: Replacement,
@@ -96,7 +98,7 @@ impl Log {
         self.refuse_if_poisoned()?;
         if !self.is_replaceable(&replacement) {
             log::info!(
-                "{}: segments from {} on have changed, and are not replaced",
+                "{}: discarding the compacted segment {}, because the log changed during cleaning",
                 self.directory().display(),
                 replacement.base_offset()
             );
@@ -108,18 +110,18 @@ impl Log {
         self.change_over(&replacement);
         let ended = self.end_swap(&replacement);
         if ended.is_err() {
-            // Whatever it was: names are in between, which only the next start settles.
+            // Even after a transient error the swap is half done, and only recovery can finish it.
             self.poisoned = true;
         }
         ended
     }
 
-    /// Whether the old segments are all there, as they were read.
+    /// Returns whether the old segments are unchanged since the cleaner read them.
     fn is_replaceable(&self, replacement: &Replacement) -> bool {
         let view = self.shared.view();
         let at = view.segments.position_of(replacement.base_offset());
         let there = at.and_then(|at| view.segments.get(at..at + replacement.old.len()));
-        // The active segment has no place here, whatever it looks like.
+        // The active segment is never replaced.
         let closed = at.is_some_and(|at| at + replacement.old.len() < view.segments.len());
         let same = |(known, old): (&SegmentInfo, &SegmentInfo)| {
             (known.base_offset, known.size) == (old.base_offset, old.size)
@@ -129,7 +131,7 @@ impl Log {
             && there.is_some_and(|there| there.iter().zip(&replacement.old).all(same))
     }
 
-    /// From here on the new files are those that count.
+    /// Renames the new files to `.swap`, which commits the replacement.
     fn begin_swap(&mut self, replacement: &mut Replacement) -> Result<(), StorageError> {
         let files = &mut replacement.new.files;
         let disk = &self.shared.disk;
@@ -139,7 +141,7 @@ impl Log {
                 &files.path(kind, Stage::Swap),
             );
             if let Err(error) = renamed {
-                // As long as one of them has its old name, none of them counts.
+                // The swap is not committed while any file is still named `.cleaned`.
                 for kind in KINDS.into_iter().take(done) {
                     disk.remove_file(&files.path(kind, Stage::Swap))?;
                 }
@@ -151,7 +153,7 @@ impl Log {
         disk.sync_dir(&self.shared.directory)
     }
 
-    /// Shows the new segment to readers, in place of the old ones.
+    /// Replaces the old segments with the new one in the readers' view.
     fn change_over(&mut self, replacement: &Replacement) {
         let new = &replacement.new;
         let mut view = self.shared.view();
@@ -163,7 +165,7 @@ impl Log {
         view.segments
             .change(|segments| drop(segments.splice(at..at + count, [new.info])));
         view.replacements += 1;
-        // Who inspects one of them looks at what is no more.
+        // Invalidate running inspections of the old segments.
         view.readings += 1;
         view.tail.forget_sequels();
         for old in &replacement.old {
@@ -173,13 +175,13 @@ impl Log {
         self.shared.handles.lend(first, new.open.clone());
     }
 
-    /// Gives the new files their names, once the old ones have lost them.
+    /// Renames the old files to `.deleted`, then gives the new files their final names.
     fn end_swap(&mut self, replacement: &Replacement) -> Result<Vec<DeletedFiles>, StorageError> {
         self.names_changed = true;
         let directory = self.shared.directory.clone();
         let mut deleted = Vec::new();
         for old in &replacement.old {
-            // The producers' snapshot belongs to the offset, which stays a segment's first.
+            // Keep the producer snapshot at the first base offset, where the new segment starts.
             let kinds = match old.base_offset == replacement.base_offset() {
                 true => &FileKind::ALL[..4],
                 false => &FileKind::ALL[..],

@@ -1,8 +1,8 @@
-//! Deleting whole segments: too old, too many bytes, or below what was deleted on demand.
+//! Deletes whole segments by age, by log size, or because they are below the log start offset.
 //!
-//! Called in each retention round, by `actors::log::upkeep`. A deletion renames at once and unlinks later, so that a crash in between is finished at the next
-//! start and a reader in the middle keeps its bytes. Invariant: nothing at or above the high
-//! watermark is deleted.
+//! The log actor calls this in each retention pass. Files are renamed at once and unlinked later,
+//! so that recovery can finish an interrupted deletion and reads in progress keep their data.
+//! Nothing at or above the high watermark is deleted.
 
 use std::path::PathBuf;
 
@@ -14,26 +14,26 @@ use milena_wire::model::{Offset, Timestamp};
 
 use super::{Log, unless_full};
 
-/// Segments that leave the view together: each time the others move up.
+/// The number of segments removed from the view at once. Each removal shifts the remaining ones.
 const TAKEN_OUT_AT_A_TIME: usize = 256;
 
-/// Why a segment was deleted.
+/// The reason why a segment was deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeletionReason {
     /// Its largest timestamp is older than `retention.ms`.
     Time,
     /// The log is larger than `retention.bytes`.
     Size,
-    /// All of it lies below the log's start (DeleteRecords).
+    /// It is entirely below the log start offset (DeleteRecords).
     StartOffset,
-    /// The log was cut back.
+    /// The log was truncated.
     Truncation,
-    /// A compacted segment took its place.
+    /// A compacted segment replaced it.
     Compaction,
 }
 
 impl DeletionReason {
-    /// For a sentence that says why.
+    /// Returns the reason as text for log messages.
     pub const fn as_str(self) -> &'static str {
         match self {
             DeletionReason::Time => "retention.ms",
@@ -45,24 +45,24 @@ impl DeletionReason {
     }
 }
 
-/// A segment that is not part of the log any more; its files wait to be unlinked.
+/// The renamed files of a deleted segment, waiting to be unlinked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeletedFiles {
-    /// The offset in the segment's name.
+    /// The base offset of the segment.
     pub base_offset: Offset,
-    /// Bytes of its batches.
+    /// The size of the segment's log file.
     pub size: u64,
-    /// Why it was deleted.
+    /// The reason for the deletion.
     pub reason: DeletionReason,
-    /// What to unlink, after `file.delete.delay.ms`.
+    /// The files to unlink after `file.delete.delay.ms`.
     pub paths: Vec<PathBuf>,
 }
 
 impl DeletedFiles {
-    /// Unlinks the files. Any thread may do this; files that are gone already are no error.
+    /// Unlinks the files, ignoring missing ones. Can be called on any thread.
     ///
     /// # Errors
-    /// When a file cannot be unlinked; it is tried again at the next start.
+    /// Fails if a file cannot be unlinked. The next startup tries again.
     pub fn unlink(&self, disk: &dyn Disk) -> Result<(), StorageError> {
         for path in &self.paths {
             match disk.remove_file(path) {
@@ -75,11 +75,11 @@ impl DeletedFiles {
 }
 
 impl Log {
-    /// Deletes segments that retention or the log's start offset no longer keep. May read: the
-    /// largest timestamp of a segment is looked up once.
+    /// Deletes the segments that exceed retention or are below the log start offset. May read a
+    /// segment's largest timestamp from disk, once per segment.
     ///
     /// # Errors
-    /// When files cannot be read or renamed. What was deleted before the error stays deleted.
+    /// Fails if a file cannot be read or renamed. Segments deleted before the error stay deleted.
     pub fn delete_retained(
         &mut self,
         now: Timestamp,
@@ -89,7 +89,7 @@ impl Log {
         let mut due = self.due_for_deletion(now, high_watermark)?;
         let all = due.len() == self.segments();
         if all && !due.is_empty() {
-            // The active segment cannot go; what is in it can, once there is another one.
+            // The log needs an active segment, so roll before deleting the last one.
             let rolled = self.roll(now);
             if unless_full(rolled)?.is_none() {
                 due.pop();
@@ -112,14 +112,17 @@ impl Log {
                 match self.rename_deleted(segment, *reason) {
                     Ok(files) => deleted.push(files),
                     Err(error) => {
-                        // They lie below the log's start now, and go with the next round.
+                        // Put the rest back. They are below the log start offset now, so the next
+                        // pass deletes them.
                         let left = some[at..].iter().map(|(segment, _)| *segment);
                         let mut view = self.shared.view();
                         view.segments.change(|all| drop(all.splice(..0, left)));
                         drop(view);
                         if error.is_passing() && !deleted.is_empty() {
-                            // What did go is to be unlinked, which is what helps.
-                            log::warn!("{error}; other segments go later");
+                            // Return the renamed files, because unlinking them frees space.
+                            log::warn!(
+                                "{error}; the remaining segments are deleted in the next pass"
+                            );
                             return Ok(deleted);
                         }
                         return Err(error);
@@ -128,16 +131,16 @@ impl Log {
             }
         }
         if !deleted.is_empty() && self.epochs_changed {
-            // On a full disk deleting is what helps; the checkpoint comes with the next append.
+            // A full disk must not block deletion. The next append writes the checkpoint.
             let written = self.write_epochs();
             unless_full(written)?;
         }
         Ok(deleted)
     }
 
-    /// Moves the log's start to `offset` (DeleteRecords); says whether it moved. Segments that lie
-    /// wholly below go with the next [`Self::delete_retained`]. The caller keeps `offset` at or
-    /// below the high watermark, and checkpoints it.
+    /// Advances the log start offset (DeleteRecords) and returns whether it changed. The next
+    /// [`Self::delete_retained`] deletes the segments below it. The caller must keep `offset` at or
+    /// below the high watermark and checkpoint it.
     pub fn advance_log_start_offset(&mut self, offset: Offset) -> bool {
         {
             let mut view = self.shared.view();
@@ -156,7 +159,7 @@ impl Log {
         }
     }
 
-    /// Takes the oldest segments out of the view; the log starts behind them.
+    /// Removes the oldest `count` segments from the view and advances the log start offset.
     fn take_out_first(&mut self, count: usize) {
         let (gone, start) = {
             let mut view = self.shared.view();
@@ -174,7 +177,7 @@ impl Log {
         self.note_start(start);
     }
 
-    /// The oldest segments, as far as each of them is to go.
+    /// Returns the prefix of segments to delete, each with its reason.
     fn due_for_deletion(
         &mut self,
         now: Timestamp,
@@ -189,7 +192,7 @@ impl Log {
             _ => 0,
         };
         let mut due = Vec::new();
-        // One after the other: usually the first one stays, however many there are.
+        // Fetch one segment at a time, since the loop usually stops at the first.
         for at in 0.. {
             let (segment, next) = {
                 let view = self.shared.view();
@@ -230,7 +233,7 @@ impl Log {
             && !std::mem::replace(&mut self.future_told, true)
         {
             log::warn!(
-                "{}: the segment at {} has a record whose timestamp lies in the future, and stays until retention.ms after that",
+                "{}: segment {} has a record whose timestamp is in the future, and is retained until retention.ms after that time",
                 self.directory().display(),
                 segment.base_offset
             );
@@ -238,7 +241,7 @@ impl Log {
         Ok(largest.is_some_and(|largest| now.0.saturating_sub(largest.0) > retention_ms))
     }
 
-    /// Renames the files of a segment that is out of the view.
+    /// Renames all files of a segment to `.deleted`. The segment must be out of the view.
     pub(super) fn rename_deleted(
         &mut self,
         segment: &SegmentInfo,
@@ -247,7 +250,7 @@ impl Log {
         self.rename_kinds(segment, &FileKind::ALL, reason)
     }
 
-    /// Renames some of the files of a segment that is out of the view.
+    /// Renames the given files of a segment to `.deleted`. The segment must be out of the view.
     pub(super) fn rename_kinds(
         &mut self,
         segment: &SegmentInfo,
@@ -270,7 +273,8 @@ impl Log {
                 }
                 Err(error) if error.is_not_found() => {}
                 Err(error) => {
-                    // Without space for a name: the segment is whole again, and goes another time.
+                    // A rename can fail on a full disk. Undo the others and leave the segment for
+                    // later.
                     for (gone, live) in paths.iter().zip(&renamed) {
                         let back = self.shared.disk.rename(gone, live);
                         if back.is_err() {

@@ -1,4 +1,4 @@
-//! Making segments: the first one with the directory, the next ones when one is full or old.
+//! Creates a log's directory and first segment, and rolls new segments.
 
 use std::sync::Arc;
 
@@ -15,16 +15,16 @@ use milena_wire::model::{Offset, Timestamp};
 use super::Log;
 use super::active::Active;
 
-/// Rolls between two writes of the file of largest timestamps, and the fewest segments for which
-/// there is one.
+/// The number of rolls between writes of `milena-segment-times`, and the minimum segment count for
+/// having that file.
 const SEGMENT_TIMES_EVERY: usize = 512;
 
 impl Log {
-    /// Closes the active segment, if it has batches, without waiting for the next one; says whether
-    /// it did. Retention needs that, appends roll by themselves.
+    /// Rolls the active segment if it is not empty, and returns whether it did. Retention and
+    /// compaction call this. Appends roll automatically.
     ///
     /// # Errors
-    /// When files cannot be written.
+    /// Fails if a file cannot be written.
     pub fn roll(&mut self, now: Timestamp) -> Result<bool, StorageError> {
         self.refuse_if_poisoned()?;
         match &self.active {
@@ -33,7 +33,7 @@ impl Log {
         }
     }
 
-    /// Makes the directory, the file that names its topic, and the first segment.
+    /// Creates the directory, `partition.metadata` and the first segment.
     pub(super) fn make_first_segment(
         &mut self,
         base_offset: Offset,
@@ -58,8 +58,8 @@ impl Log {
         Ok(())
     }
 
-    /// Closes the active segment and makes the next one. Without space nothing is changed but that
-    /// the old one's indexes are complete already.
+    /// Closes the active segment and creates the next. On a full disk the log is unchanged, except
+    /// that the old segment's indexes may have been completed.
     pub(super) fn roll_to(
         &mut self,
         base_offset: Offset,
@@ -72,7 +72,7 @@ impl Log {
     fn try_roll_to(&mut self, base_offset: Offset, now: Timestamp) -> Result<bool, StorageError> {
         let empty = self.active.as_ref().filter(|active| active.size == 0);
         if let Some(empty) = empty.map(|active| active.base_offset) {
-            // It never got a batch, and the next one has an offset it cannot hold.
+            // The segment is empty and cannot hold the next batch's offset, so replace it.
             self.shared.view().segments.take_out(empty);
             self.shared.handles.forget(empty);
             for kind in [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex] {
@@ -92,7 +92,7 @@ impl Log {
             }
             return Err(error);
         }
-        // Behind what may fail for want of space, which is tried again at every append.
+        // Snapshot last. On a full disk the steps above are retried by every append.
         self.write_snapshot()?;
         if let Some(old) = old {
             self.shared.handles.forget(old);
@@ -101,7 +101,7 @@ impl Log {
         Ok(true)
     }
 
-    /// Replaces the file of the segments' largest timestamps when it is time to.
+    /// Rewrites `milena-segment-times` every [`SEGMENT_TIMES_EVERY`] segments.
     fn note_segment_times(&mut self) {
         let count = self.segments();
         if count == 0 || !count.is_multiple_of(SEGMENT_TIMES_EVERY) {
@@ -114,16 +114,16 @@ impl Log {
         };
         let path = self.directory().join(segment_times::SEGMENT_TIMES_FILE);
         let written = bytes.map(|bytes| self.replace_file(&path, &bytes));
-        // What is not written costs the next start time, when it was a crash that ended this run.
+        // A failure only slows down the next startup after a crash.
         if let Some(Err(error)) = written {
-            log::warn!("the largest timestamps of the segments were not noted: {error}");
+            log::warn!("cannot write the segment timestamp cache: {error}");
         }
     }
 
-    /// Makes the files of a segment and goes on there.
+    /// Creates a segment's files and makes it the active segment.
     fn make_segment(&mut self, base_offset: Offset, now: Timestamp) -> Result<(), StorageError> {
         let shared = Arc::clone(&self.shared);
-        // A reader may still have files of a segment that had this name before a truncation.
+        // The cache may still hold a truncated segment's files under the same base offset.
         shared.handles.forget(base_offset);
         let open = |kind, mode| {
             let name = FileName::live(base_offset, kind).to_string();
@@ -133,7 +133,7 @@ impl Log {
         if log.length()? > 0 {
             return Err(StorageError::corrupt(
                 log.path(),
-                "has bytes before its first batch was appended",
+                "a new segment's file is not empty",
             ));
         }
         open(FileKind::OffsetIndex, OpenMode::Truncate)?;
@@ -151,8 +151,8 @@ impl Log {
         Ok(())
     }
 
-    /// Removes what was made of a segment before space ended. Until its names are known to be gone
-    /// the segment before may be taken for a closed one, and its indexes for complete.
+    /// Removes the files of a segment whose creation ran out of space. Until the removal is
+    /// durable, recovery may treat the previous segment as closed, so its indexes are flushed too.
     fn take_back_segment(
         &mut self,
         base_offset: Offset,
@@ -161,7 +161,7 @@ impl Log {
         for kind in [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex] {
             let name = FileName::live(base_offset, kind).to_string();
             let path = self.shared.directory.join(name);
-            // Only what is as empty as it was made: nothing here deletes batches.
+            // Delete only empty files, never batches.
             let found = self.shared.disk.look(&path)?;
             if found.is_some_and(|found| found.length == 0) {
                 self.shared.disk.remove_file(&path)?;
@@ -178,7 +178,7 @@ impl Log {
         Ok(())
     }
 
-    /// Completes the indexes of the active segment and gives back blocks it did not need.
+    /// Completes the active segment's indexes and releases its unused preallocated space.
     pub(super) fn finish_active(&mut self) -> Result<(), StorageError> {
         let Some(active) = &mut self.active else {
             return Ok(());
@@ -197,7 +197,7 @@ impl Log {
         Ok(())
     }
 
-    /// Writes the index entries that are only in memory. Without space they stay there.
+    /// Writes the buffered index entries. On a full disk they stay buffered.
     pub(super) fn write_pending_indexes(&mut self) -> Result<(), StorageError> {
         let (info, offsets, times) = {
             let view = self.shared.view();

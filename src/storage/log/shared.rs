@@ -1,4 +1,4 @@
-//! What the one writer and all readers of a log share: its files, and the [`View`] of them.
+//! The state that a log's writer shares with its readers: the files and the [`View`].
 
 use std::fmt;
 use std::path::PathBuf;
@@ -17,16 +17,16 @@ use milena_wire::model::Offset;
 use super::damages::Island;
 use super::view::View;
 
-/// What writer and readers of one log share.
+/// The part of a log that the writer and all readers reference.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) directory: PathBuf,
     pub(super) handles: Handles,
     pub(super) suspects: Arc<SuspectIndexes>,
-    /// Who is told of segments that must be inspected.
+    /// The receiver of inspection requests.
     pub(super) watch: OnceLock<Arc<dyn DamageWatch>>,
-    /// The log that took this one's place in another directory.
+    /// The log that replaced this one after a move to another directory.
     pub(super) successor: OnceLock<Arc<Shared>>,
     view: Mutex<View>,
 }
@@ -44,9 +44,9 @@ impl Shared {
         }
     }
 
-    /// The view, for as long as the guard lives. Never across a read or a write of a file.
+    /// Locks the view. Never hold the guard across file I/O.
     pub(super) fn view(&self) -> MutexGuard<'_, View> {
-        // All changes to the view are assignments that leave it right at every step.
+        // Every update leaves the view consistent, so it stays valid after a panic.
         self.view.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -59,7 +59,7 @@ impl Shared {
             .get(&*self.disk, &self.directory, segment, kind)
     }
 
-    /// Opens what a search in a segment needs, or in an undamaged part of it.
+    /// Opens a segment for searching within one of its intact ranges.
     pub(super) fn search(
         &self,
         mut info: SegmentInfo,
@@ -84,7 +84,7 @@ impl Shared {
         })
     }
 
-    /// Has the segment inspected that has, or would have, this offset.
+    /// Requests an inspection of the segment that covers `offset`.
     pub(super) fn suspect(self: &Arc<Self>, offset: Offset) {
         let mut view = self.view();
         let Some(at) = view.segment_at(offset) else {
@@ -105,10 +105,10 @@ impl Shared {
     }
 }
 
-/// Is told of segments that must be inspected, soon and away from the caller. Given to every log of
-/// a directory; called from any thread, so it only takes notes.
+/// Receives inspection requests from the logs of a directory. It is called from any thread, so it
+/// must only queue the request.
 pub trait DamageWatch: Send + Sync + fmt::Debug {
-    /// Somebody met what cannot be in this segment.
+    /// Reports a segment in which invalid data was encountered.
     fn suspect(&self, suspect: Suspect);
 }
 

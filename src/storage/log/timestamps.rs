@@ -1,7 +1,7 @@
-//! Finding offsets by timestamps, for ListOffsets (KIP-79, KIP-734), and the transactions that
-//! readers of committed records leave out.
+//! Index lookups on a log: offsets by timestamp for ListOffsets (KIP-79, KIP-734), and aborted
+//! transactions for `read_committed` fetches.
 //!
-//! All of this reads files: callers give it to a disk thread.
+//! These read files, so callers run them on a disk thread.
 
 use crate::StorageError;
 use crate::index_file::IndexEntry;
@@ -22,29 +22,29 @@ use super::LogReader;
 use super::damages::Island;
 use super::view::View;
 
-/// Batches were accepted with a bound on what they decompress to; this one only stops nonsense.
+/// A safety limit for corrupt data. The real decompression limit was enforced on append.
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 
-/// How often files are looked for again that were replaced while they were looked for.
+/// The number of attempts of a lookup that races with segment replacements.
 const ATTEMPTS: usize = 10;
 
-/// A record that was found by its timestamp.
+/// The result of a timestamp lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimestampedOffset {
-    /// Of the record.
+    /// The record's timestamp.
     pub timestamp: Timestamp,
-    /// Of the record.
+    /// The record's offset.
     pub offset: Offset,
-    /// In which it was written.
+    /// The leader epoch in which the record was written.
     pub leader_epoch: LeaderEpoch,
 }
 
 impl LogReader {
-    /// The first record that is not earlier than `target`. Looks into the segment that has it, and
-    /// once into each older one of which the largest timestamp is not known yet.
+    /// Returns the first record with a timestamp of at least `target`. Reads the matching segment,
+    /// and once each older segment whose largest timestamp is not loaded yet.
     ///
     /// # Errors
-    /// When files cannot be read.
+    /// Fails if a file cannot be read.
     pub fn offset_for_timestamp(
         &self,
         target: Timestamp,
@@ -75,10 +75,10 @@ impl LogReader {
         }
     }
 
-    /// The first record that has the largest timestamp of all (KIP-734).
+    /// Returns the first record with the log's largest timestamp (KIP-734).
     ///
     /// # Errors
-    /// When files cannot be read.
+    /// Fails if a file cannot be read.
     pub fn max_timestamp(&self) -> Result<Option<TimestampedOffset>, StorageError> {
         self.follow(|reader| reader.undisturbed(|| reader.look_for_max_timestamp()))
     }
@@ -96,10 +96,10 @@ impl LogReader {
         }
     }
 
-    /// The aborted transactions that have records between `from` and `upper`.
+    /// Returns the aborted transactions that overlap `from..upper`.
     ///
     /// # Errors
-    /// When an index cannot be read.
+    /// Fails if a transaction index cannot be read.
     pub fn aborted_transactions(
         &self,
         from: Offset,
@@ -136,14 +136,13 @@ impl LogReader {
             return TransactionIndex::open(&*self.shared.disk, path, base_offset);
         };
         let length = usize::try_from(lent.length()?).unwrap_or(usize::MAX);
-        // It was written by this process, from as many entries in memory.
+        // The size needs no limit: this process wrote the file from entries held in memory.
         let mut bytes = vec![0; length];
         lent.read_exact_at(&mut bytes, 0)?;
         TransactionIndex::of_bytes(&bytes, path, base_offset)
     }
 
-    /// Looks again when files of the segments that were looked at were replaced or deleted
-    /// meanwhile.
+    /// Runs a lookup, and retries it if segments were replaced or deleted while it ran.
     fn undisturbed<T>(
         &self,
         look: impl Fn() -> Result<T, StorageError>,
@@ -167,8 +166,8 @@ impl LogReader {
         }
     }
 
-    /// Asks until the answer does not depend on a segment of which nobody knows the largest
-    /// timestamp; and where the log starts.
+    /// Repeats a segment query, loading unknown largest timestamps, until it has a result. Also
+    /// returns the log start offset.
     fn ask(
         &self,
         question: impl Fn(&mut View) -> Reaching,
@@ -182,7 +181,7 @@ impl LogReader {
                 Reaching::Segment(found) => return Ok((Some(found), start)),
                 Reaching::None => return Ok((None, start)),
                 Reaching::Unknown(segment) => match self.max_timestamp_of(&segment) {
-                    // It was deleted meanwhile, and does not matter any more.
+                    // The segment was deleted concurrently.
                     Err(error) if error.is_not_found() && !self.has(&segment) => {}
                     known => drop(known?),
                 },
@@ -195,7 +194,7 @@ impl LogReader {
         view.segments.position_of(segment.base_offset).is_some()
     }
 
-    /// The largest timestamp of a segment, read from its index once; -1 when it has none.
+    /// Returns a segment's largest timestamp, or -1 if it has none. Loads and caches it if needed.
     pub(super) fn max_timestamp_of(
         &self,
         segment: &SegmentInfo,
@@ -209,8 +208,8 @@ impl LogReader {
         Ok(entry)
     }
 
-    /// What the time index ends with; what the headers of all batches say, when it ends with nothing
-    /// that can be.
+    /// Reads the last time index entry, or scans the batch headers if that entry is missing or
+    /// invalid.
     fn read_max_timestamp(&self, segment: &SegmentInfo) -> Result<TimeEntry, StorageError> {
         let base = segment.base_offset;
         let last = match self.shared.handle(base, FileKind::TimeIndex) {
@@ -238,7 +237,7 @@ impl LogReader {
         max
     }
 
-    /// The largest timestamp of all batches, of a segment whose time index does not tell.
+    /// Finds a segment's largest timestamp by scanning its batch headers.
     fn largest_of(&self, search: &SegmentSearch) -> Result<TimeEntry, StorageError> {
         let base = search.info.base_offset;
         let timeless = TimeEntry {
@@ -253,7 +252,7 @@ impl LogReader {
         }
         self.shared
             .suspects
-            .note(base, "its time index lacks its end");
+            .note(base, "the time index lacks its final entry");
         let mut max = timeless;
         while let Some(located) = scan.next()? {
             max = later(max, &located);
@@ -261,7 +260,7 @@ impl LogReader {
         Ok(max)
     }
 
-    /// The first record of a segment at or after `start` that is not earlier than `target`.
+    /// Returns a segment's first record at or after `start` with a timestamp of at least `target`.
     fn find_in_segment(
         &self,
         segment: &SegmentInfo,
@@ -296,13 +295,14 @@ impl LogReader {
                 self.shared.suspect(base);
                 Err(error)
             }
-            // The record may be in there: to answer with a later one would hide it.
+            // The match may be in the damaged range, and returning a later record would hide it.
             (Ok(None), Some(damage)) => Err(self.damaged(&damage)),
             (found, _) => found,
         }
     }
 
-    /// An index that cannot be read costs time, not the answer.
+    /// Searches the time index file. An unreadable index makes the lookup slower but does not fail
+    /// it.
     fn floor_in_file(
         &self,
         segment: &SegmentInfo,
@@ -325,7 +325,7 @@ impl LogReader {
         }
     }
 
-    /// The offset of an entry of a time index, when a batch says the same.
+    /// Returns the offset of a time index entry if the batch at that offset confirms it.
     fn believed(
         &self,
         segment: &SegmentInfo,
@@ -349,7 +349,7 @@ impl LogReader {
                 && batch.header.max_timestamp == entry.timestamp
         });
         if !same {
-            let why = "its time index points at no batch of that time";
+            let why = "a time index entry does not match the timestamp of its batch";
             self.shared.suspects.note(base, why);
         }
         Ok(same.then_some(entry.offset))
@@ -360,7 +360,8 @@ impl LogReader {
     }
 }
 
-/// The first record from the batch that has `from` on that is not earlier than `target`.
+/// Scans from the batch containing `from` for the first record with a timestamp of at least
+/// `target`.
 fn scan_for(
     search: &SegmentSearch,
     from: Offset,

@@ -1,4 +1,4 @@
-//! Cutting the log back, as a follower does whose leader has another history.
+//! Truncates a log, as a follower does when it has diverged from its leader.
 
 use std::sync::Arc;
 
@@ -19,11 +19,11 @@ use super::retention::{DeletedFiles, DeletionReason};
 use super::{Log, first_unsettled};
 
 impl Log {
-    /// Cuts everything at or above `offset` off, with the whole batch that contains it. What the
-    /// files hold then is read again, as at a start.
+    /// Removes all records at or above `offset`, including the whole batch that contains it, then
+    /// reloads the log from disk.
     ///
     /// # Errors
-    /// When files cannot be read, written or cut; the log is then poisoned.
+    /// Fails and poisons the log if a file cannot be read, written or truncated.
     pub fn truncate_to(
         &mut self,
         offset: Offset,
@@ -31,7 +31,7 @@ impl Log {
     ) -> Result<Vec<DeletedFiles>, StorageError> {
         self.refuse_if_poisoned()?;
         if offset >= self.log_end_offset {
-            // Of an epoch in which this broker led and wrote nothing its next leader knows nothing.
+            // The next leader does not know an epoch in which this broker led but wrote nothing.
             self.forget_epochs_without_batches();
             return Ok(Vec::new());
         }
@@ -46,10 +46,10 @@ impl Log {
         cut
     }
 
-    /// Empties the log; it goes on at `offset`.
+    /// Deletes all segments and restarts the log at `offset`.
     ///
     /// # Errors
-    /// When files cannot be renamed; the log is then poisoned.
+    /// Fails if a file cannot be renamed. A non-transient error poisons the log.
     pub fn truncate_fully(&mut self, offset: Offset) -> Result<Vec<DeletedFiles>, StorageError> {
         self.refuse_if_poisoned()?;
         let segments = self.shared.view().segments.change(std::mem::take);
@@ -81,8 +81,10 @@ impl Log {
         Ok(deleted)
     }
 
-    /// The same for a log that may have no directory yet: without one its checkpoints would not count at the next
-    /// start, and it would begin at 0. Its first segment comes with its first batch, which may begin before `offset`.
+    /// Like [`Self::truncate_fully`], but first creates the directory. Without it, the next startup
+    /// would ignore the log's checkpoints and start at offset 0.
+    ///
+    /// The first segment is created by the first batch, which may start before `offset`.
     #[doc(hidden)]
     pub fn restart_at(&mut self, offset: Offset) -> Result<Vec<DeletedFiles>, StorageError> {
         self.refuse_if_poisoned()?;
@@ -118,7 +120,7 @@ impl Log {
         self.shared.disk.sync_dir(&self.shared.directory)?;
         self.generation += 1;
         self.reload(offset, now)?;
-        // Producers' snapshots of what was cut are gone: their names must not come back.
+        // Make the deletion of producer snapshots above the new end durable.
         self.shared.disk.sync_dir(&self.shared.directory)?;
         self.names_changed = true;
         Ok(deleted)
@@ -127,7 +129,7 @@ impl Log {
     fn cut_segment(&mut self, segment: &SegmentInfo, offset: Offset) -> Result<(), StorageError> {
         let base = segment.base_offset;
         let island = self.shared.view().damages.island(base, offset);
-        // What is damaged and reaches over the cut goes with it.
+        // A damaged range that spans the truncation point is removed entirely.
         let (island, damaged) = match island {
             Ok(island) => (island, None),
             Err(damage) => (Island::WHOLE, Some(damage.position)),
@@ -152,11 +154,11 @@ impl Log {
             self.note_unflushed(&self.shared.directory.join(name));
         }
         search.log.truncate(position)?;
-        // Else a loss of power could bring back what was cut, over what the new leader sends.
+        // Otherwise a power loss could restore the truncated bytes over the new leader's data.
         search.log.sync_data()
     }
 
-    /// Reads again what is on disk.
+    /// Reloads the log's state from disk.
     fn reload(&mut self, offset: Offset, now: Timestamp) -> Result<(), StorageError> {
         let config = Arc::clone(&self.config);
         let site = Site::of(&self.shared.disk, &self.shared.directory, &config);

@@ -1,8 +1,8 @@
-//! What the one writer shows to all readers of a log.
+//! The in-memory state that a log's writer publishes to its readers.
 //!
-//! Written by `Log` after the bytes are in the file, read by `LogReader`; behind the one short lock
-//! of [`Shared`](super::shared::Shared). Invariant: everything below the shown log end is in the
-//! files, and the segments are in order.
+//! `Log` updates the view after writing the bytes, and `LogReader` reads it, both under the
+//! short-lived lock in [`Shared`](super::shared::Shared). Everything below the published log end
+//! offset is in the files, and the segments are sorted.
 
 use std::collections::VecDeque;
 
@@ -14,9 +14,9 @@ use milena_wire::model::Offset;
 
 use super::damages::Damages;
 
-/// Batches at the end of the log whose places are known without any reading.
+/// The number of latest batches whose positions are cached.
 const RECENT_BATCHES: usize = 64;
-/// Readers behind the tail of whom it is remembered where they will go on.
+/// The number of lagging readers whose next read position is cached.
 const SEQUELS: usize = 8;
 
 /// The log as readers see it.
@@ -24,37 +24,36 @@ const SEQUELS: usize = 8;
 pub(super) struct View {
     pub(super) log_start_offset: Offset,
     pub(super) log_end_offset: Offset,
-    /// In order of their base offsets; the last one is the active one. Empty before the first
-    /// append.
+    /// The segments by base offset, the active one last. Empty before the first append.
     pub(super) segments: SegmentList,
-    /// How often compacted segments took the place of others. Who looked at the segments and opened
-    /// files then looks at this again: files of the same name may be others now.
+    /// The number of compaction swaps. A reader checks it again after opening files, because a name
+    /// may then refer to a new segment.
     pub(super) replacements: u64,
     pub(super) tail: Tail,
     pub(super) epochs: LeaderEpochs,
-    /// What no reader is given.
+    /// The damaged ranges, which are never served.
     pub(super) damages: Damages,
-    /// How often the log was cut and its files were read again.
+    /// Incremented by truncations and compaction swaps, which invalidate running inspections.
     pub(super) readings: u32,
 }
 
-/// The end of the active segment, in memory.
+/// The cached state of the end of the active segment.
 #[derive(Debug, Default)]
 pub(super) struct Tail {
-    /// The newest batches, without a gap between them in the file.
+    /// The latest batches, contiguous in the file.
     pub(super) recent: VecDeque<RecentBatch>,
     /// Index entries that are not written yet.
     pub(super) pending_offsets: Vec<OffsetEntry>,
     /// Time index entries that are not written yet.
     pub(super) pending_times: Vec<TimeEntry>,
-    /// From this position on, bytes were written since the log was opened.
+    /// The position from which data was written since the log was opened.
     pub(super) written_from: u64,
-    /// Where the last reads ended, and the next ones will probably begin. Only a guess: the batch
-    /// there is looked at before it is believed.
+    /// The end positions of recent reads, where the next ones will probably start. These are hints,
+    /// so the batch there is verified before use.
     sequels: VecDeque<Sequel>,
 }
 
-/// The end of a read, in a segment.
+/// The offset and position at which a read ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Sequel {
     offset: Offset,
@@ -62,7 +61,7 @@ struct Sequel {
     position: u64,
 }
 
-/// Where a batch of the active segment is.
+/// The offsets and position of a batch in the active segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RecentBatch {
     pub(super) base_offset: Offset,
@@ -79,7 +78,7 @@ impl Tail {
         self.recent.push_back(batch);
     }
 
-    /// Remembers where a read ended.
+    /// Records where a read ended.
     pub(super) fn note_sequel(&mut self, segment: Offset, offset: Offset, position: u64) {
         if self.sequels.len() == SEQUELS {
             self.sequels.pop_front();
@@ -91,7 +90,7 @@ impl Tail {
         });
     }
 
-    /// Where a read of a segment probably begins; whoever asks will note where it ends.
+    /// Removes and returns the position hint for a read at `offset`.
     pub(super) fn take_sequel(&mut self, segment: Offset, offset: Offset) -> Option<u64> {
         let at = self
             .sequels
@@ -100,12 +99,12 @@ impl Tail {
         self.sequels.remove(at).map(|sequel| sequel.position)
     }
 
-    /// Forgets where reads ended: positions have changed.
+    /// Clears the position hints after a segment was replaced.
     pub(super) fn forget_sequels(&mut self) {
         self.sequels.clear();
     }
 
-    /// Forgets everything: the active segment is a new one, or was cut to `size` bytes.
+    /// Resets the cache for a new active segment, or one truncated to `size` bytes.
     pub(super) fn restart(&mut self, size: u64) {
         *self = Tail {
             written_from: size,
@@ -115,7 +114,7 @@ impl Tail {
 }
 
 impl View {
-    /// The segment that has `offset`, or the first one behind it.
+    /// Returns the index of the segment that contains `offset`, or else of the first segment.
     pub(super) fn segment_at(&self, offset: Offset) -> Option<usize> {
         if self.segments.is_empty() {
             return None;
@@ -126,7 +125,7 @@ impl View {
         Some(above.saturating_sub(1))
     }
 
-    /// Index entries of a segment that are not in its file yet.
+    /// Returns the offset index entries of a segment that are not written yet.
     pub(super) fn pending_of(&self, at: usize) -> Vec<OffsetEntry> {
         if at + 1 == self.segments.len() {
             self.tail.pending_offsets.clone()
@@ -135,12 +134,12 @@ impl View {
         }
     }
 
-    /// Bytes of all segments.
+    /// Returns the total size of all segments.
     pub(super) fn size(&mut self) -> u64 {
         self.segments.bytes()
     }
 
-    /// The log was cut and read again: what is left of damaged segments is looked at again.
+    /// Clears the damaged ranges after a truncation and returns the segments to inspect again.
     pub(super) fn restart_damages(&mut self) -> Vec<Offset> {
         let ranges = std::mem::take(&mut self.damages.ranges);
         let mut segments: Vec<Offset> = ranges.iter().map(|range| range.segment).collect();

@@ -1,9 +1,10 @@
-//! Whether the machine runs since a broker used a log directory: then what that one wrote is there,
-//! flushed or not, however it ended.
+//! The `milena-boot-id` file, which shows whether the machine has rebooted since a broker last used
+//! a log directory. If it has not, even that broker's unflushed writes are intact, however it
+//! exited.
 //!
-//! A broker of a cluster leaves the machine's boot id and its epoch once the controller knows of its start, and
-//! takes them away when something in the directory fails. The file is never flushed: what a loss of power
-//! leaves of it names an earlier boot. A copy of the directory that is put back later names an earlier epoch.
+//! A clustered broker writes the boot id and its broker epoch once the controller has registered
+//! it, and deletes the file when the directory fails. The file needs no flush: after a power loss,
+//! any surviving content names an earlier boot. A restored backup names an earlier epoch.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -12,10 +13,9 @@ use super::LENGTH_MAX;
 use crate::StorageError;
 use crate::disk::{Disk, OpenMode};
 
-/// The file's name.
 pub(super) const BOOT_ID_FILE: &str = "milena-boot-id";
 
-/// The epoch of the broker that wrote the file, if the machine runs since.
+/// Returns the broker epoch in the file if it was written during the current boot.
 #[doc(hidden)]
 pub fn epoch_of_this_boot(disk: &dyn Disk, directory: &Path) -> Option<i64> {
     let written = disk.read_file(&directory.join(BOOT_ID_FILE), LENGTH_MAX);
@@ -25,10 +25,10 @@ pub fn epoch_of_this_boot(disk: &dyn Disk, directory: &Path) -> Option<i64> {
     (disk.boot_id()? == boot).then_some(epoch)
 }
 
-/// Writes the file, where the machine tells its boots apart.
+/// Writes the file, if the disk has a boot id.
 ///
 /// # Errors
-/// When it cannot be written; then the next start is taken for one after a loss of power.
+/// Fails if the file cannot be written. The next startup then assumes a power loss.
 #[doc(hidden)]
 pub fn note_boot(disk: &dyn Disk, directory: &Path, broker_epoch: i64) -> Result<(), StorageError> {
     let Some(now) = disk.boot_id() else {
@@ -40,9 +40,9 @@ pub fn note_boot(disk: &dyn Disk, directory: &Path, broker_epoch: i64) -> Result
     Ok(())
 }
 
-/// Removes the file, if it is there.
+/// Deletes the file if it exists.
 #[doc(hidden)]
 pub fn forget_boot(disk: &dyn Disk, directory: &Path) {
-    // On a disk that takes no changes nothing can be done.
+    // Nothing more can be done if the disk rejects the deletion.
     let _ = disk.remove_file(&directory.join(BOOT_ID_FILE));
 }

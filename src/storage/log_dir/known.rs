@@ -1,9 +1,10 @@
-//! The log directories of the last start, remembered in the metadata directory.
+//! The `milena-log-dirs` file in the metadata directory, which lists the log directories of the
+//! last startup.
 //!
-//! A directory without `meta.properties` is a new disk, or the place where a disk is not mounted. The
-//! file tells them apart: where a directory was formatted before, an empty one is not taken for a
-//! new one. Read and written at the start. Invariant: without the file, as on a full disk and before
-//! the first start that wrote it, nothing is known and every empty directory is new.
+//! A directory without `meta.properties` is either a new disk or an empty mount point. The file
+//! distinguishes the two: an empty directory at a previously formatted path is not treated as new.
+//! It is read and written at startup. Without the file, as on a first startup or a full disk, every
+//! empty directory is new.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -14,29 +15,29 @@ use crate::checkpoint::read_text;
 use crate::disk::Disk;
 use milena_wire::model::DirectoryId;
 
-/// Stands in the place of a path when what a directory had is gone for good. Paths are absolute.
+/// Replaces the path of a directory that is permanently lost. Real paths are absolute.
 const GONE: &str = "gone";
 
-/// The file's name. It has a line for each directory: its `directory.id`, a space, its path.
+/// The name of the file. Each line is a `directory.id`, a space and a path.
 #[doc(hidden)]
 pub const KNOWN_DIRECTORIES_FILE: &str = "milena-log-dirs";
 
-/// Log directories by path, with their identities.
+/// The log directories of the last startup and their ids.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct KnownDirectories {
     #[doc(hidden)]
     pub by_path: BTreeMap<PathBuf, DirectoryId>,
-    /// Those of which somebody wrote that they are gone for good.
+    /// The directories that are marked as permanently lost.
     #[doc(hidden)]
     pub gone: BTreeSet<DirectoryId>,
 }
 
 impl KnownDirectories {
-    /// Reads the file. A line that says nothing is passed over: people may edit it.
+    /// Reads the file. Malformed lines are skipped, because operators may edit it.
     ///
     /// # Errors
-    /// When it is there and cannot be read.
+    /// Fails if the file exists but cannot be read.
     #[doc(hidden)]
     pub fn read(disk: &dyn Disk, metadata: &Path) -> Result<KnownDirectories, StorageError> {
         let text = read_text(disk, &metadata.join(KNOWN_DIRECTORIES_FILE), LENGTH_MAX)?;
@@ -58,13 +59,14 @@ impl KnownDirectories {
     /// Replaces the file.
     ///
     /// # Errors
-    /// When it cannot be written; then the old one is there.
+    /// Fails if the file cannot be written. The old file then remains.
     #[doc(hidden)]
     pub fn write(&self, disk: &dyn Disk, metadata: &Path) -> Result<(), StorageError> {
-        let lines = self.by_path.iter();
-        let lines = lines.map(|(path, id)| format!("{id} {}\n", path.display()));
-        let gone = self.gone.iter().map(|id| format!("{id} {GONE}\n"));
-        let lines = lines.chain(gone);
+        let lines = self
+            .by_path
+            .iter()
+            .map(|(path, id)| format!("{id} {}\n", path.display()))
+            .chain(self.gone.iter().map(|id| format!("{id} {GONE}\n")));
         let path = metadata.join(KNOWN_DIRECTORIES_FILE);
         disk.write_file_atomically(&path, lines.collect::<String>().as_bytes())
     }

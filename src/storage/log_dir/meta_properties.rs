@@ -1,31 +1,31 @@
-//! `meta.properties`: which cluster, node and directory a log directory belongs to (KIP-858).
+//! The `meta.properties` file: the cluster, node and directory id of a log directory (KIP-858).
 //!
-//! Read first of all at start, so that a broker never writes into another's directory. Invariant:
-//! what is written here is read by Kafka, and the other way round.
+//! It is read first at startup, so that a broker never writes to another broker's directory. Milena
+//! and Kafka can read each other's files.
 
 use milena_wire::model::{BrokerId, ClusterId, DirectoryId};
 
-/// The file's name inside a log directory.
+/// The name of the file inside a log directory.
 pub const META_PROPERTIES: &str = "meta.properties";
 
-/// The content of the file.
+/// The content of `meta.properties`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MetaProperties {
-    /// The cluster.
+    /// The cluster id.
     pub cluster_id: ClusterId,
-    /// The broker.
+    /// The id of the node that owns the directory.
     pub node_id: BrokerId,
-    /// The directory; files of older versions have none.
+    /// The directory id, which older files lack.
     pub directory_id: Option<DirectoryId>,
 }
 
-/// Why a text is no `meta.properties`.
+/// An error from parsing `meta.properties`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidMetaProperties {
-    /// A key that must be there is not.
+    /// A required key is missing.
     #[error("`{0}` is missing")]
     Missing(&'static str),
-    /// A value that cannot be.
+    /// A value is invalid.
     #[error("`{key}` has the invalid value `{value}`")]
     Invalid {
         /// The key.
@@ -36,7 +36,7 @@ pub enum InvalidMetaProperties {
 }
 
 impl MetaProperties {
-    /// The content of the file, version 1.
+    /// Formats the file as version 1.
     pub fn to_text(&self) -> String {
         let mut text = String::from("version=1\n");
         for (key, value) in [
@@ -51,10 +51,10 @@ impl MetaProperties {
         text
     }
 
-    /// Reads the content of the file, version 1 or the older 0 that says `broker.id`.
+    /// Parses version 1, or version 0, which has `broker.id` instead of `node.id`.
     pub fn parse(text: &str) -> Result<MetaProperties, InvalidMetaProperties> {
         let properties: Vec<(String, String)> = text.lines().filter_map(property).collect();
-        // Of a key that is there twice, the last one counts, as in Java.
+        // As in Java, the last occurrence of a key wins.
         let find = |key: &'static str| properties.iter().rev().find(|(k, _)| k == key);
         let require = |key: &'static str| match find(key) {
             Some((_, value)) => Ok((key, value.clone())),
@@ -89,15 +89,15 @@ impl MetaProperties {
     }
 }
 
-/// Whether the content of the file is of version 0, which only Kafka with ZooKeeper wrote.
+/// Returns whether the file is version 0, which only ZooKeeper-based Kafka wrote.
 pub(super) fn is_of_zookeeper(text: &str) -> bool {
     let mut properties = text.lines().filter_map(property);
     let version = properties.rfind(|(key, _)| key == "version");
     version.is_some_and(|(_, value)| value == "0")
 }
 
-/// One line of a Java properties file; `None` for comments and blank lines. Values that go on in
-/// the next line do not occur here.
+/// Parses one line of a Java properties file. Returns `None` for comments and blank lines.
+/// Continuation lines do not occur in this file.
 fn property(line: &str) -> Option<(String, String)> {
     let line = line.trim_start();
     if line.is_empty() || line.starts_with(['#', '!']) {
@@ -128,7 +128,7 @@ fn property(line: &str) -> Option<(String, String)> {
     Some((key, value))
 }
 
-/// Java writes a backslash before characters that mean something in a properties file.
+/// Escapes the characters that are special in a properties file, as Java does.
 fn escape(value: &str) -> String {
     let mut escaped = String::with_capacity(value.len());
     for c in value.chars() {
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kafkas_file_is_read() {
+    fn parses_a_file_written_by_kafka() {
         let text = "#\n#Sat Nov 21 06:18:00 UTC 2026\nnode.id=1\n\
                     directory.id=b7YHle-tSD-pbqOa_3XO4g\nversion=1\n\
                     cluster.id=Dpvobr-AQdKOZWvIMAQ6Hw\n";
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back_whatever_the_cluster_is_called() {
+    fn cluster_id_with_special_characters_round_trips() {
         for cluster_id in ["Dpvobr-AQdKOZWvIMAQ6Hw", "a=b:c#d!e\\f", "with space"] {
             let written = MetaProperties {
                 cluster_id: cluster_id.to_owned(),
@@ -169,14 +169,14 @@ mod tests {
     }
 
     #[test]
-    fn the_older_version_names_its_broker() {
+    fn version_0_uses_broker_id() {
         let read = MetaProperties::parse("version = 0\nbroker.id: 3\ncluster.id x\n").unwrap();
         assert_eq!((read.node_id, read.directory_id), (BrokerId(3), None));
         assert_eq!(read.cluster_id, "x");
     }
 
     #[test]
-    fn a_directory_of_unknown_origin_is_refused_with_the_key_that_is_wrong() {
+    fn parse_error_names_the_missing_or_invalid_key() {
         let missing = InvalidMetaProperties::Missing("version");
         assert_eq!(MetaProperties::parse("# only\n"), Err(missing));
         let invalid = |key, value: &str| {

@@ -1,8 +1,9 @@
-//! What belongs to a log directory as a whole: whose it is, how it was left, what is in it.
+//! The directory-level files of a log directory: its owner, its lock, the clean shutdown marker,
+//! and the listing of its partitions.
 //!
-//! `actors::log_dir::setup` calls this at start, before any log is opened. Invariant: nothing here
-//! deletes a partition's data. A directory that the metadata does not know is left as it is; a log of
-//! another topic of the same name is renamed to `-stray`, for somebody to decide about.
+//! `actors::log_dir::setup` calls this at startup, before any log is opened. Nothing here deletes
+//! partition data. A directory that the metadata does not know is not touched, and the log of
+//! another topic with the same name is renamed to `-stray` for an operator to review.
 
 mod boot;
 mod known;

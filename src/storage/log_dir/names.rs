@@ -1,26 +1,24 @@
-//! The names of directories inside a log directory (`LocalLog.parseTopicPartitionName`).
+//! Formats and parses partition directory names (`LocalLog.parseTopicPartitionName`).
 //!
-//! A partition's directory is `<topic>-<partition>`; one that is going away, or moving here, or
-//! of which nobody knows why it is here, carries a unique id and a suffix. Invariant: a name made
-//! here is at most 255 bytes long and is read back as what it was made for, except that a long
-//! topic name is cut in the names of directories that nobody looks up by topic any more.
+//! A partition's directory is `<topic>-<partition>`. A deleted, future or stray one also has a
+//! unique id and a suffix. Names round-trip, except that deleted and stray directories, which are
+//! never looked up by topic, shorten a long topic to fit 255 bytes.
 
 use milena_wire::model::{TopicPartition, Uuid};
 
 const NAME_LENGTH_MAX: usize = 255;
 const UNIQUE_LENGTH: usize = 32;
 
-/// Why a partition's directory is there.
+/// The role of a partition directory, encoded in its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum DirectoryRole {
-    /// It is the partition's log.
+    /// The partition's live log.
     Current,
-    /// The partition was deleted; its files go when their delay is over.
+    /// A deleted partition whose files are removed after a delay.
     Deleted,
     /// The log is being moved here from another log directory.
     Future,
-    /// The metadata does not know the partition. It is kept under this name until somebody decides
-    /// about it.
+    /// A log that does not match the metadata. It is kept until an operator removes it.
     Stray,
 }
 
@@ -32,17 +30,17 @@ impl DirectoryRole {
     ];
 }
 
-/// What a directory's name says.
+/// A parsed partition directory name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionDirectory {
-    /// The partition. The topic may be cut short for deleted and stray ones.
+    /// The partition. The topic name may be shortened for deleted and stray directories.
     pub partition: TopicPartition,
-    /// Why it is there.
+    /// The directory's role.
     pub role: DirectoryRole,
 }
 
 impl PartitionDirectory {
-    /// Reads a directory's name. `None`: not a name that is made here, leave it alone.
+    /// Parses a directory name. Returns `None` if it is not that of a partition.
     pub fn parse(name: &str) -> Option<PartitionDirectory> {
         for (suffix, role) in DirectoryRole::SUFFIXES {
             let Some(rest) = name.strip_suffix(suffix) else {
@@ -69,13 +67,13 @@ fn parse_partition(name: &str) -> Option<TopicPartition> {
     Some(TopicPartition::new(topic, partition.parse().ok()?))
 }
 
-/// The directory of a partition's log.
+/// Returns the directory name of a partition's live log.
 pub fn current_directory_name(partition: &TopicPartition) -> String {
     partition.to_string()
 }
 
-/// The name a directory is given when its partition is deleted, is moved, or is a stray. `unique`
-/// tells it from earlier ones of the same name.
+/// Returns the directory name of a deleted, future or stray log. `unique` distinguishes it from
+/// earlier ones of the same partition.
 pub fn suffixed_directory_name(
     partition: &TopicPartition,
     role: DirectoryRole,
@@ -87,13 +85,13 @@ pub fn suffixed_directory_name(
     let unique: String = unique.0.iter().map(|byte| format!("{byte:02x}")).collect();
     let tail = format!("-{}.{unique}{suffix}", partition.partition);
     let topic = &*partition.topic;
-    // A topic being moved must be found by its whole name; it was checked to be short enough for
-    // a partition's name, and a move that does not fit fails when the directory is made.
+    // A future log is looked up by its full topic name, so that is never shortened. If the result
+    // is too long, creating the directory fails.
     let room = match role {
         DirectoryRole::Future => topic.len(),
         _ => NAME_LENGTH_MAX.saturating_sub(tail.len()).min(topic.len()),
     };
-    // Topic names are ASCII; a name that is not has no business being cut.
+    // Topic names are ASCII. If one is not and `room` splits a character, keep it whole.
     format!("{}{tail}", topic.get(..room).unwrap_or(topic))
 }
 
@@ -106,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_read_as_kafka_reads_them() {
+    fn names_are_parsed_as_in_kafka() {
         let hex = "0123456789abcdef0123456789abcdef";
         let role = |role| Some(("a-b.c-12".to_owned(), role));
         assert_eq!(read("a-b.c-12"), role(DirectoryRole::Current));
@@ -121,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_partition_is_left_alone() {
+    fn other_names_do_not_parse() {
         for name in [
             "",
             "quorum",
@@ -141,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_topic_is_cut_so_that_the_name_fits() {
+    fn long_topic_name_is_shortened_to_fit() {
         let partition = TopicPartition::new("t".repeat(249), 123);
         for role in [DirectoryRole::Deleted, DirectoryRole::Stray] {
             let name = suffixed_directory_name(&partition, role, Uuid([0xab; 16]));

@@ -1,7 +1,7 @@
-//! What a directory says of its owner, read before anything is written to it.
+//! Determines the owner of a directory before anything is written to it.
 //!
-//! Called at every start, for `log.dirs` and `metadata.log.dir`. Invariant: nothing here writes, so
-//! that a directory that turns out to be somebody else's is left byte for byte as it was.
+//! Called at every startup for `log.dirs` and `metadata.log.dir`. It is read-only, so a directory
+//! that belongs to another broker stays unchanged.
 
 use std::path::Path;
 
@@ -17,7 +17,7 @@ use crate::checkpoint::{
 use crate::disk::Disk;
 use crate::segment::names::{FileKind, FileName};
 
-/// Files that a broker, ours or Kafka's, leaves seconds after its start, or at its end.
+/// Files that a Milena or Kafka broker writes within seconds of starting, or at shutdown.
 const FILES_OF_USE: [&str; 5] = [
     CLEAN_SHUTDOWN_FILE,
     RECOVERY_POINT_CHECKPOINT,
@@ -26,28 +26,28 @@ const FILES_OF_USE: [&str; 5] = [
     CLEANER_CHECKPOINT,
 ];
 
-/// What a directory says of its owner.
+/// The evidence of ownership found in a directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct Owner {
     /// Its `meta.properties`; `None` in a directory that was never formatted.
     #[doc(hidden)]
     pub properties: Option<MetaProperties>,
-    /// Whether the metadata quorum of a Milena is in it.
+    /// Whether it contains a Milena metadata quorum.
     #[doc(hidden)]
     pub has_quorum: bool,
     /// Whether it is or was a metadata directory of Apache Kafka (KRaft).
     #[doc(hidden)]
     pub has_kafka_metadata: bool,
-    /// Whether an Apache Kafka with ZooKeeper has formatted it.
+    /// Whether ZooKeeper-based Kafka formatted it.
     #[doc(hidden)]
     pub is_of_zookeeper: bool,
 }
 
-/// Reads what a directory says of its owner; all of it is empty where no directory is.
+/// Reads the evidence of ownership. A missing directory yields the default.
 ///
 /// # Errors
-/// When it cannot be read.
+/// Fails if the directory cannot be read.
 #[doc(hidden)]
 pub fn read_owner(disk: &dyn Disk, directory: &Path) -> Result<Owner, StorageError> {
     let text = read_meta_text(disk, directory)?;
@@ -63,11 +63,11 @@ pub fn read_owner(disk: &dyn Disk, directory: &Path) -> Result<Owner, StorageErr
     })
 }
 
-/// Something in a directory that only a broker leaves that has run there; `None` in one that is
-/// empty, was only formatted, or has nothing but strange files.
+/// Returns the name of an entry that shows that a broker has run in the directory. Returns `None`
+/// if it is empty, only formatted, or has only unrecognised files.
 ///
 /// # Errors
-/// When it cannot be read.
+/// Fails if the directory cannot be read.
 #[doc(hidden)]
 pub fn find_use(disk: &dyn Disk, directory: &Path) -> Result<Option<String>, StorageError> {
     let entries = match disk.list(directory) {
@@ -92,8 +92,8 @@ pub fn find_use(disk: &dyn Disk, directory: &Path) -> Result<Option<String>, Sto
     Ok(None)
 }
 
-/// Whether there is a segment in a directory: other people's directories have names with numbers,
-/// too.
+/// Returns whether a directory contains a segment. Unrelated directories can also be named
+/// `name-1`.
 fn has_log(disk: &dyn Disk, directory: &Path) -> Result<bool, StorageError> {
     let entries = disk.list(directory)?;
     let mut names = entries

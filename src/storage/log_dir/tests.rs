@@ -4,7 +4,7 @@ use crate::disk::seeded::SeededDisk;
 use milena_wire::model::BrokerId;
 
 #[test]
-fn a_clean_shutdown_is_believed_once() {
+fn clean_shutdown_marker_is_consumed_when_read() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
     assert_eq!(take_clean_shutdown(&SystemDisk, directory).unwrap(), None);
@@ -21,7 +21,7 @@ fn a_clean_shutdown_is_believed_once() {
 }
 
 #[test]
-fn the_epoch_of_a_killed_broker_is_known_while_the_machine_runs_on() {
+fn broker_epoch_is_recorded_for_the_current_boot() {
     let directory = tempfile::tempdir().unwrap();
     let known = || epoch_of_this_boot(&SystemDisk, directory.path());
     assert_eq!(known(), None);
@@ -32,7 +32,7 @@ fn the_epoch_of_a_killed_broker_is_known_while_the_machine_runs_on() {
 }
 
 #[test]
-fn the_empty_mark_of_older_versions_is_clean_without_an_epoch() {
+fn empty_marker_is_a_clean_shutdown_without_an_epoch() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join(CLEAN_SHUTDOWN_FILE), "").unwrap();
     let clean = CleanShutdown {
@@ -44,7 +44,7 @@ fn the_empty_mark_of_older_versions_is_clean_without_an_epoch() {
 }
 
 #[test]
-fn a_directory_knows_whose_it_is() {
+fn meta_properties_round_trip_and_corruption_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
     assert_eq!(read_meta_properties(&SystemDisk, directory).unwrap(), None);
@@ -66,7 +66,7 @@ fn a_directory_knows_whose_it_is() {
 }
 
 #[test]
-fn a_partition_that_nobody_knows_is_renamed_and_kept() {
+fn stray_partition_is_renamed_and_kept() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
     for name in [
@@ -96,12 +96,12 @@ fn a_partition_that_nobody_knows_is_renamed_and_kept() {
     let listing = list(&SystemDisk, directory).unwrap();
     let roles: Vec<_> = listing.partitions.iter().map(|(_, d)| d.role).collect();
     assert_eq!(roles, [DirectoryRole::Current, DirectoryRole::Stray]);
-    // A file and a link are no directories, and nobody looks behind a link.
+    // A file and a symbolic link are not partitions. Links are not followed.
     assert_eq!(listing.unknown, ["orders-7", "payments-0"]);
 }
 
 #[test]
-fn a_directory_is_used_by_one_broker_at_a_time() {
+fn directory_lock_is_exclusive() {
     let directory = tempfile::tempdir().unwrap();
     let held = lock(&SystemDisk, directory.path()).unwrap();
     assert!(held.is_some());
@@ -109,7 +109,7 @@ fn a_directory_is_used_by_one_broker_at_a_time() {
 }
 
 #[test]
-fn a_directory_that_was_formatted_is_there_after_a_loss_of_power() {
+fn formatted_directory_survives_a_power_loss() {
     let properties = MetaProperties {
         cluster_id: "cluster".to_owned(),
         node_id: BrokerId(1),

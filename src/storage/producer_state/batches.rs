@@ -1,4 +1,4 @@
-//! What a batch in the log says about its producer, or about a transaction that ends with it.
+//! Applies the batches of a log to its producer state.
 
 use crate::StorageError;
 use crate::disk::DiskFile;
@@ -7,10 +7,10 @@ use milena_wire::record::{BatchHeader, EndTransactionMarker, Scratch, records};
 
 use super::{CompletedTransaction, ProducerBatch, ProducerStates, TransactionMarker};
 
-/// A control batch is one small record; a larger one is no marker of ours or of Kafka's.
+/// The size limit for a marker batch. A marker from Milena or Kafka is one small record.
 const MARKER_BYTES_MAX: usize = 4096;
 
-/// The marker in a control batch that ends a transaction; none for other control batches.
+/// Parses the transaction marker in a control batch. Returns `None` for any other batch.
 pub fn marker_of(header: &BatchHeader, bytes: &[u8]) -> Option<TransactionMarker> {
     if !header.is_control() || !header.has_producer_id() {
         return None;
@@ -28,7 +28,7 @@ pub fn marker_of(header: &BatchHeader, bytes: &[u8]) -> Option<TransactionMarker
     })
 }
 
-/// Takes note of a batch that is in the log; an ended transaction comes back.
+/// Applies a batch to the producer state and returns the transaction it completes, if any.
 pub(crate) fn note(
     states: &mut ProducerStates,
     header: &BatchHeader,
@@ -47,7 +47,7 @@ pub(crate) fn note(
     completed
 }
 
-/// Takes note of a batch found in a segment; an ended transaction comes back.
+/// Like [`note`], for a batch in a segment file. Only a marker's body is read.
 pub(crate) fn note_batch(
     states: &mut ProducerStates,
     located: &Located,

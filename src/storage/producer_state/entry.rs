@@ -1,19 +1,19 @@
-//! What one partition remembers about one producer.
+//! The state of one producer in one partition.
 //!
-//! Owned by [`super::ProducerStates`]. Invariant: `recent` holds at most five batches of the
-//! current epoch, oldest first, and their sequences follow one another unless the first of them
-//! was the first that this partition saw of the producer.
+//! Owned by [`super::ProducerStates`]. `recent` holds at most five batches of the current epoch,
+//! oldest first, with consecutive sequences. The first batch that a partition sees from a producer
+//! may start at any sequence.
 
 use milena_wire::model::{Offset, ProducerEpoch, Timestamp};
 
-/// How many batches are kept per producer: a client may have five requests in flight, and each of
-/// them may come again (`ProducerStateEntry.NUM_BATCHES_TO_RETAIN`).
+/// The number of batches retained per producer (`ProducerStateEntry.NUM_BATCHES_TO_RETAIN`). A
+/// client can have five requests in flight and retry any of them.
 pub const BATCHES_RETAINED: usize = 5;
 
-/// The sequence of "no batch".
+/// The sequence number of a producer without batches.
 const NO_SEQUENCE: i32 = -1;
 
-/// A batch that is in the log, as far as recognising it again needs.
+/// The metadata of an appended batch, used to detect a retry of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RecentBatch {
     /// The sequence of its last record.
@@ -27,36 +27,36 @@ pub struct RecentBatch {
 }
 
 impl RecentBatch {
-    /// The sequence of the first record. Sequences wrap from `i32::MAX` to 0.
+    /// Returns the sequence of the first record. Sequences wrap from `i32::MAX` to 0.
     pub fn first_sequence(&self) -> i32 {
         let first = i64::from(self.last_sequence) - i64::from(self.offset_delta);
         let wrapped = if first < 0 { first + (1 << 31) } else { first };
         i32::try_from(wrapped).unwrap_or(NO_SEQUENCE)
     }
 
-    /// The offset of the first record.
+    /// Returns the offset of the first record.
     pub fn first_offset(&self) -> Offset {
         self.last_offset + -i64::from(self.offset_delta)
     }
 }
 
-/// One producer.
+/// The epoch, recent batches and open transaction of one producer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProducerEntry {
     /// The newest epoch seen; lower ones are fenced.
     pub producer_epoch: ProducerEpoch,
     /// The epoch of the coordinator that last ended a transaction here, or -1.
     pub coordinator_epoch: i32,
-    /// The timestamp of what was last appended: when it lies back too far, the producer expires.
+    /// The timestamp of the producer's latest batch or marker, from which expiration is measured.
     pub last_timestamp: Timestamp,
-    /// Where the transaction began that is open in this partition.
+    /// The first offset of the producer's open transaction in this partition.
     pub transaction_first_offset: Option<Offset>,
     recent: [RecentBatch; BATCHES_RETAINED],
     recent_count: u8,
 }
 
 impl ProducerEntry {
-    /// A producer of which nothing was seen yet.
+    /// Creates an entry without batches.
     pub fn new(producer_epoch: ProducerEpoch) -> ProducerEntry {
         ProducerEntry {
             producer_epoch,
@@ -68,23 +68,23 @@ impl ProducerEntry {
         }
     }
 
-    /// The batches that are remembered, oldest first.
+    /// Returns the retained batches, oldest first.
     pub fn recent(&self) -> &[RecentBatch] {
         &self.recent[..usize::from(self.recent_count)]
     }
 
-    /// The batch that came last in the current epoch.
+    /// Returns the latest batch of the current epoch.
     pub fn last_batch(&self) -> Option<&RecentBatch> {
         self.recent().last()
     }
 
-    /// The last sequence of the current epoch, or -1 when it has none: then 0 comes next.
+    /// Returns the last sequence of the current epoch, or -1 if it has no batches.
     pub fn last_sequence(&self) -> i32 {
         self.last_batch()
             .map_or(NO_SEQUENCE, |batch| batch.last_sequence)
     }
 
-    /// Whether a batch that starts with `sequence` continues where the last one ended.
+    /// Returns whether `sequence` directly follows the last sequence.
     pub fn continues_with(&self, sequence: i32) -> bool {
         let last = self.last_sequence();
         match last.checked_add(1) {
@@ -93,14 +93,14 @@ impl ProducerEntry {
         }
     }
 
-    /// The remembered batch with exactly these sequences.
+    /// Returns the retained batch with exactly this sequence range.
     pub fn find(&self, first_sequence: i32, last_sequence: i32) -> Option<&RecentBatch> {
         self.recent().iter().find(|batch| {
             batch.last_sequence == last_sequence && batch.first_sequence() == first_sequence
         })
     }
 
-    /// Moves to an epoch. A new one begins with no batches.
+    /// Sets the producer epoch, clearing the retained batches if it changes.
     pub fn move_to_epoch(&mut self, epoch: ProducerEpoch) {
         if self.producer_epoch != epoch {
             self.producer_epoch = epoch;
@@ -109,7 +109,7 @@ impl ProducerEntry {
         }
     }
 
-    /// Remembers a batch, forgetting the oldest of more than five.
+    /// Retains a batch, dropping the oldest if there are already five.
     pub fn push(&mut self, batch: RecentBatch) {
         let count = usize::from(self.recent_count);
         if count == BATCHES_RETAINED {
@@ -122,7 +122,7 @@ impl ProducerEntry {
         self.last_timestamp = batch.timestamp;
     }
 
-    /// This entry, with the batches of an older one of the same epoch remembered before its own.
+    /// Returns this entry with the batches of `older` prepended, if both have the same epoch.
     pub(super) fn behind(self, older: &ProducerEntry) -> ProducerEntry {
         let mut merged = ProducerEntry::new(self.producer_epoch);
         if older.producer_epoch == self.producer_epoch {

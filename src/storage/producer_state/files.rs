@@ -1,8 +1,8 @@
-//! The snapshot files in a partition's directory, `<20-digit offset>.snapshot`.
+//! Reads, writes and deletes producer snapshot files, named `<20-digit offset>.snapshot`.
 //!
-//! `storage::Log` writes one when it rolls a segment and when it closes, so that a start reads only
-//! the batches behind the newest. Invariant: a file that is damaged is as good as none: an older one
-//! and more of the log give the same state.
+//! `storage::Log` writes one on every roll and on close, so that recovery replays only the batches
+//! after the newest. A corrupt snapshot is treated as missing: an older one and a longer replay
+//! give the same state.
 
 use std::io::IoSlice;
 use std::ops::RangeInclusive;
@@ -13,19 +13,19 @@ use crate::StorageError;
 use crate::disk::{Disk, OpenMode};
 use milena_wire::model::{Offset, Timestamp};
 
-/// How the files' names end.
+/// The file name suffix of a producer snapshot.
 pub const SNAPSHOT_SUFFIX: &str = ".snapshot";
 
 const OFFSET_DIGITS: usize = 20;
-/// 46 bytes per producer: room for five million of them.
+/// Maximum file size: five million entries of 46 bytes.
 const LENGTH_MAX: usize = 256 << 20;
 
-/// The snapshot at an offset.
+/// Returns the path of the snapshot at `offset`.
 pub fn snapshot_path(directory: &Path, offset: Offset) -> PathBuf {
     directory.join(format!("{:020}{SNAPSHOT_SUFFIX}", offset.0))
 }
 
-/// The offsets of all snapshots in a directory, rising. A directory that is not there has none.
+/// Returns the offsets of the snapshots in a directory, ascending. A missing directory has none.
 pub fn list_snapshots(disk: &dyn Disk, directory: &Path) -> Result<Vec<Offset>, StorageError> {
     let entries = match disk.list(directory) {
         Ok(entries) => entries,
@@ -44,9 +44,9 @@ fn offset_of(name: &str) -> Option<Offset> {
     only_digits.then(|| digits.parse().ok().map(Offset))?
 }
 
-/// Reads the newest snapshot that is sound and not above `log_end_offset`. The caller replays the
-/// batches from its `end_offset`; without any snapshot that is `log_start_offset`. Damaged files
-/// are removed: nobody may take them for sound later.
+/// Loads the newest valid snapshot within the log's offset range, deleting corrupt ones on the way.
+/// The caller replays the batches from the result's end offset, which is `log_start_offset` if
+/// there is no snapshot.
 pub fn load_newest_snapshot(
     disk: &dyn Disk,
     directory: &Path,
@@ -60,7 +60,7 @@ pub fn load_newest_snapshot(
     load_newest_of(disk, directory, &offsets, range, expiration_ms, now)
 }
 
-/// As [`load_newest_snapshot`], of snapshots that were listed before: their offsets rise.
+/// Like [`load_newest_snapshot`], given the snapshot offsets in ascending order.
 pub fn load_newest_of(
     disk: &dyn Disk,
     directory: &Path,
@@ -82,7 +82,10 @@ pub fn load_newest_of(
             Err(StorageError::Corrupt { detail, .. }) => detail,
             Err(error) => return Err(error),
         };
-        log::warn!("producer snapshot {} is not used: {detail}", path.display());
+        log::warn!(
+            "deleting the invalid producer snapshot {}: {detail}",
+            path.display()
+        );
         disk.remove_file(&path)?;
     }
     let mut states = ProducerStates::new(expiration_ms);
@@ -90,7 +93,7 @@ pub fn load_newest_of(
     Ok(states)
 }
 
-/// Reads the snapshot at exactly this offset; none when there is none that is sound.
+/// Loads the snapshot at exactly `offset`. Returns `None` if it is missing or corrupt.
 pub fn load_snapshot(
     disk: &dyn Disk,
     directory: &Path,
@@ -106,8 +109,8 @@ pub fn load_snapshot(
     }
 }
 
-/// Writes the snapshot at the states' end offset and returns that offset. `sync` makes it last over
-/// a loss of power; without it a torn file is recognised by its checksum.
+/// Writes a snapshot at the end offset of `states` and returns that offset. With `sync` it is
+/// flushed. Without, a torn file is detected by its checksum.
 pub fn write_snapshot(
     disk: &dyn Disk,
     directory: &Path,
@@ -126,7 +129,7 @@ pub fn write_snapshot(
     Ok(offset)
 }
 
-/// Removes the snapshots for which `is_unused` holds: below the log's start, above a truncation.
+/// Deletes the snapshots that `is_unused` selects, such as those above a truncation point.
 pub fn delete_snapshots(
     disk: &dyn Disk,
     directory: &Path,

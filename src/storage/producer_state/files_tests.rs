@@ -25,7 +25,7 @@ fn write(directory: &Path, last_offset: i64) {
 }
 
 #[test]
-fn the_newest_sound_snapshot_not_above_the_end_is_used() {
+fn newest_valid_snapshot_at_or_below_the_log_end_is_loaded() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
     for last_offset in [9, 19, 29, 39] {
@@ -47,7 +47,7 @@ fn the_newest_sound_snapshot_not_above_the_end_is_used() {
 }
 
 #[test]
-fn files_that_only_look_like_snapshots_are_left_alone() {
+fn malformed_snapshot_names_are_ignored() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
     for name in ["1.snapshot", "99999999999999999999.snapshot", "x.snapshot"] {

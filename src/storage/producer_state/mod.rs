@@ -1,9 +1,11 @@
-//! Which producers wrote into a partition: recognises batches that come again, refuses gaps and
-//! fenced epochs, and knows the transactions that are open (KIP-98, `ProducerStateManager`).
+//! Per-partition producer state for idempotence and transactions (KIP-98, Kafka's
+//! `ProducerStateManager`).
 //!
-//! `storage::Log` owns one and calls `check` before a batch is written, `update` after. Invariant:
-//! the state is the sum of the batches below `end_offset`; a snapshot of ours plus the batches
-//! behind it gives the same, one of Kafka's all but the batches before each producer's last one.
+//! It detects duplicate batches, rejects sequence gaps and fenced epochs, and tracks open
+//! transactions. `storage::Log` calls `check` before writing a batch and `update` afterwards.
+//!
+//! The state is determined by the batches below `end_offset`. A Milena snapshot plus the later
+//! batches reproduces it exactly. A Kafka snapshot retains only the last batch of each producer.
 
 pub(crate) mod batches;
 mod entry;
@@ -27,12 +29,12 @@ pub use snapshot::decode as decode_snapshot;
 use milena_wire::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use milena_wire::record::BatchHeader;
 
-/// What a data batch of a producer says about itself.
+/// The producer fields of a data batch's header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerBatch {
-    /// Who wrote it.
+    /// The producer id.
     pub producer_id: ProducerId,
-    /// In which incarnation.
+    /// The producer epoch.
     pub producer_epoch: ProducerEpoch,
     /// The sequence of its first record, -1 when a coordinator wrote it for the producer.
     pub first_sequence: i32,
@@ -47,8 +49,8 @@ pub struct ProducerBatch {
 }
 
 impl ProducerBatch {
-    /// What the header of a data batch says; `None` when no producer id is in it, as in batches
-    /// that are not idempotent: those are not asked about.
+    /// Extracts the producer fields from a header. Returns `None` for a non-idempotent batch, which
+    /// has no producer id and needs no validation.
     pub fn of(header: &BatchHeader) -> Option<ProducerBatch> {
         header.has_producer_id().then(|| ProducerBatch {
             producer_id: header.producer_id,
@@ -65,7 +67,7 @@ impl ProducerBatch {
 /// A control record that ends a transaction (`EndTransactionMarker`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TransactionMarker {
-    /// Whose transaction ends.
+    /// The producer that owns the transaction.
     pub producer_id: ProducerId,
     /// The epoch the marker was written with.
     pub producer_epoch: ProducerEpoch,
@@ -77,16 +79,16 @@ pub struct TransactionMarker {
     pub timestamp: Timestamp,
 }
 
-/// What to do with a batch.
+/// The result of validating a producer's batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is new: append it.
+    /// The batch is new and should be appended.
     Append,
-    /// It is in the log already: answer with where it is, write nothing.
+    /// The batch is a retry. Respond with the original's offsets and write nothing.
     Duplicate(RecentBatch),
 }
 
-/// Why a batch or marker may not be appended.
+/// The reason why a batch or marker is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SequenceError {
     /// A batch is missing before this one (OUT_OF_ORDER_SEQUENCE_NUMBER).
@@ -96,7 +98,7 @@ pub enum SequenceError {
     OutOfOrder {
         /// The producer.
         producer_id: ProducerId,
-        /// What came.
+        /// The first sequence of the rejected batch.
         sequence: i32,
         /// The last sequence in the log, -1 for none in this epoch.
         last_sequence: i32,
@@ -108,18 +110,18 @@ pub enum SequenceError {
     StaleEpoch {
         /// The producer.
         producer_id: ProducerId,
-        /// What came.
+        /// The epoch of the rejected batch or marker.
         epoch: i16,
-        /// The newest one seen.
+        /// The producer's current epoch.
         current: i16,
     },
-    /// A plain batch inside the producer's own transaction (INVALID_TXN_STATE).
+    /// A non-transactional batch from a producer with an open transaction (INVALID_TXN_STATE).
     #[error("Expected transactional write from producer {producer_id}")]
     TransactionOpen {
         /// The producer.
         producer_id: ProducerId,
     },
-    /// A marker of a transaction that ended before the open one began (INVALID_PRODUCER_EPOCH).
+    /// A delayed marker of the transaction before the open one (INVALID_PRODUCER_EPOCH).
     #[error("Producer {producer_id} has begun another transaction at epoch {epoch} already")]
     LateMarker {
         /// The producer.
@@ -134,23 +136,23 @@ pub enum SequenceError {
     StaleCoordinator {
         /// The producer.
         producer_id: ProducerId,
-        /// What came.
+        /// The coordinator epoch of the rejected marker.
         epoch: i32,
-        /// The newest one seen.
+        /// The latest coordinator epoch seen.
         current: i32,
     },
 }
 
-/// A transaction that was ended here by its marker.
+/// A transaction that a marker has completed in this partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CompletedTransaction {
-    /// Whose it was.
+    /// The producer that owned the transaction.
     pub producer_id: ProducerId,
-    /// Its first record here.
+    /// The offset of the transaction's first record in this partition.
     pub first_offset: Offset,
-    /// Its marker.
+    /// The offset of the marker.
     pub last_offset: Offset,
-    /// Whether readers of committed records must leave it out.
+    /// Whether the transaction was aborted.
     pub aborted: bool,
 }
 
@@ -160,14 +162,15 @@ pub struct ProducerStates {
     producers: HashMap<ProducerId, ProducerEntry>,
     /// Open transactions by their first offset.
     ongoing: BTreeMap<Offset, ProducerId>,
-    /// Ended transactions whose marker is not below the high watermark yet: first → last offset.
+    /// Completed transactions whose marker is not yet below the high watermark: first to last
+    /// offset.
     unreplicated: BTreeMap<Offset, Offset>,
     end_offset: Offset,
     expiration_ms: i64,
 }
 
 impl ProducerStates {
-    /// Nothing is known yet. Producers idle for `expiration_ms` are forgotten
+    /// Creates an empty state whose producers expire after `expiration_ms` of idleness
     /// (`producer.id.expiration.ms`).
     pub fn new(expiration_ms: i64) -> ProducerStates {
         ProducerStates {
@@ -179,8 +182,8 @@ impl ProducerStates {
         }
     }
 
-    /// Takes over a snapshot file's content, which holds everything below `end_offset`. Producers
-    /// that have expired by `now` are left out.
+    /// Restores the state at `end_offset` from a snapshot file's content, omitting producers that
+    /// have expired by `now`.
     pub fn from_snapshot(
         bytes: &[u8],
         end_offset: Offset,
@@ -200,16 +203,15 @@ impl ProducerStates {
         Ok(states)
     }
 
-    /// The content of a snapshot file at `end_offset`; producers in order of their ids.
+    /// Encodes the state as a snapshot file, sorted by producer id.
     pub fn to_snapshot(&self) -> Vec<u8> {
         let mut producers: Vec<_> = self.producers.iter().map(|(id, e)| (*id, e)).collect();
         producers.sort_unstable_by_key(|(id, _)| *id);
         snapshot::encode(producers.into_iter())
     }
 
-    /// Decides about a batch that a client wants to append. Batches without a producer id are not
-    /// asked about. The first batch of a producer that is not known here may start anywhere: its
-    /// state may have expired.
+    /// Validates a client's batch before it is appended. An unknown producer may start at any
+    /// sequence, because its state may have expired.
     pub fn check(&self, batch: &ProducerBatch) -> Result<Verdict, SequenceError> {
         let producer_id = batch.producer_id;
         let Some(entry) = self.producers.get(&producer_id) else {
@@ -220,7 +222,7 @@ impl ProducerStates {
             sequence: batch.first_sequence,
             last_sequence: entry.last_sequence(),
         };
-        // Coordinators commit offsets for a producer, which does not count them.
+        // Offsets that a group coordinator commits for a producer have no sequence numbers.
         let is_counted = batch.first_sequence >= 0;
         let same_epoch = batch.producer_epoch == entry.producer_epoch;
         if is_counted
@@ -233,7 +235,7 @@ impl ProducerStates {
         if is_counted && same_epoch && !entry.continues_with(batch.first_sequence) {
             return Err(out_of_order);
         }
-        // A marker may have made the entry before any epoch was seen; then nothing is bumped.
+        // A marker may have created the entry without an epoch. The first epoch is then not a bump.
         let bumped = !same_epoch && entry.producer_epoch != ProducerEpoch::NONE;
         if is_counted && bumped && batch.first_sequence != 0 {
             return Err(out_of_order);
@@ -244,8 +246,8 @@ impl ProducerStates {
         Ok(Verdict::Append)
     }
 
-    /// Takes note of a batch that was appended at `first_offset`, by a client, by replication or
-    /// in an earlier run of this log: it is in the log, so nothing is checked any more.
+    /// Applies a batch that is in the log at `first_offset`, whether from a client, replication or
+    /// recovery. Performs no validation.
     pub fn update(&mut self, batch: &ProducerBatch, first_offset: Offset) {
         let entry = self
             .producers
@@ -269,7 +271,7 @@ impl ProducerStates {
         self.end_offset = self.end_offset.max(last_offset + 1);
     }
 
-    /// Decides about a marker that a coordinator wants to append.
+    /// Validates a marker's producer epoch and coordinator epoch before it is appended.
     pub fn check_marker(&self, marker: &TransactionMarker) -> Result<(), SequenceError> {
         let producer_id = marker.producer_id;
         let Some(entry) = self.producers.get(&producer_id) else {
@@ -286,9 +288,10 @@ impl ProducerStates {
         Ok(())
     }
 
-    /// Decides about a marker that is written at an epoch above that of the transaction's records, as
-    /// with transaction version 2: at the epoch of an open transaction it belongs to the one before,
-    /// and comes a second time (KIP-1228). The last epoch of a producer id cannot be raised.
+    /// Validates a marker that bumps the producer epoch, as in transaction version 2.
+    ///
+    /// If the open transaction already has the marker's epoch, the marker is a late retry for the
+    /// previous transaction (KIP-1228). The maximum epoch is exempt, because it cannot be bumped.
     pub fn check_raised_marker(&self, marker: &TransactionMarker) -> Result<(), SequenceError> {
         let epoch = marker.producer_epoch;
         let is_open_at = |entry: &&ProducerEntry| {
@@ -304,8 +307,8 @@ impl ProducerStates {
         }
     }
 
-    /// The transaction that a marker would end at `offset`, and below what everything would be
-    /// decided then; none when it ends none.
+    /// Returns the transaction that a marker at `offset` would complete, if any, and the resulting
+    /// last stable offset. Does not change the state.
     pub fn would_complete(
         &self,
         marker: &TransactionMarker,
@@ -323,9 +326,11 @@ impl ProducerStates {
         Some((completed, others.copied().unwrap_or(offset + 1)))
     }
 
-    /// Takes note of a marker that was appended at `offset`. The transaction it ended, if one was
-    /// open here, still holds back the last stable offset until the high watermark passes it; an
-    /// aborted one belongs into the transaction index, together with
+    /// Applies a marker appended at `offset` and returns the transaction it completes, if one was
+    /// open.
+    ///
+    /// That transaction holds back the last stable offset until the high watermark passes the
+    /// marker. The caller adds an aborted one to the transaction index, with
     /// [`ProducerStates::last_stable_offset`].
     pub fn update_marker(
         &mut self,
@@ -351,8 +356,7 @@ impl ProducerStates {
         })
     }
 
-    /// Everything below this is decided, once `completed` is: what the transaction index records
-    /// beside an aborted transaction.
+    /// Returns the last stable offset after `completed`, as recorded in the transaction index.
     pub fn last_stable_offset(&self, completed: &CompletedTransaction) -> Offset {
         match self.ongoing.first_key_value() {
             Some((first_offset, _)) => *first_offset,
@@ -360,21 +364,21 @@ impl ProducerStates {
         }
     }
 
-    /// Where the oldest transaction starts that is open, or ended above the high watermark: the
-    /// last stable offset is never above it.
+    /// Returns the first offset of the oldest transaction that is open or whose marker is not yet
+    /// below the high watermark. This bounds the last stable offset.
     pub fn first_unstable_offset(&self) -> Option<Offset> {
         let open = self.ongoing.keys().next();
         let ended = self.unreplicated.keys().next();
         open.into_iter().chain(ended).min().copied()
     }
 
-    /// Where the oldest open transaction starts. The cleaner stops there.
+    /// Returns the first offset of the oldest open transaction, where the cleaner stops.
     pub fn first_undecided_offset(&self) -> Option<Offset> {
         self.ongoing.keys().next().copied()
     }
 
-    /// The open transaction that has been without a record for longest, with its first offset, if that is
-    /// longer than `idle_ms` (`ProducerStateManager.hasLateTransaction`).
+    /// Returns the open transaction that has been idle longest, with its first offset, if it has
+    /// been idle for more than `idle_ms` (`ProducerStateManager.hasLateTransaction`).
     pub fn hanging_transaction(
         &self,
         now: Timestamp,
@@ -387,62 +391,62 @@ impl ProducerStates {
         oldest.filter(|(_, _, entry)| now.0.saturating_sub(entry.last_timestamp.0) > idle_ms)
     }
 
-    /// Transactions that ended above the high watermark: first offset and marker.
+    /// Returns the first and marker offset of each transaction completed above the high watermark.
     pub fn ended_transactions(&self) -> impl Iterator<Item = (Offset, Offset)> {
         let ended = self.unreplicated.iter();
         ended.map(|(first_offset, marker)| (*first_offset, *marker))
     }
 
-    /// The high watermark moved: transactions whose marker lies below it are stable.
+    /// Marks the transactions whose markers are below `high_watermark` as stable.
     pub fn advance_high_watermark(&mut self, high_watermark: Offset) {
         self.unreplicated
             .retain(|_, last_offset| *last_offset >= high_watermark);
     }
 
-    /// Forgets producers that have been idle too long, except those with an open transaction.
+    /// Removes expired producers, except those with an open transaction.
     pub fn expire(&mut self, now: Timestamp) {
         let expiration_ms = self.expiration_ms;
         self.producers
             .retain(|_, entry| !has_expired(entry, now, expiration_ms));
     }
 
-    /// Changes after how long idle producers are forgotten.
+    /// Sets the idle time after which producers expire.
     pub fn set_expiration_ms(&mut self, expiration_ms: i64) {
         self.expiration_ms = expiration_ms;
     }
 
-    /// Forgets everything: the log was emptied and starts at `offset`.
+    /// Clears the state for a log that was emptied and now starts at `offset`.
     pub fn restart_at(&mut self, offset: Offset) {
         *self = ProducerStates::new(self.expiration_ms);
         self.end_offset = offset;
     }
 
-    /// All batches below this offset are accounted for. A snapshot is named after it.
+    /// Returns the offset below which all batches have been applied. Snapshots are named after it.
     pub fn end_offset(&self) -> Offset {
         self.end_offset
     }
 
-    /// Batches without a producer id move the end, too.
+    /// Sets the end offset, which also advances for batches without a producer id.
     pub fn set_end_offset(&mut self, offset: Offset) {
         self.end_offset = offset;
     }
 
-    /// What is known of a producer.
+    /// Returns the state of a producer.
     pub fn get(&self, producer_id: ProducerId) -> Option<&ProducerEntry> {
         self.producers.get(&producer_id)
     }
 
-    /// All producers, in no order, for DescribeProducers.
+    /// Returns all producers in arbitrary order, for DescribeProducers.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (ProducerId, &ProducerEntry)> {
         self.producers.iter().map(|(id, entry)| (*id, entry))
     }
 
-    /// How many producers are known.
+    /// Returns the number of producers.
     pub fn len(&self) -> usize {
         self.producers.len()
     }
 
-    /// Whether no producer is known.
+    /// Returns whether there are no producers.
     pub fn is_empty(&self) -> bool {
         self.producers.is_empty()
     }

@@ -1,10 +1,11 @@
-//! The bytes of `<offset>.snapshot`, Kafka's `ProducerSnapshot` version 1.
+//! Encodes and decodes `<offset>.snapshot`, Kafka's `ProducerSnapshot` version 1.
 //!
-//! Called by [`super::files`]. Layout, big-endian: version i16 = 1, CRC-32C u32 of everything that
-//! follows, count i32, then 46 bytes per entry. Kafka writes one entry per producer, for its last
-//! batch; here there is one for each batch that is remembered, oldest first, so that all five are
-//! known after a restart. Kafka's reader keeps the last entry it finds of a producer, which is the
-//! one it would have written. Invariant: `encode(decode(bytes)) == bytes`.
+//! The layout is big-endian: version (i16, 1), CRC-32C (u32) of the rest, count (i32), then 46
+//! bytes per entry. `encode(decode(bytes)) == bytes`.
+//!
+//! Kafka writes one entry per producer, for its last batch. Milena writes one per retained batch,
+//! oldest first, so that all five survive a restart. Kafka can read such a file: it keeps the last
+//! entry of each producer, which is the one it would have written.
 
 use super::entry::{ProducerEntry, RecentBatch};
 use milena_wire::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
@@ -15,34 +16,36 @@ const ENTRIES_POSITION: usize = 6;
 const HEAD_SIZE: usize = 10;
 const ENTRY_SIZE: usize = 46;
 
-/// Why bytes are no snapshot. The state is then rebuilt from an older one and the log.
+/// An error from decoding a snapshot. The state is then rebuilt from an older one and the log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSnapshot {
-    /// Shorter or longer than its count says.
-    #[error("the producer snapshot has {size} bytes, which is not what its {count} entries take")]
+    /// The file size does not match the entry count.
+    #[error("the producer snapshot's size of {size} bytes does not match its {count} entries")]
     Size {
-        /// Bytes in the file.
+        /// The file size in bytes.
         size: usize,
-        /// Entries it announces.
+        /// The declared entry count.
         count: i32,
     },
-    /// Too short for a head.
+    /// The file is shorter than the header.
     #[error("the producer snapshot has only {0} bytes")]
     TooShort(usize),
     /// A version other than 1.
-    #[error("the producer snapshot has version {0}, only 1 is known")]
+    #[error("the producer snapshot has unsupported version {0}, expected 1")]
     Version(i16),
-    /// The content changed after it was written.
-    #[error("the producer snapshot's checksum is {stored:#010x}, its content's {computed:#010x}")]
+    /// The CRC does not match.
+    #[error(
+        "the producer snapshot's checksum is {stored:#010x}, but {computed:#010x} was computed"
+    )]
     Checksum {
-        /// What the file says.
+        /// The CRC stored in the file.
         stored: u32,
-        /// What its content gives.
+        /// The CRC computed from the content.
         computed: u32,
     },
 }
 
-/// Writes producers in the order given.
+/// Encodes the producers in the given order.
 pub(super) fn encode<'a>(
     producers: impl ExactSizeIterator<Item = (ProducerId, &'a ProducerEntry)>,
 ) -> Vec<u8> {
@@ -65,7 +68,7 @@ pub(super) fn encode<'a>(
         });
         encode_entry(&mut bytes, producer_id, entry, &last, entry.last_timestamp);
     }
-    // A file of two billion entries would have been refused by the disk long before.
+    // Two billion entries are not reachable in practice.
     let count = i32::try_from((bytes.len() - HEAD_SIZE) / ENTRY_SIZE).unwrap_or(i32::MAX);
     bytes[ENTRIES_POSITION..HEAD_SIZE].copy_from_slice(&count.to_be_bytes());
     let crc = checksum(&bytes[ENTRIES_POSITION..]);
@@ -91,7 +94,7 @@ fn encode_entry(
     bytes.extend_from_slice(&transaction.0.to_be_bytes());
 }
 
-/// Reads a snapshot, ours or Kafka's, in the order of the file; a producer comes once.
+/// Decodes a Milena or Kafka snapshot in file order, merging the entries of each producer.
 #[doc(hidden)]
 pub fn decode(bytes: &[u8]) -> Result<Vec<(ProducerId, ProducerEntry)>, InvalidSnapshot> {
     let Some((head, entries)) = bytes.split_first_chunk::<HEAD_SIZE>() else {
@@ -141,7 +144,7 @@ fn decode_entry(bytes: &[u8; ENTRY_SIZE]) -> (ProducerId, ProducerEntry) {
     (ProducerId(i64::from_be_bytes(field(bytes, 0))), entry)
 }
 
-/// The `N` bytes at a constant place inside an entry.
+/// Returns the `N` bytes at `position` in an entry.
 fn field<const N: usize>(bytes: &[u8; ENTRY_SIZE], position: usize) -> [u8; N] {
     let mut field = [0; N];
     field.copy_from_slice(&bytes[position..position + N]);

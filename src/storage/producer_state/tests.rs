@@ -34,7 +34,7 @@ fn states() -> ProducerStates {
 }
 
 #[test]
-fn a_retry_of_any_of_the_last_five_batches_is_answered_with_its_first_offset() {
+fn retry_of_any_of_the_last_five_batches_returns_its_original_offset() {
     let mut states = states();
     for n in 0..6 {
         assert_eq!(states.check(&batch(1, 0, n * 10, 10)), Ok(Verdict::Append));
@@ -52,7 +52,7 @@ fn a_retry_of_any_of_the_last_five_batches_is_answered_with_its_first_offset() {
 }
 
 #[test]
-fn a_gap_is_refused_but_a_producer_nobody_knows_may_start_anywhere() {
+fn sequence_gap_is_rejected_but_unknown_producer_may_start_anywhere() {
     let mut states = states();
     assert_eq!(states.check(&batch(1, 0, 77, 1)), Ok(Verdict::Append));
     states.update(&batch(1, 0, 77, 1), Offset(0));
@@ -70,7 +70,7 @@ fn a_gap_is_refused_but_a_producer_nobody_knows_may_start_anywhere() {
 }
 
 #[test]
-fn an_overlap_that_is_not_the_same_batch_is_no_duplicate() {
+fn partial_sequence_overlap_is_not_a_duplicate() {
     let mut states = states();
     states.update(&batch(1, 0, 0, 10), Offset(0));
     for (first, count) in [(0, 9), (1, 9), (0, 11)] {
@@ -112,7 +112,7 @@ fn sequences_wrap_from_the_largest_to_zero() {
 }
 
 #[test]
-fn idle_producers_are_forgotten_unless_their_transaction_is_open() {
+fn idle_producers_expire_unless_they_have_an_open_transaction() {
     let mut states = states();
     states.update(&batch(1, 0, 0, 1), Offset(0));
     let transactional = ProducerBatch {
@@ -128,7 +128,7 @@ fn idle_producers_are_forgotten_unless_their_transaction_is_open() {
 }
 
 #[test]
-fn a_transaction_holds_back_what_is_stable_until_its_marker_is_replicated() {
+fn transaction_is_unstable_until_its_marker_is_replicated() {
     let mut states = states();
     let open = |id, sequence| ProducerBatch {
         transactional: true,
@@ -168,7 +168,7 @@ fn a_transaction_holds_back_what_is_stable_until_its_marker_is_replicated() {
 }
 
 #[test]
-fn a_marker_with_a_new_epoch_lets_the_producer_start_again_at_zero() {
+fn marker_with_a_bumped_epoch_resets_the_sequence() {
     let mut states = states();
     states.update(&batch(1, 0, 0, 5), Offset(0));
     states.update_marker(&marker(1, 1, 0, false), Offset(5));
@@ -177,7 +177,7 @@ fn a_marker_with_a_new_epoch_lets_the_producer_start_again_at_zero() {
 }
 
 #[test]
-fn a_marker_of_a_replaced_coordinator_or_producer_is_refused() {
+fn marker_with_a_stale_coordinator_or_producer_epoch_is_rejected() {
     let mut states = states();
     states.update_marker(&marker(1, 2, 7, false), Offset(0));
     assert_eq!(states.check_marker(&marker(1, 2, 7, true)), Ok(()));
@@ -193,7 +193,7 @@ fn a_marker_of_a_replaced_coordinator_or_producer_is_refused() {
     ));
 }
 
-/// A file that Apache Kafka 4 wrote, with three producers.
+/// A snapshot of three producers, written by Apache Kafka 4.
 const KAFKAS: &str = "0001aa930aef000000030000000000000002000100000000000000000000000d00000000000001a1fcc1d734ffff\
     ffffffffffffffffffff00000000000f1207000000000000000000000000000f00000000000001a1fcc1d73dffff\
     ffffffffffffffffffff00000000000f1206000000000007000000000000000e00000000000001a1fcc1d73cffff\
@@ -212,7 +212,7 @@ fn bytes(hex: &str) -> Vec<u8> {
 }
 
 #[test]
-fn a_snapshot_of_kafkas_is_read_and_written_back_byte_for_byte() {
+fn kafka_snapshot_round_trips_byte_for_byte() {
     let file = bytes(KAFKAS);
     let entries = snapshot::decode(&file).unwrap();
     let written = snapshot::encode(entries.iter().map(|(id, entry)| (*id, entry)));
@@ -235,12 +235,12 @@ fn a_snapshot_of_kafkas_is_read_and_written_back_byte_for_byte() {
 }
 
 #[test]
-fn a_snapshot_without_producers_is_kafkas_ten_bytes() {
+fn empty_snapshot_matches_kafka_format() {
     assert_eq!(states().to_snapshot(), bytes("000148674bc700000000"));
 }
 
 #[test]
-fn a_snapshot_with_any_bit_changed_or_byte_missing_is_refused() {
+fn corrupt_or_truncated_snapshot_is_rejected() {
     let file = bytes(KAFKAS);
     for length in 0..file.len() {
         assert!(snapshot::decode(&file[..length]).is_err(), "{length} bytes");
@@ -253,7 +253,7 @@ fn a_snapshot_with_any_bit_changed_or_byte_missing_is_refused() {
 }
 
 #[test]
-fn a_snapshot_whose_count_lies_is_refused_before_anything_is_allocated() {
+fn snapshot_with_a_wrong_count_is_rejected_before_allocating() {
     for count in [-1, 1, i32::MAX] {
         let mut file = states().to_snapshot();
         file[6..10].copy_from_slice(&i32::to_be_bytes(count));
@@ -267,7 +267,7 @@ fn a_snapshot_whose_count_lies_is_refused_before_anything_is_allocated() {
     }
 }
 
-/// What a client may do in the model below.
+/// A client action in the model test.
 #[derive(Debug, Clone, Copy)]
 enum Step {
     Next(i32),
@@ -289,7 +289,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn duplicates_are_told_as_a_list_of_all_batches_would_tell_them(
+    fn duplicate_detection_matches_a_model_with_full_history(
         start in prop_oneof![Just(0), Just(i32::MAX - 3)],
         steps in prop::collection::vec(step(), 1..60),
     ) {
@@ -337,7 +337,7 @@ proptest! {
     }
 
     #[test]
-    fn a_snapshot_brings_back_every_producers_batches(
+    fn snapshot_restores_all_retained_batches(
         batches in prop::collection::vec(
             (0..6i64, 0..3i16, 0..1000i32, 1..5i32, any::<bool>()), 0..40),
     ) {

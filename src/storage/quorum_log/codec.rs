@@ -1,28 +1,28 @@
-//! Our own values as bytes: bincode with a limit, nothing left over.
+//! The bincode encoding of Milena's own stored and inter-node values. It is never used for data
+//! that Kafka's clients or tools read.
 //!
-//! Called for everything of the quorum that is stored or sent between our own nodes; never for what
-//! Kafka's clients or tools read. bincode does not describe itself: every stored value lies in a
-//! frame with a schema version, and each version has Rust types of its own. Invariant: bytes that
-//! say they are longer than the limit are refused before anything is allocated for them.
+//! bincode is not self-describing, so each stored value is wrapped in a frame with a schema
+//! version, and each version has its own Rust types. Decoding rejects trailing bytes, and rejects a
+//! length above the limit before allocating.
 
 use bincode::config::{self, Config};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// No value is longer than this.
+/// The maximum size of an encoded value.
 pub const VALUE_LENGTH_MAX: usize = 256 << 20;
 
-/// Bytes that are not the value they should be, or a value that cannot be written.
+/// An error from encoding or decoding a value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// The value is too long, or of a type that bincode cannot write.
+    /// The value is too large, or bincode does not support its type.
     #[error("it cannot be encoded: {0}")]
     Encode(String),
-    /// The bytes are not of this type.
+    /// The bytes are not a valid encoding of the type.
     #[error("it cannot be decoded: {0}")]
     Decode(String),
-    /// The value was there, and something behind it.
-    #[error("{0} bytes are left over behind the value")]
+    /// There are trailing bytes after the value.
+    #[error("{0} bytes are left over after the value")]
     LeftOver(usize),
 }
 
@@ -30,18 +30,20 @@ fn format() -> impl Config {
     config::standard().with_limit::<VALUE_LENGTH_MAX>()
 }
 
-/// Writes a value.
+/// Encodes a value.
 pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
     let bytes = bincode::serde::encode_to_vec(value, format())
         .map_err(|error| CodecError::Encode(error.to_string()))?;
     if bytes.len() > VALUE_LENGTH_MAX {
         let length = bytes.len();
-        return Err(CodecError::Encode(format!("{length} bytes are too many")));
+        return Err(CodecError::Encode(format!(
+            "{length} bytes exceed the size limit"
+        )));
     }
     Ok(bytes)
 }
 
-/// Reads a value that takes up all the bytes.
+/// Decodes a value that must span all of `bytes`.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let (value, consumed) = bincode::serde::decode_from_slice(bytes, format())
         .map_err(|error| CodecError::Decode(error.to_string()))?;
@@ -51,7 +53,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     }
 }
 
-/// Length and CRC-32C of a file's content, to tell it from any other.
+/// Returns a fingerprint of `bytes`: their length in the high half and their CRC-32C in the low.
 #[doc(hidden)]
 pub fn digest(bytes: &[u8]) -> u64 {
     let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes);
@@ -64,8 +66,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_that_lie_about_their_length_are_refused_without_allocating() {
-        // 253 announces eight bytes of length: 2^60 characters follow, it says.
+    fn oversized_length_prefix_is_rejected_without_allocating() {
+        // The tag 253 introduces an eight-byte length, here 2^60.
         let mut hostile = vec![253];
         hostile.extend_from_slice(&(1u64 << 60).to_le_bytes());
         assert!(matches!(
@@ -75,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_with_something_behind_it_is_refused() {
+    fn trailing_bytes_are_rejected() {
         let mut bytes = encode(&(7u32, "seven")).unwrap();
         assert_eq!(decode(&bytes), Ok((7u32, "seven".to_owned())));
         bytes.push(0);

@@ -1,4 +1,4 @@
-//! A disk for tests whose power goes at a chosen moment, and that counts flushes.
+//! A test disk that counts flushes and fails at a chosen step.
 
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::StorageError;
 use crate::disk::{DirectoryEntry, Disk, DiskFile, MemoryDisk, OpenMode, Space};
 
-/// Lets a number of steps through, of which a byte written is one and a flush is one, then fails
-/// everything: the moment at which the power goes.
+/// Simulates a power loss by failing everything after a budget of steps. Each byte written and each
+/// flush counts as one step.
 #[derive(Debug)]
 pub struct CrashingDisk {
     disk: MemoryDisk,
@@ -34,12 +34,12 @@ impl CrashingDisk {
         }
     }
 
-    /// From now on so many steps succeed.
+    /// Lets `steps` more steps succeed.
     pub fn fail_after(&self, steps: usize) {
         self.power.budget.store(steps, Ordering::SeqCst);
     }
 
-    /// How many files were flushed so far.
+    /// Returns the number of file flushes so far.
     pub fn flushes(&self) -> usize {
         self.power.flushes.load(Ordering::SeqCst)
     }

@@ -1,12 +1,12 @@
-//! Frames: everything the quorum keeps on the disk lies in one of these.
+//! The checksummed frame that wraps the quorum's log entries, vote and snapshots on disk.
 //!
-//! Called by the log, the vote and the snapshots beside it. Layout, big-endian: magic u32, schema
-//! version u16, kind u8, zero u8, index u64, count u32, length of the payload u32, CRC-32C u32 of
-//! all that and the payload, payload. What is written together lies in one frame, so that a write
-//! that was interrupted leaves at most one bad frame, the last. Invariant: a frame that is read has
-//! the bytes that were written.
+//! The layout is big-endian: magic (u32), schema version (u16), kind (u8), zero (u8), index (u64),
+//! count (u32), payload length (u32), CRC-32C (u32) of the preceding fields and the payload, then
+//! the payload.
+//!
+//! Each write is one frame, so an interrupted write leaves at most one invalid frame, at the end.
 
-/// Bytes in front of a payload.
+/// The size of the frame header.
 pub(super) const HEAD_SIZE: usize = 28;
 /// Every frame starts with `MQLG`.
 pub(super) const MAGIC: [u8; 4] = *b"MQLG";
@@ -14,19 +14,19 @@ pub(super) const MAGIC: [u8; 4] = *b"MQLG";
 const SCHEMA: u16 = 1;
 const CRC_POSITION: usize = 24;
 
-/// What a frame holds.
+/// The type of a frame's payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Kind {
-    /// Entries of the log, the first of which has the frame's index.
+    /// Log entries, starting at the frame's index.
     Entries = 1,
-    /// Entries from the frame's index on were taken back.
+    /// A truncation of the entries from the frame's index on.
     Truncation = 2,
     /// The vote.
     Vote = 3,
-    /// What was purged: up to the frame's index.
+    /// The purge point: entries up to the frame's index are purged.
     Purged = 4,
-    /// The state up to the frame's index.
+    /// A snapshot of the state up to the frame's index.
     Snapshot = 5,
     /// The id of an entry that is known to be committed.
     Committed = 6,
@@ -46,7 +46,7 @@ impl Kind {
     }
 }
 
-/// A frame that was read.
+/// A parsed frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Frame<'a> {
     pub(super) kind: Kind,
@@ -56,13 +56,13 @@ pub(super) struct Frame<'a> {
 }
 
 impl Frame<'_> {
-    /// Bytes of the whole frame.
+    /// Returns the size of the header and payload.
     pub(super) fn size(&self) -> usize {
         HEAD_SIZE + self.payload.len()
     }
 }
 
-/// Why bytes are no frame.
+/// An error from parsing a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum InvalidFrame {
     #[error("it ends within a frame")]
@@ -77,7 +77,7 @@ pub(super) enum InvalidFrame {
     Kind(u8),
 }
 
-/// Writes a frame. `None` when the payload is too long for one.
+/// Encodes a frame. Returns `None` if the payload is too large.
 pub(super) fn encode(kind: Kind, index: u64, count: u32, payload: &[&[u8]]) -> Option<Vec<u8>> {
     let length = payload
         .iter()
@@ -99,7 +99,7 @@ pub(super) fn encode(kind: Kind, index: u64, count: u32, payload: &[&[u8]]) -> O
     Some(bytes)
 }
 
-/// Reads the frame at the start of `bytes`.
+/// Parses the frame at the start of `bytes`.
 pub(super) fn parse(bytes: &[u8]) -> Result<Frame<'_>, InvalidFrame> {
     let Some((head, rest)) = bytes.split_first_chunk::<HEAD_SIZE>() else {
         return Err(InvalidFrame::Short);
@@ -130,7 +130,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Frame<'_>, InvalidFrame> {
     })
 }
 
-/// Where the next sound frame starts at or behind `from`.
+/// Returns the position of the next intact frame at or after `from`.
 pub(super) fn find_next(bytes: &[u8], from: usize) -> Option<usize> {
     let candidates = bytes.get(from..)?.windows(MAGIC.len()).enumerate();
     candidates
@@ -139,7 +139,7 @@ pub(super) fn find_next(bytes: &[u8], from: usize) -> Option<usize> {
         .find(|at| is_sound(parse(&bytes[*at..])))
 }
 
-/// Whether the bytes are those that were written, by this version or a later one.
+/// Returns whether the frame is intact, even if a later release wrote it.
 fn is_sound(parsed: Result<Frame<'_>, InvalidFrame>) -> bool {
     !matches!(
         parsed,
@@ -147,7 +147,7 @@ fn is_sound(parsed: Result<Frame<'_>, InvalidFrame>) -> bool {
     )
 }
 
-/// The checksum of a frame, its own four bytes left out.
+/// Computes a frame's checksum, skipping the checksum field.
 fn checksum(frame: &[u8]) -> u32 {
     let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
     digest.update(&frame[..CRC_POSITION]);
@@ -156,8 +156,8 @@ fn checksum(frame: &[u8]) -> u32 {
     digest.finalize() as u32
 }
 
-/// Splits the payload of [`Kind::Entries`]: length u32 and bytes, `count` times. `None` when it is
-/// not that.
+/// Splits a [`Kind::Entries`] payload into `count` entries, each prefixed with a u32 length.
+/// Returns `None` if it is malformed.
 pub(super) fn split_entries<'a>(frame: &Frame<'a>) -> Option<Vec<&'a [u8]>> {
     let mut entries = Vec::new();
     let mut rest = frame.payload;

@@ -1,11 +1,15 @@
-//! The log of the metadata quorum: entries, vote, snapshots, in files of our own.
+//! Durable Raft storage for the metadata quorum: log entries, the vote and snapshots.
 //!
-//! `actors::quorum` drives it from one thread; what an entry, a vote or a snapshot says is not known
-//! here. Invariant: when a method that writes returns, what it wrote survives a loss of power. A
-//! log that cannot keep that promise any more is poisoned and refuses everything.
+//! `actors::quorum` drives it from one thread. Payloads are opaque bytes here. A write is durable
+//! when its method returns, and a log that can no longer guarantee that is poisoned and rejects
+//! further writes.
 //!
-//! In the directory: numbered `.log` files of frames, appended to and never changed; `vote`,
-//! `purged`, `committed` and `<index>.snapshot`, replaced as a whole; `catching-up`, a marker; `reserve`, space kept back.
+//! The directory contains:
+//!
+//! - numbered, append-only `.log` files of frames
+//! - `vote`, `purged`, `committed` and `<index>.snapshot`, each replaced atomically
+//! - `catching-up`, an empty marker
+//! - `reserve`, disk space held back for writes on a full disk
 
 pub mod codec;
 #[cfg(any(test, feature = "test-support"))]
@@ -44,24 +48,24 @@ pub struct QuorumLog {
     purged_stamp: Option<Vec<u8>>,
     snapshot: Option<u64>,
     poisoned: bool,
-    /// Whether the disk is so full that the space kept back is being used.
+    /// Whether the disk is too full to restore the reserve.
     is_short: Arc<AtomicBool>,
 }
 
 impl QuorumLog {
-    /// Opens the log in `directory`, which is made when it is not there. A file is followed by the
-    /// next once it has `segment_bytes`.
+    /// Opens the log in `directory`, creating the directory if necessary. A file is rolled once it
+    /// reaches `segment_bytes`.
     ///
     /// # Errors
-    /// [`StorageError::Corrupt`] names file and position when something that was acknowledged
-    /// cannot be read: the node must not start, or it might vote against its own promises.
+    /// Returns [`StorageError::Corrupt`] with the file and position if acknowledged data cannot be
+    /// read. The node must then not start, because it could violate Raft's guarantees.
     pub fn open(
         disk: Arc<dyn Disk>,
         directory: PathBuf,
         segment_bytes: u64,
     ) -> Result<QuorumLog, StorageError> {
         disk.create_dir_all(&directory)?;
-        // Some file systems have no modes, and a volume may be somebody else's.
+        // Not fatal: some file systems have no permissions, and another user may own the volume.
         if let Err(error) = disk.keep_from_others(&directory) {
             log::warn!(
                 "other users of this machine can read the credentials in the metadata: {error}"
@@ -95,49 +99,50 @@ impl QuorumLog {
         Ok(log)
     }
 
-    /// Takes what is missing of the space that is kept back, if the disk has it again.
+    /// Refills the reserve as far as free space allows.
     pub fn keep_space_back(&self) {
         let is_short = reserve::take(&*self.disk, &self.directory);
         self.is_short.store(is_short, Ordering::Release);
     }
 
-    /// Shows whether the disk is full, so that only what is kept back can be written: enough for
-    /// starts, and for changes that make space.
+    /// Returns a shared flag that is set while the disk is full and writes use the reserve. The
+    /// reserve is enough for restarts and for changes that free space.
     pub fn is_short(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.is_short)
     }
 
-    /// Where its files are.
+    /// Returns the log's directory.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// The index of the next entry.
+    /// Returns the index of the next entry.
     pub fn next_index(&self) -> u64 {
         self.segments.next_index()
     }
 
-    /// The oldest index that was not purged.
+    /// Returns the oldest index that has not been purged.
     pub fn first_index(&self) -> u64 {
         self.segments.first_index()
     }
 
-    /// What the caller said of the purge, see [`Self::purge_to`].
+    /// Returns the stamp passed to the last [`Self::purge_to`].
     pub fn purged_stamp(&self) -> Option<&[u8]> {
         self.purged_stamp.as_deref()
     }
 
-    /// Appends entries, the first of which gets `index`, with one write and one flush.
+    /// Appends entries starting at `index`, with one write and one flush.
     ///
     /// # Errors
-    /// After [`StorageError::OutOfSpace`] the log is as it was; after anything else it is poisoned.
+    /// After a transient error such as [`StorageError::OutOfSpace`] the log is unchanged. Any other
+    /// I/O error poisons it.
     pub fn append(&mut self, index: u64, entries: &[Vec<u8>]) -> Result<(), StorageError> {
         if entries.is_empty() {
             return self.check_poisoned();
         }
         if index != self.next_index() {
             let expected = self.next_index();
-            let what = format!("entry {index} was to be written where {expected} comes next");
+            let what = format!("cannot append entry {index}, expected {expected}");
             return Err(StorageError::corrupt(&self.directory, what));
         }
         let too_long = || StorageError::corrupt(&self.directory, "an entry is too long");
@@ -165,7 +170,7 @@ impl QuorumLog {
         added.map_err(|what| StorageError::corrupt(directory, what))
     }
 
-    /// Takes back the entries from `index` on: another leader wrote others.
+    /// Removes the entries from `index` on, which conflict with a new leader's.
     pub fn truncate_from(&mut self, index: u64) -> Result<(), StorageError> {
         self.check_poisoned()?;
         if index >= self.next_index() {
@@ -178,7 +183,7 @@ impl QuorumLog {
         Ok(())
     }
 
-    /// Writes a frame behind all others and flushes it; returns where it lies in the last file.
+    /// Appends and flushes a frame, and returns its position in the last file.
     fn write_frame(&mut self, bytes: &[u8]) -> Result<u64, StorageError> {
         self.check_poisoned()?;
         let full = |segment: &Segment| segment.length >= self.segment_bytes;
@@ -196,7 +201,7 @@ impl QuorumLog {
             return Err(error);
         }
         if let Err(error) = segment.file.sync_data() {
-            // Nobody knows what of it is on the disk, and a second flush would not tell.
+            // After a failed flush the on-disk state is unknown, and a retry would not reveal it.
             self.poisoned = true;
             return Err(error);
         }
@@ -204,7 +209,7 @@ impl QuorumLog {
         Ok(position)
     }
 
-    /// A file that was deleted under the running node takes writes, and nobody finds them again.
+    /// Poisons the log if its last file was unlinked. Writes to it would succeed but be lost.
     fn refuse_if_gone(&mut self) -> Result<(), StorageError> {
         let Some(segment) = self.segments.list.back() else {
             return Ok(());
@@ -218,7 +223,7 @@ impl QuorumLog {
         self.poison_on_error(found)
     }
 
-    /// Writes; when there is no space for it, once more with what was kept back.
+    /// Runs `write`. If the disk is full, releases the reserve and retries once.
     fn with_reserve<T>(
         &mut self,
         mut write: impl FnMut(&mut QuorumLog) -> Result<T, StorageError>,
@@ -227,7 +232,7 @@ impl QuorumLog {
             Err(error)
                 if error.is_out_of_space() && reserve::give_back(&*self.disk, &self.directory) =>
             {
-                log::warn!("{error}; using space that was kept back for the metadata log");
+                log::warn!("{error}; using the space reserved for the metadata log");
                 let written = write(self);
                 self.keep_space_back();
                 written
@@ -246,8 +251,8 @@ impl QuorumLog {
         Ok(())
     }
 
-    /// Reads the entries `from..to`, as far as they are there, oldest first; stops behind the one
-    /// with which `bytes_max` is reached.
+    /// Reads the available entries in `from..to`, oldest first. Stops after the entry that reaches
+    /// `bytes_max`.
     pub fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Vec<u8>>, StorageError> {
         let from = from.max(self.first_index());
         let mut entries: Vec<Vec<u8>> = Vec::new();
@@ -272,8 +277,8 @@ impl QuorumLog {
         Ok(entries)
     }
 
-    /// Forgets the entries up to and including `index`; a snapshot has them. Files go as a whole.
-    /// `stamp` is what the caller wants to know of it after a restart.
+    /// Purges the entries up to and including `index`, which a snapshot covers. Only whole files
+    /// are deleted. `stamp` is stored for [`Self::purged_stamp`].
     pub fn purge_to(&mut self, index: u64, stamp: &[u8]) -> Result<(), StorageError> {
         self.check_poisoned()?;
         if index < self.first_index() {
@@ -289,8 +294,7 @@ impl QuorumLog {
         self.remove_purged_files()
     }
 
-    /// Removes files oldest first, one at a time, so that after a crash none is missing between
-    /// two others.
+    /// Deletes purged files oldest first, flushing after each, so that a crash leaves no gap.
     fn remove_purged_files(&mut self) -> Result<(), StorageError> {
         while let Some(segment) = self.segments.pop_purged() {
             let path = Segment::path(&self.directory, segment.number);
@@ -311,21 +315,21 @@ impl QuorumLog {
         })
     }
 
-    /// Reads the vote; `None` before the first.
+    /// Reads the vote. Returns `None` if none has been saved.
     pub fn read_vote(&self) -> Result<Option<Vec<u8>>, StorageError> {
         let path = self.directory.join(state_files::VOTE_FILE);
         let vote = state_files::read(&*self.disk, &path, Kind::Vote)?;
         Ok(vote.map(|(_, payload)| payload))
     }
 
-    /// Whether this node started empty and has not copied the committed entries yet.
+    /// Returns whether this node started empty and has not copied the committed entries yet.
     #[doc(hidden)]
     pub fn is_catching_up(&self) -> Result<bool, StorageError> {
         let path = self.directory.join(state_files::CATCHING_UP_FILE);
         self.disk.exists(&path)
     }
 
-    /// Durably sets or clears what [`Self::is_catching_up`] returns.
+    /// Durably sets or clears the flag that [`Self::is_catching_up`] returns.
     #[doc(hidden)]
     pub fn set_catching_up(&mut self, is_catching_up: bool) -> Result<(), StorageError> {
         let path = self.directory.join(state_files::CATCHING_UP_FILE);
@@ -345,7 +349,7 @@ impl QuorumLog {
         self.with_reserve(|log| state_files::write(&*log.disk, &path, Kind::Committed, 0, stamp))
     }
 
-    /// Reads what [`Self::save_committed`] saved.
+    /// Reads the id stored by [`Self::save_committed`].
     #[doc(hidden)]
     pub fn read_committed(&self) -> Result<Option<Vec<u8>>, StorageError> {
         let path = self.directory.join(state_files::COMMITTED_FILE);
@@ -353,11 +357,11 @@ impl QuorumLog {
         Ok(committed.map(|(_, stamp)| stamp))
     }
 
-    /// Keeps the state up to `index`; older snapshots go.
+    /// Saves a snapshot of the state up to `index` and deletes the previous one.
     ///
     /// # Errors
-    /// After [`StorageError::OutOfSpace`] the older snapshot is there, and the log goes on. What is
-    /// kept back is not used for it: entries and votes cannot wait, a snapshot can.
+    /// After [`StorageError::OutOfSpace`] the previous snapshot remains and the log stays usable.
+    /// Snapshots do not use the reserve: unlike entries and votes, they can be postponed.
     pub fn save_snapshot(&mut self, index: u64, state: &[u8]) -> Result<(), StorageError> {
         self.check_poisoned()?;
         let path = state_files::snapshot_path(&self.directory, index);
@@ -383,8 +387,8 @@ impl QuorumLog {
         Ok(snapshot.map(|(_, payload)| payload))
     }
 
-    /// An error of a write that may have happened in part poisons the log. Without space nothing
-    /// was replaced.
+    /// Poisons the log after a write that may have partly succeeded. A transient error changes
+    /// nothing.
     fn poison_on_error<T>(&mut self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         if let Err(error) = &result {
             self.poisoned |= !error.is_passing();
@@ -412,6 +416,6 @@ fn read_frame(segment: &Segment, frame: &FrameAt) -> Result<Vec<Vec<u8>>, Storag
     segment.file.read_exact_at(&mut bytes, frame.position)?;
     let parsed = frame::parse(&bytes).map_err(|error| damaged(error.to_string()))?;
     let entries = frame::split_entries(&parsed)
-        .ok_or_else(|| damaged("the frame's entries are not as many as it says".to_owned()))?;
+        .ok_or_else(|| damaged("the frame's entry count does not match its payload".to_owned()))?;
     Ok(entries.into_iter().map(<[u8]>::to_vec).collect())
 }

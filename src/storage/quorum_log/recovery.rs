@@ -1,9 +1,10 @@
-//! Reading the log's files at start: what was acknowledged is there, or the node does not start.
+//! Loads the quorum log's files for [`super::QuorumLog::open`], and fails if acknowledged entries
+//! are lost.
 //!
-//! Called by [`super::QuorumLog::open`]. A write that was interrupted leaves one bad frame at the
-//! very end; it was never acknowledged and is cut. A bad frame anywhere else was once good: the
-//! medium lost it, and a node that went on without it could vote against what it had promised.
-//! Invariant: nothing is cut unless it lies behind the last sound frame of the last file.
+//! An interrupted write leaves one invalid frame at the very end. It was never acknowledged and is
+//! truncated. An invalid frame anywhere else is media corruption, and a node that ran without it
+//! could violate Raft's guarantees. Only data after the last intact frame of the last file is ever
+//! truncated.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,10 +14,10 @@ use super::segment::{FrameAt, Segment, Segments};
 use crate::StorageError;
 use crate::disk::{Disk, OpenMode};
 
-/// Far more than a segment and the longest frame.
+/// Maximum file size, far above a full segment plus the largest frame.
 const FILE_LENGTH_MAX: usize = 1 << 30;
 
-/// Reads all files. `purged` is the index up to which entries are not needed any more.
+/// Reads all files. `purged` is the index of the last purged entry.
 pub(super) fn recover(
     disk: &dyn Disk,
     directory: &Path,
@@ -39,7 +40,7 @@ pub(super) fn recover(
         read_file(disk, &path, *number, is_last, &mut segments)?;
     }
     segments.check_reaches_back(directory)?;
-    // So may be the names, that of the vote for one.
+    // After a process crash, directory entries such as the vote's may still be unflushed.
     disk.sync_dir(directory)?;
     Ok(segments)
 }
@@ -74,8 +75,8 @@ fn read_file(
             }
             Err(error) if is_last && is_torn(&bytes, position, error) => {
                 log::warn!(
-                    "{}: the last {} bytes, from position {position} on, are of an entry that was \
-                     being written when the node stopped; it was never acknowledged and is cut",
+                    "{}: truncating the last {} bytes at position {position}: an entry was being \
+                     written when the node stopped, and it was never acknowledged",
                     path.display(),
                     bytes.len() - position,
                 );
@@ -86,14 +87,15 @@ fn read_file(
         }
     }
     if is_last {
-        // After a kill the last frame may be in memory alone, and it counts from now on.
+        // After a process crash the last frame may be unflushed, but it is relied on from now on.
         file.sync_data()?;
     }
     segments.set_length(position as u64);
     Ok(())
 }
 
-/// Whether a bad frame is the last thing in its file. A frame of a later version is not torn.
+/// Returns whether an invalid frame is a torn write: no intact frame follows it, and it is not
+/// merely from a later release.
 fn is_torn(bytes: &[u8], position: usize, error: InvalidFrame) -> bool {
     match error {
         InvalidFrame::Short | InvalidFrame::Magic | InvalidFrame::Checksum => {
@@ -113,12 +115,12 @@ fn at(path: &Path, position: usize, what: &str) -> StorageError {
     )
 }
 
-/// Adds what a frame says to what is known.
+/// Applies a frame to the in-memory index.
 fn take(segments: &mut Segments, frame: &Frame<'_>, position: u64) -> Result<(), String> {
     match frame.kind {
         Kind::Entries => {
             if frame::split_entries(frame).is_none() || frame.count == 0 {
-                return Err("the frame's entries are not as many as it says".to_owned());
+                return Err("the frame's entry count does not match its payload".to_owned());
             }
             segments.add(FrameAt {
                 first: frame.index,
@@ -132,7 +134,7 @@ fn take(segments: &mut Segments, frame: &Frame<'_>, position: u64) -> Result<(),
             Ok(())
         }
         Kind::Vote | Kind::Purged | Kind::Snapshot | Kind::Committed => {
-            Err("the frame is of a kind that has no place in the log".to_owned())
+            Err("the frame's kind is not allowed in a log file".to_owned())
         }
     }
 }

@@ -1,9 +1,8 @@
-//! Space kept back for the metadata log, so that a broker starts, and its topics can be deleted, on
-//! a disk without a free byte.
+//! Disk space reserved for the metadata log, so that a broker can start and delete topics on a full
+//! disk.
 //!
-//! A start writes a vote and registers the broker. Used by [`super::QuorumLog`]. Invariant: the
-//! reserve is given back to the disk only while a write of the log needs it, and whatever is left is
-//! taken again at once.
+//! A startup has to write a vote and a broker registration. [`super::QuorumLog`] releases the
+//! reserve only for a write that needs it, and immediately reclaims the remainder.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -11,14 +10,13 @@ use std::path::Path;
 use crate::StorageError;
 use crate::disk::{Disk, OpenMode};
 
-/// The file's name.
 pub(super) const RESERVE_FILE: &str = "reserve";
-/// Enough for hundreds of starts and deletions.
+/// Enough for hundreds of restarts and deletions.
 const RESERVE_BYTES: u64 = 256 << 10;
 const STEP_BYTES: usize = 16 << 10;
 
-/// Takes the reserve, or as much of it as there is space for; says whether it is short for want of
-/// space. On a disk that never waits, which is memory, there is nothing to be kept back.
+/// Fills the reserve as far as possible, and returns `true` if space ran out. An in-memory disk has
+/// no reserve.
 pub(super) fn take(disk: &dyn Disk, directory: &Path) -> bool {
     if !disk.waits() {
         return false;
@@ -28,7 +26,7 @@ pub(super) fn take(disk: &dyn Disk, directory: &Path) -> bool {
         Err(error) if error.is_out_of_space() => true,
         Err(error) => {
             if !error.is_passing() {
-                log::warn!("no space could be kept back for the metadata log: {error}");
+                log::warn!("cannot reserve disk space for the metadata log: {error}");
             }
             false
         }
@@ -38,7 +36,7 @@ pub(super) fn take(disk: &dyn Disk, directory: &Path) -> bool {
 fn try_take(disk: &dyn Disk, directory: &Path) -> Result<(), StorageError> {
     let file = disk.open(&directory.join(RESERVE_FILE), OpenMode::Create)?;
     let mut length = file.length()?;
-    // Written, not only allocated: some file systems promise space they do not have.
+    // Write real zeroes, because some file systems overcommit preallocated space.
     let zeros = [0; STEP_BYTES];
     while length < RESERVE_BYTES {
         if let Err(error) = file.write_at(&[IoSlice::new(&zeros)], length) {
@@ -50,7 +48,7 @@ fn try_take(disk: &dyn Disk, directory: &Path) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Gives the reserve back to the disk; says whether there was any.
+/// Truncates the reserve file and returns whether that freed any space.
 pub(super) fn give_back(disk: &dyn Disk, directory: &Path) -> bool {
     let Ok(file) = disk.open(&directory.join(RESERVE_FILE), OpenMode::Write) else {
         return false;

@@ -1,7 +1,6 @@
-//! Which entry of the log lies where: the files and the frames in them.
+//! The in-memory index of the quorum log: its files and the entry frames in them.
 //!
-//! Owned by [`super::QuorumLog`]. Invariant: the frames' live entries follow one another without a
-//! gap, across all files.
+//! Owned by [`super::QuorumLog`]. The live entries are contiguous across all frames and files.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -13,21 +12,21 @@ use crate::disk::DiskFile;
 const SUFFIX: &str = ".log";
 const NUMBER_DIGITS: usize = 20;
 
-/// One frame of entries.
+/// The location of a frame of entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct FrameAt {
     /// The index of its first entry.
     pub(super) first: u64,
-    /// How many of its entries count: fewer than there are, when the others were taken back.
+    /// The number of live entries, which is lower than the stored count after a truncation.
     pub(super) count: u64,
-    /// Where it starts in its file.
+    /// The position of the frame in its file.
     pub(super) position: u64,
-    /// Its bytes.
+    /// The size of the frame in bytes.
     pub(super) size: u64,
 }
 
 impl FrameAt {
-    /// The index behind its last entry.
+    /// Returns the index after the last live entry.
     pub(super) fn end(&self) -> u64 {
         self.first.saturating_add(self.count)
     }
@@ -78,13 +77,13 @@ impl Segments {
         }
     }
 
-    /// The index that the next entry gets.
+    /// Returns the index of the next entry.
     pub(super) fn next_index(&self) -> u64 {
         let last = self.frames().next_back().map_or(0, FrameAt::end);
         last.max(self.first_index())
     }
 
-    /// The oldest index that was not purged.
+    /// Returns the oldest index that has not been purged.
     pub(super) fn first_index(&self) -> u64 {
         self.purged.map_or(0, |purged| purged.saturating_add(1))
     }
@@ -97,15 +96,15 @@ impl Segments {
         self.list.push_back(segment);
     }
 
-    /// Says how many bytes of the last file are sound.
+    /// Sets the valid length of the last file.
     pub(super) fn set_length(&mut self, length: u64) {
         if let Some(last) = self.list.back_mut() {
             last.length = length;
         }
     }
 
-    /// Adds a frame to the last file. It continues where the frame in front of it ended; or, when
-    /// everything in front of it was purged, where the purge ended.
+    /// Adds a frame to the last file. It must follow the previous frame, unless all entries in
+    /// between have been purged.
     pub(super) fn add(&mut self, frame: FrameAt) -> Result<(), String> {
         let last = self.frames().next_back().map(FrameAt::end);
         let follows = last.is_none_or(|end| frame.first == end);
@@ -125,7 +124,7 @@ impl Segments {
         Ok(())
     }
 
-    /// Takes back the entries from `index` on.
+    /// Removes the entries from `index` on.
     pub(super) fn truncate_from(&mut self, index: u64) {
         for segment in self.list.iter_mut().rev() {
             while let Some(frame) = segment.frames.back_mut() {
@@ -141,7 +140,7 @@ impl Segments {
         }
     }
 
-    /// The oldest files, as far as all their entries were purged; the last file stays.
+    /// Removes and returns the oldest file if all its entries are purged. The last file is kept.
     pub(super) fn pop_purged(&mut self) -> Option<Segment> {
         let first_index = self.first_index();
         let oldest = self.list.front()?;
@@ -152,7 +151,7 @@ impl Segments {
         self.list.pop_front()
     }
 
-    /// Checks that no entry is missing between what was purged and the first one that is there.
+    /// Checks that no entry is missing between the purge point and the oldest frame.
     pub(super) fn check_reaches_back(&self, directory: &Path) -> Result<(), StorageError> {
         match self.frames().next() {
             Some(oldest) if oldest.first > self.first_index() => Err(StorageError::corrupt(

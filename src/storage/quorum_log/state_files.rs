@@ -1,7 +1,7 @@
-//! The files beside the log: the vote, how far the log was purged, and snapshots.
+//! The quorum's state files: the vote, the purge point, the committed id and snapshots.
 //!
-//! Each is one frame, replaced as a whole. Invariant: a snapshot is on the disk before the one in
-//! front of it goes, and before the log is purged.
+//! Each holds one frame and is replaced atomically. A snapshot is durable before the previous one
+//! is deleted and before the log is purged.
 
 use std::path::{Path, PathBuf};
 
@@ -18,7 +18,7 @@ pub(super) const CATCHING_UP_FILE: &str = "catching-up";
 const SNAPSHOT_SUFFIX: &str = ".snapshot";
 const UNFINISHED_SUFFIX: &str = ".tmp";
 
-/// Replaces one of the files.
+/// Replaces a state file.
 pub(super) fn write(
     disk: &dyn Disk,
     path: &Path,
@@ -32,14 +32,14 @@ pub(super) fn write(
     if written.as_ref().is_err_and(StorageError::is_out_of_space) {
         let mut unfinished = path.as_os_str().to_owned();
         unfinished.push(UNFINISHED_SUFFIX);
-        // A part of it would keep the disk full. If it stays, the next start removes it.
+        // A partial file would keep the disk full. If this fails, the next startup deletes it.
         let _ = disk.remove_file(Path::new(&unfinished));
     }
     written
 }
 
-/// Reads one of the files; `None` when it is not there. These files are replaced as a whole, so a
-/// damaged one is never a crash's doing.
+/// Reads a state file's index and payload, or returns `None` if it does not exist. These files are
+/// replaced atomically, so corruption is never the result of a crash.
 pub(super) fn read(
     disk: &dyn Disk,
     path: &Path,
@@ -54,26 +54,26 @@ pub(super) fn read(
         StorageError::corrupt(
             path,
             format!(
-                "{what} (position 0); restore it, or give the node an empty directory and let it learn from its peers"
+                "{what} (position 0); restore it, or start the node with an empty directory so that it copies the metadata from its peers"
             ),
         )
     };
     let frame = frame::parse(&bytes).map_err(|error| damaged(error.to_string()))?;
     if frame.kind != kind || frame.size() != bytes.len() {
         return Err(damaged(
-            "it holds something else than its name says".to_owned(),
+            "its content does not match its file name".to_owned(),
         ));
     }
     Ok(Some((frame.index, frame.payload.to_vec())))
 }
 
-/// The snapshot of the state up to `index`.
+/// Returns the path of the snapshot at `index`.
 pub(super) fn snapshot_path(directory: &Path, index: u64) -> PathBuf {
     directory.join(format!("{index:020}{SNAPSHOT_SUFFIX}"))
 }
 
-/// The index of the newest snapshot. Older ones, and files that were never finished, are what a
-/// crash left behind, and are removed.
+/// Returns the index of the newest snapshot. Deletes older snapshots and temporary files, which
+/// only a crash leaves behind.
 pub(super) fn newest_snapshot(
     disk: &dyn Disk,
     directory: &Path,
@@ -88,7 +88,8 @@ pub(super) fn newest_snapshot(
     }
     let newest = indexes.iter().copied().max();
     if indexes.len() > 1 {
-        // After a kill its name may be in memory alone, and the older ones are all there is.
+        // After a process crash the newest snapshot's name may be unflushed. Flush it before
+        // deleting the others.
         disk.sync_dir(directory)?;
     }
     for older in indexes.into_iter().filter(|index| Some(*index) != newest) {

@@ -1,22 +1,20 @@
-//! Looking at a file of the quorum without taking it into use.
-//!
-//! Called by `storage::verify`. Invariant: reads what it is given and changes nothing.
+//! Checks the frames of a quorum file for `storage::verify`, without opening the log or writing.
 
 use super::frame;
 use super::reserve::RESERVE_FILE;
 
-/// Bytes of a file that are no frame.
+/// A byte range that is not a valid frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FrameFault {
-    /// Where they begin.
+    /// The start of the range.
     pub position: usize,
-    /// Where the next frame begins, or the file ends.
+    /// The position of the next intact frame, or the end of the file.
     pub end: usize,
-    /// What is wrong.
+    /// A description of the fault.
     pub what: String,
 }
 
-/// What is wrong in a file of the quorum: its log, its vote, a snapshot.
+/// Returns the invalid ranges in a quorum file: a log file, the vote or a snapshot.
 pub fn verify_file(name: &str, bytes: &[u8]) -> Vec<FrameFault> {
     let mut faults = Vec::new();
     if name == RESERVE_FILE {

@@ -1,9 +1,9 @@
-//! What a closed log is remembered by, so that opening it again after a clean stop reads nothing of
-//! it.
+//! The summary of a closed log, from which it is reopened after a clean shutdown without reading
+//! its segments.
 //!
-//! The log describes itself when it is closed; the next start compares the description with the
-//! names and lengths on the disk. Invariant: what [`ClosedLog::recovered`] gives is what recovery
-//! would find in the same files.
+//! A log produces the summary when it is closed. The next startup compares it with the file names,
+//! sizes and modification times on disk. [`ClosedLog::recovered`] returns the same state that full
+//! recovery would find.
 
 use std::path::Path;
 
@@ -20,23 +20,23 @@ use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId, Uuid};
 
 use super::recovered::{ActiveFacts, Recovered, RecoveryInput, RecoveryReport};
 
-/// Of a log with more segments, all are looked at with one listing of the directory.
+/// A log with more segments is checked with one directory listing instead of a stat per segment.
 const LOOKED_AT_ONE_BY_ONE_MAX: usize = 16;
 
-/// A closed log. Everything is a number here: these are bytes of a file of our own.
+/// The state of a log at clean shutdown. The fields are primitives because this is a stored format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClosedLog {
     pub(crate) topic_id: Option<[u8; 16]>,
-    /// When a name in its directory was last made or removed, in milliseconds, where known.
+    /// The directory's modification time in milliseconds, if known.
     pub(crate) modified: Option<i64>,
     pub(crate) log_start_offset: i64,
     pub(crate) log_end_offset: i64,
     pub(crate) segments: Vec<ClosedSegment>,
     pub(crate) first_timestamp: Option<i64>,
     pub(crate) last_time_entry: Option<(i64, i64)>,
-    /// Leader epochs and where they start.
+    /// Leader epochs and their start offsets.
     pub(crate) epochs: Vec<(i32, i64)>,
-    /// Whether the snapshot at the log's end knows any producers.
+    /// Whether the producer snapshot at the log end offset has any entries.
     pub(crate) has_producers: bool,
 }
 
@@ -91,7 +91,7 @@ impl ClosedSegment {
         FileName::live(Offset(self.base_offset), FileKind::Log).to_string()
     }
 
-    /// Whether its batches are in this file as they were left.
+    /// Returns whether `found` has the recorded size and modification time.
     fn is(&self, found: &DirectoryEntry) -> bool {
         let modified = found.modified.map(|time| time.0);
         found.is_file && found.length == self.size && modified == self.modified
@@ -99,7 +99,8 @@ impl ClosedSegment {
 }
 
 impl ClosedLog {
-    /// For comparing with a log that does not know them yet.
+    /// Clears the closed segments' largest timestamps, to compare with a log that has not loaded
+    /// them.
     #[cfg(test)]
     pub(crate) fn forget_maxima(&mut self) {
         let older = self.segments.len().saturating_sub(1);
@@ -108,18 +109,18 @@ impl ClosedLog {
         }
     }
 
-    /// The base offset and the bytes of each segment.
+    /// Returns the base offset and size of each segment.
     pub(crate) fn lengths(&self) -> impl Iterator<Item = (Offset, u64)> + '_ {
         let each = self.segments.iter();
         each.map(|segment| (Offset(segment.base_offset), segment.size))
     }
 
-    /// Whether this is the log of that topic.
+    /// Returns whether the log belongs to the given topic.
     pub(crate) fn is_of(&self, topic_id: Option<TopicId>) -> bool {
         self.topic_id.map(Uuid) == topic_id
     }
 
-    /// Whether this is the log of that topic, and its files are as it says.
+    /// Returns whether the log belongs to the given topic and its files match the summary.
     pub(crate) fn is_there(
         &self,
         disk: &dyn Disk,
@@ -138,7 +139,7 @@ impl ClosedLog {
             return Ok(false);
         }
         if self.segments.len() > LOOKED_AT_ONE_BY_ONE_MAX {
-            // In order of name is in order of offset.
+            // The listing is sorted by name, which is offset order.
             let listed = disk.list(directory)?;
             let mut logs = listed.iter().filter(|entry| entry.name.ends_with(".log"));
             let mut all = self.segments.iter();
@@ -157,7 +158,8 @@ impl ClosedLog {
         Ok(true)
     }
 
-    /// What recovery would find; none when the snapshot of its producers cannot be believed.
+    /// Builds the recovered state from the summary. Returns `None` if the producer snapshot is
+    /// unusable or the log ends below its start offset.
     pub(crate) fn recovered(
         &self,
         disk: &dyn Disk,

@@ -1,7 +1,8 @@
-//! Loading segments in which bytes below the recovery point are damaged: nothing of that is cut.
+//! Loads segments that are damaged below the recovery point, without truncating them.
 //!
-//! What was flushed once was whole once, so batches behind a damaged range are as good as those
-//! before it. Called by `segments` after a scan met what cannot be; reads the whole segment anew.
+//! Flushed data was once intact, so the batches after a damaged range are as valid as those before
+//! it. `segments` calls this module when a scan hits invalid data, and it rereads the whole
+//! segment.
 
 use std::sync::Arc;
 
@@ -20,16 +21,16 @@ use super::existing_indexes::ExistingIndexes;
 use super::index_builder::IndexBuilder;
 use super::site::Site;
 
-/// A segment that goes on behind damage.
+/// A segment that has valid batches after a damaged range.
 pub(super) struct OverDamage {
     pub(super) first: Option<Located>,
-    /// The offset behind the last right batch.
+    /// The offset after the last valid batch.
     pub(super) next_offset: Offset,
-    /// Where leader epochs begin.
+    /// Leader epochs and their start offsets.
     pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
-    /// What is damaged between them.
+    /// The damaged ranges between valid batches.
     pub(super) damages: Vec<Damage>,
-    /// Where the part ends, and why: behind it nothing was flushed, or nothing is right.
+    /// The position and reason to truncate at, if the rest is unflushed or has no valid batch.
     pub(super) ends: Option<(u64, String)>,
 }
 
@@ -50,14 +51,14 @@ fn walk(file: Arc<dyn DiskFile>, base_offset: Offset, length: u64) -> Walk {
         base_offset,
         length,
         next: None,
-        // Recovery makes them right from the batches, not the other way round.
+        // Recovery derives the epochs from the batches, so it does not validate against them.
         epochs: LeaderEpochs::default(),
     };
     Walk::new(file, extent)
 }
 
-/// Walks over the damage in a segment whose batches below `flushed` were all on the device; none
-/// when no right batch lies behind any of it. Right batches are indexed.
+/// Walks a segment whose batches below `flushed` were durable, skipping damage and indexing the
+/// valid batches. Returns `None` if no valid batch follows any damaged range.
 pub(super) fn walk_over_damage(
     file: Arc<dyn DiskFile>,
     base_offset: Offset,
@@ -97,7 +98,7 @@ pub(super) fn walk_over_damage(
     Ok((!found.damages.is_empty()).then_some(found))
 }
 
-/// Indexes the right batches of a segment, whatever lies between them.
+/// Indexes the valid batches of a segment and skips damaged ranges.
 pub(super) fn index_right_batches(
     site: &Site<'_>,
     info: &SegmentInfo,
@@ -115,8 +116,8 @@ pub(super) fn index_right_batches(
     }
 }
 
-/// The batches of a segment, by their headers alone as long as these can be; behind the first that
-/// cannot, only those that are right.
+/// Iterates over a segment's batch headers. After the first corrupt header, it switches to a
+/// validating walk and returns only valid batches.
 pub(super) struct Headers {
     scan: HeaderScan,
     walk: Option<Walk>,
@@ -126,7 +127,7 @@ pub(super) struct Headers {
 }
 
 impl Headers {
-    /// Goes on behind `first`, the batch at which `scan` stands.
+    /// Continues from the current position of `scan`.
     pub(super) fn new(scan: HeaderScan, search: &SegmentSearch) -> Headers {
         Headers {
             scan,
@@ -137,13 +138,12 @@ impl Headers {
         }
     }
 
-    /// The next batch.
     pub(super) fn next(&mut self) -> Result<Option<Located>, StorageError> {
         if self.walk.is_none() {
             match self.scan.next() {
                 Err(StorageError::Corrupt { path, detail }) => {
                     log::error!(
-                        "{}: {detail}; what is damaged says nothing of its producers",
+                        "{}: {detail}; producer state is rebuilt without the damaged batches",
                         path.display()
                     );
                     let (base, size) = (self.info.base_offset, self.info.size);

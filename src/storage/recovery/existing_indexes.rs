@@ -1,8 +1,8 @@
-//! What both index files of a segment say before its batches are read.
+//! Loads the entries of a segment's offset and time index before its batches are scanned.
 //!
-//! Checked as far as that is possible without them: entries rise, and point into the file. What
-//! follows the first one that does not is no entry. Invariant: the length of a file decides no
-//! allocation that the log file's length does not bear out.
+//! Entries must increase and point into the log file. The first one that does not is dropped with
+//! all that follow. Allocations are bounded by the size of the log file, however large an index
+//! file is.
 
 use std::collections::VecDeque;
 
@@ -18,24 +18,24 @@ use milena_wire::record::HEADER_SIZE;
 use super::inventory::Found;
 use super::site::Site;
 
-/// The entries in the files of both indexes.
+/// The plausible entries of both index files.
 #[derive(Debug, Default)]
 pub(super) struct ExistingIndexes {
     pub(super) offsets: VecDeque<OffsetEntry>,
     pub(super) times: VecDeque<TimeEntry>,
-    /// Whether something was no entry.
+    /// Whether any entry was invalid.
     pub(super) was_wrong: bool,
 }
 
 impl ExistingIndexes {
-    /// Reads both files, as far as there are any.
+    /// Reads both index files. A missing file has no entries.
     pub(super) fn read(
         site: &Site<'_>,
         base_offset: Offset,
         found: &Found,
     ) -> Result<ExistingIndexes, StorageError> {
         let mut there = ExistingIndexes::default();
-        // Each entry is about a batch of its own.
+        // There is at most one entry per batch.
         let entries_max = found.length / HEADER_SIZE as u64;
         let offsets = (FileKind::OffsetIndex, found.offset_index);
         match read(site, base_offset, offsets, entries_max)? {
@@ -80,7 +80,7 @@ impl ExistingIndexes {
         }
     }
 
-    /// Moves the entries up to a batch, which ends with `offset`, out.
+    /// Removes and returns the entries up to and including `offset`.
     pub(super) fn take_upto(&mut self, offset: Offset) -> (Vec<OffsetEntry>, Vec<TimeEntry>) {
         let offsets = self.offsets.partition_point(|entry| entry.offset <= offset);
         let times = self.times.partition_point(|entry| entry.offset <= offset);
@@ -90,8 +90,7 @@ impl ExistingIndexes {
         )
     }
 
-    /// The last entry of the offset index for which all of the time index up to it is there, too, at
-    /// or below an offset.
+    /// Returns the last offset index entry at or below `offset` that the time index also covers.
     pub(super) fn complete_upto(&self, offset: Offset) -> Option<OffsetEntry> {
         let limit = offset.min(self.times.back()?.offset);
         let above = self.offsets.partition_point(|entry| entry.offset <= limit);
@@ -99,7 +98,7 @@ impl ExistingIndexes {
     }
 }
 
-/// The entries of an index file of so many bytes; none when there are more than there can be.
+/// Reads an index file of `length` bytes. Returns `None` if it has more than `entries_max` entries.
 fn read<const SIZE: usize, E: IndexEntry<SIZE>>(
     site: &Site<'_>,
     base_offset: Offset,

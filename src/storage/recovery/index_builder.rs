@@ -1,6 +1,7 @@
-//! Making both indexes of a segment from its batches, as appending would have. Entries that are in
-//! the files already are kept as long as the batches say the same: an index that is right is not
-//! written again.
+//! Builds a segment's offset and time index from its batches, as appends would have.
+//!
+//! Existing entries are kept as long as they match the batches, so a correct index is not
+//! rewritten.
 
 use crate::LogConfig;
 use crate::StorageError;
@@ -15,7 +16,7 @@ use milena_wire::model::{Offset, Timestamp};
 use super::existing_indexes::ExistingIndexes;
 use super::site::Site;
 
-/// What a segment without timestamps has.
+/// Returns the placeholder maximum of a segment without timestamps.
 pub(super) fn no_timestamp(base_offset: Offset) -> TimeEntry {
     TimeEntry {
         timestamp: Timestamp::NONE,
@@ -23,7 +24,7 @@ pub(super) fn no_timestamp(base_offset: Offset) -> TimeEntry {
     }
 }
 
-/// The larger timestamp of what is known and of a batch.
+/// Returns `max`, or the batch's entry if its timestamp is larger.
 pub(crate) fn later(max: TimeEntry, located: &Located) -> TimeEntry {
     if located.header.max_timestamp <= max.timestamp {
         return max;
@@ -34,7 +35,7 @@ pub(crate) fn later(max: TimeEntry, located: &Located) -> TimeEntry {
     }
 }
 
-/// Makes both indexes of a segment as appending it would have.
+/// Builds both indexes of a segment from a sequence of batches.
 pub(crate) struct IndexBuilder {
     base_offset: Offset,
     interval: u64,
@@ -44,16 +45,16 @@ pub(crate) struct IndexBuilder {
     pub(super) max: TimeEntry,
     offsets: Vec<OffsetEntry>,
     times: Vec<TimeEntry>,
-    /// What the files have, as far as no batch was seen for it yet.
+    /// Entries from the files that have not been matched to a batch yet.
     there: ExistingIndexes,
-    /// What is put in its place should no batch come for it.
+    /// New entries that are used only if the next existing entry never matches a batch.
     spare: (Vec<OffsetEntry>, Vec<TimeEntry>),
-    /// Whether entries in the files were wrong.
+    /// Whether the files had invalid entries.
     pub(super) was_wrong: bool,
 }
 
 impl IndexBuilder {
-    /// From the first batch on; `there` is what the files have.
+    /// Starts at the first batch, with the entries read from the index files.
     pub(super) fn new(
         config: &LogConfig,
         base_offset: Offset,
@@ -64,7 +65,7 @@ impl IndexBuilder {
             base_offset,
             interval: config.index_interval_bytes,
             offsets_max: bytes_max / offset_index::ENTRY_SIZE,
-            // One is kept for the entry that closes the segment.
+            // Reserve one entry for the final timestamp written when the segment is closed.
             times_max: (bytes_max / time_index::ENTRY_SIZE).saturating_sub(1),
             indexed: 0,
             max: no_timestamp(base_offset),
@@ -76,12 +77,12 @@ impl IndexBuilder {
         }
     }
 
-    /// For a segment that is being written.
+    /// Starts with no existing entries, for a new segment.
     pub(crate) fn for_new(config: &LogConfig, base_offset: Offset) -> IndexBuilder {
         IndexBuilder::new(config, base_offset, ExistingIndexes::default())
     }
 
-    /// From the batch behind an indexed one on; all entries up to that are believed.
+    /// Starts after the batch `indexed` and trusts all entries up to it.
     pub(super) fn behind(
         config: &LogConfig,
         base_offset: Offset,
@@ -98,7 +99,7 @@ impl IndexBuilder {
         }
     }
 
-    /// Takes the next batch.
+    /// Indexes the next batch.
     pub(crate) fn add(&mut self, located: &Located) {
         self.max = later(self.max, located);
         self.keep_time(located);
@@ -127,7 +128,7 @@ impl IndexBuilder {
         }
     }
 
-    /// Keeps what the file says of a batch; says whether it says something.
+    /// Keeps the next existing offset entry if it equals `entry`, and returns whether it did.
     fn keep_offset(&mut self, entry: OffsetEntry) -> bool {
         let next = self.there.offsets.front();
         let Some(next) = next.filter(|next| next.position <= entry.position) else {
@@ -145,7 +146,7 @@ impl IndexBuilder {
         false
     }
 
-    /// Keeps what the file says of the time of a batch.
+    /// Keeps the next existing time entry if it matches the batch.
     fn keep_time(&mut self, located: &Located) {
         let next = self.there.times.front().copied();
         let last_offset = located.header.last_offset();
@@ -177,8 +178,8 @@ impl IndexBuilder {
         }
     }
 
-    /// Closes the time index with the largest timestamp of all. Entries of batches that did not come
-    /// are forgotten.
+    /// Ends the time index with the segment's largest timestamp and returns its last entry.
+    /// Existing entries that matched no batch are dropped.
     pub(crate) fn finish(&mut self) -> Option<TimeEntry> {
         self.there = ExistingIndexes::default();
         self.offsets.append(&mut self.spare.0);
@@ -187,29 +188,27 @@ impl IndexBuilder {
         self.times.last().copied()
     }
 
-    /// The entries of the offset index.
     pub(crate) fn offsets(&self) -> &[OffsetEntry] {
         &self.offsets
     }
 
-    /// The entries of the time index.
     pub(crate) fn times(&self) -> &[TimeEntry] {
         &self.times
     }
 
-    /// The largest timestamp of all.
+    /// Returns the largest timestamp of the batches added so far.
     pub(crate) fn max(&self) -> TimeEntry {
         self.max
     }
 
-    /// The entry before an index of the time index.
+    /// Returns the last of the first `entries` time index entries.
     pub(super) fn time_entry_before(&self, entries: u32) -> Option<TimeEntry> {
         let at = (entries as usize).checked_sub(1)?;
         self.times.get(at).copied()
     }
 
-    /// Writes both files; how many entries they have then. What is there already is left as it is,
-    /// so that a full disk does not cost an index.
+    /// Writes both files and returns their entry counts. A matching prefix is not rewritten, so a
+    /// full disk does not destroy a valid index.
     pub(super) fn write(&self, site: &Site<'_>, sync: bool) -> Result<(u32, u32), StorageError> {
         let base = self.base_offset;
         let offset_entries = write(site, base, FileKind::OffsetIndex, &self.offsets, sync)?;
@@ -218,7 +217,7 @@ impl IndexBuilder {
     }
 }
 
-/// Makes a file hold these entries, or fewer of them where there is no space; how many.
+/// Writes `entries` to an index file and returns how many it holds, which is fewer on a full disk.
 fn write<const SIZE: usize, E: IndexEntry<SIZE>>(
     site: &Site<'_>,
     base_offset: Offset,
@@ -247,14 +246,14 @@ fn write<const SIZE: usize, E: IndexEntry<SIZE>>(
         Ok(()) => {}
         Err(error) if error.is_out_of_space() => {
             // A shorter index makes reads slower, not wrong; a log must open on a full disk.
-            log::warn!("an index of segment {base_offset} stays incomplete: {error}");
+            log::warn!("cannot complete an index of segment {base_offset}: {error}");
             file.truncate(same as u64)?;
             return Ok(count(same));
         }
         Err(error) => return Err(error),
     }
     if sync {
-        // It lies below the recovery point, so no later flush and no later scan will see to it.
+        // The segment is below the recovery point, so no later flush or scan covers this file.
         file.sync_data()?;
     }
     Ok(count(bytes.len()))

@@ -1,7 +1,7 @@
-//! What is in a partition's directory, after unfinished business of an earlier run is settled.
+//! Lists a partition directory and completes file operations that a crash interrupted.
 //!
-//! The rules are those of Kafka's `LogLoader`: files that were being deleted go, files the cleaner
-//! had not finished go, and a replacement that was complete takes the place of what it replaces.
+//! The rules follow Kafka's `LogLoader`: `.deleted` and `.cleaned` files are removed, and complete
+//! `.swap` files replace the segments they cover.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -19,10 +19,10 @@ use super::closed::ClosedLog;
 use super::recovered::RecoveryReport;
 use super::site::Site;
 
-/// The suffix of files that were taken out of the log but not deleted.
+/// The suffix of segments that were removed from the log but kept on disk.
 const SET_ASIDE_SUFFIX: &str = ".set-aside";
 
-/// The files of one segment, by length in bytes.
+/// The files of one segment, with their sizes in bytes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Found {
     pub(super) length: u64,
@@ -32,25 +32,25 @@ pub(super) struct Found {
     pub(super) has_aborted: bool,
 }
 
-/// Segments in order of the offset in their names.
+/// The segments of a directory by base offset.
 pub(super) type Inventory = BTreeMap<Offset, Found>;
 
-/// What one listing of a directory tells.
+/// The classified content of a partition directory.
 #[derive(Debug, Default)]
 pub(super) struct Taken {
     pub(super) segments: Inventory,
-    /// The offsets of producer snapshots, rising.
+    /// The offsets of the producer snapshots, ascending.
     pub(super) snapshots: Vec<Offset>,
-    /// Names that mean nothing here. They are left alone.
+    /// Unrecognised file names. These files are not touched.
     pub(super) strange: Vec<String>,
-    /// Whether there is a file of the segments' largest timestamps.
+    /// Whether the `milena-segment-times` file exists.
     pub(super) has_times: bool,
 }
 
 impl Taken {
-    /// Takes out segments that were put here after the log was closed, when all of its own are as
-    /// they were then. When they are not, nobody can tell whose the others are: a copy may have
-    /// been restored.
+    /// Excludes segments that appeared after the log was closed, provided that all of the log's own
+    /// segments are unchanged. Otherwise a backup may have been restored, and all segments are
+    /// kept.
     pub(super) fn tell_foreign(&mut self, closed: &ClosedLog) {
         let own: BTreeMap<Offset, u64> = closed.lengths().collect();
         let is_whole = own.iter().all(|(base_offset, length)| {
@@ -72,13 +72,13 @@ impl Taken {
     }
 }
 
-/// The names of files beside those of segments.
+/// The metadata files of a partition directory.
 const SMALL_FILES: [&str; 2] = [PARTITION_METADATA, LEADER_EPOCH_CHECKPOINT];
 
-/// Settles and lists; none when there is no directory.
+/// Completes interrupted operations and lists the directory. Returns `None` if it does not exist.
 ///
 /// # Errors
-/// When something has the name of a segment's file and is none.
+/// Fails if an entry has the name of a segment file but is not a regular file.
 pub(super) fn take(site: &Site<'_>) -> Result<Option<Taken>, StorageError> {
     let (entries, mut strange) = match list(site) {
         Ok(entries) => entries,
@@ -113,7 +113,8 @@ pub(super) fn take(site: &Site<'_>) -> Result<Option<Taken>, StorageError> {
         match (name.kind, inventory.get_mut(&name.offset)) {
             (FileKind::OffsetIndex, Some(found)) => found.offset_index = Some(entry.length),
             (FileKind::TimeIndex, Some(found)) => found.time_index = Some(entry.length),
-            // A replacement brings one in any case, so that it takes the place of the one before.
+            // A segment swap always installs a transaction index, even an empty one, to overwrite
+            // the old one.
             (FileKind::TransactionIndex, Some(_)) if entry.length == 0 => remove(site, name)?,
             (FileKind::TransactionIndex, Some(found)) => found.has_aborted = true,
             (FileKind::OffsetIndex | FileKind::TimeIndex | FileKind::TransactionIndex, None) => {
@@ -133,7 +134,7 @@ pub(super) fn take(site: &Site<'_>) -> Result<Option<Taken>, StorageError> {
 
 type Listed = Vec<(FileName, DirectoryEntry)>;
 
-/// A partition's files in order of their names, and what else is there.
+/// Returns the segment files sorted by name, and the unrecognised names.
 fn list(site: &Site<'_>) -> Result<(Listed, Vec<String>), StorageError> {
     let (mut listed, mut strange) = (Listed::new(), Vec::new());
     for entry in site.disk.list(site.directory)? {
@@ -141,8 +142,9 @@ fn list(site: &Site<'_>) -> Result<(Listed, Vec<String>), StorageError> {
             Some(name) if entry.is_file => listed.push((name, entry)),
             Some(name) if name.stage == Stage::Live => {
                 let path = site.directory.join(&entry.name);
-                let what = "it has the name of a segment's file, and is none; move it away";
-                return Err(StorageError::corrupt(&path, what));
+                let detail =
+                    "it is named like a segment file but is not a regular file; move it away";
+                return Err(StorageError::corrupt(&path, detail));
             }
             None if entry.is_file && is_small_file(&entry.name) => {}
             _ => strange.push(entry.name),
@@ -151,7 +153,7 @@ fn list(site: &Site<'_>) -> Result<(Listed, Vec<String>), StorageError> {
     Ok((listed, strange))
 }
 
-/// Whether a file is one of those beside the segments, or was one before something went wrong.
+/// Returns whether `name` is a metadata file, a leftover temporary file or a set-aside segment.
 fn is_small_file(name: &str) -> bool {
     let whole = name.strip_suffix(".tmp").unwrap_or(name);
     SMALL_FILES.contains(&whole)
@@ -164,8 +166,8 @@ fn remove(site: &Site<'_>, name: &FileName) -> Result<(), StorageError> {
         .remove_file(&site.directory.join(name.to_string()))
 }
 
-/// Finishes or undoes what was under way; says whether anything changed. A crash in here leaves
-/// what the next start settles in the same way: each step is on the device before the next.
+/// Completes or rolls back interrupted deletions and swaps, and returns whether anything changed.
+/// Each step is flushed before the next, so the next startup can resume after a crash here.
 fn settle(site: &Site<'_>, entries: &Listed) -> Result<bool, StorageError> {
     let names = |stage| {
         let of_stage = entries.iter().filter(move |(name, _)| name.stage == stage);
@@ -175,7 +177,7 @@ fn settle(site: &Site<'_>, entries: &Listed) -> Result<bool, StorageError> {
         return Ok(false);
     }
     let first_cleaned = names(Stage::Cleaned).map(|name| name.offset).min();
-    // As long as a file of a replacement is still being cleaned, the others do not count.
+    // A `.swap` file at or after the first `.cleaned` file belongs to an incomplete replacement.
     let undone = |name: &FileName| first_cleaned.is_some_and(|first| name.offset >= first);
     let (undone, swaps): (Vec<&FileName>, Vec<&FileName>) =
         names(Stage::Swap).partition(|name| undone(name));
@@ -203,8 +205,8 @@ fn settle(site: &Site<'_>, entries: &Listed) -> Result<bool, StorageError> {
     Ok(true)
 }
 
-/// Removes the segments that complete replacements take the place of. Files with the offset of a
-/// replacement are replaced by name, or are its own that have their names already.
+/// Removes the segments that complete `.swap` files replace. A live file with the same offset as a
+/// swap is kept: either the rename overwrites it, or it is part of the swap and already renamed.
 fn remove_replaced(
     site: &Site<'_>,
     entries: &Listed,
@@ -233,15 +235,13 @@ fn remove_replaced(
         entries.iter().any(|(name, _)| *name == wanted)
     };
     for (name, _) in entries.iter().filter(|(name, _)| live(name)) {
-        let goes = match firsts.contains(&name.offset) {
-            // A Kafka leaves out an index without entries: then the old one is not replaced by
-            // name.
-            true => {
-                name.kind != FileKind::Log
-                    && has(name.offset, FileKind::Log, Stage::Live)
-                    && !has(name.offset, name.kind, Stage::Swap)
-            }
-            false => (first..end).contains(&name.offset),
+        let goes = if firsts.contains(&name.offset) {
+            // Kafka omits an empty index from a swap, so no rename overwrites the old one.
+            name.kind != FileKind::Log
+                && has(name.offset, FileKind::Log, Stage::Live)
+                && !has(name.offset, name.kind, Stage::Swap)
+        } else {
+            (first..end).contains(&name.offset)
         };
         if goes {
             remove(site, name)?;
@@ -250,7 +250,7 @@ fn remove_replaced(
     Ok(())
 }
 
-/// The offset behind the last batch of a file.
+/// Returns the offset after the last batch of a file.
 fn end_of(site: &Site<'_>, name: &FileName, length: u64) -> Result<Offset, StorageError> {
     let path = site.directory.join(name.to_string());
     let mut scan = HeaderScan::new(site.disk.open(&path, OpenMode::Read)?, 0, length);
@@ -261,7 +261,7 @@ fn end_of(site: &Site<'_>, name: &FileName, length: u64) -> Result<Offset, Stora
     Ok(end)
 }
 
-/// Takes a segment's files out of the log without destroying its batches.
+/// Removes a segment from the log by renaming its log file and deleting its indexes.
 pub(super) fn set_aside(
     site: &Site<'_>,
     base_offset: Offset,
@@ -272,7 +272,7 @@ pub(super) fn set_aside(
     aside.push(SET_ASIDE_SUFFIX);
     let aside = PathBuf::from(aside);
     log::warn!(
-        "segment {base_offset} cannot be part of the log any more; keeping it as {}",
+        "segment {base_offset} does not fit into the recovered log; keeping it as {}",
         aside.display()
     );
     site.disk.rename(&path, &aside)?;

@@ -1,9 +1,9 @@
-//! Opening the log of a partition: from whatever a crash, a full disk or a Kafka left behind to
-//! segments that can be appended to.
+//! Log recovery: turns the files left by a crash, a full disk or a Kafka broker into a log that
+//! accepts appends.
 //!
-//! Called by `Log::open` only. Invariant of the result: every batch below the log end is whole, and
-//! those above the recovery point were read and their checksums are right. What is cut is said in
-//! the report.
+//! Called only by `Log::open`. Afterwards every batch below the log end offset is complete, and the
+//! CRC of every batch above the recovery point has been verified. The [`RecoveryReport`] lists
+//! anything that was truncated.
 
 mod closed;
 mod damaged;
@@ -32,7 +32,7 @@ use super::leader_epochs::LeaderEpochs;
 use super::producer_state::ProducerStates;
 use super::segment_times;
 
-/// Opens what is in a directory, or nothing if there is no directory yet.
+/// Recovers the log in a directory. A missing directory yields an empty log.
 pub(crate) fn recover(
     site: &Site<'_>,
     input: &RecoveryInput,
@@ -76,11 +76,12 @@ pub(crate) fn recover(
     let mut range = producers::Range {
         log_start_offset: recovered.log_start_offset,
         log_end_offset: recovered.log_end_offset,
-        snapshot_max: match input.clean_shutdown {
-            true => recovered.log_end_offset,
-            // What lies behind is looked at again, so that the indexes of aborted transactions,
-            // which have no checksums, are made again, too.
-            false => recovered.recovery_point,
+        // After a crash, replay everything above the recovery point. This also rebuilds the
+        // transaction indexes, which have no checksums.
+        snapshot_max: if input.clean_shutdown {
+            recovered.log_end_offset
+        } else {
+            recovered.recovery_point
         },
         segments: &mut recovered.segments,
         snapshots: taken.snapshots,
@@ -90,7 +91,7 @@ pub(crate) fn recover(
     recovered.unflushed_files = range.rewritten;
     recovered.producers = producers;
     if !report.set_aside.is_empty() {
-        // Else a loss of power could bring those files back beside what came after them.
+        // Otherwise a power loss could restore those files next to the segments that replace them.
         site.disk.sync_dir(site.directory)?;
     }
     report.batches_replayed = replayed;
@@ -129,7 +130,7 @@ fn assemble(
     };
     let log_start_offset = input.log_start_offset.max(first.base_offset);
     if loaded.log_end_offset < log_start_offset {
-        // What is left lies below what was deleted on demand: the log goes on where it starts.
+        // All remaining data is below the log start offset, so the log restarts empty there.
         for segment in &loaded.segments {
             inventory::set_aside(site, segment.base_offset, report)?;
         }
@@ -137,28 +138,29 @@ fn assemble(
     }
     recovered.log_start_offset = log_start_offset;
     recovered.log_end_offset = loaded.log_end_offset;
-    // A clean close flushed everything; a scan only checked it, so it still has to be flushed.
-    recovered.recovery_point = match input.clean_shutdown {
-        true => loaded.log_end_offset,
-        // It may lie below the start: what was deleted vouches for nothing behind it.
-        false => input.recovery_point.min(loaded.log_end_offset),
+    // A clean shutdown flushed everything. Data that was only scanned still has to be flushed.
+    recovered.recovery_point = if input.clean_shutdown {
+        loaded.log_end_offset
+    } else {
+        // This may be below the log start offset: deleting records does not flush later ones.
+        input.recovery_point.min(loaded.log_end_offset)
     };
     recovered.active = loaded.active;
     recovered.segments = loaded.segments;
     Ok(recovered)
 }
 
-/// Reads the checkpoint; the second value is whether it could be believed.
+/// Reads the leader epoch checkpoint. The flag is `false` if it is missing, empty or corrupt.
 fn load_epochs(site: &Site<'_>) -> Result<(LeaderEpochs, bool), StorageError> {
     match LeaderEpochs::read_if_there(&**site.disk, site.directory) {
-        // It is replaced without waiting for the device: a loss of power may leave it empty.
+        // The file is replaced without a flush, so a power loss may leave it empty.
         Ok(Some(epochs)) => {
             let known = epochs.latest().is_some();
             Ok((epochs, known))
         }
         Ok(None) => Ok((LeaderEpochs::default(), false)),
         Err(StorageError::Corrupt { detail, .. }) => {
-            log::warn!("reading leader epochs from the batches: {detail}");
+            log::warn!("rebuilding the corrupt leader epoch checkpoint from the log: {detail}");
             Ok((LeaderEpochs::default(), false))
         }
         Err(error) => Err(error),

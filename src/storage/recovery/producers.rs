@@ -1,6 +1,6 @@
-//! Knowing the producers again: the newest snapshot that can be read, and the batches behind it.
+//! Rebuilds producer state from the newest readable snapshot and the batches after it.
 //!
-//! The same walk makes the indexes of aborted transactions right for the segments it passes.
+//! The replay also rebuilds the transaction indexes of the segments that it covers.
 
 use crate::StorageError;
 use crate::disk::OpenMode;
@@ -15,21 +15,21 @@ use milena_wire::model::{Offset, Timestamp};
 use super::damaged::Headers;
 use super::site::Site;
 
-/// What a log has of which the producers are to be known.
+/// The part of a log whose producer state is being rebuilt.
 pub(super) struct Range<'a> {
     pub(super) log_start_offset: Offset,
     pub(super) log_end_offset: Offset,
-    /// The newest snapshot that is believed.
+    /// The highest snapshot offset that can be trusted.
     pub(super) snapshot_max: Offset,
     pub(super) segments: &'a mut [SegmentInfo],
-    /// Of the snapshots in the directory, rising.
+    /// The offsets of the snapshots in the directory, ascending.
     pub(super) snapshots: Vec<Offset>,
-    /// Indexes of aborted transactions that were written, and not flushed.
+    /// The names of the transaction indexes that were rewritten but not flushed.
     pub(super) rewritten: Vec<Box<str>>,
 }
 
-/// Rebuilds the state at the end of the log; also how many batches were read for it. Snapshots
-/// that lie beyond the end, cannot be read or are of no use any more are removed.
+/// Returns the producer state at the log end and the number of batches replayed. Snapshots that are
+/// beyond the end, unreadable or obsolete are deleted.
 pub(super) fn load_producers(
     site: &Site<'_>,
     range: &mut Range<'_>,
@@ -39,7 +39,7 @@ pub(super) fn load_producers(
     let disk = &**site.disk;
     let newest = range.snapshots.iter().rfind(|offset| **offset <= end);
     let newest = newest.copied();
-    // As Kafka keeps them: one for each segment, and the newest.
+    // Like Kafka, keep one snapshot per segment plus the newest.
     let is_kept = |offset: &Offset| {
         let at = range
             .segments
@@ -64,7 +64,7 @@ pub(super) fn load_producers(
     Ok((states, replayed))
 }
 
-/// An entry may be on the device whose marker is not.
+/// Removes transaction index entries that reached the disk although their markers did not.
 fn forget_lost_markers(site: &Site<'_>, range: &mut Range<'_>) -> Result<(), StorageError> {
     let end = range.log_end_offset;
     let Some(last) = range.segments.last_mut().filter(|last| last.has_aborted) else {
@@ -75,7 +75,7 @@ fn forget_lost_markers(site: &Site<'_>, range: &mut Range<'_>) -> Result<(), Sto
     Ok(())
 }
 
-/// Reads the batches from the state's end to the log's.
+/// Replays the batches between the end offset of `states` and the log end offset.
 fn replay(
     site: &Site<'_>,
     range: &mut Range<'_>,
@@ -116,7 +116,7 @@ fn replay_segment(
         pending: Vec::new(),
         suspects: None,
     };
-    // Damage in front of it is walked over, too.
+    // If the search hits damage, scan the segment from its start and skip the damage.
     let first = match search.batch_reaching(from) {
         Err(StorageError::Corrupt { .. }) => None,
         first => match first? {
@@ -152,7 +152,7 @@ fn replay_segment(
     Ok((replayed, None))
 }
 
-/// Replaces what the index says about markers from `from` on; its name, for who flushes it.
+/// Replaces the transaction index entries from offset `from` on. Returns the file name to flush.
 fn write_aborted(
     site: &Site<'_>,
     segment: &mut SegmentInfo,
@@ -161,7 +161,7 @@ fn write_aborted(
 ) -> Result<Box<str>, StorageError> {
     let disk = &**site.disk;
     let path = site.path(segment.base_offset, FileKind::TransactionIndex);
-    // What lies behind may be torn; what lies before was flushed, and is kept.
+    // Entries from `from` on may be torn. Earlier ones were flushed and are kept.
     let mut index = TransactionIndex::open_below(disk, path, segment.base_offset, from)?;
     for entry in aborted {
         index.append(disk, *entry)?;

@@ -1,9 +1,8 @@
-//! Reading from the batches in which leader epochs they were written, when the checkpoint cannot
-//! tell.
+//! Rebuilds leader epochs from batch headers when the checkpoint is missing or incomplete.
 //!
-//! Leader epochs never fall along a log. So where the first batches of two segments are of the same
-//! one, all that is between them is, too, and is not read: the work is that of a search for each
-//! change of leaders, not that of reading the log.
+//! Epochs never decrease along a log. If the first batches of two segments have the same epoch, the
+//! batches between them need not be read. The cost is one binary search per leader change instead
+//! of a full scan.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +17,8 @@ use milena_wire::model::{LeaderEpoch, Offset};
 use super::recovered::Recovered;
 use super::site::Site;
 
-/// Adds the leader epochs that are not known. Without a checkpoint none is; below what it knows,
-/// when the log's start has fallen back to what was noted of it last, some are not.
+/// Adds the leader epochs missing from `epochs`. All are missing without a checkpoint. The oldest
+/// are missing if the log start offset has reverted to an earlier checkpointed value.
 pub(super) fn complete(
     site: &Site<'_>,
     recovered: &Recovered,
@@ -33,10 +32,10 @@ pub(super) fn complete(
     }
     let segments = &recovered.segments;
     let below = segments.partition_point(|segment| segment.base_offset < known_from);
-    // What lies wholly below the start may never have been flushed.
+    // Skip segments entirely below the log start offset, which may never have been flushed.
     let above = segments.partition_point(|segment| segment.base_offset <= start);
     let first = above.saturating_sub(1).min(below);
-    // Compaction has left no batch between the start and what is known.
+    // Compaction may have left no batch between the log start and the first known epoch.
     if let Some(segment) = segments.get(first)
         && first_batch(site, segment)?.is_some_and(|(_, offset)| offset >= known_from)
     {
@@ -53,7 +52,7 @@ pub(super) fn complete(
     Ok(())
 }
 
-/// The leader epochs of which the segments have batches.
+/// Reads the leader epochs of the batches in `segments`.
 fn read(site: &Site<'_>, segments: &[SegmentInfo]) -> Result<LeaderEpochs, StorageError> {
     let mut search = Search {
         site,
@@ -80,15 +79,14 @@ fn read(site: &Site<'_>, segments: &[SegmentInfo]) -> Result<LeaderEpochs, Stora
 struct Search<'a> {
     site: &'a Site<'a>,
     segments: &'a [SegmentInfo],
-    /// Leader epoch and offset of the first batch of segments that were asked for it, if they have
-    /// one.
+    /// The leader epoch and offset of the first batch, if any, of each probed segment.
     firsts: BTreeMap<usize, Option<(LeaderEpoch, Offset)>>,
-    /// Segments inside of which a leader epoch may begin, rising.
+    /// The segments in which a new epoch may start, ascending.
     to_read: Vec<usize>,
 }
 
 impl Search<'_> {
-    /// Finds the changes between the first batches of two segments.
+    /// Bisects the range `low..=high` for segments in which the epoch changes.
     fn between(&mut self, low: usize, high: usize) -> Result<(), StorageError> {
         let (first, last) = (self.first_of(low)?, self.first_of(high)?);
         let same = first
@@ -116,7 +114,7 @@ impl Search<'_> {
     }
 }
 
-/// Leader epoch and offset of the first batch of a segment, if it has one.
+/// Returns the leader epoch and offset of a segment's first batch.
 fn first_batch(
     site: &Site<'_>,
     segment: &SegmentInfo,
@@ -149,7 +147,7 @@ fn read_segment(
                 epochs.note_batch(header.partition_leader_epoch, header.base_offset);
             }
             Ok(None) => return Ok(()),
-            // What is behind the damage is found by whoever reads it.
+            // Stop here. The first read that reaches the damage reports it.
             Err(StorageError::Corrupt { detail, .. }) => {
                 log::warn!("segment {} is damaged: {detail}", segment.base_offset);
                 return Ok(());

@@ -1,4 +1,4 @@
-//! What is known of a log before it is opened, and what opening it found.
+//! The inputs and results of log recovery.
 
 use std::path::PathBuf;
 
@@ -9,23 +9,23 @@ use crate::segment::SegmentInfo;
 use crate::time_index::TimeEntry;
 use milena_wire::model::{Offset, Timestamp, TopicId};
 
-/// What is known about a log from outside of its directory.
+/// The information about a log that is kept outside its partition directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecoveryInput {
     /// From `recovery-point-offset-checkpoint`; zero when there is no entry.
     pub recovery_point: Offset,
     /// From `log-start-offset-checkpoint`; zero when there is no entry.
     pub log_start_offset: Offset,
-    /// Whether the directory was closed properly.
+    /// Whether the log directory was shut down cleanly.
     pub clean_shutdown: bool,
-    /// Written into `partition.metadata` when the directory is made.
+    /// The topic id to write to `partition.metadata` when the directory is created.
     pub topic_id: Option<TopicId>,
-    /// Any number: where the jitter of segment rolls comes from.
+    /// A random seed for the jitter of segment rolls.
     pub random: u64,
 }
 
 impl RecoveryInput {
-    /// A log that nothing is known about.
+    /// Returns the input for a log with no checkpoints and no clean shutdown.
     pub fn unknown() -> RecoveryInput {
         RecoveryInput {
             recovery_point: Offset::ZERO,
@@ -37,45 +37,45 @@ impl RecoveryInput {
     }
 }
 
-/// What opening a log found and did, for the log of the broker.
+/// A summary of the recovery of one log, for logging.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RecoveryReport {
-    /// Segments there are.
+    /// The number of segments in the recovered log.
     pub segments: usize,
-    /// Segments whose batches were all read and checked.
+    /// The number of segments that were scanned and validated.
     pub segments_scanned: usize,
-    /// Bytes that were read and checked.
+    /// The number of bytes that were scanned and validated.
     pub bytes_scanned: u64,
-    /// Bytes behind the last whole batch that were cut off.
+    /// The number of bytes truncated after the last valid batch.
     pub bytes_cut: u64,
-    /// What was wrong there.
+    /// The reason for the truncation.
     pub cut_because: Option<String>,
-    /// Segments whose indexes were made anew although nothing was to be recovered.
+    /// The number of segments that needed no recovery but whose indexes had to be rebuilt.
     pub indexes_rebuilt: usize,
-    /// Scanned segments whose index files had entries that their batches do not bear out.
+    /// The number of scanned segments whose index entries did not match their batches.
     pub indexes_wrong: usize,
-    /// Names in the directory that mean nothing there. They are left alone.
+    /// Unrecognised names in the directory. These files were not touched.
     pub strange: Vec<String>,
-    /// Files that could not be part of the log any more and were renamed, not deleted.
+    /// Segments that did not fit into the log and were renamed instead of deleted.
     pub set_aside: Vec<PathBuf>,
-    /// Batches that were read to know the producers again.
+    /// The number of batches replayed to rebuild producer state.
     pub batches_replayed: u64,
-    /// What is damaged below the recovery point; it was left as it is.
+    /// Damaged ranges below the recovery point, which were left in place.
     pub damages: Vec<Damage>,
-    /// Segments that seem damaged and must be inspected.
+    /// The base offsets of segments that appear damaged and need an inspection.
     pub suspects: Vec<Offset>,
 }
 
-/// The active segment, as far as only its writer needs to know.
+/// The recovered state of the active segment that only the writer needs.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ActiveFacts {
-    /// The max timestamp of the first batch, which time-based rolling counts from.
+    /// The largest timestamp of the first batch, the reference for time-based rolling.
     pub(crate) first_timestamp: Option<Timestamp>,
     /// The last entry of the time index.
     pub(crate) last_time_entry: Option<TimeEntry>,
 }
 
-/// What a log is made of after recovery.
+/// The state of a log after recovery.
 #[derive(Debug)]
 pub(crate) struct Recovered {
     pub(crate) segments: Vec<SegmentInfo>,
@@ -84,10 +84,10 @@ pub(crate) struct Recovered {
     pub(crate) log_end_offset: Offset,
     pub(crate) recovery_point: Offset,
     pub(crate) epochs: LeaderEpochs,
-    /// Whether they are not what the checkpoint says.
+    /// Whether `epochs` differs from the checkpoint file.
     pub(crate) epochs_changed: bool,
     pub(crate) producers: ProducerStates,
-    /// Names of small files that were written and not flushed.
+    /// The names of the small files that recovery wrote but did not flush.
     pub(crate) unflushed_files: Vec<Box<str>>,
     pub(crate) report: RecoveryReport,
 }

@@ -1,5 +1,5 @@
-//! Loading segments: those below the recovery point by their names and lengths alone, those above
-//! by reading every batch.
+//! Loads the segments of a log. Segments below the recovery point are trusted from the directory
+//! listing. Above it, every batch is validated.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use super::inventory::{Found, Inventory, set_aside};
 use super::recovered::{ActiveFacts, RecoveryInput, RecoveryReport};
 use super::site::Site;
 
-/// Bytes between two words about progress.
+/// The number of scanned bytes between two progress reports.
 const TOLD_EVERY_BYTES: u64 = 8 << 20;
 
 /// Loads the segments of one log.
@@ -33,13 +33,13 @@ pub(super) struct Loader<'a> {
     pub(super) report: &'a mut RecoveryReport,
 }
 
-/// Segments, in order; the last one is to be appended to.
+/// The loaded segments in offset order. The last one becomes the active segment.
 #[derive(Debug, Default)]
 pub(super) struct Loaded {
     pub(super) segments: Vec<SegmentInfo>,
     pub(super) active: Option<ActiveFacts>,
     pub(super) log_end_offset: Offset,
-    /// Which segment the two above are about.
+    /// The base offset of the segment that `active` and `log_end_offset` were read from.
     looked_into: Option<Offset>,
 }
 
@@ -52,7 +52,7 @@ impl Loaded {
     }
 }
 
-/// A segment that was looked into.
+/// A segment whose content has been read.
 struct Looked {
     info: SegmentInfo,
     active: ActiveFacts,
@@ -84,8 +84,8 @@ impl Loader<'_> {
                 set_aside(self.site, *base_offset, self.report)?;
             }
             if next.is_some_and(|next| torn || end > next || self.is_hole(end, next)) {
-                // Behind a hole, or where offsets are taken, nothing can be part of the log, but it
-                // need not be destroyed.
+                // Segments after a hole or an offset overlap cannot be part of the log. Keep their
+                // files for the operator.
                 for (base_offset, _) in rest {
                     set_aside(self.site, *base_offset, self.report)?;
                 }
@@ -96,8 +96,8 @@ impl Loader<'_> {
         Ok(loaded)
     }
 
-    /// The segment to append to must have been looked into; when the last file was set aside, the
-    /// one before it was perhaps only listed.
+    /// Ensures that the active segment has been read. If the last file was set aside, its
+    /// predecessor may be known only from the listing.
     fn finish_last(
         &mut self,
         inventory: &Inventory,
@@ -117,13 +117,13 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// Whether batches are missing between the end of one segment and the next. Only where nothing
-    /// was flushed yet can batches have been lost, and only compaction leaves gaps on purpose.
+    /// Returns whether batches were lost between `end` and the next segment. Only unflushed data
+    /// can be lost, and gaps are expected in compacted logs.
     fn is_hole(&self, end: Offset, next: Offset) -> bool {
         end < next && next > self.input.recovery_point && !self.site.config.compacts
     }
 
-    /// Bytes of the files that are to be looked into.
+    /// Returns the total size of the segments that will be scanned.
     fn bytes_to_scan(&self, inventory: &Inventory) -> u64 {
         if self.input.clean_shutdown {
             return 0;
@@ -138,9 +138,9 @@ impl Loader<'_> {
         bytes
     }
 
-    /// Whether a segment, if another follows, can be believed from its name and length. When the
-    /// recovery point is where the next one begins, it may be older than the roll, and what the roll
-    /// wrote into the indexes may be lost.
+    /// Returns whether the segment followed by `next` can be trusted without reading it. A recovery
+    /// point equal to `next` is not enough: it may predate the roll, whose index writes may have
+    /// been lost.
     fn is_settled(&self, next: Option<Offset>) -> bool {
         next.is_some_and(|next| self.input.clean_shutdown || next < self.input.recovery_point)
     }
@@ -158,12 +158,12 @@ impl Loader<'_> {
     }
 
     fn note_rebuilt(&mut self, base_offset: Offset) {
-        log::warn!("the indexes of segment {base_offset} are missing or damaged; making them anew");
+        log::warn!("the indexes of segment {base_offset} are missing or damaged; rebuilding them");
         self.report.indexes_rebuilt += 1;
     }
 
-    /// Makes the indexes of a segment that was flushed long ago anew, cutting nothing: what is
-    /// wrong in there is found by whoever reads it.
+    /// Rebuilds the indexes of a flushed segment without truncating it. A damaged segment is
+    /// reported as suspect.
     fn index_again(
         &mut self,
         base_offset: Offset,
@@ -177,8 +177,8 @@ impl Loader<'_> {
         Ok(info)
     }
 
-    /// After a clean close, the end of the last segment is found from its indexes; none when they
-    /// do not fit.
+    /// Finds the end of the last segment from its indexes, after a clean shutdown. Returns `None`
+    /// if the indexes do not match the log file.
     fn read_end(
         &mut self,
         base_offset: Offset,
@@ -223,8 +223,8 @@ impl Loader<'_> {
         }))
     }
 
-    /// Reads and checks every batch above the recovery point, cuts what is not whole, makes the
-    /// indexes right.
+    /// Validates every batch above the recovery point, truncates an invalid tail and repairs the
+    /// indexes.
     fn scan(&mut self, base_offset: Offset, found: &Found) -> Result<Looked, StorageError> {
         let log = self.open(base_offset, FileKind::Log)?;
         let config = self.site.config;
@@ -264,7 +264,7 @@ impl Loader<'_> {
             return Ok(looked);
         }
         if let Some(torn @ Torn::Format(_)) = &torn {
-            // Whoever wrote it knows what it is; cutting it off would destroy it.
+            // This may be valid data in another message format, so do not truncate it.
             let path = log.path().to_owned();
             let version = format!("unknown from byte {size} on ({torn})");
             return Err(StorageError::UnknownVersion { path, version });
@@ -277,7 +277,7 @@ impl Loader<'_> {
             max_timestamp: Some(indexes.max),
             ..listed(base_offset, found)
         };
-        // A file whose very first batch is wrong is left as it is: it will be set aside whole.
+        // If the very first batch is invalid, leave the file intact. It will be set aside.
         let keeps = size > 0 || matches!(torn, None | Some(Torn::Partial));
         if let Some(torn) = torn.as_ref().filter(|_| keeps) {
             self.cut(&*log, base_offset, found.length, size, &torn.to_string())?;
@@ -299,8 +299,9 @@ impl Loader<'_> {
         })
     }
 
-    /// Loads a segment with damage in front of `behind` that recovery must not cut: what lies below
-    /// the recovery point was whole once. None when there is nothing right behind it.
+    /// Loads a segment whose scan stopped at `next_offset`, below the recovery point. That data was
+    /// flushed intact and must not be truncated. Returns `None` if the damage is above the recovery
+    /// point or no valid batch follows it.
     fn over_damage(
         &mut self,
         log: &Arc<dyn DiskFile>,
@@ -338,7 +339,10 @@ impl Loader<'_> {
         indexes.finish();
         (info.offset_entries, info.time_entries) = indexes.write(self.site, true)?;
         for damage in walked.damages {
-            log::error!("{}: {damage}; it is left as it is", log.path().display());
+            log::error!(
+                "{}: {damage}; the file was not modified",
+                log.path().display()
+            );
             self.report.damages.push(damage);
         }
         Ok(Some(Looked {
@@ -352,9 +356,9 @@ impl Loader<'_> {
         }))
     }
 
-    /// The first batch, and the last one of which offset and place are in the index, that both lie
-    /// below the recovery point, with all that is between them: read and checked by whoever wrote
-    /// them, and flushed since. None when the indexes cannot tell.
+    /// Returns the first batch and the last indexed batch below the recovery point. The data
+    /// between them was validated on append and has been flushed, so the scan can skip it. Returns
+    /// `None` if the indexes cannot be used.
     fn flushed_part(
         &self,
         log: &Arc<dyn DiskFile>,
@@ -378,7 +382,7 @@ impl Loader<'_> {
         Ok(at(0)?.zip(batch))
     }
 
-    /// Cuts off what is behind the last whole batch.
+    /// Truncates the log file from `length` to `size` bytes.
     fn cut(
         &mut self,
         log: &dyn DiskFile,
@@ -388,17 +392,17 @@ impl Loader<'_> {
         why: &str,
     ) -> Result<(), StorageError> {
         let bytes = length - size;
-        log::warn!("cutting {bytes} bytes at {size} off segment {base_offset}: {why}");
+        log::warn!("truncating {bytes} bytes at position {size} of segment {base_offset}: {why}");
         log.truncate(size)?;
-        // Else a second loss of power could bring back what was cut, over what came after.
+        // Otherwise a second power loss could restore the truncated bytes over newer appends.
         log.sync_data()?;
         self.report.bytes_cut += bytes;
         self.report.cut_because = Some(why.to_owned());
         Ok(())
     }
 
-    /// A file whose first batch has offsets below its name, or none at all where there are bytes,
-    /// is not this log's.
+    /// Returns whether the segment belongs to this log. It does not if its first batch is corrupt
+    /// or has offsets outside the segment's range.
     fn belongs(&self, looked: &Looked) -> bool {
         !matches!(
             looked.torn,
@@ -412,8 +416,8 @@ impl Loader<'_> {
     }
 }
 
-/// Makes the indexes of a segment anew, cutting nothing: what is damaged in there is left out. Also
-/// whether it looked right, by its headers alone.
+/// Rebuilds a segment's indexes without truncating it, skipping damaged ranges. The flag is `true`
+/// if all batch headers were valid.
 pub(crate) fn index_again(
     site: &Site<'_>,
     mut info: SegmentInfo,
@@ -435,7 +439,7 @@ pub(crate) fn index_again(
     Ok((info, is_right))
 }
 
-/// Damage is an answer here: what was read cannot be believed.
+/// Maps a corruption error to `None`.
 fn unless_corrupt<T>(result: Result<T, StorageError>) -> Result<Option<T>, StorageError> {
     match result {
         Err(StorageError::Corrupt { .. }) => Ok(None),
@@ -443,8 +447,8 @@ fn unless_corrupt<T>(result: Result<T, StorageError>) -> Result<Option<T>, Stora
     }
 }
 
-/// Walks from the last indexed batch to the end: the largest timestamp, and the offset behind. None
-/// when the entry points at no batch, or the file does not end with one.
+/// Scans from the last indexed batch to the end of the file, and returns the largest timestamp and
+/// the next offset. Returns `None` if the index entry is wrong or the file has a torn tail.
 fn walk_end(
     search: &SegmentSearch,
     last_entry: Option<OffsetEntry>,
@@ -478,7 +482,7 @@ fn has_indexes(found: &Found) -> bool {
         && whole(found.time_index, time_index::ENTRY_SIZE)
 }
 
-/// What the listing says about a segment.
+/// Builds a segment's metadata from the directory listing alone.
 fn listed(base_offset: Offset, found: &Found) -> SegmentInfo {
     let entries = |length: Option<u64>, entry: usize| {
         let entries = length.unwrap_or(0) / entry as u64;

@@ -1,4 +1,4 @@
-//! Where a log is opened, and who is told how far that is.
+//! The context in which a log is recovered, and the progress callback.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,27 +10,27 @@ use milena_wire::model::Offset;
 
 use super::closed::ClosedLog;
 
-/// Where and with which settings recovery works.
+/// The location and settings of the log being recovered.
 #[derive(Clone, Copy)]
 pub(crate) struct Site<'a> {
     pub(crate) disk: &'a Arc<dyn Disk>,
     pub(crate) directory: &'a Path,
     pub(crate) config: &'a LogConfig,
     pub(crate) progress: &'a dyn Progress,
-    /// How the previous run left the log, when it was closed and that is known.
+    /// The log's summary from the last clean shutdown, if there is one.
     pub(crate) closed: Option<&'a ClosedLog>,
 }
 
-/// Told how far a recovery is, from the thread that recovers.
+/// Receives recovery progress. Called on the recovering thread.
 pub trait Progress: Sync {
-    /// So many bytes are above the recovery point of a log, or in a file with it.
+    /// Adds `bytes` to the total to scan: the size of a log's segments from its recovery point on.
     fn found(&self, bytes: u64);
 
-    /// So many more of them are done with.
+    /// Reports that `bytes` more have been scanned or skipped.
     fn scanned(&self, bytes: u64);
 }
 
-/// Tells nobody.
+/// Discards progress reports.
 struct Silence;
 
 impl Progress for Silence {
@@ -40,7 +40,7 @@ impl Progress for Silence {
 }
 
 impl<'a> Site<'a> {
-    /// A site whose recovery is nobody's business.
+    /// Creates a context without progress reporting or a clean shutdown summary.
     pub(crate) fn of(
         disk: &'a Arc<dyn Disk>,
         directory: &'a Path,

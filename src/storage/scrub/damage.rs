@@ -1,4 +1,4 @@
-//! A range of damaged bytes, as it is told, kept and written down.
+//! The description of a damaged byte range, as it is reported and persisted.
 
 use std::fmt;
 
@@ -7,20 +7,20 @@ use milena_wire::model::Offset;
 
 use super::walk::Gap;
 
-/// Bytes of a log that are not the batches they should be.
+/// A range of a segment that does not contain valid batches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damage {
-    /// The offset in the segment's name.
+    /// The base offset of the segment.
     pub segment: Offset,
-    /// The first byte of the segment's file that cannot be believed.
+    /// The position of the first damaged byte.
     pub position: u64,
-    /// Where the next whole and right batch begins, or the segment ends.
+    /// The position of the next valid batch, or the end of the segment.
     pub end: u64,
-    /// The first offset that may be in these bytes.
+    /// The first offset that the range may have contained.
     pub first_offset: Offset,
-    /// The first offset behind them.
+    /// The first offset after the range.
     pub next_offset: Offset,
-    /// What is wrong.
+    /// A description of the damage.
     pub why: String,
 }
 
@@ -36,7 +36,7 @@ impl Damage {
         }
     }
 
-    /// Whether an offset may be in these bytes.
+    /// Returns whether the range may have contained `offset`.
     pub(crate) fn holds(&self, offset: Offset) -> bool {
         (self.first_offset..self.next_offset).contains(&offset)
     }

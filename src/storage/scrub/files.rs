@@ -1,8 +1,8 @@
-//! Two small text files in a log directory: which ranges are damaged, and how far the scrubber is.
+//! The scrubber's two text files in a log directory: the damaged ranges and the scrub progress.
 //!
-//! Written by the scrubber, read when the directory is taken into use; Kafka and its tools leave
-//! files of these names alone. Invariant: neither is needed. Without the first, damage is found anew;
-//! without the second, a round begins anew.
+//! The scrubber writes them, and they are read when the directory is opened. Kafka and its tools
+//! ignore them. Both are optional: without the first, damage is detected again, and without the
+//! second, a new round starts.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,25 +19,25 @@ pub const DAMAGED_RANGES_FILE: &str = "milena-damaged-ranges";
 /// The name of the file of the scrubber's progress.
 pub const SCRUB_PROGRESS_FILE: &str = "milena-scrub-progress";
 
-/// A line has a few hundred bytes.
+/// Maximum file size. A line has a few hundred bytes.
 const LENGTH_MAX: usize = 64 << 20;
 
 /// Damaged ranges by partition.
 pub type DamagedRanges = BTreeMap<TopicPartition, Vec<Damage>>;
 
-/// How far the scrubber is.
+/// The scrubber's position in its current round.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScrubProgress {
-    /// When the newest round began.
+    /// The start time of the latest round.
     pub begun: Timestamp,
-    /// The last partition it is through with; none when the round is over.
+    /// The last partition completed, or `None` if the round has finished.
     pub done_with: Option<TopicPartition>,
 }
 
-/// Reads the damaged ranges; a file that is not there has none.
+/// Reads the damaged ranges. A missing file has none.
 ///
 /// # Errors
-/// When it cannot be read; [`StorageError::Corrupt`] names the line.
+/// Fails on an I/O error, or with [`StorageError::Corrupt`] if a line cannot be parsed.
 pub fn read_damaged_ranges(
     disk: &dyn Disk,
     directory: &Path,
@@ -76,7 +76,7 @@ fn parse_range(line: &str) -> Option<(TopicPartition, Damage)> {
 /// Replaces the file of damaged ranges.
 ///
 /// # Errors
-/// When it cannot be written.
+/// Fails if the file cannot be written.
 pub fn write_damaged_ranges(
     disk: &dyn Disk,
     directory: &Path,
@@ -103,10 +103,10 @@ pub fn write_damaged_ranges(
     disk.write_file_atomically(&directory.join(DAMAGED_RANGES_FILE), text.as_bytes())
 }
 
-/// Reads how far the scrubber was; none when it never was anywhere, or nobody can tell.
+/// Reads the scrub progress. Returns `None` if the file is missing or cannot be parsed.
 ///
 /// # Errors
-/// When the file cannot be read.
+/// Fails on an I/O error.
 pub fn read_scrub_progress(
     disk: &dyn Disk,
     directory: &Path,
@@ -133,7 +133,7 @@ fn parse_progress(line: &str) -> Option<ScrubProgress> {
 /// Replaces the file of the scrubber's progress.
 ///
 /// # Errors
-/// When it cannot be written.
+/// Fails if the file cannot be written.
 pub fn write_scrub_progress(
     disk: &dyn Disk,
     directory: &Path,
@@ -154,7 +154,7 @@ mod tests {
     use crate::disk::MemoryDisk;
 
     #[test]
-    fn what_was_written_is_read_again() {
+    fn damaged_ranges_and_progress_round_trip() {
         let (disk, directory) = (MemoryDisk::new(), Path::new("/logs"));
         disk.create_dir_all(directory).unwrap();
         assert_eq!(

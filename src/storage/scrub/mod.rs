@@ -1,8 +1,8 @@
-//! Reading what nobody reads: old segments are walked over and their batches checked, so that
-//! corruption is found while there is still another copy.
+//! Scrubbing: verifies the batches of cold segments, so that corruption is found while another
+//! replica still has the data.
 //!
-//! The walk is here; which segment is next, how fast, and on which thread is said by
-//! `actors::log_dir::scrubber`, what follows from what is found by `storage::log`.
+//! This module validates segments. `actors::log_dir::scrubber` chooses the order, rate and thread,
+//! and `storage::log` acts on the findings.
 
 pub(crate) mod damage;
 mod files;

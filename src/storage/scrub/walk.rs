@@ -1,10 +1,12 @@
-//! Walking over the batches of a segment that may be damaged.
+//! Walks a segment that may be damaged and splits it into valid batches and gaps.
 //!
-//! Used by inspections, by recovery and by `milena storage verify`. Every batch is checked: frame,
-//! checksum, and what the checksum does not cover, which is its offset (offsets rise, up to where
-//! the next segment begins) and its leader epoch (as the checkpoint says). Behind bytes that are no
-//! batch the next right one is looked for. Invariant: every byte of the file is in exactly one
-//! batch or one gap, in order; memory is one window.
+//! Used by inspections, recovery and `milena storage verify`. The walk checks each batch's framing
+//! and CRC, and the two fields that the CRC does not cover: offsets must increase and stay below
+//! the next segment, and the leader epoch must match the checkpoint. After invalid bytes it
+//! searches for the next valid batch.
+//!
+//! Every byte of the file is reported in exactly one batch or gap, in order. Memory use is one read
+//! window.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,109 +21,97 @@ use milena_wire::record::{BatchChecksum, BatchError, BatchHeader, HEADER_SIZE};
 
 use super::window::Window;
 
-/// Bytes after which a step ends.
+/// The number of bytes read after which a step pauses.
 const STEP_BYTES: u64 = 1 << 20;
-/// Where the magic byte and the length of a batch are: what a search looks at first.
+/// The positions of the magic byte and the batch length, which a search checks first.
 const MAGIC_AT: usize = 16;
 const LENGTH_AT: usize = 8;
-/// Bytes of would-be batches that a search checks in one segment before it gives the rest up: else
-/// records made to look like batches could keep it busy for hours.
+/// The total size of false candidates checked per segment before the rest is treated as damaged.
+/// Without it, records crafted to look like batches could keep a search busy for hours.
 const SEARCHED_BYTES_MAX: u64 = 4 << 30;
 
-/// What is wrong with the bytes where a batch should be.
+/// The reason why a batch is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Fault {
-    /// They are no batch.
+    /// The header cannot be parsed.
     #[error("no batch: {0}")]
     Frame(BatchError),
-    /// The batch claims to go on behind the end of the file.
+    /// The batch extends beyond the end of the file.
     #[error("the batch claims {size} bytes where the file has {left} left")]
-    Partial {
-        /// What it claims.
-        size: u64,
-        /// What there is.
-        left: u64,
-    },
-    /// The bytes are not those that were appended.
+    Partial { size: u64, left: u64 },
+    /// The CRC does not match.
     #[error("the checksum of the batch at offset {0} is wrong")]
     Checksum(Offset),
-    /// Its offsets are taken, or belong to the next segment.
+    /// The offsets overlap the previous batch or belong to the next segment.
     #[error(
         "the batch claims the offsets {first} to {last}, where {expected} or more was expected"
     )]
     Offsets {
-        /// The first it claims.
         first: Offset,
-        /// The last it claims.
         last: Offset,
-        /// The lowest that was free.
+        /// The lowest offset allowed.
         expected: Offset,
     },
-    /// It claims another leader epoch than the one its offset was written in.
-    #[error("the batch at offset {offset} claims leader epoch {claimed}, where {known} was the leader's", claimed = .claimed.0, known = .known.0)]
+    /// The leader epoch differs from the checkpoint's epoch for that offset.
+    #[error("the batch at offset {offset} claims leader epoch {claimed}, but the checkpoint has {known}", claimed = .claimed.0, known = .known.0)]
     Epoch {
-        /// Its first offset.
         offset: Offset,
-        /// What it claims.
         claimed: LeaderEpoch,
-        /// What the checkpoint says.
+        /// The epoch according to the checkpoint.
         known: LeaderEpoch,
     },
-    /// The device does not give them.
+    /// The device returned a read error.
     #[error("{0}")]
     Unreadable(String),
 }
 
-/// Bytes that are not the batches they should be.
+/// A byte range that does not contain valid batches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Gap {
-    /// The first byte that cannot be believed.
+    /// The position of the first invalid byte.
     pub(crate) position: u64,
-    /// Where the next right batch begins, or the segment ends.
+    /// The position of the next valid batch, or the end of the segment.
     pub(crate) end: u64,
-    /// The first offset that may be in there.
+    /// The first offset that the gap may have contained.
     pub(crate) first_offset: Offset,
-    /// The first offset behind; the same as the first when nothing is known to be behind.
+    /// The first offset after the gap, or `first_offset` if that is unknown.
     pub(crate) next_offset: Offset,
-    /// What is wrong at its beginning.
+    /// The fault found at the start of the gap.
     pub(crate) fault: Fault,
 }
 
-/// What a walk comes to next.
+/// The next item of a walk.
 #[derive(Debug)]
 pub(crate) enum Step {
-    /// A batch that is whole and right.
+    /// A valid batch.
     Batch(Located),
-    /// Bytes that are none.
     Gap(Gap),
-    /// Nothing yet: enough was read for one turn.
+    /// The read budget of this step is used up. Call again to continue.
     Pause,
-    /// The end of the segment.
     End,
 }
 
-/// What is known of a segment from outside.
+/// The expectations that a segment is validated against.
 #[derive(Debug, Clone)]
 pub(crate) struct Extent {
-    /// The offset in its name.
     pub(crate) base_offset: Offset,
-    /// Bytes of it.
+    /// The size of the segment in bytes.
     pub(crate) length: u64,
-    /// Where the next segment begins, or the log ends, where that is known.
+    /// The base offset of the next segment or the log end offset, if known.
     pub(crate) next: Option<Offset>,
-    /// The leader epochs of the log; of what they do not know nothing is said.
+    /// The log's leader epochs. Offsets that they do not cover are not checked.
     pub(crate) epochs: LeaderEpochs,
 }
 
-/// See the module.
+/// A resumable, validating scan of one segment.
 #[derive(Debug)]
 pub(crate) struct Walk {
     extent: Extent,
     window: Window,
     position: u64,
-    /// The lowest offset the next batch may have, apart from the held one.
+    /// The lowest offset allowed for the next batch, ignoring the held one.
     expected: Offset,
-    /// A right batch that is told once the next one does not contradict it.
+    /// A valid batch that is withheld until the next one is known not to overlap it.
     held: Option<Held>,
     search: Option<Search>,
     searched: u64,
@@ -131,7 +121,7 @@ pub(crate) struct Walk {
 #[derive(Debug, Clone, Copy)]
 struct Held {
     located: Located,
-    /// What was expected where it is.
+    /// The lowest offset that was allowed for this batch.
     expected: Offset,
 }
 
@@ -147,7 +137,7 @@ struct Judged {
 }
 
 impl Walk {
-    /// Walks from the beginning of a segment's file.
+    /// Starts a walk at the beginning of a segment file.
     pub(crate) fn new(file: Arc<dyn DiskFile>, extent: Extent) -> Walk {
         Walk {
             window: Window::new(file, extent.length),
@@ -161,20 +151,18 @@ impl Walk {
         }
     }
 
-    /// How many bytes were read so far.
     pub(crate) fn bytes_read(&self) -> u64 {
         self.window.bytes_read()
     }
 
-    /// The file.
     pub(crate) fn file(&self) -> &Arc<dyn DiskFile> {
         self.window.file()
     }
 
-    /// Goes on, for about a megabyte.
+    /// Returns the next item, reading about a megabyte at most.
     ///
     /// # Errors
-    /// When the file cannot be read at all, or is gone.
+    /// Fails if the file is gone or completely unreadable.
     pub(crate) fn next(&mut self) -> Result<Step, StorageError> {
         let until = self.window.bytes_read() + STEP_BYTES;
         loop {
@@ -195,7 +183,7 @@ impl Walk {
         }
     }
 
-    /// Judges what is at the walk's position.
+    /// Validates the batch at the current position.
     fn look(&mut self) -> Result<(), StorageError> {
         let expected = self.expected_now();
         let judged = self.judge(self.position, expected)?;
@@ -231,7 +219,7 @@ impl Walk {
         self.held = Some(Held { located, expected });
     }
 
-    /// Tells the held batch: nothing contradicts it.
+    /// Emits the held batch as valid.
     fn let_go(&mut self) {
         if let Some(held) = self.held.take() {
             self.expected = held.located.header.next_offset();
@@ -239,8 +227,8 @@ impl Walk {
         }
     }
 
-    /// Whether a batch that claims offsets of the one before it may be right, and that one wrong,
-    /// because a gap is in front of that one.
+    /// Returns whether an overlap may be the held batch's fault. That is possible if the held batch
+    /// skipped offsets and `header` would be valid without it.
     fn may_contradict(&self, header: &BatchHeader, held: &Held) -> bool {
         let free = held.expected;
         held.located.header.base_offset > free
@@ -248,8 +236,9 @@ impl Walk {
             && self.offsets_fault(header, free).is_none()
     }
 
-    /// Two neighbours claim the same offsets. Where the first one, moved down to where it was
-    /// expected, fits before the second without a gap, it is the wrong one; else nobody knows.
+    /// Resolves an offset overlap between two adjacent batches. If the first would end exactly at
+    /// the second had it started at its expected offset, only the first is damaged. Otherwise both
+    /// are reported as one gap.
     fn blame(&mut self, held: Held, second: BatchHeader, fault: Fault) {
         self.held = None;
         let first = held.located.header;
@@ -277,8 +266,8 @@ impl Walk {
         });
     }
 
-    /// Looks for the end of a gap. Where the frame of the wrong batch leads to a right one that
-    /// follows it without a gap, the frame is right.
+    /// Starts the search for the end of a gap. The invalid batch's length is trusted if it leads to
+    /// a valid batch with the next consecutive offset.
     fn begin_search(
         &mut self,
         position: u64,
@@ -312,7 +301,7 @@ impl Walk {
         Ok(())
     }
 
-    /// Looks at the next bytes of a search: what may be a batch is checked as one.
+    /// Searches the next window for a plausible header and validates that candidate.
     fn go_on_searching(&mut self, mut search: Search) -> Result<(), StorageError> {
         let end = self.extent.length;
         if end.saturating_sub(search.at) < HEADER_SIZE as u64 || self.searched > SEARCHED_BYTES_MAX
@@ -330,7 +319,7 @@ impl Walk {
             bytes[MAGIC_AT] == 2 && may_be_batch(bytes, left - *at as u64, first, extent)
         });
         let Some(skipped) = found else {
-            // A file that is shorter than it was has nothing to search.
+            // Nothing was read, so the file has been truncated. End the search.
             search.at = if starts == 0 {
                 end
             } else {
@@ -361,7 +350,7 @@ impl Walk {
         }));
     }
 
-    /// What is at a position, and whether it is what it should be.
+    /// Parses and validates the batch at `position`.
     fn judge(&mut self, position: u64, expected: Offset) -> Result<Judged, StorageError> {
         let left = self.extent.length.saturating_sub(position);
         let head = self.window.get(position, HEADER_SIZE)?;
@@ -385,7 +374,7 @@ impl Walk {
                 .or_else(|| self.epoch_fault(&header))
         };
         Ok(Judged {
-            // A frame that cannot be believed leads nowhere.
+            // A length beyond the end of the file cannot be used to find the next batch.
             header: Some(header).filter(|_| size <= left),
             fault,
         })
@@ -436,7 +425,7 @@ impl Walk {
     }
 }
 
-/// Whether bytes begin as a batch of this segment would: cheap, and almost never true of others.
+/// Returns whether `bytes` start like a batch of this segment. Cheap, with few false positives.
 fn may_be_batch(bytes: &[u8], left: u64, first: Offset, extent: &Extent) -> bool {
     let (Some(offset), Some(length)) = (
         bytes.first_chunk::<8>().copied().map(i64::from_be_bytes),

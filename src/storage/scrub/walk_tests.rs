@@ -12,7 +12,7 @@ fn path() -> PathBuf {
     PathBuf::from("/00000000000000000000.log")
 }
 
-/// A batch of so many records from `base` on, as the log stores it.
+/// Builds a stored batch of `records` records at offset `base`.
 fn batch(base: i64, records: i64, value: &[u8]) -> Vec<u8> {
     let mut builder = BatchBuilder::new();
     for n in 0..records {
@@ -32,7 +32,7 @@ fn disk_with(bytes: &[u8]) -> MemoryDisk {
     disk
 }
 
-/// The walk as text: batches by their first offset, gaps by place and offsets.
+/// Formats a walk: each batch as its base offset, each gap as `[positions: offsets]`.
 fn walked(disk: &MemoryDisk, next: i64) -> String {
     walked_file(disk.open(&path(), OpenMode::Read).unwrap(), next)
 }
@@ -66,13 +66,13 @@ fn joined(batches: &[Vec<u8>]) -> Vec<u8> {
 }
 
 #[test]
-fn offsets_that_compaction_left_out_are_no_damage() {
+fn offset_gaps_from_compaction_are_not_damage() {
     let batches = [batch(3, 1, b"a"), batch(9, 2, b"b"), batch(40, 1, b"c")];
     assert_eq!(walked(&disk_with(&joined(&batches)), 50), "3 9 40");
 }
 
 #[test]
-fn a_batch_whose_offset_rose_is_told_from_its_neighbour() {
+fn overlap_is_attributed_to_the_batch_with_the_corrupt_base_offset() {
     let (a, b, c) = (batch(0, 2, b"a"), batch(2, 2, b"b"), batch(4, 2, b"c"));
     let (from, to) = (a.len(), a.len() + b.len());
     let mut bytes = joined(&[a, b, c]);
@@ -83,7 +83,7 @@ fn a_batch_whose_offset_rose_is_told_from_its_neighbour() {
 }
 
 #[test]
-fn where_neighbours_contradict_each_other_and_nobody_knows_both_are_left_out() {
+fn ambiguous_overlap_marks_both_batches_as_damaged() {
     let batches = [
         batch(0, 1, b"a"),
         batch(10, 5, b"b"),
@@ -97,7 +97,7 @@ fn where_neighbours_contradict_each_other_and_nobody_knows_both_are_left_out() {
 }
 
 #[test]
-fn a_length_that_leads_astray_hides_no_more_than_its_batch() {
+fn corrupt_length_affects_only_its_own_batch() {
     let batches = [batch(0, 1, b"a"), batch(1, 1, b"b"), batch(2, 1, b"c")];
     let (from, to) = (batches[0].len(), batches[0].len() + batches[1].len());
     let mut bytes = joined(&batches);
@@ -107,28 +107,28 @@ fn a_length_that_leads_astray_hides_no_more_than_its_batch() {
 }
 
 #[test]
-fn batches_larger_than_a_window_are_checked_whole_and_found_behind_damage() {
+fn batches_larger_than_the_window_are_validated_and_found_after_damage() {
     let large = vec![7; 700_000];
     let batches = [batch(0, 1, &large), batch(1, 1, &large), batch(2, 1, b"c")];
     let (from, to) = (batches[0].len(), batches[0].len() + batches[1].len());
     let mut bytes = joined(&batches);
     assert_eq!(walked(&disk_with(&bytes), 3), "0 1 2");
     bytes[from + 600_000] ^= 1;
-    // And a frame that leads nowhere, so that the next one must be searched.
+    // Also corrupt the magic byte, so that the next batch has to be searched for.
     bytes[from + 16] = 9;
     let expected = format!("0 [{from}..{to}: 1..2] 2");
     assert_eq!(walked(&disk_with(&bytes), 3), expected);
 }
 
 #[test]
-fn a_file_of_nonsense_is_one_gap_and_an_empty_one_none() {
+fn garbage_file_is_one_gap_and_empty_file_has_none() {
     assert_eq!(walked(&disk_with(&[]), 7), "");
     let nonsense = vec![2; 300_000];
     assert_eq!(walked(&disk_with(&nonsense), 7), "[0..300000: 0..7]");
 }
 
 #[test]
-fn bytes_the_device_does_not_give_are_damage_and_the_rest_is_served() {
+fn unreadable_sector_is_a_gap_and_other_batches_stay_valid() {
     #[derive(Debug)]
     struct BadSpot(Arc<dyn DiskFile>, std::ops::Range<u64>);
     impl DiskFile for BadSpot {
@@ -176,7 +176,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn whatever_is_written_over_a_segment_every_byte_is_told_once(
+    fn every_byte_is_reported_once_after_any_overwrite(
         position in 0..2000usize,
         nonsense in proptest::collection::vec(any::<u8>(), 1..300),
     ) {

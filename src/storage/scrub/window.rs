@@ -1,32 +1,31 @@
-//! A piece of a segment in memory, moved along by whoever walks over it.
+//! A sliding read buffer over a segment file, used by `walk`.
 //!
-//! Used by `walk`. Invariant: memory is one buffer, whatever a file claims; bytes the device does not
-//! give are zeroes, and remembered as trouble.
+//! Memory use is one buffer, regardless of the lengths found in the file. Unreadable sectors are
+//! returned as zeroes, and the read error is recorded.
 
 use std::sync::Arc;
 
 use crate::StorageError;
 use crate::disk::DiskFile;
 
-/// Bytes of one read: what is read ahead of a walk, too, and dropped from memory behind it.
+/// The size of one read, and thus of the walk's read-ahead and its page cache footprint.
 const WINDOW_BYTES: usize = 256 << 10;
-/// The unit in which devices fail.
+/// The granularity of device read errors.
 const SECTOR_BYTES: usize = 4096;
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct Window {
     file: Arc<dyn DiskFile>,
     end: u64,
     buffer: Vec<u8>,
     position: u64,
-    /// All bytes that were read so far.
+    /// The total number of bytes read.
     read: u64,
     trouble: Option<String>,
 }
 
 impl Window {
-    /// Looks at the first `end` bytes of a file.
+    /// Creates a window over the first `end` bytes of a file.
     pub(crate) fn new(file: Arc<dyn DiskFile>, end: u64) -> Window {
         Window {
             file,
@@ -38,23 +37,21 @@ impl Window {
         }
     }
 
-    /// The file.
     pub(crate) fn file(&self) -> &Arc<dyn DiskFile> {
         &self.file
     }
 
-    /// How many bytes were read so far.
     pub(crate) fn bytes_read(&self) -> u64 {
         self.read
     }
 
-    /// What the device said when it last did not give bytes, told once.
+    /// Returns and clears the last read error.
     pub(crate) fn take_trouble(&mut self) -> Option<String> {
         self.trouble.take()
     }
 
-    /// Bytes from `position` on: as many as are at hand, and `least` or more of them unless the file
-    /// ends before.
+    /// Returns the buffered bytes from `position` on: at least `least`, unless the file ends
+    /// earlier.
     pub(crate) fn get(&mut self, position: u64, least: usize) -> Result<&[u8], StorageError> {
         let left = usize::try_from(self.end.saturating_sub(position)).unwrap_or(usize::MAX);
         let least = least.min(left).min(WINDOW_BYTES);
@@ -85,7 +82,7 @@ impl Window {
         Ok(())
     }
 
-    /// Reads what the device gives of a piece that it does not give whole.
+    /// Retries a failed read sector by sector, filling unreadable sectors with zeroes.
     fn load_sectors(&mut self, error: StorageError) -> Result<usize, StorageError> {
         let mut given = 0;
         for (at, sector) in self.buffer.chunks_mut(SECTOR_BYTES).enumerate() {
@@ -100,7 +97,7 @@ impl Window {
             }
         }
         if given == 0 && self.read == 0 {
-            // Not a bad spot: nothing of the file can be read at all.
+            // The whole file is unreadable, not just a few sectors.
             return Err(error);
         }
         self.trouble = Some(error.to_string());

@@ -1,8 +1,8 @@
-//! The few files of a log that are open.
+//! Opens and caches the file handles of one log.
 //!
-//! Shared by the writer and all readers of one log. An idle log holds none; a busy one those used
-//! last, as long as all logs together have no more than [`OpenFiles`] allows. A plan that is still
-//! being read keeps its own handle, so that a segment may be deleted under it.
+//! The log's writer and all its readers share the cache. An idle log has no open files. A busy log
+//! keeps its most recently used ones, within the broker-wide [`OpenFiles`] limit. A read plan holds
+//! its own handle, so its segment can be deleted during the read.
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -15,10 +15,10 @@ use super::held::{Held, Open};
 use super::names::{FileKind, FileName};
 use super::open_files::OpenFiles;
 
-/// Most files kept open: three of the active segment, three of one that is read from.
+/// Open files per log: three for the active segment and three for a segment being read.
 const OPEN_MAX: usize = 6;
 
-/// See the module.
+/// The file handles of one log.
 #[derive(Debug, Default)]
 pub(crate) struct Handles {
     held: Arc<Held>,
@@ -26,18 +26,18 @@ pub(crate) struct Handles {
 }
 
 impl Handles {
-    /// From now on the files opened here count among those of all logs.
+    /// Makes this log's files count towards the broker-wide limit.
     pub(crate) fn set_limit(&self, limit: Arc<OpenFiles>) {
         // Set once, before a file is opened.
         let _ = self.limit.set(limit);
     }
 
-    /// Says that the log is in use, for a writer that keeps a file beside.
+    /// Marks the log as recently used. Called by a writer that bypasses [`Self::get`].
     pub(crate) fn mark_used(&self) {
         self.held.mark_used();
     }
 
-    /// The handle of a segment's file, opened when it is not.
+    /// Returns the handle of a segment file, opening it if necessary.
     pub(crate) fn get(
         &self,
         disk: &dyn Disk,
@@ -59,7 +59,7 @@ impl Handles {
         Ok(file)
     }
 
-    /// Lends a handle that the writer opened.
+    /// Adds an open file to the cache, evicting others if a limit is exceeded.
     pub(crate) fn insert(&self, offset: Offset, kind: FileKind, file: Arc<dyn DiskFile>) {
         self.mark_used();
         let (closed, enters) = self.held.with(|held| {
@@ -88,7 +88,7 @@ impl Handles {
         }
     }
 
-    /// Lends these files of a segment from now on, whatever their names are.
+    /// Pins the handles of a segment, so that it stays readable while its files are renamed.
     pub(crate) fn lend(&self, offset: Offset, files: Vec<(FileKind, Arc<dyn DiskFile>)>) {
         let lent = files
             .into_iter()
@@ -96,17 +96,17 @@ impl Handles {
         self.held.with(|held| held.lent = lent.collect());
     }
 
-    /// The file of a segment that is lent.
+    /// Returns a pinned handle.
     pub(crate) fn lent(&self, offset: Offset, kind: FileKind) -> Option<Arc<dyn DiskFile>> {
         self.held.with(|held| held.lent(offset, kind))
     }
 
-    /// From now on files are found by their names again.
+    /// Drops the pinned handles. Files are opened by name again.
     pub(crate) fn end_lending(&self) {
         self.held.with(|held| held.lent = Vec::new());
     }
 
-    /// Closes the files of one segment, which is going away or is no longer written.
+    /// Closes the files of a segment that is being deleted or is no longer written.
     pub(crate) fn forget(&self, offset: Offset) {
         let closed: Vec<Open> = self.held.with(|held| {
             held.open
@@ -116,7 +116,7 @@ impl Handles {
         self.note_closed(closed.len());
     }
 
-    /// Closes all files; gives back the memory.
+    /// Closes all files and frees the cache's memory.
     pub(crate) fn clear(&self) {
         let closed = self.held.with(|held| std::mem::take(&mut held.open));
         self.note_closed(closed.len());
@@ -128,7 +128,7 @@ impl Handles {
         }
     }
 
-    /// How many files are open.
+    /// Returns the number of open files.
     pub(crate) fn count(&self) -> usize {
         self.held.with(|held| held.open.len())
     }
@@ -136,7 +136,7 @@ impl Handles {
 
 impl Drop for Handles {
     fn drop(&mut self) {
-        // Taken, not only counted: the log's turn may have come on another thread.
+        // Remove the files rather than only counting them: another thread may be evicting them.
         self.clear();
     }
 }
@@ -149,8 +149,8 @@ fn find(open: &mut [Open], offset: Offset, kind: FileKind) -> Option<Arc<dyn Dis
     open.last().map(|held| Arc::clone(&held.file))
 }
 
-/// The file used longest ago, but for the one that is written to: its writer does not ask here each
-/// time.
+/// Returns the index of the least recently used file. The active segment's log file is exempt,
+/// because the writer uses it without going through the cache.
 fn least_wanted(open: &[Open]) -> usize {
     let newest = open.iter().map(|held| held.offset).max();
     open.iter()

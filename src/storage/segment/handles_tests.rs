@@ -1,7 +1,7 @@
 use super::*;
 use crate::disk::MemoryDisk;
 
-/// Logs with one segment each, on a disk in memory, under one limit.
+/// Single-segment logs on an in-memory disk that share one open file limit.
 struct Fixture {
     disk: MemoryDisk,
     limit: Arc<OpenFiles>,
@@ -43,14 +43,14 @@ impl Fixture {
 }
 
 #[test]
-fn beyond_the_limit_the_files_of_the_log_used_longest_ago_are_closed() {
+fn exceeding_the_limit_closes_the_least_recently_used_log() {
     let fixture = Fixture::new(4, 3);
     for log in 0..3 {
         fixture.open(log, FileKind::Log);
     }
     assert_eq!(fixture.counts(), [1, 1, 1, 0]);
     fixture.limit.close_unused();
-    // Nobody was closed yet: all were used before the first time that was asked.
+    // The first sweep closes nothing, because every log was used before it.
     assert_eq!(fixture.counts(), [1, 1, 1, 0]);
     fixture.open(0, FileKind::Log);
     fixture.open(3, FileKind::Log);
@@ -59,7 +59,7 @@ fn beyond_the_limit_the_files_of_the_log_used_longest_ago_are_closed() {
 }
 
 #[test]
-fn a_log_whose_files_were_closed_opens_them_again_and_counts_again() {
+fn evicted_files_are_reopened_and_counted_again() {
     let fixture = Fixture::new(2, 1);
     for _ in 0..3 {
         fixture.open(0, FileKind::Log);
@@ -70,7 +70,7 @@ fn a_log_whose_files_were_closed_opens_them_again_and_counts_again() {
 }
 
 #[test]
-fn unused_logs_are_closed_by_the_second_round_and_used_ones_are_not() {
+fn second_sweep_closes_only_unused_logs() {
     let fixture = Fixture::new(2, 100);
     fixture.open(0, FileKind::Log);
     fixture.open(1, FileKind::Log);
@@ -86,7 +86,7 @@ fn unused_logs_are_closed_by_the_second_round_and_used_ones_are_not() {
 }
 
 #[test]
-fn files_that_go_in_any_other_way_count_no_more() {
+fn forgotten_cleared_and_dropped_files_are_no_longer_counted() {
     let mut fixture = Fixture::new(3, 100);
     for log in 0..3 {
         fixture.open(log, FileKind::Log);
@@ -102,7 +102,7 @@ fn files_that_go_in_any_other_way_count_no_more() {
 }
 
 #[test]
-fn a_log_that_reads_many_segments_keeps_the_file_it_writes_to() {
+fn active_log_file_is_not_evicted_by_reads() {
     let handles = Handles::default();
     let disk = MemoryDisk::new();
     let file = |name: &str| disk.open(Path::new(name), OpenMode::Create).unwrap();

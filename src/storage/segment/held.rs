@@ -1,7 +1,7 @@
-//! The open files of one log, without a word on how many there may be.
+//! The set of open files of one log.
 //!
-//! Shared by the log's [`Handles`](super::handles::Handles), which open and use them, and by
-//! [`OpenFiles`](super::open_files::OpenFiles), which takes them away when it is their turn.
+//! Shared by the log's [`Handles`](super::handles::Handles), which opens and uses the files, and by
+//! [`OpenFiles`](super::open_files::OpenFiles), which evicts them.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,7 +11,7 @@ use milena_wire::model::Offset;
 
 use super::names::FileKind;
 
-/// One of them.
+/// An open segment file.
 #[derive(Debug)]
 pub(super) struct Open {
     pub(super) offset: Offset,
@@ -19,13 +19,13 @@ pub(super) struct Open {
     pub(super) file: Arc<dyn DiskFile>,
 }
 
-/// Open files, the one used last at the end.
+/// The open files of a log, most recently used last.
 #[derive(Debug, Default)]
 pub(super) struct Files {
     pub(super) open: Vec<Open>,
-    /// Files of a segment that have other names for the moment; in use whatever the limit.
+    /// Handles of a segment whose files have temporary names. They are never evicted.
     pub(super) lent: Vec<Open>,
-    /// Whether the log stands in the list of those with open files.
+    /// Whether the log is in the eviction queue.
     pub(super) entered: bool,
 }
 
@@ -37,25 +37,25 @@ impl Files {
     }
 }
 
-/// See the module.
+/// A log's open files and its reference bit for second-chance eviction.
 #[derive(Debug, Default)]
 pub(super) struct Held {
     files: Mutex<Files>,
-    /// Since its last turn in the list of logs with open files.
+    /// Whether the log was used since the last eviction attempt.
     used: AtomicBool,
 }
 
-/// What a log gives when its turn has come.
+/// The result of an eviction attempt.
 pub(super) enum Given {
-    /// Nothing: it was used since its last turn.
+    /// The log was used since the last attempt and keeps its files.
     Used,
-    /// All its files; it has left the list.
+    /// The evicted files. The log is no longer in the queue.
     Files(Vec<Open>),
 }
 
 impl Held {
     pub(super) fn with<T>(&self, use_them: impl FnOnce(&mut Files) -> T) -> T {
-        // A panic elsewhere leaves a list of files, which is always a right one.
+        // The list stays valid after a panic.
         use_them(&mut self.files.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -65,8 +65,7 @@ impl Held {
         }
     }
 
-    /// Gives all files, and leaves the list of logs that have some, unless the log was used since
-    /// this was asked last.
+    /// Removes all files and marks the log as dequeued, unless it was used since the last call.
     pub(super) fn give_unless_used(&self) -> Given {
         if self.used.swap(false, Ordering::Relaxed) {
             return Given::Used;

@@ -1,10 +1,9 @@
-//! The segments of one log, in order of their base offsets, and what is asked of many of them without
-//! looking at each: bytes, the first that reaches a timestamp, the next with aborted transactions.
+//! The segments of a log, sorted by base offset, with queries that avoid visiting each segment:
+//! total size, timestamp lookup, and the next segment with aborted transactions.
 //!
-//! Part of the view that the writer shows to readers. The answers rest on sums over the segments that
-//! are not written to any more; they are made when first asked for, grow with the log, and are made
-//! anew after a segment was taken out or replaced. Invariant: no answer differs from that of a walk
-//! over all segments.
+//! The list is part of the view that the writer publishes to readers. Queries use aggregates over
+//! the closed segments, which are computed lazily, extended as the log grows, and reset when a
+//! segment is removed or replaced. Every result equals that of a linear scan.
 
 use std::ops::Deref;
 
@@ -12,34 +11,31 @@ use super::SegmentInfo;
 use crate::time_index::TimeEntry;
 use milena_wire::model::{Offset, Timestamp};
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct SegmentList {
     segments: Vec<SegmentInfo>,
     closed: Closed,
 }
 
-/// What is known of leading segments together. Never of the last one, which changes.
+/// Aggregates over a prefix of the segments. They never include the active segment.
 #[derive(Debug, Default)]
 struct Closed {
-    /// The largest timestamp of each segment and those before it.
+    /// The running maximum of the segments' largest timestamps.
     maxima: Vec<Timestamp>,
-    /// Which of the first `aborted_upto` segments have an index of aborted transactions.
+    /// The positions of those among the first `aborted_upto` segments with a transaction index.
     with_aborted: Vec<usize>,
     aborted_upto: usize,
-    /// Bytes of the first `bytes_upto` segments.
+    /// The total size of the first `bytes_upto` segments.
     bytes: u64,
     bytes_upto: usize,
 }
 
-/// The answer to a question about timestamps.
+/// The result of a timestamp lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reaching {
-    /// This segment.
     Segment(SegmentInfo),
-    /// It depends on this segment, whose largest timestamp nobody has read yet.
+    /// The result depends on this segment, whose largest timestamp has not been loaded yet.
     Unknown(SegmentInfo),
-    /// No segment.
     None,
 }
 
@@ -61,23 +57,23 @@ impl Deref for SegmentList {
 }
 
 impl SegmentList {
-    /// Goes on behind the last one, which is not written to any more.
+    /// Appends a new active segment. The previous one must not change any more.
     pub(crate) fn push(&mut self, segment: SegmentInfo) {
         self.segments.push(segment);
     }
 
-    /// The segment that is written to.
+    /// Returns the active segment.
     pub(crate) fn last_mut(&mut self) -> Option<&mut SegmentInfo> {
         self.segments.last_mut()
     }
 
-    /// Any other change; the caller keeps the order.
+    /// Applies an arbitrary change and resets the aggregates. The caller must preserve the order.
     pub(crate) fn change<T>(&mut self, change: impl FnOnce(&mut Vec<SegmentInfo>) -> T) -> T {
         self.closed = Closed::default();
         change(&mut self.segments)
     }
 
-    /// Where the segment with this base offset is.
+    /// Returns the position of the segment with this base offset.
     pub(crate) fn position_of(&self, base_offset: Offset) -> Option<usize> {
         let found = self
             .segments
@@ -85,22 +81,22 @@ impl SegmentList {
         found.ok()
     }
 
-    /// Takes the segment with this base offset out.
+    /// Removes the segment with this base offset.
     pub(crate) fn take_out(&mut self, base_offset: Offset) {
         if let Some(at) = self.position_of(base_offset) {
             self.change(|segments| segments.remove(at));
         }
     }
 
-    /// Notes what was read about a segment of which it was not known.
+    /// Records a segment's largest timestamp if it was unknown.
     pub(crate) fn note_maximum(&mut self, base_offset: Offset, maximum: TimeEntry) {
         if let Some(at) = self.position_of(base_offset) {
-            // Nothing was summed up over a segment of which it was not known.
+            // The aggregates stay valid: they stop at the first segment with an unknown maximum.
             self.segments[at].max_timestamp.get_or_insert(maximum);
         }
     }
 
-    /// Bytes of all segments.
+    /// Returns the total size of all segments.
     pub(crate) fn bytes(&mut self) -> u64 {
         let Some((last, older)) = self.segments.split_last() else {
             return 0;
@@ -111,7 +107,7 @@ impl SegmentList {
         self.closed.bytes + last.size
     }
 
-    /// The first segment, from the one at `from` on, with a timestamp that is not below `target`.
+    /// Finds the first segment at or after position `from` with a timestamp of at least `target`.
     pub(crate) fn first_reaching(&mut self, from: usize, target: Timestamp) -> Reaching {
         let maxima = &mut self.closed.maxima;
         let older = self.segments.len().saturating_sub(1);
@@ -126,7 +122,7 @@ impl SegmentList {
                 at += 1;
             }
         }
-        // Those in front of `from` may be what reached it, or what is not known.
+        // The match, or the unknown segment, may precede `from`, so scan on from there.
         let rest = self.segments.iter().skip(at.max(from));
         for segment in rest {
             match segment.max_timestamp {
@@ -138,9 +134,9 @@ impl SegmentList {
         Reaching::None
     }
 
-    /// The first segment with the largest timestamp of all.
+    /// Finds the first segment that contains the log's largest timestamp.
     pub(crate) fn with_largest(&mut self) -> Reaching {
-        // Past all older ones: nothing is above this, so that all of them are summed up.
+        // Searching for the maximum value extends the aggregates over all closed segments.
         let unknown = self.first_reaching(0, Timestamp(i64::MAX));
         if let Reaching::Unknown(_) | Reaching::Segment(_) = unknown {
             return unknown;
@@ -154,7 +150,7 @@ impl SegmentList {
         }
     }
 
-    /// The first segment, from the one at `from` on, with an index of aborted transactions.
+    /// Finds the first segment at or after position `from` that has a transaction index.
     pub(crate) fn next_with_aborted(&mut self, from: usize) -> Option<(usize, SegmentInfo)> {
         let older = self.segments.len().checked_sub(1)?;
         let closed = &mut self.closed;

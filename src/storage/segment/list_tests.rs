@@ -15,7 +15,7 @@ fn segment(at: usize, timestamp: Option<i64>, size: u64, has_aborted: bool) -> S
     }
 }
 
-/// What a walk over all segments answers.
+/// The reference implementation: a linear scan.
 fn walk(list: &SegmentList, from: usize, target: i64) -> Option<Offset> {
     let mut rest = list.iter().skip(from);
     let found = rest.find(|segment| {
@@ -25,7 +25,7 @@ fn walk(list: &SegmentList, from: usize, target: i64) -> Option<Offset> {
     found.map(|segment| segment.base_offset)
 }
 
-/// Reads what is not known until there is an answer.
+/// Repeats a lookup, supplying unknown timestamps, until it has a result.
 fn ask(
     list: &mut SegmentList,
     truth: &[i64],
@@ -48,7 +48,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn answers_are_those_of_a_walk_however_the_list_was_changed(
+    fn queries_match_a_linear_scan_after_any_change(
         all in prop::collection::vec((-1i64..20, any::<bool>(), 0u64..100, any::<bool>()), 1..30),
         questions in prop::collection::vec((0usize..30, -1i64..22, 0u8..6), 1..30),
     ) {

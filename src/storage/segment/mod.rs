@@ -1,6 +1,6 @@
-//! One file of batches and its indexes: what is known of it, how it is searched and scanned.
+//! Log segments: their metadata, file names and handles, and how they are searched and scanned.
 //!
-//! Everything here works on a segment from outside; `storage::log` says when.
+//! This module provides the mechanisms. `storage::log` and recovery decide when to use them.
 
 pub(crate) mod handles;
 mod held;
@@ -15,28 +15,27 @@ use milena_wire::model::{Offset, Timestamp};
 
 use super::time_index::TimeEntry;
 
-/// What is known of a segment without reading it. Copied out of the view by readers.
+/// The in-memory metadata of a segment. Readers copy it from the log's view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentInfo {
-    /// The offset in its name: no batch of it is below.
+    /// The offset in the file name, a lower bound for the segment's batches.
     pub(crate) base_offset: Offset,
-    /// Bytes of whole batches in the log file.
+    /// The size of the complete batches in the log file.
     pub(crate) size: u64,
     /// Entries written to the offset index file.
     pub(crate) offset_entries: u32,
     /// Entries written to the time index file.
     pub(crate) time_entries: u32,
-    /// The largest timestamp, and the last offset of the first batch that has it. Unknown until
-    /// asked for when the segment was found on disk; with timestamp -1 for a segment without any.
+    /// The largest timestamp, with the last offset of the first batch that has it. `None` until it
+    /// is loaded, for a segment found on disk. The timestamp is -1 if the segment has none.
     pub(crate) max_timestamp: Option<TimeEntry>,
-    /// When the log file was last written, for segments without timestamps, where known.
+    /// The log file's modification time, if known. Used for segments without timestamps.
     pub(crate) modified: Option<Timestamp>,
-    /// Whether there is an index of aborted transactions.
+    /// Whether the segment has a transaction index.
     pub(crate) has_aborted: bool,
 }
 
 impl SegmentInfo {
-    /// A segment of which nothing is written yet.
     pub(crate) fn empty(base_offset: Offset, now: Timestamp) -> SegmentInfo {
         SegmentInfo {
             base_offset,
@@ -53,7 +52,7 @@ impl SegmentInfo {
     }
 }
 
-/// Whether an offset can be written relative to a base, in the 31 bits of an index entry.
+/// Returns whether `offset - base_offset` fits the 31 bits of an index entry.
 pub(crate) fn fits_relative(base_offset: Offset, offset: Offset) -> bool {
     (0..=i64::from(i32::MAX)).contains(&(offset - base_offset))
 }

@@ -1,24 +1,22 @@
-//! The names of the files of a partition, as Kafka's `LogFileUtils` makes them.
+//! Formats and parses segment file names, following Kafka's `LogFileUtils`.
 
 use milena_wire::model::Offset;
 
-/// What a file of a partition's directory holds.
+/// The type of a file in a partition directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum FileKind {
-    /// Batches, one behind the other.
+    /// Record batches.
     Log,
-    /// Offset to position.
     OffsetIndex,
-    /// Timestamp to offset.
     TimeIndex,
-    /// Aborted transactions.
     TransactionIndex,
-    /// The producers' state below the offset in the name.
+    /// A snapshot of the producer state below the offset in the name.
     Snapshot,
 }
 
 impl FileKind {
-    /// The files of a segment that go when it goes; a snapshot goes with the segment it starts.
+    /// The files deleted with a segment. A snapshot belongs to the segment that starts at its
+    /// offset.
     pub(crate) const ALL: [FileKind; 5] = [
         FileKind::Log,
         FileKind::OffsetIndex,
@@ -38,7 +36,7 @@ impl FileKind {
     }
 }
 
-/// Where a file is on its way in or out.
+/// A file's lifecycle stage, encoded as a name suffix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
     /// Part of the log.
@@ -47,29 +45,26 @@ pub(crate) enum Stage {
     Deleted,
     /// Being written by the cleaner; incomplete.
     Cleaned,
-    /// Complete, about to replace others.
+    /// Completely written by the cleaner and about to replace older segments.
     Swap,
 }
 
-/// A file name, understood.
+/// A parsed segment file name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FileName {
-    /// The offset in the name.
     pub(crate) offset: Offset,
-    /// What the file holds.
     pub(crate) kind: FileKind,
-    /// Its suffix behind the extension.
     pub(crate) stage: Stage,
 }
 
-/// Digits of the offset in a name: all of them, with zeroes in front.
+/// The number of digits of the zero-padded offset in a name.
 const OFFSET_DIGITS: usize = 20;
 
-/// The suffix of files that wait to be unlinked.
+/// The suffix of files that are waiting to be unlinked.
 pub(crate) const DELETED_SUFFIX: &str = ".deleted";
 
 impl FileName {
-    /// The name of a file that is part of the log.
+    /// Returns the name of a file that is part of the log.
     pub(crate) fn live(offset: Offset, kind: FileKind) -> FileName {
         FileName {
             offset,
@@ -78,7 +73,7 @@ impl FileName {
         }
     }
 
-    /// Understands a name; none for files that are not a segment's.
+    /// Parses a name. Returns `None` if it is not that of a segment file.
     pub(crate) fn parse(name: &str) -> Option<FileName> {
         let (name, stage) = [
             (DELETED_SUFFIX, Stage::Deleted),
@@ -121,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_kafkas_and_are_understood_again() {
+    fn names_match_kafka_format_and_round_trip() {
         for kind in FileKind::ALL {
             for stage in [Stage::Live, Stage::Deleted, Stage::Cleaned, Stage::Swap] {
                 let name = FileName {
@@ -137,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn other_files_are_left_alone() {
+    fn other_names_do_not_parse() {
         for name in [
             "partition.metadata",
             "leader-epoch-checkpoint",

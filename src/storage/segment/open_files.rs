@@ -1,11 +1,12 @@
-//! How many files all logs of a broker together have open, and whose are closed when it is too many.
+//! Enforces a broker-wide limit on open segment files, with second-chance eviction per log.
 //!
-//! Shared by the [`Handles`](super::handles::Handles) of all logs: who opens a file beyond the limit closes those of the log
-//! that was used longest ago. What is closed is opened again when it is needed, and a file that is
-//! being read or flushed stays open with whoever does that. A file may be closed with bytes in it
-//! that were not flushed: the flush opens it again, and the kernel tells a failed write-back to
-//! whoever asks first, also through a new descriptor (Linux 4.17). Invariant: nobody holds two of the
-//! locks here at a time.
+//! Shared by the [`Handles`](super::handles::Handles) of all logs. Opening a file beyond the limit
+//! closes the files of the least recently used log, which reopens them on demand. A file that is
+//! being read or flushed stays open until that operation ends.
+//!
+//! Closing a file with unflushed data is safe: the flush reopens it, and since Linux 4.17 an
+//! unreported write-back error is also returned through a new descriptor. No two locks of this
+//! module are ever held together.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,17 +14,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use super::held::{Given, Held};
 
-/// See the module.
+/// The limit on open files shared by all logs of a broker.
 #[derive(Debug)]
 pub struct OpenFiles {
     max: usize,
     count: AtomicUsize,
-    /// Logs with open files, in the order in which they were last found in use.
+    /// The eviction queue: logs with open files, least recently seen in use first.
     logs: Mutex<VecDeque<Weak<Held>>>,
 }
 
 impl OpenFiles {
-    /// At most `max` files, of all logs together.
+    /// Creates a limit of `max` open files across all logs.
     pub fn new(max: usize) -> OpenFiles {
         OpenFiles {
             max,
@@ -32,12 +33,12 @@ impl OpenFiles {
         }
     }
 
-    /// How many there are.
+    /// Returns the number of open files.
     pub fn count(&self) -> usize {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Closes the files of every log that was not used since the last time this was asked.
+    /// Closes the files of every log that has not been used since the previous call.
     pub fn close_unused(&self) {
         let turns = self.logs().len();
         for _ in 0..turns {
@@ -55,14 +56,14 @@ impl OpenFiles {
         self.count.fetch_sub(count, Ordering::Relaxed);
     }
 
-    /// A log that had no open file has one.
+    /// Adds a log to the eviction queue when it opens its first file.
     pub(super) fn enter(&self, log: &Arc<Held>) {
         self.logs().push_back(Arc::downgrade(log));
     }
 
-    /// Closes files until no more than the limit are open.
+    /// Closes files until the count is within the limit.
     pub(super) fn make_room(&self) {
-        // In the first round those in use are passed over, in the second nobody is.
+        // The first pass skips recently used logs and clears their bit. The second can evict them.
         let turns = 2 * self.logs().len();
         for _ in 0..turns {
             if self.count() <= self.max || !self.next_in_turn() {
@@ -71,8 +72,8 @@ impl OpenFiles {
         }
     }
 
-    /// Lets the log whose turn it is stay, when it was used since its last turn, or closes its
-    /// files. Whether there was one.
+    /// Takes the next log from the queue and requeues it if it was used, or else closes its files.
+    /// Returns `false` if the queue is empty.
     fn next_in_turn(&self) -> bool {
         let Some(next) = self.logs().pop_front() else {
             return false;
@@ -80,8 +81,7 @@ impl OpenFiles {
         if let Some(log) = next.upgrade() {
             match log.give_unless_used() {
                 Given::Used => self.logs().push_back(next),
-                // They are closed here, with no lock held.
-                // They are closed here, with no lock held.
+                // Dropping `files` closes them, with no lock held.
                 Given::Files(files) => self.note_closed(files.len()),
             }
         }
@@ -89,7 +89,7 @@ impl OpenFiles {
     }
 
     fn logs(&self) -> MutexGuard<'_, VecDeque<Weak<Held>>> {
-        // Every step leaves a list of logs, which is always a right one.
+        // The queue stays valid after a panic.
         self.logs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

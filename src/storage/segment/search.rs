@@ -1,7 +1,7 @@
-//! Finding batches in one segment: by offset, by position.
+//! Finds batches in one segment by offset or by position.
 //!
-//! The index gives a batch that is not too far; headers from there on give the exact one. An index
-//! that points at no batch is not believed: the search starts over at the beginning of the file.
+//! The offset index gives a nearby batch, and a header scan from there finds the exact one. If an
+//! index entry does not point at the batch it names, the search falls back to scanning without it.
 
 use std::sync::Arc;
 
@@ -14,42 +14,38 @@ use super::SegmentInfo;
 use super::scan::{HeaderScan, Located};
 use super::suspect_indexes::SuspectIndexes;
 
-/// A place between two batches.
+/// A position between two batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Boundary {
-    /// In the segment's file.
     pub(crate) position: u64,
-    /// What to read next from there.
+    /// The offset of the data that follows.
     pub(crate) next_offset: Offset,
 }
 
-/// A segment as a reader saw it at one moment.
+/// A reader's snapshot of one segment.
 #[derive(Debug)]
 pub(crate) struct SegmentSearch {
-    /// What was known of it.
     pub(crate) info: SegmentInfo,
-    /// Its batches.
     pub(crate) log: Arc<dyn DiskFile>,
-    /// Its offset index, if that has entries.
+    /// The offset index, if it has entries.
     pub(crate) index: Option<Arc<dyn DiskFile>>,
-    /// Index entries that are not written yet; only the active segment has some.
+    /// Index entries that have not been written yet. Only the active segment has any.
     pub(crate) pending: Vec<OffsetEntry>,
-    /// Where an index that does not say the truth is noted, for who can make it anew.
+    /// Collects segments with an inconsistent index, so that the writer can rebuild it.
     pub(crate) suspects: Option<Arc<SuspectIndexes>>,
-    /// Where the batches begin that may be looked at: behind a damaged range, else at zero.
+    /// The lowest position to search: the end of a damaged range, or zero.
     pub(crate) begins_at: u64,
 }
 
 impl SegmentSearch {
-    /// The first batch that ends at `offset` or later.
+    /// Returns the first batch whose last offset is at least `offset`.
     pub(crate) fn batch_reaching(&self, offset: Offset) -> Result<Option<Located>, StorageError> {
         self.first_from(self.floor_by_offset(offset), |located| {
             located.header.last_offset() >= offset
         })
     }
 
-    /// The last place between two batches at `limit` bytes or before, looking from the beginning of
-    /// the batch `from` on.
+    /// Returns the last batch boundary at or before position `limit`, searching from batch `from`.
     pub(crate) fn boundary_before(
         &self,
         from: Located,
@@ -67,7 +63,7 @@ impl SegmentSearch {
         last_boundary(self.scan(from.position), from, limit)
     }
 
-    /// The batch at `position`, if it is the one with `offset`. The position may be a guess.
+    /// Returns the batch at `position` if it contains `offset`. The position may be a guess.
     pub(crate) fn batch_at(
         &self,
         position: u64,
@@ -85,7 +81,7 @@ impl SegmentSearch {
         }
     }
 
-    /// Headers from the batch an index entry points at; none when the entry does not say the truth.
+    /// Starts a scan at an index entry. Returns `None` if the entry does not match the batch there.
     fn scan_at(&self, entry: &OffsetEntry) -> Result<Option<HeaderScan>, StorageError> {
         let mut scan = self.scan(entry.position.into());
         match scan.next() {
@@ -98,7 +94,7 @@ impl SegmentSearch {
         }
     }
 
-    /// Headers from a position on.
+    /// Starts a header scan at `position`.
     pub(crate) fn scan(&self, position: u64) -> HeaderScan {
         HeaderScan::new(Arc::clone(&self.log), position, self.info.size)
     }
@@ -119,7 +115,7 @@ impl SegmentSearch {
 
     fn distrust(&self, entry: &OffsetEntry) {
         self.suspect(&format!(
-            "its offset index points at byte {} for offset {}, where no such batch is",
+            "the offset index points at byte {} for offset {}, but no such batch starts there",
             entry.position, entry.offset,
         ));
     }
@@ -168,7 +164,7 @@ impl SegmentSearch {
         (self.begins_at..self.info.size).contains(&u64::from(entry.position))
     }
 
-    /// An index that cannot be read costs time, not the answer.
+    /// Searches the index file. An unreadable index makes the search slower but does not fail it.
     fn in_file(
         &self,
         search: impl FnOnce(&dyn DiskFile) -> Result<Option<OffsetEntry>, StorageError>,
@@ -184,7 +180,7 @@ impl SegmentSearch {
     }
 }
 
-/// The last place between two batches at `limit` bytes or before.
+/// Returns the last batch boundary at or before position `limit`.
 fn last_boundary(
     mut scan: HeaderScan,
     from: Located,
@@ -209,8 +205,8 @@ fn last_boundary(
     Ok(boundary)
 }
 
-/// The next header. Where it cannot be one and there is something in front of it, that much can be
-/// read; whoever goes on there is told.
+/// Returns the next header. If `stops` is set, a corrupt header ends the scan instead of failing
+/// it: the batches before it can be served, and the next read gets the error.
 fn next_or_stop(scan: &mut HeaderScan, stops: bool) -> Result<Option<Located>, StorageError> {
     match scan.next() {
         Err(StorageError::Corrupt { .. }) if stops => Ok(None),

@@ -1,4 +1,4 @@
-//! Scripts that failed once, each with what was wrong then.
+//! Regression tests: shrunk scripts that once failed.
 
 use super::run;
 use super::script::Flaw::Sound;
@@ -46,7 +46,7 @@ fn end(producer: i64, commit: bool) -> Step {
 }
 
 #[test]
-fn a_close_flushes_what_a_flush_under_way_has_not() {
+fn close_repeats_the_work_of_a_flush_in_flight() {
     for disk in 0..40 {
         let steps = [append(0, 2, 3), Roll { log: 0 }, BeginFlush { log: 0 }];
         holds(disk, RULES, &steps);
@@ -54,7 +54,7 @@ fn a_close_flushes_what_a_flush_under_way_has_not() {
 }
 
 #[test]
-fn a_log_start_that_falls_back_brings_its_leader_epoch_back() {
+fn reverted_log_start_offset_restores_its_leader_epoch() {
     let moved = [
         HighWatermark { log: 0, share: 100 },
         DeleteRecords { log: 0, share: 50 },
@@ -68,7 +68,7 @@ fn a_log_start_that_falls_back_brings_its_leader_epoch_back() {
 }
 
 #[test]
-fn an_aborted_transaction_is_told_when_its_index_had_no_space() {
+fn aborted_transaction_is_indexed_after_a_full_disk() {
     for bytes in 0..200 {
         let full = LimitSpace { bytes };
         let steps = [
@@ -84,7 +84,7 @@ fn an_aborted_transaction_is_told_when_its_index_had_no_space() {
 }
 
 #[test]
-fn a_log_that_is_cut_back_forgets_the_transactions_it_aborted_behind() {
+fn truncation_removes_later_aborted_transactions() {
     let steps = [
         append(0, 4, 4),
         end(4, false),
@@ -95,7 +95,7 @@ fn a_log_that_is_cut_back_forgets_the_transactions_it_aborted_behind() {
 }
 
 #[test]
-fn a_flush_behind_one_that_failed_promises_nothing() {
+fn flush_after_a_failed_flush_does_not_advance_the_recovery_point() {
     for disk in 0..40 {
         let fault = Fail(Fault {
             call: Call::Sync,
@@ -113,7 +113,7 @@ fn a_flush_behind_one_that_failed_promises_nothing() {
 }
 
 #[test]
-fn a_log_whose_files_cannot_be_opened_is_not_closed_cleanly() {
+fn close_is_unclean_if_files_cannot_be_opened() {
     for disk in 0..60 {
         let fault = Fail(Fault {
             call: Call::Read,
@@ -137,7 +137,7 @@ fn a_log_whose_files_cannot_be_opened_is_not_closed_cleanly() {
 }
 
 #[test]
-fn a_roll_for_which_there_is_no_space_leaves_no_index_behind_that_nobody_flushes() {
+fn roll_on_a_full_disk_leaves_no_unflushed_index() {
     for disk in 0..60 {
         let steps = [
             append(0, 1, 2),
@@ -152,7 +152,7 @@ fn a_roll_for_which_there_is_no_space_leaves_no_index_behind_that_nobody_flushes
 }
 
 #[test]
-fn a_log_that_was_cut_below_its_recovery_point_is_looked_at_again() {
+fn log_truncated_below_its_recovery_point_is_rescanned() {
     for disk in 0..60 {
         let steps = [
             append(0, 5, 4),

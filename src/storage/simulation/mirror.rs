@@ -1,8 +1,7 @@
-//! What a log should hold: kept beside it, by the simplest means.
+//! A simple reference model of a log's content.
 //!
-//! Invariant: `batches` are in order of their offsets and what a reader must get, byte for byte,
-//! from `start` to `end`; `maybe` are those that may follow, because nobody knows whether their
-//! append happened.
+//! `batches` is sorted by offset and is exactly what readers must get from `start` to `end`.
+//! `maybe` holds the batches whose append was interrupted, and which may or may not follow.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use milena_wire::model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use milena_wire::record::{BatchHeader, ValidBatch};
 
-/// What went wrong, in words.
+/// The description of a failed check.
 pub(super) type Fault = String;
 
 /// A batch as it is stored.
@@ -19,14 +18,14 @@ pub(super) type Fault = String;
 pub(super) struct Kept {
     pub(super) header: BatchHeader,
     pub(super) bytes: Bytes,
-    /// Of its records.
+    /// The timestamps of its records.
     pub(super) timestamps: Vec<i64>,
     /// For a marker, whether it commits.
     pub(super) commits: Option<bool>,
 }
 
 impl Kept {
-    /// What a log makes of a batch.
+    /// Returns the batch as a log would store it at this offset and leader epoch.
     pub(super) fn stored(made: &Made, base_offset: i64, epoch: i32) -> Kept {
         let header = BatchHeader {
             base_offset: Offset(base_offset),
@@ -59,7 +58,7 @@ impl Kept {
     }
 }
 
-/// A batch as a producer makes it.
+/// A batch as a producer sends it.
 #[derive(Debug, Clone)]
 pub(super) struct Made {
     pub(super) batch: ValidBatch,
@@ -67,57 +66,57 @@ pub(super) struct Made {
     pub(super) commits: Option<bool>,
 }
 
-/// What the batches say of a producer.
+/// A producer's state, derived from the batches.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Known {
     pub(super) epoch: i16,
     pub(super) last_sequence: i32,
     /// Batches of this epoch as (first sequence, first offset), oldest first.
     pub(super) recent: Vec<(i32, i64)>,
-    /// Where its open transaction begins.
+    /// The first offset of its open transaction.
     pub(super) open: Option<i64>,
-    /// The offsets of its records in it.
+    /// The offset ranges of the batches in its open transaction.
     pub(super) in_transaction: Vec<(i64, i64)>,
-    /// Behind its last batch of records, and behind its last marker.
+    /// The offset after its last data batch. `end` also counts markers.
     pub(super) records_end: i64,
     pub(super) end: i64,
 }
 
-/// A transaction that was aborted.
+/// An aborted transaction.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Aborted {
     pub(super) producer: i64,
     pub(super) first: i64,
-    /// The offsets of its records.
+    /// The offset ranges of its batches.
     pub(super) records: Vec<(i64, i64)>,
-    /// Its marker.
+    /// The offset of its marker.
     pub(super) last: i64,
 }
 
-/// See the module.
+/// The expected state of one log.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Mirror {
     pub(super) batches: Vec<Kept>,
     pub(super) maybe: Vec<Kept>,
     pub(super) start: i64,
     pub(super) end: i64,
-    /// Below this all was promised to survive a loss of power.
+    /// The offset below which data must survive a power loss.
     pub(super) flushed: i64,
     pub(super) high_watermark: i64,
-    /// The start that the checkpoint on the device says.
+    /// The log start offset in the durable checkpoint.
     pub(super) floor: i64,
-    /// How far the start may have come with what was under way.
+    /// The highest log start offset that an interrupted operation may have produced.
     pub(super) start_max: i64,
-    /// How far the log may have been cut back with what was under way.
+    /// The target offset of an interrupted truncation.
     pub(super) cut: Option<i64>,
-    /// Rises when offsets are given back.
+    /// The number of truncations.
     pub(super) cuts: u64,
-    /// The checksum of everything that was ever at an offset of an epoch.
+    /// The CRC of every batch ever written, by leader epoch and offset.
     written: BTreeMap<(i32, i64), u32>,
 }
 
 impl Mirror {
-    /// Takes a batch that is in the log now.
+    /// Adds a batch that was appended successfully.
     pub(super) fn push(&mut self, kept: Kept) -> Result<(), Fault> {
         self.note_written(&kept)?;
         self.end = kept.next();
@@ -125,7 +124,7 @@ impl Mirror {
         Ok(())
     }
 
-    /// An offset of an epoch has one batch, for ever.
+    /// Checks that an (epoch, offset) pair is never used for two different batches.
     pub(super) fn note_written(&mut self, kept: &Kept) -> Result<(), Fault> {
         let place = (kept.epoch(), kept.base());
         let known = self.written.entry(place).or_insert(kept.header.crc);
@@ -137,7 +136,7 @@ impl Mirror {
         }
     }
 
-    /// Forgets what is at or behind an offset, with the whole batch that has it.
+    /// Removes the records at or above `offset`, including the whole batch that contains it.
     pub(super) fn cut(&mut self, offset: i64) {
         if offset >= self.end {
             return;
@@ -151,24 +150,24 @@ impl Mirror {
         self.cuts += 1;
     }
 
-    /// Where the log ends when it is cut at an offset.
+    /// Returns the log end offset after a truncation to `offset`.
     pub(super) fn boundary(&self, offset: i64) -> i64 {
         let holds = |kept: &&Kept| (kept.base()..kept.next()).contains(&offset);
         let found = self.batches.iter().find(holds);
         found.map_or(offset.min(self.end), Kept::base)
     }
 
-    /// Those that readers may get.
+    /// Returns the batches that are not entirely below the log start offset.
     pub(super) fn visible(&self) -> impl Iterator<Item = &Kept> {
         self.batches.iter().filter(|kept| kept.next() > self.start)
     }
 
-    /// Where a share of the log ends.
+    /// Returns the offset `share` percent of the way from the log start to `of`.
     pub(super) fn at_share(&self, share: i64, of: i64) -> i64 {
         self.start + (of - self.start).max(0) * share / 100
     }
 
-    /// What the batches say of producers, and the transactions that were aborted.
+    /// Derives the producer states and the aborted transactions from the batches.
     pub(super) fn producers(&self) -> (BTreeMap<i64, Known>, Vec<Aborted>) {
         let (mut producers, mut aborted) = (BTreeMap::<i64, Known>::new(), Vec::new());
         for kept in &self.batches {
@@ -217,14 +216,14 @@ impl Mirror {
         self.producers().0.remove(&id)
     }
 
-    /// Where the leader epoch of an epoch ended.
+    /// Returns the end offset of a leader epoch.
     pub(super) fn end_of_epoch(&self, epoch: i32) -> i64 {
         let later = self.batches.iter().find(|kept| kept.epoch() > epoch);
         later.map_or(self.end, Kept::base)
     }
 }
 
-/// The epoch a producer writes with.
+/// Returns a producer's current epoch, or 0 for a new producer.
 pub(super) fn producer_epoch(known: Option<&Known>) -> ProducerEpoch {
     ProducerEpoch(known.map_or(0, |known| known.epoch))
 }

@@ -1,15 +1,19 @@
-//! Storage in a storm: random work on a few logs on a disk that fails as a seed has it, and
-//! a mirror beside each log that says what must be there.
+//! A seeded simulation that runs random operations on a few logs, on a disk with injected faults,
+//! and compares each log with a reference model.
 //!
-//! Checked behind every step and every start: what was flushed, or written before a kill -9, is
-//! there byte for byte; nothing is there that nobody appended; an offset of an epoch has one batch
-//! for ever; producers, epochs, log start and the answers of the indexes are those a log made anew
-//! from the batches has; readers get whole batches; without space nothing changes, after a failure
-//! nothing is taken; a start that is cut off by a crash changes nothing. The log start never falls
-//! below what a checkpoint said.
+//! After every step and restart it checks that:
 //!
-//! `tests.rs` runs a few seeds, or those of `MILENA_SEEDS` and `MILENA_SEED_FROM`. A seed that fails
-//! is made shorter and printed as a test to be kept.
+//! - data that was flushed, or written before a `kill -9`, is intact, and no other data appears
+//! - an (epoch, offset) pair is never used for two different batches
+//! - producer state, epochs, the log start offset and index lookups equal those of a log recovered
+//!   from the batches alone
+//! - readers get whole batches
+//! - a full disk changes nothing, and a poisoned log rejects appends
+//! - a crash during startup changes nothing
+//! - the log start offset never falls below its checkpoint
+//!
+//! `tests.rs` runs a few seeds, or those selected by `MILENA_SEEDS` and `MILENA_SEED_FROM`. A
+//! failing script is shrunk and printed as a regression test.
 
 mod checks;
 #[cfg(test)]
@@ -30,7 +34,7 @@ use mirror::Fault;
 use script::Script;
 use world::{Broken, World};
 
-/// Runs a script; what went wrong, and at which step.
+/// Runs a script. On failure, returns the index of the step and the failed check.
 fn run(script: &Script, broken: Broken) -> Result<(), (usize, Fault)> {
     let mut at = 0;
     let ran = catch_unwind(AssertUnwindSafe(|| {

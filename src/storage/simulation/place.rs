@@ -1,8 +1,8 @@
-//! One log under test, and the mirror beside it: what producers, leaders and upkeep do to it.
+//! One log under test and its model.
 //!
-//! Every method does one thing to the log and judges the answer by the mirror. Invariant: after a
-//! step the mirror says what the log must hold, or, when the process ended in the middle, what it
-//! may hold.
+//! Each method applies one operation to the log and checks the result against the model. Afterwards
+//! the model holds the log's required content or, after a crash during the operation, its possible
+//! content.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,11 +17,11 @@ use milena_wire::model::{
 };
 use milena_wire::record::{BatchBuilder, Codec, EndTransactionMarker, ValidBatch, next_sequence};
 
-/// Producers from this one on write transactions.
+/// The lowest producer id that is transactional.
 pub(super) const TRANSACTIONAL: i64 = 4;
 const CODECS: [Codec; 4] = [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 
-/// A flush under way.
+/// A flush in flight.
 #[derive(Debug)]
 pub(super) struct Flushing {
     pub(super) job: FlushJob,
@@ -29,26 +29,26 @@ pub(super) struct Flushing {
     cuts: u64,
 }
 
-/// See the module.
+/// A partition's log, its model and its pending operations.
 #[derive(Debug)]
 pub(super) struct Place {
     pub(super) name: TopicPartition,
     pub(super) path: PathBuf,
-    /// None when it could not be opened: it is offline.
+    /// `None` while the log is offline.
     pub(super) log: Option<Log>,
     pub(super) mirror: Mirror,
     pub(super) epoch: i32,
     pub(super) flushing: Option<Flushing>,
     pub(super) deleted: Vec<DeletedFiles>,
-    /// Plans of readers, and what they must get.
+    /// Read plans that were not executed yet, with their expected bytes.
     pub(super) held: Vec<(ReadPlan, Vec<u8>)>,
-    /// The worst end of a life since it was open last.
+    /// The most severe crash since the log was last open.
     pub(super) ended: End,
-    /// Makes every record another one.
+    /// A counter that makes every record unique.
     records: u64,
 }
 
-/// What a batch is made of.
+/// The parameters of a generated batch.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Wanted {
     pub(super) producer: i64,
@@ -58,7 +58,7 @@ pub(super) struct Wanted {
     pub(super) flaw: Flaw,
 }
 
-/// What must become of a batch.
+/// The expected outcome of an append.
 #[derive(Debug, Clone, PartialEq)]
 enum Verdict {
     Append,
@@ -105,7 +105,7 @@ impl Place {
             let timestamp = now + skew;
             timestamps.push(timestamp);
             let mut value = format!("{}-{}-", self.name.partition, self.records).into_bytes();
-            // Something that compresses and something that does not.
+            // Mix compressible and incompressible bytes.
             value.extend((0..wanted.bytes).map(|at| match at % 2 {
                 0 => b'x',
                 _ => (self.records as usize * 131 + at * at) as u8,
@@ -119,12 +119,12 @@ impl Place {
         }
     }
 
-    /// The next batch of a producer, and what must become of it.
+    /// Generates a producer's next batch and its expected outcome.
     fn next_batch(&mut self, wanted: &Wanted, now: i64) -> (Made, Verdict) {
         let known = self.mirror.producer(wanted.producer);
         let log_knows = self.log_knows(wanted.producer);
         let last = known.as_ref().map_or(-1, |known| known.last_sequence);
-        // Of a producer whose records are deleted a marker may be all that is left.
+        // If a producer's records were deleted, the log may know it only from a marker.
         let entry = self
             .log
             .as_ref()
@@ -149,7 +149,7 @@ impl Place {
                 let made = self.make(wanted, known.as_ref(), next, now);
                 return (made, Verdict::Refused);
             }
-            // A new epoch ends what the old one began.
+            // Bump the epoch only outside a transaction.
             Flaw::NewEpoch if is_known && known.as_ref().is_some_and(|k| k.open.is_none()) => {
                 let made = self.make(wanted, known.as_ref(), 0, now);
                 return (made, Verdict::Append);
@@ -168,7 +168,7 @@ impl Place {
 
     fn sent_before(&self, known: Option<&Known>, back: usize) -> Option<(Made, Verdict)> {
         let recent = &known?.recent;
-        // Five are remembered.
+        // The log retains five batches per producer.
         let at = recent.len().checked_sub(1 + back.min(4))?;
         let (_, base) = recent[at];
         let kept = self
@@ -226,7 +226,7 @@ impl Place {
         if was_poisoned {
             return match result {
                 Err(_) => Ok(()),
-                Ok(_) => Err("a poisoned log took a batch".to_owned()),
+                Ok(_) => Err("a poisoned log accepted a batch".to_owned()),
             };
         }
         self.judge(kept, result, verdict)
@@ -258,12 +258,12 @@ impl Place {
                 if poisoned {
                     self.mirror.maybe.push(kept);
                 } else if !error.is_passing() {
-                    return Err(format!("the log goes on after: {error}"));
+                    return Err(format!("the log is not poisoned after: {error}"));
                 }
                 Ok(())
             }
             (result, verdict) => Err(format!(
-                "{verdict:?} was due, {result:?} came, for {:?}",
+                "expected {verdict:?}, got {result:?}, for {:?}",
                 kept.header
             )),
         }
@@ -318,7 +318,7 @@ impl Place {
             self.judge(kept.clone(), result, &Verdict::Append)?;
         }
         if failed && self.log.as_ref().is_some_and(Log::is_poisoned) {
-            // One write of all: any of them may be there.
+            // The batches shared one write, so any of them may be on disk.
             self.mirror.maybe.extend(stored.into_iter().skip(answered));
         }
         Ok(())
@@ -380,7 +380,7 @@ impl Place {
         }
         let (end, poisoned) = (log.log_end_offset().0, log.is_poisoned());
         match &result {
-            // On a full disk a follower takes some, and asks for the others again.
+            // On a full disk a follower appends a prefix and fetches the rest again.
             Ok(()) if at_once && start < end && end < base => {}
             Ok(()) if end != base => return Err(format!("it ends at {end}, not at {base}")),
             Ok(_) | Err(AppendError::LargerThanSegment { .. }) => {}
@@ -388,10 +388,10 @@ impl Place {
             Err(error) => return Err(format!("a leader's batches were refused: {error}")),
         }
         for kept in sent {
-            match kept.next() <= end {
-                true => self.mirror.push(kept)?,
-                false if poisoned => self.mirror.maybe.push(kept),
-                false => {}
+            if kept.next() <= end {
+                self.mirror.push(kept)?;
+            } else if poisoned {
+                self.mirror.maybe.push(kept);
             }
         }
         Ok(())
@@ -399,7 +399,7 @@ impl Place {
 
     pub(super) fn roll(&mut self, now: i64) {
         if let Some(log) = &mut self.log {
-            // What it may not do shows in the checks behind every step.
+            // The checks after each step catch any wrong effect.
             let _ = log.roll(Timestamp(now));
         }
     }
@@ -424,7 +424,7 @@ impl Place {
         match flushing.job.run() {
             Ok(done) => {
                 if done.upto.0 != flushing.upto {
-                    return Err(format!("{done:?}, where {} was due", flushing.upto));
+                    return Err(format!("{done:?}, expected {}", flushing.upto));
                 }
                 log.flushed(&done);
                 if flushing.cuts == self.mirror.cuts && !disk.has_ended() {
@@ -455,7 +455,9 @@ impl Place {
                 let (start, end) = (log.log_start_offset().0, log.log_end_offset().0);
                 if end != self.mirror.end {
                     let due = self.mirror.end;
-                    return Err(format!("cut to {offset} it ends at {end}, not at {due}"));
+                    return Err(format!(
+                        "truncated to {offset}, it ends at {end}, not at {due}"
+                    ));
                 }
                 self.mirror.start = start;
                 self.epoch += 1;
@@ -488,7 +490,7 @@ impl Place {
         }
     }
 
-    /// A log whose cutting failed takes nothing more until the next start.
+    /// Takes the log offline until the next startup, after a failed truncation.
     fn set_offline(&mut self) {
         self.log = None;
         self.flushing = None;
@@ -538,7 +540,7 @@ impl Place {
 
     pub(super) fn unlink(&mut self, disk: &SeededDisk) {
         for files in self.deleted.drain(..) {
-            // They go at the next start.
+            // The next startup deletes any that remain.
             let _ = files.unlink(disk);
         }
     }
@@ -550,7 +552,7 @@ impl Place {
         }
     }
 
-    /// Closes the log for a clean stop; what it is remembered by.
+    /// Closes the log for a clean shutdown and returns its summary.
     pub(super) fn close(
         &mut self,
         together: bool,
@@ -564,7 +566,7 @@ impl Place {
             log.close_unflushed()?;
         } else {
             log.close()?;
-            // Where a log begins that has nothing is in the checkpoint alone.
+            // An empty log's start offset is durable only through the checkpoint.
             if !disk.has_ended() && self.mirror.visible().next().is_some() {
                 self.mirror.flushed = self.mirror.flushed.max(self.mirror.end);
             }
@@ -575,13 +577,13 @@ impl Place {
 
 fn valid(bytes: bytes::Bytes) -> ValidBatch {
     let valid = ValidBatch::from_builder(bytes, &mut Default::default());
-    let mut valid = valid.expect("it was just made");
-    // One that is sent again has the offset of its first life.
+    let mut valid = valid.expect("a freshly built batch is valid");
+    // A retried batch was copied from the log and still has its assigned offset.
     valid.header.base_offset = Offset::ZERO;
     valid
 }
 
-/// The name of a log under test.
+/// Returns the partition name of the log at index `at`.
 pub(super) fn name(at: usize) -> TopicPartition {
     TopicPartition::new(Arc::from("t"), i32::try_from(at).unwrap_or(0))
 }

@@ -1,8 +1,8 @@
-//! A script that fails, with as few steps as still do.
+//! Shrinks a failing script to a small one that still fails.
 
 use super::script::{Script, Step};
 
-/// Leaves steps out, many at a time, then few, as long as `fails` says that it fails still. Bounded.
+/// Removes ever smaller runs of steps while `fails` holds, for at most 1,000 attempts.
 pub(super) fn shorten(script: &Script, fails: &dyn Fn(&Script) -> bool) -> Script {
     let mut shortest = script.clone();
     let mut tries = 1_000;
@@ -27,12 +27,12 @@ pub(super) fn shorten(script: &Script, fails: &dyn Fn(&Script) -> bool) -> Scrip
     shortest
 }
 
-/// The script as a test to be kept.
+/// Formats the script as a regression test.
 pub(super) fn as_test(script: &Script) -> String {
     let Script { disk, rules, steps } = script;
     let line = |step: &Step| format!("        {step:?},\n");
     let steps: String = steps.iter().map(line).collect();
     format!(
-        "#[test]\nfn say_what_was_wrong() {{\n    let rules = {rules:?};\n    holds({disk}, rules, &[\n{steps}    ]);\n}}\n"
+        "#[test]\nfn name_this_regression() {{\n    let settings = {rules:?};\n    assert_passes({disk}, settings, &[\n{steps}    ]);\n}}\n"
     )
 }

@@ -2,17 +2,16 @@ use super::script::script;
 use super::shorten::{as_test, shorten};
 use super::*;
 
-/// Seeds that every `cargo test` runs.
+/// The number of seeds that `cargo test` runs by default.
 const SEEDS: u64 = 64;
-/// Failing seeds that are told before it ends.
+/// The number of failing seeds to collect before stopping.
 const FAILURES_MAX: usize = 5;
 
 pub(super) fn number(variable: &str, otherwise: u64) -> u64 {
-    let told = std::env::var(variable).ok();
-    told.map_or(otherwise, |text| text.parse().expect("a number"))
+    std::env::var(variable).map_or(otherwise, |text| text.parse().expect("a number"))
 }
 
-/// What a failing script becomes.
+/// Shrinks a failing script and formats the failure.
 fn report(seed: u64, found: &Script) -> String {
     let short = shorten(found, &|script| run(script, Broken::Nothing).is_err());
     let (at, fault) = run(&short, Broken::Nothing).expect_err("it still fails");
@@ -20,7 +19,7 @@ fn report(seed: u64, found: &Script) -> String {
 }
 
 #[test]
-fn whatever_happens_the_log_keeps_its_promises() {
+fn log_invariants_hold_under_random_faults() {
     let from = number("MILENA_SEED_FROM", 0);
     let mut failures = Vec::new();
     for seed in from..from + number("MILENA_SEEDS", SEEDS) {
@@ -35,27 +34,27 @@ fn whatever_happens_the_log_keeps_its_promises() {
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));
 }
 
-/// Whether what is broken on purpose is noticed by one seed of these.
+/// Returns whether any of the first `seeds` seeds detects an injected bug.
 fn is_noticed(broken: Broken, seeds: u64) -> bool {
     (0..seeds).any(|seed| run(&script(seed), broken).is_err())
 }
 
 #[test]
-fn a_disk_that_does_not_flush_files_is_noticed() {
+fn skipped_file_flushes_are_detected() {
     assert!(is_noticed(Broken::FileFlushes, 40));
 }
 
 #[test]
-fn a_disk_that_does_not_flush_names_is_noticed() {
+fn skipped_directory_flushes_are_detected() {
     assert!(is_noticed(Broken::DirectoryFlushes, 40));
 }
 
 #[test]
-fn an_answer_before_its_flush_is_noticed() {
+fn acknowledgement_before_the_flush_is_detected() {
     assert!(is_noticed(Broken::EarlyAnswers, 200));
 }
 
 #[test]
-fn an_unclean_start_without_a_new_epoch_is_noticed() {
+fn unclean_start_without_a_new_epoch_is_detected() {
     assert!(is_noticed(Broken::NoNewEpoch, 200));
 }

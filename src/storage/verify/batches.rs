@@ -1,4 +1,4 @@
-//! The batches of one segment: frames, checksums, offsets, epochs, and every record in them.
+//! Verifies the batches of a segment: framing, CRCs, offsets, epochs and every record.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,38 +13,38 @@ use milena_wire::record::{Scratch, records};
 
 use super::{Finding, Tell};
 
-/// Batches were accepted with a bound on what they decompress to; this one only stops nonsense.
+/// A safety limit for corrupt data. The real decompression limit was enforced on append.
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 
-/// What an index may say of a batch.
+/// The fields of a batch that index entries are checked against.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Indexed {
     pub(super) first_offset: Offset,
     pub(super) last_offset: Offset,
     pub(super) max_timestamp: Timestamp,
-    /// The largest timestamp up to and with this batch.
+    /// The largest timestamp up to and including this batch.
     pub(super) max_so_far: Timestamp,
 }
 
-/// What a segment's batches come to.
+/// The result of verifying a segment's batches.
 #[derive(Debug, Default)]
 pub(super) struct Batches {
-    /// By position: those an index points at are looked up here.
+    /// The batches that index entries refer to, by position.
     pub(super) by_position: BTreeMap<u64, Indexed>,
-    /// Where the next segment must begin, or later.
+    /// The lowest offset at which the next segment may start.
     pub(super) next_offset: Option<Offset>,
     pub(super) records: u64,
-    /// Damaged ranges: from position to position.
+    /// The start and end position of each damaged range.
     pub(super) gaps: Vec<(u64, u64)>,
 }
 
-/// Which batches are remembered for the indexes: all those some entry points at, or near.
+/// The positions and offsets that index entries refer to. Only those batches are kept in memory.
 pub(super) struct Wanted<'a> {
     pub(super) positions: &'a [u64],
     pub(super) offsets: &'a [Offset],
 }
 
-/// Walks over one segment.
+/// Verifies every batch of one segment.
 pub(super) fn check_batches(
     disk: &Arc<dyn Disk>,
     path: &Path,
@@ -113,8 +113,8 @@ impl Wanted<'_> {
     }
 }
 
-/// Reads every record of a batch whose checksum is right: damage from before it was made, or a
-/// writer that made nonsense.
+/// Decodes every record of a batch with a valid CRC. This finds corruption that predates the CRC,
+/// and malformed batches from a faulty writer.
 fn check_records(located: &Located, bytes: &[u8], scratch: &mut Scratch) -> Result<(), String> {
     let header = &located.header;
     let of_batch = |what: String| format!("the batch at offset {}: {what}", header.base_offset);
@@ -129,7 +129,7 @@ fn check_records(located: &Located, bytes: &[u8], scratch: &mut Scratch) -> Resu
         let delta = record.offset_delta;
         if delta <= before || delta > header.last_offset_delta {
             return Err(of_batch(format!(
-                "a record claims to be number {delta} behind number {before}, of {} at most",
+                "a record has offset delta {delta} after {before}, and the batch's last is {}",
                 header.last_offset_delta
             )));
         }

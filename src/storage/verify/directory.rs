@@ -1,4 +1,4 @@
-//! A log directory as a whole: what is in it, and the small files that speak of all partitions.
+//! Verifies the top level of a log directory: its entries, checkpoints and quorum files.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,25 +16,25 @@ use milena_wire::model::{Offset, TopicPartition};
 
 use super::{Checked, Finding, Tell, unless_corrupt};
 
-/// Where Apache Kafka keeps the log of its own quorum: a log like the others.
+/// Kafka's KRaft metadata log, which is not verified.
 const KRAFT_DIRECTORY: &str = "__cluster_metadata-0";
-/// Far more than a file of the quorum has.
+/// Maximum size of a quorum file, far above any real one.
 const QUORUM_FILE_LENGTH_MAX: usize = 1 << 30;
 
-/// What there is to look at in a log directory.
+/// The parts of a log directory that remain to be verified.
 #[derive(Debug, Default)]
 pub struct Contents {
-    /// Directories of partitions, those being moved or set aside included.
+    /// The partition directories, including future and stray ones.
     pub partitions: Vec<PathBuf>,
 }
 
-/// Where logs begin and end.
+/// The verified offset range of each partition.
 pub type Ends = BTreeMap<TopicPartition, Checked>;
 
-/// Lists a log directory, names what is strange in it, and looks at its small files.
+/// Lists a log directory, reports unrecognised entries, and verifies its metadata and quorum files.
 ///
 /// # Errors
-/// When it cannot be read.
+/// Fails if the directory cannot be read.
 pub fn list_directory(
     disk: &dyn Disk,
     directory: &Path,
@@ -47,7 +47,7 @@ pub fn list_directory(
             if !entry.is_file || !log_dir::is_own_file(&entry.name) {
                 tell(Finding::note(
                     &path,
-                    "unknown here; the broker leaves it alone",
+                    "not recognised; the broker ignores it",
                 ));
             }
             continue;
@@ -55,19 +55,24 @@ pub fn list_directory(
         let parsed = PartitionDirectory::parse(&entry.name);
         match (entry.name.as_str(), parsed) {
             (QUORUM_DIRECTORY, _) => check_quorum(disk, &path, tell)?,
-            // Kafka's snapshots of it have names of their own; its batches are not a topic's.
-            (KRAFT_DIRECTORY, _) => tell(Finding::note(&path, "Kafka's own quorum; not looked at")),
+            // Its snapshots have their own naming scheme, and its batches do not belong to a topic.
+            (KRAFT_DIRECTORY, _) => {
+                tell(Finding::note(&path, "Kafka's metadata log; not verified"))
+            }
             (_, None) => tell(Finding::note(
                 &path,
-                "unknown here; the broker leaves it alone",
+                "not recognised; the broker ignores it",
             )),
             (_, Some(parsed)) => match parsed.role {
                 DirectoryRole::Deleted => tell(Finding::note(
                     &path,
-                    "of a deleted partition; the broker removes it when it starts",
+                    "belongs to a deleted partition; the broker removes it when it starts",
                 )),
                 DirectoryRole::Stray => {
-                    tell(Finding::note(&path, "set aside; nobody serves it"));
+                    tell(Finding::note(
+                        &path,
+                        "a stray log; the broker does not serve it",
+                    ));
                     contents.partitions.push(path);
                 }
                 DirectoryRole::Current | DirectoryRole::Future => contents.partitions.push(path),
@@ -88,7 +93,7 @@ fn check_small_files(
         let path = directory.join(META_PROPERTIES);
         tell(Finding::note(
             &path,
-            "it is not there: whose directory this is nobody tells",
+            "the file is missing, so the directory's cluster and node are unknown",
         ));
     }
     unless_corrupt(read_damaged_ranges(disk, directory), tell)?;
@@ -113,7 +118,7 @@ fn check_quorum(disk: &dyn Disk, directory: &Path, tell: Tell<'_>) -> Result<(),
 /// Compares the checkpoints of a log directory with the logs in it.
 ///
 /// # Errors
-/// When a checkpoint cannot be read at all.
+/// Fails if a checkpoint cannot be read because of an I/O error.
 pub fn check_checkpoints(
     disk: &dyn Disk,
     directory: &Path,
@@ -141,7 +146,8 @@ pub fn check_checkpoints(
             };
             let end = checked.end_offset.unwrap_or(Offset::ZERO);
             if offset > end && checked.end_offset.is_some() {
-                let what = format!("it says {offset} of {partition}, whose log ends at {end}");
+                let what =
+                    format!("it has offset {offset} for {partition}, whose log ends at {end}");
                 tell(Finding::damage(&path, what).of_offsets(end, offset));
             }
         }

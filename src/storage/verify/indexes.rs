@@ -1,6 +1,6 @@
-//! The indexes of one segment: whole, rising, and pointing at batches that are there.
+//! Verifies that a segment's index entries are complete, ascending, and refer to existing batches.
 //!
-//! Room that Kafka reserves at the end of the indexes of a running broker is not an error.
+//! The zeroed space that a running Kafka broker preallocates at the end of an index is accepted.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use milena_wire::model::{Offset, Timestamp};
 use super::batches::{Batches, Indexed};
 use super::{Finding, Tell, unless_corrupt};
 
-/// Indexes are much smaller than the segments they belong to.
+/// Maximum size of an index file, far above any real one.
 const LENGTH_MAX: usize = 1 << 30;
 
-/// The entries of a segment's indexes, as far as they make sense by themselves.
+/// The well-ordered entries of a segment's indexes.
 #[derive(Debug, Default)]
 pub(super) struct Entries {
     pub(super) offsets: Vec<OffsetEntry>,
@@ -41,7 +41,7 @@ pub(super) fn read_offset_index(
     let mut found: Vec<OffsetEntry> = Vec::new();
     for (at, entry) in entries.iter().enumerate() {
         if entry.iter().all(|byte| *byte == 0) {
-            // No entry points at the first batch: this and what follows is reserved room.
+            // The first batch is never indexed, so preallocated space starts here.
             tell_behind_room(path, entries, at, tell);
             break;
         }
@@ -53,7 +53,7 @@ pub(super) fn read_offset_index(
             found.push(entry);
         } else {
             let what = format!(
-                "the entry for offset {} at byte {} of the segment does not rise above the one before it",
+                "the entry for offset {} at byte {} of the segment is out of order",
                 entry.offset, entry.position
             );
             tell(place(
@@ -92,7 +92,7 @@ pub(super) fn read_time_index(
             found.push(entry);
         } else {
             let what = format!(
-                "the entry for timestamp {} and offset {} does not rise above the one before it",
+                "the entry for timestamp {} and offset {} is out of order",
                 entry.timestamp.0, entry.offset
             );
             tell(place(
@@ -114,7 +114,7 @@ fn read(
         Err(error) if error.is_not_found() => {
             tell(Finding::damage(
                 path,
-                "the index is missing; the broker makes it anew when it starts",
+                "the index is missing; the broker rebuilds it when it starts",
             ));
             Ok(None)
         }
@@ -129,12 +129,12 @@ fn tell_rest(path: &Path, length: usize, rest: usize, tell: Tell<'_>) {
     }
 }
 
-/// Behind reserved room there is nothing.
+/// Reports zeroed entries that are followed by real ones.
 fn tell_behind_room<const N: usize>(path: &Path, entries: &[[u8; N]], at: usize, tell: Tell<'_>) {
     let behind = entries[at..].iter().position(|entry| *entry != [0; N]);
     if let Some(behind) = behind {
         let (from, to) = ((at * N) as u64, ((at + behind) * N) as u64);
-        tell(Finding::damage(path, "entries of zeroes in front of others").at(from, to));
+        tell(Finding::damage(path, "zeroed entries are followed by others").at(from, to));
     }
 }
 
@@ -160,7 +160,7 @@ pub(super) fn compare_offsets(
                 continue;
             }
             Some(batch) => format!(
-                "the entry for offset {} points at byte {position} of the segment, where the batch of the offsets {} to {} is",
+                "the entry for offset {} points at byte {position} of the segment, but the batch there has offsets {} to {}",
                 entry.offset, batch.first_offset, batch.last_offset
             ),
             None => format!(
@@ -179,7 +179,7 @@ pub(super) fn compare_offsets(
 /// Compares the time index with the batches.
 pub(super) fn compare_times(path: &Path, entries: &[TimeEntry], batches: &Batches, tell: Tell<'_>) {
     if !batches.gaps.is_empty() {
-        // What was the largest timestamp up to a batch cannot be said without those before it.
+        // The running maximum is unknown if earlier batches are damaged.
         return;
     }
     let named: Vec<&Indexed> = batches.by_position.values().collect();
@@ -191,11 +191,11 @@ pub(super) fn compare_times(path: &Path, entries: &[TimeEntry], batches: &Batche
         let what = match batch {
             Some(batch) if is_so(batch, entry.timestamp) => continue,
             Some(batch) => format!(
-                "it says that {} is the largest timestamp up to offset {}, which is {}",
+                "an entry has {} as the largest timestamp up to offset {}, but the log has {}",
                 entry.timestamp.0, entry.offset, batch.max_so_far.0
             ),
             None => format!(
-                "it says that offset {} has timestamp {}, and there is no such offset",
+                "an entry refers to offset {} with timestamp {}, but the log has no such offset",
                 entry.offset, entry.timestamp.0
             ),
         };
@@ -211,7 +211,7 @@ fn is_so(batch: &Indexed, timestamp: Timestamp) -> bool {
     batch.max_timestamp == timestamp && batch.max_so_far == timestamp
 }
 
-/// Reads an index of aborted transactions.
+/// Checks that each entry of a transaction index is within the log.
 pub(super) fn check_transaction_index(
     disk: &Arc<dyn Disk>,
     path: &Path,

@@ -1,8 +1,8 @@
-//! Looking at everything in a stopped broker's directory, and changing nothing.
+//! Offline verification of a stopped broker's log directory.
 //!
-//! Called by `milena storage verify`, one partition a thread. Invariant: files are opened for reading
-//! only; what is found is told as it is found, with its file and its place; nothing that is found ends
-//! the look.
+//! Called by `milena storage verify`, which checks one partition per thread. Files are opened
+//! read-only. Each finding is reported immediately with its file and position, and none stops the
+//! verification.
 
 mod batches;
 mod directory;
@@ -20,27 +20,27 @@ use milena_wire::model::Offset;
 pub use directory::{Contents, Ends, check_checkpoints, list_directory};
 pub use partition::{Checked, verify_partition};
 
-/// How bad it is.
+/// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Weight {
-    /// Only worth knowing.
+    /// Informational only.
     Note,
-    /// Bytes that were written are not there any more, or not what they were.
+    /// Data is missing or corrupt.
     Damage,
 }
 
-/// Something that is not as it should be.
+/// A problem or irregularity found by verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// How bad it is.
+    /// The severity.
     pub weight: Weight,
     /// The file or directory.
     pub path: PathBuf,
-    /// Where in the file, from one byte up to another.
+    /// The affected byte range, with an exclusive end.
     pub bytes: Option<(u64, u64)>,
-    /// Which offsets may be in there, from one up to another.
+    /// The offsets that may be affected, with an exclusive end.
     pub offsets: Option<(Offset, Offset)>,
-    /// What is wrong.
+    /// A description of the finding.
     pub what: String,
 }
 
@@ -94,7 +94,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// A file that says what it cannot mean is a finding, not the end of the look.
+/// Reports a corrupt or unsupported file as a finding and returns `None`. Other errors propagate.
 fn unless_corrupt<T>(
     read: Result<T, StorageError>,
     tell: Tell<'_>,
@@ -109,5 +109,5 @@ fn unless_corrupt<T>(
     }
 }
 
-/// Is told what is found.
+/// The callback that receives each finding.
 pub type Tell<'a> = &'a mut dyn FnMut(Finding);

@@ -1,4 +1,4 @@
-//! One partition's directory.
+//! Verifies all files of one partition directory.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,31 +19,31 @@ use super::batches::{Batches, Wanted, check_batches};
 use super::indexes::{self, Entries};
 use super::{Finding, Tell, unless_corrupt};
 
-/// A snapshot of producers has 46 bytes for each.
+/// Maximum size of a producer snapshot, whose entries have 46 bytes each.
 const SNAPSHOT_LENGTH_MAX: usize = 256 << 20;
 
-/// What was looked at in a partition, and where its log begins and ends.
+/// The totals and the offset range of a verified partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Checked {
-    /// Segments.
+    /// The number of segments.
     pub segments: u64,
-    /// Bytes of them.
+    /// The total size of the segments.
     pub bytes: u64,
-    /// Records in right batches.
+    /// The number of records in valid batches.
     pub records: u64,
-    /// The offset in the name of the first segment.
+    /// The base offset of the first segment.
     pub first_offset: Option<Offset>,
-    /// The offset behind the last batch; less than it was when the end is damaged.
+    /// The offset after the last batch. If the tail is damaged, this is below the original log end.
     pub end_offset: Option<Offset>,
 }
 
 /// The files of one partition by kind and offset, with their lengths.
 type Files = BTreeMap<(FileKind, Offset), u64>;
 
-/// Looks at everything in a partition's directory.
+/// Verifies a partition's segments, indexes, snapshots and metadata files.
 ///
 /// # Errors
-/// When the directory, or a file in it, cannot be read at all.
+/// Fails if the directory or one of its files is completely unreadable.
 pub fn verify_partition(
     disk: &Arc<dyn Disk>,
     directory: &Path,
@@ -86,7 +86,7 @@ pub fn verify_partition(
     Ok(checked)
 }
 
-/// Lists what is there, and names what is strange.
+/// Lists the segment files and reports unrecognised, leftover and orphaned ones.
 fn list(disk: &Arc<dyn Disk>, directory: &Path, tell: Tell<'_>) -> Result<Files, StorageError> {
     let (mut files, mut unfinished) = (Files::new(), Vec::new());
     for entry in disk.list(directory)? {
@@ -105,7 +105,7 @@ fn list(disk: &Arc<dyn Disk>, directory: &Path, tell: Tell<'_>) -> Result<Files,
             None if known && entry.is_file => {}
             _ => tell(Finding::note(
                 &path,
-                "unknown here; the broker leaves it alone",
+                "not recognised; the broker ignores it",
             )),
         }
     }
@@ -115,7 +115,7 @@ fn list(disk: &Arc<dyn Disk>, directory: &Path, tell: Tell<'_>) -> Result<Files,
             more => format!(", and {more} more"),
         };
         let what = format!(
-            "left over from a deletion or a cleaning{more}; the broker settles it when it starts"
+            "left over from a deletion or a cleaning{more}; the broker resolves it when it starts"
         );
         tell(Finding::note(first, what));
     }
@@ -162,7 +162,7 @@ fn check_metadata(
     let path = directory.join(PARTITION_METADATA);
     let read = unless_corrupt(read_partition_metadata(&**disk, directory), tell)?;
     if let Some(None) = read {
-        let what = "it is not there: which topic this is, only the name tells";
+        let what = "the file is missing, so only the directory name identifies the topic";
         tell(Finding::note(&path, what));
     }
     Ok(())
@@ -182,13 +182,16 @@ fn check_snapshots(
         let Some(bytes) = unless_corrupt(bytes, tell)? else {
             continue;
         };
-        // Nobody expires: only whether it can be read is asked.
+        // Disable expiration, since this only checks that the snapshot decodes.
         let read = ProducerStates::from_snapshot(&bytes, *offset, i64::MAX, Timestamp(0));
         if let Err(invalid) = read {
             tell(Finding::damage(&path, invalid.to_string()));
         }
         if end.is_some_and(|end| *offset > end) {
-            tell(Finding::damage(&path, "it lies beyond the end of the log"));
+            tell(Finding::damage(
+                &path,
+                "its offset is beyond the end of the log",
+            ));
         }
     }
     Ok(())

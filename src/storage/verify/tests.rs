@@ -54,13 +54,13 @@ fn findings(disk: &MemoryDisk) -> Vec<Finding> {
 }
 
 #[test]
-fn a_log_as_it_was_closed_is_all_right() {
+fn cleanly_closed_log_has_no_findings() {
     let disk = closed_log();
     assert_eq!(findings(&disk), []);
 }
 
 #[test]
-fn every_turned_bit_of_every_file_is_found_in_its_file() {
+fn every_flipped_bit_is_reported_for_its_file() {
     let disk = closed_log();
     let entries = disk.list(&directory()).unwrap();
     let last = entries
@@ -74,7 +74,7 @@ fn every_turned_bit_of_every_file_is_found_in_its_file() {
             disk.flip_bit(&path, at, bit).unwrap();
             let found = findings(&disk);
             disk.flip_bit(&path, at, bit).unwrap();
-            // Nobody knows how far the last offset of the last batch may go.
+            // The last batch's offset has no upper bound to be checked against.
             let unbounded = entry.name == last.name && at + 130 > entry.length as usize;
             let named = found
                 .iter()
@@ -95,7 +95,7 @@ fn every_turned_bit_of_every_file_is_found_in_its_file() {
 }
 
 #[test]
-fn what_is_strange_is_named_and_what_is_missing_too() {
+fn unknown_leftover_and_missing_files_are_reported() {
     let disk = closed_log();
     let write = |name: &str| {
         let file = disk
@@ -111,9 +111,9 @@ fn what_is_strange_is_named_and_what_is_missing_too() {
     assert_eq!(
         found,
         [
-            "note: /data/t-0/notes.txt: unknown here; the broker leaves it alone",
-            "note: /data/t-0/00000000000000000000.log.deleted: left over from a deletion or a cleaning; the broker settles it when it starts",
-            "damaged: /data/t-0/00000000000000000000.index: the index is missing; the broker makes it anew when it starts",
+            "note: /data/t-0/notes.txt: not recognised; the broker ignores it",
+            "note: /data/t-0/00000000000000000000.log.deleted: left over from a deletion or a cleaning; the broker resolves it when it starts",
+            "damaged: /data/t-0/00000000000000000000.index: the index is missing; the broker rebuilds it when it starts",
         ]
     );
 }
@@ -139,7 +139,9 @@ fn checkpoints_are_compared_with_the_logs() {
     let path = "/data/recovery-point-offset-checkpoint";
     assert_eq!(
         look("0\n1\nt 0 41\n"),
-        format!("damaged: {path}, offsets 40 to 41: it says 41 of t-0, whose log ends at 40")
+        format!(
+            "damaged: {path}, offsets 40 to 41: it has offset 41 for t-0, whose log ends at 40"
+        )
     );
     assert_eq!(
         look("0\n1\nu 0 4\n"),

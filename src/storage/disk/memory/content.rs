@@ -1,16 +1,15 @@
-//! The bytes of one file in memory: pieces that never change, in their order.
+//! The content of a [`super::MemoryDisk`] file, stored as a sequence of immutable pieces.
 //!
-//! Owned by [`super::MemoryDisk`]'s files. A write adds a piece, an overwrite replaces pieces, so
-//! that a reader who shares one keeps it without a copy, and a copy of the whole content shares them
-//! all. Small neighbours are joined, each byte a few times at most. Invariant: the pieces follow one
-//! another without a gap, none is empty, and together they are `length` bytes.
+//! An append adds a piece and an overwrite replaces pieces, so readers and clones share bytes
+//! without copying. Small neighbours are merged, and each byte is copied only a few times. The
+//! pieces are contiguous and non-empty, and their sizes add up to `length`.
 
 use std::io::IoSlice;
 
 use bytes::Bytes;
 
-/// Neighbours are joined up to this size: large enough that what a piece costs beside its bytes does
-/// not count, small enough that a batch of usual size is never copied for it.
+/// The maximum size of a merged piece. It is large enough to make the overhead per piece
+/// negligible, and small enough that a typical batch is never copied.
 const JOINED_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Debug, Clone)]
@@ -19,7 +18,7 @@ struct Piece {
     bytes: Bytes,
 }
 
-/// See the module. A clone shares the bytes.
+/// The bytes of one file. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Content {
     pieces: Vec<Piece>,
@@ -27,12 +26,11 @@ pub(super) struct Content {
 }
 
 impl Content {
-    /// Bytes in all.
     pub(super) fn length(&self) -> usize {
         self.length
     }
 
-    /// Writes all slices one after the other from `position`; a gap before it becomes zeroes.
+    /// Writes the slices consecutively at `position`, filling any gap before it with zeroes.
     pub(super) fn write(&mut self, slices: &[IoSlice<'_>], position: usize) {
         let mut bytes = Vec::with_capacity(slices.iter().map(|slice| slice.len()).sum());
         for slice in slices {
@@ -41,7 +39,7 @@ impl Content {
         self.put(bytes.into(), position);
     }
 
-    /// Cuts, or lengthens with zeroes.
+    /// Truncates the content, or extends it with zeroes.
     pub(super) fn resize(&mut self, length: usize) {
         if length > self.length {
             self.push(vec![0; length - self.length].into());
@@ -58,8 +56,8 @@ impl Content {
         self.length = length;
     }
 
-    /// What lies at `position`, up to `length` bytes of it, as far as it is in one piece; empty at
-    /// the end. Nothing is copied.
+    /// Returns up to `length` bytes at `position` without copying, stopping at the end of the
+    /// piece. The result is empty at the end of the content.
     pub(super) fn piece_at(&self, position: usize, length: usize) -> Bytes {
         let behind = self.pieces.partition_point(|piece| piece.start <= position);
         let Some(piece) = behind.checked_sub(1).and_then(|at| self.pieces.get(at)) else {
@@ -70,7 +68,7 @@ impl Content {
         piece.bytes.slice(from..until)
     }
 
-    /// Appends what `other` has from `position` on, up to `length` bytes of it.
+    /// Appends up to `length` bytes of `other`, starting at `position`.
     pub(super) fn take_from(&mut self, other: &Content, mut position: usize, length: usize) {
         let end = position.saturating_add(length).min(other.length);
         while position < end {
@@ -95,8 +93,8 @@ impl Content {
         self.take_from(&behind, 0, behind.length);
     }
 
-    /// Joins a piece with those before it while they are small. Each join at least adds half of what
-    /// was there, so no byte is copied often.
+    /// Appends a piece and merges it with small predecessors. A merge grows a piece by at least
+    /// half, which bounds how often a byte is copied.
     fn push(&mut self, bytes: Bytes) {
         if bytes.is_empty() {
             return;
@@ -161,7 +159,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
-        fn it_holds_what_a_plain_vector_would(steps in proptest::collection::vec(step(), 0..40)) {
+        fn content_behaves_like_a_vector(steps in proptest::collection::vec(step(), 0..40)) {
             let (mut content, mut plain) = (Content::default(), Vec::new());
             for step in steps {
                 match step {
@@ -184,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn small_writes_are_joined_and_large_ones_kept_as_they_are() {
+    fn small_writes_are_merged_and_large_ones_are_not_copied() {
         let mut content = Content::default();
         for _ in 0..100_000 {
             content.write(&[IoSlice::new(&[7; 100])], content.length());

@@ -1,4 +1,4 @@
-//! An open file of the disk; its content outlives its name, as with a real one.
+//! An open file of the simulated disk. It stays usable after it is unlinked.
 
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
@@ -11,17 +11,16 @@ use super::state::{State, refused};
 use crate::StorageError;
 use crate::disk::{Call, DiskFile};
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct SeededFile {
     disk: Arc<Mutex<State>>,
-    /// In which it was opened: it is closed with the process.
+    /// The process incarnation that opened the file. The handle is invalid in later ones.
     run: u64,
     inode: Inode,
     path: PathBuf,
 }
 
-/// Positions are bounded by memory; one that is not cannot be meant.
+/// The largest position accepted, since files live in memory.
 const LENGTH_MAX: usize = 64 << 20;
 
 impl SeededFile {
@@ -35,16 +34,10 @@ impl SeededFile {
     }
 
     fn position(&self, position: u64) -> Result<usize, StorageError> {
-        let position = usize::try_from(position).ok();
-        position
+        usize::try_from(position)
+            .ok()
             .filter(|position| *position <= LENGTH_MAX)
-            .ok_or_else(|| {
-                refused(
-                    "reach a position of",
-                    &self.path,
-                    io::ErrorKind::InvalidInput,
-                )
-            })
+            .ok_or_else(|| refused("seek in", &self.path, io::ErrorKind::InvalidInput))
     }
 
     fn judge(&self, state: &mut State, call: Call) -> Verdict {
@@ -89,7 +82,7 @@ impl DiskFile for SeededFile {
         let mut content = lock(&self.inode);
         let wanted = match verdict {
             Verdict::Goes => bytes.len(),
-            // Some of it was written when it failed.
+            // A failed write may have written a prefix.
             Verdict::Fails { happens: true } => state.random.index(bytes.len() + 1),
             Verdict::Fails { happens: false } => 0,
         };
@@ -139,7 +132,7 @@ impl DiskFile for SeededFile {
             }
             Verdict::Fails { happens } => {
                 if state.faults.has_ended() {
-                    // The process ended in it, the device is fine.
+                    // The process crashed during the flush. The device itself did not fail.
                     if happens && !state.faults.lies_of_files {
                         content.flush();
                     }

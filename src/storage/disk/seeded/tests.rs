@@ -13,7 +13,7 @@ fn read(disk: &SeededDisk, path: &str) -> Option<Vec<u8>> {
     disk.read_file(Path::new(path), 10_000).ok()
 }
 
-/// What may be left of `/d` after `work`, over many seeds: each as names with their bytes.
+/// Returns the distinct contents of `/d` after `work` and a power loss, over many seeds.
 fn outcomes(work: impl Fn(&SeededDisk)) -> BTreeSet<Vec<(String, Vec<u8>)>> {
     let mut outcomes = BTreeSet::new();
     for seed in 0..2_000 {
@@ -40,7 +40,7 @@ fn named(names: &[(&str, &[u8])]) -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
-fn what_was_flushed_is_always_there() {
+fn flushed_data_always_survives() {
     let left = outcomes(|disk| {
         write(disk, "/d/a", b"flushed", 0).sync_data().unwrap();
         disk.sync_dir(Path::new("/d")).unwrap();
@@ -49,7 +49,7 @@ fn what_was_flushed_is_always_there() {
 }
 
 #[test]
-fn writes_that_were_not_flushed_arrive_in_any_order_in_part_or_not_at_all() {
+fn unflushed_writes_can_be_reordered_torn_or_lost() {
     let left = outcomes(|disk| {
         let file = write(disk, "/d/a", b"", 0);
         disk.sync_dir(Path::new("/d")).unwrap();
@@ -75,7 +75,7 @@ fn writes_that_were_not_flushed_arrive_in_any_order_in_part_or_not_at_all() {
 }
 
 #[test]
-fn names_that_were_not_flushed_may_come_and_go() {
+fn unflushed_directory_changes_can_be_lost() {
     let left = outcomes(|disk| {
         write(disk, "/d/a", b"a", 0).sync_data().unwrap();
         disk.sync_dir(Path::new("/d")).unwrap();
@@ -96,7 +96,7 @@ fn names_that_were_not_flushed_may_come_and_go() {
 }
 
 #[test]
-fn a_renamed_file_that_was_not_flushed_may_be_empty_or_zeroes() {
+fn renamed_unflushed_file_can_be_empty_or_zeroed() {
     let left = outcomes(|disk| {
         write(disk, "/d/a.tmp", b"new", 0);
         disk.rename(Path::new("/d/a.tmp"), Path::new("/d/a"))
@@ -112,7 +112,7 @@ fn a_renamed_file_that_was_not_flushed_may_be_empty_or_zeroes() {
 }
 
 #[test]
-fn a_process_that_ends_leaves_what_it_wrote_and_its_handles_do_nothing() {
+fn process_crash_keeps_writes_and_invalidates_handles() {
     let disk = SeededDisk::new(1);
     disk.create_dir_all(Path::new("/d")).unwrap();
     let old = write(&disk, "/d/a", b"one", 0);
@@ -125,7 +125,7 @@ fn a_process_that_ends_leaves_what_it_wrote_and_its_handles_do_nothing() {
 }
 
 #[test]
-fn calls_fail_by_kind_and_name_once_or_for_good() {
+fn faults_match_call_kind_and_suffix_once_or_permanently() {
     for lasting in [false, true] {
         let disk = SeededDisk::new(2);
         disk.create_dir_all(Path::new("/d")).unwrap();
@@ -151,7 +151,7 @@ fn calls_fail_by_kind_and_name_once_or_for_good() {
 }
 
 #[test]
-fn a_flush_after_one_that_failed_says_nothing() {
+fn successful_flush_after_a_failed_one_does_not_guarantee_durability() {
     let lost = (0..100).filter(|seed| {
         let disk = SeededDisk::new(*seed);
         disk.create_dir_all(Path::new("/d")).unwrap();
@@ -173,7 +173,7 @@ fn a_flush_after_one_that_failed_says_nothing() {
 }
 
 #[test]
-fn space_ends_at_a_byte_and_comes_back_with_what_is_cut_or_removed() {
+fn space_limit_is_exact_and_truncation_or_removal_frees_space() {
     let disk = SeededDisk::new(3);
     disk.create_dir_all(Path::new("/d")).unwrap();
     let file = write(&disk, "/d/a", b"12", 0);
@@ -190,7 +190,7 @@ fn space_ends_at_a_byte_and_comes_back_with_what_is_cut_or_removed() {
 }
 
 #[test]
-fn a_disk_that_lies_flushes_nothing() {
+fn skipped_flushes_lose_data() {
     let disk = SeededDisk::new(4);
     disk.create_dir_all(Path::new("/d")).unwrap();
     disk.sync_dir(Path::new("/")).unwrap();
@@ -206,7 +206,7 @@ fn a_disk_that_lies_flushes_nothing() {
 }
 
 #[test]
-fn a_turned_bit_is_there_at_once_and_after_a_loss_of_power() {
+fn flipped_bit_is_visible_and_durable() {
     let disk = SeededDisk::new(5);
     disk.create_dir_all(Path::new("/d")).unwrap();
     disk.sync_dir(Path::new("/")).unwrap();

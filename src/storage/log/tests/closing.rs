@@ -1,4 +1,4 @@
-//! Opening a log as it was closed, and when that is not to be believed.
+//! Tests for reopening a log from its clean shutdown summary, and for rejecting a stale summary.
 
 use proptest::prelude::*;
 
@@ -16,11 +16,11 @@ impl Fixture {
         }
     }
 
-    /// Closes the log and opens it as it was closed.
+    /// Closes the log and reopens it from its summary.
     fn close_and_reopen_as_closed(&mut self) -> ClosedLog {
         self.log.close().unwrap();
         let closed = self.log.closed().unwrap().unwrap();
-        self.log = self.reopened(&closed).expect("nobody touched it");
+        self.log = self.reopened(&closed).expect("the files are unchanged");
         closed
     }
 
@@ -31,7 +31,7 @@ impl Fixture {
     }
 }
 
-/// A closed log in a directory of the system, and what it was closed as.
+/// A closed log on the real file system, with its summary.
 struct OnDisk {
     _temporary: tempfile::TempDir,
     directory: PathBuf,
@@ -76,7 +76,7 @@ impl OnDisk {
 }
 
 #[test]
-fn a_closed_log_goes_on_as_if_it_had_been_looked_into() {
+fn reopened_log_behaves_like_a_recovered_one() {
     let mut fixture = Fixture::new(small());
     fill(&mut fixture, 50);
     fixture.append(&batch_of(7, 0, &["value 50", "value 51"]));
@@ -96,7 +96,7 @@ fn a_closed_log_goes_on_as_if_it_had_been_looked_into() {
 }
 
 #[test]
-fn a_log_nobody_touched_closes_without_the_disk_and_says_the_same_again() {
+fn untouched_log_closes_without_io_and_keeps_its_summary() {
     let mut fixture = Fixture::new(small());
     fill(&mut fixture, 20);
     assert!(!fixture.log.closes_at_once());
@@ -112,7 +112,7 @@ fn a_log_nobody_touched_closes_without_the_disk_and_says_the_same_again() {
 }
 
 #[test]
-fn a_new_epoch_and_a_moved_start_are_changes() {
+fn log_start_offset_and_leader_epochs_survive_a_reopen() {
     let mut fixture = Fixture::new(small());
     fill(&mut fixture, 20);
     fixture.close_and_reopen_as_closed();
@@ -121,7 +121,7 @@ fn a_new_epoch_and_a_moved_start_are_changes() {
     assert_eq!(fixture.log.log_start_offset(), Offset(5));
     let next = LeaderEpoch(EPOCH.0 + 1);
     fixture.log.assign_epoch(next);
-    assert!(fixture.log.closes_at_once(), "nothing was written in it");
+    assert!(fixture.log.closes_at_once(), "the new epoch has no batch");
     fixture.close_and_reopen_as_closed();
     fixture.log.assign_epoch(next);
     let appended = batch(&["value 20"]);
@@ -133,7 +133,7 @@ fn a_new_epoch_and_a_moved_start_are_changes() {
 }
 
 #[test]
-fn any_change_of_names_or_lengths_is_a_reason_to_look_into_the_log() {
+fn summary_is_rejected_after_any_change_to_the_files() {
     type Change = fn(&Path);
     let changes: [Change; 6] = [
         |_| {},
@@ -160,7 +160,7 @@ fn any_change_of_names_or_lengths_is_a_reason_to_look_into_the_log() {
     }
 }
 
-/// Two changes within one tick of the file system's clock leave the same time: this is the next.
+/// Advances a modification time, since two changes within one clock tick would leave it equal.
 fn tick(path: &Path) {
     let file = std::fs::File::open(path).unwrap();
     let modified = file.metadata().unwrap().modified().unwrap();
@@ -169,7 +169,7 @@ fn tick(path: &Path) {
 }
 
 #[test]
-fn it_is_not_believed_after_a_crash_or_for_another_topic() {
+fn summary_is_rejected_after_a_crash_or_for_another_topic() {
     let log = OnDisk::new();
     assert!(log.reopen(false, None).is_none());
     assert!(log.reopen(true, Some(Uuid([9; 16]))).is_none());
@@ -177,7 +177,7 @@ fn it_is_not_believed_after_a_crash_or_for_another_topic() {
 }
 
 #[test]
-fn without_the_snapshot_of_its_producers_it_is_not_believed() {
+fn summary_is_rejected_without_a_valid_producer_snapshot() {
     let mut fixture = Fixture::new(small());
     fixture.append(&batch_of(7, 0, &["value 0"]));
     let closed = fixture.close_and_reopen_as_closed();
@@ -189,7 +189,7 @@ fn without_the_snapshot_of_its_producers_it_is_not_believed() {
 }
 
 #[test]
-fn what_is_left_to_be_settled_is_looked_into_at_the_next_start() {
+fn log_with_leftover_files_has_no_summary() {
     let mut fixture = Fixture::new(small());
     fill(&mut fixture, 20);
     let left = path("00000000000000000000.log.deleted");
@@ -199,7 +199,7 @@ fn what_is_left_to_be_settled_is_looked_into_at_the_next_start() {
 }
 
 #[test]
-fn snapshots_of_earlier_ends_do_not_pile_up() {
+fn obsolete_snapshots_are_deleted_on_close() {
     let mut fixture = Fixture::new(LogConfig::default());
     for end in 1..5 {
         fill(&mut fixture, end);
@@ -216,9 +216,8 @@ fn snapshots_of_earlier_ends_do_not_pile_up() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Whatever was written, both ways of opening give a log that goes on in the same way.
     #[test]
-    fn both_ways_of_opening_give_the_same_log(
+    fn reopen_and_recovery_give_the_same_log(
         lives in prop::collection::vec((0i64..30, 0i32..3), 1..5),
     ) {
         let (mut fast, mut slow) = (Fixture::new(small()), Fixture::new(small()));
@@ -257,8 +256,7 @@ fn described_again(fixture: &Fixture) -> ClosedLog {
     without_maxima(fixture.log.closed().unwrap().unwrap())
 }
 
-/// A log that was looked into asks for the largest timestamps of its older segments when it needs
-/// them.
+/// Drops the closed segments' largest timestamps, which a recovered log loads only on demand.
 fn without_maxima(mut closed: ClosedLog) -> ClosedLog {
     closed.forget_maxima();
     closed

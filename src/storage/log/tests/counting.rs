@@ -1,11 +1,11 @@
-//! What must not grow with the number of segments, counted in calls of the disk.
+//! Tests that the number of disk calls does not grow with the number of segments.
 
 use std::collections::BTreeMap;
 
 use super::*;
 use crate::disk::counting::CountingDisk;
 
-/// One record a segment, each a second later than the one before; the end is flushed.
+/// Builds a flushed log with one record per segment, one second apart.
 fn many(segments: i64) -> (Fixture, CountingDisk) {
     let config = LogConfig {
         segment_bytes: 100,
@@ -41,7 +41,7 @@ fn total(calls: &Calls) -> u64 {
 }
 
 #[test]
-fn a_start_makes_one_listing_and_as_many_calls_for_five_hundred_segments_as_for_ten() {
+fn open_makes_the_same_calls_for_500_segments_as_for_10() {
     for clean in [true, false] {
         let calls = [10, 500].map(|segments| {
             let (mut fixture, disk) = many(segments);
@@ -85,7 +85,7 @@ fn a_log_of_many_segments_is_reopened_with_one_listing() {
 }
 
 #[test]
-fn reading_at_any_offset_costs_the_same_calls_whatever_the_number_of_segments() {
+fn read_cost_is_independent_of_the_segment_count() {
     let dearest = [10, 1000].map(|segments| {
         let (fixture, disk) = many(segments);
         let log = open_counted(&fixture, &disk, &killed(&fixture));
@@ -107,7 +107,7 @@ fn reading_at_any_offset_costs_the_same_calls_whatever_the_number_of_segments() 
 }
 
 #[test]
-fn finding_a_timestamp_looks_into_one_segment_once_the_largest_of_each_is_known() {
+fn timestamp_lookup_reads_one_segment_once_all_maxima_are_loaded() {
     let (fixture, disk) = many(1000);
     let log = open_counted(&fixture, &disk, &killed(&fixture));
     let reader = log.reader();
@@ -130,7 +130,7 @@ fn finding_a_timestamp_looks_into_one_segment_once_the_largest_of_each_is_known(
 }
 
 #[test]
-fn a_log_that_was_closed_finds_timestamps_without_asking_each_segment() {
+fn timestamp_lookup_after_a_reopen_does_not_read_every_segment() {
     let (mut fixture, disk) = many(1000);
     fixture.log.close().unwrap();
     let closed = fixture.log.closed().unwrap().unwrap();
@@ -150,7 +150,7 @@ fn a_log_that_was_closed_finds_timestamps_without_asking_each_segment() {
 }
 
 #[test]
-fn after_a_crash_timestamps_are_found_without_asking_each_segment_again() {
+fn timestamp_lookup_after_a_crash_uses_the_segment_times_file() {
     let (fixture, disk) = many(2000);
     let log = open_counted(&fixture, &disk, &killed(&fixture));
     let reader = log.reader();
@@ -161,14 +161,14 @@ fn after_a_crash_timestamps_are_found_without_asking_each_segment_again() {
         let calls = disk.take();
         assert!(total(&calls) < 15, "{n}: {calls:?}");
     }
-    // What was rolled since the file was written is asked for, once.
+    // Segments rolled after the file was written are read once.
     let found = reader.offset_for_timestamp(Timestamp(1_999_000)).unwrap();
     assert_eq!(found.unwrap().offset, Offset(1999));
     assert!(total(&disk.take()) < 3 * 512);
 }
 
 #[test]
-fn what_is_noted_of_a_segment_that_changed_or_in_a_damaged_file_does_not_count() {
+fn stale_or_corrupt_segment_times_are_ignored() {
     let (fixture, disk) = many(600);
     let times = path("milena-segment-times");
     let find = |timestamp: i64| {
@@ -177,7 +177,7 @@ fn what_is_noted_of_a_segment_that_changed_or_in_a_damaged_file_does_not_count()
         found.unwrap().map(|found| found.offset.0)
     };
     assert_eq!(find(100_000), Some(100));
-    // A segment of one record later than any other takes the place of one of another length.
+    // Replace the first segment with one of another size and a later timestamp.
     let mut other = Fixture::new((*fixture.config).clone());
     other.append(&batch_at(&["other"], 9_000_000));
     let bytes = other
@@ -197,7 +197,7 @@ fn what_is_noted_of_a_segment_that_changed_or_in_a_damaged_file_does_not_count()
 }
 
 #[test]
-fn a_round_of_retention_that_deletes_nothing_asks_for_one_segment() {
+fn retention_pass_that_deletes_nothing_reads_one_segment() {
     let (fixture, disk) = many(1000);
     let mut log = open_counted(&fixture, &disk, &killed(&fixture));
     disk.take();
@@ -217,7 +217,7 @@ fn a_round_of_retention_that_deletes_nothing_asks_for_one_segment() {
 }
 
 #[test]
-fn a_flush_touches_what_is_new() {
+fn flush_touches_only_dirty_segments() {
     let (mut fixture, _) = many(1000);
     fixture.append(&batch_at(&["one more"], 1_000_000));
     let disk: Arc<dyn Disk> = Arc::new(fixture.disk.clone());

@@ -19,7 +19,7 @@ fn inspect(fixture: &Fixture) -> Vec<Verdict> {
     bases.into_iter().map(verdict).collect()
 }
 
-/// A batch of a segment.
+/// The offsets and byte range of a batch.
 #[derive(Debug, Clone, Copy)]
 struct Place {
     first: i64,
@@ -70,7 +70,7 @@ fn three_segments() -> Fixture {
     fixture
 }
 
-/// Reads from every offset, with small and large limits: gives the offsets that are refused.
+/// Reads from every offset with a small and a large limit, and returns the offsets that fail.
 fn refused(fixture: &Fixture, expected: &[(i64, String)]) -> Vec<i64> {
     let reader = fixture.log.reader();
     let end = reader.log_end_offset().0;
@@ -102,7 +102,7 @@ fn refused(fixture: &Fixture, expected: &[(i64, String)]) -> Vec<i64> {
 }
 
 #[test]
-fn every_turned_bit_of_an_old_segment_is_found_named_and_never_served() {
+fn every_flipped_bit_in_a_closed_segment_is_detected_and_never_served() {
     let fixture = three_segments();
     let expected = fixture.read_all(1 << 20);
     let segment = Offset(0);
@@ -136,7 +136,7 @@ fn every_turned_bit_of_an_old_segment_is_found_named_and_never_served() {
 }
 
 #[test]
-fn a_reader_that_meets_an_impossible_batch_is_told_and_has_it_looked_at() {
+fn read_of_an_invalid_header_fails_and_requests_an_inspection() {
     #[derive(Debug, Default)]
     struct Notes(std::sync::Mutex<Vec<Suspect>>);
     impl DamageWatch for Notes {
@@ -149,11 +149,11 @@ fn a_reader_that_meets_an_impossible_batch_is_told_and_has_it_looked_at() {
     fixture.log.watch_damage(notes.clone());
     let expected = fixture.read_all(1 << 20);
     let place = places(&fixture, Offset(0))[2];
-    // The magic byte: no checksum is needed to see that.
+    // Corrupt the magic byte, which a reader detects without checking the CRC.
     let magic = usize::try_from(place.position).unwrap() + 16;
     fixture.disk.flip_bit(&log_of(Offset(0)), magic, 0).unwrap();
     let reader = fixture.log.reader();
-    // What is before it is served, as far as it goes.
+    // The batches before it are still served.
     let limit = magic + 10;
     let plan = reader.plan(Offset(0), limit, EVERYTHING, true).unwrap();
     assert_eq!(plan.next_offset().0, place.first);
@@ -174,7 +174,7 @@ fn a_reader_that_meets_an_impossible_batch_is_told_and_has_it_looked_at() {
 }
 
 #[test]
-fn lookups_by_time_work_around_damage_and_do_not_hide_it() {
+fn timestamp_lookup_fails_only_for_the_damaged_range() {
     let mut fixture = Fixture::new(small());
     for n in 0..60_i64 {
         let value = format!("value {n}");
@@ -196,7 +196,7 @@ fn lookups_by_time_work_around_damage_and_do_not_hide_it() {
 }
 
 #[test]
-fn damage_goes_with_its_segment() {
+fn damage_is_forgotten_when_its_segment_is_deleted() {
     let mut fixture = three_segments();
     fixture.disk.flip_bit(&log_of(Offset(0)), 70, 1).unwrap();
     inspect(&fixture);
@@ -210,7 +210,7 @@ fn damage_goes_with_its_segment() {
 }
 
 #[test]
-fn what_an_earlier_life_knew_is_answered_for_until_it_was_looked_at_again() {
+fn recorded_damage_applies_after_a_restart_until_reinspected() {
     let mut fixture = three_segments();
     let expected = fixture.read_all(1 << 20);
     let place = places(&fixture, Offset(0))[1];
@@ -229,7 +229,7 @@ fn what_an_earlier_life_knew_is_answered_for_until_it_was_looked_at_again() {
 }
 
 #[test]
-fn what_was_replaced_meanwhile_is_not_judged() {
+fn inspection_is_outdated_after_a_truncation() {
     let mut fixture = three_segments();
     fixture.disk.flip_bit(&log_of(Offset(0)), 70, 1).unwrap();
     let reader = fixture.log.reader();
@@ -241,13 +241,13 @@ fn what_was_replaced_meanwhile_is_not_judged() {
 }
 
 #[test]
-fn recovery_cuts_nothing_below_the_recovery_point_and_goes_on_behind_the_damage() {
+fn recovery_skips_damage_below_the_recovery_point_without_truncating() {
     for clean in [true, false] {
         let mut fixture = Fixture::new(LogConfig::default());
         fill(&mut fixture, 30);
         let expected = fixture.read_all(1 << 20);
         fixture.log.close().unwrap();
-        // Without its indexes the only segment is read whole.
+        // Without indexes, recovery scans the whole segment.
         for kind in [FileKind::OffsetIndex, FileKind::TimeIndex] {
             let name = FileName::live(Offset(0), kind).to_string();
             fixture.disk.remove_file(&directory().join(name)).unwrap();
@@ -272,7 +272,7 @@ fn recovery_cuts_nothing_below_the_recovery_point_and_goes_on_behind_the_damage(
 }
 
 #[test]
-fn producers_are_known_from_what_is_right_when_their_snapshots_are_gone() {
+fn producer_state_is_rebuilt_from_valid_batches_without_snapshots() {
     let mut fixture = Fixture::new(small());
     for sequence in 0..40 {
         fixture.append(&batch_of(7, sequence, &["x"]));
@@ -298,7 +298,7 @@ fn producers_are_known_from_what_is_right_when_their_snapshots_are_gone() {
 }
 
 #[test]
-fn an_index_made_anew_leaves_out_what_is_damaged_and_nothing_else() {
+fn rebuilt_index_skips_only_the_damaged_range() {
     let mut fixture = three_segments();
     let expected = fixture.read_all(1 << 20);
     let place = places(&fixture, Offset(0))[2];
@@ -324,7 +324,7 @@ fn an_index_made_anew_leaves_out_what_is_damaged_and_nothing_else() {
 }
 
 #[test]
-fn only_what_was_there_takes_the_place_of_damaged_bytes() {
+fn repair_accepts_only_batches_that_match_the_damaged_range() {
     let fixture = three_segments();
     let path = log_of(Offset(0));
     let whole = fixture.disk.read_file(&path, 1 << 20).unwrap();

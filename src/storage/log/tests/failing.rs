@@ -38,7 +38,7 @@ fn out_of_space(result: &Result<Appended, AppendError>) -> bool {
 }
 
 #[test]
-fn without_space_nothing_changes_and_with_space_again_the_log_goes_on() {
+fn full_disk_leaves_the_log_unchanged_and_appends_resume_with_space() {
     for space in 0..200 {
         let (disk, mut log) = failing(small());
         append(&mut log, "a").unwrap();
@@ -49,7 +49,7 @@ fn without_space_nothing_changes_and_with_space_again_the_log_goes_on() {
         }
         assert!(out_of_space(&append(&mut log, "c")));
         assert!(!log.is_poisoned());
-        assert_eq!(values(&log), written, "reads go on");
+        assert_eq!(values(&log), written, "reads must still work");
         disk.limit_space(None);
         append(&mut log, "d").unwrap();
         written.push("d");
@@ -74,7 +74,7 @@ fn a_log_opens_with_no_space_at_all() {
 }
 
 #[test]
-fn a_full_disk_neither_keeps_retention_from_deleting_nor_a_log_from_closing() {
+fn retention_and_close_work_on_a_full_disk() {
     let config = LogConfig {
         retention_ms: Some(1),
         ..small()
@@ -102,7 +102,7 @@ fn a_full_disk_neither_keeps_retention_from_deleting_nor_a_log_from_closing() {
 }
 
 #[test]
-fn a_failed_write_takes_the_log_offline_but_reads_go_on() {
+fn failed_write_poisons_the_log_but_reads_still_work() {
     let (disk, mut log) = failing(small());
     append(&mut log, "a").unwrap();
     disk.fail_after(Call::Write, 0);
@@ -118,7 +118,7 @@ fn a_failed_write_takes_the_log_offline_but_reads_go_on() {
 }
 
 #[test]
-fn a_failed_flush_takes_the_log_offline_and_moves_no_recovery_point() {
+fn failed_flush_poisons_the_log_and_keeps_the_recovery_point() {
     let (disk, mut log) = failing(small());
     append(&mut log, "a").unwrap();
     let job = log.flush_job().unwrap();
@@ -132,7 +132,7 @@ fn a_failed_flush_takes_the_log_offline_and_moves_no_recovery_point() {
 }
 
 #[test]
-fn space_that_cannot_be_given_back_takes_the_log_offline() {
+fn failed_rollback_on_a_full_disk_poisons_the_log() {
     let (disk, mut log) = failing(small());
     append(&mut log, "a").unwrap();
     disk.limit_space(Some(30));
@@ -145,7 +145,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn whatever_call_fails_acknowledged_records_are_there_after_a_restart(
+    fn acknowledged_records_survive_any_failed_call(
         kind in prop_oneof![
             Just(Call::Write), Just(Call::Sync), Just(Call::Truncate), Just(Call::Name),
             Just(Call::Read)
@@ -180,7 +180,7 @@ proptest! {
         prop_assert_eq!(values(&log), acknowledged.clone());
         let reopened = reopen(&disk, &config);
         let found = values(&reopened);
-        // A batch whose answer was lost may be there; none that was answered is missing.
+        // An unacknowledged batch may be present, but no acknowledged one may be missing.
         prop_assert_eq!(&found[..acknowledged.len()], &acknowledged[..]);
         prop_assert!(found.len() <= acknowledged.len() + 1);
     }

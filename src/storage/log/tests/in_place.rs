@@ -2,7 +2,7 @@ use super::*;
 use crate::disk::SystemDisk;
 use crate::disk::counting::CountingDisk;
 
-/// A log with a record, on the system's disk.
+/// Creates a log with one record on the real file system.
 fn log_in(directory: &Path) -> (Log, CountingDisk) {
     let disk = CountingDisk::new(Arc::new(SystemDisk));
     let (counted, config) = (Arc::new(disk.clone()), Arc::new(LogConfig::default()));
@@ -20,7 +20,7 @@ fn write_at(log: &mut Log, after_ms: i64) -> Result<Appended, AppendError> {
 }
 
 #[test]
-fn a_log_takes_nothing_once_its_files_are_deleted_moved_away_or_copied_back() {
+fn append_fails_after_the_active_segment_is_deleted_moved_or_replaced() {
     type Harm = fn(&Path);
     let harms: [Harm; 4] = [
         |directory| std::fs::remove_dir_all(directory).unwrap(),
@@ -50,7 +50,7 @@ fn a_log_takes_nothing_once_its_files_are_deleted_moved_away_or_copied_back() {
 }
 
 #[test]
-fn a_log_is_looked_for_once_a_second_however_much_is_written() {
+fn unlink_check_runs_once_a_second() {
     let above = tempfile::tempdir().unwrap();
     let (mut log, disk) = log_in(&above.path().join("t-0"));
     for ms in 0..5_000 {

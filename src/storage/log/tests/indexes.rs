@@ -1,4 +1,4 @@
-//! Indexes are made anew when they are missing or wrong, and left alone when they are right.
+//! Tests that missing or wrong indexes are rebuilt and correct ones are not rewritten.
 
 use super::*;
 use crate::disk::OpenMode;
@@ -21,7 +21,7 @@ fn replace(fixture: &Fixture, name: &str, bytes: &[u8]) {
     file.write_at(&[std::io::IoSlice::new(bytes)], 0).unwrap();
 }
 
-/// Records of rising timestamps, one a batch.
+/// Appends single-record batches with increasing timestamps.
 fn fill_rising(fixture: &mut Fixture, end: i64) {
     while fixture.log.log_end_offset().0 < end {
         let n = fixture.log.log_end_offset().0;
@@ -45,15 +45,15 @@ fn find(fixture: &Fixture, timestamp: i64) -> Option<i64> {
 }
 
 #[test]
-fn recovery_writes_nothing_into_a_log_that_is_whole() {
-    // Over a restart the distance to the next entry is forgotten: the indexes are right, though not
-    // those that one life would have made.
+fn recovery_does_not_write_to_an_intact_log() {
+    // A restart resets the distance to the next entry, so these indexes are valid but differ from
+    // those of an uninterrupted run.
     let mut fixture = Fixture::new(dense());
     fill_rising(&mut fixture, 7);
     fixture.close_and_reopen();
     fill_rising(&mut fixture, 40);
     fixture.log.close().unwrap();
-    // Snapshots that no segment begins with go with the first start.
+    // The first recovery deletes snapshots that are not at a segment's base offset.
     fixture.reopen(&RecoveryInput::unknown());
     let before = indexes(&fixture);
     let counting = CountingDisk::new(Arc::new(fixture.disk.clone()));
@@ -76,7 +76,7 @@ fn recovery_writes_nothing_into_a_log_that_is_whole() {
 }
 
 #[test]
-fn only_what_is_above_the_recovery_point_is_scanned() {
+fn only_data_above_the_recovery_point_is_scanned() {
     let mut fixture = Fixture::new(dense());
     fill_rising(&mut fixture, 100);
     let size = fixture.log.size();
@@ -106,7 +106,7 @@ fn only_what_is_above_the_recovery_point_is_scanned() {
     assert_eq!(scanned[0], size);
     assert!(scanned.is_sorted_by(|a, b| a > b), "{scanned:?}");
     assert!(scanned[3] < size / 5, "{scanned:?}");
-    // A flipped bit below the recovery point is not recovery's to find.
+    // Recovery does not detect a flipped bit below the recovery point.
     let log = path("00000000000000000000.log");
     fixture.disk.flip_bit(&log, 70, 1).unwrap();
     fixture.reopen(&RecoveryInput {
@@ -117,7 +117,7 @@ fn only_what_is_above_the_recovery_point_is_scanned() {
 }
 
 #[test]
-fn a_recovery_point_is_no_help_without_indexes_and_does_not_hurt_with_wrong_ones() {
+fn recovery_repairs_wrong_indexes_despite_a_recovery_point() {
     let mut fixture = Fixture::new(dense());
     fill_rising(&mut fixture, 100);
     fixture.log.close().unwrap();
@@ -143,14 +143,14 @@ fn a_recovery_point_is_no_help_without_indexes_and_does_not_hurt_with_wrong_ones
                 assert_eq!(find(&fixture, 1000 + n * 10), Some(n), "{name} {at}");
             }
             fixture.log.close().unwrap();
-            // No reserved entry is left, and the log is as after any other recovery.
+            // No zeroed entry remains, and the indexes equal the originals.
             assert_eq!(indexes(&fixture), right, "{name} {at}");
         }
     }
 }
 
 #[test]
-fn a_wrong_entry_costs_a_reader_time_and_is_mended_in_the_next_round() {
+fn reads_survive_a_wrong_index_entry_and_the_index_is_rebuilt() {
     let mut fixture = Fixture::new(LogConfig {
         segment_bytes: 3000,
         ..dense()
@@ -173,7 +173,7 @@ fn a_wrong_entry_costs_a_reader_time_and_is_mended_in_the_next_round() {
                 clean_shutdown: true,
                 ..RecoveryInput::unknown()
             });
-            // An index that is too short is right as far as it goes: nobody can tell from it.
+            // A shortened index has only valid entries, so the damage is undetectable.
             let is_short = at == 1;
             let is_time = name.ends_with("timeindex");
             for n in (0..100).filter(|_| !is_short || !is_time) {
@@ -186,7 +186,7 @@ fn a_wrong_entry_costs_a_reader_time_and_is_mended_in_the_next_round() {
                 assert_eq!(fixture.read_all(300), numbered(0..100));
                 assert_eq!(fixture.log.rebuild_indexes().unwrap(), 0);
             }
-            // An entry that only sends the search to the beginning goes unnoticed.
+            // An entry that only makes the search start too early goes unnoticed.
             assert!(
                 suspect > 0 || is_short || at == 2 || !is_time,
                 "{name} {at}"
@@ -197,7 +197,7 @@ fn a_wrong_entry_costs_a_reader_time_and_is_mended_in_the_next_round() {
 }
 
 #[test]
-fn leader_epochs_are_found_without_reading_segments_between_two_of_the_same() {
+fn leader_epochs_are_rebuilt_without_reading_every_segment() {
     let mut fixture = Fixture::new(LogConfig {
         segment_bytes: 80,
         ..LogConfig::default()

@@ -1,4 +1,4 @@
-//! What a log promises, on a disk in memory that can lose its power.
+//! Tests of [`Log`], mostly on an in-memory disk that can simulate a power loss.
 
 mod closing;
 mod compacting;
@@ -42,7 +42,7 @@ fn small() -> LogConfig {
     }
 }
 
-/// A log on a disk in memory, that can be closed, killed and opened again.
+/// A log on an in-memory disk that can be closed, killed and reopened.
 struct Fixture {
     disk: MemoryDisk,
     config: Arc<LogConfig>,
@@ -83,7 +83,7 @@ impl Fixture {
         self.reopen(&input)
     }
 
-    /// The process is gone, what it wrote is not.
+    /// Simulates `kill -9`: reopens the log without closing it. All writes survive.
     fn kill_and_reopen(&mut self) -> RecoveryReport {
         let input = RecoveryInput {
             recovery_point: self.log.recovery_point(),
@@ -100,7 +100,7 @@ impl Fixture {
         }
     }
 
-    /// Everything there is, as offset and value, read with this many bytes at a time.
+    /// Returns the offset and value of every record, reading `bytes_max` bytes at a time.
     fn read_all(&self, bytes_max: usize) -> Vec<(i64, String)> {
         let reader = self.log.reader();
         let mut from = reader.log_start_offset();

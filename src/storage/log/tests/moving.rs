@@ -5,7 +5,7 @@ fn elsewhere(role: &str) -> PathBuf {
     PathBuf::from(format!("/other/topic-0{role}"))
 }
 
-/// Copies all there is, so many bytes at a time.
+/// Copies up to the log end in chunks of `bytes_max` bytes.
 fn catch_up(copy: &mut Log, reader: &LogReader, bytes_max: usize) {
     loop {
         let chunk = reader.chunk(copy.log_end_offset(), bytes_max).unwrap();
@@ -23,7 +23,7 @@ fn begin(fixture: &Fixture) -> Log {
     blueprint.begin(elsewhere(".0-future"), start, NOW).unwrap()
 }
 
-/// The last step, as the log's actor takes it; the old files stay.
+/// Switches to the copy as the log actor does, but keeps the old files.
 fn switch(fixture: &mut Fixture, mut copy: Log) {
     copy.take_over(&fixture.log).unwrap();
     drop(copy);
@@ -49,7 +49,7 @@ fn raw(log: &Log) -> Vec<u8> {
 }
 
 #[test]
-fn a_moved_log_is_byte_for_byte_what_it_was_and_readers_find_it() {
+fn moved_log_is_identical_and_existing_readers_follow_it() {
     for bytes_max in [1, 300, 1 << 20] {
         let mut fixture = Fixture::new(small());
         fill(&mut fixture, 40);
@@ -80,7 +80,7 @@ fn a_moved_log_is_byte_for_byte_what_it_was_and_readers_find_it() {
 }
 
 #[test]
-fn what_no_batch_tells_moves_too() {
+fn move_transfers_producers_epochs_and_the_log_start_offset() {
     let mut fixture = Fixture::new(small());
     for at in 0..3 {
         fixture.append(&batch_of(7, at, &["of seven"]));
@@ -106,7 +106,7 @@ fn what_no_batch_tells_moves_too() {
     assert_eq!(*fixture.log.producers(), producers);
     assert_eq!(fixture.log.shared.view().epochs, epochs);
     assert_eq!(fixture.log.log_start_offset(), Offset(41));
-    let again = fixture.append(&batch_of(7, 3, &["goes on"]));
+    let again = fixture.append(&batch_of(7, 3, &["after the move"]));
     assert_eq!(again.first_offset, Offset(43));
     let input = RecoveryInput {
         log_start_offset: Offset(41),
@@ -115,7 +115,7 @@ fn what_no_batch_tells_moves_too() {
     };
     let disk: Arc<dyn Disk> = Arc::new(fixture.disk.clone());
     let (log, _) = Log::open(disk, elsewhere(""), Arc::new(small()), &input, NOW).unwrap();
-    let duplicate = { log }.append_as_leader(&batch_of(7, 3, &["goes on"]), EPOCH, NOW);
+    let duplicate = { log }.append_as_leader(&batch_of(7, 3, &["after the move"]), EPOCH, NOW);
     assert!(duplicate.unwrap().duplicate, "also after a crash");
 }
 
@@ -139,7 +139,7 @@ fn a_log_whose_records_were_all_deleted_keeps_its_offsets() {
 }
 
 #[test]
-fn a_copy_that_was_overtaken_begins_anew() {
+fn overtaken_copy_restarts_at_the_log_start_offset() {
     let mut fixture = Fixture::new(small());
     fill(&mut fixture, 30);
     let mut copy = begin(&fixture);
@@ -180,7 +180,7 @@ fn a_damaged_batch_is_not_copied() {
 }
 
 #[test]
-fn a_copy_keeps_nothing_that_was_cut_off_its_original() {
+fn copy_restarts_after_the_original_is_truncated() {
     let mut fixture = Fixture::new(small());
     fill(&mut fixture, 10);
     let mut copy = begin(&fixture);
@@ -189,7 +189,7 @@ fn a_copy_keeps_nothing_that_was_cut_off_its_original() {
     fill(&mut fixture, 10);
     for end in [0, 10] {
         copy.follow_truncation(&fixture.log, NOW).unwrap();
-        assert_eq!(copy.log_end_offset(), Offset(end), "begun anew once");
+        assert_eq!(copy.log_end_offset(), Offset(end), "it restarts only once");
         catch_up(&mut copy, &fixture.log.reader(), 1 << 20);
     }
 }

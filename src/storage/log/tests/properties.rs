@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// One thing that happens to a log.
+/// An operation on the log.
 #[derive(Debug, Clone)]
 enum Step {
     Append { records: usize, size: usize },
@@ -28,7 +28,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A log and what should be in it.
+/// A log and its expected content.
 struct Model {
     fixture: Fixture,
     values: Vec<String>,
@@ -88,7 +88,7 @@ impl Model {
         }
     }
 
-    /// What was flushed stays, of the rest a prefix may.
+    /// Simulates a power loss. Flushed records must survive, and a prefix of the others may.
     fn lose_power(&mut self, kept: usize) {
         let flushed = self.fixture.log.recovery_point();
         self.fixture
@@ -103,7 +103,7 @@ impl Model {
         assert!(end.0 as usize <= self.values.len());
         self.values.truncate(end.0 as usize);
         self.newest = None;
-        // The producer goes on where the log says it is.
+        // Resume the producer at the sequence that the recovered log expects.
         let known = self.fixture.log.producers().get(ProducerId(7));
         self.sequence = known.map_or(self.sequence, |entry| entry.last_sequence() + 1);
     }
@@ -129,7 +129,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn every_record_is_read_once_and_in_order_whatever_happened(
+    fn every_record_is_read_once_and_in_order_after_any_operations(
         steps in prop::collection::vec(step(), 1..40),
         segment_bytes in 1000..4000_u64,
         index_interval_bytes in 0..600_u64,
@@ -154,7 +154,7 @@ proptest! {
     }
 
     #[test]
-    fn producers_are_the_sum_of_the_batches(
+    fn producer_state_can_be_rebuilt_from_the_batches(
         sequences in prop::collection::vec((0..3_i64, 1..4_usize), 1..40),
         segment_bytes in 300..2000_u64,
     ) {

@@ -16,7 +16,7 @@ fn offsets(plan: &ReadPlan) -> Vec<i64> {
         .collect()
 }
 
-/// The same log, with its newest batches known and forgotten.
+/// Runs `check` on a log with and without its cache of recent batches.
 fn warm_and_cold(check: impl Fn(&Fixture)) {
     let mut fixture = Fixture::new(LogConfig {
         index_interval_bytes: 100,
@@ -71,7 +71,7 @@ fn a_read_never_goes_beyond_its_bound() {
 }
 
 #[test]
-fn offsets_outside_of_the_log_are_refused() {
+fn out_of_range_offsets_are_rejected() {
     let mut fixture = Fixture::new(small());
     fill(&mut fixture, 5);
     fixture.log.advance_log_start_offset(Offset(2));
@@ -88,7 +88,7 @@ fn offsets_outside_of_the_log_are_refused() {
 }
 
 #[test]
-fn a_read_at_an_offset_that_compaction_took_starts_at_the_next() {
+fn read_at_a_compacted_offset_starts_at_the_next_batch() {
     let mut fixture = Fixture::new(small());
     let sent = |base: i64| {
         let mut builder = BatchBuilder::new().base_offset(Offset(base));
@@ -100,7 +100,7 @@ fn a_read_at_an_offset_that_compaction_took_starts_at_the_next() {
     }
     fixture.log.roll(NOW).unwrap();
     fixture.log.append_as_follower(&sent(60), NOW).unwrap();
-    // The segments begin at 10 and 41: nothing is left of 41 to 59.
+    // The second segment starts at 41, and offsets 41 to 59 do not exist.
     for (from, found) in [(10, 10), (11, 20), (39, 40), (41, 60), (50, 60), (60, 60)] {
         assert_eq!(
             offsets(&plan(&fixture, from, 1, 61, true)),
@@ -113,7 +113,7 @@ fn a_read_at_an_offset_that_compaction_took_starts_at_the_next() {
 }
 
 #[test]
-fn a_reader_in_the_middle_of_a_deleted_segment_gets_its_bytes() {
+fn read_plan_stays_valid_after_its_segment_is_deleted() {
     let mut fixture = Fixture::new(small());
     fill(&mut fixture, 40);
     let old = plan(&fixture, 0, 500, 40, true);
@@ -131,7 +131,7 @@ fn a_reader_in_the_middle_of_a_deleted_segment_gets_its_bytes() {
 }
 
 #[test]
-fn an_index_that_points_at_no_batch_is_not_believed() {
+fn index_entry_that_points_at_no_batch_is_ignored() {
     let mut fixture = Fixture::new(LogConfig {
         index_interval_bytes: 100,
         ..LogConfig::default()
@@ -151,7 +151,7 @@ fn an_index_that_points_at_no_batch_is_not_believed() {
 }
 
 #[test]
-fn the_tail_is_known_to_be_in_memory_and_old_segments_are_not() {
+fn only_the_freshly_written_tail_is_warm() {
     let mut fixture = Fixture::new(small());
     fill(&mut fixture, 40);
     assert!(plan(&fixture, 39, 100, 40, true).is_warm());
@@ -161,7 +161,7 @@ fn the_tail_is_known_to_be_in_memory_and_old_segments_are_not() {
 }
 
 #[test]
-fn a_timestamp_finds_the_first_record_that_is_not_earlier() {
+fn timestamp_lookup_finds_the_first_record_at_or_after_the_target() {
     let mut fixture = Fixture::new(LogConfig {
         segment_bytes: 400,
         index_interval_bytes: 100,
@@ -192,7 +192,7 @@ fn a_timestamp_finds_the_first_record_that_is_not_earlier() {
 }
 
 #[test]
-fn the_end_of_each_leader_epoch_is_known() {
+fn end_offset_for_epoch_follows_the_appended_epochs() {
     let mut fixture = Fixture::new(small());
     for epoch in [1, 1, 4] {
         fixture
@@ -263,7 +263,7 @@ fn aborted_transactions_are_found_over_segments_and_restarts() {
 }
 
 #[test]
-fn a_wrong_guess_where_a_read_goes_on_changes_nothing() {
+fn wrong_position_hint_does_not_change_a_read() {
     let mut fixture = Fixture::new(small());
     fill(&mut fixture, 100);
     let reader = fixture.log.reader();
@@ -281,7 +281,7 @@ fn a_wrong_guess_where_a_read_goes_on_changes_nothing() {
 }
 
 #[test]
-fn a_reader_that_goes_on_where_it_was_searches_no_index() {
+fn sequential_read_needs_no_search() {
     let disk = FaultyDisk::new(Arc::new(MemoryDisk::new()));
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
     let config = Arc::new(LogConfig {
@@ -297,20 +297,19 @@ fn a_reader_that_goes_on_where_it_was_searches_no_index() {
     let reader = log.reader();
     let plan = |from| reader.plan(from, 1, Offset(i64::MAX), true);
     let first = plan(Offset(500)).unwrap();
-    // Without an index the search above read hundreds of headers; now it is one.
+    // Without an index the first plan read hundreds of headers. The next must read only one.
     disk.fail_after(Call::Read, 1);
     let second = plan(first.next_offset()).unwrap();
     assert_eq!(second.next_offset(), Offset(502));
 }
 
-/// What a plan says of the bytes behind it: how many there are up to the limit, and whether more may
-/// come.
+/// Returns a plan's available bytes and whether more can be appended to its range.
 fn behind(plan: &ReadPlan) -> (usize, bool) {
     (plan.available(), !plan.is_complete())
 }
 
 #[test]
-fn what_is_available_is_counted_up_to_the_limit_also_within_a_batch() {
+fn available_bytes_count_up_to_the_limit_even_inside_a_batch() {
     warm_and_cold(|fixture| {
         let size = plan(fixture, 0, 1, 40, true).length();
         let expected = |bytes| (bytes, true);
@@ -332,14 +331,17 @@ fn what_is_available_is_counted_up_to_the_limit_also_within_a_batch() {
 }
 
 #[test]
-fn nothing_is_ever_added_to_what_an_older_segment_gives() {
+fn plan_in_a_closed_segment_is_complete() {
     let mut fixture = Fixture::new(LogConfig::default());
     fill(&mut fixture, 10);
     fixture.log.roll(NOW).unwrap();
     let may_grow = |from, bound| behind(&plan(&fixture, from, 1 << 20, bound, true)).1;
     assert!(!may_grow(3, 10));
     assert!(may_grow(3, 9), "its last record is not committed yet");
-    assert!(may_grow(10, 10), "what comes next lies in the new segment");
+    assert!(
+        may_grow(10, 10),
+        "the next record goes into the new segment"
+    );
     fixture.write(&["new"]);
     let may_grow = |from| behind(&plan(&fixture, from, 1, 11, true)).1;
     assert_eq!([3, 9, 10].map(may_grow), [false, false, true]);

@@ -16,7 +16,7 @@ fn length(fixture: &Fixture, name: &str) -> u64 {
 }
 
 #[test]
-fn a_log_that_was_closed_reads_nothing_but_its_end() {
+fn cleanly_closed_log_is_opened_without_a_scan() {
     let mut fixture = Fixture::new(small());
     fill(&mut fixture, 50);
     let report = fixture.close_and_reopen();
@@ -30,7 +30,7 @@ fn a_log_that_was_closed_reads_nothing_but_its_end() {
 }
 
 #[test]
-fn a_torn_tail_is_cut_back_to_the_last_whole_batch() {
+fn torn_tail_is_truncated_to_the_last_whole_batch() {
     let mut fixture = Fixture::new(LogConfig::default());
     fill(&mut fixture, 3);
     let whole = length(&fixture, "00000000000000000000.log");
@@ -52,7 +52,7 @@ fn a_torn_tail_is_cut_back_to_the_last_whole_batch() {
 }
 
 #[test]
-fn a_tail_of_zeroes_is_cut() {
+fn zeroed_tail_is_truncated() {
     let mut fixture = Fixture::new(LogConfig::default());
     fill(&mut fixture, 3);
     let file = fixture
@@ -66,7 +66,7 @@ fn a_tail_of_zeroes_is_cut() {
 }
 
 #[test]
-fn a_batch_that_turns_into_zeroes_within_its_header_is_cut() {
+fn batch_with_a_partly_zeroed_header_is_truncated() {
     for arrived in 0..40 {
         let mut fixture = Fixture::new(LogConfig::default());
         fill(&mut fixture, 3);
@@ -82,19 +82,19 @@ fn a_batch_that_turns_into_zeroes_within_its_header_is_cut() {
 }
 
 #[test]
-fn a_log_of_nothing_but_zeroes_begins_anew() {
+fn fully_zeroed_segment_is_set_aside_and_the_log_restarts() {
     let mut fixture = Fixture::new(LogConfig::default());
     fill(&mut fixture, 3);
     write_file(&fixture, "00000000000000000000.log", &[0; 500]);
     let report = fixture.reopen(&RecoveryInput::unknown());
-    assert_eq!(report.set_aside.len(), 1, "whatever it was");
+    assert_eq!(report.set_aside.len(), 1, "the file must be kept");
     assert_eq!(fixture.log.log_end_offset(), Offset(0));
     fill(&mut fixture, 2);
     assert_eq!(fixture.read_all(1000), numbered(0..2));
 }
 
 #[test]
-fn a_flipped_bit_above_the_recovery_point_cuts_there_and_keeps_later_segments_aside() {
+fn corruption_above_the_recovery_point_truncates_and_sets_later_segments_aside() {
     let mut fixture = Fixture::new(small());
     fill(&mut fixture, 40);
     let segments = fixture.log.segments();
@@ -123,7 +123,7 @@ fn segments_below_the_recovery_point_are_not_read() {
 }
 
 #[test]
-fn lost_and_torn_indexes_are_made_anew() {
+fn missing_and_torn_indexes_are_rebuilt() {
     for damage in [
         "lost index",
         "lost timeindex",
@@ -161,7 +161,7 @@ fn lost_and_torn_indexes_are_made_anew() {
 }
 
 #[test]
-fn an_index_that_ends_where_the_log_does_is_not_believed() {
+fn index_that_points_at_the_log_end_is_rebuilt() {
     let mut fixture = Fixture::new(LogConfig {
         index_interval_bytes: 100,
         ..LogConfig::default()
@@ -190,7 +190,7 @@ fn an_index_that_ends_where_the_log_does_is_not_believed() {
 }
 
 #[test]
-fn the_room_kafka_reserves_in_its_indexes_is_no_entry() {
+fn preallocated_space_in_kafka_indexes_is_ignored() {
     let mut fixture = Fixture::new(small());
     fill(&mut fixture, 40);
     fixture.log.close().unwrap();
@@ -221,7 +221,7 @@ fn the_room_kafka_reserves_in_its_indexes_is_no_entry() {
 }
 
 #[test]
-fn what_was_being_deleted_or_cleaned_goes_and_a_replacement_takes_its_place() {
+fn recovery_removes_deleted_and_cleaned_files_and_completes_a_swap() {
     let mut fixture = Fixture::new(small());
     fill(&mut fixture, 40);
     fixture.log.close().unwrap();
@@ -232,7 +232,7 @@ fn what_was_being_deleted_or_cleaned_goes_and_a_replacement_takes_its_place() {
         .nth(1)
         .unwrap();
     write_file(&fixture, "00000000000000000099.log.deleted", b"x");
-    // The cleaner had replaced the first segment by a copy of itself, and was about to say so.
+    // The cleaner crashed just before renaming its copy of the first segment into place.
     let first = "00000000000000000000.log";
     let bytes = fixture.disk.read_file(&path(first), 1000).unwrap();
     write_file(&fixture, "00000000000000000000.log.swap", &bytes);
@@ -246,7 +246,7 @@ fn what_was_being_deleted_or_cleaned_goes_and_a_replacement_takes_its_place() {
 }
 
 #[test]
-fn a_file_that_is_not_of_its_name_is_kept_but_not_part_of_the_log() {
+fn segment_with_offsets_below_its_name_is_set_aside() {
     let mut fixture = Fixture::new(small());
     fill(&mut fixture, 5);
     fixture.log.close().unwrap();
@@ -263,7 +263,7 @@ fn a_file_that_is_not_of_its_name_is_kept_but_not_part_of_the_log() {
 }
 
 #[test]
-fn an_empty_last_file_is_where_the_log_goes_on() {
+fn empty_last_segment_becomes_the_active_one() {
     let mut fixture = Fixture::new(small());
     fill(&mut fixture, 5);
     fixture.log.roll(NOW).unwrap();
@@ -292,7 +292,7 @@ fn a_log_start_inside_of_a_segment_survives_and_one_beyond_the_end_empties_the_l
 }
 
 #[test]
-fn an_end_below_the_recovery_point_moves_the_recovery_point() {
+fn recovery_point_is_lowered_to_the_log_end() {
     let mut fixture = Fixture::new(small());
     fill(&mut fixture, 5);
     fixture.reopen(&RecoveryInput {
@@ -304,7 +304,7 @@ fn an_end_below_the_recovery_point_moves_the_recovery_point() {
 }
 
 #[test]
-fn leader_epochs_are_cut_with_the_log_and_found_again_without_their_checkpoint() {
+fn leader_epochs_are_truncated_with_the_log_and_rebuilt_without_a_checkpoint() {
     let mut fixture = Fixture::new(small());
     for epoch in [1, 1, 4] {
         fixture
@@ -329,7 +329,7 @@ fn leader_epochs_are_cut_with_the_log_and_found_again_without_their_checkpoint()
         assert_eq!(reader.latest_epoch(), Some(LeaderEpoch(4)));
     }
     fixture.log.assign_epoch(LeaderEpoch(7));
-    // It is written with its first batch.
+    // The checkpoint is written with the epoch's first batch.
     let next = batch(&["x"]);
     fixture
         .log
@@ -376,7 +376,7 @@ fn the_duplicate_window_survives_a_kill_over_rolled_segments() {
 }
 
 #[test]
-fn all_five_batches_of_a_producer_are_known_after_a_restart() {
+fn all_five_recent_batches_of_a_producer_survive_a_restart() {
     for clean in [true, false] {
         let mut fixture = Fixture::new(small());
         for sequence in 0..8 {
@@ -403,7 +403,7 @@ fn all_five_batches_of_a_producer_are_known_after_a_restart() {
 }
 
 #[test]
-fn a_log_found_by_its_files_alone_knows_its_producers() {
+fn producer_state_is_rebuilt_without_snapshots() {
     let mut fixture = Fixture::new(small());
     for sequence in 0..30 {
         fixture.append(&batch_of(7, sequence, &["x"]));

@@ -1,11 +1,11 @@
-//! What a follower appends, and cuts back.
+//! Tests for follower appends and truncation.
 
 use proptest::prelude::*;
 
 use super::*;
 use milena_wire::record::EndTransactionMarker;
 
-/// A leader's log whose batches are written in rising epochs, with a transaction in it.
+/// Builds a leader's log with three idempotent batches in two leader epochs.
 fn leader() -> Fixture {
     let mut leader = Fixture::new(LogConfig::default());
     for (epoch, value) in [(3, "a"), (3, "b"), (5, "c")] {
@@ -16,7 +16,7 @@ fn leader() -> Fixture {
     leader
 }
 
-/// The bytes a leader sends from an offset on.
+/// Returns the bytes that a fetch from `from` receives.
 fn sent(leader: &Fixture, from: i64) -> Vec<u8> {
     let plan = leader
         .log
@@ -33,7 +33,7 @@ fn epochs(log: &Log) -> Vec<Option<(LeaderEpoch, Offset)>> {
 }
 
 #[test]
-fn a_follower_keeps_what_came_byte_for_byte_with_its_offsets_epochs_and_producers() {
+fn follower_stores_identical_bytes_offsets_epochs_and_producers() {
     let leader = leader();
     let mut follower = Fixture::new(LogConfig::default());
     let bytes = sent(&leader, 0);
@@ -51,7 +51,7 @@ fn a_follower_keeps_what_came_byte_for_byte_with_its_offsets_epochs_and_producer
 }
 
 #[test]
-fn bytes_that_no_leader_sends_are_refused_whole() {
+fn one_invalid_batch_rejects_the_whole_fetch() {
     let leader = leader();
     let good = sent(&leader, 0);
     let first = headers_of(
@@ -78,8 +78,8 @@ fn bytes_that_no_leader_sends_are_refused_whole() {
         ("a wrong checksum", flipped),
         ("a wrong length", short),
         ("a negative offset", negative),
-        ("an offset that was there", again),
-        ("the last offset there is", at_the_end),
+        ("a repeated offset", again),
+        ("the maximum offset", at_the_end),
         ("an older leader epoch", older),
     ] {
         let mut follower = Fixture::new(LogConfig::default());
@@ -93,7 +93,7 @@ fn bytes_that_no_leader_sends_are_refused_whole() {
 }
 
 #[test]
-fn what_a_follower_has_already_is_refused_and_half_a_batch_left_out() {
+fn follower_rejects_existing_offsets_and_ignores_a_partial_batch() {
     let leader = leader();
     let mut follower = Fixture::new(LogConfig::default());
     let bytes = sent(&leader, 0);
@@ -126,7 +126,7 @@ fn what_a_follower_has_already_is_refused_and_half_a_batch_left_out() {
 }
 
 #[test]
-fn a_follower_may_begin_inside_of_a_batch_as_its_leader_does() {
+fn follower_can_start_inside_a_batch_like_its_leader() {
     let mut leader = Fixture::new(LogConfig::default());
     leader.write(&["a", "b", "c"]);
     leader.write(&["d"]);
@@ -150,7 +150,7 @@ fn a_follower_may_begin_inside_of_a_batch_as_its_leader_does() {
 }
 
 #[test]
-fn an_epoch_in_which_a_leader_wrote_nothing_is_forgotten_when_it_follows() {
+fn empty_leader_epoch_is_dropped_when_the_leader_becomes_a_follower() {
     let mut old = leader();
     old.log.assign_epoch(LeaderEpoch(7));
     let mut new = leader();
@@ -169,7 +169,7 @@ fn an_epoch_in_which_a_leader_wrote_nothing_is_forgotten_when_it_follows() {
     assert_eq!(epochs(&old.log), epochs(&new.log));
 }
 
-/// Batches of a leader: producers, transactions and their markers, epochs that rise.
+/// Builds a leader's log of plain batches, transactions, markers and epoch changes.
 fn random_leader(steps: &[(u8, i64)], config: LogConfig) -> Fixture {
     let mut leader = Fixture::new(config);
     let (mut sequences, mut epoch) = ([0; 3], 0);
@@ -208,9 +208,8 @@ fn random_leader(steps: &[(u8, i64)], config: LogConfig) -> Fixture {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// However the bytes are cut, and wherever segments end: the follower is its leader's twin.
     #[test]
-    fn a_follower_becomes_its_leaders_twin_in_any_pieces(
+    fn follower_matches_its_leader_for_any_fetch_and_segment_size(
         steps in prop::collection::vec((0u8..4, 0i64..3), 1..40),
         pieces in prop::collection::vec(1usize..700, 1..60),
         segment_bytes in 200u64..2000,

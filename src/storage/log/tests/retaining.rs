@@ -22,7 +22,7 @@ fn by_time(retention_ms: i64) -> LogConfig {
 }
 
 #[test]
-fn segments_older_than_retention_go_from_the_front() {
+fn expired_segments_are_deleted_oldest_first() {
     let mut fixture = segments(by_time(100), &[10, 50, 20, 90]);
     fixture.log.advance_high_watermark(Offset(4));
     let deleted = fixture
@@ -46,7 +46,7 @@ fn segments_older_than_retention_go_from_the_front() {
 }
 
 #[test]
-fn an_active_segment_that_expired_is_rolled_and_goes() {
+fn expired_active_segment_is_rolled_and_deleted() {
     let mut fixture = Fixture::new(by_time(100));
     fixture.append(&batch_at(&["x"], 10));
     let deleted = fixture
@@ -66,7 +66,7 @@ fn an_active_segment_that_expired_is_rolled_and_goes() {
 }
 
 #[test]
-fn nothing_above_the_high_watermark_goes() {
+fn nothing_above_the_high_watermark_is_deleted() {
     let mut fixture = segments(by_time(100), &[10, 10, 10]);
     let deleted = fixture
         .log
@@ -76,7 +76,7 @@ fn nothing_above_the_high_watermark_goes() {
 }
 
 #[test]
-fn the_oldest_segments_go_while_the_log_is_too_large() {
+fn oldest_segments_are_deleted_while_the_log_exceeds_retention_bytes() {
     let mut fixture = segments(
         LogConfig {
             retention_ms: None,
@@ -91,12 +91,12 @@ fn the_oldest_segments_go_while_the_log_is_too_large() {
     assert_eq!(
         fixture.log.size(),
         3 * 69,
-        "two would leave less than is to be kept"
+        "deleting two would leave less than retention.bytes"
     );
 }
 
 #[test]
-fn a_compacted_log_deletes_only_what_was_deleted_on_demand() {
+fn compacted_log_deletes_only_below_the_log_start_offset() {
     let mut fixture = segments(
         LogConfig {
             deletes: false,
@@ -135,7 +135,7 @@ fn a_deleted_segment_is_renamed_at_once_and_unlinked_later() {
 }
 
 #[test]
-fn records_of_the_future_stay_and_with_retention_of_minus_one_everything_does() {
+fn future_timestamps_and_unlimited_retention_prevent_deletion() {
     let mut fixture = segments(by_time(100), &[10, 5_000, 20]);
     let deleted = fixture.log.delete_retained(Timestamp(400), Offset(3));
     assert_eq!(reasons(&deleted.unwrap()), [DeletionReason::Time]);
@@ -153,7 +153,7 @@ fn records_of_the_future_stay_and_with_retention_of_minus_one_everything_does() 
 }
 
 #[test]
-fn with_no_bytes_to_keep_the_active_segment_goes_too_and_offsets_go_on() {
+fn zero_retention_bytes_deletes_the_active_segment_and_keeps_offsets() {
     let config = LogConfig {
         retention_ms: None,
         retention_bytes: Some(0),
@@ -168,7 +168,7 @@ fn with_no_bytes_to_keep_the_active_segment_goes_too_and_offsets_go_on() {
 }
 
 #[test]
-fn a_topic_that_neither_deletes_nor_compacts_loses_only_what_was_deleted_on_demand() {
+fn empty_cleanup_policy_deletes_only_below_the_log_start_offset() {
     let config = LogConfig {
         deletes: false,
         ..by_time(1)

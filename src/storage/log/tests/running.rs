@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::disk::{Call, FaultyDisk};
 
-/// A batch that may or may not be welcome.
+/// Generates a batch whose producer sequence may be invalid.
 fn any_batch() -> impl Strategy<Value = ValidBatch> {
     let value = (0..150usize).prop_map(|size| "x".repeat(size));
     let values = proptest::collection::vec(value, 1..4);
@@ -16,7 +16,7 @@ fn any_batch() -> impl Strategy<Value = ValidBatch> {
     })
 }
 
-/// What an append came to, in words.
+/// Formats an append result for comparison.
 fn told(result: Result<Appended, AppendError>) -> String {
     result.map_or_else(
         |error| error.to_string(),
@@ -40,7 +40,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn batches_appended_together_are_appended_as_one_after_the_other(
+    fn run_has_the_same_result_as_single_appends(
         turns in proptest::collection::vec(proptest::collection::vec(any_batch(), 1..9), 1..8),
     ) {
         let (mut alone, mut together) = (Fixture::new(small()), Fixture::new(small()));
@@ -82,7 +82,7 @@ fn a_run_is_one_write() {
 }
 
 #[test]
-fn without_space_for_all_of_a_run_those_are_stored_for_which_there_is() {
+fn run_on_a_full_disk_stores_the_batches_that_fit() {
     let batches: Vec<_> = (0..10).map(|n| batch(&[&format!("{n}")])).collect();
     let size = batches[0].bytes.len() as u64;
     for space in 0..10 * size {

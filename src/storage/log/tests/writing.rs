@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn files_are_made_at_the_first_append() {
+fn files_are_created_by_the_first_append() {
     let topic_id = TopicId::from_random([7; 16]);
     let mut fixture = Fixture::new(small());
     let input = RecoveryInput {
@@ -41,7 +41,7 @@ fn files_are_made_at_the_first_append() {
 }
 
 #[test]
-fn offsets_and_epoch_are_written_in_front_of_the_bytes_as_they_came() {
+fn append_rewrites_only_the_offset_and_epoch_prefix() {
     let mut fixture = Fixture::new(small());
     fixture.write(&["a", "b"]);
     let sent = batch(&["c"]);
@@ -63,7 +63,7 @@ fn offsets_and_epoch_are_written_in_front_of_the_bytes_as_they_came() {
 }
 
 #[test]
-fn an_idle_log_holds_no_open_file_and_goes_on_afterwards() {
+fn idle_log_closes_its_files_and_reopens_them_on_demand() {
     let mut fixture = Fixture::new(small());
     fill(&mut fixture, 5);
     assert!(fixture.log.open_files() > 0);
@@ -74,7 +74,7 @@ fn an_idle_log_holds_no_open_file_and_goes_on_afterwards() {
 }
 
 #[test]
-fn a_batch_that_comes_again_is_answered_with_its_first_offset() {
+fn duplicate_batch_returns_its_original_offset() {
     let mut fixture = Fixture::new(small());
     fixture.append(&batch_of(7, 0, &["a", "b"]));
     fixture.append(&batch_of(7, 2, &["c"]));
@@ -108,7 +108,7 @@ fn a_segment_is_rolled_before_it_grows_too_large() {
 }
 
 #[test]
-fn a_batch_no_segment_can_hold_is_refused() {
+fn batch_larger_than_a_segment_is_rejected() {
     let mut fixture = Fixture::new(small());
     let large = "x".repeat(1000);
     let refused = fixture.log.append_as_leader(&batch(&[&large]), EPOCH, NOW);
@@ -120,7 +120,7 @@ fn a_batch_no_segment_can_hold_is_refused() {
 }
 
 #[test]
-fn a_segment_is_rolled_when_a_batch_is_much_later_than_its_first() {
+fn segment_is_rolled_after_segment_ms() {
     let mut fixture = Fixture::new(LogConfig {
         segment_ms: 100,
         ..LogConfig::default()
@@ -181,12 +181,12 @@ fn a_full_index_rolls_the_segment() {
 }
 
 #[test]
-fn indexes_have_kafkas_bytes() {
+fn indexes_match_kafka_format() {
     let mut fixture = Fixture::new(LogConfig {
         index_interval_bytes: 150,
         ..LogConfig::default()
     });
-    // Each batch has 69 bytes: an entry is due when more than 150 bytes lie before it.
+    // Each batch has 69 bytes, and an entry is added after more than 150 bytes.
     for timestamp in [10, 30, 20, 40, 50, 45, 44] {
         fixture.append(&batch_at(&["x"], timestamp));
     }
@@ -211,7 +211,7 @@ fn indexes_have_kafkas_bytes() {
 }
 
 #[test]
-fn a_flush_serves_everything_that_was_appended_before_it() {
+fn flush_covers_everything_appended_before_it() {
     let mut fixture = Fixture::new(LogConfig {
         flush_messages: 3,
         ..LogConfig::default()
@@ -236,7 +236,7 @@ fn a_flush_serves_everything_that_was_appended_before_it() {
 }
 
 #[test]
-fn a_flush_is_due_when_a_record_has_waited_long_enough() {
+fn flush_is_due_after_flush_ms() {
     let mut fixture = Fixture::new(LogConfig {
         flush_ms: 500,
         ..LogConfig::default()
@@ -283,7 +283,7 @@ fn a_follower_keeps_the_leaders_offsets_and_epochs() {
 }
 
 #[test]
-fn a_log_cut_back_gives_its_offsets_again() {
+fn truncated_offsets_are_assigned_again() {
     let mut fixture = Fixture::new(small());
     fill(&mut fixture, 50);
     fixture.append(&batch_of(9, 0, &["value 50"]));
@@ -293,7 +293,7 @@ fn a_log_cut_back_gives_its_offsets_again() {
     assert_eq!(fixture.log.log_end_offset(), Offset(20));
     assert!(fixture.log.producers().get(ProducerId(9)).is_none());
     assert_eq!(fixture.read_all(500), numbered(0..20));
-    // A flush that began before says nothing about what was appended since.
+    // A flush from before the truncation does not cover later appends.
     fill(&mut fixture, 60);
     fixture.log.flushed(&flush.run().unwrap());
     assert!(fixture.log.recovery_point() <= Offset(20));
@@ -307,7 +307,7 @@ fn a_log_cut_back_gives_its_offsets_again() {
 }
 
 #[test]
-fn a_log_on_the_systems_files_is_read_back_after_it_was_killed_and_closed() {
+fn log_on_the_real_file_system_survives_kills_and_clean_shutdowns() {
     use crate::disk::SystemDisk;
     let directory = tempfile::tempdir().unwrap();
     let config = Arc::new(small());

@@ -1,4 +1,4 @@
-//! What compaction promises: rules one by one, swaps that are cut off, and random histories.
+//! Compaction tests: the retention rules, interrupted swaps, and random histories.
 
 mod random;
 mod rules;
@@ -23,7 +23,7 @@ fn directory() -> PathBuf {
     PathBuf::from("/data/table-0")
 }
 
-/// A pace that is never in the way, and counts.
+/// Counts bytes and never throttles.
 #[derive(Default)]
 struct Free(u64);
 
@@ -34,7 +34,7 @@ impl Pace for Free {
     }
 }
 
-/// A record as a reader finds it.
+/// A decoded record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Seen {
     offset: i64,
@@ -44,7 +44,7 @@ struct Seen {
     headers: usize,
 }
 
-/// A log on any disk, and a cleaner beside it.
+/// A compacted log with its cleaner state.
 struct Table {
     disk: Arc<dyn Disk>,
     config: Arc<LogConfig>,
@@ -54,7 +54,7 @@ struct Table {
     map: OffsetMap,
 }
 
-/// How a round ended.
+/// The result of a compaction round.
 #[derive(Debug)]
 struct Round {
     stats: CleaningStats,
@@ -99,7 +99,7 @@ impl Table {
         }
     }
 
-    /// Up to where readers of committed records may read.
+    /// Returns the last stable offset.
     fn stable(&self) -> Offset {
         let end = self.log.log_end_offset();
         self.log.first_unstable_offset().map_or(end, |o| o.min(end))
@@ -112,7 +112,7 @@ impl Table {
             .unwrap()
     }
 
-    /// A whole round; none when nothing was to be cleaned.
+    /// Runs a whole round. Returns `None` if there was nothing to clean.
     fn clean(&mut self, now: i64) -> Result<Option<Round>, CleaningError> {
         let reader = self.log.reader();
         let stable = self.stable();
@@ -150,7 +150,7 @@ impl Table {
         self.log.advance_high_watermark(self.log.log_end_offset());
     }
 
-    /// The headers of all batches, with what stands in the files.
+    /// Returns the headers of all stored batches.
     fn headers(&self) -> Vec<BatchHeader> {
         let mut headers = Vec::new();
         for (_, bytes) in self.ranges(self.log.log_start_offset(), 1 << 20) {
@@ -159,7 +159,7 @@ impl Table {
         headers
     }
 
-    /// All ranges of bytes a reader is given from an offset on, and where each ends.
+    /// Reads to the end of the log and returns each read's next offset and bytes.
     fn ranges(&self, from: Offset, bytes_max: usize) -> Vec<(Offset, Vec<u8>)> {
         let reader = self.log.reader();
         let mut from = from;
@@ -182,7 +182,7 @@ impl Table {
         ranges
     }
 
-    /// All data records from an offset on, read with this many bytes at a time.
+    /// Returns all data records from `from` on, reading `bytes_max` bytes at a time.
     fn read(&self, from: Offset, bytes_max: usize) -> Vec<Seen> {
         let ranges = self.ranges(from, bytes_max);
         let bytes = ranges.iter().flat_map(|(_, bytes)| batches(bytes));
@@ -196,12 +196,12 @@ impl Table {
         self.read(self.log.log_start_offset(), 1 << 20)
     }
 
-    /// Keys and values, tombstones left out.
+    /// Returns the latest value of each key that has not been deleted.
     fn table(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         table_of(&self.read_all())
     }
 
-    /// What a consumer of committed records gets.
+    /// Returns the records that a `read_committed` consumer receives.
     fn read_committed(&self, bytes_max: usize) -> Vec<Seen> {
         let reader = self.log.reader();
         let mut from = reader.log_start_offset();
@@ -271,7 +271,7 @@ fn valid(builder: BatchBuilder) -> ValidBatch {
     ValidBatch::from_builder(builder.build().unwrap(), &mut Default::default()).unwrap()
 }
 
-/// A batch of these keys and values at a time.
+/// Builds a batch of keys and values with one timestamp.
 fn pairs(records: &[(&str, Option<&str>)], timestamp: i64) -> ValidBatch {
     of_pairs(BatchBuilder::new(), records, timestamp)
 }

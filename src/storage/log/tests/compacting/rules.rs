@@ -1,4 +1,4 @@
-//! Which records stay, and in which form.
+//! Tests for which records and batches compaction retains.
 
 use super::*;
 use crate::disk::MemoryDisk;
@@ -39,13 +39,13 @@ fn full(table: &Table) -> Vec<BatchHeader> {
     all.filter(|header| header.records_count > 0).collect()
 }
 
-/// Closes the segment, so that all before it can be cleaned.
+/// Rolls the active segment, so that all records so far can be cleaned.
 fn close_segment(table: &mut Table, now: i64) {
     table.log.roll(Timestamp(now)).unwrap();
 }
 
 #[test]
-fn of_each_key_the_latest_record_stays_with_its_offset() {
+fn latest_record_of_each_key_is_retained_at_its_offset() {
     let mut table = table(compacting());
     for round in 0..10 {
         for key in ["a", "b", "c"] {
@@ -67,7 +67,7 @@ fn of_each_key_the_latest_record_stays_with_its_offset() {
     assert_eq!(round.stats.map_keys, 3);
     assert_eq!(table.cleanable(2000).cleanable_bytes, 0);
     assert!(table.clean(2000).unwrap().is_none());
-    // What is left of them goes together the next time.
+    // The next round merges the shrunken segments.
     assert_eq!(table.log.segments(), segments);
     table.append(&pairs(&[("d", Some("1"))], 1000), 1000);
     close_segment(&mut table, 1000);
@@ -77,7 +77,7 @@ fn of_each_key_the_latest_record_stays_with_its_offset() {
 }
 
 #[test]
-fn batches_of_which_all_records_stay_are_the_same_bytes() {
+fn fully_retained_batches_are_copied_byte_for_byte() {
     let mut table = table(compacting());
     for codec in Codec::ALL {
         let builder = BatchBuilder::new().codec(codec);
@@ -100,7 +100,7 @@ fn batches_of_which_all_records_stay_are_the_same_bytes() {
         all.map(|(_, bytes)| bytes.to_vec()).last().unwrap()
     };
     assert_eq!(last(whole(before).collect()), last(whole(after).collect()));
-    // The others lost one record, and nothing else.
+    // Each other batch lost one record but kept its codec and offset range.
     assert_eq!(offsets(&table), [2, 6, 10, 14, 18, 19]);
     let codecs: Vec<_> = full(&table).iter().map(|h| h.codec()).collect();
     assert_eq!(codecs, Codec::ALL.map(Ok));
@@ -110,7 +110,7 @@ fn batches_of_which_all_records_stay_are_the_same_bytes() {
 }
 
 #[test]
-fn a_tombstone_is_seen_for_its_time_and_then_gone() {
+fn tombstone_is_retained_until_its_delete_horizon() {
     let mut table = table(compacting());
     table.append(&pairs(&[("a", Some("1")), ("b", Some("1"))], 1000), 1000);
     table.append(&pairs(&[("a", None), ("c", Some("1"))], 1000), 1000);
@@ -121,7 +121,7 @@ fn a_tombstone_is_seen_for_its_time_and_then_gone() {
     assert!(horizon.attributes.has_delete_horizon());
     assert_eq!(horizon.base_timestamp, Timestamp(6 * DAY));
     assert!(table.read_all().iter().all(|seen| seen.timestamp == 1000));
-    // One round later it is there, and no later round moves its time.
+    // A later round before the horizon keeps the tombstone and does not move the horizon.
     table.append(&pairs(&[("d", Some("1"))], 1000), 1000);
     close_segment(&mut table, 1000);
     table.clean(6 * DAY - 1).unwrap().unwrap();
@@ -133,7 +133,7 @@ fn a_tombstone_is_seen_for_its_time_and_then_gone() {
 }
 
 #[test]
-fn a_newer_value_takes_a_tombstone_away_at_once() {
+fn newer_value_removes_a_tombstone_immediately() {
     let mut table = table(compacting());
     table.append(&pairs(&[("a", None)], 1000), 1000);
     table.append(&pairs(&[("a", Some("2"))], 1000), 1000);
@@ -143,7 +143,7 @@ fn a_newer_value_takes_a_tombstone_away_at_once() {
 }
 
 #[test]
-fn records_without_a_key_go_and_are_counted() {
+fn records_without_a_key_are_discarded_and_counted() {
     let mut table = table(compacting());
     let mut builder = BatchBuilder::new();
     builder.append(Timestamp(1), None, Some(b"lost"), &[]);
@@ -156,7 +156,7 @@ fn records_without_a_key_go_and_are_counted() {
 }
 
 #[test]
-fn a_time_of_append_stays_that_of_all_records() {
+fn log_append_time_is_preserved() {
     let mut table = table(compacting());
     for value in ["1", "2"] {
         let builder = BatchBuilder::new().log_append_time(Timestamp(777));
@@ -176,7 +176,7 @@ fn a_time_of_append_stays_that_of_all_records() {
 }
 
 #[test]
-fn records_of_an_aborted_transaction_go_and_its_marker_follows_when_its_time_is_over() {
+fn aborted_records_are_removed_and_their_marker_after_its_delete_horizon() {
     let mut table = table(compacting());
     table.append(&pairs(&[("a", Some("1"))], 1000), 1000);
     table.append(
@@ -184,7 +184,7 @@ fn records_of_an_aborted_transaction_go_and_its_marker_follows_when_its_time_is_
         1000,
     );
     table.append(&marker(5, false, 1000), 1000);
-    // The producer goes on: what is above is not the last that is known of it.
+    // A second transaction, so that the aborted batch is not the producer's last.
     table.append(
         &of_pairs(in_transaction(5, 1), &[("b", Some("1"))], 1000),
         1000,
@@ -216,7 +216,7 @@ fn records_of_an_aborted_transaction_go_and_its_marker_follows_when_its_time_is_
         (aborted(&table), markers(&table)),
         (vec![2], vec![(2, 1), (4, 1)])
     );
-    // Nothing of the transaction is left: the marker gets its time, the index forgets it.
+    // The transaction is now empty: the marker gets a delete horizon and loses its index entry.
     table.checkpoint = None;
     table.clean(DAY).unwrap().unwrap();
     assert_eq!(
@@ -234,7 +234,7 @@ fn records_of_an_aborted_transaction_go_and_its_marker_follows_when_its_time_is_
 }
 
 #[test]
-fn what_is_undecided_is_not_cleaned() {
+fn open_transaction_is_not_cleaned() {
     let mut table = table(compacting());
     for round in 0..5 {
         table.append(&pairs(&[("a", Some("x"))], 1000), 1000);
@@ -245,7 +245,7 @@ fn what_is_undecided_is_not_cleaned() {
         close_segment(&mut table, 1000);
     }
     let cleanable = table.cleanable(1000);
-    // The third segment has the beginning of the transaction.
+    // The transaction starts in the third segment.
     assert_eq!(cleanable.first_uncleanable_offset, Offset(2));
     table.clean(1000).unwrap().unwrap();
     assert_eq!(offsets(&table), [1, 2, 3, 4, 5, 6, 7]);
@@ -253,7 +253,7 @@ fn what_is_undecided_is_not_cleaned() {
 }
 
 #[test]
-fn the_last_sequence_of_a_live_producer_stays_as_a_bare_header() {
+fn last_batch_of_an_active_producer_is_kept_as_a_header() {
     let mut table = table(compacting());
     let of = |producer, sequence, key| {
         let builder =
@@ -272,15 +272,12 @@ fn the_last_sequence_of_a_live_producer_stays_as_a_bare_header() {
         .map(|h| (h.base_offset.0, h.records_count))
         .collect();
     assert_eq!(found, [(2, 0), (4, 0), (6, 2)]);
-    for (path, _) in table
-        .disk
-        .list(&directory())
-        .unwrap()
-        .iter()
-        .map(|e| (&e.name, 0))
-    {
-        if path.ends_with(".snapshot") {
-            table.disk.remove_file(&directory().join(path)).unwrap();
+    for entry in table.disk.list(&directory()).unwrap() {
+        if entry.name.ends_with(".snapshot") {
+            table
+                .disk
+                .remove_file(&directory().join(entry.name))
+                .unwrap();
         }
     }
     table.reopen(false, 1000);
@@ -294,7 +291,7 @@ fn the_last_sequence_of_a_live_producer_stays_as_a_bare_header() {
     };
     assert_eq!(known(1), (ProducerEpoch(2), 3, Offset(3)));
     assert_eq!(known(2), (ProducerEpoch(2), 1, Offset(5)));
-    // Once the producers are forgotten their headers go, too.
+    // Once the producers expire, their empty batches are removed too.
     table.log.expire_producers(Timestamp(1000 + DAY));
     table.checkpoint = None;
     table.clean(1000 + DAY).unwrap().unwrap();
@@ -302,7 +299,7 @@ fn the_last_sequence_of_a_live_producer_stays_as_a_bare_header() {
 }
 
 #[test]
-fn a_map_that_is_full_ends_the_round_at_a_batch_and_later_rounds_go_on_there() {
+fn full_map_ends_the_round_at_a_batch_and_the_next_round_resumes_there() {
     let mut table = table(LogConfig {
         segment_bytes: 2000,
         ..compacting()
@@ -337,7 +334,7 @@ fn a_map_that_is_full_ends_the_round_at_a_batch_and_later_rounds_go_on_there() {
 }
 
 #[test]
-fn a_map_too_small_for_one_batch_says_so() {
+fn map_too_small_for_one_batch_is_an_error() {
     let mut table = table(compacting());
     table.append(
         &pairs(&[("a", Some("1")), ("b", Some("1")), ("c", Some("1"))], 1),
@@ -356,7 +353,7 @@ fn a_map_too_small_for_one_batch_says_so() {
 }
 
 #[test]
-fn damage_is_named_by_file_and_position_and_nothing_is_replaced() {
+fn corrupt_batch_is_reported_by_file_and_position_and_nothing_is_replaced() {
     let mut table = table(compacting());
     for _ in 0..20 {
         table.append(&pairs(&[("a", Some("some value"))], 1000), 1000);
@@ -406,7 +403,7 @@ fn damage_is_named_by_file_and_position_and_nothing_is_replaced() {
 }
 
 #[test]
-fn a_bare_header_without_a_time_hides_no_record_that_is_overdue() {
+fn empty_batch_without_a_timestamp_does_not_hide_an_overdue_record() {
     let mut table = table(LogConfig {
         max_compaction_lag_ms: 50_000,
         ..compacting()
@@ -430,7 +427,7 @@ fn a_bare_header_without_a_time_hides_no_record_that_is_overdue() {
 }
 
 #[test]
-fn what_may_be_cleaned_depends_on_ages() {
+fn cleanable_range_honours_min_and_max_compaction_lag() {
     let mut table = table(LogConfig {
         min_compaction_lag_ms: 1000,
         max_compaction_lag_ms: 50_000,
@@ -453,7 +450,7 @@ fn what_may_be_cleaned_depends_on_ages() {
     let cleanable = table.cleanable(60_007);
     assert_eq!(cleanable.overdue_ms, Some(7));
     assert!(cleanable.is_due(1.0));
-    // The active segment, too, is closed when its first record is that old.
+    // The active segment is rolled once its first record is overdue.
     table.clean(60_007).unwrap().unwrap();
     assert!(!table.cleanable(90_000).is_due(0.0));
     assert!(table.cleanable(90_001).is_due(1.0));
@@ -463,7 +460,7 @@ fn what_may_be_cleaned_depends_on_ages() {
 }
 
 #[test]
-fn a_checkpoint_beside_the_log_is_of_no_use() {
+fn out_of_range_cleaner_checkpoint_is_reset() {
     let mut table = table(LogConfig {
         deletes: true,
         retention_ms: Some(100),
@@ -491,7 +488,7 @@ fn a_checkpoint_beside_the_log_is_of_no_use() {
 }
 
 #[test]
-fn a_cleaning_stops_when_its_pace_says_so_and_leaves_nothing_behind() {
+fn cancelled_round_leaves_no_files() {
     struct Stops(u32);
     impl Pace for Stops {
         fn moved(&mut self, _: u64) -> Result<(), CleaningStopped> {
@@ -523,11 +520,11 @@ fn a_cleaning_stops_when_its_pace_says_so_and_leaves_nothing_behind() {
             Err(error) => assert!(matches!(error, CleaningError::Stopped)),
         }
     }
-    panic!("it never came to an end");
+    panic!("the round never completed");
 }
 
 #[test]
-fn a_cleaning_may_be_moved_to_another_thread() {
+fn cleaning_types_are_send() {
     fn moves<T: Send>() {}
     moves::<Cleaning>();
     moves::<Replacement>();

@@ -1,4 +1,4 @@
-//! Putting compacted segments in place: beside readers, beside other changes, and through crashes.
+//! Tests for installing compacted segments during reads, concurrent changes and crashes.
 
 use super::*;
 use crate::disk::seeded::SeededDisk;
@@ -51,7 +51,7 @@ fn first(table: &Table, cleaning: &mut Cleaning) -> Replacement {
 }
 
 #[test]
-fn a_reader_in_the_middle_of_an_old_segment_keeps_its_bytes() {
+fn read_plan_stays_valid_after_its_segment_is_replaced() {
     let mut table = filled(Arc::new(MemoryDisk::new()));
     let reader = table.log.reader();
     let plan = reader.plan(Offset(2), 150, Offset(1000), true).unwrap();
@@ -61,7 +61,7 @@ fn a_reader_in_the_middle_of_an_old_segment_keeps_its_bytes() {
     let mut after = bytes::BytesMut::new();
     plan.read(&mut after).unwrap();
     assert_eq!(before, after);
-    // It goes on in the new one.
+    // The next read continues in the new segment.
     let next = reader
         .plan(plan.next_offset(), 1, Offset(1000), true)
         .unwrap();
@@ -69,7 +69,7 @@ fn a_reader_in_the_middle_of_an_old_segment_keeps_its_bytes() {
 }
 
 #[test]
-fn a_segment_that_was_cut_deleted_or_replaced_meanwhile_is_not_replaced() {
+fn replacement_is_discarded_if_the_log_changed_during_cleaning() {
     type Change = fn(&mut Table);
     let changes: [Change; 4] = [
         |table| drop(table.log.hold_cleaning()),
@@ -99,14 +99,14 @@ fn a_segment_that_was_cut_deleted_or_replaced_meanwhile_is_not_replaced() {
                 .iter()
                 .all(|n| !n.name.ends_with(".cleaned") && !n.name.ends_with(".swap"))
         );
-        // The round cannot be noted as done.
+        // The round must not be checkpointed.
         let next = cleaning.next_replacement(&table.map, &mut Free::default());
         assert!(matches!(next, Err(CleaningError::Changed)));
     }
 }
 
 #[test]
-fn no_round_begins_while_one_of_those_who_hold_it_is_left() {
+fn no_round_starts_while_any_hold_exists() {
     let mut table = filled(Arc::new(MemoryDisk::new()));
     let before = table.read_all();
     let holds = [table.log.hold_cleaning(), table.log.hold_cleaning()];
@@ -120,7 +120,7 @@ fn no_round_begins_while_one_of_those_who_hold_it_is_left() {
 }
 
 #[test]
-fn a_log_that_changes_while_it_is_read_is_not_damaged() {
+fn truncation_during_cleaning_is_reported_as_changed() {
     let mut table = filled(Arc::new(MemoryDisk::new()));
     let mut cleaning = begun(&mut table, 1000);
     for deleted in table.log.truncate_to(Offset(3), Timestamp(1000)).unwrap() {
@@ -131,7 +131,7 @@ fn a_log_that_changes_while_it_is_read_is_not_damaged() {
 }
 
 #[test]
-fn without_space_nothing_changes_and_the_next_round_does_it() {
+fn full_disk_leaves_the_log_unchanged_and_the_next_round_succeeds() {
     let inner: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
     let disk = FaultyDisk::new(inner);
     let mut table = filled(Arc::new(disk.clone()));
@@ -150,7 +150,7 @@ fn without_space_nothing_changes_and_the_next_round_does_it() {
 }
 
 #[test]
-fn a_device_that_fails_in_the_middle_of_a_swap_takes_the_log_offline_and_a_start_settles_it() {
+fn io_error_during_a_swap_poisons_the_log_and_recovery_resolves_it() {
     let memory: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
     for calls in 0..40 {
         let disk = FaultyDisk::new(Arc::clone(&memory));
@@ -163,7 +163,7 @@ fn a_device_that_fails_in_the_middle_of_a_swap_takes_the_log_offline_and_a_start
         let replaced = table.log.replace_segments(new);
         disk.repair();
         assert_eq!(table.log.is_poisoned(), replaced.is_err());
-        // Readers go on.
+        // Reads still work.
         assert_eq!(table.table(), expected, "after {calls} calls");
         let done = replaced.is_ok();
         table.reopen(false, 2000);
@@ -172,10 +172,10 @@ fn a_device_that_fails_in_the_middle_of_a_swap_takes_the_log_offline_and_a_start
             return assert!(calls > 10);
         }
     }
-    panic!("a swap has no end");
+    panic!("the swap never completed");
 }
 
-/// Files of every name that is no part of a log at rest.
+/// Returns the names of all `.cleaned`, `.swap` and `.deleted` files.
 fn unsettled(disk: &dyn Disk) -> Vec<String> {
     let names = disk
         .list(&directory())
@@ -189,7 +189,7 @@ fn unsettled(disk: &dyn Disk) -> Vec<String> {
 }
 
 #[test]
-fn a_crash_at_any_call_of_a_round_is_settled_by_the_next_start() {
+fn recovery_resolves_a_crash_at_any_call_of_a_round() {
     let mut ended = 0;
     for seed in 0..6 {
         for calls in 0.. {
@@ -204,7 +204,7 @@ fn a_crash_at_any_call_of_a_round_is_settled_by_the_next_start() {
                 0 => disk.end_process(),
                 _ => disk.lose_power(),
             }
-            // The start is cut off as well, now and then.
+            // For some seeds, crash during recovery too.
             if seed % 2 == 1 && !finished {
                 disk.end_after(calls % 17);
                 let config = Arc::clone(&table.config);
@@ -229,7 +229,7 @@ fn a_crash_at_any_call_of_a_round_is_settled_by_the_next_start() {
                 latest(&committed),
                 "{at}"
             );
-            // Whatever there is now is cleaned as it would have been.
+            // Cleaning the recovered log gives the same result.
             table.checkpoint = None;
             table.clean(2000).unwrap();
             assert_eq!(table.table(), expected, "{at}");
@@ -248,7 +248,7 @@ fn a_crash_at_any_call_of_a_round_is_settled_by_the_next_start() {
 }
 
 #[test]
-fn snapshots_of_segments_that_are_no_more_go_and_the_others_stay() {
+fn only_snapshots_of_merged_segments_are_deleted() {
     let mut table = filled(Arc::new(MemoryDisk::new()));
     let snapshots = |table: &Table| {
         let names = table.disk.list(&directory()).unwrap().into_iter();
@@ -268,7 +268,7 @@ fn snapshots_of_segments_that_are_no_more_go_and_the_others_stay() {
 }
 
 #[test]
-fn indexes_of_a_compacted_segment_are_those_that_appending_would_have_made() {
+fn indexes_of_a_compacted_segment_equal_rebuilt_ones() {
     let mut table = filled(Arc::new(MemoryDisk::new()));
     table.clean(2000).unwrap().unwrap();
     let files = |table: &Table| {
