@@ -18,7 +18,7 @@ use milena::coordination::group::Group;
 use milena::coordination::messages::{
     Client, CommitOffset, CommitOffsets, ConsumerHeartbeat, Identity, Join, Reply, Request, Sync,
 };
-use milena::coordination::topics::{TopicFacts, Topics};
+use milena::coordination::topics::{TopicMetadata, Topics};
 use milena::coordination::{Now, Step, Ticket};
 use milena::model::{LeaderEpoch, Moment, Offset, Timestamp, TopicId, Uuid};
 use milena::protocol::consumer_offsets::{Assignment, Decoder, OffsetValue, Record, encode};
@@ -29,12 +29,12 @@ const BYTES_MAX: usize = 100 << 20;
 
 /// Topics `t0`, `t1`, …, with as many partitions each.
 struct Cluster {
-    topics: Vec<TopicFacts>,
+    topics: Vec<TopicMetadata>,
 }
 
 impl Cluster {
     fn new(topics: u8, partitions: i32) -> Cluster {
-        let topic = |number: u8| TopicFacts {
+        let topic = |number: u8| TopicMetadata {
             id: Uuid([number + 1; 16]),
             name: Arc::from(format!("t{number}")),
             partitions,
@@ -51,11 +51,11 @@ impl Cluster {
 }
 
 impl Topics for Cluster {
-    fn by_name(&self, name: &str) -> Option<TopicFacts> {
+    fn by_name(&self, name: &str) -> Option<TopicMetadata> {
         self.topics.iter().find(|it| &*it.name == name).cloned()
     }
 
-    fn by_id(&self, id: &TopicId) -> Option<TopicFacts> {
+    fn by_id(&self, id: &TopicId) -> Option<TopicMetadata> {
         self.topics.iter().find(|it| it.id == *id).cloned()
     }
 

@@ -1,7 +1,7 @@
 //! Evaluates consumer lag from a group's recent offset commits, following the rules of Burrow's
 //! evaluator.
 //!
-//! `broker::monitoring` periodically samples the committed offsets and requests a [`Verdict`].
+//! `broker::monitoring` periodically samples the committed offsets and requests a [`LagStatus`].
 //! Invariant: a group that was recently at the end of the partition is not reported as stopped.
 
 use std::collections::VecDeque;
@@ -15,7 +15,7 @@ const SILENCE_MS_MIN: i64 = 100_000;
 
 /// The lag status of a group on one partition. The numeric values are Burrow's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Verdict {
+pub enum LagStatus {
     /// The group keeps up.
     Ok = 1,
     /// The group commits, but its lag does not shrink.
@@ -47,7 +47,7 @@ pub struct LagWindow {
 impl LagWindow {
     /// Records a sample taken at `now`: `offset` was committed at time `at`, and the partition ends
     /// at `end`. A commit that is sampled repeatedly enters the window once.
-    pub fn note(&mut self, offset: Offset, at: Timestamp, end: Offset, now: Timestamp) {
+    pub fn record(&mut self, offset: Offset, at: Timestamp, end: Offset, now: Timestamp) {
         let lag = (end - offset).max(0);
         if lag == 0 {
             self.kept_up = Some(now);
@@ -66,36 +66,36 @@ impl LagWindow {
     }
 
     /// Evaluates the window at `now`, given the partition's end offset.
-    pub fn verdict(&self, end: Offset, now: Timestamp) -> Verdict {
+    pub fn status(&self, end: Offset, now: Timestamp) -> LagStatus {
         let (Some(first), Some(last)) = (self.commits.front(), self.commits.back()) else {
-            return Verdict::Ok;
+            return LagStatus::Ok;
         };
         if end <= last.offset {
-            return Verdict::Ok;
+            return LagStatus::Ok;
         }
         let silence_max = (last.at.0.saturating_sub(first.at.0)).max(SILENCE_MS_MIN);
         let is_over = |since: Timestamp| now.0.saturating_sub(since.0) > silence_max;
         if is_over(last.at) && self.kept_up.is_none_or(is_over) {
-            return Verdict::Stop;
+            return LagStatus::Stop;
         }
         if self.is_rewound() {
-            return Verdict::Rewind;
+            return LagStatus::Rewind;
         }
         let kept_up = self.commits.iter().any(|commit| commit.lag == 0);
         if kept_up || self.commits.len() < 2 {
-            return Verdict::Ok;
+            return LagStatus::Ok;
         }
         if self
             .commits
             .iter()
             .all(|commit| commit.offset == first.offset)
         {
-            return Verdict::Stall;
+            return LagStatus::Stall;
         }
         if self.pairs().any(|(before, after)| after.lag < before.lag) {
-            Verdict::Ok
+            LagStatus::Ok
         } else {
-            Verdict::Warning
+            LagStatus::Warning
         }
     }
 
@@ -125,41 +125,41 @@ mod tests {
 
     /// Evaluates `(offset, end offset)` commits that are ten seconds apart, `later` seconds after
     /// the last one.
-    fn verdict(commits: &[(i64, i64)], later: i64) -> Verdict {
+    fn status(commits: &[(i64, i64)], later: i64) -> LagStatus {
         let mut window = LagWindow::default();
         let mut now = Timestamp(0);
         for (offset, end) in commits {
             now.0 += 10_000;
             // Each commit is sampled twice.
             for _ in 0..2 {
-                window.note(Offset(*offset), now, Offset(*end), now);
+                window.record(Offset(*offset), now, Offset(*end), now);
             }
         }
         let end = commits.last().map_or(0, |(_, end)| *end);
-        window.verdict(Offset(end), Timestamp(now.0 + later * 1_000))
+        window.status(Offset(end), Timestamp(now.0 + later * 1_000))
     }
 
     /// Commits with their end offsets, seconds until the evaluation, and the expected status.
-    type Case<'a> = (&'a [(i64, i64)], i64, Verdict);
+    type Case<'a> = (&'a [(i64, i64)], i64, LagStatus);
 
     #[test]
     fn status_follows_the_commit_history() {
         let falls_behind = [(10, 20), (20, 40), (30, 60)];
         let table: [Case<'_>; 10] = [
-            (&[], 0, Verdict::Ok),
-            (&[(5, 9)], 5, Verdict::Ok),
-            (&[(5, 9)], 101, Verdict::Stop),
-            (&[(9, 9)], 9_999, Verdict::Ok),
-            (&falls_behind, 5, Verdict::Warning),
-            (&falls_behind, 101, Verdict::Stop),
-            (&[(10, 20), (20, 40), (35, 50)], 5, Verdict::Ok),
-            (&[(10, 20), (10, 30), (10, 40)], 5, Verdict::Stall),
-            (&[(50, 90), (10, 95), (20, 99)], 5, Verdict::Rewind),
-            (&[(50, 90), (10, 95), (60, 120)], 5, Verdict::Ok),
+            (&[], 0, LagStatus::Ok),
+            (&[(5, 9)], 5, LagStatus::Ok),
+            (&[(5, 9)], 101, LagStatus::Stop),
+            (&[(9, 9)], 9_999, LagStatus::Ok),
+            (&falls_behind, 5, LagStatus::Warning),
+            (&falls_behind, 101, LagStatus::Stop),
+            (&[(10, 20), (20, 40), (35, 50)], 5, LagStatus::Ok),
+            (&[(10, 20), (10, 30), (10, 40)], 5, LagStatus::Stall),
+            (&[(50, 90), (10, 95), (20, 99)], 5, LagStatus::Rewind),
+            (&[(50, 90), (10, 95), (60, 120)], 5, LagStatus::Ok),
         ];
         for (commits, later, expected) in table {
             assert_eq!(
-                verdict(commits, later),
+                status(commits, later),
                 expected,
                 "{commits:?} after {later} s"
             );
@@ -168,24 +168,24 @@ mod tests {
 
     #[test]
     fn zero_lag_anywhere_in_the_window_is_ok() {
-        assert_eq!(verdict(&[(10, 10), (11, 30), (12, 60)], 5), Verdict::Ok);
+        assert_eq!(status(&[(10, 10), (11, 30), (12, 60)], 5), LagStatus::Ok);
     }
 
     #[test]
     fn idle_group_at_the_log_end_is_not_stopped_when_a_record_arrives() {
         let mut window = LagWindow::default();
         let hour = Timestamp(3_600_000);
-        window.note(Offset(7), Timestamp(0), Offset(7), hour);
+        window.record(Offset(7), Timestamp(0), Offset(7), hour);
         let soon = Timestamp(hour.0 + 10_000);
-        assert_eq!(window.verdict(Offset(8), soon), Verdict::Ok);
+        assert_eq!(window.status(Offset(8), soon), LagStatus::Ok);
         let late = Timestamp(hour.0 + 101_000);
-        assert_eq!(window.verdict(Offset(8), late), Verdict::Stop);
+        assert_eq!(window.status(Offset(8), late), LagStatus::Stop);
     }
 
     #[test]
     fn only_the_last_ten_commits_count() {
         let commits = (0..COMMITS as i64).map(|n| (10 + n, 100 + 10 * n));
         let commits: Vec<_> = [(5, 5)].into_iter().chain(commits).collect();
-        assert_eq!(verdict(&commits, 5), Verdict::Warning);
+        assert_eq!(status(&commits, 5), LagStatus::Warning);
     }
 }

@@ -31,7 +31,7 @@ pub enum Request {
     /// Heartbeat of the classic protocol.
     Heartbeat(Identity),
     /// LeaveGroup.
-    Leave(Vec<Leaving>),
+    Leave(Vec<LeavingMember>),
     /// ConsumerGroupHeartbeat (KIP-848).
     ConsumerHeartbeat(ConsumerHeartbeat),
     /// OffsetCommit.
@@ -102,7 +102,7 @@ pub struct Identity {
 
 /// A member that leaves the group or is removed by an admin client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Leaving {
+pub struct LeavingMember {
     /// Empty if an admin client specifies only the instance id.
     pub member_id: Arc<str>,
     /// `group.instance.id`, of a static member.
@@ -186,12 +186,12 @@ pub struct FetchOffsets {
     /// Whether partitions with pending transactional offsets fail with UNSTABLE_OFFSET_COMMIT.
     pub require_stable: bool,
     /// `None` requests all offsets of the group.
-    pub wanted: Option<Vec<WantedOffsets>>,
+    pub wanted: Option<Vec<RequestedOffsets>>,
 }
 
 /// One topic of a [`FetchOffsets`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WantedOffsets {
+pub struct RequestedOffsets {
     pub topic: Arc<str>,
     /// Set from version 10 on, otherwise [`TopicId::ZERO`]. Offsets that were committed for another
     /// topic with the same name are not returned.
@@ -202,7 +202,7 @@ pub struct WantedOffsets {
 /// The reply to the [`Request`] variant of the same name.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
-    Join(Result<Joined, JoinRefused>),
+    Join(Result<Joined, JoinError>),
     Sync(Result<Synced, GroupError>),
     Heartbeat(Result<(), GroupError>),
     /// One result per member, in request order.
@@ -251,7 +251,7 @@ pub struct JoinedMember {
 
 /// A failed JoinGroup response.
 #[derive(Debug, Clone, PartialEq)]
-pub struct JoinRefused {
+pub struct JoinError {
     pub error: GroupError,
     /// The newly assigned id for MEMBER_ID_REQUIRED, otherwise the id from the request.
     pub member_id: Arc<str>,

@@ -6,7 +6,7 @@ use milena_wire::model::TopicId;
 
 /// The metadata of one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TopicFacts {
+pub struct TopicMetadata {
     pub id: TopicId,
     pub name: Arc<str>,
     /// The partition count.
@@ -17,8 +17,8 @@ pub struct TopicFacts {
 
 /// A snapshot of the cluster's topics.
 pub trait Topics {
-    fn by_name(&self, name: &str) -> Option<TopicFacts>;
-    fn by_id(&self, id: &TopicId) -> Option<TopicFacts>;
+    fn by_name(&self, name: &str) -> Option<TopicMetadata>;
+    fn by_id(&self, id: &TopicId) -> Option<TopicMetadata>;
     /// Calls `visit` with the name of every topic.
     fn for_each_name(&self, visit: &mut dyn FnMut(&Arc<str>));
     /// Returns a number that increases with every metadata change.

@@ -45,7 +45,7 @@ impl<S: Actor> Default for ShardRouter<S> {
 
 impl<S: Actor> ShardRouter<S> {
     /// Sends a message to the shard of a partition, or drops it if there is no such shard.
-    pub fn ask<M>(&self, partition: i32, message: M)
+    pub fn send<M>(&self, partition: i32, message: M)
     where
         M: Message<Result = ()> + Send + 'static,
         S: Handler<M>,

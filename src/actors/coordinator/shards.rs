@@ -25,7 +25,7 @@ use milena_metadata::Image;
 use milena_wire::model::{BrokerId, LeaderEpoch, Uuid};
 
 /// How often a host checks for shards that have panicked.
-pub(crate) const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const RESTART_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a metadata change waits for shards to load once their partitions are open.
 const LOAD_WAIT_MAX: Duration = Duration::from_millis(200);
 
@@ -36,14 +36,14 @@ pub(crate) struct Resign;
 
 /// A partition that this broker leads, and the leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Led {
+pub(crate) struct Leadership {
     pub(crate) key: PartitionKey,
     pub(crate) epoch: LeaderEpoch,
 }
 
 /// The arguments for starting a shard.
-pub(crate) struct Beginning {
-    pub(crate) led: Led,
+pub(crate) struct ShardArgs {
+    pub(crate) led: Leadership,
     /// Completes when the previous epoch's shard has stopped. Loading must wait for it.
     pub(crate) before: Option<Finished>,
     /// Dropped when the first load attempt has finished.
@@ -74,8 +74,8 @@ pub(crate) fn after(
 }
 
 /// A running shard.
-struct Hosted<S: Actor> {
-    led: Led,
+struct RunningShard<S: Actor> {
+    led: Leadership,
     actor: Addr<S>,
     /// Completes when the shard has stopped.
     ended: Finished,
@@ -88,7 +88,7 @@ pub(crate) struct Shards<S: Actor> {
     /// This broker's id and incarnation id.
     broker: (BrokerId, Uuid),
     router: ShardRouter<S>,
-    running: BTreeMap<i32, Hosted<S>>,
+    running: BTreeMap<i32, RunningShard<S>>,
     /// Completion signals of resigned shards, by partition. The partition's next shard waits for
     /// it.
     ending: BTreeMap<i32, Finished>,
@@ -116,7 +116,7 @@ where
     }
 
     /// Returns the topic's partitions that this broker leads and that belong to this arbiter.
-    fn led(&self, image: &Image) -> BTreeMap<i32, Led> {
+    fn led(&self, image: &Image) -> BTreeMap<i32, Leadership> {
         let (broker, incarnation) = self.broker;
         let me = image.brokers.get(&broker);
         if me.is_none_or(|me| me.incarnation != incarnation) {
@@ -129,7 +129,7 @@ where
             .zip(&topic.partitions)
             .filter(|(_, partition)| partition.leader == broker)
             .map(|(index, partition)| {
-                let led = Led {
+                let led = Leadership {
                     key: (topic.id, index),
                     epoch: partition.leader_epoch,
                 };
@@ -140,10 +140,10 @@ where
     }
 
     /// Stops the shards whose leader epoch has ended, and starts shards for new epochs.
-    pub(crate) fn settle(
+    pub(crate) fn reconcile(
         &mut self,
         image: &Image,
-        start: impl Fn(Beginning) -> Addr<S>,
+        start: impl Fn(ShardArgs) -> Addr<S>,
     ) -> Started {
         let led = self.led(image);
         let (first_loads, loaded) = unfinished();
@@ -165,14 +165,15 @@ where
             keys.push(led.key);
             probe::reach(Point::CoordinatorLoading);
             let (alive, ended) = unfinished();
-            let actor = start(Beginning {
+            let actor = start(ShardArgs {
                 led,
                 before: self.ending.remove(&index),
                 first_load: first_loads.clone(),
                 alive,
             });
             changes.insert(index, Some(actor.clone()));
-            self.running.insert(index, Hosted { led, actor, ended });
+            self.running
+                .insert(index, RunningShard { led, actor, ended });
         }
         if !changes.is_empty() {
             self.router.change(&changes);
@@ -180,13 +181,13 @@ where
         Started { keys, loaded }
     }
 
-    /// Whether a shard has stopped unexpectedly (by a panic). [`Shards::settle`] restarts it.
-    pub(crate) fn is_one_lost(&self) -> bool {
+    /// Whether a shard has stopped unexpectedly (by a panic). [`Shards::reconcile`] restarts it.
+    pub(crate) fn has_stopped_shard(&self) -> bool {
         self.running.values().any(|shard| !shard.actor.connected())
     }
 
     /// Sends a message to every shard.
-    pub(crate) fn tell<M>(&self, message: impl Fn() -> M)
+    pub(crate) fn broadcast<M>(&self, message: impl Fn() -> M)
     where
         M: Message<Result = ()> + Send + 'static,
         S: Handler<M>,
@@ -208,7 +209,7 @@ impl Started {
     /// Delays the completion of a metadata change until the shards have loaded, so that clients
     /// find a working coordinator. Large shards are not waited for; they return
     /// COORDINATOR_LOAD_IN_PROGRESS.
-    pub(crate) fn hold_back(self, partitions: &PartitionRouter, change: Unfinished) {
+    pub(crate) fn delay_change(self, partitions: &PartitionRouter, change: Unfinished) {
         if self.keys.is_empty() {
             return;
         }

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use super::messages::{AppendRecords, Committed, NotStored, Stored};
+use super::messages::{AppendRecords, Appended, Committed, StepError};
 use crate::partition::messages::PartitionRequest;
 use crate::partition::messages::WriteMarker;
 use actix::Recipient;
@@ -67,7 +67,7 @@ impl Appends {
     pub(super) fn push(&mut self, step: AppendRecords, now: Timestamp) {
         let encoded: Result<Vec<EncodedRecord>, _> = step.records.iter().map(encode).collect();
         let Ok(encoded) = encoded else {
-            return refuse(step, NotStored::NameTooLong);
+            return refuse(step, StepError::NameTooLong);
         };
         let sizes = encoded.iter().map(|record| {
             let value = record.value.as_ref().map_or(0, |value| value.len());
@@ -80,7 +80,7 @@ impl Appends {
         }
         let alone = empty.size().saturating_add(size);
         if alone > self.bytes_max {
-            return refuse(step, NotStored::TooLarge(alone));
+            return refuse(step, StepError::TooLarge(alone));
         }
         let fits = |waiting: &Waiting| match waiting {
             Waiting::Batch(batch) => {
@@ -133,7 +133,7 @@ impl Appends {
                     log::error!("the records of groups cannot be made a batch: {error}");
                     steps
                         .into_iter()
-                        .for_each(|step| refuse(step, NotStored::Failed));
+                        .for_each(|step| refuse(step, StepError::Failed));
                 }
             }
         }
@@ -155,7 +155,7 @@ impl Appends {
                 waiting.push((end, step.group));
             }
             // A group whose actor is gone has dropped its callers.
-            let _ = step.done.send(Ok(Stored {
+            let _ = step.done.send(Ok(Appended {
                 records: step.records,
                 end,
                 high_watermark,
@@ -184,14 +184,14 @@ impl Appends {
     }
 
     /// The batch under way is not in the log.
-    pub(super) fn failed(&mut self, why: NotStored) {
+    pub(super) fn failed(&mut self, why: StepError) {
         for step in self.under_way.drain(..) {
             refuse(step, why);
         }
     }
 }
 
-fn refuse(step: AppendRecords, why: NotStored) {
+fn refuse(step: AppendRecords, why: StepError) {
     // As above.
     let _ = step.done.send(Err(why));
 }

@@ -8,8 +8,7 @@ use std::time::Duration;
 use actix::Recipient;
 
 use super::topics::ImageTopics;
-pub(super) use crate::coordinator::places::Place as GroupPlace;
-pub use crate::coordinator::places::Places as GroupQuota;
+pub use crate::coordinator::quota::EntryQuota as GroupQuota;
 use crate::partition::host::PartitionRouter;
 use crate::partition::settings::SettingsSource;
 use crate::partition::txn_verification::Verify;

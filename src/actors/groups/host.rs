@@ -9,7 +9,7 @@ use super::context::{CoordinatorSettings, GroupContext};
 use super::messages::TopicsChanged;
 use super::router::GroupRouter;
 use super::shard::{ConfigsChanged, GroupShardActor, ShardParts};
-use crate::coordinator::shards::{LOOK_INTERVAL, Shards, Started};
+use crate::coordinator::shards::{RESTART_CHECK_INTERVAL, Shards, Started};
 use crate::partition::host::{PartitionRouter, Share};
 use crate::quorum::metadata::MetadataChanged;
 use crate::runtime::clock::Clock;
@@ -65,14 +65,14 @@ fn configs_changed(delta: &Delta) -> Option<Arc<[Arc<str>]>> {
 }
 
 impl GroupHost {
-    fn settle(&mut self, image: &Image) -> Started {
-        self.shards.settle(image, |beginning| {
+    fn reconcile(&mut self, image: &Image) -> Started {
+        self.shards.reconcile(image, |args| {
             let parts = ShardParts {
-                led: beginning.led,
+                led: args.led,
                 context: Rc::clone(&self.context),
-                before: beginning.before,
-                first_load: beginning.first_load,
-                alive: beginning.alive,
+                before: args.before,
+                first_load: args.first_load,
+                alive: args.alive,
             };
             GroupShardActor::new(parts).start()
         })
@@ -83,9 +83,9 @@ impl Actor for GroupHost {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        ctx.run_interval(LOOK_INTERVAL, |host, _| {
-            if host.shards.is_one_lost() {
-                host.settle(&host.context.image());
+        ctx.run_interval(RESTART_CHECK_INTERVAL, |host, _| {
+            if host.shards.has_stopped_shard() {
+                host.reconcile(&host.context.image());
             }
         });
     }
@@ -96,9 +96,9 @@ impl Handler<MetadataChanged> for GroupHost {
 
     fn handle(&mut self, changed: MetadataChanged, _: &mut Context<Self>) {
         self.context.set_image(Arc::clone(&changed.image));
-        let started = self.settle(&changed.image);
+        let started = self.reconcile(&changed.image);
         if let Some(changed) = topics_changed(&changed.delta) {
-            self.shards.tell(|| changed.clone());
+            self.shards.broadcast(|| changed.clone());
         }
         if let Some(groups) = configs_changed(&changed.delta) {
             let broker = changed
@@ -106,11 +106,11 @@ impl Handler<MetadataChanged> for GroupHost {
                 .configs_changed
                 .iter()
                 .any(|resource| resource.kind == ResourceKind::Broker);
-            self.shards.tell(|| ConfigsChanged {
+            self.shards.broadcast(|| ConfigsChanged {
                 groups: Arc::clone(&groups),
                 broker,
             });
         }
-        started.hold_back(&self.context.partitions, changed.unfinished);
+        started.delay_change(&self.context.partitions, changed.unfinished);
     }
 }

@@ -14,7 +14,7 @@ use milena_wire::protocol::consumer_offsets::Record;
 /// A request for one group. A dropped reply slot means that this broker is not its coordinator.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct AskGroup {
+pub struct GroupCall {
     pub group: Arc<str>,
     pub request: Request,
     pub slot: Slot<Reply>,
@@ -30,7 +30,7 @@ pub struct ListGroups {
 /// A request that the shard forwards to the group's actor.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(super) struct Handle {
+pub(super) struct ForwardedRequest {
     pub(super) request: Request,
     pub(super) slot: Slot<Reply>,
 }
@@ -58,7 +58,7 @@ pub(super) struct Configure(pub(super) Arc<GroupConfig>);
 /// Stops a group actor, because the group is gone or this broker no longer coordinates it.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub(super) struct Retire;
+pub(super) struct StopGroup;
 
 /// A message from a group actor to its shard.
 #[derive(Message)]
@@ -67,11 +67,11 @@ pub(super) struct FromGroup {
     /// The shard's load generation when the group was started. Messages from earlier loads are
     /// ignored.
     pub(super) load: u32,
-    pub(super) word: Word,
+    pub(super) event: GroupEvent,
 }
 
 /// The payload of [`FromGroup`].
-pub(super) enum Word {
+pub(super) enum GroupEvent {
     /// Append the records of one step atomically.
     Append(AppendRecords),
     /// The group has no state left.
@@ -89,12 +89,12 @@ pub(super) struct AppendRecords {
     pub(super) transaction: Option<TransactionalProducer>,
     /// Notified when the records are committed.
     pub(super) group: Recipient<Committed>,
-    pub(super) done: oneshot::Sender<Result<Stored, NotStored>>,
+    pub(super) done: oneshot::Sender<Result<Appended, StepError>>,
 }
 
 /// The records of a step were appended to the leader's log.
 #[derive(Debug)]
-pub(super) struct Stored {
+pub(super) struct Appended {
     /// The records, for replay.
     pub(super) records: Vec<Record>,
     /// The offset after the last of them.
@@ -104,7 +104,7 @@ pub(super) struct Stored {
 
 /// The reason why none of a step's records were appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum NotStored {
+pub(super) enum StepError {
     /// They need a batch of this many bytes, which exceeds the limit.
     TooLarge(usize),
     /// A string is too long for the record format.

@@ -12,14 +12,14 @@ pub mod commits;
 pub mod context;
 mod group;
 pub mod host;
-mod loading;
+mod loader;
 mod markers;
 pub mod messages;
 pub mod router;
 pub mod settings;
 pub mod shard;
 pub mod topics;
-mod verifying;
+mod txn_verification;
 
 #[cfg(test)]
 mod tests;

@@ -1,9 +1,9 @@
 //! Tests of group shards and group actors, with paused time and an in-memory disk.
 
-mod compacting;
+mod appends;
+mod compaction;
 mod epochs;
 mod fixture;
-mod loading;
+mod lifecycle;
 mod members;
-mod storing;
 mod transactions;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use milena_coordination::topics::{TopicFacts, Topics};
+use milena_coordination::topics::{TopicMetadata, Topics};
 use milena_metadata::{Image, PartitionImage, TopicImage};
 use milena_wire::model::TopicId;
 
@@ -11,14 +11,14 @@ use milena_wire::model::TopicId;
 pub struct ImageTopics(pub Arc<Image>);
 
 impl ImageTopics {
-    fn facts(&self, topic: &TopicImage) -> TopicFacts {
+    fn facts(&self, topic: &TopicImage) -> TopicMetadata {
         let any_rack = self.0.brokers.values().any(|broker| broker.rack.is_some());
         let racks = if any_rack {
             topic.partitions.iter().map(|p| self.racks(p)).collect()
         } else {
             Vec::new()
         };
-        TopicFacts {
+        TopicMetadata {
             id: topic.id,
             name: Arc::clone(&topic.name),
             partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
@@ -41,11 +41,11 @@ impl ImageTopics {
 }
 
 impl Topics for ImageTopics {
-    fn by_name(&self, name: &str) -> Option<TopicFacts> {
+    fn by_name(&self, name: &str) -> Option<TopicMetadata> {
         self.0.topic(name).map(|topic| self.facts(topic))
     }
 
-    fn by_id(&self, id: &TopicId) -> Option<TopicFacts> {
+    fn by_id(&self, id: &TopicId) -> Option<TopicMetadata> {
         self.0.topic_by_id(id).map(|topic| self.facts(topic))
     }
 

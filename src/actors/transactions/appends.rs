@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use crate::coordinator::shards::Led;
+use crate::coordinator::shards::Leadership;
 use crate::partition::host::PartitionRouter;
 use crate::partition::messages::{Append, AppendReply};
 use crate::runtime::gather::gather;
@@ -137,7 +137,7 @@ fn size_of(records: &[EncodedRecord]) -> usize {
 /// Appends a batch in the epoch of its shard; `None` when the partition is not here.
 pub(super) fn append(
     partitions: &PartitionRouter,
-    led: Led,
+    led: Leadership,
     batch: ValidBatch,
     deadline: Moment,
 ) -> impl Future<Output = Option<AppendReply>> + use<> {

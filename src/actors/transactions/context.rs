@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::markers::{MarkerParts, Markers};
-use crate::coordinator::places::Places;
+use crate::coordinator::quota::EntryQuota;
 use crate::partition::host::PartitionRouter;
 use crate::partition::settings::SettingsSource;
 use crate::runtime::clock::Clock;
@@ -35,7 +35,7 @@ pub struct TransactionSettings {
     /// `milena.decompressed.bytes.max`.
     pub decompressed_bytes_max: usize,
     /// `milena.transactional.ids.max`, counted over all arbiters.
-    pub places: Places,
+    pub quota: EntryQuota,
     pub on_panic: OnPanic,
 }
 

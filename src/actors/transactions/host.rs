@@ -9,7 +9,7 @@ use super::context::{TransactionContext, TransactionSettings};
 use super::markers::MarkerParts;
 use super::router::TransactionRouter;
 use super::shard::TransactionShardActor;
-use crate::coordinator::shards::{LOOK_INTERVAL, Shards, Started};
+use crate::coordinator::shards::{RESTART_CHECK_INTERVAL, Shards, Started};
 use crate::partition::host::Share;
 use crate::quorum::metadata::MetadataChanged;
 use milena_metadata::Image;
@@ -36,9 +36,9 @@ impl TransactionHost {
             shards: Shards::new(share, TRANSACTION_STATE, broker, router),
         }
     }
-    fn settle(&mut self, image: &Image) -> Started {
-        self.shards.settle(image, |beginning| {
-            TransactionShardActor::new(beginning, Rc::clone(&self.context)).start()
+    fn reconcile(&mut self, image: &Image) -> Started {
+        self.shards.reconcile(image, |args| {
+            TransactionShardActor::new(args, Rc::clone(&self.context)).start()
         })
     }
 }
@@ -47,9 +47,9 @@ impl Actor for TransactionHost {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        ctx.run_interval(LOOK_INTERVAL, |host, _| {
-            if host.shards.is_one_lost() {
-                host.settle(&host.context.image());
+        ctx.run_interval(RESTART_CHECK_INTERVAL, |host, _| {
+            if host.shards.has_stopped_shard() {
+                host.reconcile(&host.context.image());
             }
         });
     }
@@ -60,7 +60,7 @@ impl Handler<MetadataChanged> for TransactionHost {
 
     fn handle(&mut self, changed: MetadataChanged, _: &mut Context<Self>) {
         self.context.set_image(Arc::clone(&changed.image));
-        let started = self.settle(&changed.image);
-        started.hold_back(&self.context.partitions, changed.unfinished);
+        let started = self.reconcile(&changed.image);
+        started.delay_change(&self.context.partitions, changed.unfinished);
     }
 }

@@ -23,7 +23,7 @@ use crate::partition::messages::{AppendReply, Marker, WriteError, WriteMarker};
 use crate::runtime::clock::Clock;
 use crate::runtime::gather::gather;
 use crate::runtime::probe::{self, Point};
-use milena_coordination::transaction::{Ending, MissingMarker};
+use milena_coordination::transaction::{MissingMarker, PendingMarkers};
 use milena_metadata::Image;
 use milena_net::Network;
 use milena_net::connector::Random;
@@ -69,7 +69,7 @@ pub(super) struct Job {
 impl Job {
     pub(super) fn new(
         id: &Arc<str>,
-        ending: &Ending<'_>,
+        ending: &PendingMarkers<'_>,
         coordinator_epoch: LeaderEpoch,
         shard: Recipient<MarkersWritten>,
     ) -> Job {

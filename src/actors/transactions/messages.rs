@@ -13,7 +13,7 @@ use milena_wire::model::{Moment, ProducerId};
 /// coordinator.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct AskTransaction {
+pub struct TransactionCall {
     pub id: Arc<str>,
     pub request: Request,
     /// How long the request may wait for the previous transaction to complete before it fails with

@@ -11,7 +11,7 @@
 mod appends;
 pub mod context;
 pub mod host;
-mod loading;
+mod loader;
 mod marker_requests;
 pub mod markers;
 pub mod messages;

@@ -1,7 +1,7 @@
 //! The membership events that `milena why group` reports, and their text.
 //!
 //! Both protocols emit a [`Decision`] where they make it, and [`super::Group`] adds the timestamp.
-//! Text is formatted only on request, by [`super::explaining`]. Invariant: the size of a decision
+//! Text is formatted only on request, by [`super::history`]. Invariant: the size of a decision
 //! is bounded, because client-supplied strings are shared with the member or truncated.
 
 use std::fmt::{self, Display};
@@ -22,14 +22,14 @@ const ID_PREFIX_CHARS: usize = 8;
 
 /// Identifies a member in the history.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Who {
+pub(super) struct MemberLabel {
     id: Arc<str>,
     client: Client,
 }
 
-impl Who {
-    pub(super) fn new(id: &Arc<str>, client: &Client) -> Who {
-        Who {
+impl MemberLabel {
+    pub(super) fn new(id: &Arc<str>, client: &Client) -> MemberLabel {
+        MemberLabel {
             id: truncated(id),
             client: Client {
                 id: truncated(&client.id),
@@ -39,12 +39,12 @@ impl Who {
     }
 
     /// A member whose client is unknown.
-    pub(super) fn unknown(id: &Arc<str>) -> Who {
+    pub(super) fn unknown(id: &Arc<str>) -> MemberLabel {
         let nothing = Client {
             id: Arc::default(),
             host: Arc::default(),
         };
-        Who::new(id, &nothing)
+        MemberLabel::new(id, &nothing)
     }
 
     pub(super) fn is(&self, id: &str) -> bool {
@@ -66,7 +66,7 @@ fn truncated(text: &Arc<str>) -> Arc<str> {
 }
 
 /// Shows the client id or instance id, followed by a prefix of the random part of the member id.
-impl Display for Who {
+impl Display for MemberLabel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let id = &*self.id;
         let classic = id
@@ -87,14 +87,14 @@ impl Display for Who {
 
 /// The first few members of a set, and the size of the set.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Members {
-    named: Box<[Who]>,
+pub(super) struct MemberList {
+    named: Box<[MemberLabel]>,
     count: usize,
 }
 
-impl Members {
-    pub(super) fn of(members: impl ExactSizeIterator<Item = Who>) -> Members {
-        Members {
+impl MemberList {
+    pub(super) fn of(members: impl ExactSizeIterator<Item = MemberLabel>) -> MemberList {
+        MemberList {
             count: members.len(),
             named: members.take(NAMED_MAX).collect(),
         }
@@ -107,7 +107,7 @@ impl Members {
 }
 
 /// Shows the count and the names. The alternate flag (`{:#}`) adds each member's host.
-impl Display for Members {
+impl Display for MemberList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ending = if self.count == 1 { "" } else { "s" };
         write!(f, "{} member{ending}: ", self.count)?;
@@ -115,17 +115,17 @@ impl Display for Members {
     }
 }
 
-/// See [`Members::names`].
-pub(super) struct Names<'a>(&'a Members);
+/// See [`MemberList::names`].
+pub(super) struct Names<'a>(&'a MemberList);
 
 impl Display for Names<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Names(members) = self;
-        for (place, who) in members.named.iter().enumerate() {
+        for (place, label) in members.named.iter().enumerate() {
             let before = if place == 0 { "" } else { ", " };
-            write!(f, "{before}{who}")?;
-            if f.alternate() && !who.host().is_empty() {
-                write!(f, " ({})", shown(who.host()))?;
+            write!(f, "{before}{label}")?;
+            if f.alternate() && !label.host().is_empty() {
+                write!(f, " ({})", shown(label.host()))?;
             }
         }
         match members.count - members.named.len() {
@@ -137,7 +137,7 @@ impl Display for Names<'_> {
 
 /// The timeout that a member exceeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Late {
+pub(super) enum TimeoutKind {
     /// The session timeout.
     Heartbeat,
     /// The rebalance timeout, waiting for JoinGroup.
@@ -152,77 +152,77 @@ pub(super) enum Late {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Decision {
     /// A new member joined.
-    Joined(Who),
+    Joined(MemberLabel),
     /// A new client replaced a static member and fenced the previous one.
-    Replaced(Who),
+    Replaced(MemberLabel),
     /// A member left, or was removed, with the reason its client gave.
-    Left(Who, Option<Arc<str>>),
+    Left(MemberLabel, Option<Arc<str>>),
     /// A static member left temporarily.
-    Away(Who),
+    LeftTemporarily(MemberLabel),
     /// A member was removed because it exceeded a timeout of the given length.
-    Out(Who, Late, Duration),
+    TimedOut(MemberLabel, TimeoutKind, Duration),
     /// A member changed its subscription.
-    Subscribed(Who),
+    Subscribed(MemberLabel),
     /// A member triggered a rebalance, with the reason its client gave.
-    AskedForRebalance(Who, Option<Arc<str>>),
+    RequestedRebalance(MemberLabel, Option<Arc<str>>),
     /// Subscribed topics were created, deleted or expanded.
     TopicsChanged,
     /// A member that subscribes by a pattern gained or lost Describe permission on a matching topic.
-    PermissionsChanged(Who),
+    PermissionsChanged(MemberLabel),
     /// A join phase completed and started this generation.
-    Generation(i32, Members),
+    Generation(i32, MemberList),
     /// A new target assignment of the consumer protocol.
-    Epoch(i32, Members),
+    Epoch(i32, MemberList),
     /// A request was rejected: the reason and the number of occurrences.
-    Refused(Who, Asked, &'static str, u32),
+    Rejected(MemberLabel, RequestKind, &'static str, u32),
     /// An append to `__consumer_offsets` failed.
-    NotStored,
+    AppendFailed,
     /// The group was upgraded to the consumer protocol.
-    BecameConsumer,
+    Upgraded,
     /// The group was downgraded to the classic protocol.
-    BecameClassic,
+    Downgraded,
 }
 
 /// The kind of a rejected request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Asked {
+pub(super) enum RequestKind {
     Join,
     Commit,
 }
 
 impl Decision {
     /// Builds [`Decision::Left`] with the client's reason (KIP-800).
-    pub(super) fn left(who: Who, reason: Option<&Arc<str>>) -> Decision {
+    pub(super) fn left(label: MemberLabel, reason: Option<&Arc<str>>) -> Decision {
         Decision::Left(
-            who,
+            label,
             reason.filter(|reason| !reason.is_empty()).map(truncated),
         )
     }
 
-    /// Builds [`Decision::AskedForRebalance`] with the client's reason (KIP-800).
-    pub(super) fn asked_for_rebalance(who: Who, reason: Option<&Arc<str>>) -> Decision {
+    /// Builds [`Decision::RequestedRebalance`] with the client's reason (KIP-800).
+    pub(super) fn requested_rebalance(label: MemberLabel, reason: Option<&Arc<str>>) -> Decision {
         let reason = reason.filter(|reason| !reason.is_empty()).map(truncated);
-        Decision::AskedForRebalance(who, reason)
+        Decision::RequestedRebalance(label, reason)
     }
 
     /// Returns the member that the entry is about.
-    pub(super) fn who(&self) -> Option<&Who> {
+    pub(super) fn label(&self) -> Option<&MemberLabel> {
         match self {
-            Decision::Joined(who)
-            | Decision::Replaced(who)
-            | Decision::Left(who, _)
-            | Decision::Away(who)
-            | Decision::Out(who, ..)
-            | Decision::Subscribed(who)
-            | Decision::PermissionsChanged(who)
-            | Decision::AskedForRebalance(who, _)
-            | Decision::Refused(who, ..) => Some(who),
+            Decision::Joined(label)
+            | Decision::Replaced(label)
+            | Decision::Left(label, _)
+            | Decision::LeftTemporarily(label)
+            | Decision::TimedOut(label, ..)
+            | Decision::Subscribed(label)
+            | Decision::PermissionsChanged(label)
+            | Decision::RequestedRebalance(label, _)
+            | Decision::Rejected(label, ..) => Some(label),
             Decision::TopicsChanged
             | Decision::Generation(..)
             | Decision::Epoch(..)
-            | Decision::NotStored
-            | Decision::BecameConsumer
-            | Decision::BecameClassic => None,
+            | Decision::AppendFailed
+            | Decision::Upgraded
+            | Decision::Downgraded => None,
         }
     }
 }
@@ -230,30 +230,30 @@ impl Decision {
 impl Display for Decision {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Decision::Joined(who) => write!(f, "{who} joined from {}", shown(who.host())),
-            Decision::Replaced(who) => write!(
+            Decision::Joined(label) => write!(f, "{label} joined from {}", shown(label.host())),
+            Decision::Replaced(label) => write!(
                 f,
-                "{who} joined from {} and fenced the previous member with the same group.instance.id",
-                shown(who.host())
+                "{label} joined from {} and fenced the previous member with the same group.instance.id",
+                shown(label.host())
             ),
-            Decision::Left(who, reason) => {
-                write!(f, "{who} left")?;
+            Decision::Left(label, reason) => {
+                write!(f, "{label} left")?;
                 write_reason(f, reason.as_deref())
             }
-            Decision::Away(who) => {
-                write!(f, "{who} left temporarily and keeps its partitions (static member)")
+            Decision::LeftTemporarily(label) => {
+                write!(f, "{label} left temporarily and keeps its partitions (static member)")
             }
-            Decision::Out(who, late, time) => write_timeout(f, who, *late, *time),
-            Decision::Subscribed(who) => write!(f, "{who} changed its subscription"),
-            Decision::AskedForRebalance(who, reason) => {
-                write!(f, "{who} requested a rebalance")?;
+            Decision::TimedOut(label, timeout_kind, time) => write_timeout(f, label, *timeout_kind, *time),
+            Decision::Subscribed(label) => write!(f, "{label} changed its subscription"),
+            Decision::RequestedRebalance(label, reason) => {
+                write!(f, "{label} requested a rebalance")?;
                 write_reason(f, reason.as_deref())
             }
-            Decision::PermissionsChanged(who) => write!(f, "the topics that {who} may describe changed"),
+            Decision::PermissionsChanged(label) => write!(f, "the topics that {label} may describe changed"),
             Decision::TopicsChanged => {
                 f.write_str("subscribed topics were created, deleted or got more partitions")
             }
-            Decision::Generation(generation, Members { count: 0, .. }) => {
+            Decision::Generation(generation, MemberList { count: 0, .. }) => {
                 write!(f, "generation {generation} has no members")
             }
             Decision::Generation(generation, members) => {
@@ -262,49 +262,54 @@ impl Display for Decision {
             Decision::Epoch(epoch, members) => {
                 write!(f, "epoch {epoch} assigned the partitions to {members}")
             }
-            Decision::Refused(who, asked, why, times) => {
-                let asked = match asked {
-                    Asked::Join => "a join",
-                    Asked::Commit => "an offset commit",
+            Decision::Rejected(label, kind, why, times) => {
+                let kind = match kind {
+                    RequestKind::Join => "a join",
+                    RequestKind::Commit => "an offset commit",
                 };
-                write!(f, "{asked} from {who} was rejected: {why}")?;
+                write!(f, "{kind} from {label} was rejected: {why}")?;
                 match times {
                     1 => Ok(()),
                     times => write!(f, " ({times} times)"),
                 }
             }
-            Decision::NotStored => f.write_str(
+            Decision::AppendFailed => f.write_str(
                 "a write to __consumer_offsets failed, so an offset commit or a membership change was not applied",
             ),
-            Decision::BecameConsumer => {
+            Decision::Upgraded => {
                 f.write_str("the group was upgraded to the consumer protocol (group.protocol=consumer)")
             }
-            Decision::BecameClassic => {
+            Decision::Downgraded => {
                 f.write_str("the group was downgraded to the classic protocol: its last consumer-protocol member left")
             }
         }
     }
 }
 
-fn write_timeout(f: &mut fmt::Formatter<'_>, who: &Who, late: Late, time: Duration) -> fmt::Result {
+fn write_timeout(
+    f: &mut fmt::Formatter<'_>,
+    label: &MemberLabel,
+    timeout_kind: TimeoutKind,
+    time: Duration,
+) -> fmt::Result {
     let time = Lasting(i64::try_from(time.as_millis()).unwrap_or(i64::MAX));
-    match late {
-        Late::Heartbeat => write!(
+    match timeout_kind {
+        TimeoutKind::Heartbeat => write!(
             f,
-            "{who} ({}) was removed: no heartbeat within its session timeout of {time}",
-            shown(who.host())
+            "{label} ({}) was removed: no heartbeat within its session timeout of {time}",
+            shown(label.host())
         ),
-        Late::Join => write!(
+        TimeoutKind::Join => write!(
             f,
-            "{who} was removed: it did not rejoin within {time} (max.poll.interval.ms)"
+            "{label} was removed: it did not rejoin within {time} (max.poll.interval.ms)"
         ),
-        Late::Sync => write!(
+        TimeoutKind::Sync => write!(
             f,
-            "{who} was removed: it did not send SyncGroup within {time}"
+            "{label} was removed: it did not send SyncGroup within {time}"
         ),
-        Late::Revoke => write!(
+        TimeoutKind::Revoke => write!(
             f,
-            "{who} was removed: it did not revoke its partitions within {time} (max.poll.interval.ms)"
+            "{label} was removed: it did not revoke its partitions within {time} (max.poll.interval.ms)"
         ),
     }
 }
@@ -317,33 +322,35 @@ fn write_reason(f: &mut fmt::Formatter<'_>, reason: Option<&str>) -> fmt::Result
 }
 
 /// Returns the reason to record for a rejected request. Transient errors are not recorded.
-pub(super) fn why_refused(asked: Asked, error: &GroupError) -> Option<&'static str> {
-    Some(match (asked, error) {
-        (Asked::Commit, GroupError::UnknownMemberId) => "it is no longer a member",
-        (Asked::Commit, GroupError::IllegalGeneration) => {
+pub(super) fn rejection_reason(kind: RequestKind, error: &GroupError) -> Option<&'static str> {
+    Some(match (kind, error) {
+        (RequestKind::Commit, GroupError::UnknownMemberId) => "it is no longer a member",
+        (RequestKind::Commit, GroupError::IllegalGeneration) => {
             "its generation is stale because the group rebalanced without it"
         }
-        (Asked::Commit, GroupError::RebalanceInProgress) => {
+        (RequestKind::Commit, GroupError::RebalanceInProgress) => {
             "the group is rebalancing and the member does not have its new assignment yet"
         }
-        (Asked::Commit, GroupError::StaleMemberEpoch) => "its member epoch is stale",
+        (RequestKind::Commit, GroupError::StaleMemberEpoch) => "its member epoch is stale",
         (_, GroupError::FencedInstanceId | GroupError::UnreleasedInstanceId) => {
             "another member uses the same group.instance.id"
         }
-        (Asked::Join, GroupError::GroupMaxSizeReached) => "the group has reached group.max.size",
-        (Asked::Join, GroupError::InconsistentGroupProtocol) => {
+        (RequestKind::Join, GroupError::GroupMaxSizeReached) => {
+            "the group has reached group.max.size"
+        }
+        (RequestKind::Join, GroupError::InconsistentGroupProtocol) => {
             "none of its assignors is supported by all members"
         }
-        (Asked::Join, GroupError::InvalidSessionTimeout) => {
+        (RequestKind::Join, GroupError::InvalidSessionTimeout) => {
             "its session.timeout.ms is not between group.min.session.timeout.ms and group.max.session.timeout.ms"
         }
-        (Asked::Join, GroupError::UnsupportedAssignor(_)) => {
+        (RequestKind::Join, GroupError::UnsupportedAssignor(_)) => {
             "its group.remote.assignor is not in group.consumer.assignors"
         }
-        (Asked::Join, GroupError::InvalidRegularExpression(_)) => {
+        (RequestKind::Join, GroupError::InvalidRegularExpression(_)) => {
             "its subscription regex is invalid"
         }
-        (Asked::Join, GroupError::FencedMemberEpoch(_)) => {
+        (RequestKind::Join, GroupError::FencedMemberEpoch(_)) => {
             "its member epoch is fenced, so it must give up its partitions and rejoin"
         }
         _ => return None,

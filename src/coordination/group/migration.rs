@@ -60,8 +60,8 @@ impl Group {
             };
             records.insert(0, tombstone);
         }
-        self.decisions.note(now.wall, Decision::BecameConsumer);
-        for decision in group.take_decided() {
+        self.decisions.note(now.wall, Decision::Upgraded);
+        for decision in group.take_decisions() {
             self.decisions.note(now.wall, decision);
         }
         // Members with a pending join or sync must rejoin, now as members of the consumer group.
@@ -77,19 +77,19 @@ impl Group {
 
     /// Creates the consumer group that records are replayed into, from the planned upgrade if there
     /// is one.
-    pub(super) fn begun_consumer_group(&mut self) -> ConsumerGroup {
+    pub(super) fn new_consumer_group(&mut self) -> ConsumerGroup {
         match self.migration.upgrade.take() {
             Some(planned) => {
                 // A classic group that was never stored gets no tombstone, so drop it here.
                 self.classic = None;
-                ConsumerGroup::succeeding(*planned)
+                ConsumerGroup::from_planned(*planned)
             }
             None => ConsumerGroup::new(Arc::clone(&self.id)),
         }
     }
 
     /// Picks up a planned downgrade. Called after each step of the consumer group.
-    pub(super) fn note_downgrade(&mut self) {
+    pub(super) fn take_planned_downgrade(&mut self) {
         let downgrade = self.consumer.as_mut().and_then(|it| it.take_downgrade());
         self.migration.downgrade = downgrade;
     }
@@ -101,9 +101,9 @@ impl Group {
             return;
         };
         self.decisions
-            .note(downgrade.now.wall, Decision::BecameClassic);
+            .note(downgrade.now.wall, Decision::Downgraded);
         for (member_id, protocols) in downgrade.protocols {
-            classic.recall_protocols(&member_id, protocols);
+            classic.restore_protocols(&member_id, protocols);
         }
         let mut step = classic.handle_loaded(downgrade.now, &self.config);
         if downgrade.must_rebalance {

@@ -7,8 +7,8 @@
 pub mod classic;
 pub mod consumer;
 mod decisions;
-mod explaining;
-mod members;
+mod history;
+mod membership;
 mod migration;
 mod offset_requests;
 pub mod offsets;
@@ -23,7 +23,7 @@ use milena_wire::protocol::consumer_offsets::Record;
 
 use classic::ClassicGroup;
 use consumer::ConsumerGroup;
-use decisions::{Decision, Who};
+use decisions::{Decision, MemberLabel};
 use migration::Migration;
 use offsets::CommittedOffsets;
 use removals::Removals;
@@ -89,9 +89,9 @@ impl Group {
             Request::Join(join) => {
                 let id = join.member_id.clone();
                 let client = join.client.clone();
-                let who = || Who::new(&id, &client);
+                let label = || MemberLabel::new(&id, &client);
                 let step = self.join(now, join, ticket, topics);
-                self.remember_refused_join(now, who, &step);
+                self.record_rejected_join(now, label, &step);
                 step
             }
             Request::Sync(sync) => self.sync(now, sync, ticket, topics),
@@ -99,8 +99,8 @@ impl Group {
             Request::Leave(leaving) => self.leave(now, leaving, ticket, topics),
             Request::ConsumerHeartbeat(heartbeat) => {
                 let step = self.consumer_heartbeat(now, &heartbeat, ticket, topics);
-                let who = || Who::new(&heartbeat.member_id, &heartbeat.client);
-                self.remember_refused_join(now, who, &step);
+                let label = || MemberLabel::new(&heartbeat.member_id, &heartbeat.client);
+                self.record_rejected_join(now, label, &step);
                 step
             }
             Request::CommitOffsets(request) => self.commit_offsets(now, &request, ticket),
@@ -122,7 +122,7 @@ impl Group {
             Request::Delete => self.delete(now, ticket),
             Request::Explain => Step::reply(ticket, Reply::Explain(self.explain(now))),
         };
-        self.remember(now);
+        self.collect_decisions(now);
         // A newly created protocol state stays empty until the step's records are replayed.
         if step.records.is_empty() {
             self.drop_blank();
@@ -138,15 +138,15 @@ impl Group {
             && is_due(consumer.next_timeout())
         {
             let step = consumer.handle_timeout(now, &self.config, topics);
-            self.remember(now);
-            self.note_downgrade();
+            self.collect_decisions(now);
+            self.take_planned_downgrade();
             return step;
         }
         if let Some(classic) = &mut self.classic
             && is_due(classic.next_timeout())
         {
             let step = classic.handle_timeout(now);
-            self.remember(now);
+            self.collect_decisions(now);
             if step.records.is_empty() {
                 self.drop_blank();
             }
@@ -167,12 +167,12 @@ impl Group {
         topics: &dyn Topics,
         deleted: &[Arc<str>],
     ) -> Step {
-        self.remember_deleted_topics(now, deleted);
+        self.queue_deleted_topics(now, deleted);
         let step = match &mut self.consumer {
             Some(consumer) => consumer.handle_topics_changed(now, &self.config, topics),
             None => Step::none(),
         };
-        self.remember(now);
+        self.collect_decisions(now);
         step
     }
 
@@ -186,14 +186,14 @@ impl Group {
         if let Some(consumer) = &mut self.consumer {
             step = step.then(consumer.handle_loaded(now, &self.config));
         }
-        self.remember(now);
+        self.collect_decisions(now);
         step
     }
 
     /// Rolls back the soft state of the last step after its append failed. Pending requests get a
     /// retriable error.
     pub fn handle_append_failed(&mut self, now: Now) -> Step {
-        self.remember_not_stored(now);
+        self.record_append_failure(now);
         let mut step = self.removals.handle_append_failed(now);
         step = step.then(self.drop_migration(now));
         if let Some(classic) = &mut self.classic {
@@ -202,7 +202,7 @@ impl Group {
         if let Some(consumer) = &mut self.consumer {
             step = step.then(consumer.handle_append_failed(now, &self.config));
         }
-        self.remember(now);
+        self.collect_decisions(now);
         self.drop_blank();
         step
     }
@@ -286,7 +286,7 @@ impl Group {
 
     fn replay_consumer(&mut self, record: &Record) {
         if !record.is_tombstone() && self.consumer.is_none() {
-            self.consumer = Some(Box::new(self.begun_consumer_group()));
+            self.consumer = Some(Box::new(self.new_consumer_group()));
         }
         if let Some(consumer) = &mut self.consumer {
             consumer.replay(record);

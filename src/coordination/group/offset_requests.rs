@@ -8,7 +8,7 @@ use crate::{Now, Step, Ticket};
 use milena_wire::model::Timestamp;
 
 use super::Group;
-use super::decisions::Asked;
+use super::decisions::RequestKind;
 use super::offsets::{CommittedOffsets, Expiry, Planned};
 
 /// The first versions of OffsetCommit and TxnOffsetCommit that return GROUP_ID_NOT_FOUND for an
@@ -25,8 +25,8 @@ impl Group {
     ) -> Step {
         let checked = self.check_commit(now, request);
         if let Err(error) = &checked {
-            let who = self.who(&request.identity.member_id);
-            self.remember_refusal(now, who, Asked::Commit, error);
+            let label = self.label(&request.identity.member_id);
+            self.record_rejection(now, label, RequestKind::Commit, error);
         }
         let planned = checked
             .map(|()| CommittedOffsets::plan_commit(&self.id, now.wall, request, &self.config));

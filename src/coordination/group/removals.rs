@@ -177,10 +177,10 @@ impl Group {
     pub fn find_deleted_topics(&mut self, now: Now, topics: &dyn Topics) {
         let id_now = |topic: &str| topics.by_name(topic).map(|facts| facts.id);
         let deleted = self.offsets.deleted_topics(&id_now);
-        self.remember_deleted_topics(now, &deleted);
+        self.queue_deleted_topics(now, &deleted);
     }
 
-    pub(super) fn remember_deleted_topics(&mut self, now: Now, deleted: &[Arc<str>]) {
+    pub(super) fn queue_deleted_topics(&mut self, now: Now, deleted: &[Arc<str>]) {
         for topic in deleted {
             if self.offsets.has_topic(topic) {
                 self.removals.topics.insert(Arc::clone(topic));

@@ -9,7 +9,7 @@ use std::fmt::{self, Display};
 use std::sync::Arc;
 
 use super::messages::{NO_TIMEOUT, Reply, Request, TransactionError};
-use super::{Decision, Producer, Transaction, is_kept, successor};
+use super::{Decision, Producer, Transaction, current_producer, is_kept};
 use milena_wire::model::{
     BrokerId, Explanation, Lasting, ProducerEpoch, ProducerId, RECENT_MAX, Recent, RecentCount,
     Timestamp,
@@ -66,17 +66,17 @@ impl Transaction {
     }
 
     /// Records the result of [`Transaction::decide`].
-    pub fn remember(&mut self, request: &Request, decision: &Decision, now: Timestamp) {
+    pub fn record_decision(&mut self, request: &Request, decision: &Decision, now: Timestamp) {
         let past = match (request, decision) {
             (Request::InitProducerId(_), Decision::Store(value, _)) => {
-                Event::Initialized(successor(value))
+                Event::Initialized(current_producer(value))
             }
-            (Request::InitProducerId(_), Decision::StoreAndAskAgain(_)) => Event::TakenOver,
+            (Request::InitProducerId(_), Decision::StoreAndRetry(_)) => Event::TakenOver,
             (Request::End(end), Decision::Store(..)) => {
                 return self.record_end(end.committed, now);
             }
             (Request::AddPartitions(add), _) if add.verify_only => return,
-            (_, Decision::Answer(Reply::Failed(error))) => match rejection_reason(*error) {
+            (_, Decision::Reply(Reply::Failed(error))) => match rejection_reason(*error) {
                 Some(why) => return self.record_rejection(why, now),
                 None => return,
             },
@@ -86,7 +86,7 @@ impl Transaction {
     }
 
     /// Records that the transaction was aborted because it timed out.
-    pub fn remember_time_out(&mut self, timeout_ms: i32, now: Timestamp) {
+    pub fn record_timeout(&mut self, timeout_ms: i32, now: Timestamp) {
         self.history.past.note(now, Event::TimedOut(timeout_ms));
     }
 

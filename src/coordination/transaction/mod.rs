@@ -7,18 +7,18 @@
 //! The rules follow Kafka's `TransactionCoordinator` and `TransactionMetadata`. Each request is
 //! validated according to its own transaction version ([`messages::ClientVersion`]).
 
-mod ending;
+mod add_partitions;
+mod end_txn;
 mod filter;
 mod history;
-mod initialising;
+mod init_producer_id;
 pub mod messages;
-mod partitions;
 #[cfg(test)]
 mod tests;
 
 use std::time::Duration;
 
-pub use self::ending::Ending;
+pub use self::end_txn::PendingMarkers;
 pub use self::filter::Filter;
 use self::history::History;
 pub use self::history::MissingMarker;
@@ -35,21 +35,21 @@ const LAST_EPOCH: i16 = i16::MAX - 1;
 pub enum Decision {
     /// No state change. Send the reply once all records for the id are committed, because it may
     /// expose the latest one.
-    Answer(Reply),
+    Reply(Reply),
     /// Append and replay this state. Send the reply once the record is committed.
     Store(Box<TransactionValue>, Reply),
     /// Append and replay this state, then retry the request.
-    StoreAndAskAgain(Box<TransactionValue>),
+    StoreAndRetry(Box<TransactionValue>),
     /// The transaction is completing. Retry the request afterwards, or reply with
     /// [`TransactionError::ConcurrentTransactions`] if it cannot wait.
-    AskWhenEnded,
+    RetryWhenComplete,
     /// Retry the request with a newly allocated producer id.
     NeedsProducerId,
 }
 
 impl Decision {
     fn refuse(error: TransactionError) -> Decision {
-        Decision::Answer(Reply::Failed(error))
+        Decision::Reply(Reply::Failed(error))
     }
 }
 
@@ -81,7 +81,7 @@ impl Transaction {
     /// retrying after [`Decision::NeedsProducerId`].
     pub fn decide(&self, request: &Request, now: Timestamp, fresh: Option<ProducerId>) -> Decision {
         if let Request::InitProducerId(request) = request {
-            return initialising::decide(self.value(), request, now, fresh);
+            return init_producer_id::decide(self.value(), request, now, fresh);
         }
         let Some(known) = self.value() else {
             return Decision::refuse(match request {
@@ -92,19 +92,16 @@ impl Transaction {
             });
         };
         let decision = match request {
-            Request::AddPartitions(request) => partitions::decide(known, request, now),
-            Request::End(request) => ending::decide(known, request, now, fresh),
+            Request::AddPartitions(request) => add_partitions::decide(known, request, now),
+            Request::End(request) => end_txn::decide(known, request, now, fresh),
             // The shard handles Explain itself, because only it knows the missing markers.
             Request::InitProducerId(_) | Request::Describe | Request::Explain { .. } => {
-                Decision::Answer(Reply::Describe(Description::of(known)))
+                Decision::Reply(Reply::Describe(Description::of(known)))
             }
         };
-        let stores = matches!(
-            decision,
-            Decision::Store(..) | Decision::StoreAndAskAgain(_)
-        );
+        let stores = matches!(decision, Decision::Store(..) | Decision::StoreAndRetry(_));
         assert!(
-            !(stores && is_ending(known)),
+            !(stores && is_completing(known)),
             "a decided transaction changes only when its markers are written"
         );
         decision
@@ -118,17 +115,17 @@ impl Transaction {
         let timed_out = known.state == TransactionState::Ongoing
             && due < now.0
             && known.timeout_ms != messages::NO_TIMEOUT;
-        timed_out.then(|| ending::abort(known, now))
+        timed_out.then(|| end_txn::abort(known, now))
     }
 
     /// Returns the markers to write while the transaction is in a prepare state.
-    pub fn ending(&self) -> Option<Ending<'_>> {
-        Ending::of(self.value()?)
+    pub fn pending_markers(&self) -> Option<PendingMarkers<'_>> {
+        PendingMarkers::of(self.value()?)
     }
 
     /// Returns the state to append once all markers are written.
     pub fn complete(&self, now: Timestamp) -> Option<TransactionValue> {
-        ending::complete(self.value()?, now)
+        end_txn::complete(self.value()?, now)
     }
 
     /// Whether the id has no active transaction and has been unused for `expiration`.
@@ -152,7 +149,7 @@ type Producer = (ProducerId, ProducerEpoch);
 /// Returns the id and epoch that the current producer uses. They differ from those of the
 /// transaction if the producer took over an open transaction, or got a new id while its transaction
 /// completes.
-fn successor(known: &TransactionValue) -> Producer {
+fn current_producer(known: &TransactionValue) -> Producer {
     match known.next_producer_id {
         ProducerId::NONE => (known.producer_id, known.producer_epoch),
         next => (next, ProducerEpoch(known.next_producer_epoch.0.max(0))),
@@ -165,14 +162,14 @@ fn is_kept(known: &TransactionValue) -> bool {
 }
 
 /// Returns the error for a request from `requested`, unless that is the current producer `now`.
-fn objection(now: Producer, requested: Producer) -> Option<TransactionError> {
+fn validate_producer(now: Producer, requested: Producer) -> Option<TransactionError> {
     if requested.0 != now.0 {
         return Some(TransactionError::InvalidProducerIdMapping);
     }
     (requested.1 != now.1).then_some(TransactionError::ProducerFenced)
 }
 
-fn is_ending(known: &TransactionValue) -> bool {
+fn is_completing(known: &TransactionValue) -> bool {
     matches!(
         known.state,
         TransactionState::PrepareCommit | TransactionState::PrepareAbort

@@ -7,7 +7,7 @@ use actix::prelude::*;
 
 use crate::groups::context::{CoordinatorSettings, GroupQuota};
 use crate::groups::host::GroupHost;
-use crate::groups::messages::{AskGroup, ListGroups};
+use crate::groups::messages::{GroupCall, ListGroups};
 use crate::groups::router::GroupRouter;
 use crate::partition::host::Share;
 use crate::partition::host::tests::fixture::{EPOCH, Fixture, NODE, topic};
@@ -45,15 +45,15 @@ pub(super) struct GroupFixture {
 
 /// The coordinator settings that tests can override.
 #[derive(Clone, Copy)]
-pub(super) struct Turns {
+pub(super) struct Overrides {
     pub(super) groups_max: usize,
     pub(super) codec: Codec,
     pub(super) load_bytes: usize,
 }
 
-impl Default for Turns {
-    fn default() -> Turns {
-        Turns {
+impl Default for Overrides {
+    fn default() -> Overrides {
+        Overrides {
             groups_max: 1_000,
             codec: Codec::None,
             load_bytes: 5 << 20,
@@ -64,28 +64,32 @@ impl Default for Turns {
 impl GroupFixture {
     /// Starts with a disk that never blocks. `configs` apply to the offsets topic.
     pub(super) async fn start(disk: Arc<dyn Disk>, configs: &[(&str, &str)]) -> GroupFixture {
-        GroupFixture::with(disk, configs, Turns::default()).await
+        GroupFixture::with(disk, configs, Overrides::default()).await
     }
 
     pub(super) async fn with(
         disk: Arc<dyn Disk>,
         configs: &[(&str, &str)],
-        turns: Turns,
+        overrides: Overrides,
     ) -> GroupFixture {
         let records = offsets_topic(configs);
         let fixture = Fixture::start(disk, &records).await;
-        GroupFixture::over(fixture, &records, turns).await
+        GroupFixture::over(fixture, &records, overrides).await
     }
 
     /// Starts with a disk whose jobs run only when the test triggers them.
     pub(super) async fn by_hand(disk: Arc<dyn Disk>, configs: &[(&str, &str)]) -> GroupFixture {
         let records = offsets_topic(configs);
         let fixture = Fixture::by_hand(disk, &records).await;
-        GroupFixture::over(fixture, &records, Turns::default()).await
+        GroupFixture::over(fixture, &records, Overrides::default()).await
     }
 
-    async fn over(fixture: Fixture, records: &[MetadataRecord], turns: Turns) -> GroupFixture {
-        let quota = GroupQuota::new(turns.groups_max);
+    async fn over(
+        fixture: Fixture,
+        records: &[MetadataRecord],
+        overrides: Overrides,
+    ) -> GroupFixture {
+        let quota = GroupQuota::new(overrides.groups_max);
         let metrics = Metrics::default();
         let tables = ConfigTables {
             topic: Arc::new(milena_wire::keys::topic_table()),
@@ -102,9 +106,9 @@ impl GroupFixture {
             topics: Arc::new(move |image, topic| {
                 TopicSettings::resolve(image, &tables, NODE, topic)
             }),
-            codec: turns.codec,
+            codec: overrides.codec,
             commit_timeout: COMMIT_TIMEOUT,
-            load_bytes: turns.load_bytes,
+            load_bytes: overrides.load_bytes,
             expiry_interval: EXPIRY_INTERVAL,
             decompressed_bytes_max: 1 << 24,
             quota: quota.clone(),
@@ -159,9 +163,9 @@ impl GroupFixture {
     /// Sends a request and runs the actors until they are idle.
     pub(super) async fn send(&self, group: &str, request: Request) -> Gathered<Reply> {
         let (mut slots, gathered) = gather(1);
-        self.router.ask(
+        self.router.send(
             0,
-            AskGroup {
+            GroupCall {
                 group: Arc::from(group),
                 request,
                 slot: slots.pop().unwrap(),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::fixture::*;
-use super::loading::memory;
+use super::lifecycle::memory;
 use crate::partition::messages::{AppendReply, Marker, WriteMarker};
 use crate::runtime::gather::{Gathered, gather};
 use milena_coordination::messages::{
@@ -57,7 +57,7 @@ async fn stable(groups: &GroupFixture, group: &str) -> Option<i64> {
     let request = Request::FetchOffsets(FetchOffsets {
         member: None,
         require_stable: true,
-        wanted: Some(vec![milena_coordination::messages::WantedOffsets {
+        wanted: Some(vec![milena_coordination::messages::RequestedOffsets {
             topic: "t".into(),
             topic_id: Default::default(),
             partitions: vec![0],
@@ -134,7 +134,7 @@ async fn marker_is_acknowledged_only_once_committed() {
     let reply = ended.all().await.pop().flatten();
     assert!(matches!(reply, Some(Err(_))), "{reply:?}");
     let ended = send_end(&groups, 9, 1, true).await;
-    groups.change(&[super::loading::leader(2)]).await;
+    groups.change(&[super::lifecycle::leader(2)]).await;
     groups.partitions.work_all().await;
     let reply = ended.all().await.pop().flatten();
     assert!(!matches!(reply, Some(Ok(_))), "{reply:?}");

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use actix::{Actor, Addr};
 
-use crate::coordinator::places::Places;
+use crate::coordinator::quota::EntryQuota;
 use crate::coordinator::shards::Resign;
 use crate::partition::host::Share;
 use crate::partition::host::tests::fixture::{Fixture, NODE, outcome, topic};
@@ -16,7 +16,7 @@ use crate::runtime::unfinished::unfinished;
 use crate::transactions::context::TransactionSettings;
 use crate::transactions::host::TransactionHost;
 use crate::transactions::markers::MarkerParts;
-use crate::transactions::messages::AskTransaction;
+use crate::transactions::messages::TransactionCall;
 use crate::transactions::router::TransactionRouter;
 use milena_coordination::transaction::messages::*;
 use milena_metadata::{ConfigTables, Delta, Image, MetadataRecord, TopicSettings};
@@ -48,7 +48,7 @@ pub(super) type Producer = (ProducerId, ProducerEpoch);
 
 pub(super) struct TransactionFixture {
     pub(super) partitions: Fixture,
-    pub(super) places: Places,
+    pub(super) quota: EntryQuota,
     router: TransactionRouter,
     host: Addr<TransactionHost>,
     image: Arc<Image>,
@@ -96,7 +96,7 @@ impl TransactionFixture {
             topic: Arc::new(milena_wire::keys::topic_table()),
             ..ConfigTables::default()
         };
-        let places = Places::new(IDS_MAX);
+        let quota = EntryQuota::new(IDS_MAX);
         let settings = TransactionSettings {
             broker: NODE,
             incarnation: INCARNATION,
@@ -109,7 +109,7 @@ impl TransactionFixture {
             expiration: EXPIRATION,
             commit_timeout: Duration::from_secs(30),
             decompressed_bytes_max: 1 << 24,
-            places: places.clone(),
+            quota: quota.clone(),
             on_panic: Arc::new(|name| panic!("{name} panicked")),
         };
         let markers = MarkerParts {
@@ -128,7 +128,7 @@ impl TransactionFixture {
         let host = TransactionHost::new(share, settings, markers, router.clone());
         let mut fixture = TransactionFixture {
             partitions,
-            places,
+            quota,
             router,
             host: host.start(),
             image: Arc::default(),
@@ -171,7 +171,7 @@ impl TransactionFixture {
 
     /// Stops the shard behind the host's back, as a panic would.
     pub(super) async fn lose_shard(&self) {
-        self.router.ask(0, Resign);
+        self.router.send(0, Resign);
         self.partitions.settle().await;
     }
 
@@ -187,14 +187,14 @@ impl TransactionFixture {
         fresh: Option<ProducerId>,
     ) -> Gathered<Reply> {
         let (mut slots, gathered) = gather(1);
-        let question = AskTransaction {
+        let call = TransactionCall {
             id: Arc::from(id),
             request,
             until: self.partitions.clock.now() + WAIT,
             fresh,
             slot: slots.pop().unwrap(),
         };
-        self.router.ask(0, question);
+        self.router.send(0, call);
         self.partitions.settle().await;
         gathered
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::fixture::*;
-use crate::coordinator::shards::LOOK_INTERVAL;
+use crate::coordinator::shards::RESTART_CHECK_INTERVAL;
 use milena_coordination::transaction::messages::{Reply, Request, TransactionError};
 use milena_metadata::MetadataRecord;
 use milena_storage::disk::{FaultyDisk, MemoryDisk};
@@ -83,7 +83,7 @@ async fn new_coordinator_writes_the_missing_markers() {
     fixture.partitions.settle().await;
     assert_eq!(fixture.state("id").await, TransactionState::CompleteCommit);
     assert_eq!(fixture.markers().await, 1);
-    assert_eq!(fixture.places.held(), 1);
+    assert_eq!(fixture.quota.held(), 1);
 }
 
 #[actix::test]
@@ -114,7 +114,7 @@ async fn open_transaction_times_out_and_the_idle_id_expires() {
     let unknown = TransactionError::TransactionalIdNotFound;
     let described = fixture.ask("id", Request::Describe).await;
     assert_eq!(described, Some(Reply::Failed(unknown)));
-    assert_eq!(fixture.places.held(), 0);
+    assert_eq!(fixture.quota.held(), 0);
 }
 
 #[actix::test]
@@ -194,6 +194,6 @@ async fn lost_shard_is_restarted_from_its_log() {
     let producer = fixture.begin("id").await;
     fixture.lose_shard().await;
     assert_eq!(fixture.add("id", producer).await, None);
-    tokio::time::sleep(LOOK_INTERVAL * 2).await;
+    tokio::time::sleep(RESTART_CHECK_INTERVAL * 2).await;
     assert_eq!(fixture.add("id", producer).await, added());
 }

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::VerifierParts;
 use crate::coordinator::router::partition_of;
 use crate::runtime::gather::gather;
-use crate::transactions::messages::AskTransaction;
+use crate::transactions::messages::TransactionCall;
 use milena_coordination::transaction::messages::{AddPartitions, Reply, Request, TransactionError};
 use milena_metadata::Image;
 use milena_net::connector::{Connector, ConnectorOptions, PeerCheck};
@@ -72,8 +72,9 @@ impl Coordinators {
             let until = shared.parts.clock.now() + timeout;
             loop {
                 let answers = shared.ask_once(&id, &question, until).await;
-                let is_ending = answers.contains(&Err(TransactionError::ConcurrentTransactions));
-                if question.verify_only || !is_ending || shared.parts.clock.now() >= until {
+                let is_completing =
+                    answers.contains(&Err(TransactionError::ConcurrentTransactions));
+                if question.verify_only || !is_completing || shared.parts.clock.now() >= until {
                     return answers;
                 }
                 tokio::time::sleep(pause).await;
@@ -84,7 +85,7 @@ impl Coordinators {
 
 impl Shared {
     async fn ask_once(&self, id: &Arc<str>, question: &AddPartitions, until: Moment) -> Answers {
-        let image = self.parts.told.load_full();
+        let image = self.parts.image.load_full();
         let answers = match coordinator_of(&image, id) {
             Some((partition, leader)) if leader == self.parts.broker => {
                 self.ask_here(partition, id, question, until).await
@@ -104,14 +105,14 @@ impl Shared {
     ) -> Result<Answers, TransactionError> {
         let (slots, replies) = gather(1);
         for slot in slots {
-            let ask = AskTransaction {
+            let ask = TransactionCall {
                 id: Arc::clone(id),
                 request: Request::AddPartitions(question.clone()),
                 until,
                 fresh: None,
                 slot,
             };
-            self.parts.router.ask(partition, ask);
+            self.parts.router.send(partition, ask);
         }
         match replies.all().await.pop().flatten() {
             Some(Reply::AddPartitions(answers)) => Ok(answers),

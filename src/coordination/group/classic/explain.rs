@@ -4,22 +4,22 @@
 
 use super::{ClassicGroup, Deadline, Member, State};
 use crate::Now;
-use crate::group::decisions::{Decision, Members, Who};
-use crate::group::explaining::Present;
+use crate::group::decisions::{Decision, MemberLabel, MemberList};
+use crate::group::history::CurrentStatus;
 use milena_wire::model::{Lasting, Moment};
 
 impl ClassicGroup {
     /// Returns the decisions made since the last call.
-    pub(in crate::group) fn take_decided(&mut self) -> Vec<Decision> {
-        std::mem::take(&mut self.decided)
+    pub(in crate::group) fn take_decisions(&mut self) -> Vec<Decision> {
+        std::mem::take(&mut self.decisions)
     }
 
     /// Returns a description of the current state, and advice if there is any.
-    pub(in crate::group) fn explain(&self, now: Now) -> Present {
+    pub(in crate::group) fn explain(&self, now: Now) -> CurrentStatus {
         match self.state {
             State::Empty => ("no members".to_owned(), None),
             State::Stable => {
-                let members = some(self.members.iter());
+                let members = member_list(self.members.iter());
                 (format!("stable with {members:#}"), None)
             }
             State::CompletingRebalance => {
@@ -27,7 +27,7 @@ impl ClassicGroup {
                     .members
                     .leader()
                     .and_then(|id| self.members.get(id))
-                    .map_or_else(String::new, |leader| who(leader).to_string());
+                    .map_or_else(String::new, |leader| label(leader).to_string());
                 let sentence =
                     format!("rebalancing: waiting for the assignment from leader {leader}");
                 (sentence, None)
@@ -36,7 +36,7 @@ impl ClassicGroup {
         }
     }
 
-    fn explain_join_phase(&self, now: Now) -> Present {
+    fn explain_join_phase(&self, now: Now) -> CurrentStatus {
         let end = self.deadlines.get(&Deadline::Join).unwrap_or(Moment(0));
         let left = i64::try_from(end.since(now.moment).as_millis()).unwrap_or(i64::MAX);
         let left = Lasting(left);
@@ -46,7 +46,7 @@ impl ClassicGroup {
             .filter(|one| one.join.is_none())
             .collect();
         if !missing.is_empty() {
-            let missing = some(missing.into_iter());
+            let missing = member_list(missing.into_iter());
             let names = missing.names();
             let sentence = format!("rebalancing: waiting up to {left} for {names:#} to rejoin");
             let advice = "a consumer rejoins on its next poll(); lower max.poll.records if polls are far apart";
@@ -65,11 +65,11 @@ impl ClassicGroup {
 }
 
 /// Returns the label of a member for the history.
-pub(super) fn who(member: &Member) -> Who {
-    Who::new(&member.id, &member.client)
+pub(super) fn label(member: &Member) -> MemberLabel {
+    MemberLabel::new(&member.id, &member.client)
 }
 
 /// Summarizes members for the history.
-pub(super) fn some<'a>(members: impl ExactSizeIterator<Item = &'a Member>) -> Members {
-    Members::of(members.map(who))
+pub(super) fn member_list<'a>(members: impl ExactSizeIterator<Item = &'a Member>) -> MemberList {
+    MemberList::of(members.map(label))
 }

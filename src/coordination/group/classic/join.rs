@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::member::duration;
-use super::{ClassicGroup, Plan, State, refuse_join, subscription};
+use super::{ClassicGroup, Plan, State, reject_join, subscription};
 use crate::config::GroupConfig;
 use crate::group::decisions::Decision;
 use crate::messages::{GroupError, Join, Joined, JoinedMember, Reply};
@@ -30,22 +30,22 @@ impl ClassicGroup {
         let is_new = member_id.is_empty();
         if !is_session_timeout_allowed(config, join.session_timeout_ms) {
             let error = GroupError::InvalidSessionTimeout;
-            refuse_join(ticket, error, member_id, &mut step);
+            reject_join(ticket, error, member_id, &mut step);
             return step;
         }
         if !is_new && !self.is_known() {
-            refuse_join(ticket, GroupError::UnknownMemberId, member_id, &mut step);
+            reject_join(ticket, GroupError::UnknownMemberId, member_id, &mut step);
             return step;
         }
         own_protocols(&mut join.protocols);
         if !self.has_room_for(config, &member_id) {
             let error = GroupError::GroupMaxSizeReached;
-            refuse_join(ticket, error, Arc::from(""), &mut step);
+            reject_join(ticket, error, Arc::from(""), &mut step);
             self.remove_member(&member_id, &mut step);
             self.complete_join_if_all_joined(now, &mut step);
         } else if !self.supports_protocols(&join) {
             let error = GroupError::InconsistentGroupProtocol;
-            refuse_join(ticket, error, member_id, &mut step);
+            reject_join(ticket, error, member_id, &mut step);
         } else if is_new {
             self.join_new(now, config, join, ticket, &mut step);
         } else {
@@ -97,7 +97,7 @@ impl ClassicGroup {
             return;
         }
         if let Err(error) = self.check_member(&member_id, join.instance_id.as_deref()) {
-            refuse_join(ticket, error, member_id, step);
+            reject_join(ticket, error, member_id, step);
             return;
         }
         let member = self.members.get(&member_id);
@@ -114,7 +114,7 @@ impl ClassicGroup {
                 let joined = self.joined(&member_id, false);
                 step.replies.push((ticket, Reply::Join(Ok(joined))));
             }
-            State::Empty => refuse_join(ticket, GroupError::UnknownMemberId, member_id, step),
+            State::Empty => reject_join(ticket, GroupError::UnknownMemberId, member_id, step),
             State::PreparingRebalance | State::CompletingRebalance | State::Stable => {
                 if self.state != State::PreparingRebalance {
                     self.record_rebalance_reason(&join);
@@ -129,14 +129,14 @@ impl ClassicGroup {
     fn record_rebalance_reason(&mut self, join: &Join) {
         let protocol = self.protocol.clone().unwrap_or_default();
         let requested = join.protocols.iter().find(|(name, _)| *name == protocol);
-        self.note(&join.member_id, |who, member| {
+        self.record_decision(&join.member_id, |label, member| {
             let topics = |metadata: Option<&Bytes>| metadata.and_then(subscription::topics_of);
             let before = topics(member.metadata(&protocol));
             let now = topics(requested.map(|(_, metadata)| metadata));
             if before.is_some() && now.is_some() && before != now {
-                Decision::Subscribed(who)
+                Decision::Subscribed(label)
             } else {
-                Decision::asked_for_rebalance(who, join.reason.as_ref())
+                Decision::requested_rebalance(label, join.reason.as_ref())
             }
         });
     }
@@ -158,7 +158,7 @@ impl ClassicGroup {
         );
         if let Some(before) = self.members.park_join(member_id, ticket) {
             let error = GroupError::RebalanceInProgress;
-            refuse_join(before, error, member_id.clone(), step);
+            reject_join(before, error, member_id.clone(), step);
         }
     }
 
@@ -194,7 +194,7 @@ impl ClassicGroup {
         if self.is_stored() || self.plan.is_some() || self.is_idle() {
             return;
         }
-        self.plan = Some(Plan::Founding);
+        self.plan = Some(Plan::Creation);
         self.state_since = now.wall;
         step.records.push(Record::ClassicGroup {
             group: self.id.clone(),

@@ -6,19 +6,19 @@ use std::sync::Arc;
 
 use super::ClassicGroup;
 use crate::group::decisions::Decision;
-use crate::messages::{GroupError, Leaving, Reply};
+use crate::messages::{GroupError, LeavingMember, Reply};
 use crate::{Now, Step, Ticket};
 
 impl ClassicGroup {
     /// Handles LeaveGroup, with one result per member in request order.
-    pub fn handle_leave(&mut self, now: Now, leaving: &[Leaving], ticket: Ticket) -> Step {
+    pub fn handle_leave(&mut self, now: Now, leaving: &[LeavingMember], ticket: Ticket) -> Step {
         let mut step = Step::none();
         let results: Vec<Result<(), GroupError>> = leaving
             .iter()
             .map(|leaving| {
                 let member_id = self.resolve_leaving_member(leaving)?;
                 let reason = leaving.reason.as_ref();
-                self.note(&member_id, |who, _| Decision::left(who, reason));
+                self.record_decision(&member_id, |label, _| Decision::left(label, reason));
                 self.remove_member(&member_id, &mut step);
                 Ok(())
             })
@@ -31,7 +31,7 @@ impl ClassicGroup {
     }
 
     /// Resolves the member id. An admin client may specify only the instance id.
-    fn resolve_leaving_member(&self, leaving: &Leaving) -> Result<Arc<str>, GroupError> {
+    fn resolve_leaving_member(&self, leaving: &LeavingMember) -> Result<Arc<str>, GroupError> {
         let instance_id = leaving.instance_id.as_deref();
         if leaving.member_id.is_empty() {
             return instance_id

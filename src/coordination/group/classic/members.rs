@@ -165,7 +165,7 @@ impl Members {
     }
 
     /// Marks a member as part of a generation.
-    pub(super) fn settle(&mut self, member_id: &str) {
+    pub(super) fn mark_established(&mut self, member_id: &str) {
         if let Some(member) = self.by_id.get_mut(member_id) {
             member.is_new = false;
         }

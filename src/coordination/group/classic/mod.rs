@@ -14,27 +14,27 @@
 
 mod commit;
 mod describe;
-mod expiry;
 mod explain;
 mod heartbeat;
 mod join;
 mod leave;
-mod loading;
 mod member;
 mod members;
 mod new_member;
 mod rebalance;
+mod replay;
 mod static_member;
 mod subscription;
 mod sync;
 #[cfg(test)]
 mod tests;
+mod timeouts;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::messages::{GroupError, JoinRefused, Reply};
+use crate::messages::{GroupError, JoinError, Reply};
 use crate::timers::Timers;
 use crate::{Now, Step, Ticket};
 use milena_wire::model::{Moment, Timestamp};
@@ -44,7 +44,7 @@ pub(super) use join::own_protocols;
 pub use member::Member;
 use members::Members;
 
-use super::decisions::{Decision, Who};
+use super::decisions::{Decision, MemberLabel};
 
 /// The state machine of one classic group.
 #[derive(Debug)]
@@ -72,7 +72,7 @@ pub struct ClassicGroup {
     initial: Option<InitialRebalance>,
     deadlines: Timers<Deadline>,
     /// Decisions not yet moved into the group's history.
-    decided: Vec<Decision>,
+    decisions: Vec<Decision>,
 }
 
 /// Kafka's `ClassicGroupState` without `Dead`, because a dead group is dropped.
@@ -99,14 +99,14 @@ enum Deadline {
 #[derive(Debug)]
 enum Plan {
     /// The first record of a new group. Does not change the live state.
-    Founding,
+    Creation,
     /// The leader's assignment.
     Assignment,
     /// The group became empty.
-    Emptying,
+    EmptyGeneration,
     /// A static member of the stored generation got a new id during a rebalance. Does not change
     /// the live state.
-    Renaming,
+    MemberIdChange,
     /// A static member of a stable group rejoined under a new id.
     Replacement {
         old: Box<Member>,
@@ -122,7 +122,7 @@ struct InitialRebalance {
     /// `group.initial.rebalance.delay.ms` as it was when the rebalance began.
     delay: Duration,
     /// The length of the current delay period.
-    pause: Duration,
+    period: Duration,
     /// The time available for further periods.
     remaining: Duration,
     has_new_member: bool,
@@ -147,7 +147,7 @@ impl ClassicGroup {
             pending_sync: BTreeSet::new(),
             initial: None,
             deadlines: Timers::default(),
-            decided: Vec::new(),
+            decisions: Vec::new(),
         }
     }
 
@@ -223,8 +223,8 @@ impl ClassicGroup {
     pub fn release_parked(&mut self, error: &GroupError) -> Step {
         let mut step = Step::none();
         for member_id in self.members.ids() {
-            self.refuse_parked_join(&member_id, error.clone(), member_id.clone(), &mut step);
-            self.refuse_parked_sync(&member_id, error.clone(), &mut step);
+            self.reject_parked_join(&member_id, error.clone(), member_id.clone(), &mut step);
+            self.reject_parked_sync(&member_id, error.clone(), &mut step);
         }
         step
     }
@@ -248,10 +248,14 @@ impl ClassicGroup {
     }
 
     /// Records a decision about a member, if the member exists.
-    fn note(&mut self, member_id: &str, decision: impl FnOnce(Who, &Member) -> Decision) {
+    fn record_decision(
+        &mut self,
+        member_id: &str,
+        decision: impl FnOnce(MemberLabel, &Member) -> Decision,
+    ) {
         if let Some(member) = self.members.get(member_id) {
-            let decision = decision(explain::who(member), member);
-            self.decided.push(decision);
+            let decision = decision(explain::label(member), member);
+            self.decisions.push(decision);
         }
     }
 
@@ -259,15 +263,15 @@ impl ClassicGroup {
     /// UNKNOWN_MEMBER_ID, so that the client rejoins without an id.
     fn remove_member(&mut self, member_id: &Arc<str>, step: &mut Step) {
         let unknown = GroupError::UnknownMemberId;
-        self.refuse_parked_join(member_id, unknown.clone(), Arc::from(""), step);
-        self.refuse_parked_sync(member_id, unknown, step);
+        self.reject_parked_join(member_id, unknown.clone(), Arc::from(""), step);
+        self.reject_parked_sync(member_id, unknown, step);
         self.members.remove(member_id);
         self.pending.remove(member_id);
         self.pending_sync.remove(member_id);
         self.stop_session(member_id);
     }
 
-    fn refuse_parked_join(
+    fn reject_parked_join(
         &mut self,
         waiting: &str,
         error: GroupError,
@@ -275,18 +279,18 @@ impl ClassicGroup {
         step: &mut Step,
     ) {
         if let Some(ticket) = self.members.take_join(waiting) {
-            refuse_join(ticket, error, member_id, step);
+            reject_join(ticket, error, member_id, step);
         }
     }
 
-    fn refuse_parked_sync(&mut self, waiting: &str, error: GroupError, step: &mut Step) {
+    fn reject_parked_sync(&mut self, waiting: &str, error: GroupError, step: &mut Step) {
         if let Some(ticket) = self.members.take_sync(waiting) {
             step.replies.push((ticket, Reply::Sync(Err(error))));
         }
     }
 }
 
-fn refuse_join(ticket: Ticket, error: GroupError, member_id: Arc<str>, step: &mut Step) {
-    let refused = JoinRefused { error, member_id };
+fn reject_join(ticket: Ticket, error: GroupError, member_id: Arc<str>, step: &mut Step) {
+    let refused = JoinError { error, member_id };
     step.replies.push((ticket, Reply::Join(Err(refused))));
 }

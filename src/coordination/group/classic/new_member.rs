@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::member::{Member, duration};
-use super::{ClassicGroup, Deadline, State, refuse_join};
+use super::{ClassicGroup, Deadline, State, reject_join};
 use crate::config::GroupConfig;
 use crate::group::decisions::Decision;
 use crate::messages::{GroupError, Join};
@@ -38,7 +38,7 @@ impl ClassicGroup {
         let member_id = new_member_id(&join);
         if self.members.contains(&member_id) || self.pending.contains(&member_id) {
             // The random id collides with an existing one. The client will retry.
-            refuse_join(ticket, GroupError::UnknownMemberId, Arc::from(""), step);
+            reject_join(ticket, GroupError::UnknownMemberId, Arc::from(""), step);
             return;
         }
         let instance_id = join.instance_id.as_deref();
@@ -67,7 +67,7 @@ impl ClassicGroup {
         if join.instance_id.is_some() {
             let sentence = "a static member cannot join with a member id that was assigned to a dynamic member";
             let error = GroupError::InvalidRequest(sentence.to_owned());
-            refuse_join(ticket, error, member_id, step);
+            reject_join(ticket, error, member_id, step);
             return;
         }
         self.add_member(now, config, member_id, join, ticket, step);
@@ -84,7 +84,7 @@ impl ClassicGroup {
         step: &mut Step,
     ) {
         if self.pending.len() >= PENDING_MEMBERS_MAX {
-            refuse_join(ticket, GroupError::GroupMaxSizeReached, Arc::from(""), step);
+            reject_join(ticket, GroupError::GroupMaxSizeReached, Arc::from(""), step);
             return;
         }
         self.pending.insert(member_id.clone());
@@ -92,7 +92,7 @@ impl ClassicGroup {
             Deadline::Session(member_id.clone()),
             now.moment + duration(join.session_timeout_ms),
         );
-        refuse_join(ticket, GroupError::MemberIdRequired, member_id, step);
+        reject_join(ticket, GroupError::MemberIdRequired, member_id, step);
     }
 
     fn add_member(
@@ -123,7 +123,7 @@ impl ClassicGroup {
             sync: None,
             is_new: true,
         });
-        self.note(&member_id, |who, _| Decision::Joined(who));
+        self.record_decision(&member_id, |label, _| Decision::Joined(label));
         self.deadlines.set(
             Deadline::Session(member_id),
             now.moment + NEW_MEMBER_JOIN_TIMEOUT,

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::{ClassicGroup, Deadline, InitialRebalance, Plan, State, explain, subscription};
-use crate::group::decisions::{Decision, Late};
+use crate::group::decisions::{Decision, TimeoutKind};
 use crate::messages::{GroupError, Reply};
 use crate::{Now, Step};
 
@@ -20,7 +20,7 @@ impl ClassicGroup {
         let remaining = self.members.rebalance_timeout().saturating_sub(delay);
         self.initial = Some(InitialRebalance {
             delay,
-            pause: delay,
+            period: delay,
             remaining,
             has_new_member: false,
         });
@@ -81,19 +81,24 @@ impl ClassicGroup {
     }
 
     /// Ends one period of the initial delay, and starts another if new members joined during it.
-    pub(super) fn end_pause(&mut self, now: Now, initial: InitialRebalance, step: &mut Step) {
+    pub(super) fn end_initial_delay(
+        &mut self,
+        now: Now,
+        initial: InitialRebalance,
+        step: &mut Step,
+    ) {
         if !initial.has_new_member || initial.remaining.is_zero() {
             self.complete_join(now, step);
             return;
         }
-        let pause = initial.delay.min(initial.remaining);
+        let period = initial.delay.min(initial.remaining);
         self.initial = Some(InitialRebalance {
-            pause,
-            remaining: initial.remaining.saturating_sub(initial.pause),
+            period,
+            remaining: initial.remaining.saturating_sub(initial.period),
             has_new_member: false,
             ..initial
         });
-        self.deadlines.set(Deadline::Join, now.moment + pause);
+        self.deadlines.set(Deadline::Join, now.moment + period);
     }
 
     /// Ends the join phase. Dynamic members that have not rejoined are removed; static members
@@ -103,18 +108,20 @@ impl ClassicGroup {
         self.deadlines.stop(&Deadline::Join);
         let time = self.members.rebalance_timeout();
         for member_id in self.missing_dynamic_members() {
-            self.note(&member_id, |who, _| Decision::Out(who, Late::Join, time));
+            self.record_decision(&member_id, |label, _| {
+                Decision::TimedOut(label, TimeoutKind::Join, time)
+            });
             self.remove_member(&member_id, step);
         }
         if !self.members.elect_joined_leader() && !self.members.is_empty() {
             // Only static members remain and none has rejoined. Wait until they rejoin or expire.
-            let pause = self.members.rebalance_timeout().max(JOIN_RETRY_BACKOFF_MIN);
-            self.deadlines.set(Deadline::Join, now.moment + pause);
+            let period = self.members.rebalance_timeout().max(JOIN_RETRY_BACKOFF_MIN);
+            self.deadlines.set(Deadline::Join, now.moment + period);
             return;
         }
         self.begin_generation(now);
         if self.state == State::Empty {
-            self.plan = Some(Plan::Emptying);
+            self.plan = Some(Plan::EmptyGeneration);
             step.records.push(self.record());
         } else {
             self.reply_to_joins(now, step);
@@ -141,8 +148,8 @@ impl ClassicGroup {
             State::CompletingRebalance
         };
         self.transition(state, now);
-        let members = explain::some(self.members.iter());
-        self.decided
+        let members = explain::member_list(self.members.iter());
+        self.decisions
             .push(Decision::Generation(self.generation, members));
     }
 
@@ -155,7 +162,7 @@ impl ClassicGroup {
                 step.replies.push((ticket, Reply::Join(Ok(joined))));
             }
             self.restart_session(&member_id, now);
-            self.members.settle(&member_id);
+            self.members.mark_established(&member_id);
             self.pending_sync.insert(member_id);
         }
         let deadline = now.moment + self.members.rebalance_timeout();

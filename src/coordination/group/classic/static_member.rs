@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::{ClassicGroup, Plan, State};
-use crate::group::decisions::{Decision, Who};
+use crate::group::decisions::{Decision, MemberLabel};
 use crate::messages::{GroupError, Join, Reply};
 use crate::{Now, Step, Ticket};
 use milena_wire::protocol::consumer_offsets::Record;
@@ -28,8 +28,8 @@ impl ClassicGroup {
         let Some(plan) = self.swap(now, old, &new, step) else {
             return;
         };
-        let who = Who::new(&new, &join.client);
-        self.decided.push(Decision::Replaced(who));
+        let label = MemberLabel::new(&new, &join.client);
+        self.decisions.push(Decision::Replaced(label));
         let instance_id = join.instance_id.clone();
         self.update_member(&new, join, ticket, step);
         match self.state {
@@ -64,7 +64,7 @@ impl ClassicGroup {
             value.leader = Some(new.clone());
         }
         member.member_id = new;
-        self.plan = Some(Plan::Renaming);
+        self.plan = Some(Plan::MemberIdChange);
         step.records.push(Record::ClassicGroup {
             group: self.id.clone(),
             value: Some(value),
@@ -87,8 +87,8 @@ impl ClassicGroup {
     /// Changes a member's id and fences the requests that are parked under the old id.
     fn swap(&mut self, now: Now, old: &Arc<str>, new: &Arc<str>, step: &mut Step) -> Option<Plan> {
         let fenced = GroupError::FencedInstanceId;
-        self.refuse_parked_join(old, fenced.clone(), old.clone(), step);
-        self.refuse_parked_sync(old, fenced, step);
+        self.reject_parked_join(old, fenced.clone(), old.clone(), step);
+        self.reject_parked_sync(old, fenced, step);
         let was_leader = self.members.is_leader(old);
         let member = self.members.remove(old)?;
         self.stop_session(old);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::heartbeat::{Arrival, Outcome, Progress};
+use super::heartbeat::{Outcome, Progress, ResolvedMember};
 use super::plan::Plan;
 use super::sessions::{Deadline, milliseconds};
 use super::state::Member;
@@ -19,7 +19,7 @@ use crate::config::{GroupConfig, MigrationPolicy};
 use crate::group::classic::own_protocols;
 use crate::group::decisions::Decision;
 use crate::messages::{
-    GroupError, Identity, Join, JoinRefused, Joined, Leaving, Reply, Sync, Synced,
+    GroupError, Identity, Join, JoinError, Joined, LeavingMember, Reply, Sync, Synced,
 };
 use crate::topics::Topics;
 use crate::{Now, Step, Ticket};
@@ -49,7 +49,7 @@ impl ConsumerGroup {
             join.member_id = Arc::from(join.fresh.to_string());
         }
         let refused = |error: GroupError, member_id: Arc<str>| {
-            Step::reply(ticket, Reply::Join(Err(JoinRefused { error, member_id })))
+            Step::reply(ticket, Reply::Join(Err(JoinError { error, member_id })))
         };
         if let Err(error) = self.check_join(config, &join) {
             let member_id = if is_unknown {
@@ -110,15 +110,15 @@ impl ConsumerGroup {
         let mut plan = self.plan(now, config, topics);
         let outcome = plan.join(join, is_unknown, is_stale)?;
         let records = std::mem::take(&mut plan.records);
-        let decided = std::mem::take(&mut plan.decided);
+        let decisions = std::mem::take(&mut plan.decisions);
         let replaced = plan.replaced.take();
         let downgrade = plan.downgrade.take();
-        self.decided.extend(decided);
+        self.decisions.extend(decisions);
         self.metadata_is_stale = false;
         if let Some(replaced) = replaced {
             self.sessions.forget(&replaced);
         }
-        self.time_member(now, config, &outcome);
+        self.update_member_timers(now, config, &outcome);
         self.sessions.stop(&Deadline::Join(Arc::clone(&outcome.id)));
         self.sessions.set(
             Deadline::Sync(Arc::clone(&outcome.id)),
@@ -185,7 +185,7 @@ impl ConsumerGroup {
         let assignment = self.write_assignment(&member.assigned.partitions(), metadata, topics);
         self.sessions.stop(&Deadline::Sync(Arc::clone(&id)));
         let end = now.moment + session_timeout(config, &member);
-        self.sessions.prolong(&id, end);
+        self.sessions.extend(&id, end);
         Ok(Synced {
             protocol_type: sync.protocol_type.clone(),
             protocol: sync.protocol_name.clone(),
@@ -225,7 +225,7 @@ impl ConsumerGroup {
     ) -> Result<(), GroupError> {
         let (id, member) = self.classic_member(identity)?;
         let end = now.moment + session_timeout(config, &member);
-        self.sessions.prolong(&id, end);
+        self.sessions.extend(&id, end);
         // If all members are classic, no heartbeat computes the target assignment for a new group
         // epoch (nor does one in Kafka), so a member must rejoin to trigger that.
         let epoch = if self.state.classic_members == self.state.members.len() {
@@ -303,7 +303,7 @@ impl ConsumerGroup {
         &mut self,
         now: Now,
         config: &GroupConfig,
-        leaving: &[Leaving],
+        leaving: &[LeavingMember],
         ticket: Ticket,
         topics: &dyn Topics,
     ) -> Step {
@@ -321,7 +321,7 @@ impl ConsumerGroup {
             };
             let found = self.find_member(member_id, one.instance_id.as_ref());
             results.push(found.map(|id| {
-                self.note(&id, |who| Decision::left(who, one.reason.as_ref()));
+                self.record_decision(&id, |label| Decision::left(label, one.reason.as_ref()));
                 gone.insert(id);
             }));
         }
@@ -341,7 +341,7 @@ impl Plan<'_> {
         let metadata = join.protocols.first().map_or(&[][..], |(_, bytes)| bytes);
         let subscription =
             Subscription::parse(metadata).map_err(|_| GroupError::InconsistentGroupProtocol)?;
-        let arrival = match &join.instance_id {
+        let resolved_member = match &join.instance_id {
             None => self.find_or_create_classic_member(&join.member_id),
             Some(instance) => {
                 self.find_or_create_static_classic_member(&join.member_id, instance, is_unknown)?
@@ -352,11 +352,11 @@ impl Plan<'_> {
             .as_ref()
             .and_then(|instance| self.context.state.instances.get(instance))
             .is_some_and(|existing| self.may_downgrade_by_replacing(existing));
-        let mut member = arrival.member.clone();
+        let mut member = resolved_member.member.clone();
         let value = joining_value(&member.value, join, &subscription);
         let subscription_changed = self.change_metadata(
             &join.member_id,
-            &arrival,
+            &resolved_member,
             &mut member,
             value,
             metadata_is_stale,
@@ -375,17 +375,17 @@ impl Plan<'_> {
             id: Arc::clone(&join.member_id),
             member: next,
             is_reconciled,
-            has_news: false,
+            include_assignment: false,
         })
     }
 
-    fn find_or_create_classic_member(&self, id: &Arc<str>) -> Arrival {
+    fn find_or_create_classic_member(&self, id: &Arc<str>) -> ResolvedMember {
         match self.context.state.members.get(id) {
-            Some(member) => Arrival {
+            Some(member) => ResolvedMember {
                 member: member.clone(),
                 known: Some(Arc::clone(&member.value)),
             },
-            None => Arrival {
+            None => ResolvedMember {
                 member: Member::new(),
                 known: None,
             },
@@ -397,7 +397,7 @@ impl Plan<'_> {
         id: &Arc<str>,
         instance: &Arc<str>,
         is_unknown: bool,
-    ) -> Result<Arrival, GroupError> {
+    ) -> Result<ResolvedMember, GroupError> {
         let state = self.context.state;
         let known = state
             .instances

@@ -7,44 +7,53 @@ use super::sessions::{Deadline, milliseconds};
 use super::state::Member;
 use super::{ConsumerGroup, session_timeout};
 use crate::config::GroupConfig;
-use crate::group::decisions::{Decision, Late, Members, Who};
-use crate::group::explaining::Present;
+use crate::group::decisions::{Decision, MemberLabel, MemberList, TimeoutKind};
+use crate::group::history::CurrentStatus;
 use crate::messages::Client;
 use milena_wire::protocol::consumer_offsets::{MemberState, MemberValue};
 
 impl ConsumerGroup {
     /// Returns the decisions made since the last call.
-    pub(in crate::group) fn take_decided(&mut self) -> Vec<Decision> {
-        std::mem::take(&mut self.decided)
+    pub(in crate::group) fn take_decisions(&mut self) -> Vec<Decision> {
+        std::mem::take(&mut self.decisions)
     }
 
     /// Records a decision about a member, if the member exists.
-    pub(super) fn note(&mut self, id: &Arc<str>, decision: impl FnOnce(Who) -> Decision) {
+    pub(super) fn record_decision(
+        &mut self,
+        id: &Arc<str>,
+        decision: impl FnOnce(MemberLabel) -> Decision,
+    ) {
         if let Some(member) = self.state.members.get(id) {
-            let decision = decision(who(id, &member.value));
-            self.decided.push(decision);
+            let decision = decision(label(id, &member.value));
+            self.decisions.push(decision);
         }
     }
 
     /// Records that a member is removed because `deadline` expired.
-    pub(super) fn note_late(&mut self, config: &GroupConfig, deadline: &Deadline, id: &Arc<str>) {
+    pub(super) fn record_timeout(
+        &mut self,
+        config: &GroupConfig,
+        deadline: &Deadline,
+        id: &Arc<str>,
+    ) {
         let Some(member) = self.state.members.get(id) else {
             return;
         };
         let rebalance = milliseconds(member.value.rebalance_timeout_ms);
-        let (late, time) = match deadline {
-            Deadline::Revocation(_) => (Late::Revoke, rebalance),
-            Deadline::Join(_) => (Late::Join, rebalance),
-            Deadline::Sync(_) => (Late::Sync, rebalance),
-            Deadline::Session(_) | Deadline::Expressions => {
-                (Late::Heartbeat, session_timeout(config, member))
+        let (timeout_kind, time) = match deadline {
+            Deadline::Revocation(_) => (TimeoutKind::Revoke, rebalance),
+            Deadline::Join(_) => (TimeoutKind::Join, rebalance),
+            Deadline::Sync(_) => (TimeoutKind::Sync, rebalance),
+            Deadline::Session(_) | Deadline::RegexRefresh => {
+                (TimeoutKind::Heartbeat, session_timeout(config, member))
             }
         };
-        self.note(id, |who| Decision::Out(who, late, time));
+        self.record_decision(id, |label| Decision::TimedOut(label, timeout_kind, time));
     }
 
     /// Returns a description of the current state, and advice if there is any.
-    pub(in crate::group) fn explain(&self) -> Present {
+    pub(in crate::group) fn explain(&self) -> CurrentStatus {
         let state = &self.state;
         let revoking = |member: &Member| member.state == MemberState::UnrevokedPartitions;
         if state.members.is_empty() {
@@ -75,23 +84,23 @@ impl ConsumerGroup {
         (format!("stable with {:#}", self.members(|_| true)), None)
     }
 
-    fn members(&self, include: impl Fn(&Member) -> bool) -> Members {
-        let members: Vec<Who> = self
+    fn members(&self, include: impl Fn(&Member) -> bool) -> MemberList {
+        let members: Vec<MemberLabel> = self
             .state
             .members
             .iter()
             .filter(|(_, member)| include(member))
-            .map(|(id, member)| who(id, &member.value))
+            .map(|(id, member)| label(id, &member.value))
             .collect();
-        Members::of(members.into_iter())
+        MemberList::of(members.into_iter())
     }
 }
 
 /// Returns the label of a member for the history.
-pub(super) fn who(id: &Arc<str>, value: &MemberValue) -> Who {
+pub(super) fn label(id: &Arc<str>, value: &MemberValue) -> MemberLabel {
     let client = Client {
         id: Arc::clone(&value.client_id),
         host: Arc::clone(&value.client_host),
     };
-    Who::new(id, &client)
+    MemberLabel::new(id, &client)
 }

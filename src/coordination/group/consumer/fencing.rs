@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::plan::Plan;
-use super::state::{Counts, Member, count, expression_of};
+use super::state::{Counts, Member, count, regex_of};
 use milena_wire::model::Timestamp;
 use milena_wire::protocol::consumer_offsets::{Record, TargetEpochValue};
 
@@ -24,16 +24,13 @@ impl Plan<'_> {
         for id in ids {
             self.remove_member(id);
         }
-        let mut expressions = Counts::new();
-        for expression in gone
-            .iter()
-            .filter_map(|member| expression_of(&member.value))
-        {
-            count(&mut expressions, expression);
+        let mut regexes = Counts::new();
+        for expression in gone.iter().filter_map(|member| regex_of(&member.value)) {
+            count(&mut regexes, expression);
         }
-        for (expression, leaving) in expressions {
-            if state.expression_members.get(&expression) == Some(&leaving) {
-                self.drop_expression(&expression);
+        for (expression, leaving) in regexes {
+            if state.regex_members.get(&expression) == Some(&leaving) {
+                self.remove_regex(&expression);
             }
         }
         let hash = self.metadata_hash_without(&gone);

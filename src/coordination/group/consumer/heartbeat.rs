@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use super::explain::who;
+use super::explain::label;
 use super::plan::Plan;
 use super::reconcile::Reconciliation;
-use super::state::{Member, expression_of};
+use super::state::{Member, regex_of};
 use crate::group::decisions::Decision;
 use crate::messages::{ConsumerHeartbeat, ConsumerHeartbeatReply, GroupError};
 use milena_wire::model::TopicId;
@@ -17,7 +17,7 @@ pub(super) const JOINING: i32 = 0;
 /// The member epoch of a leave.
 pub(super) const LEAVING: i32 = -1;
 /// The member epoch of a static member that leaves temporarily.
-pub(super) const AWAY: i32 = -2;
+pub(super) const LEAVING_STATIC: i32 = -2;
 
 /// Validates the request fields (Kafka's `throwIfConsumerGroupHeartbeatRequestIsInvalid`).
 pub(super) fn validate(
@@ -50,9 +50,9 @@ pub(super) fn validate(
                 "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.",
             );
         }
-    } else if request.member_epoch == AWAY && request.instance_id.is_none() {
+    } else if request.member_epoch == LEAVING_STATIC && request.instance_id.is_none() {
         return refuse("InstanceId can't be null.");
-    } else if request.member_epoch < AWAY {
+    } else if request.member_epoch < LEAVING_STATIC {
         return refuse("MemberEpoch is invalid.");
     }
     match &request.server_assignor {
@@ -74,11 +74,11 @@ pub(super) struct Outcome {
     /// Whether the step wrote a new current assignment for the member.
     pub(super) is_reconciled: bool,
     /// Whether the response must include the assignment.
-    pub(super) has_news: bool,
+    pub(super) include_assignment: bool,
 }
 
 /// The member that a request refers to, before the request's metadata is applied.
-pub(super) struct Arrival {
+pub(super) struct ResolvedMember {
     /// Its current state, or the initial state of a new member.
     pub(super) member: Member,
     /// The metadata that the group's counts include. `None` for a new member.
@@ -104,14 +104,14 @@ impl Plan<'_> {
             id => Arc::clone(id),
         };
         self.check_group(request, &id)?;
-        let arrival = match &request.instance_id {
+        let resolved_member = match &request.instance_id {
             Some(instance) => self.find_or_create_static_member(request, &id, instance)?,
             None => self.find_or_create_member(request, &id)?,
         };
-        let mut member = arrival.member.clone();
+        let mut member = resolved_member.member.clone();
         let value = updated(&member.value, request);
         let metadata_changed =
-            self.change_metadata(&id, &arrival, &mut member, value, metadata_is_stale)?;
+            self.change_metadata(&id, &resolved_member, &mut member, value, metadata_is_stale)?;
         let permissions_changed = self.check_permissions(&id, &member, request.access.as_ref());
         let progress = Progress {
             subscription_changed: metadata_changed || permissions_changed,
@@ -119,9 +119,9 @@ impl Plan<'_> {
         };
         let (next, is_reconciled) = self.advance_member(&id, member, &progress)?;
         Ok(Outcome {
-            has_news: request.member_epoch == JOINING
+            include_assignment: request.member_epoch == JOINING
                 || is_full(request)
-                || next.assigned != arrival.member.assigned,
+                || next.assigned != resolved_member.member.assigned,
             id,
             member: next,
             is_reconciled,
@@ -145,18 +145,18 @@ impl Plan<'_> {
         &self,
         request: &ConsumerHeartbeat,
         id: &Arc<str>,
-    ) -> Result<Arrival, GroupError> {
+    ) -> Result<ResolvedMember, GroupError> {
         let Some(member) = self.context.state.members.get(id) else {
             if request.member_epoch != JOINING {
                 return Err(GroupError::UnknownMemberId);
             }
-            return Ok(Arrival {
+            return Ok(ResolvedMember {
                 member: Member::new(),
                 known: None,
             });
         };
         check_epoch(member, request)?;
-        Ok(Arrival {
+        Ok(ResolvedMember {
             member: member.clone(),
             known: Some(Arc::clone(&member.value)),
         })
@@ -167,7 +167,7 @@ impl Plan<'_> {
         request: &ConsumerHeartbeat,
         id: &Arc<str>,
         instance: &Arc<str>,
-    ) -> Result<Arrival, GroupError> {
+    ) -> Result<ResolvedMember, GroupError> {
         let state = self.context.state;
         let known = state
             .instances
@@ -185,7 +185,7 @@ impl Plan<'_> {
             }
             check_epoch(member, request)?;
         } else if owner != id {
-            if member.epoch != AWAY && !member.is_classic() {
+            if member.epoch != LEAVING_STATIC && !member.is_classic() {
                 return Err(GroupError::UnreleasedInstanceId);
             }
             return Ok(self.replace_member(owner, member, id));
@@ -193,11 +193,11 @@ impl Plan<'_> {
         // The same client rejoins without partitions, because it lost a response or was fenced.
         // Kafka returns UNRELEASED_INSTANCE_ID here, which is fatal for the client.
         let mut member = member.clone();
-        if member.epoch == AWAY {
+        if member.epoch == LEAVING_STATIC {
             member.epoch = 0;
             member.previous_epoch = 0;
         }
-        Ok(Arrival {
+        Ok(ResolvedMember {
             known: Some(Arc::clone(&member.value)),
             member,
         })
@@ -209,7 +209,7 @@ impl Plan<'_> {
         owner: &Arc<str>,
         member: &Member,
         id: &Arc<str>,
-    ) -> Arrival {
+    ) -> ResolvedMember {
         let target = self
             .context
             .state
@@ -222,8 +222,8 @@ impl Plan<'_> {
             ..member.clone()
         };
         self.remove_member(owner);
-        self.decided
-            .push(Decision::Replaced(who(id, &member.value)));
+        self.decisions
+            .push(Decision::Replaced(label(id, &member.value)));
         let group = self.group();
         self.records.push(Record::Member {
             group: Arc::clone(&group),
@@ -237,7 +237,7 @@ impl Plan<'_> {
         });
         self.record_current(id, &taking_over);
         self.replaced = Some(Arc::clone(owner));
-        Arrival {
+        ResolvedMember {
             known: Some(Arc::clone(&taking_over.value)),
             member: taking_over,
         }
@@ -248,18 +248,18 @@ impl Plan<'_> {
     pub(super) fn change_metadata(
         &mut self,
         id: &Arc<str>,
-        arrival: &Arrival,
+        resolved_member: &ResolvedMember,
         member: &mut Member,
         value: MemberValue,
         metadata_is_stale: bool,
     ) -> Result<bool, GroupError> {
-        let known = arrival.known.as_deref();
+        let known = resolved_member.known.as_deref();
         let names_changed = match known {
             Some(known) => known.subscribed_topics != value.subscribed_topics,
             None => !value.subscribed_topics.is_empty(),
         };
-        let old_expression = known.and_then(expression_of);
-        let expression_changed = old_expression != expression_of(&value);
+        let old_expression = known.and_then(regex_of);
+        let expression_changed = old_expression != regex_of(&value);
         if known != Some(&value) {
             self.records.push(Record::Member {
                 group: self.group(),
@@ -267,18 +267,18 @@ impl Plan<'_> {
                 value: Some(value.clone()),
             });
         }
-        let resolved = self.change_expression(known, &value)?;
+        let resolved = self.change_regex(known, &value)?;
         let bump = names_changed || resolved;
         if let Some(decision) =
             history_entry(id, known, &value, names_changed || expression_changed)
         {
-            self.decided.push(decision);
+            self.decisions.push(decision);
         }
         if bump || metadata_is_stale {
             let hash = self.metadata_hash(known, Some(&value));
             if bump || hash != self.context.state.metadata_hash {
                 self.bump_epoch(hash);
-                self.decided
+                self.decisions
                     .extend((!bump).then_some(Decision::TopicsChanged));
             }
         }
@@ -366,10 +366,10 @@ impl Plan<'_> {
 
     /// Plans the temporary leave of a static member. It keeps its partitions at assignment epoch
     /// zero, so that its replacement may commit offsets for them.
-    pub(super) fn go_away(&mut self, id: &Arc<str>) {
+    pub(super) fn leave_temporarily(&mut self, id: &Arc<str>) {
         if let Some(member) = self.context.state.members.get(id) {
             let away = Member {
-                epoch: AWAY,
+                epoch: LEAVING_STATIC,
                 assigned: member.assigned.with_epochs_zero(),
                 pending_revocation: super::owned::OwnedPartitions::default(),
                 ..member.clone()
@@ -387,8 +387,8 @@ fn history_entry(
     subscription_changed: bool,
 ) -> Option<Decision> {
     match known {
-        None => Some(Decision::Joined(who(id, value))),
-        Some(_) => subscription_changed.then(|| Decision::Subscribed(who(id, value))),
+        None => Some(Decision::Joined(label(id, value))),
+        Some(_) => subscription_changed.then(|| Decision::Subscribed(label(id, value))),
     }
 }
 
@@ -489,13 +489,13 @@ pub(super) fn is_without_change(
 }
 
 /// Builds the heartbeat response.
-pub(super) fn answer(outcome: &Outcome, heartbeat_interval_ms: i32) -> ConsumerHeartbeatReply {
+pub(super) fn response(outcome: &Outcome, heartbeat_interval_ms: i32) -> ConsumerHeartbeatReply {
     ConsumerHeartbeatReply {
         member_id: Arc::clone(&outcome.id),
         member_epoch: outcome.member.epoch,
         heartbeat_interval_ms,
         assignment: outcome
-            .has_news
+            .include_assignment
             .then(|| outcome.member.assigned.partitions()),
     }
 }

@@ -11,17 +11,17 @@ mod classic_members;
 mod describe;
 mod downgrade;
 mod explain;
-mod expressions;
 mod fencing;
 mod heartbeat;
-mod known_topics;
 mod owned;
 mod permissions;
 mod plan;
 mod reconcile;
+mod regexes;
 mod sessions;
 mod state;
 mod target;
+mod topic_cache;
 mod upgrade;
 
 #[cfg(test)]
@@ -34,12 +34,12 @@ use std::time::Duration;
 pub use self::downgrade::{Downgrade, Protocols};
 pub use self::upgrade::CannotUpgrade;
 
-use self::heartbeat::{AWAY, LEAVING, Outcome};
-use self::known_topics::KnownTopics;
+use self::heartbeat::{LEAVING, LEAVING_STATIC, Outcome};
 use self::permissions::Permissions;
 use self::plan::{Context, Plan};
 use self::sessions::{Deadline, Sessions, milliseconds};
-use self::state::{Member, State, expression_of};
+use self::state::{Member, State, regex_of};
+use self::topic_cache::TopicCache;
 use super::super::config::GroupConfig;
 use super::super::messages::{ConsumerHeartbeat, ConsumerHeartbeatReply, GroupError, Reply};
 use super::super::topics::Topics;
@@ -54,14 +54,14 @@ pub struct ConsumerGroup {
     id: Arc<str>,
     state: State,
     sessions: Sessions,
-    known: KnownTopics,
+    known: TopicCache,
     permissions: Permissions,
     /// Whether the subscribed topics may have changed since their hash was stored.
     metadata_is_stale: bool,
     /// Set if the last step planned a downgrade to the classic protocol.
     downgrade: Option<Downgrade>,
     /// Decisions not yet moved into the group's history.
-    decided: Vec<Decision>,
+    decisions: Vec<Decision>,
 }
 
 /// The maximum number of members fenced in one step, so that its records fit in a batch.
@@ -78,11 +78,11 @@ impl ConsumerGroup {
             id,
             state: State::default(),
             sessions: Sessions::default(),
-            known: KnownTopics::default(),
+            known: TopicCache::default(),
             permissions: Permissions::default(),
             metadata_is_stale: true,
             downgrade: None,
-            decided: Vec::new(),
+            decisions: Vec::new(),
         }
     }
 
@@ -110,7 +110,7 @@ impl ConsumerGroup {
             return Step::reply(ticket, Reply::ConsumerHeartbeat(Ok(reply)));
         }
         let outcome = heartbeat::validate(request, &config.consumer_assignors).and_then(|()| {
-            if request.member_epoch == LEAVING || request.member_epoch == AWAY {
+            if request.member_epoch == LEAVING || request.member_epoch == LEAVING_STATIC {
                 self.leave(now, config, request, topics)
             } else {
                 self.heartbeat(now, config, request, topics)
@@ -141,15 +141,15 @@ impl ConsumerGroup {
             return None;
         }
         if request.access.is_some()
-            && let Some(expression) = expression_of(&member.value)
+            && let Some(expression) = regex_of(&member.value)
             && !self
                 .permissions
-                .is_current(id, expression, &self.state.expressions)
+                .is_current(id, expression, &self.state.regexes)
         {
             return None;
         }
         let end = now.moment + config.consumer_session_timeout;
-        self.sessions.prolong(id, end);
+        self.sessions.extend(id, end);
         Some(ConsumerHeartbeatReply {
             member_id: Arc::clone(id),
             member_epoch: member.epoch,
@@ -170,23 +170,23 @@ impl ConsumerGroup {
         let outcome = plan.heartbeat(request, is_stale)?;
         let records = std::mem::take(&mut plan.records);
         let replaced = plan.replaced.take();
-        let expressions = plan.expressions_deadline(&outcome);
-        let decided = std::mem::take(&mut plan.decided);
-        self.decided.extend(decided);
+        let regexes = plan.regex_deadline(&outcome);
+        let decisions = std::mem::take(&mut plan.decisions);
+        self.decisions.extend(decisions);
         self.metadata_is_stale = false;
         if let Some(replaced) = replaced {
             self.sessions.forget(&replaced);
             self.permissions.forget(&replaced);
         }
-        if let Some(deadline) = expressions {
-            self.sessions.set(Deadline::Expressions, deadline);
+        if let Some(deadline) = regexes {
+            self.sessions.set(Deadline::RegexRefresh, deadline);
         }
-        self.time_member(now, config, &outcome);
-        Ok((records, heartbeat::answer(&outcome, interval_ms(config))))
+        self.update_member_timers(now, config, &outcome);
+        Ok((records, heartbeat::response(&outcome, interval_ms(config))))
     }
 
     /// Updates a member's timers after its heartbeat or join.
-    fn time_member(&mut self, now: Now, config: &GroupConfig, outcome: &Outcome) {
+    fn update_member_timers(&mut self, now: Now, config: &GroupConfig, outcome: &Outcome) {
         if !outcome.member.is_classic() {
             // It may have been a classic member until now.
             let id = &outcome.id;
@@ -194,13 +194,13 @@ impl ConsumerGroup {
             self.sessions.stop(&Deadline::Sync(Arc::clone(id)));
         }
         let end = now.moment + session_timeout(config, &outcome.member);
-        self.sessions.prolong(&outcome.id, end);
+        self.sessions.extend(&outcome.id, end);
         if outcome.is_reconciled {
-            self.time_revocation(now, &outcome.id, &outcome.member);
+            self.update_revocation_timer(now, &outcome.id, &outcome.member);
         }
     }
 
-    fn time_revocation(&mut self, now: Now, id: &Arc<str>, member: &Member) {
+    fn update_revocation_timer(&mut self, now: Now, id: &Arc<str>, member: &Member) {
         let deadline = Deadline::Revocation(Arc::clone(id));
         // Classic members have join and sync deadlines instead.
         if member.state == MemberState::UnrevokedPartitions && !member.is_classic() {
@@ -220,16 +220,16 @@ impl ConsumerGroup {
     ) -> Result<(Vec<Record>, ConsumerHeartbeatReply), GroupError> {
         let mut plan = self.plan(now, config, topics);
         let id = plan.find_leaving(request)?;
-        let is_away = request.member_epoch == AWAY && request.instance_id.is_some();
+        let is_away = request.member_epoch == LEAVING_STATIC && request.instance_id.is_some();
         let records = if is_away {
-            plan.go_away(&id);
+            plan.leave_temporarily(&id);
             let records = std::mem::take(&mut plan.records);
             self.sessions.stop(&Deadline::Revocation(Arc::clone(&id)));
-            self.note(&id, Decision::Away);
+            self.record_decision(&id, Decision::LeftTemporarily);
             records
         } else {
             let gone = BTreeSet::from([Arc::clone(&id)]);
-            self.note(&id, |who| Decision::left(who, None));
+            self.record_decision(&id, |label| Decision::left(label, None));
             self.fence(now, config, &gone, topics).records
         };
         let reply = ConsumerHeartbeatReply {
@@ -252,12 +252,12 @@ impl ConsumerGroup {
             && let Some(deadline) = self.sessions.expire(now.moment)
         {
             match deadline {
-                Deadline::Expressions => resolve = true,
+                Deadline::RegexRefresh => resolve = true,
                 Deadline::Session(ref member)
                 | Deadline::Revocation(ref member)
                 | Deadline::Join(ref member)
                 | Deadline::Sync(ref member) => {
-                    self.note_late(config, &deadline, member);
+                    self.record_timeout(config, &deadline, member);
                     let member = Arc::clone(member);
                     let tombstone = self.id.len() + member.len() + TOMBSTONE_BYTES;
                     bytes_left = bytes_left.saturating_sub(3 * tombstone);
@@ -268,7 +268,7 @@ impl ConsumerGroup {
         if !fenced.is_empty() {
             if resolve {
                 // Both may bump the group epoch, so resolve in the next step.
-                self.sessions.set(Deadline::Expressions, now.moment);
+                self.sessions.set(Deadline::RegexRefresh, now.moment);
             }
             return self.fence(now, config, &fenced, topics);
         }
@@ -326,7 +326,7 @@ impl ConsumerGroup {
         topics: &dyn Topics,
     ) -> Step {
         let mut plan = self.plan(now, config, topics);
-        let members = &plan.context.state.expression_members;
+        let members = &plan.context.state.regex_members;
         let next_resolution = plan.next_resolution();
         let wait = if next_resolution > now.wall {
             // Too early to resolve; check again when it is allowed.
@@ -334,21 +334,21 @@ impl ConsumerGroup {
         } else {
             config.consumer_regex_refresh_interval
         };
-        let has_expressions = !members.is_empty();
-        let changed = plan.resolve_expressions(members);
+        let has_regexes = !members.is_empty();
+        let changed = plan.resolve_regexes(members);
         let hash = plan.metadata_hash(None, None);
         let changed = changed || hash != plan.context.state.metadata_hash;
         if changed {
             plan.bump_epoch(hash);
         }
         let step = records(plan);
-        self.decided
+        self.decisions
             .extend(changed.then_some(Decision::TopicsChanged));
         self.metadata_is_stale = false;
-        if has_expressions {
-            self.sessions.set(Deadline::Expressions, now.moment + wait);
+        if has_regexes {
+            self.sessions.set(Deadline::RegexRefresh, now.moment + wait);
         } else {
-            self.sessions.stop(&Deadline::Expressions);
+            self.sessions.stop(&Deadline::RegexRefresh);
         }
         step
     }
@@ -368,11 +368,11 @@ impl ConsumerGroup {
             .collect();
         for (id, member) in members {
             let end = now.moment + session_timeout(config, &member);
-            self.sessions.prolong(&id, end);
-            self.time_revocation(now, &id, &member);
+            self.sessions.extend(&id, end);
+            self.update_revocation_timer(now, &id, &member);
         }
-        if !self.state.expression_members.is_empty() {
-            self.sessions.set(Deadline::Expressions, now.moment);
+        if !self.state.regex_members.is_empty() {
+            self.sessions.set(Deadline::RegexRefresh, now.moment);
         }
         Step::none()
     }
@@ -380,10 +380,10 @@ impl ConsumerGroup {
     /// Rebuilds the soft state from the hard state after a failed append.
     pub fn handle_append_failed(&mut self, now: Now, config: &GroupConfig) -> Step {
         let step = self.handle_loaded(now, config);
-        if !self.state.expression_members.is_empty() {
+        if !self.state.regex_members.is_empty() {
             // Back off, or a log that keeps rejecting the resolution would cause a busy loop.
             let at = now.moment + RESOLUTION_RETRY_AFTER;
-            self.sessions.set(Deadline::Expressions, at);
+            self.sessions.set(Deadline::RegexRefresh, at);
         }
         step
     }

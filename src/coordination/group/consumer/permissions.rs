@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use super::explain::who;
+use super::explain::label;
 use super::plan::Plan;
-use super::state::{Expressions, Member, expression_of};
+use super::state::{Member, ResolvedRegexes, regex_of};
 use crate::group::decisions::Decision;
 use crate::topic_access::TopicAccess;
 use milena_wire::model::Timestamp;
@@ -43,7 +43,11 @@ struct Inputs {
 }
 
 impl Inputs {
-    fn of(access: &TopicAccess, expression: &Arc<str>, resolved: &Expressions) -> Option<Inputs> {
+    fn of(
+        access: &TopicAccess,
+        expression: &Arc<str>,
+        resolved: &ResolvedRegexes,
+    ) -> Option<Inputs> {
         let resolution = resolved.get(expression);
         Some(Inputs {
             permissions_version: access.0.version()?,
@@ -59,7 +63,7 @@ impl Permissions {
         &self,
         id: &str,
         expression: &Arc<str>,
-        resolved: &Expressions,
+        resolved: &ResolvedRegexes,
     ) -> bool {
         self.members.get(id).is_some_and(|checked| {
             checked.inputs.is_some()
@@ -78,9 +82,9 @@ impl Permissions {
         &mut self,
         id: &Arc<str>,
         value: &MemberValue,
-        resolved: &Expressions,
+        resolved: &ResolvedRegexes,
     ) -> Option<Hidden> {
-        let expression = expression_of(value)?;
+        let expression = regex_of(value)?;
         if self.is_current(id, expression, resolved) {
             return self.hidden(id).cloned();
         }
@@ -134,7 +138,7 @@ impl Plan<'_> {
         let state = self.context.state;
         let permissions = &mut *self.context.permissions;
         let before = permissions.members.remove(id).map(|checked| checked.hidden);
-        let (Some(access), Some(_)) = (access, expression_of(&member.value)) else {
+        let (Some(access), Some(_)) = (access, regex_of(&member.value)) else {
             return false;
         };
         let unchecked = Checked {
@@ -143,7 +147,7 @@ impl Plan<'_> {
             hidden: None,
         };
         permissions.members.insert(Arc::clone(id), unchecked);
-        let resolved = self.expressions.as_ref().unwrap_or(&state.expressions);
+        let resolved = self.regexes.as_ref().unwrap_or(&state.regexes);
         let hidden = permissions.refresh(id, &member.value, resolved);
         let changed = match before {
             Some(before) => before != hidden,
@@ -152,8 +156,8 @@ impl Plan<'_> {
         // A target assignment that is still to be computed checks every member anyway.
         if changed && self.epoch <= state.target_epoch {
             self.bump_epoch(state.metadata_hash);
-            self.decided
-                .push(Decision::PermissionsChanged(who(id, &member.value)));
+            self.decisions
+                .push(Decision::PermissionsChanged(label(id, &member.value)));
         }
         changed
     }
@@ -168,8 +172,7 @@ impl Plan<'_> {
     ) -> bool {
         let state = self.context.state;
         let target = state.targets.get(id);
-        let resolved =
-            expression_of(&member.value).and_then(|e| self.expressions().get(e).cloned());
+        let resolved = regex_of(&member.value).and_then(|e| self.regexes().get(e).cloned());
         let context = &mut self.context;
         resolved.iter().flat_map(|it| &it.topics).any(|name| {
             let Some(topic) = context.known.by_name(context.topics, name) else {

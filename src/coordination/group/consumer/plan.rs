@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::downgrade::Downgrade;
-use super::expressions::{self, EXPRESSIONS_MAX, RESOLUTION_INTERVAL_MS_MIN};
-use super::known_topics::KnownTopics;
 use super::permissions::{Permissions, is_hidden};
-use super::state::{Counts, Expressions, Member, State, count, discount, expression_of};
+use super::regexes::{self, REGEXES_MAX, RESOLUTION_INTERVAL_MS_MIN};
+use super::state::{Counts, Member, ResolvedRegexes, State, count, discount, regex_of};
+use super::topic_cache::TopicCache;
 use crate::Now;
 use crate::config::GroupConfig;
 use crate::group::decisions::Decision;
@@ -28,7 +28,7 @@ pub(super) struct Context<'a> {
     pub(super) config: &'a GroupConfig,
     pub(super) now: Now,
     pub(super) state: &'a State,
-    pub(super) known: &'a mut KnownTopics,
+    pub(super) known: &'a mut TopicCache,
     pub(super) permissions: &'a mut Permissions,
     pub(super) topics: &'a dyn Topics,
 }
@@ -40,7 +40,7 @@ pub(super) struct Plan<'a> {
     /// The group epoch after this step.
     pub(super) epoch: i32,
     /// The resolved regexes after this step, if it changes them.
-    pub(super) expressions: Option<Expressions>,
+    pub(super) regexes: Option<ResolvedRegexes>,
     /// Whether this step resolved the regexes.
     is_resolved: bool,
     /// The previous id of a static member that this step replaces.
@@ -48,7 +48,7 @@ pub(super) struct Plan<'a> {
     /// Set if this step downgrades the group.
     pub(super) downgrade: Option<Downgrade>,
     /// Entries for the group's history.
-    pub(super) decided: Vec<Decision>,
+    pub(super) decisions: Vec<Decision>,
 }
 
 impl<'a> Plan<'a> {
@@ -58,11 +58,11 @@ impl<'a> Plan<'a> {
             epoch: context.state.epoch,
             context,
             records: Vec::new(),
-            expressions: None,
+            regexes: None,
             is_resolved: false,
             replaced: None,
             downgrade: None,
-            decided: Vec::new(),
+            decisions: Vec::new(),
         }
     }
 
@@ -71,17 +71,15 @@ impl<'a> Plan<'a> {
     }
 
     /// Returns the resolved regexes after this step.
-    pub(super) fn expressions(&self) -> &Expressions {
-        self.expressions
-            .as_ref()
-            .unwrap_or(&self.context.state.expressions)
+    pub(super) fn regexes(&self) -> &ResolvedRegexes {
+        self.regexes.as_ref().unwrap_or(&self.context.state.regexes)
     }
 
     /// Removes a regex that no member subscribes to any more.
-    pub(super) fn drop_expression(&mut self, expression: &Arc<str>) {
-        let mut expressions = self.expressions().clone();
-        expressions.remove(expression);
-        self.expressions = Some(expressions);
+    pub(super) fn remove_regex(&mut self, expression: &Arc<str>) {
+        let mut regexes = self.regexes().clone();
+        regexes.remove(expression);
+        self.regexes = Some(regexes);
         self.records.push(Record::RegularExpression {
             group: self.group(),
             expression: Arc::clone(expression),
@@ -91,53 +89,53 @@ impl<'a> Plan<'a> {
 
     /// Applies a change of a member's regex. Returns whether its subscribed topics change now,
     /// which requires a group epoch bump. If a new regex cannot be resolved yet, the timer does
-    /// that later through [`Plan::resolve_expressions`].
-    pub(super) fn change_expression(
+    /// that later through [`Plan::resolve_regexes`].
+    pub(super) fn change_regex(
         &mut self,
         old: Option<&MemberValue>,
         new: &MemberValue,
     ) -> Result<bool, GroupError> {
-        let old = old.and_then(expression_of);
-        let new = expression_of(new);
+        let old = old.and_then(regex_of);
+        let new = regex_of(new);
         if old == new {
             return Ok(false);
         }
-        let mut members = self.context.state.expression_members.clone();
+        let mut members = self.context.state.regex_members.clone();
         let mut changed = false;
         if let Some(old) = old {
             discount(&mut members, old);
             if !members.contains_key(old) {
-                self.drop_expression(old);
+                self.remove_regex(old);
             }
             changed = new.is_none();
         }
         if let Some(new) = new {
             if !members.contains_key(new) {
-                expressions::validate(new)?;
-                if members.len() >= EXPRESSIONS_MAX {
+                regexes::validate(new)?;
+                if members.len() >= REGEXES_MAX {
                     return Err(GroupError::InvalidRegularExpression(format!(
-                        "The group already has the maximum of {EXPRESSIONS_MAX} regular expressions."
+                        "The group already has the maximum of {REGEXES_MAX} regular expressions."
                     )));
                 }
             }
             count(&mut members, new);
-            changed = self.expressions().contains_key(new) || self.resolve_expressions(&members);
+            changed = self.regexes().contains_key(new) || self.resolve_regexes(&members);
         }
         Ok(changed)
     }
 
     /// Resolves all regexes, unless the last resolution is too recent. Returns whether the matching
     /// topics changed.
-    pub(super) fn resolve_expressions(&mut self, members: &Counts) -> bool {
+    pub(super) fn resolve_regexes(&mut self, members: &Counts) -> bool {
         if members.is_empty() || self.context.now.wall < self.next_resolution() {
             return false;
         }
         let now = self.context.now.wall;
         let resolved =
-            expressions::resolve(self.context.group, members.keys(), self.context.topics, now);
+            regexes::resolve(self.context.group, members.keys(), self.context.topics, now);
         let mut changed = false;
         for (expression, value) in &resolved {
-            let old = self.expressions().get(expression);
+            let old = self.regexes().get(expression);
             changed |= old.map_or(&[][..], |old| &old.topics) != value.topics;
             self.records.push(Record::RegularExpression {
                 group: Arc::clone(self.context.group),
@@ -145,7 +143,7 @@ impl<'a> Plan<'a> {
                 value: Some(RegularExpressionValue::clone(value)),
             });
         }
-        self.expressions = Some(resolved);
+        self.regexes = Some(resolved);
         self.is_resolved = true;
         changed
     }
@@ -153,7 +151,7 @@ impl<'a> Plan<'a> {
     /// Returns the earliest time for the next resolution. A resolution in the future means that the
     /// clock was set back, and is ignored.
     pub(super) fn next_resolution(&self) -> Timestamp {
-        match expressions::last_resolved(&self.context.state.expressions) {
+        match regexes::last_resolved(&self.context.state.regexes) {
             Some(last) if last <= self.context.now.wall => {
                 Timestamp(last.0.saturating_add(RESOLUTION_INTERVAL_MS_MIN))
             }
@@ -164,7 +162,7 @@ impl<'a> Plan<'a> {
     /// Returns the group's subscribed topics after a member's metadata changes from `old` to `new`.
     fn subscribed_topics(&self, old: Option<&MemberValue>, new: Option<&MemberValue>) -> Counts {
         let mut topics = self.context.state.topics.clone();
-        self.move_expressions(&mut topics);
+        self.apply_regex_changes(&mut topics);
         for topic in old.iter().flat_map(|old| &old.subscribed_topics) {
             discount(&mut topics, topic);
         }
@@ -174,9 +172,9 @@ impl<'a> Plan<'a> {
         topics
     }
 
-    fn move_expressions(&self, topics: &mut Counts) {
-        if let Some(resolved) = &self.expressions {
-            for value in self.context.state.expressions.values() {
+    fn apply_regex_changes(&self, topics: &mut Counts) {
+        if let Some(resolved) = &self.regexes {
+            for value in self.context.state.regexes.values() {
                 value
                     .topics
                     .iter()
@@ -203,7 +201,7 @@ impl<'a> Plan<'a> {
     /// Returns the hash of the subscribed topics after the members in `gone` are removed.
     pub(super) fn metadata_hash_without(&mut self, gone: &[&Member]) -> i64 {
         let mut topics = self.context.state.topics.clone();
-        self.move_expressions(&mut topics);
+        self.apply_regex_changes(&mut topics);
         for topic in gone
             .iter()
             .flat_map(|member| &member.value.subscribed_topics)
@@ -233,7 +231,7 @@ impl<'a> Plan<'a> {
         value: &MemberValue,
         topics: impl Iterator<Item = TopicId>,
     ) -> BTreeMap<TopicId, bool> {
-        let resolved = expression_of(value).and_then(|e| self.expressions().get(e).cloned());
+        let resolved = regex_of(value).and_then(|e| self.regexes().get(e).cloned());
         let hidden = self.context.permissions.hidden(member);
         let mut subscribed = BTreeMap::new();
         for id in topics {
@@ -254,17 +252,14 @@ impl<'a> Plan<'a> {
 impl Plan<'_> {
     /// Returns the regex timer's new deadline after a member's step, or `None` to leave it
     /// unchanged.
-    pub(super) fn expressions_deadline(
-        &self,
-        outcome: &super::heartbeat::Outcome,
-    ) -> Option<Moment> {
-        let expression = expression_of(&outcome.member.value)?;
+    pub(super) fn regex_deadline(&self, outcome: &super::heartbeat::Outcome) -> Option<Moment> {
+        let expression = regex_of(&outcome.member.value)?;
         let now = self.context.now;
         let config = self.context.config;
         if self.is_resolved {
             return Some(now.moment + config.consumer_regex_refresh_interval);
         }
-        if self.expressions().contains_key(expression) {
+        if self.regexes().contains_key(expression) {
             return None;
         }
         let wait = self.next_resolution().0.saturating_sub(now.wall.0);

@@ -22,7 +22,7 @@ pub(super) enum Deadline {
     /// A classic member must send SyncGroup.
     Sync(Arc<str>),
     /// The regex subscriptions must be resolved again.
-    Expressions,
+    RegexRefresh,
 }
 
 /// The deadlines of a group.
@@ -35,7 +35,7 @@ pub(super) struct Sessions {
 
 impl Sessions {
     /// Starts or extends a session.
-    pub(super) fn prolong(&mut self, member: &Arc<str>, end: Moment) {
+    pub(super) fn extend(&mut self, member: &Arc<str>, end: Moment) {
         match self.ends.get_mut(member) {
             Some(known) if *known <= end => *known = end,
             _ => {

@@ -17,7 +17,7 @@ use milena_wire::protocol::consumer_offsets::{
 pub(super) type Counts = BTreeMap<Arc<str>, usize>;
 
 /// A group's subscription regexes, with the topics they resolved to.
-pub(super) type Expressions = BTreeMap<Arc<str>, Arc<RegularExpressionValue>>;
+pub(super) type ResolvedRegexes = BTreeMap<Arc<str>, Arc<RegularExpressionValue>>;
 
 /// A member of a consumer group.
 #[derive(Debug, Clone, PartialEq)]
@@ -101,7 +101,7 @@ impl Member {
 }
 
 /// Returns a member's subscription regex, treating an empty one as absent.
-pub(super) fn expression_of(value: &MemberValue) -> Option<&Arc<str>> {
+pub(super) fn regex_of(value: &MemberValue) -> Option<&Arc<str>> {
     value.subscribed_regex.as_ref().filter(|e| !e.is_empty())
 }
 
@@ -136,13 +136,13 @@ pub(super) struct State {
     pub(super) members: BTreeMap<Arc<str>, Member>,
     /// The target assignment of each member.
     pub(super) targets: BTreeMap<Arc<str>, Arc<Assignment>>,
-    pub(super) expressions: Expressions,
+    pub(super) regexes: ResolvedRegexes,
     /// Derived: member ids by `group.instance.id`.
     pub(super) instances: BTreeMap<Arc<str>, Arc<str>>,
     /// Derived: for each topic, the members that list it plus the regexes that match it.
     pub(super) topics: Counts,
     /// Derived: the number of members per regex.
-    pub(super) expression_members: Counts,
+    pub(super) regex_members: Counts,
     /// Derived: the number of members that prefer each assignor.
     pub(super) votes: Counts,
     /// Derived: the number of classic members.
@@ -163,10 +163,10 @@ impl Default for State {
             is_recorded: false,
             members: BTreeMap::new(),
             targets: BTreeMap::new(),
-            expressions: BTreeMap::new(),
+            regexes: BTreeMap::new(),
             instances: BTreeMap::new(),
             topics: Counts::new(),
-            expression_members: Counts::new(),
+            regex_members: Counts::new(),
             votes: Counts::new(),
             classic_members: 0,
             classic_protocols: Counts::new(),
@@ -208,7 +208,7 @@ impl State {
             }
             Record::RegularExpression {
                 expression, value, ..
-            } => self.replay_expression(expression, value.as_ref()),
+            } => self.replay_regex(expression, value.as_ref()),
             Record::Offset { .. } | Record::ClassicGroup { .. } => {}
         }
     }
@@ -218,7 +218,7 @@ impl State {
         !self.is_recorded
             && self.members.is_empty()
             && self.targets.is_empty()
-            && self.expressions.is_empty()
+            && self.regexes.is_empty()
             && self.target_epoch == -1
     }
 
@@ -247,8 +247,8 @@ impl State {
             member,
             value: None,
         }));
-        let expressions = self.expressions.keys().cloned();
-        records.extend(expressions.map(|expression| Record::RegularExpression {
+        let regexes = self.regexes.keys().cloned();
+        records.extend(regexes.map(|expression| Record::RegularExpression {
             group: group(),
             expression,
             value: None,
@@ -326,8 +326,8 @@ impl State {
         for topic in &value.subscribed_topics {
             count(&mut self.topics, topic);
         }
-        if let Some(expression) = expression_of(value) {
-            count(&mut self.expression_members, expression);
+        if let Some(expression) = regex_of(value) {
+            count(&mut self.regex_members, expression);
         }
         if let Some(assignor) = &value.server_assignor {
             count(&mut self.votes, assignor);
@@ -352,8 +352,8 @@ impl State {
         for topic in &value.subscribed_topics {
             discount(&mut self.topics, topic);
         }
-        if let Some(expression) = expression_of(value) {
-            discount(&mut self.expression_members, expression);
+        if let Some(expression) = regex_of(value) {
+            discount(&mut self.regex_members, expression);
         }
         if let Some(assignor) = &value.server_assignor {
             discount(&mut self.votes, assignor);
@@ -366,8 +366,8 @@ impl State {
         }
     }
 
-    fn replay_expression(&mut self, expression: &Arc<str>, value: Option<&RegularExpressionValue>) {
-        if let Some(old) = self.expressions.remove(expression) {
+    fn replay_regex(&mut self, expression: &Arc<str>, value: Option<&RegularExpressionValue>) {
+        if let Some(old) = self.regexes.remove(expression) {
             for topic in &old.topics {
                 discount(&mut self.topics, topic);
             }
@@ -376,7 +376,7 @@ impl State {
             for topic in &value.topics {
                 count(&mut self.topics, topic);
             }
-            self.expressions
+            self.regexes
                 .insert(Arc::clone(expression), Arc::new(value.clone()));
         }
     }

@@ -8,12 +8,12 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::explain::who;
+use super::explain::label;
 use super::permissions::{Hidden, is_hidden};
 use super::plan::Plan;
-use super::state::{Member, State, expression_of};
+use super::state::{Member, State, regex_of};
 use crate::config::GroupConfig;
-use crate::group::decisions::{Decision, Members};
+use crate::group::decisions::{Decision, MemberList};
 use milena_wire::assignment::{Assignor, SubscribedTopic, Subscriber, Subscriptions};
 use milena_wire::model::{Timestamp, TopicId};
 use milena_wire::protocol::consumer_offsets::{Assignment, MemberValue, Record, TargetEpochValue};
@@ -75,9 +75,9 @@ impl Plan<'_> {
             .unwrap_or(Assignor::Uniform);
         let members = members_after(state, self.replaced.as_ref(), id, member);
         let assignments = self.run_assignor(assignor, &members);
-        let named = members.iter().map(|member| who(member.id, member.value));
-        let decision = Decision::Epoch(self.epoch, Members::of(named));
-        self.decided.push(decision);
+        let named = members.iter().map(|member| label(member.id, member.value));
+        let decision = Decision::Epoch(self.epoch, MemberList::of(named));
+        self.decisions.push(decision);
         self.record_targets(&members, assignments, id)
     }
 
@@ -88,14 +88,11 @@ impl Plan<'_> {
     ) -> Vec<Assignment> {
         let mut resolved: HashMap<Subscription<'_>, Rc<[TopicId]>> = HashMap::new();
         let mut topics: HashMap<TopicId, i32> = HashMap::new();
-        let expressions = self
-            .expressions
-            .as_ref()
-            .unwrap_or(&self.context.state.expressions);
+        let regexes = self.regexes.as_ref().unwrap_or(&self.context.state.regexes);
         let permissions = &mut *self.context.permissions;
         let hidden: Vec<Option<Hidden>> = members
             .iter()
-            .map(|member| permissions.refresh(member.id, member.value, expressions))
+            .map(|member| permissions.refresh(member.id, member.value, regexes))
             .collect();
         for (member, hidden) in members.iter().zip(&hidden) {
             resolved
@@ -141,7 +138,7 @@ impl Plan<'_> {
         hidden: Option<&Hidden>,
         topics: &mut HashMap<TopicId, i32>,
     ) -> Rc<[TopicId]> {
-        let resolved = expression_of(value).and_then(|e| self.expressions().get(e).cloned());
+        let resolved = regex_of(value).and_then(|e| self.regexes().get(e).cloned());
         let by_expression = resolved
             .iter()
             .flat_map(|resolved| &resolved.topics)
@@ -207,7 +204,7 @@ impl<'a> Subscription<'a> {
     fn of(value: &'a MemberValue, hidden: Option<&Hidden>) -> Subscription<'a> {
         Subscription {
             names: &value.subscribed_topics,
-            expression: expression_of(value),
+            expression: regex_of(value),
             hidden: hidden.map(|hidden| hidden.as_ptr()),
         }
     }

@@ -2,25 +2,25 @@
 //! each step, and checks that the state equals a replay of the whole log.
 
 mod cost_tests;
-mod expressions_tests;
-mod joining_tests;
+mod membership_tests;
 mod permissions_tests;
 mod property_tests;
-mod reconciling_tests;
+mod reconciliation_tests;
+mod regex_tests;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use super::*;
 use crate::messages::Client;
-use crate::topics::TopicFacts;
+use crate::topics::TopicMetadata;
 use milena_wire::model::{Timestamp, TopicId, Uuid};
 use milena_wire::protocol::consumer_offsets::Assignment;
 
 /// The topics of the cluster.
 #[derive(Debug, Default)]
 pub(super) struct Cluster {
-    topics: BTreeMap<Arc<str>, TopicFacts>,
+    topics: BTreeMap<Arc<str>, TopicMetadata>,
     version: i64,
     /// The number of `for_each_name` calls.
     pub(super) scans: Cell<usize>,
@@ -43,7 +43,7 @@ impl Cluster {
         let mut id = [0; 16];
         id[0] = 1;
         id[15] = self.created;
-        let facts = self.topics.entry(Arc::from(name)).or_insert(TopicFacts {
+        let facts = self.topics.entry(Arc::from(name)).or_insert(TopicMetadata {
             id: Uuid(id),
             name: Arc::from(name),
             partitions,
@@ -63,11 +63,11 @@ impl Cluster {
 }
 
 impl Topics for Cluster {
-    fn by_name(&self, name: &str) -> Option<TopicFacts> {
+    fn by_name(&self, name: &str) -> Option<TopicMetadata> {
         self.topics.get(name).cloned()
     }
 
-    fn by_id(&self, id: &TopicId) -> Option<TopicFacts> {
+    fn by_id(&self, id: &TopicId) -> Option<TopicMetadata> {
         self.topics.values().find(|topic| topic.id == *id).cloned()
     }
 
@@ -133,7 +133,7 @@ impl World {
         step.replies
     }
 
-    pub(super) fn ask(
+    pub(super) fn send(
         &mut self,
         request: &ConsumerHeartbeat,
     ) -> Result<ConsumerHeartbeatReply, GroupError> {
@@ -148,7 +148,7 @@ impl World {
     }
 
     pub(super) fn join(&mut self, member: &str, topics: &[&str]) -> ConsumerHeartbeatReply {
-        self.ask(&joining(member, topics)).unwrap()
+        self.send(&joining(member, topics)).unwrap()
     }
 
     /// Sends a heartbeat with only the member epoch.
@@ -157,7 +157,7 @@ impl World {
         member: &str,
         epoch: i32,
     ) -> Result<ConsumerHeartbeatReply, GroupError> {
-        self.ask(&beating(member, epoch))
+        self.send(&heartbeat_request(member, epoch))
     }
 
     /// Sends a heartbeat that reports the owned partitions.
@@ -168,9 +168,9 @@ impl World {
         owned: &[(&str, &[i32])],
     ) -> Result<ConsumerHeartbeatReply, GroupError> {
         let owned = self.assignment(owned);
-        self.ask(&ConsumerHeartbeat {
+        self.send(&ConsumerHeartbeat {
             owned: Some(owned),
-            ..beating(member, epoch)
+            ..heartbeat_request(member, epoch)
         })
     }
 
@@ -241,7 +241,7 @@ pub(super) fn shown(cluster: &Cluster, assignment: &Assignment) -> String {
     topics.join(" ")
 }
 
-pub(super) fn beating(member: &str, epoch: i32) -> ConsumerHeartbeat {
+pub(super) fn heartbeat_request(member: &str, epoch: i32) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
         client: Client {
             id: Arc::from("client"),
@@ -266,7 +266,7 @@ pub(super) fn joining(member: &str, topics: &[&str]) -> ConsumerHeartbeat {
         rebalance_timeout_ms: Some(30_000),
         subscribed_topics: Some(topics.iter().copied().map(Arc::from).collect()),
         owned: Some(Assignment::new()),
-        ..beating(member, 0)
+        ..heartbeat_request(member, 0)
     }
 }
 

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use super::ConsumerGroup;
-use super::known_topics::KnownTopics;
 use super::owned::OwnedPartitions;
 use super::state::{Counts, Member, count};
+use super::topic_cache::TopicCache;
 use crate::Now;
 use crate::config::GroupConfig;
 use crate::group::classic::{ClassicGroup, Member as ClassicMember};
@@ -46,7 +46,7 @@ impl ConsumerGroup {
         classic: &ClassicGroup,
         topics: &dyn Topics,
     ) -> Result<(ConsumerGroup, Vec<Record>), CannotUpgrade> {
-        let mut known = KnownTopics::default();
+        let mut known = TopicCache::default();
         known.refresh(topics);
         let mut members = Vec::with_capacity(classic.members().len());
         for member in classic.members() {
@@ -72,7 +72,7 @@ impl ConsumerGroup {
 
     /// Keeps the soft state of `planned` and clears its hard state, ready for its records to be
     /// replayed.
-    pub fn succeeding(planned: ConsumerGroup) -> ConsumerGroup {
+    pub fn from_planned(planned: ConsumerGroup) -> ConsumerGroup {
         ConsumerGroup {
             state: super::State::default(),
             ..planned
@@ -83,7 +83,7 @@ impl ConsumerGroup {
 fn convert_member(
     classic: &ClassicMember,
     group: &ClassicGroup,
-    known: &mut KnownTopics,
+    known: &mut TopicCache,
     topics: &dyn Topics,
 ) -> Result<ConvertedMember, CannotUpgrade> {
     let subscription = group
@@ -128,7 +128,7 @@ fn convert_member(
 /// Parses a classic assignment, skipping unknown topics. It is empty if the member has not synced.
 fn read_assignment(
     bytes: &[u8],
-    known: &mut KnownTopics,
+    known: &mut TopicCache,
     topics: &dyn Topics,
 ) -> Result<Assignment, CannotUpgrade> {
     let mut assignment = Assignment::new();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::messages::{FetchOffsets, FetchedOffset, WantedOffsets};
+use crate::messages::{FetchOffsets, FetchedOffset, RequestedOffsets};
 use milena_wire::model::{LeaderEpoch, Offset, TopicId};
 use milena_wire::protocol::consumer_offsets::OffsetValue;
 
@@ -23,7 +23,7 @@ impl CommittedOffsets {
 
     fn fetch_topic(
         &self,
-        wanted: &WantedOffsets,
+        wanted: &RequestedOffsets,
         require_stable: bool,
     ) -> impl Iterator<Item = FetchedOffset> {
         let offsets = self.topics.get(&wanted.topic);

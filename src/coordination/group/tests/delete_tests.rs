@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::driven::{Driven, GROUP, commit_by};
+use super::harness::{GROUP, Harness, commit_by};
 use crate::config::GroupConfig;
 use crate::messages::{GroupError, Reply, Request};
 use crate::{Step, Ticket};
@@ -25,26 +25,26 @@ fn empty_group_record() -> Record {
 
 #[test]
 fn deleting_a_group_removes_all_its_state() {
-    let mut group = Driven::new(GroupConfig::default());
+    let mut group = Harness::new(GroupConfig::default());
     group.log.push(empty_group_record());
     group.reload();
     group.commit(&[("t", 0, 1), ("u", 3, 1)]);
-    assert_eq!(group.answer(Request::Delete), Reply::Delete(Ok(())));
+    assert_eq!(group.call(Request::Delete), Reply::Delete(Ok(())));
     assert!(group.group.is_gone());
     assert_eq!(group.log.len(), 6);
-    group.assert_state_is_the_log();
+    group.assert_state_matches_log();
 }
 
 #[test]
 fn deleting_an_unknown_group_fails() {
-    let mut group = Driven::new(GroupConfig::default());
+    let mut group = Harness::new(GroupConfig::default());
     let not_found = GroupError::GroupIdNotFound("Group g not found.".to_owned());
-    assert_eq!(group.answer(Request::Delete), Reply::Delete(Err(not_found)));
+    assert_eq!(group.call(Request::Delete), Reply::Delete(Err(not_found)));
     assert_eq!(group.log, []);
 }
 
-fn large_group() -> Driven {
-    let mut group = Driven::new(GroupConfig {
+fn large_group() -> Harness {
+    let mut group = Harness::new(GroupConfig {
         batch_bytes_max: 1_000,
         ..GroupConfig::default()
     });
@@ -55,7 +55,7 @@ fn large_group() -> Driven {
 }
 
 /// Handles DeleteGroups without running the follow-up steps.
-fn begin(group: &mut Driven, ticket: u64) -> Step {
+fn begin(group: &mut Harness, ticket: u64) -> Step {
     let now = group.now();
     let ticket = Ticket(ticket);
     group
@@ -66,14 +66,14 @@ fn begin(group: &mut Driven, ticket: u64) -> Step {
 #[test]
 fn large_group_is_deleted_in_batches_and_the_reply_follows_the_last() {
     let mut group = large_group();
-    let refused = group.ask_in_vain(Request::Delete);
+    let refused = group.send_with_failed_append(Request::Delete);
     let failed = Reply::Delete(Err(GroupError::CoordinatorNotAvailable));
-    assert_eq!(group.answers[&refused], failed);
+    assert_eq!(group.replies[&refused], failed);
     assert_eq!(group.fetch_all().len(), 100);
-    let ticket = group.ask(Request::Delete);
-    assert_eq!(group.answers[&ticket], Reply::Delete(Ok(())));
+    let ticket = group.send(Request::Delete);
+    assert_eq!(group.replies[&ticket], Reply::Delete(Ok(())));
     assert!(group.group.is_gone());
-    group.assert_state_is_the_log();
+    group.assert_state_matches_log();
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn offsets_committed_during_a_deletion_are_deleted_too() {
 /// `max.message.bytes` of the offsets topic can be changed to anything.
 #[test]
 fn deletion_fails_without_looping_if_no_tombstone_fits_a_batch() {
-    let mut group = Driven::new(GroupConfig::default());
+    let mut group = Harness::new(GroupConfig::default());
     group.commit(&[("t", 0, 1)]);
     let tiny = GroupConfig {
         batch_bytes_max: 50,
@@ -113,7 +113,7 @@ fn deletion_fails_without_looping_if_no_tombstone_fits_a_batch() {
     };
     group.group.set_config(Arc::new(tiny));
     assert_eq!(
-        group.answer(Request::Delete),
+        group.call(Request::Delete),
         Reply::Delete(Err(GroupError::TooLarge))
     );
     assert_eq!(group.group.next_timeout(), None);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::driven::{Driven, GROUP, commit_by};
+use super::harness::{GROUP, Harness, commit_by};
 use crate::config::GroupConfig;
 use crate::messages::{Request, TransactionalProducer};
 use milena_wire::model::{ProducerEpoch, ProducerId, Timestamp, Uuid};
@@ -11,14 +11,14 @@ use milena_wire::protocol::consumer_offsets::{ClassicGroupValue, Record};
 
 const RETENTION: Duration = Duration::from_secs(100);
 
-fn group() -> Driven {
-    Driven::new(GroupConfig {
+fn group() -> Harness {
+    Harness::new(GroupConfig {
         offsets_retention: RETENTION,
         ..GroupConfig::default()
     })
 }
 
-fn topics(group: &mut Driven) -> Vec<(String, i32)> {
+fn topics(group: &mut Harness) -> Vec<(String, i32)> {
     group
         .fetch_all()
         .into_iter()
@@ -27,7 +27,7 @@ fn topics(group: &mut Driven) -> Vec<(String, i32)> {
 }
 
 /// Loads a classic group that has been empty since `since`.
-fn load_empty(group: &mut Driven, protocol_type: &str, since: Timestamp) {
+fn load_empty(group: &mut Harness, protocol_type: &str, since: Timestamp) {
     let record = Record::ClassicGroup {
         group: Arc::from(GROUP),
         value: Some(ClassicGroupValue {
@@ -57,7 +57,7 @@ fn offsets_of_a_group_without_members_expire_by_commit_time() {
     group.pass(RETENTION);
     group.expire();
     assert!(group.group.is_gone());
-    group.assert_state_is_the_log();
+    group.assert_state_matches_log();
     // Only offsets were written for this group: three commits and two tombstones.
     assert_eq!(group.log.len(), 5);
 }
@@ -80,7 +80,7 @@ fn offsets_of_an_emptied_group_expire_from_when_it_became_empty() {
         value: None,
     };
     assert_eq!(group.log.last(), Some(&tombstone));
-    group.assert_state_is_the_log();
+    group.assert_state_matches_log();
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn per_commit_retention_overrides_the_broker_setting() {
     for (partition, retention_ms) in [(0, 1_000), (1, 1_000_000)] {
         let mut commit = commit_by("", -1, &[("t", partition, 1)]);
         commit.retention_ms = Some(retention_ms);
-        group.answer(Request::CommitOffsets(commit));
+        group.call(Request::CommitOffsets(commit));
     }
     group.pass(Duration::from_millis(1_000));
     group.expire();
@@ -118,7 +118,7 @@ fn pending_transactional_offset_prevents_expiration() {
         id: ProducerId(7),
         epoch: ProducerEpoch(0),
     });
-    group.answer(Request::CommitOffsets(commit));
+    group.call(Request::CommitOffsets(commit));
     group.pass(RETENTION);
     group.expire();
     assert_eq!(topics(&mut group), [("t".to_owned(), 1)]);
@@ -127,7 +127,7 @@ fn pending_transactional_offset_prevents_expiration() {
 
 #[test]
 fn expiration_spans_several_batches() {
-    let mut group = Driven::new(GroupConfig {
+    let mut group = Harness::new(GroupConfig {
         offsets_retention: RETENTION,
         batch_bytes_max: 1_000,
         ..GroupConfig::default()
@@ -160,7 +160,7 @@ fn failed_removal_is_retried_after_a_backoff() {
     assert_eq!(step.records, []);
     let step = group.group.handle_timeout(now, &group.cluster);
     assert_eq!(step.records.len(), 1);
-    group.refuse(step);
+    group.fail_append(step);
     assert!(group.group.next_timeout().unwrap() > group.moment);
     assert_eq!(topics(&mut group).len(), 1);
     group.pass(Duration::from_secs(60));
@@ -173,7 +173,7 @@ fn topic_deletion_keeps_the_offsets_of_the_recreated_topic() {
     for (topic, partition, id) in [("t", 0, 1), ("t", 1, 2), ("t", 2, 0), ("u", 0, 1)] {
         let mut commit = commit_by("", -1, &[(topic, partition, 1)]);
         commit.offsets[0].topic_id = Uuid([id; 16]);
-        group.answer(Request::CommitOffsets(commit));
+        group.call(Request::CommitOffsets(commit));
     }
     group.cluster.put("t", 2, 3);
     group.topics_changed(&["t", "v"]);
@@ -181,5 +181,5 @@ fn topic_deletion_keeps_the_offsets_of_the_recreated_topic() {
     assert_eq!(topics(&mut group), left);
     group.delete_topics(&["t"]);
     assert_eq!(topics(&mut group), left[1..]);
-    group.assert_state_is_the_log();
+    group.assert_state_matches_log();
 }

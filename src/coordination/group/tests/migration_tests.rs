@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::driven::{Driven, commit_by};
+use super::harness::{Harness, commit_by};
 use crate::config::{GroupConfig, MigrationPolicy};
 use crate::messages::{
-    Client, ConsumerHeartbeat, ConsumerHeartbeatReply, GroupError, Identity, Join, JoinRefused,
-    Joined, Leaving, Reply, Request, Sync, Synced,
+    Client, ConsumerHeartbeat, ConsumerHeartbeatReply, GroupError, Identity, Join, JoinError,
+    Joined, LeavingMember, Reply, Request, Sync, Synced,
 };
 
 use milena_wire::model::Uuid;
@@ -18,8 +18,8 @@ use milena_wire::protocol::consumer_protocol::{MemberAssignment, Subscription};
 
 const FOO: Uuid = Uuid([1; 16]);
 
-pub(super) fn world_with(policy: MigrationPolicy) -> Driven {
-    let world = Driven::new(GroupConfig {
+pub(super) fn world_with(policy: MigrationPolicy) -> Harness {
+    let world = Harness::new(GroupConfig {
         initial_rebalance_delay: Duration::ZERO,
         consumer_assignment_interval: Duration::ZERO,
         consumer_migration_policy: policy,
@@ -78,7 +78,7 @@ pub(super) fn assigned(partitions: &[i32]) -> Bytes {
     assignment.encode().unwrap()
 }
 
-pub(super) fn beating(member: &str, epoch: i32) -> ConsumerHeartbeat {
+pub(super) fn heartbeat_request(member: &str, epoch: i32) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
         client: client(),
         member_id: Arc::from(member),
@@ -95,12 +95,12 @@ pub(super) fn beating(member: &str, epoch: i32) -> ConsumerHeartbeat {
     }
 }
 
-pub(super) fn arriving(member: &str) -> ConsumerHeartbeat {
+pub(super) fn join_heartbeat(member: &str) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
         rebalance_timeout_ms: Some(30_000),
         subscribed_topics: Some(vec![Arc::from("foo")]),
         owned: Some(Assignment::new()),
-        ..beating(member, 0)
+        ..heartbeat_request(member, 0)
     }
 }
 
@@ -112,9 +112,9 @@ pub(super) fn identity(member: &str, generation: i32) -> Identity {
     }
 }
 
-impl Driven {
-    fn join(&mut self, join: Join) -> Result<Joined, JoinRefused> {
-        match self.answer(Request::Join(join)) {
+impl Harness {
+    fn join(&mut self, join: Join) -> Result<Joined, JoinError> {
+        match self.call(Request::Join(join)) {
             Reply::Join(reply) => reply,
             other => panic!("{other:?}"),
         }
@@ -139,40 +139,40 @@ impl Driven {
                 .map(|(member, partitions)| (Arc::from(*member), assigned(partitions)))
                 .collect(),
         };
-        match self.answer(Request::Sync(sync)) {
+        match self.call(Request::Sync(sync)) {
             Reply::Sync(reply) => reply,
             other => panic!("{other:?}"),
         }
     }
 
     fn classic_beat(&mut self, member: &str, generation: i32) -> Result<(), GroupError> {
-        match self.answer(Request::Heartbeat(identity(member, generation))) {
+        match self.call(Request::Heartbeat(identity(member, generation))) {
             Reply::Heartbeat(reply) => reply,
             other => panic!("{other:?}"),
         }
     }
 
     fn beat(&mut self, request: ConsumerHeartbeat) -> Result<ConsumerHeartbeatReply, GroupError> {
-        match self.answer(Request::ConsumerHeartbeat(request)) {
+        match self.call(Request::ConsumerHeartbeat(request)) {
             Reply::ConsumerHeartbeat(reply) => reply,
             other => panic!("{other:?}"),
         }
     }
 
     fn leave(&mut self, member: &str, instance: Option<&str>) -> Vec<Result<(), GroupError>> {
-        let leaving = Leaving {
+        let leaving = LeavingMember {
             member_id: Arc::from(member),
             instance_id: instance.map(Arc::from),
             reason: None,
         };
-        match self.answer(Request::Leave(vec![leaving])) {
+        match self.call(Request::Leave(vec![leaving])) {
             Reply::Leave(Ok(results)) => results,
             other => panic!("{other:?}"),
         }
     }
 
     fn kind(&mut self) -> (&'static str, &'static str) {
-        match self.answer(Request::Summarize) {
+        match self.call(Request::Summarize) {
             Reply::Summarize(Some(summary)) => (summary.group_type, summary.state),
             other => panic!("{other:?}"),
         }
@@ -180,7 +180,7 @@ impl Driven {
 }
 
 /// Forms a stable classic group whose only member owns all of `foo`.
-fn classic_group(world: &mut Driven) -> Arc<str> {
+fn classic_group(world: &mut Harness) -> Arc<str> {
     let mut first = joining("", &[]);
     first.fresh = Uuid([3; 16]);
     let joined = world.join(first).unwrap();
@@ -192,9 +192,9 @@ fn classic_group(world: &mut Driven) -> Arc<str> {
 }
 
 /// Adds a consumer-protocol member to that group and completes the rebalance.
-fn mixed_group(world: &mut Driven) -> (Arc<str>, i32) {
+fn mixed_group(world: &mut Harness) -> (Arc<str>, i32) {
     let old = classic_group(world);
-    let reply = world.beat(arriving("new")).unwrap();
+    let reply = world.beat(join_heartbeat("new")).unwrap();
     let epoch = reply.member_epoch;
     assert_eq!(
         world.classic_beat(&old, 1),
@@ -214,13 +214,13 @@ fn mixed_group(world: &mut Driven) -> (Arc<str>, i32) {
         assigned(&[0, 1])
     );
     assert_eq!(world.classic_beat(&old, epoch), Ok(()));
-    let reply = world.beat(beating("new", epoch)).unwrap();
+    let reply = world.beat(heartbeat_request("new", epoch)).unwrap();
     assert_eq!(
         reply.assignment,
         Some(Assignment::from([(FOO, vec![2, 3])]))
     );
     assert_eq!(world.kind(), ("consumer", "Stable"));
-    world.assert_state_is_the_log();
+    world.assert_state_matches_log();
     (old, epoch)
 }
 
@@ -228,7 +228,7 @@ fn mixed_group(world: &mut Driven) -> (Arc<str>, i32) {
 fn classic_group_is_upgraded_when_a_consumer_protocol_member_joins() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let (old, epoch) = mixed_group(&mut world);
-    let Reply::DescribeConsumer(Ok(description)) = world.answer(Request::DescribeConsumer) else {
+    let Reply::DescribeConsumer(Ok(description)) = world.call(Request::DescribeConsumer) else {
         panic!("no consumer group");
     };
     let kinds: Vec<(&str, bool)> = description
@@ -239,13 +239,13 @@ fn classic_group_is_upgraded_when_a_consumer_protocol_member_joins() {
     let mut expected = vec![(&*old, true), ("new", false)];
     expected.sort_unstable();
     assert_eq!(kinds, expected);
-    let commit = world.answer(Request::CommitOffsets(commit_by(
+    let commit = world.call(Request::CommitOffsets(commit_by(
         &old,
         epoch,
         &[("foo", 0, 1)],
     )));
     assert!(matches!(commit, Reply::CommitOffsets(Ok(_))), "{commit:?}");
-    let late = world.answer(Request::CommitOffsets(commit_by(
+    let late = world.call(Request::CommitOffsets(commit_by(
         &old,
         epoch + 1,
         &[("foo", 0, 1)],
@@ -262,10 +262,10 @@ fn upgrade_fails_parked_joins_with_rebalance_in_progress() {
     let old = classic_group(&mut world);
     let mut second = joining("", &[]);
     second.fresh = Uuid([4; 16]);
-    let parked = world.ask(Request::Join(second));
-    assert!(!world.answers.contains_key(&parked));
-    world.beat(arriving("new")).unwrap();
-    let released = world.answers.remove(&parked);
+    let parked = world.send(Request::Join(second));
+    assert!(!world.replies.contains_key(&parked));
+    world.beat(join_heartbeat("new")).unwrap();
+    let released = world.replies.remove(&parked);
     assert!(
         matches!(&released, Some(Reply::Join(Err(refused))) if refused.error == GroupError::RebalanceInProgress),
         "{released:?}"
@@ -274,7 +274,7 @@ fn upgrade_fails_parked_joins_with_rebalance_in_progress() {
         world.classic_beat(&old, 1),
         Err(GroupError::RebalanceInProgress)
     );
-    world.assert_state_is_the_log();
+    world.assert_state_matches_log();
 }
 
 #[test]
@@ -282,7 +282,7 @@ fn migration_policy_can_forbid_an_upgrade() {
     for policy in [MigrationPolicy::Disabled, MigrationPolicy::Downgrade] {
         let mut world = world_with(policy);
         let old = classic_group(&mut world);
-        let refused = world.beat(arriving("new"));
+        let refused = world.beat(join_heartbeat("new"));
         let why =
             "Cannot upgrade classic group g to consumer group because online upgrade is disabled.";
         assert_eq!(refused, Err(GroupError::GroupIdNotFound(why.to_owned())));
@@ -297,7 +297,7 @@ fn group_of_another_protocol_type_is_not_upgraded() {
     connect.protocol_type = Arc::from("connect");
     world.join(connect).unwrap();
     assert!(matches!(
-        world.beat(arriving("new")),
+        world.beat(join_heartbeat("new")),
         Err(GroupError::GroupIdNotFound(_))
     ));
 }
@@ -315,9 +315,9 @@ fn assignment_with_user_data_or_malformed_bytes_prevents_an_upgrade() {
             protocol_name: None,
             assignments: vec![(Arc::clone(&id), bytes)],
         };
-        world.answer(Request::Sync(sync));
+        world.call(Request::Sync(sync));
         assert!(matches!(
-            world.beat(arriving("new")),
+            world.beat(join_heartbeat("new")),
             Err(GroupError::GroupIdNotFound(_))
         ));
         assert_eq!(world.kind(), ("classic", "Stable"));
@@ -330,7 +330,7 @@ fn rejected_heartbeat_does_not_upgrade_the_group() {
     let old = classic_group(&mut world);
     let request = ConsumerHeartbeat {
         server_assignor: Some(Arc::from("none")),
-        ..arriving("new")
+        ..join_heartbeat("new")
     };
     assert!(matches!(
         world.beat(request),
@@ -343,7 +343,7 @@ fn rejected_heartbeat_does_not_upgrade_the_group() {
 fn failed_upgrade_append_keeps_the_classic_group() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let old = classic_group(&mut world);
-    world.ask_in_vain(Request::ConsumerHeartbeat(arriving("new")));
+    world.send_with_failed_append(Request::ConsumerHeartbeat(join_heartbeat("new")));
     assert_eq!(world.classic_beat(&old, 1), Ok(()));
     assert_eq!(world.kind(), ("classic", "Stable"));
     world.pass(Duration::from_millis(10_001));
@@ -358,7 +358,7 @@ fn failed_upgrade_append_keeps_the_classic_group() {
 fn group_is_downgraded_when_its_last_consumer_protocol_member_leaves() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let (old, epoch) = mixed_group(&mut world);
-    world.beat(beating("new", -1)).unwrap();
+    world.beat(heartbeat_request("new", -1)).unwrap();
     assert_eq!(world.kind(), ("classic", "PreparingRebalance"));
     assert_eq!(
         world.classic_beat(&old, epoch),
@@ -370,7 +370,7 @@ fn group_is_downgraded_when_its_last_consumer_protocol_member_leaves() {
         .sync_with(&old, epoch + 1, &[(&*old, &[0, 1, 2, 3])])
         .unwrap();
     assert_eq!(world.kind(), ("classic", "Stable"));
-    world.assert_state_is_the_log();
+    world.assert_state_matches_log();
 }
 
 #[test]
@@ -388,7 +388,7 @@ fn group_is_downgraded_when_its_last_consumer_protocol_member_times_out() {
 fn migration_policy_can_forbid_a_downgrade() {
     let mut world = world_with(MigrationPolicy::Upgrade);
     let (old, epoch) = mixed_group(&mut world);
-    world.beat(beating("new", -1)).unwrap();
+    world.beat(heartbeat_request("new", -1)).unwrap();
     assert_eq!(world.kind().0, "consumer");
     // Only this member's join can trigger the new target assignment.
     assert_eq!(
@@ -406,10 +406,10 @@ fn migration_policy_can_forbid_a_downgrade() {
 fn failed_downgrade_append_keeps_the_consumer_group() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let (old, epoch) = mixed_group(&mut world);
-    world.ask_in_vain(Request::ConsumerHeartbeat(beating("new", -1)));
+    world.send_with_failed_append(Request::ConsumerHeartbeat(heartbeat_request("new", -1)));
     assert_eq!(world.kind(), ("consumer", "Stable"));
     assert_eq!(world.classic_beat(&old, epoch), Ok(()));
-    assert!(world.beat(beating("new", epoch)).is_ok());
+    assert!(world.beat(heartbeat_request("new", epoch)).is_ok());
 }
 
 #[test]
@@ -417,7 +417,7 @@ fn static_member_rejoining_as_classic_downgrades_without_a_rebalance() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let request = ConsumerHeartbeat {
         instance_id: Some(Arc::from("one")),
-        ..arriving("new")
+        ..join_heartbeat("new")
     };
     let epoch = world.beat(request).unwrap().member_epoch;
     let mut join = joining("", &[]);
@@ -427,17 +427,17 @@ fn static_member_rejoining_as_classic_downgrades_without_a_rebalance() {
     assert_eq!(world.kind(), ("classic", "Stable"));
     let mut identity = identity(&joined.member_id, epoch);
     identity.instance_id = Some(Arc::from("one"));
-    let beat = world.answer(Request::Heartbeat(identity));
+    let beat = world.call(Request::Heartbeat(identity));
     assert_eq!(beat, Reply::Heartbeat(Ok(())));
     let synced = world.sync(&joined.member_id, epoch).unwrap();
     assert_eq!(synced.assignment, assigned(&[0, 1, 2, 3]));
-    world.assert_state_is_the_log();
+    world.assert_state_matches_log();
 }
 
 #[test]
 fn new_classic_member_gets_member_id_required_and_then_joins() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
-    let epoch = world.beat(arriving("new")).unwrap().member_epoch;
+    let epoch = world.beat(join_heartbeat("new")).unwrap().member_epoch;
     let mut join = joining("", &[]);
     join.requires_known_member_id = true;
     let refused = world.join(join.clone()).unwrap_err();
@@ -453,7 +453,7 @@ fn new_classic_member_gets_member_id_required_and_then_joins() {
 fn classic_join_to_a_consumer_group_is_validated() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     mixed_group(&mut world);
-    let refused = |world: &mut Driven, join: Join| world.join(join).unwrap_err().error;
+    let refused = |world: &mut Harness, join: Join| world.join(join).unwrap_err().error;
     let other_protocol = Join {
         protocols: vec![(Arc::from("mine"), metadata(&[]))],
         ..joining("", &[])
@@ -491,7 +491,7 @@ fn classic_join_to_a_consumer_group_is_validated() {
 #[test]
 fn classic_join_is_rejected_when_migration_is_disabled() {
     let mut world = world_with(MigrationPolicy::Disabled);
-    world.beat(arriving("new")).unwrap();
+    world.beat(join_heartbeat("new")).unwrap();
     let refused = world.join(joining("", &[])).unwrap_err();
     assert_eq!(refused.error, GroupError::InconsistentGroupProtocol);
 }
@@ -522,7 +522,7 @@ fn classic_requests_with_wrong_member_generation_or_protocol_are_rejected() {
         protocol_name: Some(Arc::from("other")),
         assignments: Vec::new(),
     };
-    let refused = world.answer(Request::Sync(sync));
+    let refused = world.call(Request::Sync(sync));
     assert_eq!(
         refused,
         Reply::Sync(Err(GroupError::InconsistentGroupProtocol))
@@ -533,11 +533,11 @@ fn classic_requests_with_wrong_member_generation_or_protocol_are_rejected() {
 fn classic_member_that_does_not_rejoin_in_time_is_removed() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let old = classic_group(&mut world);
-    let epoch = world.beat(arriving("new")).unwrap().member_epoch;
+    let epoch = world.beat(join_heartbeat("new")).unwrap().member_epoch;
     for _ in 0..6 {
         let reply = world.classic_beat(&old, 1);
         assert_eq!(reply, Err(GroupError::RebalanceInProgress));
-        world.beat(beating("new", epoch)).unwrap();
+        world.beat(heartbeat_request("new", epoch)).unwrap();
         world.pass(Duration::from_secs(5));
     }
     assert_eq!(
@@ -550,11 +550,11 @@ fn classic_member_that_does_not_rejoin_in_time_is_removed() {
 fn classic_member_that_does_not_sync_in_time_is_removed() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let old = classic_group(&mut world);
-    let epoch = world.beat(arriving("new")).unwrap().member_epoch;
+    let epoch = world.beat(join_heartbeat("new")).unwrap().member_epoch;
     world.join(joining(&old, &[0, 1])).unwrap();
     for _ in 0..6 {
         assert_eq!(world.classic_beat(&old, epoch), Ok(()));
-        world.beat(beating("new", epoch)).unwrap();
+        world.beat(heartbeat_request("new", epoch)).unwrap();
         world.pass(Duration::from_secs(5));
     }
     assert_eq!(
@@ -587,7 +587,7 @@ fn leave_group_removes_members_of_either_protocol() {
     assert_eq!(world.leave(&old, None), [Ok(())]);
     let request = ConsumerHeartbeat {
         instance_id: Some(Arc::from("one")),
-        ..arriving("static")
+        ..join_heartbeat("static")
     };
     world.beat(request).unwrap();
     assert_eq!(
@@ -597,7 +597,7 @@ fn leave_group_removes_members_of_either_protocol() {
     assert_eq!(world.leave("", Some("one")), [Ok(())]);
     assert_eq!(world.leave("new", None), [Ok(())]);
     assert_eq!(world.kind(), ("consumer", "Empty"));
-    world.assert_state_is_the_log();
+    world.assert_state_matches_log();
 }
 
 #[test]
@@ -606,14 +606,14 @@ fn mixed_group_survives_a_coordinator_change() {
     let (old, epoch) = mixed_group(&mut world);
     world.reload();
     assert_eq!(world.classic_beat(&old, epoch), Ok(()));
-    assert!(world.beat(beating("new", epoch)).is_ok());
-    world.beat(beating("new", -1)).unwrap();
+    assert!(world.beat(heartbeat_request("new", epoch)).is_ok());
+    world.beat(heartbeat_request("new", -1)).unwrap();
     world.reload();
     assert_eq!(world.kind(), ("classic", "Stable"));
     assert_eq!(world.classic_beat(&old, world_epoch(&world)), Ok(()));
 }
 
-fn world_epoch(world: &Driven) -> i32 {
+fn world_epoch(world: &Harness) -> i32 {
     let mut generations = world.log.iter().rev().filter_map(|record| match record {
         Record::ClassicGroup { value, .. } => value.as_ref().map(|value| value.generation),
         _ => None,
@@ -627,14 +627,14 @@ fn empty_group_adopts_the_protocol_of_its_next_member() {
     let old = classic_group(&mut world);
     world.leave(&old, None);
     assert_eq!(world.kind(), ("classic", "Empty"));
-    world.beat(arriving("new")).unwrap();
+    world.beat(join_heartbeat("new")).unwrap();
     assert_eq!(world.kind(), ("consumer", "Stable"));
-    world.beat(beating("new", -1)).unwrap();
+    world.beat(heartbeat_request("new", -1)).unwrap();
     let joined = world.join(joining("", &[])).unwrap();
     assert_eq!(joined.generation, 1);
     assert_eq!(world.kind().0, "classic");
     world
         .sync_with(&joined.member_id, 1, &[(&*joined.member_id, &[0])])
         .unwrap();
-    world.assert_state_is_the_log();
+    world.assert_state_matches_log();
 }

@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
-use super::driven::Driven;
-use super::migration_tests::{arriving, assigned, beating, identity, joining, world_with};
+use super::harness::Harness;
+use super::migration_tests::{
+    assigned, heartbeat_request, identity, join_heartbeat, joining, world_with,
+};
 use crate::Ticket;
 use crate::config::MigrationPolicy;
-use crate::messages::{ConsumerHeartbeat, GroupError, Leaving, Reply, Request, Sync};
+use crate::messages::{ConsumerHeartbeat, GroupError, LeavingMember, Reply, Request, Sync};
 use milena_wire::model::{TopicId, Uuid};
 use milena_wire::protocol::consumer_offsets::Assignment;
 use milena_wire::protocol::consumer_protocol::MemberAssignment;
@@ -97,7 +99,7 @@ impl Client {
 }
 
 struct Simulation {
-    world: Driven,
+    world: Harness,
     clients: Vec<Client>,
     fresh: u8,
 }
@@ -142,19 +144,21 @@ impl Simulation {
         let request = ConsumerHeartbeat {
             instance_id: client.instance(),
             ..match client.epoch {
-                0 => arriving(&client.id),
+                0 => join_heartbeat(&client.id),
                 epoch => ConsumerHeartbeat {
                     owned: Some(holds),
-                    ..beating(&client.id, epoch)
+                    ..heartbeat_request(&client.id, epoch)
                 },
             }
         };
         if is_refused {
-            let ticket = self.world.ask_in_vain(Request::ConsumerHeartbeat(request));
-            self.world.answers.remove(&ticket);
+            let ticket = self
+                .world
+                .send_with_failed_append(Request::ConsumerHeartbeat(request));
+            self.world.replies.remove(&ticket);
             return;
         }
-        let reply = self.world.answer(Request::ConsumerHeartbeat(request));
+        let reply = self.world.call(Request::ConsumerHeartbeat(request));
         let client = &mut self.clients[number];
         match reply {
             Reply::ConsumerHeartbeat(Ok(reply)) => {
@@ -188,15 +192,15 @@ impl Simulation {
         join.instance_id = client.instance();
         join.fresh = Uuid([self.fresh; 16]);
         let ticket = if is_refused {
-            self.world.ask_in_vain(Request::Join(join))
+            self.world.send_with_failed_append(Request::Join(join))
         } else {
-            self.world.ask(Request::Join(join))
+            self.world.send(Request::Join(join))
         };
         client.phase = Phase::Joining(ticket);
     }
 
     fn handle_join_reply(&mut self, number: usize, ticket: Ticket) {
-        let Some(reply) = self.world.answers.remove(&ticket) else {
+        let Some(reply) = self.world.replies.remove(&ticket) else {
             return;
         };
         let client = &mut self.clients[number];
@@ -231,12 +235,12 @@ impl Simulation {
             protocol_name: Some(Arc::from("range")),
             assignments: assignments.collect(),
         };
-        let ticket = self.world.ask(Request::Sync(sync));
+        let ticket = self.world.send(Request::Sync(sync));
         self.clients[number].phase = Phase::Syncing(ticket);
     }
 
     fn handle_sync_reply(&mut self, number: usize, ticket: Ticket) {
-        let Some(reply) = self.world.answers.remove(&ticket) else {
+        let Some(reply) = self.world.replies.remove(&ticket) else {
             return;
         };
         let client = &mut self.clients[number];
@@ -265,7 +269,7 @@ impl Simulation {
         let client = &self.clients[number];
         let mut identity = identity(&client.id, client.epoch);
         identity.instance_id = client.instance();
-        let reply = self.world.answer(Request::Heartbeat(identity));
+        let reply = self.world.call(Request::Heartbeat(identity));
         let client = &mut self.clients[number];
         match reply {
             Reply::Heartbeat(Ok(())) => {}
@@ -279,18 +283,18 @@ impl Simulation {
 
     fn leave(&mut self, number: usize) {
         let client = &mut self.clients[number];
-        let leaving = Leaving {
+        let leaving = LeavingMember {
             member_id: Arc::clone(&client.id),
             instance_id: client.instance(),
             reason: None,
         };
         let is_classic = client.is_classic;
         client.start(is_classic);
-        self.world.ask(Request::Leave(vec![leaving]));
+        self.world.send(Request::Leave(vec![leaving]));
     }
 
     fn check_owners(&mut self) {
-        let Reply::DescribeConsumer(Ok(description)) = self.world.answer(Request::DescribeConsumer)
+        let Reply::DescribeConsumer(Ok(description)) = self.world.call(Request::DescribeConsumer)
         else {
             return;
         };
@@ -335,11 +339,11 @@ proptest! {
         let mut simulation = Simulation::new(policy);
         for event in &events {
             simulation.apply(event);
-            simulation.world.assert_state_is_the_log();
+            simulation.world.assert_state_matches_log();
         }
         simulation.settle();
-        simulation.world.assert_state_is_the_log();
-        let Reply::Summarize(Some(summary)) = simulation.world.answer(Request::Summarize) else {
+        simulation.world.assert_state_matches_log();
+        let Reply::Summarize(Some(summary)) = simulation.world.call(Request::Summarize) else {
             panic!("no group");
         };
         prop_assert_eq!(summary.state, "Stable");

@@ -9,12 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::driven::{Driven, commit_by};
+use super::harness::{Harness, commit_by};
 use crate::Ticket;
 use crate::config::GroupConfig;
 use crate::messages::{
-    Client, ConsumerHeartbeat, FetchOffsets, GroupError, Identity, Join, Leaving, Reply, Request,
-    Sync,
+    Client, ConsumerHeartbeat, FetchOffsets, GroupError, Identity, Join, LeavingMember, Reply,
+    Request, Sync,
 };
 use milena_wire::model::Uuid;
 use milena_wire::protocol::consumer_offsets::{Assignment, Record};
@@ -80,7 +80,7 @@ struct Member {
 }
 
 struct World {
-    group: Driven,
+    group: Harness,
     classic: [Member; CLIENTS],
     consumer: [Member; CLIENTS],
     fresh: u8,
@@ -89,7 +89,7 @@ struct World {
 
 impl World {
     fn new() -> World {
-        let group = Driven::new(GroupConfig {
+        let group = Harness::new(GroupConfig {
             initial_rebalance_delay: Duration::from_millis(500),
             offsets_retention: Duration::from_secs(60),
             batch_bytes_max: 2_000,
@@ -122,15 +122,15 @@ impl World {
             Event::Sync(client) => self.sync(client),
             Event::Beat(client) => {
                 let request = Request::Heartbeat(self.identity(client));
-                self.group.ask(request);
+                self.group.send(request);
             }
             Event::Leave(client) => {
-                let leaving = Leaving {
+                let leaving = LeavingMember {
                     member_id: Arc::clone(&self.classic[client].member_id),
                     instance_id: None,
                     reason: None,
                 };
-                self.group.ask(Request::Leave(vec![leaving]));
+                self.group.send(Request::Leave(vec![leaving]));
             }
             Event::ConsumerBeat {
                 client,
@@ -149,21 +149,21 @@ impl World {
             } => self.commit(committer, topic, partition, retention_ms),
             Event::DeleteOffsets(topic) => {
                 let partitions = vec![(Arc::from(TOPICS[topic]), vec![0, 1, 2])];
-                self.group.ask(Request::DeleteOffsets(partitions));
+                self.group.send(Request::DeleteOffsets(partitions));
             }
             Event::Grow(topic) => self.grow(topic),
             Event::Fetch => self.fetch(),
             Event::Delete => {
-                self.group.ask(Request::Delete);
+                self.group.send(Request::Delete);
             }
             Event::Pass(ms) => self.group.pass(Duration::from_millis(ms)),
             Event::Expire => self.group.expire(),
             Event::Reload => self.group.reload(),
-            Event::Refuse => self.group.refuses = true,
+            Event::Refuse => self.group.fail_next_append = true,
             Event::DeleteTopic(topic) => self.group.delete_topics(&[TOPICS[topic]]),
         }
         self.handle_replies();
-        self.group.assert_state_is_the_log();
+        self.group.assert_state_matches_log();
         self.assert_one_owner();
     }
 
@@ -202,7 +202,7 @@ impl World {
             supports_skipping_assignment: true,
             fresh: self.fresh(),
         });
-        let ticket = self.group.ask(request);
+        let ticket = self.group.send(request);
         self.classic[client].waits = Some(ticket);
     }
 
@@ -226,7 +226,7 @@ impl World {
             protocol_name: None,
             assignments,
         });
-        self.group.ask(request);
+        self.group.send(request);
     }
 
     fn consumer_beat(&mut self, client: usize, topics: u8, expression: bool) {
@@ -255,7 +255,7 @@ impl World {
             }),
             ..self.consumer_heartbeat(client)
         };
-        let ticket = self.group.ask(Request::ConsumerHeartbeat(request));
+        let ticket = self.group.send(Request::ConsumerHeartbeat(request));
         self.consumer[client].waits = Some(ticket);
     }
 
@@ -265,7 +265,7 @@ impl World {
             member_epoch: if is_back_soon && is_static { -2 } else { -1 },
             ..self.consumer_heartbeat(client)
         };
-        let ticket = self.group.ask(Request::ConsumerHeartbeat(request));
+        let ticket = self.group.send(Request::ConsumerHeartbeat(request));
         self.consumer[client].waits = Some(ticket);
     }
 
@@ -316,9 +316,9 @@ impl World {
         commit.retention_ms = retention;
         let facts = crate::topics::Topics::by_name(&self.group.cluster, TOPICS[topic]);
         commit.offsets[0].topic_id = facts.map(|facts| facts.id).unwrap_or_default();
-        let ticket = self.group.ask(Request::CommitOffsets(commit));
+        let ticket = self.group.send(Request::CommitOffsets(commit));
         let taken = Reply::CommitOffsets(Ok(vec![Ok(())]));
-        if self.group.answers.get(&ticket) == Some(&taken) {
+        if self.group.replies.get(&ticket) == Some(&taken) {
             let value = self.group.group.offsets.get(TOPICS[topic], partition);
             assert_eq!(value.map(|it| it.offset.0), Some(self.offset));
         }
@@ -336,8 +336,8 @@ impl World {
             Request::DescribeConsumer,
             Request::Summarize,
         ] {
-            let answer = self.group.answer(request);
-            assert!(!matches!(answer, Reply::Failed(_)));
+            let reply = self.group.call(request);
+            assert!(!matches!(reply, Reply::Failed(_)));
         }
     }
 
@@ -361,10 +361,10 @@ impl World {
 
     /// Delivers the replies to their clients.
     fn handle_replies(&mut self) {
-        let answers = std::mem::take(&mut self.group.answers);
+        let replies = std::mem::take(&mut self.group.replies);
         let members = self.classic.iter_mut().chain(&mut self.consumer);
         for member in members {
-            let Some(reply) = member.waits.and_then(|ticket| answers.get(&ticket)) else {
+            let Some(reply) = member.waits.and_then(|ticket| replies.get(&ticket)) else {
                 continue;
             };
             member.waits = None;
@@ -374,8 +374,7 @@ impl World {
 
     /// Asserts that no partition of a consumer group has two owners.
     fn assert_one_owner(&mut self) {
-        let Reply::DescribeConsumer(Ok(group)) = self.group.answer(Request::DescribeConsumer)
-        else {
+        let Reply::DescribeConsumer(Ok(group)) = self.group.call(Request::DescribeConsumer) else {
             return;
         };
         let mut owned = BTreeSet::new();
@@ -541,11 +540,11 @@ proptest! {
         }
         world.assert_epochs_rise();
         // Every pending request eventually gets its reply.
-        world.group.refuses = false;
+        world.group.fail_next_append = false;
         world.group.pass(Duration::from_secs(600));
         prop_assert!(world.group.waiting.is_empty(), "{:?} got no reply", world.group.waiting);
         world.handle_replies();
-        world.group.assert_state_is_the_log();
+        world.group.assert_state_matches_log();
         // Idle members time out, and eventually the whole group expires.
         world.group.pass(Duration::from_secs(600));
         world.group.expire();

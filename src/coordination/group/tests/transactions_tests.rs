@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 
-use super::driven::{Driven, commit_by};
+use super::harness::{Harness, commit_by};
 use crate::config::GroupConfig;
 use crate::messages::{
     CommitOffsets, FetchOffsets, GroupError, Reply, Request, TransactionalProducer,
@@ -24,17 +24,17 @@ fn commit_in(producer: i64, offsets: &[(&str, i32, i64)]) -> CommitOffsets {
 }
 
 /// Fetches the stable offsets of topic `t`. An unstable offset is `Err`.
-fn stable(group: &mut Driven) -> Vec<Result<i64, ()>> {
+fn stable(group: &mut Harness) -> Vec<Result<i64, ()>> {
     let request = FetchOffsets {
         member: None,
         require_stable: true,
-        wanted: Some(vec![crate::messages::WantedOffsets {
+        wanted: Some(vec![crate::messages::RequestedOffsets {
             topic: Arc::from("t"),
             topic_id: Default::default(),
             partitions: vec![0, 1],
         }]),
     };
-    match group.answer(Request::FetchOffsets(request)) {
+    match group.call(Request::FetchOffsets(request)) {
         Reply::FetchOffsets(Ok(offsets)) => offsets
             .iter()
             .map(|it| {
@@ -51,11 +51,11 @@ fn stable(group: &mut Driven) -> Vec<Result<i64, ()>> {
 
 #[test]
 fn transactional_offsets_take_effect_at_the_commit_marker() {
-    let mut group = Driven::new(GroupConfig::default());
+    let mut group = Harness::new(GroupConfig::default());
     group.commit(&[("t", 0, 1)]);
     let done = Reply::CommitOffsets(Ok(vec![Ok(()), Ok(())]));
     let commit = commit_in(7, &[("t", 0, 5), ("t", 1, 6)]);
-    assert_eq!(group.answer(Request::CommitOffsets(commit.clone())), done);
+    assert_eq!(group.call(Request::CommitOffsets(commit.clone())), done);
     assert_eq!(stable(&mut group), [Err(()), Err(())]);
     assert_eq!(
         group.fetch_all(),
@@ -70,37 +70,37 @@ fn transactional_offsets_take_effect_at_the_commit_marker() {
     );
     group.end_transaction(ProducerId(7), false);
     assert_eq!(stable(&mut group), [Ok(1), Ok(-1)]);
-    group.answer(Request::CommitOffsets(commit));
+    group.call(Request::CommitOffsets(commit));
     group.reload();
     group.end_transaction(ProducerId(7), true);
     assert_eq!(stable(&mut group), [Ok(5), Ok(6)]);
-    group.assert_state_is_the_log();
+    group.assert_state_matches_log();
 }
 
 #[test]
 fn group_with_only_pending_offsets_exists_until_the_transaction_ends() {
-    let mut group = Driven::new(GroupConfig::default());
-    group.answer(Request::CommitOffsets(commit_in(7, &[("t", 0, 5)])));
+    let mut group = Harness::new(GroupConfig::default());
+    group.call(Request::CommitOffsets(commit_in(7, &[("t", 0, 5)])));
     group.expire();
     assert!(!group.group.is_gone());
     group.end_transaction(ProducerId(7), false);
     assert!(group.group.is_gone());
-    group.answer(Request::CommitOffsets(commit_in(7, &[("t", 0, 5)])));
-    assert_eq!(group.answer(Request::Delete), Reply::Delete(Ok(())));
+    group.call(Request::CommitOffsets(commit_in(7, &[("t", 0, 5)])));
+    assert_eq!(group.call(Request::Delete), Reply::Delete(Ok(())));
     group.end_transaction(ProducerId(7), true);
     assert!(group.group.is_gone(), "deleted before it was committed");
 }
 
 #[test]
 fn error_for_an_unknown_group_depends_on_the_txn_offset_commit_version() {
-    let mut group = Driven::new(GroupConfig::default());
+    let mut group = Harness::new(GroupConfig::default());
     let not_found = GroupError::GroupIdNotFound("Group g not found.".to_owned());
     for (version, error) in [(5, GroupError::IllegalGeneration), (6, not_found)] {
         let mut commit = commit_in(7, &[("t", 0, 5)]);
         commit.version = version;
         commit.identity.generation = 3;
-        let answer = group.answer(Request::CommitOffsets(commit));
-        assert_eq!(answer, Reply::CommitOffsets(Err(error)));
+        let reply = group.call(Request::CommitOffsets(commit));
+        assert_eq!(reply, Reply::CommitOffsets(Err(error)));
     }
 }
 
@@ -162,7 +162,7 @@ proptest! {
     fn fetch_returns_the_last_committed_offset_in_log_order(
         events in prop::collection::vec(event(), 1..60)
     ) {
-        let mut group = Driven::new(GroupConfig::default());
+        let mut group = Harness::new(GroupConfig::default());
         let mut model = Model::default();
         for (event, offset) in events.iter().zip(10..) {
             match *event {
@@ -172,7 +172,7 @@ proptest! {
                 }
                 Event::CommitIn { producer, partition } => {
                     let commit = commit_in(producer, &[("t", partition, offset)]);
-                    group.answer(Request::CommitOffsets(commit));
+                    group.call(Request::CommitOffsets(commit));
                     let commits = model.commits.entry(partition).or_default();
                     commits.push((Some(producer), offset));
                 }
@@ -182,12 +182,12 @@ proptest! {
                 }
                 Event::DeleteOffsets(partition) => {
                     let partitions = vec![(Arc::from("t"), vec![partition])];
-                    group.answer(Request::DeleteOffsets(partitions));
+                    group.call(Request::DeleteOffsets(partitions));
                     model.commits.remove(&partition);
                 }
                 Event::Reload => group.reload(),
             }
-            group.assert_state_is_the_log();
+            group.assert_state_matches_log();
             prop_assert_eq!(stable(&mut group), vec![model.expected(0), model.expected(1)]);
         }
     }

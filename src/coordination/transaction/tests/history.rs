@@ -5,10 +5,10 @@ use expect_test::{Expect, expect};
 use super::*;
 use milena_wire::model::BrokerId;
 
-fn check(driven: &Driven, missing: &[MissingMarker], expected: &Expect) {
-    let explanation = driven
+fn check(harness: &Harness, missing: &[MissingMarker], expected: &Expect) {
+    let explanation = harness
         .transaction
-        .explain("id", driven.now, missing, true)
+        .explain("id", harness.now, missing, true)
         .expect("the transactional id exists");
     let since = explanation
         .known_since
@@ -29,16 +29,16 @@ fn check(driven: &Driven, missing: &[MissingMarker], expected: &Expect) {
 
 #[test]
 fn consecutive_commits_share_one_line_and_an_open_transaction_shows_its_age() {
-    let mut driven = Driven::default();
-    let mut producer = driven.begin();
+    let mut harness = Harness::default();
+    let mut producer = harness.begin();
     for _ in 0..100 {
-        driven.add(producer, ClientVersion::V2).unwrap();
-        driven.now.0 += 100;
-        producer = driven.end(producer, true, ClientVersion::V2).unwrap();
-        driven.complete();
+        harness.add(producer, ClientVersion::V2).unwrap();
+        harness.now.0 += 100;
+        producer = harness.end(producer, true, ClientVersion::V2).unwrap();
+        harness.complete();
     }
     check(
-        &driven,
+        &harness,
         &[],
         &expect![[r#"
         0 a producer initialized with producer id 1, epoch 0
@@ -46,11 +46,11 @@ fn consecutive_commits_share_one_line_and_an_open_transaction_shows_its_age() {
         now: no transaction is open; the last one was committed
     "#]],
     );
-    driven.now.0 += 1_000;
-    driven.add(producer, ClientVersion::V2).unwrap();
-    driven.now.0 += 12_000;
+    harness.now.0 += 1_000;
+    harness.add(producer, ClientVersion::V2).unwrap();
+    harness.now.0 += 12_000;
     check(
-        &driven,
+        &harness,
         &[],
         &expect![[r#"
         0 a producer initialized with producer id 1, epoch 0
@@ -64,24 +64,24 @@ fn consecutive_commits_share_one_line_and_an_open_transaction_shows_its_age() {
 
 #[test]
 fn timeout_and_takeover_are_recorded() {
-    let mut driven = Driven::default();
-    let producer = driven.begin();
-    driven.add(producer, ClientVersion::V1).unwrap();
-    driven.now.0 += i64::from(TIMEOUT) + 1;
-    let aborted = driven.transaction.time_out(driven.now);
-    driven.transaction.remember_time_out(TIMEOUT, driven.now);
-    driven.append(aborted);
-    driven.complete();
+    let mut harness = Harness::default();
+    let producer = harness.begin();
+    harness.add(producer, ClientVersion::V1).unwrap();
+    harness.now.0 += i64::from(TIMEOUT) + 1;
+    let aborted = harness.transaction.time_out(harness.now);
+    harness.transaction.record_timeout(TIMEOUT, harness.now);
+    harness.append(aborted);
+    harness.complete();
     for _ in 0..2 {
-        driven.now.0 += 1_000;
-        driven.end(producer, true, ClientVersion::V1).unwrap_err();
+        harness.now.0 += 1_000;
+        harness.end(producer, true, ClientVersion::V1).unwrap_err();
     }
-    let next = driven.begin();
-    driven.add(next, ClientVersion::V1).unwrap();
-    driven.now.0 += 1_000;
-    driven.begin();
+    let next = harness.begin();
+    harness.add(next, ClientVersion::V1).unwrap();
+    harness.now.0 += 1_000;
+    harness.begin();
     check(
-        &driven,
+        &harness,
         &[],
         &expect![[r#"
         0 a producer initialized with producer id 1, epoch 0
@@ -97,13 +97,13 @@ fn timeout_and_takeover_are_recorded() {
 
 #[test]
 fn missing_markers_are_listed_with_their_cause() {
-    let mut driven = Driven::default();
-    let producer = driven.begin();
-    driven.add(producer, ClientVersion::V1).unwrap();
-    driven.transaction.handle_loaded(Timestamp(0));
-    driven.end(producer, false, ClientVersion::V1).unwrap();
-    driven.now.0 += 3_000;
-    let explanation = driven.transaction.explain("id", driven.now, &[], true);
+    let mut harness = Harness::default();
+    let producer = harness.begin();
+    harness.add(producer, ClientVersion::V1).unwrap();
+    harness.transaction.handle_loaded(Timestamp(0));
+    harness.end(producer, false, ClientVersion::V1).unwrap();
+    harness.now.0 += 3_000;
+    let explanation = harness.transaction.explain("id", harness.now, &[], true);
     assert_eq!(
         explanation.unwrap().present,
         "aborted 3 s ago; some transaction markers are not written yet; it includes 2 partitions: t-0, t-1"
@@ -114,7 +114,7 @@ fn missing_markers_are_listed_with_their_cause() {
         leader: BrokerId(leader),
     };
     check(
-        &driven,
+        &harness,
         &[missing(0, -1), missing(1, 2)],
         &expect![[r#"
         known since 0, when this broker became the coordinator

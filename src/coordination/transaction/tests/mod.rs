@@ -1,10 +1,10 @@
 //! Tests of the transaction state machine, and their harness.
 
-mod ending;
+mod end_txn;
 mod history;
-mod initialising;
-mod keeping;
+mod init_producer_id;
 mod random;
+mod two_phase_commit;
 
 use std::sync::Arc;
 
@@ -18,14 +18,14 @@ const TIMEOUT: i32 = 60_000;
 
 /// Drives one transactional id as the shard does, and allocates producer ids.
 #[derive(Default)]
-pub(super) struct Driven {
+pub(super) struct Harness {
     transaction: Transaction,
     records: usize,
     now: Timestamp,
     next_id: i64,
 }
 
-impl Driven {
+impl Harness {
     /// Replays a record after checking that it survives encoding and decoding.
     fn append(&mut self, value: Option<TransactionValue>) {
         let id = Arc::from("id");
@@ -39,19 +39,20 @@ impl Driven {
     }
 
     /// Retries a request until it has a reply. Returns `None` if it must wait for markers.
-    fn try_ask(&mut self, request: &Request) -> Option<Reply> {
+    fn try_send(&mut self, request: &Request) -> Option<Reply> {
         let mut fresh = None;
         loop {
             let decision = self.transaction.decide(request, self.now, fresh);
-            self.transaction.remember(request, &decision, self.now);
+            self.transaction
+                .record_decision(request, &decision, self.now);
             match decision {
-                Decision::Answer(reply) => return Some(reply),
+                Decision::Reply(reply) => return Some(reply),
                 Decision::Store(value, reply) => {
                     self.append(Some(*value));
                     return Some(reply);
                 }
-                Decision::StoreAndAskAgain(value) => self.append(Some(*value)),
-                Decision::AskWhenEnded => return None,
+                Decision::StoreAndRetry(value) => self.append(Some(*value)),
+                Decision::RetryWhenComplete => return None,
                 Decision::NeedsProducerId => {
                     assert_eq!(fresh, None, "a request needs at most one new producer id");
                     self.next_id += 1;
@@ -62,9 +63,9 @@ impl Driven {
     }
 
     /// Sends a request, completing the current transaction first if the request has to wait for it.
-    fn ask(&mut self, request: Request) -> Reply {
+    fn send(&mut self, request: Request) -> Reply {
         loop {
-            match self.try_ask(&request) {
+            match self.try_send(&request) {
                 Some(reply) => return reply,
                 None => assert!(self.complete()),
             }
@@ -74,11 +75,11 @@ impl Driven {
     /// Simulates that all markers are written. Returns whether a transaction was completed.
     fn complete(&mut self) -> bool {
         let complete = self.transaction.complete(self.now);
-        let is_ending = complete.is_some();
-        if is_ending {
+        let is_completing = complete.is_some();
+        if is_completing {
             self.append(complete);
         }
-        is_ending
+        is_completing
     }
 
     fn state(&self) -> TransactionState {
@@ -91,7 +92,7 @@ impl Driven {
     }
 
     fn init(&mut self, producer: Option<Producer>) -> Result<Producer, TransactionError> {
-        match self.ask(init(producer)) {
+        match self.send(init(producer)) {
             Reply::InitProducerId(id, epoch) => Ok((id, epoch)),
             Reply::Failed(error) => Err(error),
             other => panic!("{other:?}"),
@@ -99,7 +100,7 @@ impl Driven {
     }
 
     fn add(&mut self, producer: Producer, version: ClientVersion) -> Result<(), TransactionError> {
-        match self.ask(add(producer, version, false)) {
+        match self.send(add(producer, version, false)) {
             Reply::AddPartitions(results) => results.into_iter().collect(),
             Reply::Failed(error) => Err(error),
             other => panic!("{other:?}"),
@@ -112,7 +113,7 @@ impl Driven {
         committed: bool,
         version: ClientVersion,
     ) -> Result<Producer, TransactionError> {
-        match self.ask(end(producer, committed, version)) {
+        match self.send(end(producer, committed, version)) {
             Reply::End(id, epoch) => Ok((id, epoch)),
             Reply::Failed(error) => Err(error),
             other => panic!("{other:?}"),
@@ -153,53 +154,53 @@ fn after((id, epoch): Producer) -> Producer {
 
 #[test]
 fn verification_succeeds_only_between_add_partitions_and_end_txn() {
-    let mut driven = Driven::default();
-    let producer = driven.begin();
-    let verify = |driven: &mut Driven| driven.ask(add(producer, ClientVersion::V1, true));
+    let mut harness = Harness::default();
+    let producer = harness.begin();
+    let verify = |harness: &mut Harness| harness.send(add(producer, ClientVersion::V1, true));
     let stranger = Err(TransactionError::TransactionAbortable);
     let unknown = Reply::AddPartitions(vec![stranger, stranger]);
-    assert_eq!(verify(&mut driven), unknown);
-    driven.add(producer, ClientVersion::V1).unwrap();
-    let records = driven.records;
-    driven.add(producer, ClientVersion::V1).unwrap();
-    assert_eq!(driven.records, records, "a repeated add writes no record");
-    assert_eq!(verify(&mut driven), Reply::AddPartitions(vec![Ok(()); 2]));
-    driven.end(producer, true, ClientVersion::V1).unwrap();
-    let waits = driven.try_ask(&add(producer, ClientVersion::V1, true));
+    assert_eq!(verify(&mut harness), unknown);
+    harness.add(producer, ClientVersion::V1).unwrap();
+    let records = harness.records;
+    harness.add(producer, ClientVersion::V1).unwrap();
+    assert_eq!(harness.records, records, "a repeated add writes no record");
+    assert_eq!(verify(&mut harness), Reply::AddPartitions(vec![Ok(()); 2]));
+    harness.end(producer, true, ClientVersion::V1).unwrap();
+    let waits = harness.try_send(&add(producer, ClientVersion::V1, true));
     assert_eq!(waits, None, "until the markers are written");
-    assert_eq!(verify(&mut driven), unknown);
+    assert_eq!(verify(&mut harness), unknown);
 }
 
 #[test]
 fn idle_id_expires_unless_its_transaction_is_open() {
-    let mut driven = Driven::default();
+    let mut harness = Harness::default();
     let week = Duration::from_secs(7 * 24 * 3_600);
-    let producer = driven.begin();
-    driven.now = Timestamp(7 * 24 * 3_600_000);
-    assert!(driven.transaction.is_expired(driven.now, week));
-    driven.add(producer, ClientVersion::V1).unwrap();
-    driven.now.0 *= 3;
-    assert!(!driven.transaction.is_expired(driven.now, week));
-    driven.append(None);
-    assert!(driven.transaction.is_gone());
-    let refused = driven.add(producer, ClientVersion::V1);
+    let producer = harness.begin();
+    harness.now = Timestamp(7 * 24 * 3_600_000);
+    assert!(harness.transaction.is_expired(harness.now, week));
+    harness.add(producer, ClientVersion::V1).unwrap();
+    harness.now.0 *= 3;
+    assert!(!harness.transaction.is_expired(harness.now, week));
+    harness.append(None);
+    assert!(harness.transaction.is_gone());
+    let refused = harness.add(producer, ClientVersion::V1);
     assert_eq!(refused, Err(TransactionError::InvalidProducerIdMapping));
-    let described = driven.ask(Request::Describe);
+    let described = harness.send(Request::Describe);
     let unknown = Reply::Failed(TransactionError::TransactionalIdNotFound);
     assert_eq!(described, unknown);
-    let again = driven.init(Some(producer)).unwrap();
+    let again = harness.init(Some(producer)).unwrap();
     assert_ne!(again.0, producer.0);
 }
 
 #[test]
 fn list_transactions_applies_every_filter() {
-    let mut driven = Driven::default();
-    let producer = driven.begin();
-    driven.now = Timestamp(1_000);
-    driven.add(producer, ClientVersion::V1).unwrap();
+    let mut harness = Harness::default();
+    let producer = harness.begin();
+    harness.now = Timestamp(1_000);
+    harness.add(producer, ClientVersion::V1).unwrap();
     let found = |filter: Filter, now| {
         let id = Arc::from("orders-7");
-        filter.summary(&id, &driven.transaction, Timestamp(now))
+        filter.summary(&id, &harness.transaction, Timestamp(now))
     };
     let all = || Filter {
         duration_ms: -1,

@@ -21,8 +21,8 @@ struct Ends {
 impl Ends {
     /// Records the result of a completing transaction. In version 2, the producer's epoch is one
     /// below that of the markers.
-    fn note_ending(&mut self, driven: &Driven, version: ClientVersion) {
-        let Some(ending) = driven.transaction.ending() else {
+    fn note_ending(&mut self, harness: &Harness, version: ClientVersion) {
+        let Some(ending) = harness.transaction.pending_markers() else {
             return;
         };
         let epoch = match ending.version {
@@ -40,18 +40,18 @@ impl Ends {
 
 fn run(seed: u64, version: ClientVersion) {
     let mut random = SplitMix64::new(seed);
-    let mut driven = Driven::default();
+    let mut harness = Harness::default();
     let mut ends = Ends::default();
-    let mut live = driven.begin();
+    let mut live = harness.begin();
     let mut late: Vec<Request> = Vec::new();
     for _ in 0..STEPS {
-        driven.now.0 += 1 + random.index(20_000) as i64;
-        if let Some(aborted) = driven.transaction.time_out(driven.now) {
-            driven.append(Some(aborted));
+        harness.now.0 += 1 + random.index(20_000) as i64;
+        if let Some(aborted) = harness.transaction.time_out(harness.now) {
+            harness.append(Some(aborted));
         }
-        ends.note_ending(&driven, version);
+        ends.note_ending(&harness, version);
         if random.index(3) == 0 {
-            driven.complete();
+            harness.complete();
         }
         let request = match random.index(10) {
             0 => init(None),
@@ -67,15 +67,15 @@ fn run(seed: u64, version: ClientVersion) {
                     Request::InitProducerId(InitProducerId { producer: None, .. })
                 );
                 if !is_takeover {
-                    driven.try_ask(&request);
-                    ends.note_ending(&driven, version);
+                    harness.try_send(&request);
+                    ends.note_ending(&harness, version);
                 }
                 continue;
             }
         };
         late.push(request.clone());
-        let reply = driven.try_ask(&request);
-        ends.note_ending(&driven, version);
+        let reply = harness.try_send(&request);
+        ends.note_ending(&harness, version);
         match (reply, &request) {
             (Some(Reply::InitProducerId(id, epoch)), _) => live = (id, epoch),
             (Some(Reply::End(id, epoch)), Request::End(end_txn)) => {

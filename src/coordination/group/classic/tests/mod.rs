@@ -1,12 +1,12 @@
-//! The harness for the classic group tests. [`Play`] provides the actor, the log and the clock, and
+//! The harness for the classic group tests. [`Harness`] provides the actor, the log and the clock, and
 //! checks the invariants after every step.
 
-mod joining;
-mod leaving;
-mod loading;
+mod join;
+mod leave;
 mod properties;
-mod statics;
-mod syncing;
+mod replay;
+mod static_members;
+mod sync;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use bytes::Bytes;
 use super::{ClassicGroup, Deadline, State};
 use crate::config::GroupConfig;
 use crate::messages::{
-    Client, CommitOffsets, GroupError, Identity, Join, JoinRefused, Joined, Leaving, Reply, Sync,
-    Synced,
+    Client, CommitOffsets, GroupError, Identity, Join, JoinError, Joined, LeavingMember, Reply,
+    Sync, Synced,
 };
 use crate::{Now, Step, Ticket};
 use milena_wire::model::{Moment, Timestamp, Uuid};
@@ -28,13 +28,13 @@ const WALL: i64 = 1_000_000;
 const SESSION: u64 = 10_000;
 const REBALANCE: u64 = 60_000;
 
-struct Play {
+struct Harness {
     group: ClassicGroup,
     config: GroupConfig,
     now: u64,
     log: Vec<Record>,
     /// Makes the next append fail.
-    log_refuses: bool,
+    fail_next_append: bool,
     /// Whether the last append failed, so that the log is behind the live state.
     log_is_behind: bool,
     tickets: u64,
@@ -43,22 +43,22 @@ struct Play {
     generation: i32,
 }
 
-impl Play {
+impl Harness {
     /// Creates a group without an initial rebalance delay.
-    fn new() -> Play {
-        Play::with(GroupConfig {
+    fn new() -> Harness {
+        Harness::with(GroupConfig {
             initial_rebalance_delay: std::time::Duration::ZERO,
             ..GroupConfig::default()
         })
     }
 
-    fn with(config: GroupConfig) -> Play {
-        Play {
+    fn with(config: GroupConfig) -> Harness {
+        Harness {
             group: ClassicGroup::new(Arc::from("g")),
             config,
             now: 0,
             log: Vec::new(),
-            log_refuses: false,
+            fail_next_append: false,
             log_is_behind: false,
             tickets: 0,
             waiting: BTreeSet::new(),
@@ -68,13 +68,16 @@ impl Play {
     }
 
     /// Forms a stable group and returns its member ids. The first member is the leader.
-    fn stable(joins: Vec<Join>) -> (Play, Vec<Arc<str>>) {
-        let mut play = Play::new();
-        let tickets: Vec<Ticket> = joins.into_iter().map(|join| play.join(join)).collect();
-        play.advance(0);
-        let ids: Vec<Arc<str>> = tickets.iter().map(|t| play.joined(*t).member_id).collect();
-        play.sync_all(&ids);
-        (play, ids)
+    fn stable(joins: Vec<Join>) -> (Harness, Vec<Arc<str>>) {
+        let mut harness = Harness::new();
+        let tickets: Vec<Ticket> = joins.into_iter().map(|join| harness.join(join)).collect();
+        harness.advance(0);
+        let ids: Vec<Arc<str>> = tickets
+            .iter()
+            .map(|t| harness.joined(*t).member_id)
+            .collect();
+        harness.sync_all(&ids);
+        (harness, ids)
     }
 
     fn now(&self) -> Now {
@@ -97,7 +100,7 @@ impl Play {
         let step = self
             .group
             .handle_join(self.now(), &self.config, join, ticket);
-        self.play(step);
+        self.apply(step);
         ticket
     }
 
@@ -117,7 +120,7 @@ impl Play {
     fn sync_as(&mut self, sync: Sync) -> Ticket {
         let ticket = self.ticket();
         let step = self.group.handle_sync(self.now(), sync, ticket);
-        self.play(step);
+        self.apply(step);
         ticket
     }
 
@@ -139,7 +142,7 @@ impl Play {
             assignments,
         };
         let step = self.group.handle_sync(self.now(), sync, ticket);
-        self.play(step);
+        self.apply(step);
         assert_eq!(self.group.state, State::Stable);
     }
 
@@ -151,17 +154,20 @@ impl Play {
     fn heartbeat_as(&mut self, identity: &Identity) -> Result<(), GroupError> {
         let ticket = self.ticket();
         let step = self.group.handle_heartbeat(self.now(), identity, ticket);
-        self.play(step);
+        self.apply(step);
         match self.reply(ticket) {
             Reply::Heartbeat(result) => result,
             other => panic!("{other:?}"),
         }
     }
 
-    fn leave(&mut self, leaving: &[Leaving]) -> Result<Vec<Result<(), GroupError>>, GroupError> {
+    fn leave(
+        &mut self,
+        leaving: &[LeavingMember],
+    ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
         let ticket = self.ticket();
         let step = self.group.handle_leave(self.now(), leaving, ticket);
-        self.play(step);
+        self.apply(step);
         match self.reply(ticket) {
             Reply::Leave(result) => result,
             Reply::Failed(error) => Err(error),
@@ -191,7 +197,7 @@ impl Play {
                 Some(Moment(at)) if at <= end => {
                     self.now = self.now.max(at);
                     let step = self.group.handle_timeout(self.now());
-                    self.play(step);
+                    self.apply(step);
                 }
                 _ => {
                     self.now = end;
@@ -203,15 +209,15 @@ impl Play {
     }
 
     /// Appends and replays a step's records, and delivers its replies.
-    fn play(&mut self, step: Step) {
+    fn apply(&mut self, step: Step) {
         assert!(step.records.len() <= 1, "{:?}", step.records);
-        if !step.records.is_empty() && std::mem::take(&mut self.log_refuses) {
+        if !step.records.is_empty() && std::mem::take(&mut self.fail_next_append) {
             for (ticket, _) in step.replies {
                 self.answer(ticket, Reply::Failed(GroupError::CoordinatorNotAvailable));
             }
             self.log_is_behind = true;
             let step = self.group.handle_append_failed(self.now());
-            self.play(step);
+            self.apply(step);
             return;
         }
         for record in step.records {
@@ -237,7 +243,7 @@ impl Play {
         self.generation = 0;
         self.log_is_behind = false;
         let step = self.group.handle_loaded(self.now(), &self.config);
-        self.play(step);
+        self.apply(step);
     }
 
     /// Returns a new group built by replaying the log.
@@ -270,7 +276,7 @@ impl Play {
 
     fn join_refused(&mut self, ticket: Ticket) -> (GroupError, String) {
         match self.reply(ticket) {
-            Reply::Join(Err(JoinRefused { error, member_id })) => (error, member_id.to_string()),
+            Reply::Join(Err(JoinError { error, member_id })) => (error, member_id.to_string()),
             other => panic!("{other:?}"),
         }
     }
@@ -410,8 +416,8 @@ fn identity(member_id: &Arc<str>, generation: i32) -> Identity {
     }
 }
 
-fn leaving(member_id: &str, instance_id: Option<&str>) -> Leaving {
-    Leaving {
+fn leaving(member_id: &str, instance_id: Option<&str>) -> LeavingMember {
+    LeavingMember {
         member_id: Arc::from(member_id),
         instance_id: instance_id.map(Arc::from),
         reason: None,

@@ -1,4 +1,4 @@
-//! Randomized histories of a classic group. [`Play`] checks the invariants after every step.
+//! Randomized histories of a classic group. [`Harness`] checks the invariants after every step.
 
 use proptest::prelude::*;
 
@@ -60,29 +60,30 @@ fn protocols(choice: u8) -> Vec<(Arc<str>, Bytes)> {
 }
 
 /// Returns the ids of the members, followed by the pending ids.
-fn ids(play: &Play) -> Vec<Arc<str>> {
-    play.group
+fn ids(harness: &Harness) -> Vec<Arc<str>> {
+    harness
+        .group
         .members
         .ids()
         .into_iter()
-        .chain(play.group.pending.iter().cloned())
+        .chain(harness.group.pending.iter().cloned())
         .collect()
 }
 
-fn act(play: &mut Play, act: Action) {
-    let known = ids(play);
+fn act(harness: &mut Harness, act: Action) {
+    let known = ids(harness);
     let chosen = |member: usize| match known.len() {
         0 => Arc::from("ghost"),
         count => known[member % count].clone(),
     };
-    let generation = play.group.generation;
+    let generation = harness.group.generation;
     match act {
         Action::JoinNew {
             instance,
             needs_id,
             protocols: choice,
         } => {
-            play.join(Join {
+            harness.join(Join {
                 instance_id: instance.map(|number| Arc::from(format!("i{number}"))),
                 requires_known_member_id: needs_id,
                 supports_skipping_assignment: needs_id,
@@ -94,30 +95,30 @@ fn act(play: &mut Play, act: Action) {
             member,
             protocols: choice,
         } => {
-            play.join(Join {
+            harness.join(Join {
                 protocols: protocols(choice),
                 ..as_member(&chosen(member))
             });
         }
         Action::Sync { member } => {
             let assignments: Vec<_> = known.iter().map(|id| (id, "something")).collect();
-            play.sync(&chosen(member), &assignments);
+            harness.sync(&chosen(member), &assignments);
         }
         Action::Heartbeat { member } => {
-            let _ = play.heartbeat(&chosen(member), generation);
+            let _ = harness.heartbeat(&chosen(member), generation);
         }
         Action::Commit { member } => {
-            let _ = play.commit(identity(&chosen(member), generation));
+            let _ = harness.commit(identity(&chosen(member), generation));
         }
         Action::Leave { member } => {
-            let _ = play.leave(&[leaving(&chosen(member), None), leaving("ghost", None)]);
+            let _ = harness.leave(&[leaving(&chosen(member), None), leaving("ghost", None)]);
         }
         Action::LeaveInstance(number) => {
-            let _ = play.leave(&[leaving("", Some(&format!("i{number}")))]);
+            let _ = harness.leave(&[leaving("", Some(&format!("i{number}")))]);
         }
-        Action::Wait(ms) => play.advance(ms),
-        Action::Reload => play.reload(),
-        Action::LogRefuses => play.log_refuses = true,
+        Action::Wait(ms) => harness.advance(ms),
+        Action::Reload => harness.reload(),
+        Action::LogRefuses => harness.fail_next_append = true,
     }
 }
 
@@ -129,17 +130,17 @@ proptest! {
         actions in proptest::collection::vec(actions(), 1..80),
         members_max in prop_oneof![Just(usize::MAX), Just(2usize)],
     ) {
-        let mut play = Play::new();
-        play.config.members_max = members_max;
+        let mut harness = Harness::new();
+        harness.config.members_max = members_max;
         for next in actions {
-            act(&mut play, next);
-            play.check();
+            act(&mut harness, next);
+            harness.check();
         }
         // Without further input, all requests get replies and the group becomes idle.
-        play.log_refuses = false;
-        play.advance(2_000_000);
-        prop_assert!(play.waiting.is_empty());
-        prop_assert!(play.group.is_idle());
-        prop_assert_eq!(play.group.next_timeout(), None);
+        harness.fail_next_append = false;
+        harness.advance(2_000_000);
+        prop_assert!(harness.waiting.is_empty());
+        prop_assert!(harness.group.is_idle());
+        prop_assert_eq!(harness.group.next_timeout(), None);
     }
 }

@@ -31,7 +31,7 @@ fn a_thousand_members_with_ten_thousand_partitions() {
     settle(&mut world, &mut epochs);
     println!("including reconciliation: {:?}", started.elapsed());
 
-    let request = beating("member-0500", epochs[500]);
+    let request = heartbeat_request("member-0500", epochs[500]);
     let started = Instant::now();
     for _ in 0..100_000 {
         apply(&mut world, &request);
@@ -68,7 +68,7 @@ fn settle(world: &mut World, epochs: &mut [i32]) {
             let owned = world.group.state.members[id.as_str()].assigned.partitions();
             let request = ConsumerHeartbeat {
                 owned: Some(owned),
-                ..beating(&id, *epoch)
+                ..heartbeat_request(&id, *epoch)
             };
             *epoch = apply(world, &request).member_epoch;
         }

@@ -43,12 +43,12 @@ impl Consumer {
 
     fn heartbeat(&mut self, world: &mut World) {
         let joins = self.epoch == 0;
-        let reply = world.ask(&ConsumerHeartbeat {
+        let reply = world.send(&ConsumerHeartbeat {
             rebalance_timeout_ms: joins.then_some(30_000),
             subscribed_regex: joins.then(|| Arc::from(".*")),
             owned: Some(self.owned.clone()),
             access: Some(TopicAccess(Arc::clone(&self.allowed) as _)),
-            ..beating(self.id, self.epoch)
+            ..heartbeat_request(self.id, self.epoch)
         });
         let reply = reply.unwrap();
         self.epoch = reply.member_epoch;

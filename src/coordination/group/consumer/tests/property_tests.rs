@@ -134,7 +134,7 @@ impl Client {
             subscribed_topics: is_full.then(|| self.topics.clone()),
             subscribed_regex: is_full.then_some(expression),
             owned: Some(self.holds.clone()),
-            ..beating(&self.id(), self.epoch)
+            ..heartbeat_request(&self.id(), self.epoch)
         }
     }
 
@@ -244,7 +244,7 @@ impl Simulation {
             group.handle_append_failed(now, config);
             return;
         }
-        let reply = self.world.ask(&request);
+        let reply = self.world.send(&request);
         if answer == Answer::Arrives {
             self.clients[client].handle_reply(reply);
         } else {
@@ -267,13 +267,13 @@ impl Simulation {
         };
         let request = ConsumerHeartbeat {
             instance_id: client.instance(),
-            ..beating(&client.id(), epoch)
+            ..heartbeat_request(&client.id(), epoch)
         };
         let is_member = client.epoch != 0;
         client.restart();
         if is_member {
             // This fails if the member was already removed.
-            let _ = self.world.ask(&request);
+            let _ = self.world.send(&request);
         }
     }
 
@@ -370,8 +370,8 @@ proptest! {
         simulation.check_settled();
         let before = simulation.world.log.len();
         simulation.settle();
-        let expressions = |record: &&Record| matches!(record, Record::RegularExpression { .. });
+        let regexes = |record: &&Record| matches!(record, Record::RegularExpression { .. });
         let later = &simulation.world.log[before..];
-        prop_assert_eq!(later.iter().filter(expressions).count(), later.len(), "the group is stable");
+        prop_assert_eq!(later.iter().filter(regexes).count(), later.len(), "the group is stable");
     }
 }

@@ -6,13 +6,15 @@
 //! (KIP-890). When the epochs are exhausted, the producer gets a new producer id.
 
 use super::messages::{ClientVersion, End, Reply, TransactionError};
-use super::{Decision, LAST_EPOCH, is_ending, is_kept, next_epoch, objection, successor};
+use super::{
+    Decision, LAST_EPOCH, current_producer, is_completing, is_kept, next_epoch, validate_producer,
+};
 use milena_wire::model::{ProducerEpoch, ProducerId, Timestamp};
 use milena_wire::protocol::transaction_state::{Partitions, TransactionState, TransactionValue};
 
 /// The transaction markers that must be written to complete a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Ending<'a> {
+pub struct PendingMarkers<'a> {
     pub producer_id: ProducerId,
     pub producer_epoch: ProducerEpoch,
     /// `true` for commit markers, `false` for abort markers.
@@ -22,9 +24,9 @@ pub struct Ending<'a> {
     pub partitions: &'a Partitions,
 }
 
-impl Ending<'_> {
-    pub(super) fn of(known: &TransactionValue) -> Option<Ending<'_>> {
-        is_ending(known).then_some(Ending {
+impl PendingMarkers<'_> {
+    pub(super) fn of(known: &TransactionValue) -> Option<PendingMarkers<'_>> {
+        is_completing(known).then_some(PendingMarkers {
             producer_id: known.producer_id,
             producer_epoch: known.producer_epoch,
             committed: known.state == TransactionState::PrepareCommit,
@@ -50,11 +52,11 @@ pub(super) fn decide(
 fn decide_v1(known: &TransactionValue, request: &End, now: Timestamp) -> Decision {
     let requested = (request.producer_id, request.producer_epoch);
     let current = if is_kept(known) {
-        successor(known)
+        current_producer(known)
     } else {
         (known.producer_id, known.producer_epoch)
     };
-    if let Some(error) = objection(current, requested) {
+    if let Some(error) = validate_producer(current, requested) {
         return Decision::refuse(error);
     }
     let reply = Reply::End(ProducerId::NONE, ProducerEpoch::NONE);
@@ -64,10 +66,10 @@ fn decide_v1(known: &TransactionValue, request: &End, now: Timestamp) -> Decisio
             Decision::Store(Box::new(next), reply)
         }
         (TransactionState::CompleteCommit, true) | (TransactionState::CompleteAbort, false) => {
-            Decision::Answer(reply)
+            Decision::Reply(reply)
         }
         (TransactionState::PrepareCommit, true) | (TransactionState::PrepareAbort, false) => {
-            Decision::AskWhenEnded
+            Decision::RetryWhenComplete
         }
         _ => Decision::refuse(TransactionError::InvalidTxnState),
     }
@@ -87,14 +89,14 @@ fn decide_v2(
     let is_before_epoch = id == known.producer_id && next_epoch(epoch) == known.producer_epoch;
     let is_before_id =
         id == known.previous_producer_id && epoch.0 == LAST_EPOCH && known.producer_epoch.0 == 0;
-    let is_before_next = (id, next_epoch(epoch)) == successor(known);
+    let is_before_next = (id, next_epoch(epoch)) == current_producer(known);
     let is_repeated = known.state != TransactionState::Ongoing
         && known.state != TransactionState::Empty
         && epoch.0 <= LAST_EPOCH
         && (is_before_epoch || is_before_id || is_before_next);
     if !is_repeated {
         // Only the current producer may end the transaction.
-        if let Some(error) = objection(successor(known), (id, epoch)) {
+        if let Some(error) = validate_producer(current_producer(known), (id, epoch)) {
             return Decision::refuse(error);
         }
     }
@@ -110,7 +112,7 @@ fn decide_v2(
         | (TransactionState::PrepareAbort, false, true)
         // Aborts the next transaction, which is still empty.
         | (TransactionState::PrepareCommit | TransactionState::PrepareAbort, false, false) => {
-            Decision::AskWhenEnded
+            Decision::RetryWhenComplete
         }
         _ => Decision::refuse(TransactionError::InvalidTxnState),
     }
@@ -139,7 +141,7 @@ fn end_v2(
         started: if is_open { known.started } else { now },
         ..prepared(known, request, now)
     };
-    let (id, epoch) = successor(&next);
+    let (id, epoch) = current_producer(&next);
     Decision::Store(Box::new(next), Reply::End(id, epoch))
 }
 
@@ -147,7 +149,7 @@ fn end_v2(
 /// keep the producer id of the transaction's records, even if the producer continues with a new id
 /// (KIP-939).
 fn bump_epoch(known: &TransactionValue) -> TransactionValue {
-    let (id, epoch) = successor(known);
+    let (id, epoch) = current_producer(known);
     let keeps_id = !is_kept(known) || id == known.producer_id;
     let last = if keeps_id {
         epoch
@@ -170,7 +172,7 @@ fn bump_epoch(known: &TransactionValue) -> TransactionValue {
 /// Replies to a retried EndTxn with the producer's current id and epoch.
 fn reply_to_retry(known: &TransactionValue, fresh: Option<ProducerId>) -> Decision {
     if known.producer_epoch.0 <= LAST_EPOCH {
-        return Decision::Answer(Reply::End(known.producer_id, known.producer_epoch));
+        return Decision::Reply(Reply::End(known.producer_id, known.producer_epoch));
     }
     // The transaction timed out in the last epoch, so the producer needs a new id.
     let Some(fresh) = fresh else {
@@ -218,7 +220,7 @@ pub(super) fn complete(known: &TransactionValue, now: Timestamp) -> Option<Trans
         TransactionState::PrepareAbort => TransactionState::CompleteAbort,
         _ => return None,
     };
-    let (producer_id, producer_epoch) = successor(known);
+    let (producer_id, producer_epoch) = current_producer(known);
     Some(TransactionValue {
         producer_id,
         producer_epoch,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::new_member::NEW_MEMBER_JOIN_TIMEOUT;
 use super::{ClassicGroup, Deadline, State};
-use crate::group::decisions::{Decision, Late};
+use crate::group::decisions::{Decision, TimeoutKind};
 use crate::{Now, Step};
 
 impl ClassicGroup {
@@ -27,20 +27,22 @@ impl ClassicGroup {
 
     fn end_join_phase(&mut self, now: Now, step: &mut Step) {
         match self.initial.take() {
-            Some(initial) => self.end_pause(now, initial, step),
+            Some(initial) => self.end_initial_delay(now, initial, step),
             None => self.complete_join(now, step),
         }
     }
 
     /// Removes all members, including static ones, that did not send SyncGroup in time.
     fn end_sync_phase(&mut self, now: Now, step: &mut Step) {
-        let late = std::mem::take(&mut self.pending_sync);
-        if late.is_empty() {
+        let unsynced = std::mem::take(&mut self.pending_sync);
+        if unsynced.is_empty() {
             return;
         }
         let time = self.members.rebalance_timeout();
-        for member_id in &late {
-            self.note(member_id, |who, _| Decision::Out(who, Late::Sync, time));
+        for member_id in &unsynced {
+            self.record_decision(member_id, |label, _| {
+                Decision::TimedOut(label, TimeoutKind::Sync, time)
+            });
             self.remove_member(member_id, step);
         }
         self.prepare_rebalance(now, step);
@@ -55,13 +57,13 @@ impl ClassicGroup {
             return;
         }
         let was_member = member.is_some();
-        self.note(member_id, |who, member| {
+        self.record_decision(member_id, |label, member| {
             let timeout = if member.is_new {
                 NEW_MEMBER_JOIN_TIMEOUT
             } else {
                 member.session_timeout()
             };
-            Decision::Out(who, Late::Heartbeat, timeout)
+            Decision::TimedOut(label, TimeoutKind::Heartbeat, timeout)
         });
         self.remove_member(member_id, step);
         match self.state {

@@ -122,10 +122,10 @@ fn unsubscribed_topic_is_revoked_immediately() {
     world.join("a", &["foo", "bar"]);
     let request = ConsumerHeartbeat {
         subscribed_topics: Some(vec![Arc::from("foo")]),
-        ..beating("a", 2)
+        ..heartbeat_request("a", 2)
     };
     // The interval has not elapsed, so the target still contains `bar`.
-    let reply = world.ask(&request).unwrap();
+    let reply = world.send(&request).unwrap();
     assert_eq!(reply.assignment, Some(world.assignment(&[("foo", &[0])])));
     assert_eq!(world.state_of("a"), MemberState::UnrevokedPartitions);
 }

@@ -11,7 +11,7 @@ use crate::group::Group;
 use crate::messages::{
     CommitOffset, CommitOffsets, FetchOffsets, FetchedOffset, GroupError, Identity, Reply, Request,
 };
-use crate::topics::{TopicFacts, Topics};
+use crate::topics::{TopicMetadata, Topics};
 use crate::{Now, Step, Ticket};
 use milena_wire::model::{LeaderEpoch, Moment, Offset, ProducerId, Timestamp, TopicId, Uuid};
 use milena_wire::protocol::consumer_offsets::{Record, decode, encode};
@@ -38,10 +38,10 @@ impl Cluster {
 }
 
 impl Topics for Cluster {
-    fn by_name(&self, name: &str) -> Option<TopicFacts> {
+    fn by_name(&self, name: &str) -> Option<TopicMetadata> {
         let topics = self.topics.borrow();
         let (name, (id, partitions)) = topics.get_key_value(name)?;
-        Some(TopicFacts {
+        Some(TopicMetadata {
             id: *id,
             name: Arc::clone(name),
             partitions: *partitions,
@@ -49,7 +49,7 @@ impl Topics for Cluster {
         })
     }
 
-    fn by_id(&self, id: &TopicId) -> Option<TopicFacts> {
+    fn by_id(&self, id: &TopicId) -> Option<TopicMetadata> {
         let topics = self.topics.borrow();
         let name = topics.iter().find(|(_, (its, _))| its == id)?.0.clone();
         drop(topics);
@@ -66,7 +66,7 @@ impl Topics for Cluster {
 }
 
 /// A group with its log and its pending requests.
-pub(crate) struct Driven {
+pub(crate) struct Harness {
     pub(crate) group: Group,
     pub(crate) config: Arc<GroupConfig>,
     pub(crate) cluster: Cluster,
@@ -80,17 +80,17 @@ pub(crate) struct Driven {
     tickets: u64,
     pub(crate) waiting: BTreeSet<Ticket>,
     /// Makes the next append fail.
-    pub(crate) refuses: bool,
+    pub(crate) fail_next_append: bool,
     /// Replies that the test has not taken yet.
-    pub(crate) answers: BTreeMap<Ticket, Reply>,
+    pub(crate) replies: BTreeMap<Ticket, Reply>,
 }
 
 pub(crate) const GROUP: &str = "g";
 
-impl Driven {
-    pub(crate) fn new(config: GroupConfig) -> Driven {
+impl Harness {
+    pub(crate) fn new(config: GroupConfig) -> Harness {
         let config = Arc::new(config);
-        Driven {
+        Harness {
             group: Group::new(Arc::from(GROUP), Arc::clone(&config)),
             config,
             cluster: Cluster::default(),
@@ -101,8 +101,8 @@ impl Driven {
             wall: Timestamp(1_700_000_000_000),
             tickets: 0,
             waiting: BTreeSet::new(),
-            refuses: false,
-            answers: BTreeMap::new(),
+            fail_next_append: false,
+            replies: BTreeMap::new(),
         }
     }
 
@@ -114,7 +114,7 @@ impl Driven {
     }
 
     /// Sends a request whose reply may come later.
-    pub(crate) fn ask(&mut self, request: Request) -> Ticket {
+    pub(crate) fn send(&mut self, request: Request) -> Ticket {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
         self.waiting.insert(ticket);
@@ -127,33 +127,33 @@ impl Driven {
     }
 
     /// Sends a request and returns its immediate reply.
-    pub(crate) fn answer(&mut self, request: Request) -> Reply {
-        let ticket = self.ask(request);
-        self.answers
+    pub(crate) fn call(&mut self, request: Request) -> Reply {
+        let ticket = self.send(request);
+        self.replies
             .remove(&ticket)
             .expect("the reply is immediate")
     }
 
     /// Sends a request and fails the append of its records, if it has any.
-    pub(crate) fn ask_in_vain(&mut self, request: Request) -> Ticket {
+    pub(crate) fn send_with_failed_append(&mut self, request: Request) -> Ticket {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
         self.waiting.insert(ticket);
         let step = self
             .group
             .handle(self.now(), request, ticket, &self.cluster);
-        self.refuse(step);
+        self.fail_append(step);
         ticket
     }
 
     /// Fails the append of a step's records.
-    pub(crate) fn refuse(&mut self, step: Step) {
+    pub(crate) fn fail_append(&mut self, step: Step) {
         if step.records.is_empty() {
             return self.store(step);
         }
         let failed = Reply::Failed(GroupError::CoordinatorNotAvailable);
         for (ticket, _) in step.replies {
-            self.take_answer(ticket, failed.clone());
+            self.deliver_reply(ticket, failed.clone());
         }
         let step = self.group.handle_append_failed(self.now());
         self.store(step);
@@ -212,7 +212,7 @@ impl Driven {
     /// Simulates a coordinator change: fails pending requests and reloads the group from its log.
     pub(crate) fn reload(&mut self) {
         for ticket in std::mem::take(&mut self.waiting) {
-            self.answers
+            self.replies
                 .insert(ticket, Reply::Failed(GroupError::NotCoordinator));
         }
         self.group = self.replayed();
@@ -223,9 +223,9 @@ impl Driven {
 
     /// Appends and replays a step's records, and delivers its replies.
     pub(crate) fn store(&mut self, step: Step) {
-        if self.refuses && !step.records.is_empty() {
-            self.refuses = false;
-            return self.refuse(step);
+        if self.fail_next_append && !step.records.is_empty() {
+            self.fail_next_append = false;
+            return self.fail_append(step);
         }
         for record in step.records {
             let at = self.log.len();
@@ -243,7 +243,7 @@ impl Driven {
             self.log.push(record);
         }
         for (ticket, reply) in step.replies {
-            self.take_answer(ticket, reply);
+            self.deliver_reply(ticket, reply);
         }
     }
 
@@ -272,15 +272,15 @@ impl Driven {
         group
     }
 
-    fn take_answer(&mut self, ticket: Ticket, reply: Reply) {
+    fn deliver_reply(&mut self, ticket: Ticket, reply: Reply) {
         let waited = self.waiting.remove(&ticket);
         assert!(waited, "{ticket:?} got a second reply: {reply:?}");
-        self.answers.insert(ticket, reply);
+        self.replies.insert(ticket, reply);
     }
 
     /// Asserts that the hard state equals a replay of the log, and of the compacted log with and
     /// without its tombstones.
-    pub(crate) fn assert_state_is_the_log(&self) {
+    pub(crate) fn assert_state_matches_log(&self) {
         let of = |log: &[Record]| replayed(log, &self.config).hard_state();
         let state = self.group.hard_state();
         let replayed = self.replayed().hard_state();
@@ -296,7 +296,7 @@ impl Driven {
     }
 
     pub(crate) fn commit(&mut self, offsets: &[(&str, i32, i64)]) -> Reply {
-        self.answer(Request::CommitOffsets(commit_by("", -1, offsets)))
+        self.call(Request::CommitOffsets(commit_by("", -1, offsets)))
     }
 
     pub(crate) fn fetch_all(&mut self) -> Vec<(String, i32, i64)> {
@@ -305,7 +305,7 @@ impl Driven {
             require_stable: false,
             wanted: None,
         };
-        match self.answer(Request::FetchOffsets(request)) {
+        match self.call(Request::FetchOffsets(request)) {
             Reply::FetchOffsets(Ok(offsets)) => offsets.iter().map(short).collect(),
             other => panic!("{other:?}"),
         }

@@ -39,11 +39,11 @@ async fn committed_offsets_survive_a_restart() {
     }
     groups.partitions.stop().await;
     // A byte at a time, so that every batch is a chunk of its own.
-    let turns = Turns {
+    let overrides = Overrides {
         load_bytes: 1,
-        ..Turns::default()
+        ..Overrides::default()
     };
-    let groups = GroupFixture::with(disk, &[], turns).await;
+    let groups = GroupFixture::with(disk, &[], overrides).await;
     assert_eq!(groups.committed("g").await, 19);
     assert_eq!(groups.committed("g7").await, 7);
     assert_eq!(groups.committed("nobody").await, -1);
@@ -158,11 +158,11 @@ async fn deleting_the_offsets_topic_deletes_its_groups() {
 #[actix::test]
 async fn group_limit_rejects_only_new_groups() {
     tokio::time::pause();
-    let turns = Turns {
+    let overrides = Overrides {
         groups_max: 3,
-        ..Turns::default()
+        ..Overrides::default()
     };
-    let groups = GroupFixture::with(memory(), &[], turns).await;
+    let groups = GroupFixture::with(memory(), &[], overrides).await;
     for number in 0..3 {
         assert_eq!(groups.commit(&format!("g{number}"), 1).await, stored());
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::coordinator::reading::{LoadError, Replay, read};
+use crate::coordinator::log_replay::{LoadError, Replay, read};
 use crate::partition::messages::View;
 use milena_coordination::transaction::Transaction;
 use milena_wire::model::{Offset, TRANSACTION_STATE};

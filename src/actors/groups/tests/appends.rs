@@ -178,11 +178,11 @@ async fn compressed_batches_are_written_and_loaded() {
     tokio::time::pause();
     let disk = memory();
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
-        let turns = Turns {
+        let overrides = Overrides {
             codec,
-            ..Turns::default()
+            ..Overrides::default()
         };
-        let groups = GroupFixture::with(disk.clone(), &[], turns).await;
+        let groups = GroupFixture::with(disk.clone(), &[], overrides).await;
         let name = codec.name();
         let long = "x".repeat(2_000);
         assert_eq!(groups.ask(name, commit_with(5, &long)).await, stored());

@@ -70,11 +70,11 @@ async fn committed_offsets_survive_compaction() {
     groups.partitions.stop().await;
     // One-byte chunks make the loader cross every gap separately.
     for load_bytes in [1, 5 << 20] {
-        let turns = Turns {
+        let overrides = Overrides {
             load_bytes,
-            ..Turns::default()
+            ..Overrides::default()
         };
-        let groups = GroupFixture::with(disk.clone(), COMPACTED, turns).await;
+        let groups = GroupFixture::with(disk.clone(), COMPACTED, overrides).await;
         assert_all(&groups, 39).await;
         groups.partitions.stop().await;
     }

@@ -1,7 +1,7 @@
 //! AddPartitionsToTxn: adds partitions to a transaction, or verifies that they are part of it.
 
 use super::messages::{AddPartitions, Reply, TransactionError};
-use super::{Decision, is_ending, is_kept, objection, successor};
+use super::{Decision, current_producer, is_completing, is_kept, validate_producer};
 use milena_wire::model::Timestamp;
 use milena_wire::protocol::transaction_state::{TransactionState, TransactionValue};
 
@@ -12,11 +12,11 @@ pub(super) fn decide(
 ) -> Decision {
     let requested = (request.producer_id, request.producer_epoch);
     // The producer may begin its next transaction before the previous one's markers are written.
-    if let Some(error) = objection(successor(known), requested) {
+    if let Some(error) = validate_producer(current_producer(known), requested) {
         return Decision::refuse(error);
     }
-    if is_ending(known) {
-        return Decision::AskWhenEnded;
+    if is_completing(known) {
+        return Decision::RetryWhenComplete;
     }
     let has = |(topic, index): &(_, i32)| {
         known
@@ -37,11 +37,11 @@ pub(super) fn decide(
             }
         };
         let results = request.partitions.iter().map(verify).collect();
-        return Decision::Answer(Reply::AddPartitions(results));
+        return Decision::Reply(Reply::AddPartitions(results));
     }
     let reply = Reply::AddPartitions(vec![Ok(()); request.partitions.len()]);
     if is_open && request.partitions.iter().all(has) {
-        return Decision::Answer(reply);
+        return Decision::Reply(reply);
     }
     let mut next = TransactionValue {
         state: TransactionState::Ongoing,

@@ -3,7 +3,7 @@
 //! The history is soft state and never affects the group's behaviour.
 
 use super::Group;
-use super::decisions::{Asked, Decision, Late, Who, why_refused};
+use super::decisions::{Decision, MemberLabel, RequestKind, TimeoutKind, rejection_reason};
 use crate::messages::{GroupError, Reply};
 use crate::{Now, Step};
 use milena_wire::model::{Explanation, RECENT_MAX, RecentCount, Timestamp};
@@ -12,7 +12,7 @@ use milena_wire::model::{Explanation, RECENT_MAX, RecentCount, Timestamp};
 const ADVICE_MS: i64 = 60 * 60 * 1_000;
 
 /// A description of the current state, and advice if the group is waiting for a member.
-pub(super) type Present = (String, Option<&'static str>);
+pub(super) type CurrentStatus = (String, Option<&'static str>);
 
 impl Group {
     /// Charges this history to a budget that is shared with other groups.
@@ -65,8 +65,10 @@ impl Group {
             .rev()
             .take_while(|(at, _)| now.wall.0 - at.0 < ADVICE_MS)
             .find_map(|(_, decision)| match decision {
-                Decision::Out(_, Late::Heartbeat, _) => Some(SESSION_EXPIRED),
-                Decision::Out(_, Late::Join | Late::Revoke, _) => Some(SLOW_POLL),
+                Decision::TimedOut(_, TimeoutKind::Heartbeat, _) => Some(SESSION_EXPIRED),
+                Decision::TimedOut(_, TimeoutKind::Join | TimeoutKind::Revoke, _) => {
+                    Some(SLOW_POLL)
+                }
                 Decision::Left(_, Some(reason)) if reason.contains("poll timeout") => {
                     Some(SLOW_POLL)
                 }
@@ -75,51 +77,51 @@ impl Group {
     }
 
     /// Records a failed append. Consecutive failures share one entry.
-    pub(super) fn remember_not_stored(&mut self, now: Now) {
+    pub(super) fn record_append_failure(&mut self, now: Now) {
         let last = self.decisions.iter().next_back().map(|(_, last)| last);
-        if last != Some(&Decision::NotStored) {
-            self.decisions.note(now.wall, Decision::NotStored);
+        if last != Some(&Decision::AppendFailed) {
+            self.decisions.note(now.wall, Decision::AppendFailed);
         }
     }
 
     /// Moves the decisions of the step that was just planned into the history.
-    pub(super) fn remember(&mut self, now: Now) {
-        let classic = self.classic.as_mut().map(|it| it.take_decided());
-        let consumer = self.consumer.as_mut().map(|it| it.take_decided());
+    pub(super) fn collect_decisions(&mut self, now: Now) {
+        let classic = self.classic.as_mut().map(|it| it.take_decisions());
+        let consumer = self.consumer.as_mut().map(|it| it.take_decisions());
         for decision in classic.into_iter().chain(consumer).flatten() {
             self.decisions.note(now.wall, decision);
         }
     }
 
     /// Records a rejected request. Repeated rejections for the same reason share one entry.
-    pub(super) fn remember_refusal(
+    pub(super) fn record_rejection(
         &mut self,
         now: Now,
-        who: Who,
-        asked: Asked,
+        label: MemberLabel,
+        kind: RequestKind,
         error: &GroupError,
     ) {
-        let Some(why) = why_refused(asked, error) else {
+        let Some(why) = rejection_reason(kind, error) else {
             return;
         };
         for (_, decision) in self.decisions.iter_mut().rev() {
-            let Decision::Refused(other, what, reason, times) = decision else {
+            let Decision::Rejected(other, what, reason, times) = decision else {
                 break;
             };
-            if *other == who && (*what, *reason) == (asked, why) {
+            if *other == label && (*what, *reason) == (kind, why) {
                 *times = times.saturating_add(1);
                 return;
             }
         }
-        let refused = Decision::Refused(who, asked, why, 1);
+        let refused = Decision::Rejected(label, kind, why, 1);
         self.decisions.note(now.wall, refused);
     }
 
     /// Records the rejection if `step` rejects a JoinGroup or a ConsumerGroupHeartbeat.
-    pub(super) fn remember_refused_join(
+    pub(super) fn record_rejected_join(
         &mut self,
         now: Now,
-        who: impl FnOnce() -> Who,
+        label: impl FnOnce() -> MemberLabel,
         step: &Step,
     ) {
         let error = match step.replies.last() {
@@ -127,17 +129,17 @@ impl Group {
             Some((_, Reply::ConsumerHeartbeat(Err(error)))) => error,
             _ => return,
         };
-        self.remember_refusal(now, who(), Asked::Join, error);
+        self.record_rejection(now, label(), RequestKind::Join, error);
     }
 
     /// Looks up a member in the history, which also contains members that have left.
-    pub(super) fn who(&self, member_id: &std::sync::Arc<str>) -> Who {
+    pub(super) fn label(&self, member_id: &std::sync::Arc<str>) -> MemberLabel {
         self.decisions
             .iter()
             .rev()
-            .filter_map(|(_, decision)| decision.who())
-            .find(|who| who.is(member_id))
+            .filter_map(|(_, decision)| decision.label())
+            .find(|label| label.is(member_id))
             .cloned()
-            .unwrap_or_else(|| Who::unknown(member_id))
+            .unwrap_or_else(|| MemberLabel::unknown(member_id))
     }
 }

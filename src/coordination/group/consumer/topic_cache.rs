@@ -6,12 +6,12 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::topics::{TopicFacts, Topics};
+use crate::topics::{TopicMetadata, Topics};
 use milena_wire::model::TopicId;
 
 /// The cached metadata of a topic.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct KnownTopic {
+pub(super) struct CachedTopic {
     pub(super) id: TopicId,
     pub(super) name: Arc<str>,
     pub(super) partitions: i32,
@@ -21,20 +21,20 @@ pub(super) struct KnownTopic {
 
 /// Caches lookups by name and by id, including misses.
 #[derive(Debug, Default)]
-pub(super) struct KnownTopics {
+pub(super) struct TopicCache {
     version: Option<i64>,
-    by_name: HashMap<Arc<str>, Option<Arc<KnownTopic>>>,
-    by_id: HashMap<TopicId, Option<Arc<KnownTopic>>>,
+    by_name: HashMap<Arc<str>, Option<Arc<CachedTopic>>>,
+    by_id: HashMap<TopicId, Option<Arc<CachedTopic>>>,
 }
 
-impl KnownTopics {
+impl TopicCache {
     /// Clears the cache if the metadata has changed.
     pub(super) fn refresh(&mut self, topics: &dyn Topics) {
         let version = Some(topics.version());
         if self.version != version {
-            *self = KnownTopics {
+            *self = TopicCache {
                 version,
-                ..KnownTopics::default()
+                ..TopicCache::default()
             };
         }
     }
@@ -43,7 +43,7 @@ impl KnownTopics {
         &mut self,
         topics: &dyn Topics,
         name: &Arc<str>,
-    ) -> Option<Arc<KnownTopic>> {
+    ) -> Option<Arc<CachedTopic>> {
         if let Some(known) = self.by_name.get(name) {
             return known.clone();
         }
@@ -52,7 +52,7 @@ impl KnownTopics {
         known
     }
 
-    pub(super) fn by_id(&mut self, topics: &dyn Topics, id: &TopicId) -> Option<Arc<KnownTopic>> {
+    pub(super) fn by_id(&mut self, topics: &dyn Topics, id: &TopicId) -> Option<Arc<CachedTopic>> {
         if let Some(known) = self.by_id.get(id) {
             return known.clone();
         }
@@ -79,8 +79,8 @@ impl KnownTopics {
         if any { hash.0.cast_signed() } else { 0 }
     }
 
-    fn learn(&mut self, facts: &TopicFacts) -> Arc<KnownTopic> {
-        let known = Arc::new(KnownTopic {
+    fn learn(&mut self, facts: &TopicMetadata) -> Arc<CachedTopic> {
+        let known = Arc::new(CachedTopic {
             id: facts.id,
             name: Arc::clone(&facts.name),
             partitions: facts.partitions,
@@ -93,7 +93,7 @@ impl KnownTopics {
     }
 }
 
-fn hash_of(facts: &TopicFacts) -> u64 {
+fn hash_of(facts: &TopicMetadata) -> u64 {
     let mut hash = Fnv::new();
     hash.write(&facts.id.0);
     hash.write(facts.name.as_bytes());

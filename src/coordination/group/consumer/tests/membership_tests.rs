@@ -55,7 +55,7 @@ fn full_heartbeat_returns_the_assignment_again() {
         member_epoch: 2,
         ..joining("a", &["foo"])
     };
-    let reply = world.ask(&request).unwrap();
+    let reply = world.send(&request).unwrap();
     assert_eq!(
         reply.assignment,
         Some(world.assignment(&[("foo", &[0, 1, 2])]))
@@ -107,9 +107,9 @@ fn previous_epoch_is_accepted_if_the_owned_partitions_are_a_subset() {
     world.join("a", &["foo"]);
     let request = ConsumerHeartbeat {
         subscribed_topics: Some(vec![Arc::from("foo"), Arc::from("bar")]),
-        ..beating("a", 2)
+        ..heartbeat_request("a", 2)
     };
-    assert_eq!(world.ask(&request).unwrap().member_epoch, 3);
+    assert_eq!(world.send(&request).unwrap().member_epoch, 3);
     // That response is lost.
     let without_partitions = world.beat("a", 2);
     assert!(matches!(
@@ -126,7 +126,7 @@ fn previous_epoch_is_accepted_if_the_owned_partitions_are_a_subset() {
 fn invalid_heartbeat_is_rejected() {
     let mut world = World::new(&[("foo", 1)]);
     let refused = |world: &mut World, request: &ConsumerHeartbeat| {
-        matches!(world.ask(request), Err(GroupError::InvalidRequest(_)))
+        matches!(world.send(request), Err(GroupError::InvalidRequest(_)))
     };
     let good = joining("a", &["foo"]);
     assert!(refused(
@@ -164,10 +164,10 @@ fn invalid_heartbeat_is_rejected() {
             ..good.clone()
         }
     ));
-    assert!(refused(&mut world, &beating("a", -2)));
-    assert!(refused(&mut world, &beating("a", -3)));
-    assert!(refused(&mut world, &beating("", 1)));
-    assert!(world.ask(&good).is_ok());
+    assert!(refused(&mut world, &heartbeat_request("a", -2)));
+    assert!(refused(&mut world, &heartbeat_request("a", -3)));
+    assert!(refused(&mut world, &heartbeat_request("", 1)));
+    assert!(world.send(&good).is_ok());
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn unsupported_assignor_is_rejected() {
         ..joining("a", &["foo"])
     };
     assert_eq!(
-        world.ask(&request),
+        world.send(&request),
         Err(GroupError::UnsupportedAssignor(
             "ServerAssignor sticky is not supported. Supported assignors: uniform, range."
                 .to_owned()
@@ -195,7 +195,7 @@ fn most_preferred_assignor_is_used_and_the_first_is_the_default() {
         server_assignor: Some(Arc::from("range")),
         ..joining("b", &["foo", "bar"])
     };
-    world.ask(&request).unwrap();
+    world.send(&request).unwrap();
     assert_eq!(&*world.group.describe(&world.config).assignor, "range");
     let target = &world.group.state.targets["a"];
     assert_eq!(shown(&world.cluster, target), "foo:0,1 bar:0,1");
@@ -207,7 +207,7 @@ fn full_group_rejects_new_members() {
     world.config.consumer_members_max = 1;
     world.join("a", &["foo"]);
     assert_eq!(
-        world.ask(&joining("b", &["foo"])),
+        world.send(&joining("b", &["foo"])),
         Err(GroupError::GroupMaxSizeReached)
     );
     assert!(world.beat("a", 2).is_ok());
@@ -278,15 +278,15 @@ fn sessions_restart_when_the_group_is_loaded() {
 #[test]
 fn static_member_regains_its_partitions_without_a_rebalance() {
     let mut world = World::new(&[("foo", 2)]);
-    world.ask(&joining_static("a", "one", &["foo"])).unwrap();
+    world.send(&joining_static("a", "one", &["foo"])).unwrap();
     let leaving = ConsumerHeartbeat {
         instance_id: Some(Arc::from("one")),
-        ..beating("a", -2)
+        ..heartbeat_request("a", -2)
     };
-    let reply = world.ask(&leaving).unwrap();
+    let reply = world.send(&leaving).unwrap();
     assert_eq!(reply.member_epoch, -2);
     let epoch = world.epoch();
-    let reply = world.ask(&joining_static("b", "one", &["foo"])).unwrap();
+    let reply = world.send(&joining_static("b", "one", &["foo"])).unwrap();
     assert_eq!(reply.member_epoch, epoch);
     assert_eq!(
         reply.assignment,
@@ -295,9 +295,9 @@ fn static_member_regains_its_partitions_without_a_rebalance() {
     assert_eq!(world.epoch(), epoch);
     assert_eq!(world.group.state.members.len(), 1);
     assert_eq!(
-        world.ask(&ConsumerHeartbeat {
+        world.send(&ConsumerHeartbeat {
             instance_id: Some(Arc::from("one")),
-            ..beating("a", 2)
+            ..heartbeat_request("a", 2)
         }),
         Err(GroupError::FencedInstanceId)
     );
@@ -306,12 +306,12 @@ fn static_member_regains_its_partitions_without_a_rebalance() {
 #[test]
 fn static_member_that_does_not_return_is_removed_at_its_session_timeout() {
     let mut world = World::new(&[("foo", 2)]);
-    world.ask(&joining_static("a", "one", &["foo"])).unwrap();
+    world.send(&joining_static("a", "one", &["foo"])).unwrap();
     let leaving = ConsumerHeartbeat {
         instance_id: Some(Arc::from("one")),
-        ..beating("a", -2)
+        ..heartbeat_request("a", -2)
     };
-    world.ask(&leaving).unwrap();
+    world.send(&leaving).unwrap();
     world.pass(45_000);
     assert!(world.group.is_empty());
 }
@@ -319,39 +319,39 @@ fn static_member_that_does_not_return_is_removed_at_its_session_timeout() {
 #[test]
 fn instance_id_in_use_cannot_be_taken_over() {
     let mut world = World::new(&[("foo", 2)]);
-    world.ask(&joining_static("a", "one", &["foo"])).unwrap();
-    let other = world.ask(&joining_static("b", "one", &["foo"]));
+    world.send(&joining_static("a", "one", &["foo"])).unwrap();
+    let other = world.send(&joining_static("b", "one", &["foo"]));
     assert_eq!(other, Err(GroupError::UnreleasedInstanceId));
     let leaving = ConsumerHeartbeat {
         instance_id: Some(Arc::from("one")),
-        ..beating("b", -1)
+        ..heartbeat_request("b", -1)
     };
-    assert_eq!(world.ask(&leaving), Err(GroupError::FencedInstanceId));
+    assert_eq!(world.send(&leaving), Err(GroupError::FencedInstanceId));
     let unknown = ConsumerHeartbeat {
         instance_id: Some(Arc::from("two")),
-        ..beating("b", 2)
+        ..heartbeat_request("b", 2)
     };
-    assert_eq!(world.ask(&unknown), Err(GroupError::UnknownMemberId));
+    assert_eq!(world.send(&unknown), Err(GroupError::UnknownMemberId));
 }
 
 #[test]
 fn a_static_member_may_repeat_its_join_under_the_same_id() {
     let mut world = World::new(&[("foo", 2)]);
-    let first = world.ask(&joining_static("a", "one", &["foo"])).unwrap();
-    let second = world.ask(&joining_static("a", "one", &["foo"])).unwrap();
+    let first = world.send(&joining_static("a", "one", &["foo"])).unwrap();
+    let second = world.send(&joining_static("a", "one", &["foo"])).unwrap();
     assert_eq!(first, second);
 }
 
 #[test]
 fn static_member_can_return_with_its_old_member_id() {
     let mut world = World::new(&[("foo", 2)]);
-    world.ask(&joining_static("a", "one", &["foo"])).unwrap();
+    world.send(&joining_static("a", "one", &["foo"])).unwrap();
     let leaving = ConsumerHeartbeat {
         instance_id: Some(Arc::from("one")),
-        ..beating("a", -2)
+        ..heartbeat_request("a", -2)
     };
-    world.ask(&leaving).unwrap();
-    let reply = world.ask(&joining_static("a", "one", &["foo"])).unwrap();
+    world.send(&leaving).unwrap();
+    let reply = world.send(&joining_static("a", "one", &["foo"])).unwrap();
     assert_eq!(reply.member_epoch, 2);
     assert_eq!(
         reply.assignment,
@@ -365,9 +365,9 @@ fn metadata_update_is_stored_without_an_epoch_bump() {
     world.join("a", &["foo"]);
     let request = ConsumerHeartbeat {
         rack_id: Some(Arc::from("east")),
-        ..beating("a", 2)
+        ..heartbeat_request("a", 2)
     };
-    world.ask(&request).unwrap();
+    world.send(&request).unwrap();
     assert!(matches!(&world.last[..], [Record::Member { .. }]));
     assert_eq!(world.epoch(), 2);
     let description = world.group.describe(&world.config);

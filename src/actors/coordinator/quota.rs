@@ -7,15 +7,15 @@ use milena_wire::model::RecentCount;
 
 /// A broker-wide count of entries with an upper limit. Clones share the count.
 #[derive(Debug, Clone)]
-pub struct Places {
+pub struct EntryQuota {
     held: Arc<AtomicUsize>,
     max: usize,
     decisions: RecentCount,
 }
 
-impl Places {
-    pub fn new(max: usize) -> Places {
-        Places {
+impl EntryQuota {
+    pub fn new(max: usize) -> EntryQuota {
+        EntryQuota {
             held: Arc::default(),
             max,
             decisions: RecentCount::default(),
@@ -23,18 +23,18 @@ impl Places {
     }
 
     /// Reserves one entry, or returns `None` if the limit is reached.
-    pub(crate) fn place(&self) -> Option<Place> {
+    pub(crate) fn try_acquire(&self) -> Option<QuotaPermit> {
         let add = |held| (held < self.max).then_some(held + 1);
         self.held
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
             .ok()
-            .map(|_| Place(Arc::clone(&self.held)))
+            .map(|_| QuotaPermit(Arc::clone(&self.held)))
     }
 
     /// Reserves one entry regardless of the limit, for an entry loaded from the log.
-    pub(crate) fn place_loaded(&self) -> Place {
+    pub(crate) fn acquire_loaded(&self) -> QuotaPermit {
         self.held.fetch_add(1, Ordering::Relaxed);
-        Place(Arc::clone(&self.held))
+        QuotaPermit(Arc::clone(&self.held))
     }
 
     /// Returns the budget that the `milena why` histories of all entries share.
@@ -50,9 +50,9 @@ impl Places {
 
 /// The reservation for one entry, released on drop.
 #[derive(Debug)]
-pub(crate) struct Place(Arc<AtomicUsize>);
+pub(crate) struct QuotaPermit(Arc<AtomicUsize>);
 
-impl Drop for Place {
+impl Drop for QuotaPermit {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }

@@ -5,18 +5,20 @@ use std::time::Duration;
 
 use expect_test::{Expect, expect};
 
-use super::driven::{Driven, commit_by};
+use super::harness::{Harness, commit_by};
 use crate::Ticket;
 use crate::config::GroupConfig;
-use crate::messages::{Client, ConsumerHeartbeat, Identity, Join, Leaving, Reply, Request, Sync};
+use crate::messages::{
+    Client, ConsumerHeartbeat, Identity, Join, LeavingMember, Reply, Request, Sync,
+};
 use milena_wire::model::{Timestamp, Uuid};
 use milena_wire::protocol::consumer_offsets::Assignment;
 use milena_wire::protocol::consumer_protocol::Subscription;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn group() -> Driven {
-    let group = Driven::new(GroupConfig {
+fn group() -> Harness {
+    let group = Harness::new(GroupConfig {
         initial_rebalance_delay: Duration::ZERO,
         consumer_assignment_interval: Duration::ZERO,
         ..GroupConfig::default()
@@ -65,8 +67,8 @@ fn new(name: &str) -> Join {
     join(name, &Arc::default(), "letters")
 }
 
-fn joined(group: &mut Driven, ticket: Ticket) -> Identity {
-    match group.answers.remove(&ticket) {
+fn joined(group: &mut Harness, ticket: Ticket) -> Identity {
+    match group.replies.remove(&ticket) {
         Some(Reply::Join(Ok(joined))) => Identity {
             member_id: joined.member_id,
             instance_id: None,
@@ -76,34 +78,34 @@ fn joined(group: &mut Driven, ticket: Ticket) -> Identity {
     }
 }
 
-fn sync(group: &mut Driven, identity: &Identity) {
+fn sync(group: &mut Harness, identity: &Identity) {
     let sync = Sync {
         identity: identity.clone(),
         protocol_type: None,
         protocol_name: None,
         assignments: Vec::new(),
     };
-    group.ask(Request::Sync(sync));
+    group.send(Request::Sync(sync));
 }
 
 /// Forms a stable group of `ada`, the leader, and `bob`.
-fn two(group: &mut Driven) -> [Identity; 2] {
-    let ada = group.ask(Request::Join(new("ada")));
+fn two(group: &mut Harness) -> [Identity; 2] {
+    let ada = group.send(Request::Join(new("ada")));
     let ada = joined(group, ada);
     sync(group, &ada);
     group.pass(SECOND);
-    let bob = group.ask(Request::Join(new("bob")));
-    let again = group.ask(Request::Join(join("ada", &ada.member_id, "letters")));
+    let bob = group.send(Request::Join(new("bob")));
+    let again = group.send(Request::Join(join("ada", &ada.member_id, "letters")));
     let members = [again, bob].map(|ticket| joined(group, ticket));
     members.iter().for_each(|member| sync(group, member));
     members
 }
 
-fn beat(group: &mut Driven, identity: &Identity) {
-    group.ask(Request::Heartbeat(identity.clone()));
+fn beat(group: &mut Harness, identity: &Identity) {
+    group.send(Request::Heartbeat(identity.clone()));
 }
 
-fn check(group: &Driven, expected: &Expect) {
+fn check(group: &Harness, expected: &Expect) {
     let begin = Timestamp(1_700_000_000_000);
     let explanation = group.group.explain(group.now()).expect("the group exists");
     let seconds = |at: Timestamp| (at.0 - begin.0) / 1_000;
@@ -139,12 +141,12 @@ fn joins_and_leaves_are_listed_with_the_resulting_generation() {
         "#]],
     );
     group.pass(SECOND);
-    let leaving = Leaving {
+    let leaving = LeavingMember {
         member_id: bob.member_id,
         instance_id: None,
         reason: Some(Arc::from("the consumer is being closed")),
     };
-    group.ask(Request::Leave(vec![leaving]));
+    group.send(Request::Leave(vec![leaving]));
     check(
         &group,
         &expect![[r#"
@@ -173,8 +175,8 @@ fn session_and_rebalance_timeouts_are_listed_with_their_length() {
         beat(&mut group, &ada);
     }
     let late = commit_by(&bob.member_id, bob.generation, &[("letters", 0, 7)]);
-    group.answer(Request::CommitOffsets(late.clone()));
-    group.answer(Request::CommitOffsets(late));
+    group.call(Request::CommitOffsets(late.clone()));
+    group.call(Request::CommitOffsets(late));
     check(
         &group,
         &expect![[r#"
@@ -198,15 +200,15 @@ fn rebalance_trigger_is_listed_with_its_reason() {
     let [ada, bob] = two(&mut group);
     group.pass(SECOND);
     let other = join("bob", &bob.member_id, "cards");
-    group.ask(Request::Join(other.clone()));
-    let again = group.ask(Request::Join(join("ada", &ada.member_id, "letters")));
+    group.send(Request::Join(other.clone()));
+    let again = group.send(Request::Join(join("ada", &ada.member_id, "letters")));
     let ada = joined(&mut group, again);
     sync(&mut group, &ada);
     let because = Join {
         reason: Some(Arc::from("the metadata has changed")),
         ..join("ada", &ada.member_id, "letters")
     };
-    group.ask(Request::Join(because));
+    group.send(Request::Join(because));
     check(
         &group,
         &expect![[r#"
@@ -230,17 +232,17 @@ fn duplicate_static_member_is_listed() {
         instance_id: Some(Arc::from("reader-1")),
         ..new(name)
     };
-    let ada = group.ask(Request::Join(fixed("ada")));
+    let ada = group.send(Request::Join(fixed("ada")));
     let ada = joined(&mut group, ada);
     sync(&mut group, &ada);
-    group.ask(Request::Join(fixed("bob")));
+    group.send(Request::Join(fixed("bob")));
     let old = Identity {
         instance_id: Some(Arc::from("reader-1")),
         ..ada
     };
     let mut commit = commit_by("", 1, &[("letters", 0, 7)]);
     commit.identity = old;
-    group.answer(Request::CommitOffsets(commit));
+    group.call(Request::CommitOffsets(commit));
     check(
         &group,
         &expect![[r#"
@@ -263,10 +265,10 @@ fn new_coordinator_reports_the_start_of_its_history() {
         session_timeout_ms: 1,
         ..new("eve")
     };
-    group.ask(Request::Join(refused));
+    group.send(Request::Join(refused));
     let commit = Request::CommitOffsets(commit_by(&ada.member_id, 2, &[("letters", 0, 7)]));
-    group.ask_in_vain(commit.clone());
-    group.ask_in_vain(commit);
+    group.send_with_failed_append(commit.clone());
+    group.send_with_failed_append(commit);
     check(
         &group,
         &expect![[r#"
@@ -302,8 +304,8 @@ fn consumer(name: &str, epoch: i32, topic: Option<&str>) -> ConsumerHeartbeat {
     }
 }
 
-fn send_heartbeat(group: &mut Driven, heartbeat: ConsumerHeartbeat) -> i32 {
-    match group.answer(Request::ConsumerHeartbeat(heartbeat)) {
+fn send_heartbeat(group: &mut Harness, heartbeat: ConsumerHeartbeat) -> i32 {
+    match group.call(Request::ConsumerHeartbeat(heartbeat)) {
         Reply::ConsumerHeartbeat(Ok(reply)) => reply.member_epoch,
         other => panic!("{other:?}"),
     }
@@ -340,8 +342,8 @@ fn consumer_protocol_rebalances_are_listed() {
     );
     for _ in 0..6 {
         group.pass(4 * SECOND);
-        group.answer(Request::ConsumerHeartbeat(consumer("ada", ada, None)));
-        group.answer(Request::ConsumerHeartbeat(consumer("bob", 0, None)));
+        group.call(Request::ConsumerHeartbeat(consumer("ada", ada, None)));
+        group.call(Request::ConsumerHeartbeat(consumer("bob", 0, None)));
     }
     check(
         &group,

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::state::Expressions;
+use super::state::ResolvedRegexes;
 use crate::messages::GroupError;
 use crate::topics::Topics;
 use milena_wire::model::topic_pattern::TopicPattern;
@@ -14,7 +14,7 @@ use milena_wire::model::{Timestamp, is_internal, shown};
 use milena_wire::protocol::consumer_offsets::RegularExpressionValue;
 
 /// The maximum number of distinct regexes per group.
-pub(super) const EXPRESSIONS_MAX: usize = 128;
+pub(super) const REGEXES_MAX: usize = 128;
 /// The minimum time between two resolutions in one group (Kafka's
 /// `REGEX_BATCH_REFRESH_MIN_INTERVAL_MS`).
 pub(super) const RESOLUTION_INTERVAL_MS_MIN: i64 = 10_000;
@@ -33,10 +33,10 @@ pub(super) fn validate(expression: &str) -> Result<(), GroupError> {
 /// Matches each regex against the current topics.
 pub(super) fn resolve<'a>(
     group: &str,
-    expressions: impl Iterator<Item = &'a Arc<str>>,
+    regexes: impl Iterator<Item = &'a Arc<str>>,
     topics: &dyn Topics,
     now: Timestamp,
-) -> Expressions {
+) -> ResolvedRegexes {
     let mut names = Vec::new();
     topics.for_each_name(&mut |name| {
         if !is_internal(name) {
@@ -45,7 +45,7 @@ pub(super) fn resolve<'a>(
     });
     names.sort_unstable();
     let version = topics.version();
-    expressions
+    regexes
         .map(|expression| {
             let value = RegularExpressionValue {
                 topics: matching(group, expression, &names),
@@ -78,6 +78,6 @@ fn matching(group: &str, expression: &str, names: &[Arc<str>]) -> Vec<Arc<str>> 
 }
 
 /// Returns the time of the last resolution. All regexes of a group are resolved together.
-pub(super) fn last_resolved(expressions: &Expressions) -> Option<Timestamp> {
-    expressions.values().map(|value| value.resolved).max()
+pub(super) fn last_resolved(regexes: &ResolvedRegexes) -> Option<Timestamp> {
+    regexes.values().map(|value| value.resolved).max()
 }

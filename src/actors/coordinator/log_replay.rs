@@ -16,7 +16,7 @@ use milena_storage::{LogReader, ReadError, StorageError};
 use milena_wire::model::Offset;
 use milena_wire::record::{BatchHeader, batches, verify_crc};
 
-use super::shards::Led;
+use super::shards::Leadership;
 
 /// The reason why a shard could not be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -50,7 +50,7 @@ pub(crate) trait Replay: Send + 'static {
 /// of it.
 pub(crate) async fn view(
     partitions: PartitionRouter,
-    led: Led,
+    led: Leadership,
     listener: actix::Recipient<HighWatermarkMoved>,
 ) -> Result<View, LoadError> {
     let (mut slots, views) = gather(1);

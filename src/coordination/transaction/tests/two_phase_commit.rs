@@ -3,7 +3,7 @@
 use super::*;
 use TransactionError::{InvalidTxnState, ProducerFenced};
 
-impl Driven {
+impl Harness {
     /// Initializes a producer that keeps the open transaction. Returns it and the producer that
     /// wrote the transaction.
     fn keep(&mut self) -> (Producer, Producer) {
@@ -12,7 +12,7 @@ impl Driven {
             keeps_open: true,
             producer: None,
         });
-        match self.ask(request) {
+        match self.send(request) {
             Reply::Kept { producer, open } => (producer, open),
             other => panic!("{other:?}"),
         }
@@ -22,26 +22,26 @@ impl Driven {
 #[test]
 fn only_the_newest_producer_can_end_a_kept_transaction() {
     for committed in [true, false] {
-        let mut driven = Driven::default();
-        let writer = driven.begin();
-        driven.add(writer, ClientVersion::V2).unwrap();
-        let (first, open) = driven.keep();
+        let mut harness = Harness::default();
+        let writer = harness.begin();
+        harness.add(writer, ClientVersion::V2).unwrap();
+        let (first, open) = harness.keep();
         assert_eq!((first, open), (after(writer), writer));
-        let (second, open) = driven.keep();
+        let (second, open) = harness.keep();
         assert_eq!(
             (second, open),
             (after(first), writer),
             "the same transaction"
         );
         for zombie in [writer, first] {
-            let refused = driven.end(zombie, !committed, ClientVersion::V2);
+            let refused = harness.end(zombie, !committed, ClientVersion::V2);
             assert_eq!(refused, Err(ProducerFenced));
         }
-        let refused = driven.add(second, ClientVersion::V2);
+        let refused = harness.add(second, ClientVersion::V2);
         assert_eq!(refused, Err(InvalidTxnState), "no partitions can be added");
-        let next = driven.end(second, committed, ClientVersion::V2);
+        let next = harness.end(second, committed, ClientVersion::V2);
         assert_eq!(next, Ok(after(second)));
-        let ending = driven.transaction.ending().unwrap();
+        let ending = harness.transaction.pending_markers().unwrap();
         assert_eq!(
             (ending.producer_id, ending.committed),
             (writer.0, committed)
@@ -51,56 +51,56 @@ fn only_the_newest_producer_can_end_a_kept_transaction() {
             after(second).1,
             "the markers have the highest epoch"
         );
-        let again = driven.end(second, committed, ClientVersion::V2);
+        let again = harness.end(second, committed, ClientVersion::V2);
         assert_eq!(again, next, "retry after a lost response");
-        driven.add(after(second), ClientVersion::V2).unwrap();
+        harness.add(after(second), ClientVersion::V2).unwrap();
     }
 }
 
 #[test]
 fn two_phase_transaction_has_no_timeout() {
-    let mut driven = Driven::default();
-    let writer = driven.begin();
-    driven.add(writer, ClientVersion::V2).unwrap();
-    driven.keep();
-    driven.now = Timestamp(i64::MAX / 2);
-    assert_eq!(driven.transaction.time_out(driven.now), None);
-    let other = driven.begin();
+    let mut harness = Harness::default();
+    let writer = harness.begin();
+    harness.add(writer, ClientVersion::V2).unwrap();
+    harness.keep();
+    harness.now = Timestamp(i64::MAX / 2);
+    assert_eq!(harness.transaction.time_out(harness.now), None);
+    let other = harness.begin();
     assert_eq!(
-        driven.state(),
+        harness.state(),
         TransactionState::Empty,
         "an ordinary producer still aborts it"
     );
-    driven.add(other, ClientVersion::V2).unwrap();
+    harness.add(other, ClientVersion::V2).unwrap();
 }
 
 #[test]
 fn keep_without_an_open_transaction_is_a_plain_init() {
-    let mut driven = Driven::default();
+    let mut harness = Harness::default();
     let request = Request::InitProducerId(InitProducerId {
         timeout_ms: NO_TIMEOUT,
         keeps_open: true,
         producer: None,
     });
-    assert!(matches!(driven.ask(request), Reply::InitProducerId(..)));
+    assert!(matches!(harness.send(request), Reply::InitProducerId(..)));
 }
 
 #[test]
 fn markers_keep_the_original_producer_id_after_epoch_exhaustion() {
-    let mut driven = Driven::default();
-    let mut writer = driven.begin();
+    let mut harness = Harness::default();
+    let mut writer = harness.begin();
     while writer.1.0 < LAST_EPOCH {
-        writer = driven.end(writer, false, ClientVersion::V2).unwrap();
+        writer = harness.end(writer, false, ClientVersion::V2).unwrap();
     }
-    driven.add(writer, ClientVersion::V2).unwrap();
-    let (keeper, open) = driven.keep();
+    harness.add(writer, ClientVersion::V2).unwrap();
+    let (keeper, open) = harness.keep();
     assert_eq!((keeper, open), ((ProducerId(2), ProducerEpoch(0)), writer));
-    let next = driven.end(keeper, true, ClientVersion::V2);
+    let next = harness.end(keeper, true, ClientVersion::V2);
     assert_eq!(next, Ok(after(keeper)));
-    let ending = driven.transaction.ending().unwrap();
+    let ending = harness.transaction.pending_markers().unwrap();
     let marker = (ending.producer_id, ending.producer_epoch);
     assert_eq!(marker, after(writer));
-    let again = driven.end(keeper, true, ClientVersion::V2);
+    let again = harness.end(keeper, true, ClientVersion::V2);
     assert_eq!(again, next, "retry after a lost response");
-    driven.add(after(keeper), ClientVersion::V2).unwrap();
+    harness.add(after(keeper), ClientVersion::V2).unwrap();
 }

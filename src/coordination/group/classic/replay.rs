@@ -32,7 +32,7 @@ impl ClassicGroup {
             Some(Plan::Replacement { .. }) => {
                 self.subscribed_topics = subscription::topics(self);
             }
-            Some(Plan::Founding | Plan::Emptying | Plan::Renaming) => {}
+            Some(Plan::Creation | Plan::EmptyGeneration | Plan::MemberIdChange) => {}
             None => self.load(value),
         }
         self.stored = Some(Box::new(value.clone()));
@@ -76,7 +76,7 @@ impl ClassicGroup {
 
     /// Restores a member's full protocol list after a downgrade. The record contains only the
     /// selected protocol.
-    pub fn recall_protocols(&mut self, member_id: &str, mut protocols: Vec<(Arc<str>, Bytes)>) {
+    pub fn restore_protocols(&mut self, member_id: &str, mut protocols: Vec<(Arc<str>, Bytes)>) {
         own_protocols(&mut protocols);
         let Some(member) = self.members.get(member_id) else {
             return;
@@ -106,7 +106,7 @@ impl ClassicGroup {
         match self.plan.take() {
             None => Step::none(),
             // No client has seen the group yet.
-            Some(Plan::Founding) => {
+            Some(Plan::Creation) => {
                 let step = self.release_parked(&GroupError::CoordinatorNotAvailable);
                 *self = ClassicGroup::new(self.id.clone());
                 step
@@ -114,9 +114,9 @@ impl ClassicGroup {
             // The generation has no assignment, so another rebalance is needed.
             Some(Plan::Assignment) => self.begin_rebalance(now),
             // A new coordinator would load the previous generation and expire its members.
-            Some(Plan::Emptying) => Step::none(),
+            Some(Plan::EmptyGeneration) => Step::none(),
             // The next generation's assignment record will also contain the new id.
-            Some(Plan::Renaming) => Step::none(),
+            Some(Plan::MemberIdChange) => Step::none(),
             Some(Plan::Replacement {
                 old,
                 new,

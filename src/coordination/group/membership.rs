@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::messages::{
-    ConsumerHeartbeat, GroupError, Identity, Join, JoinRefused, Leaving, Reply, Sync,
+    ConsumerHeartbeat, GroupError, Identity, Join, JoinError, LeavingMember, Reply, Sync,
 };
 use crate::topics::Topics;
 use crate::{Now, Step, Ticket};
@@ -65,14 +65,14 @@ impl Group {
     ) -> Step {
         if let Err(error) = check_size(&join, self.config.batch_bytes_max) {
             let member_id = join.member_id;
-            let refused = Err(JoinRefused { error, member_id });
+            let refused = Err(JoinError { error, member_id });
             return Step::reply(ticket, Reply::Join(refused));
         }
         if let Some(consumer) = &mut self.consumer
             && !consumer.is_empty()
         {
             let step = consumer.handle_join(now, &self.config, &join, ticket, topics);
-            self.note_downgrade();
+            self.take_planned_downgrade();
             return step;
         }
         let config = Arc::clone(&self.config);
@@ -124,13 +124,13 @@ impl Group {
     pub(super) fn leave(
         &mut self,
         now: Now,
-        leaving: Vec<Leaving>,
+        leaving: Vec<LeavingMember>,
         ticket: Ticket,
         topics: &dyn Topics,
     ) -> Step {
         if let Some(consumer) = &mut self.consumer {
             let step = consumer.handle_leave(now, &self.config, &leaving, ticket, topics);
-            self.note_downgrade();
+            self.take_planned_downgrade();
             return step;
         }
         match &mut self.classic {
@@ -162,7 +162,7 @@ impl Group {
         let step = self
             .consumer_or_new()
             .handle_heartbeat(now, &config, heartbeat, ticket, topics);
-        self.note_downgrade();
+        self.take_planned_downgrade();
         match self.classic_tombstone() {
             Some(tombstone) if !step.records.is_empty() => Step {
                 records: vec![tombstone],

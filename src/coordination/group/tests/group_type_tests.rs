@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::driven::{Driven, GROUP, commit_by};
+use super::harness::{GROUP, Harness, commit_by};
 use crate::config::GroupConfig;
 use crate::messages::{
     Client, ConsumerHeartbeat, FetchOffsets, GroupError, Identity, Join, Reply, Request, Sync,
@@ -12,8 +12,8 @@ use milena_wire::model::Uuid;
 use milena_wire::protocol::consumer_offsets::{Assignment, Record};
 use milena_wire::protocol::consumer_protocol::Subscription;
 
-fn group() -> Driven {
-    let group = Driven::new(GroupConfig {
+fn group() -> Harness {
+    let group = Harness::new(GroupConfig {
         initial_rebalance_delay: Duration::ZERO,
         offsets_retention: Duration::from_secs(1),
         ..GroupConfig::default()
@@ -54,9 +54,9 @@ fn join(protocol_type: &str) -> Request {
     })
 }
 
-fn joined(group: &mut Driven, protocol_type: &str) -> Identity {
-    let ticket = group.ask(join(protocol_type));
-    match group.answers.remove(&ticket) {
+fn joined(group: &mut Harness, protocol_type: &str) -> Identity {
+    let ticket = group.send(join(protocol_type));
+    match group.replies.remove(&ticket) {
         Some(Reply::Join(Ok(joined))) => Identity {
             member_id: joined.member_id,
             instance_id: None,
@@ -66,7 +66,7 @@ fn joined(group: &mut Driven, protocol_type: &str) -> Identity {
     }
 }
 
-fn stable(group: &mut Driven, protocol_type: &str) -> Identity {
+fn stable(group: &mut Harness, protocol_type: &str) -> Identity {
     let identity = joined(group, protocol_type);
     let sync = Sync {
         identity: identity.clone(),
@@ -74,8 +74,8 @@ fn stable(group: &mut Driven, protocol_type: &str) -> Identity {
         protocol_name: None,
         assignments: Vec::new(),
     };
-    let answer = group.answer(Request::Sync(sync));
-    assert!(matches!(answer, Reply::Sync(Ok(_))), "{answer:?}");
+    let reply = group.call(Request::Sync(sync));
+    assert!(matches!(reply, Reply::Sync(Ok(_))), "{reply:?}");
     identity
 }
 
@@ -98,28 +98,28 @@ fn beat(member_epoch: i32) -> Request {
 }
 
 /// Joins with the consumer protocol and returns the member epoch.
-fn consumer_joined(group: &mut Driven) -> i32 {
-    match group.answer(beat(0)) {
+fn consumer_joined(group: &mut Harness) -> i32 {
+    match group.call(beat(0)) {
         Reply::ConsumerHeartbeat(Ok(reply)) => reply.member_epoch,
         other => panic!("{other:?}"),
     }
 }
 
-fn commit(group: &mut Driven, identity: &Identity, topic: &str) -> Reply {
+fn commit(group: &mut Harness, identity: &Identity, topic: &str) -> Reply {
     let commit = commit_by(&identity.member_id, identity.generation, &[(topic, 0, 7)]);
-    group.answer(Request::CommitOffsets(commit))
+    group.call(Request::CommitOffsets(commit))
 }
 
 fn committed() -> Reply {
     Reply::CommitOffsets(Ok(vec![Ok(())]))
 }
 
-fn delete_offsets(group: &mut Driven) -> Reply {
+fn delete_offsets(group: &mut Harness) -> Reply {
     let partitions = ["read", "other"].map(|topic| (Arc::from(topic), vec![0]));
-    group.answer(Request::DeleteOffsets(partitions.to_vec()))
+    group.call(Request::DeleteOffsets(partitions.to_vec()))
 }
 
-fn topics(group: &mut Driven) -> Vec<String> {
+fn topics(group: &mut Harness) -> Vec<String> {
     group
         .fetch_all()
         .into_iter()
@@ -129,20 +129,20 @@ fn topics(group: &mut Driven) -> Vec<String> {
 
 /// Asserts that offsets of subscribed topics survive OffsetDelete and expiration, and that
 /// DeleteGroups fails.
-fn assert_protected(group: &mut Driven, identity: &Identity) {
+fn assert_protected(group: &mut Harness, identity: &Identity) {
     for topic in ["read", "other"] {
         assert_eq!(commit(group, identity, topic), committed());
     }
     let refused = Err(GroupError::GroupSubscribedToTopic);
-    let answer = delete_offsets(group);
-    assert_eq!(answer, Reply::DeleteOffsets(Ok(vec![refused, Ok(())])));
+    let reply = delete_offsets(group);
+    assert_eq!(reply, Reply::DeleteOffsets(Ok(vec![refused, Ok(())])));
     commit(group, identity, "other");
     let non_empty = Reply::Delete(Err(GroupError::NonEmptyGroup));
-    assert_eq!(group.answer(Request::Delete), non_empty);
+    assert_eq!(group.call(Request::Delete), non_empty);
     group.pass(Duration::from_secs(2));
     group.expire();
     assert_eq!(topics(group), ["read"]);
-    group.assert_state_is_the_log();
+    group.assert_state_matches_log();
 }
 
 #[test]
@@ -207,50 +207,50 @@ fn empty_classic_group_becomes_a_consumer_group_and_keeps_its_offsets() {
     };
     assert_eq!(group.log[before], tombstone);
     assert_eq!(topics(&mut group), ["read"]);
-    match group.answer(Request::Summarize) {
+    match group.call(Request::Summarize) {
         Reply::Summarize(Some(summary)) => assert_eq!(summary.group_type, "consumer"),
         other => panic!("{other:?}"),
     }
-    group.assert_state_is_the_log();
+    group.assert_state_matches_log();
 }
 
 #[test]
 fn empty_consumer_group_becomes_a_classic_group_and_keeps_its_offsets() {
     let mut group = group();
     consumer_joined(&mut group);
-    group.answer(beat(-1));
+    group.call(beat(-1));
     group.commit(&[("read", 0, 3)]);
     let before = group.log.len();
     stable(&mut group, "consumer");
     assert!(group.log[before].is_tombstone());
     assert_eq!(topics(&mut group), ["read"]);
-    match group.answer(Request::Summarize) {
+    match group.call(Request::Summarize) {
         Reply::Summarize(Some(summary)) => assert_eq!(summary.group_type, "classic"),
         other => panic!("{other:?}"),
     }
-    group.assert_state_is_the_log();
+    group.assert_state_matches_log();
 }
 
 #[test]
 fn failed_append_leaves_the_group_type_unchanged() {
     let mut group = group();
     let epoch = consumer_joined(&mut group);
-    group.answer(beat(-1));
-    let ticket = group.ask_in_vain(join("consumer"));
-    let answered = &group.answers[&ticket];
+    group.call(beat(-1));
+    let ticket = group.send_with_failed_append(join("consumer"));
+    let answered = &group.replies[&ticket];
     let refused = match answered {
         Reply::Join(Err(refused)) => refused.error == GroupError::CoordinatorNotAvailable,
         Reply::Failed(error) => *error == GroupError::CoordinatorNotAvailable,
         _ => false,
     };
     assert!(refused, "{answered:?}");
-    match group.answer(Request::Summarize) {
+    match group.call(Request::Summarize) {
         Reply::Summarize(Some(summary)) => {
             assert_eq!((summary.group_type, summary.state), ("consumer", "Empty"));
         }
         other => panic!("{other:?}"),
     }
-    group.assert_state_is_the_log();
+    group.assert_state_matches_log();
     group.pass(Duration::from_secs(2));
     assert!(consumer_joined(&mut group) > epoch);
 }
@@ -259,14 +259,14 @@ fn failed_append_leaves_the_group_type_unchanged() {
 fn empty_consumer_group_is_removed_with_its_last_offset() {
     let mut group = group();
     consumer_joined(&mut group);
-    group.answer(beat(-1));
+    group.call(beat(-1));
     group.commit(&[("read", 0, 3)]);
     group.expire();
     assert!(!group.group.is_gone());
     group.pass(Duration::from_secs(1));
     group.expire();
     assert!(group.group.is_gone());
-    group.assert_state_is_the_log();
+    group.assert_state_matches_log();
 }
 
 #[test]
@@ -280,19 +280,19 @@ fn only_consumer_groups_validate_the_member_of_an_offset_fetch() {
     };
     let mut classic = group();
     stable(&mut classic, "consumer");
-    let answer = classic.answer(fetch("stranger", 9));
-    assert_eq!(answer, Reply::FetchOffsets(Ok(Vec::new())));
+    let reply = classic.call(fetch("stranger", 9));
+    assert_eq!(reply, Reply::FetchOffsets(Ok(Vec::new())));
     let mut consumer = group();
     let epoch = consumer_joined(&mut consumer);
     for (member_id, epoch, error) in [
         ("stranger", epoch, GroupError::UnknownMemberId),
         ("m", epoch + 1, GroupError::StaleMemberEpoch),
     ] {
-        let answer = consumer.answer(fetch(member_id, epoch));
-        assert_eq!(answer, Reply::FetchOffsets(Err(error)));
+        let reply = consumer.call(fetch(member_id, epoch));
+        assert_eq!(reply, Reply::FetchOffsets(Err(error)));
     }
-    let answer = consumer.answer(fetch("m", epoch));
-    assert_eq!(answer, Reply::FetchOffsets(Ok(Vec::new())));
+    let reply = consumer.call(fetch("m", epoch));
+    assert_eq!(reply, Reply::FetchOffsets(Ok(Vec::new())));
 }
 
 #[test]
@@ -303,7 +303,7 @@ fn member_too_large_to_persist_is_rejected_at_join() {
             unreachable!()
         };
         change(&mut join);
-        let reply = group.answer(Request::Join(join));
+        let reply = group.call(Request::Join(join));
         let Reply::Join(Err(refused)) = &reply else {
             panic!("{reply:?}")
         };

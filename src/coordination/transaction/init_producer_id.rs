@@ -2,7 +2,7 @@
 //! after an error.
 
 use super::messages::{InitProducerId, Reply, TransactionError};
-use super::{Decision, LAST_EPOCH, Producer, ending, next_epoch, successor};
+use super::{Decision, LAST_EPOCH, Producer, current_producer, end_txn, next_epoch};
 use milena_wire::model::{ProducerEpoch, ProducerId, Timestamp};
 use milena_wire::protocol::transaction_state::{
     ClientVersion, Partitions, TransactionState, TransactionValue,
@@ -24,16 +24,16 @@ pub(super) fn decide(
         return Decision::refuse(TransactionError::ProducerFenced);
     }
     match known.state {
-        TransactionState::PrepareCommit | TransactionState::PrepareAbort => Decision::AskWhenEnded,
+        TransactionState::PrepareCommit | TransactionState::PrepareAbort => {
+            Decision::RetryWhenComplete
+        }
         // A delayed retry: the producer already got its response and began a transaction.
         TransactionState::Ongoing if is_stale_epoch(known, request) => {
             Decision::refuse(TransactionError::ProducerFenced)
         }
         TransactionState::Ongoing if request.keeps_open => keep(known, request, now, fresh),
         // Abort the open transaction first. The requester never gets that transaction's epoch.
-        TransactionState::Ongoing => {
-            Decision::StoreAndAskAgain(Box::new(ending::abort(known, now)))
-        }
+        TransactionState::Ongoing => Decision::StoreAndRetry(Box::new(end_txn::abort(known, now))),
         TransactionState::Empty
         | TransactionState::CompleteCommit
         | TransactionState::CompleteAbort => take_over(known, request, now, fresh),
@@ -44,7 +44,7 @@ pub(super) fn decide(
 /// missed a response.
 fn is_current_producer(known: &TransactionValue, requested: Producer) -> bool {
     let (id, epoch) = requested;
-    if requested == successor(known) {
+    if requested == current_producer(known) {
         return true;
     }
     if id == known.producer_id {
@@ -63,7 +63,7 @@ fn take_over(
     let is_stale_epoch = is_stale_epoch(known, request);
     if is_stale_epoch && epoch.0 <= LAST_EPOCH {
         // A retry: the response to the previous request was lost.
-        return Decision::Answer(Reply::InitProducerId(known.producer_id, epoch));
+        return Decision::Reply(Reply::InitProducerId(known.producer_id, epoch));
     }
     let last = request
         .producer
@@ -83,7 +83,7 @@ fn take_over(
 fn is_stale_epoch(known: &TransactionValue, request: &InitProducerId) -> bool {
     request
         .producer
-        .is_some_and(|(_, epoch)| epoch != successor(known).1)
+        .is_some_and(|(_, epoch)| epoch != current_producer(known).1)
 }
 
 /// Keeps the open transaction and hands it to the requesting producer, which alone may end it
@@ -94,7 +94,7 @@ fn keep(
     now: Timestamp,
     fresh: Option<ProducerId>,
 ) -> Decision {
-    let (id, epoch) = successor(known);
+    let (id, epoch) = current_producer(known);
     let producer = match (epoch.0 >= LAST_EPOCH, fresh) {
         (false, _) => (id, next_epoch(epoch)),
         (true, Some(fresh)) => (fresh, ProducerEpoch(0)),
