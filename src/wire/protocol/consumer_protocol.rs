@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::ProtocolError;
-use super::cursor::Cursor;
+use super::reader::Reader;
 use super::writer::{put_count, put_nullable_string, put_string};
 
 /// The newest version of both schemas.
@@ -52,20 +52,20 @@ pub struct MemberAssignment {
 impl Subscription {
     /// Parses the protocol metadata of a JoinGroup request.
     pub fn parse(bytes: &[u8]) -> Result<Subscription, ProtocolError> {
-        let mut cursor = Cursor::new(bytes);
-        let version = version(&mut cursor)?;
-        let topics = parse_topics(&mut cursor)?;
-        let user_data = parse_user_data(&mut cursor)?;
+        let mut reader = Reader::for_record(bytes);
+        let version = version(&mut reader)?;
+        let topics = parse_topics(&mut reader)?;
+        let user_data = reader.nullable_bytes(false)?;
         let owned = match version {
-            1.. => parse_partitions(&mut cursor)?,
+            1.. => parse_partitions(&mut reader)?,
             _ => Vec::new(),
         };
         let generation = match version {
-            2.. => cursor.i32()?,
+            2.. => reader.i32()?,
             _ => -1,
         };
         let rack_id = match version {
-            3.. => cursor.nullable_text(false)?.map(Arc::from),
+            3.. => reader.nullable_str(false)?.map(Arc::from),
             _ => None,
         };
         Ok(Subscription {
@@ -80,9 +80,9 @@ impl Subscription {
 
     /// Parses only the topics, which come first in every version.
     pub fn parse_topics(bytes: &[u8]) -> Result<Vec<Arc<str>>, ProtocolError> {
-        let mut cursor = Cursor::new(bytes);
-        version(&mut cursor)?;
-        parse_topics(&mut cursor)
+        let mut reader = Reader::for_record(bytes);
+        version(&mut reader)?;
+        parse_topics(&mut reader)
     }
 
     /// Encodes the subscription in its version, clamped to the known range. Fails if a name is
@@ -112,11 +112,11 @@ impl Subscription {
 impl MemberAssignment {
     /// Parses an assignment from a SyncGroup request or response.
     pub fn parse(bytes: &[u8]) -> Result<MemberAssignment, ProtocolError> {
-        let mut cursor = Cursor::new(bytes);
+        let mut reader = Reader::for_record(bytes);
         Ok(MemberAssignment {
-            version: version(&mut cursor)?,
-            partitions: parse_partitions(&mut cursor)?,
-            user_data: parse_user_data(&mut cursor)?,
+            version: version(&mut reader)?,
+            partitions: parse_partitions(&mut reader)?,
+            user_data: reader.nullable_bytes(false)?,
         })
     }
 
@@ -130,29 +130,24 @@ impl MemberAssignment {
     }
 }
 
-fn version(cursor: &mut Cursor<'_>) -> Result<i16, ProtocolError> {
-    match cursor.i16()? {
-        negative @ ..=-1 => Err(cursor.malformed(&format!("version {negative}"))),
+fn version(reader: &mut Reader<'_>) -> Result<i16, ProtocolError> {
+    match reader.i16()? {
+        negative @ ..=-1 => Err(reader.malformed(&format!("version {negative}"))),
         version => Ok(version.min(VERSION_MAX)),
     }
 }
 
-fn parse_topics(cursor: &mut Cursor<'_>) -> Result<Vec<Arc<str>>, ProtocolError> {
-    let count = cursor.count(false, 2)?;
+fn parse_topics(reader: &mut Reader<'_>) -> Result<Vec<Arc<str>>, ProtocolError> {
+    let count = reader.count(false, 2)?;
     (0..count)
-        .map(|_| cursor.text(false).map(Arc::from))
+        .map(|_| reader.str(false).map(Arc::from))
         .collect()
 }
 
-fn parse_user_data(cursor: &mut Cursor<'_>) -> Result<Option<Bytes>, ProtocolError> {
-    let bytes = cursor.nullable_bytes(false)?;
-    Ok(bytes.map(Bytes::copy_from_slice))
-}
-
-fn parse_partitions(cursor: &mut Cursor<'_>) -> Result<NamedPartitions, ProtocolError> {
-    let count = cursor.count(false, 6)?;
+fn parse_partitions(reader: &mut Reader<'_>) -> Result<NamedPartitions, ProtocolError> {
+    let count = reader.count(false, 6)?;
     (0..count)
-        .map(|_| Ok((Arc::from(cursor.text(false)?), cursor.numbers(false)?)))
+        .map(|_| Ok((Arc::from(reader.str(false)?), reader.i32_array(false)?)))
         .collect()
 }
 

@@ -20,10 +20,3 @@ pub enum ProtocolError {
     #[error("the message cannot be encoded: {0}")]
     Unencodable(String),
 }
-
-impl ProtocolError {
-    /// Creates a [`Self::Malformed`] error with the byte position of the problem.
-    pub(crate) fn malformed(what: &str, position: usize) -> ProtocolError {
-        ProtocolError::Malformed(format!("{what} at byte {position}"))
-    }
-}

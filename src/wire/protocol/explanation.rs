@@ -55,7 +55,7 @@ pub fn write_question(explained: &Explained) -> Result<Bytes> {
 /// # Errors
 /// [`ProtocolError::Malformed`] if the body is invalid.
 pub fn read_question(body: Bytes) -> Result<Explained> {
-    let mut reader = Reader::new(body);
+    let mut reader = Reader::for_frame(&body);
     let kind = reader.i8()?;
     let name = reader.string(true)?.to_string();
     let index = reader.i32()?;
@@ -121,7 +121,7 @@ pub fn read_answer(body: Bytes) -> Result<std::result::Result<Explanation, Refus
         let sentence = "the broker uses a newer explanation format; upgrade this client";
         return Err(ProtocolError::Malformed(sentence.to_owned()));
     }
-    let mut reader = Reader::new(body);
+    let mut reader = Reader::for_frame(&body);
     reader.i16()?;
     let code = reader.i16()?;
     let sentence = reader.string(true)?;

@@ -46,14 +46,15 @@ pub struct RequestHead {
 /// # Errors
 /// [`ProtocolError::Malformed`] if the frame is too short or the header is not well-formed.
 pub fn parse_request(frame: Bytes) -> Result<RequestHead, ProtocolError> {
-    let mut reader = Reader::new(frame);
+    let mut reader = Reader::for_frame(&frame);
     let api_key = reader.i16()?;
     let api_version = reader.i16()?;
     let correlation_id = reader.i32()?;
     let flexible = flexibility(api_key, api_version);
     let client_id = match flexible {
         Some(flexible) => {
-            let client_id = reader.nullable_string_legacy()?;
+            // The client id is never compact, even in a flexible header.
+            let client_id = reader.nullable_string(false)?;
             if flexible {
                 reader.skip_tagged_fields()?;
             }

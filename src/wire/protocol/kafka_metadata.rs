@@ -4,8 +4,8 @@
 //! version (`MetadataRecordSerde`), and all are flexible. Invariant: an unknown record type is an
 //! error, so that no metadata is dropped silently.
 
-use super::cursor::Cursor;
 use super::error::ProtocolError;
+use super::reader::Reader;
 use crate::model::{BrokerId, TopicId, Uuid};
 
 /// A record of Kafka's metadata log.
@@ -137,7 +137,7 @@ const REPLICAS_TAG: u32 = 2;
 /// # Errors
 /// [`ProtocolError::Malformed`] if the value is invalid, or its type is unknown to Kafka 4.4.
 pub fn decode(value: &[u8]) -> Result<KafkaRecord, ProtocolError> {
-    let mut fields = Cursor::new(value);
+    let mut fields = Reader::for_record(value);
     let frame = fields.varint()?;
     if frame != FRAME_VERSION {
         return Err(fields.malformed(&format!("a frame of version {frame}")));
@@ -147,15 +147,15 @@ pub fn decode(value: &[u8]) -> Result<KafkaRecord, ProtocolError> {
     let other = |what, change| Ok(KafkaRecord::Other { what, change });
     match kind {
         2 => Ok(KafkaRecord::Topic {
-            name: fields.text(true)?.to_owned(),
+            name: fields.str(true)?.to_owned(),
             id: fields.uuid()?,
         }),
         3 => partition(&mut fields),
         4 => Ok(KafkaRecord::Config {
             resource_type: fields.i8()?,
-            resource: fields.text(true)?.to_owned(),
-            key: fields.text(true)?.to_owned(),
-            value: fields.nullable_text(true)?.map(str::to_owned),
+            resource: fields.str(true)?.to_owned(),
+            key: fields.str(true)?.to_owned(),
+            value: fields.nullable_str(true)?.map(str::to_owned),
         }),
         5 => partition_change(&mut fields),
         9 => Ok(KafkaRecord::RemoveTopic { id: fields.uuid()? }),
@@ -173,7 +173,7 @@ pub fn decode(value: &[u8]) -> Result<KafkaRecord, ProtocolError> {
         10 => other("delegation tokens", 1),
         26 => other("delegation tokens", -1),
         11 | 22 => Ok(KafkaRecord::ScramCredential {
-            user: fields.text(true)?.to_owned(),
+            user: fields.str(true)?.to_owned(),
             mechanism: fields.i8()?,
             credential: (kind == 11).then(|| credential(&mut fields)).transpose()?,
         }),
@@ -186,42 +186,42 @@ pub fn decode(value: &[u8]) -> Result<KafkaRecord, ProtocolError> {
     }
 }
 
-fn acl(fields: &mut Cursor<'_>) -> Result<KafkaAcl, ProtocolError> {
+fn acl(fields: &mut Reader<'_>) -> Result<KafkaAcl, ProtocolError> {
     Ok(KafkaAcl {
         resource_type: fields.i8()?,
-        name: fields.text(true)?.to_owned(),
+        name: fields.str(true)?.to_owned(),
         pattern_type: fields.i8()?,
-        principal: fields.text(true)?.to_owned(),
-        host: fields.text(true)?.to_owned(),
+        principal: fields.str(true)?.to_owned(),
+        host: fields.str(true)?.to_owned(),
         operation: fields.i8()?,
         permission: fields.i8()?,
     })
 }
 
-fn credential(fields: &mut Cursor<'_>) -> Result<([Vec<u8>; 3], i32), ProtocolError> {
-    let mut next = || fields.bytes(true).map(<[u8]>::to_vec);
+fn credential(fields: &mut Reader<'_>) -> Result<([Vec<u8>; 3], i32), ProtocolError> {
+    let mut next = || fields.bytes(true).map(Vec::from);
     Ok(([next()?, next()?, next()?], fields.i32()?))
 }
 
-fn client_quota(fields: &mut Cursor<'_>) -> Result<KafkaRecord, ProtocolError> {
+fn client_quota(fields: &mut Reader<'_>) -> Result<KafkaRecord, ProtocolError> {
     let mut entity = Vec::new();
     for _ in 0..fields.count(true, 3)? {
-        let kind = fields.text(true)?.to_owned();
-        entity.push((kind, fields.nullable_text(true)?.map(str::to_owned)));
+        let kind = fields.str(true)?.to_owned();
+        entity.push((kind, fields.nullable_str(true)?.map(str::to_owned)));
         fields.skip_tagged_fields()?;
     }
-    let key = fields.text(true)?.to_owned();
+    let key = fields.str(true)?.to_owned();
     let bits = fields.i64()?.cast_unsigned();
     let is_removed = fields.i8()? != 0;
     let value = (!is_removed).then_some(bits);
     Ok(KafkaRecord::ClientQuota { entity, key, value })
 }
 
-fn brokers(fields: &mut Cursor<'_>) -> Result<Vec<BrokerId>, ProtocolError> {
-    Ok(fields.numbers(true)?.into_iter().map(BrokerId).collect())
+fn brokers(fields: &mut Reader<'_>) -> Result<Vec<BrokerId>, ProtocolError> {
+    Ok(fields.i32_array(true)?.into_iter().map(BrokerId).collect())
 }
 
-fn partition(fields: &mut Cursor<'_>) -> Result<KafkaRecord, ProtocolError> {
+fn partition(fields: &mut Reader<'_>) -> Result<KafkaRecord, ProtocolError> {
     let partition = fields.i32()?;
     let topic = fields.uuid()?;
     let replicas = brokers(fields)?;
@@ -238,7 +238,7 @@ fn partition(fields: &mut Cursor<'_>) -> Result<KafkaRecord, ProtocolError> {
     })
 }
 
-fn partition_change(fields: &mut Cursor<'_>) -> Result<KafkaRecord, ProtocolError> {
+fn partition_change(fields: &mut Reader<'_>) -> Result<KafkaRecord, ProtocolError> {
     let partition = fields.i32()?;
     let topic = fields.uuid()?;
     let mut replicas = None;

@@ -9,7 +9,6 @@
 pub mod api_key;
 pub mod consumer_offsets;
 pub mod consumer_protocol;
-mod cursor;
 mod error;
 pub mod explanation;
 pub mod fetch;

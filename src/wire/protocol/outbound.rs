@@ -119,7 +119,7 @@ pub fn split_response(
     api_key: i16,
     api_version: i16,
 ) -> Result<(i32, Bytes), ProtocolError> {
-    let mut reader = Reader::new(frame);
+    let mut reader = Reader::for_frame(&frame);
     let correlation_id = reader.i32()?;
     if api_key != api_key::API_VERSIONS && flexibility(api_key, api_version) == Some(true) {
         reader.skip_tagged_fields()?;

@@ -10,7 +10,7 @@ use super::consumer_value::VERSION;
 use super::{Assignment, CurrentMemberValue, MemberState};
 use crate::model::TopicId;
 use crate::protocol::ProtocolError;
-use crate::protocol::cursor::Cursor;
+use crate::protocol::reader::Reader;
 use crate::protocol::writer::put_count;
 
 /// The tag of the assignment epochs of a topic's partitions (Kafka 4.3).
@@ -19,10 +19,10 @@ const EPOCHS_TAG: u32 = 0;
 const TOPIC_BYTES_MIN: usize = 18;
 
 pub(super) fn parse_target(bytes: &[u8]) -> Result<Assignment, ProtocolError> {
-    let mut cursor = Cursor::new(bytes);
-    super::version(&mut cursor, VERSION)?;
-    let (assignment, _) = parse_topics(&mut cursor)?;
-    cursor.skip_tagged_fields()?;
+    let mut reader = Reader::for_record(bytes);
+    super::version(&mut reader, VERSION)?;
+    let (assignment, _) = parse_topics(&mut reader)?;
+    reader.skip_tagged_fields()?;
     Ok(assignment)
 }
 
@@ -37,19 +37,19 @@ pub(super) fn put_target(
 }
 
 pub(super) fn parse_current(bytes: &[u8]) -> Result<CurrentMemberValue, ProtocolError> {
-    let mut cursor = Cursor::new(bytes);
-    super::version(&mut cursor, VERSION)?;
-    let member_epoch = cursor.i32()?;
-    let previous_member_epoch = cursor.i32()?;
-    let state = match cursor.i8()? {
+    let mut reader = Reader::for_record(bytes);
+    super::version(&mut reader, VERSION)?;
+    let member_epoch = reader.i32()?;
+    let previous_member_epoch = reader.i32()?;
+    let state = match reader.i8()? {
         0 => MemberState::Stable,
         1 => MemberState::UnrevokedPartitions,
         2 => MemberState::UnreleasedPartitions,
         other => MemberState::Unknown(other),
     };
-    let (assigned, assigned_epochs) = parse_topics(&mut cursor)?;
-    let (pending_revocation, pending_revocation_epochs) = parse_topics(&mut cursor)?;
-    cursor.skip_tagged_fields()?;
+    let (assigned, assigned_epochs) = parse_topics(&mut reader)?;
+    let (pending_revocation, pending_revocation_epochs) = parse_topics(&mut reader)?;
+    reader.skip_tagged_fields()?;
     Ok(CurrentMemberValue {
         member_epoch,
         previous_member_epoch,
@@ -86,14 +86,14 @@ pub(super) fn put_current(
 
 /// Parses the partitions by topic, and the assignment epochs of the topics that have them. As in
 /// Kafka, the last occurrence of a duplicate topic or partition wins.
-fn parse_topics(cursor: &mut Cursor<'_>) -> Result<(Assignment, Assignment), ProtocolError> {
+fn parse_topics(reader: &mut Reader<'_>) -> Result<(Assignment, Assignment), ProtocolError> {
     let mut assignment = Assignment::new();
     let mut epochs_by_topic = Assignment::new();
-    for _ in 0..cursor.count(true, TOPIC_BYTES_MIN)? {
-        let id = cursor.uuid()?;
-        let partitions = cursor.numbers(true)?;
+    for _ in 0..reader.count(true, TOPIC_BYTES_MIN)? {
+        let id = reader.uuid()?;
+        let partitions = reader.i32_array(true)?;
         let mut epochs = None;
-        cursor.tagged_fields(|tag, field| {
+        reader.tagged_fields(|tag, field| {
             if tag == EPOCHS_TAG {
                 epochs = parse_epochs(field)?;
             }
@@ -109,7 +109,7 @@ fn parse_topics(cursor: &mut Cursor<'_>) -> Result<(Assignment, Assignment), Pro
     Ok((assignment, epochs_by_topic))
 }
 
-fn parse_epochs(field: &mut Cursor<'_>) -> Result<Option<Vec<i32>>, ProtocolError> {
+fn parse_epochs(field: &mut Reader<'_>) -> Result<Option<Vec<i32>>, ProtocolError> {
     match field.nullable_count(true, 4)? {
         Some(count) => (0..count)
             .map(|_| field.i32())

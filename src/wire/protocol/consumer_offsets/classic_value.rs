@@ -1,11 +1,11 @@
 //! The value of a classic group (`GroupMetadataValue.json`, versions 0 to 4).
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, BytesMut};
 
 use super::{ClassicGroupValue, ClassicMemberValue};
 use crate::model::Timestamp;
 use crate::protocol::ProtocolError;
-use crate::protocol::cursor::Cursor;
+use crate::protocol::reader::Reader;
 use crate::protocol::writer::{put_count, put_nullable_string, put_string};
 
 const VERSION_MAX: i16 = 4;
@@ -17,24 +17,24 @@ const MEMBER_BYTES_MIN: usize = 9;
 const NO_TIMEOUT: i32 = -1;
 
 pub(super) fn parse(bytes: &[u8]) -> Result<ClassicGroupValue, ProtocolError> {
-    let mut cursor = Cursor::new(bytes);
-    let version = super::version(&mut cursor, VERSION_MAX)?;
+    let mut reader = Reader::for_record(bytes);
+    let version = super::version(&mut reader, VERSION_MAX)?;
     let flexible = version >= 4;
-    let protocol_type = super::text(cursor.text(flexible)?);
-    let generation = cursor.i32()?;
-    let protocol = cursor.nullable_text(flexible)?.map(super::text);
-    let leader = cursor.nullable_text(flexible)?.map(super::text);
+    let protocol_type = super::text(reader.str(flexible)?);
+    let generation = reader.i32()?;
+    let protocol = reader.nullable_str(flexible)?.map(super::text);
+    let leader = reader.nullable_str(flexible)?.map(super::text);
     let state_since = match version {
-        2.. => Timestamp(cursor.i64()?),
+        2.. => Timestamp(reader.i64()?),
         _ => Timestamp::NONE,
     };
-    let count = cursor.count(flexible, MEMBER_BYTES_MIN)?;
+    let count = reader.count(flexible, MEMBER_BYTES_MIN)?;
     let mut members = Vec::with_capacity(count);
     for _ in 0..count {
-        members.push(parse_member(&mut cursor, version)?);
+        members.push(parse_member(&mut reader, version)?);
     }
     if flexible {
-        cursor.skip_tagged_fields()?;
+        reader.skip_tagged_fields()?;
     }
     Ok(ClassicGroupValue {
         protocol_type,
@@ -47,26 +47,26 @@ pub(super) fn parse(bytes: &[u8]) -> Result<ClassicGroupValue, ProtocolError> {
 }
 
 fn parse_member(
-    cursor: &mut Cursor<'_>,
+    reader: &mut Reader<'_>,
     version: i16,
 ) -> Result<ClassicMemberValue, ProtocolError> {
     let flexible = version >= 4;
-    let member_id = super::text(cursor.text(flexible)?);
+    let member_id = super::text(reader.str(flexible)?);
     let instance_id = match version {
-        3.. => cursor.nullable_text(flexible)?.map(super::text),
+        3.. => reader.nullable_str(flexible)?.map(super::text),
         _ => None,
     };
-    let client_id = super::text(cursor.text(flexible)?);
-    let client_host = super::text(cursor.text(flexible)?);
+    let client_id = super::text(reader.str(flexible)?);
+    let client_host = super::text(reader.str(flexible)?);
     let rebalance_timeout_ms = match version {
-        1.. => cursor.i32()?,
+        1.. => reader.i32()?,
         _ => NO_TIMEOUT,
     };
-    let session_timeout_ms = cursor.i32()?;
-    let subscription = Bytes::copy_from_slice(cursor.bytes(flexible)?);
-    let assignment = Bytes::copy_from_slice(cursor.bytes(flexible)?);
+    let session_timeout_ms = reader.i32()?;
+    let subscription = reader.bytes(flexible)?;
+    let assignment = reader.bytes(flexible)?;
     if flexible {
-        cursor.skip_tagged_fields()?;
+        reader.skip_tagged_fields()?;
     }
     Ok(ClassicMemberValue {
         member_id,

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, BytesMut};
 
 use super::{
     ClassicMemberMetadata, ConsumerGroupValue, MemberValue, RegularExpressionValue,
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::model::Timestamp;
 use crate::protocol::ProtocolError;
-use crate::protocol::cursor::Cursor;
+use crate::protocol::reader::Reader;
 use crate::protocol::writer::{put_count, put_nullable_string, put_string};
 
 pub(super) const VERSION: i16 = 0;
@@ -19,10 +19,10 @@ pub(super) const VERSION: i16 = 0;
 const TAG: u32 = 0;
 
 pub(super) fn parse_group(bytes: &[u8]) -> Result<ConsumerGroupValue, ProtocolError> {
-    let mut cursor = Cursor::new(bytes);
-    super::version(&mut cursor, VERSION)?;
-    let epoch = cursor.i32()?;
-    let metadata_hash = tagged_number(&mut cursor)?;
+    let mut reader = Reader::for_record(bytes);
+    super::version(&mut reader, VERSION)?;
+    let epoch = reader.i32()?;
+    let metadata_hash = tagged_number(&mut reader)?;
     Ok(ConsumerGroupValue {
         epoch,
         metadata_hash,
@@ -39,10 +39,10 @@ pub(super) fn put_group(
 }
 
 pub(super) fn parse_target_epoch(bytes: &[u8]) -> Result<TargetEpochValue, ProtocolError> {
-    let mut cursor = Cursor::new(bytes);
-    super::version(&mut cursor, VERSION)?;
-    let epoch = cursor.i32()?;
-    let computed = Timestamp(tagged_number(&mut cursor)?);
+    let mut reader = Reader::for_record(bytes);
+    super::version(&mut reader, VERSION)?;
+    let epoch = reader.i32()?;
+    let computed = Timestamp(tagged_number(&mut reader)?);
     Ok(TargetEpochValue { epoch, computed })
 }
 
@@ -56,9 +56,9 @@ pub(super) fn put_target_epoch(
 }
 
 /// Reads an `i64` tagged field, which is omitted when it is zero.
-fn tagged_number(cursor: &mut Cursor<'_>) -> Result<i64, ProtocolError> {
+fn tagged_number(reader: &mut Reader<'_>) -> Result<i64, ProtocolError> {
     let mut number = 0;
-    cursor.tagged_fields(|tag, field| {
+    reader.tagged_fields(|tag, field| {
         if tag == TAG {
             number = field.i64()?;
         }
@@ -76,20 +76,20 @@ fn put_tagged_number(buffer: &mut BytesMut, number: i64) -> Result<(), ProtocolE
 }
 
 pub(super) fn parse_member(bytes: &[u8]) -> Result<MemberValue, ProtocolError> {
-    let mut cursor = Cursor::new(bytes);
-    super::version(&mut cursor, VERSION)?;
+    let mut reader = Reader::for_record(bytes);
+    super::version(&mut reader, VERSION)?;
     let mut value = MemberValue {
-        instance_id: cursor.nullable_text(true)?.map(super::text),
-        rack_id: cursor.nullable_text(true)?.map(super::text),
-        client_id: super::text(cursor.text(true)?),
-        client_host: super::text(cursor.text(true)?),
-        subscribed_topics: parse_names(&mut cursor)?,
-        subscribed_regex: cursor.nullable_text(true)?.map(super::text),
-        rebalance_timeout_ms: cursor.i32()?,
-        server_assignor: cursor.nullable_text(true)?.map(super::text),
+        instance_id: reader.nullable_str(true)?.map(super::text),
+        rack_id: reader.nullable_str(true)?.map(super::text),
+        client_id: super::text(reader.str(true)?),
+        client_host: super::text(reader.str(true)?),
+        subscribed_topics: parse_names(&mut reader)?,
+        subscribed_regex: reader.nullable_str(true)?.map(super::text),
+        rebalance_timeout_ms: reader.i32()?,
+        server_assignor: reader.nullable_str(true)?.map(super::text),
         classic: None,
     };
-    cursor.tagged_fields(|tag, field| {
+    reader.tagged_fields(|tag, field| {
         if tag == TAG {
             value.classic = parse_classic(field)?;
         }
@@ -98,15 +98,15 @@ pub(super) fn parse_member(bytes: &[u8]) -> Result<MemberValue, ProtocolError> {
     Ok(value)
 }
 
-fn parse_names(cursor: &mut Cursor<'_>) -> Result<Vec<Arc<str>>, ProtocolError> {
-    let count = cursor.count(true, 1)?;
+fn parse_names(reader: &mut Reader<'_>) -> Result<Vec<Arc<str>>, ProtocolError> {
+    let count = reader.count(true, 1)?;
     (0..count)
-        .map(|_| cursor.text(true).map(super::text))
+        .map(|_| reader.str(true).map(super::text))
         .collect()
 }
 
 /// Parses a nullable struct, which in a tagged field starts with a byte that is 0 for null.
-fn parse_classic(field: &mut Cursor<'_>) -> Result<Option<ClassicMemberMetadata>, ProtocolError> {
+fn parse_classic(field: &mut Reader<'_>) -> Result<Option<ClassicMemberMetadata>, ProtocolError> {
     if field.i8()? <= 0 {
         return Ok(None);
     }
@@ -114,8 +114,8 @@ fn parse_classic(field: &mut Cursor<'_>) -> Result<Option<ClassicMemberMetadata>
     let count = field.count(true, 3)?;
     let mut supported_protocols = Vec::with_capacity(count);
     for _ in 0..count {
-        let name = super::text(field.text(true)?);
-        let metadata = Bytes::copy_from_slice(field.bytes(true)?);
+        let name = super::text(field.str(true)?);
+        let metadata = field.bytes(true)?;
         field.skip_tagged_fields()?;
         supported_protocols.push((name, metadata));
     }
@@ -172,12 +172,12 @@ fn put_classic(
 pub(super) fn parse_regular_expression(
     bytes: &[u8],
 ) -> Result<RegularExpressionValue, ProtocolError> {
-    let mut cursor = Cursor::new(bytes);
-    super::version(&mut cursor, VERSION)?;
-    let topics = parse_names(&mut cursor)?;
-    let version = cursor.i64()?;
-    let resolved = Timestamp(cursor.i64()?);
-    cursor.skip_tagged_fields()?;
+    let mut reader = Reader::for_record(bytes);
+    super::version(&mut reader, VERSION)?;
+    let topics = parse_names(&mut reader)?;
+    let version = reader.i64()?;
+    let resolved = Timestamp(reader.i64()?);
+    reader.skip_tagged_fields()?;
     Ok(RegularExpressionValue {
         topics,
         version,

@@ -4,7 +4,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::Record;
 use crate::protocol::ProtocolError;
-use crate::protocol::cursor::Cursor;
+use crate::protocol::reader::Reader;
 use crate::protocol::writer::put_string;
 
 pub(super) const LEGACY_OFFSET: i16 = 0;
@@ -40,22 +40,22 @@ impl<'a> Key<'a> {
     /// Parses a key. Returns `None` for unsupported types: the subscription metadata of Kafka
     /// before 4.1 (4), share groups (9 to 15), streams groups (17 and up) and unknown ids.
     pub(super) fn parse(bytes: &'a [u8]) -> Result<Option<Key<'a>>, ProtocolError> {
-        let mut cursor = Cursor::new(bytes);
-        let id = cursor.i16()?;
+        let mut reader = Reader::for_record(bytes);
+        let id = reader.i16()?;
         Ok(Some(match id {
             LEGACY_OFFSET | OFFSET => Key::Offset {
-                group: cursor.text(false)?,
-                topic: cursor.text(false)?,
-                partition: cursor.i32()?,
+                group: reader.str(false)?,
+                topic: reader.str(false)?,
+                partition: reader.i32()?,
             },
             CLASSIC_GROUP | CONSUMER_GROUP | TARGET_EPOCH => Key::Group {
                 id,
-                group: cursor.text(false)?,
+                group: reader.str(false)?,
             },
             MEMBER | TARGET_MEMBER | CURRENT_MEMBER | REGULAR_EXPRESSION => Key::Part {
                 id,
-                group: cursor.text(false)?,
-                second: cursor.text(false)?,
+                group: reader.str(false)?,
+                second: reader.str(false)?,
             },
             _ => return Ok(None),
         }))

@@ -25,7 +25,7 @@ pub use codec::{Decoder, decode, encode};
 pub use super::EncodedRecord;
 
 use super::ProtocolError;
-use super::cursor::Cursor;
+use super::reader::Reader;
 use super::writer::{put_count, put_varint};
 use crate::model::{LeaderEpoch, Offset, Timestamp, TopicId};
 
@@ -300,10 +300,10 @@ pub struct RegularExpressionValue {
 
 /// Reads a value's version and rejects unknown ones. Kafka adds only tagged fields to these schemas
 /// (KIP-915), so newer versions are not expected.
-fn version(cursor: &mut Cursor<'_>, version_max: i16) -> Result<i16, ProtocolError> {
-    let version = cursor.i16()?;
+fn version(reader: &mut Reader<'_>, version_max: i16) -> Result<i16, ProtocolError> {
+    let version = reader.i16()?;
     if !(0..=version_max).contains(&version) {
-        return Err(cursor.malformed(&format!("value version {version}")));
+        return Err(reader.malformed(&format!("value version {version}")));
     }
     Ok(version)
 }

@@ -6,7 +6,7 @@ use bytes::{BufMut, BytesMut};
 use super::OffsetValue;
 use crate::model::{LeaderEpoch, Offset, Timestamp, TopicId};
 use crate::protocol::ProtocolError;
-use crate::protocol::cursor::Cursor;
+use crate::protocol::reader::Reader;
 use crate::protocol::writer::put_string;
 
 const VERSION_MAX: i16 = 4;
@@ -17,23 +17,23 @@ const VERSION_WITH_EXPIRY: i16 = 1;
 const TOPIC_ID_TAG: u32 = 0;
 
 pub(super) fn parse(bytes: &[u8]) -> Result<OffsetValue, ProtocolError> {
-    let mut cursor = Cursor::new(bytes);
-    let version = super::version(&mut cursor, VERSION_MAX)?;
+    let mut reader = Reader::for_record(bytes);
+    let version = super::version(&mut reader, VERSION_MAX)?;
     let flexible = version >= 4;
-    let offset = Offset(cursor.i64()?);
+    let offset = Offset(reader.i64()?);
     let leader_epoch = match version {
-        3.. => LeaderEpoch(cursor.i32()?),
+        3.. => LeaderEpoch(reader.i32()?),
         _ => LeaderEpoch::NONE,
     };
-    let metadata = cursor.text(flexible)?;
-    let committed = Timestamp(cursor.i64()?);
+    let metadata = reader.str(flexible)?;
+    let committed = Timestamp(reader.i64()?);
     let expires = match version {
-        VERSION_WITH_EXPIRY => Some(Timestamp(cursor.i64()?)),
+        VERSION_WITH_EXPIRY => Some(Timestamp(reader.i64()?)),
         _ => None,
     };
     let mut topic_id = TopicId::ZERO;
     if flexible {
-        cursor.tagged_fields(|tag, field| {
+        reader.tagged_fields(|tag, field| {
             if tag == TOPIC_ID_TAG {
                 topic_id = field.uuid()?;
             }

@@ -65,7 +65,7 @@ impl FetchResponse {
                 api_version,
             });
         }
-        let mut reader = Reader::new(body);
+        let mut reader = Reader::for_frame(&body);
         let _throttle_time_ms = reader.i32()?;
         let mut response = FetchResponse {
             error_code: error_code(&mut reader)?,
@@ -88,7 +88,7 @@ impl FetchResponse {
             if tag == 0 {
                 response.endpoints = decode_endpoints(field)?;
             }
-            Ok(tag == 0)
+            Ok(())
         })?;
         reader.finish()?;
         Ok(response)
@@ -96,7 +96,7 @@ impl FetchResponse {
 }
 
 fn decode_partition(
-    reader: &mut Reader,
+    reader: &mut Reader<'_>,
     topic_id: TopicId,
 ) -> Result<FetchedPartition, ProtocolError> {
     let index = reader.i32()?;
@@ -123,10 +123,9 @@ fn decode_partition(
                     leader_epoch: LeaderEpoch(field.i32()?),
                 });
             }
-            _ => return Ok(false),
+            _ => return Ok(()),
         }
-        field.skip_tagged_fields()?;
-        Ok(true)
+        field.skip_tagged_fields()
     })?;
     Ok(FetchedPartition {
         topic_id,
@@ -144,12 +143,12 @@ fn decode_partition(
 }
 
 /// Reads an error code. An unknown code becomes `UnknownServerError`.
-fn error_code(reader: &mut Reader) -> Result<ErrorCode, ProtocolError> {
+fn error_code(reader: &mut Reader<'_>) -> Result<ErrorCode, ProtocolError> {
     let code = ErrorCode::from_code(reader.i16()?);
     Ok(code.unwrap_or(ErrorCode::UnknownServerError))
 }
 
-fn decode_aborted(reader: &mut Reader) -> Result<Vec<AbortedTransaction>, ProtocolError> {
+fn decode_aborted(reader: &mut Reader<'_>) -> Result<Vec<AbortedTransaction>, ProtocolError> {
     let count = reader.nullable_count(true, ABORTED_BYTES_MIN)?.unwrap_or(0);
     let mut aborted = Vec::with_capacity(count);
     for _ in 0..count {
@@ -162,15 +161,15 @@ fn decode_aborted(reader: &mut Reader) -> Result<Vec<AbortedTransaction>, Protoc
     Ok(aborted)
 }
 
-fn decode_endpoints(field: &mut Reader) -> Result<Vec<NodeEndpoint>, ProtocolError> {
+fn decode_endpoints(field: &mut Reader<'_>) -> Result<Vec<NodeEndpoint>, ProtocolError> {
     let count = field.count(true, ENDPOINT_BYTES_MIN)?;
     let mut endpoints = Vec::with_capacity(count);
     for _ in 0..count {
         endpoints.push(NodeEndpoint {
             node_id: BrokerId(field.i32()?),
-            host: field.string(true)?.to_string(),
+            host: field.str(true)?.to_owned(),
             port: field.i32()?,
-            rack: field.nullable_string(true)?.map(|rack| rack.to_string()),
+            rack: field.nullable_str(true)?.map(str::to_owned),
         });
         field.skip_tagged_fields()?;
     }

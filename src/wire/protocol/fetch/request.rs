@@ -96,7 +96,7 @@ impl FetchRequest {
             });
         }
         let flexible = api_version >= FLEXIBLE_FROM;
-        let mut reader = Reader::new(body);
+        let mut reader = Reader::for_frame(&body);
         let mut request = decode_head(&mut reader, api_version)?;
         let count = reader.count(flexible, TOPIC_BYTES_MIN)?;
         for _ in 0..count {
@@ -137,7 +137,7 @@ impl FetchRequest {
     }
 }
 
-fn decode_head(reader: &mut Reader, api_version: i16) -> Result<FetchRequest, ProtocolError> {
+fn decode_head(reader: &mut Reader<'_>, api_version: i16) -> Result<FetchRequest, ProtocolError> {
     let replica_id = if api_version <= 14 { reader.i32()? } else { -1 };
     let max_wait_ms = reader.i32()?;
     let min_bytes = reader.i32()?;
@@ -165,7 +165,7 @@ fn decode_head(reader: &mut Reader, api_version: i16) -> Result<FetchRequest, Pr
     })
 }
 
-fn decode_key(reader: &mut Reader, api_version: i16) -> Result<TopicKey, ProtocolError> {
+fn decode_key(reader: &mut Reader<'_>, api_version: i16) -> Result<TopicKey, ProtocolError> {
     if api_version >= TOPIC_IDS_FROM {
         Ok(TopicKey::Id(reader.uuid()?))
     } else {
@@ -174,7 +174,7 @@ fn decode_key(reader: &mut Reader, api_version: i16) -> Result<TopicKey, Protoco
 }
 
 fn decode_topic(
-    reader: &mut Reader,
+    reader: &mut Reader<'_>,
     api_version: i16,
     partitions: &mut Vec<PartitionFetch>,
 ) -> Result<FetchTopic, ProtocolError> {
@@ -196,7 +196,7 @@ fn decode_topic(
 }
 
 fn decode_partition(
-    reader: &mut Reader,
+    reader: &mut Reader<'_>,
     api_version: i16,
 ) -> Result<PartitionFetch, ProtocolError> {
     let index = reader.i32()?;
@@ -216,32 +216,25 @@ fn decode_partition(
         high_watermark: Offset(i64::MAX),
     };
     if api_version >= FLEXIBLE_FROM {
-        reader.tagged_fields(|tag, field| match tag {
-            0 if api_version >= 17 => {
-                partition.replica_directory_id = field.uuid()?;
-                Ok(true)
+        reader.tagged_fields(|tag, field| {
+            match tag {
+                0 if api_version >= 17 => partition.replica_directory_id = field.uuid()?,
+                1 if api_version >= 18 => partition.high_watermark = Offset(field.i64()?),
+                _ => {}
             }
-            1 if api_version >= 18 => {
-                partition.high_watermark = Offset(field.i64()?);
-                Ok(true)
-            }
-            _ => Ok(false),
+            Ok(())
         })?;
     }
     Ok(partition)
 }
 
 fn decode_forgotten(
-    reader: &mut Reader,
+    reader: &mut Reader<'_>,
     api_version: i16,
 ) -> Result<ForgottenTopic, ProtocolError> {
     let flexible = api_version >= FLEXIBLE_FROM;
     let topic = decode_key(reader, api_version)?;
-    let count = reader.count(flexible, 4)?;
-    let mut partitions = Vec::with_capacity(count);
-    for _ in 0..count {
-        partitions.push(reader.i32()?);
-    }
+    let partitions = reader.i32_array(flexible)?;
     if flexible {
         reader.skip_tagged_fields()?;
     }
@@ -250,21 +243,20 @@ fn decode_forgotten(
 
 /// Decodes the top-level tagged fields: the cluster id and, from version 15, the replica state.
 fn decode_tags(
-    reader: &mut Reader,
+    reader: &mut Reader<'_>,
     api_version: i16,
     request: &mut FetchRequest,
 ) -> Result<(), ProtocolError> {
-    reader.tagged_fields(|tag, field| match tag {
-        0 => {
-            request.cluster_id = field.nullable_string(true)?;
-            Ok(true)
+    reader.tagged_fields(|tag, field| {
+        match tag {
+            0 => request.cluster_id = field.nullable_string(true)?,
+            1 if api_version >= 15 => {
+                request.replica_id = BrokerId(field.i32()?);
+                request.replica_epoch = field.i64()?;
+                field.skip_tagged_fields()?;
+            }
+            _ => {}
         }
-        1 if api_version >= 15 => {
-            request.replica_id = BrokerId(field.i32()?);
-            request.replica_epoch = field.i64()?;
-            field.skip_tagged_fields()?;
-            Ok(true)
-        }
-        _ => Ok(false),
+        Ok(())
     })
 }

@@ -60,7 +60,7 @@ impl ProduceRequest {
             });
         }
         let flexible = api_version >= FLEXIBLE_FROM;
-        let mut reader = Reader::new(body);
+        let mut reader = Reader::for_frame(&body);
         let transactional_id = reader.nullable_string(flexible)?;
         let acks = reader.i16()?;
         let timeout_ms = reader.i32()?;
@@ -104,7 +104,7 @@ impl ProduceRequest {
 }
 
 fn decode_topic(
-    reader: &mut Reader,
+    reader: &mut Reader<'_>,
     api_version: i16,
     partitions: &mut Vec<PartitionData>,
 ) -> Result<TopicData, ProtocolError> {

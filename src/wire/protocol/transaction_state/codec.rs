@@ -6,7 +6,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{ClientVersion, Partitions, Record, TransactionState, TransactionValue};
 use crate::model::{ProducerEpoch, ProducerId, Timestamp};
-use crate::protocol::cursor::Cursor;
+use crate::protocol::reader::Reader;
 use crate::protocol::writer::{put_count, put_string, put_varint};
 use crate::protocol::{EncodedRecord, ProtocolError};
 
@@ -100,39 +100,39 @@ fn put_tagged_fields(buffer: &mut BytesMut, value: &TransactionValue) {
 /// # Errors
 /// If the bytes violate their schema.
 pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, ProtocolError> {
-    let mut cursor = Cursor::new(key);
-    if cursor.i16()? != KEY_VERSION {
+    let mut reader = Reader::for_record(key);
+    if reader.i16()? != KEY_VERSION {
         return Ok(None);
     }
     Ok(Some(Record {
-        id: Arc::from(cursor.text(false)?),
+        id: Arc::from(reader.str(false)?),
         value: value.map(decode_value).transpose()?,
     }))
 }
 
 fn decode_value(bytes: &[u8]) -> Result<TransactionValue, ProtocolError> {
-    let mut cursor = Cursor::new(bytes);
-    let version = cursor.i16()?;
+    let mut reader = Reader::for_record(bytes);
+    let version = reader.i16()?;
     if !(0..=VALUE_VERSION_MAX).contains(&version) {
-        return Err(cursor.malformed(&format!("value version {version}")));
+        return Err(reader.malformed(&format!("value version {version}")));
     }
     let flexible = version >= 1;
     let mut value = TransactionValue {
-        producer_id: ProducerId(cursor.i64()?),
+        producer_id: ProducerId(reader.i64()?),
         previous_producer_id: ProducerId::NONE,
         next_producer_id: ProducerId::NONE,
         next_producer_epoch: ProducerEpoch::NONE,
-        producer_epoch: ProducerEpoch(cursor.i16()?),
+        producer_epoch: ProducerEpoch(reader.i16()?),
         last_producer_epoch: ProducerEpoch::NONE,
-        timeout_ms: cursor.i32()?,
-        state: state(&mut cursor)?,
-        partitions: partitions(&mut cursor, flexible)?,
-        updated: Timestamp(cursor.i64()?),
-        started: Timestamp(cursor.i64()?),
+        timeout_ms: reader.i32()?,
+        state: state(&mut reader)?,
+        partitions: partitions(&mut reader, flexible)?,
+        updated: Timestamp(reader.i64()?),
+        started: Timestamp(reader.i64()?),
         client_version: ClientVersion::V1,
     };
     if flexible {
-        cursor.tagged_fields(|tag, field| {
+        reader.tagged_fields(|tag, field| {
             match tag {
                 PREVIOUS_PRODUCER_ID => value.previous_producer_id = ProducerId(field.i64()?),
                 NEXT_PRODUCER_ID => value.next_producer_id = ProducerId(field.i64()?),
@@ -147,26 +147,26 @@ fn decode_value(bytes: &[u8]) -> Result<TransactionValue, ProtocolError> {
     Ok(value)
 }
 
-fn state(cursor: &mut Cursor<'_>) -> Result<TransactionState, ProtocolError> {
-    let number = cursor.i8()?;
+fn state(reader: &mut Reader<'_>) -> Result<TransactionState, ProtocolError> {
+    let number = reader.i8()?;
     usize::try_from(number)
         .ok()
         .and_then(|number| TransactionState::ALL.get(number))
         .copied()
-        .ok_or_else(|| cursor.malformed(&format!("transaction state {number}")))
+        .ok_or_else(|| reader.malformed(&format!("transaction state {number}")))
 }
 
-fn partitions(cursor: &mut Cursor<'_>, flexible: bool) -> Result<Partitions, ProtocolError> {
+fn partitions(reader: &mut Reader<'_>, flexible: bool) -> Result<Partitions, ProtocolError> {
     // An empty name and an empty array.
     let topic_bytes_min = if flexible { 3 } else { 6 };
-    let topics = cursor.nullable_count(flexible, topic_bytes_min)?;
+    let topics = reader.nullable_count(flexible, topic_bytes_min)?;
     let mut partitions = Partitions::new();
     for _ in 0..topics.unwrap_or(0) {
-        let topic = Arc::from(cursor.text(flexible)?);
-        let indexes = cursor.numbers(flexible)?;
+        let topic = Arc::from(reader.str(flexible)?);
+        let indexes = reader.i32_array(flexible)?;
         partitions.entry(topic).or_default().extend(indexes);
         if flexible {
-            cursor.skip_tagged_fields()?;
+            reader.skip_tagged_fields()?;
         }
     }
     Ok(partitions)
