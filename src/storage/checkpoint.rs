@@ -105,7 +105,9 @@ pub fn parse_offsets(text: &str) -> Result<BTreeMap<TopicPartition, Offset>, Inv
     let mut last: Arc<str> = "".into();
     let entries = parse_lines(text, |line| {
         let mut words = line.split_ascii_whitespace();
-        let (topic, partition, offset) = (words.next()?, words.next()?, words.next()?);
+        let topic = words.next()?;
+        let partition = words.next()?;
+        let offset = words.next()?;
         if *last != *topic {
             last = topic.into();
         }

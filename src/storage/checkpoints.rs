@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn checkpoints_round_trip_and_corrupt_recovery_points_are_tolerated() {
-        let (disk, directory) = (MemoryDisk::new(), Path::new("/logs"));
+        let disk = MemoryDisk::new();
+        let directory = Path::new("/logs");
         disk.create_dir_all(directory).unwrap();
         let offsets = |offset| [(TopicPartition::new("t", 0), Offset(offset))].into();
         let checkpoints = Checkpoints {

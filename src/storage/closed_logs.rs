@@ -111,7 +111,8 @@ mod tests {
 
     #[test]
     fn file_is_ignored_unless_its_checksum_matches_the_marker() {
-        let (disk, directory) = (MemoryDisk::new(), Path::new("/logs"));
+        let disk = MemoryDisk::new();
+        let directory = Path::new("/logs");
         disk.create_dir_all(directory).unwrap();
         let digest = write_closed_logs(&disk, directory, ClosedLogs::new()).unwrap();
         assert!(read(&disk, directory, digest).is_ok());

@@ -81,7 +81,8 @@ pub(crate) trait IndexEntry<const SIZE: usize>: Copy {
             let entry = Self::decode(bytes, base_offset);
             !entry.is_preallocated(index) && before(&entry)
         };
-        let (mut low, mut high) = (0, entries);
+        let mut low = 0;
+        let mut high = entries;
         while high - low > BLOCK_ENTRIES {
             let middle = low + (high - low) / 2;
             if before(middle, &read_entry(file, middle)?) {
@@ -94,8 +95,10 @@ pub(crate) trait IndexEntry<const SIZE: usize>: Copy {
         let block = &mut block[..(high - low) as usize * SIZE];
         file.read_exact_at(block, position::<SIZE>(low))?;
         let (block, _) = block.as_chunks::<SIZE>();
-        let found = block.iter().zip(low..);
-        let found = found.take_while(|(bytes, index)| before(*index, bytes));
+        let found = block
+            .iter()
+            .zip(low..)
+            .take_while(|(bytes, index)| before(*index, bytes));
         Ok(low + u32::try_from(found.count()).unwrap_or(0))
     }
 
@@ -113,8 +116,10 @@ pub(crate) trait IndexEntry<const SIZE: usize>: Copy {
     }
 
     fn encode_entries(base_offset: Offset, entries: &[Self]) -> Vec<u8> {
-        let encoded = entries.iter().flat_map(|entry| entry.encode(base_offset));
-        encoded.collect()
+        entries
+            .iter()
+            .flat_map(|entry| entry.encode(base_offset))
+            .collect()
     }
 
     /// Writes `new` after the first `entries` entries.

@@ -9,13 +9,17 @@ fn epochs(entries: &[(i32, i64)]) -> LeaderEpochs {
 }
 
 fn shown(epochs: &LeaderEpochs) -> Vec<(i32, i64)> {
-    let entries = epochs.entries().iter();
-    entries.map(|e| (e.epoch.0, e.start_offset.0)).collect()
+    epochs
+        .entries()
+        .iter()
+        .map(|e| (e.epoch.0, e.start_offset.0))
+        .collect()
 }
 
 fn end_offset(epochs: &LeaderEpochs, epoch: i32) -> Option<(i32, i64)> {
-    let end = epochs.end_offset_for(LeaderEpoch(epoch), Offset(100));
-    end.map(|(epoch, offset)| (epoch.0, offset.0))
+    epochs
+        .end_offset_for(LeaderEpoch(epoch), Offset(100))
+        .map(|(epoch, offset)| (epoch.0, offset.0))
 }
 
 #[test]

@@ -50,12 +50,13 @@ impl Filling<'_> {
             } else if !self.transactions.on_records(header)
                 && !self.add_records(&located, bytes, &path)?
             {
-                return match self.until < self.first_dirty_offset {
-                    true => Err(CleaningError::MapTooSmall {
+                return if self.until < self.first_dirty_offset {
+                    Err(CleaningError::MapTooSmall {
                         offset: header.base_offset,
                         keys_max: self.map.keys_max() as u64,
-                    }),
-                    false => Ok(false),
+                    })
+                } else {
+                    Ok(false)
                 };
             }
             self.until = self.until.max(header.last_offset());

@@ -167,8 +167,9 @@ mod tests {
     fn full_map_updates_existing_keys_and_rejects_new_ones() {
         for load_factor in [0.5, 0.9, 1.0] {
             let mut map = OffsetMap::new(24 * 100, load_factor, [1; 16]);
-            let all = (0..200).filter(|n| map.put(&key(*n), Offset(*n as i64)) == Put::Done);
-            let taken: Vec<usize> = all.collect();
+            let taken: Vec<usize> = (0..200)
+                .filter(|n| map.put(&key(*n), Offset(*n as i64)) == Put::Done)
+                .collect();
             assert_eq!(taken, (0..map.keys_max()).collect::<Vec<_>>());
             assert_eq!(map.put(&key(0), Offset(500)), Put::Done);
             assert_eq!(map.get(&key(0)), Some(Offset(500)));

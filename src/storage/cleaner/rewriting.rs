@@ -212,32 +212,33 @@ impl<'a> Rewriting<'a> {
         path: &Path,
     ) -> Result<Stays, CleaningError> {
         let header = &located.header;
-        let tombstones = match verdict.discards_records {
-            true => {
-                self.buffers.kept.clear();
-                false
-            }
-            false => self.pick_records(located, bytes, path)?,
+        let tombstones = if verdict.discards_records {
+            self.buffers.kept.clear();
+            false
+        } else {
+            self.pick_records(located, bytes, path)?
         };
         let kept = self.buffers.kept.records();
         let all = kept == header.records_count;
         if kept == 0 {
-            return Ok(match verdict.stays_empty {
-                true if all => Stays::AsItIs,
-                true => Stays::Header,
-                false => Stays::Nothing,
+            return Ok(if !verdict.stays_empty {
+                Stays::Nothing
+            } else if all {
+                Stays::AsItIs
+            } else {
+                Stays::Header
             });
         }
         let begins_horizon =
             (tombstones || verdict.is_spent_marker) && delete_horizon(header).is_none();
-        Ok(match begins_horizon {
-            true => {
-                let retention_ms = self.place.config.delete_retention_ms;
-                let horizon = self.rules.now.0.saturating_add(retention_ms);
-                Stays::Records(Some(Timestamp(horizon)))
-            }
-            false if all => Stays::AsItIs,
-            false => Stays::Records(None),
+        Ok(if begins_horizon {
+            let retention_ms = self.place.config.delete_retention_ms;
+            let horizon = self.rules.now.0.saturating_add(retention_ms);
+            Stays::Records(Some(Timestamp(horizon)))
+        } else if all {
+            Stays::AsItIs
+        } else {
+            Stays::Records(None)
         })
     }
 
@@ -258,9 +259,10 @@ impl<'a> Rewriting<'a> {
         let horizon_passed = self.rules.horizon_passed(header);
         let mut tombstones = false;
         while let Some((record, place)) = walk.next().map_err(fault)? {
-            let verdict = match header.is_control() {
-                true => RecordVerdict::Stays,
-                false => self.rules.of_record(header, horizon_passed, &record),
+            let verdict = if header.is_control() {
+                RecordVerdict::Stays
+            } else {
+                self.rules.of_record(header, horizon_passed, &record)
             };
             match verdict {
                 RecordVerdict::Stays => {

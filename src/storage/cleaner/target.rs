@@ -150,9 +150,10 @@ impl Target {
         }
         let position = end - header.size() as u64;
         self.indexes.add(&Located { header, position });
-        match self.out.len() >= OUT_BYTES {
-            true => self.write_out(pace),
-            false => Ok(()),
+        if self.out.len() >= OUT_BYTES {
+            self.write_out(pace)
+        } else {
+            Ok(())
         }
     }
 

@@ -98,10 +98,13 @@ impl Transactions {
                     was_indexed: other.is_some(),
                 },
             },
-            Some(ControlType::Commit) => match self.ongoing_committed.remove(&header.producer_id) {
-                true => Marker::Stays(None),
-                false => Marker::MayGo { was_indexed: false },
-            },
+            Some(ControlType::Commit) => {
+                if self.ongoing_committed.remove(&header.producer_id) {
+                    Marker::Stays(None)
+                } else {
+                    Marker::MayGo { was_indexed: false }
+                }
+            }
             Some(_) => Marker::Stays(None),
         }
     }

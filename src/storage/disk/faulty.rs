@@ -226,11 +226,12 @@ impl DiskFile for FaultyFile {
         let taken = lock(&self.faults).take_space(wanted.len());
         self.inner
             .write_at(&[IoSlice::new(&wanted[..taken])], position)?;
-        match taken < wanted.len() {
-            true => Err(StorageError::OutOfSpace {
+        if taken < wanted.len() {
+            Err(StorageError::OutOfSpace {
                 path: self.inner.path().to_owned(),
-            }),
-            false => Ok(()),
+            })
+        } else {
+            Ok(())
         }
     }
 

@@ -341,11 +341,15 @@ impl Disk for MemoryDisk {
             return Ok(());
         }
         let inside = |name: &Path| name.parent() == Some(path);
-        let renamed = names.renamed.extract_if(.., |(_, to)| inside(to));
-        let renamed: Vec<(PathBuf, PathBuf)> = renamed.collect();
+        let renamed: Vec<(PathBuf, PathBuf)> =
+            names.renamed.extract_if(.., |(_, to)| inside(to)).collect();
         for (from, to) in renamed {
-            let below = names.flushed.keys().filter(|name| name.starts_with(&from));
-            let below: Vec<PathBuf> = below.cloned().collect();
+            let below: Vec<PathBuf> = names
+                .flushed
+                .keys()
+                .filter(|name| name.starts_with(&from))
+                .cloned()
+                .collect();
             for name in below {
                 if let Some(node) = names.flushed.remove(&name)
                     && let Ok(rest) = name.strip_prefix(&from)

@@ -131,10 +131,12 @@ impl MountedDisk {
     }
 
     fn device(&self, path: &Path) -> Result<&Device, StorageError> {
-        let found = self.devices.iter().find(|d| path.starts_with(&d.at));
-        found.ok_or_else(|| StorageError::NotFound {
-            path: path.to_owned(),
-        })
+        self.devices
+            .iter()
+            .find(|d| path.starts_with(&d.at))
+            .ok_or_else(|| StorageError::NotFound {
+                path: path.to_owned(),
+            })
     }
 
     fn at<T>(

@@ -201,9 +201,10 @@ impl Log {
         // A new segment starts at the log end offset, so that recovery can find the log start and
         // detect holes. Only a follower of a compacted log can receive an offset too far ahead for
         // that.
-        let base_offset = match fits_relative(self.log_end_offset, header.last_offset()) {
-            true => self.log_end_offset.min(header.base_offset),
-            false => header.base_offset,
+        let base_offset = if fits_relative(self.log_end_offset, header.last_offset()) {
+            self.log_end_offset.min(header.base_offset)
+        } else {
+            header.base_offset
         };
         match &self.active {
             Some(active) if !active.should_roll(header, &self.config, now) => Ok(false),
@@ -314,7 +315,8 @@ impl Log {
         };
         let position = active.size;
         let due = active.note(header, &self.config);
-        let (size, max_timestamp) = (active.size, active.max_timestamp);
+        let size = active.size;
+        let max_timestamp = active.max_timestamp;
         let pending = {
             let mut view = self.shared.view();
             view.log_end_offset = self.log_end_offset;

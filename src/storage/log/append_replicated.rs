@@ -44,7 +44,8 @@ impl Log {
         if let Some(first) = headers.first() {
             self.recovery_point = self.recovery_point.min(first.base_offset);
         }
-        let (mut left, mut stored) = (headers.as_slice(), Replicated::default());
+        let mut left = headers.as_slice();
+        let mut stored = Replicated::default();
         while let Some(first) = left.first() {
             let run = self.prepare_segment(first, now).and_then(|rolled| {
                 stored.rolled |= rolled;
@@ -75,7 +76,8 @@ impl Log {
     /// Validates all complete batches as a continuation of this log and returns their headers.
     fn check_replicated(&self, bytes: &[u8]) -> Result<Vec<BatchHeader>, AppendError> {
         let mut headers: Vec<BatchHeader> = Vec::new();
-        let (mut end, mut epoch) = (self.log_end_offset, self.latest_epoch);
+        let mut end = self.log_end_offset;
+        let mut epoch = self.latest_epoch;
         for batch in batches(bytes) {
             let (header, batch) = batch.map_err(|error| AppendError::Damaged(error.to_string()))?;
             let offset = header.base_offset;
@@ -150,8 +152,9 @@ impl Log {
         }
         let indexed = self.index_what_it_aborts(first, bytes)?;
         let (log, position) = self.writable_log()?;
-        let written = log.write_at(&[IoSlice::new(bytes)], position);
-        let written = written.map_err(|error| self.take_back(&*log, position, error));
+        let written = log
+            .write_at(&[IoSlice::new(bytes)], position)
+            .map_err(|error| self.take_back(&*log, position, error));
         if written.is_err() && indexed && !self.poisoned {
             self.unindex_from(first.base_offset)?;
         }

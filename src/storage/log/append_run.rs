@@ -44,8 +44,8 @@ impl Log {
                 Err(error) => return vec![Err(error.into())],
             }
         }
-        let first = batches.first();
-        first
+        batches
+            .first()
             .map(|(batch, epoch)| self.append_as_leader(batch, *epoch, now))
             .into_iter()
             .collect()

@@ -86,9 +86,10 @@ impl LogReader {
         };
         let checkpointed = checkpoint.unwrap_or(start);
         let checkpoint_reset = checkpointed < start || checkpointed > end;
-        let first_dirty_offset = match checkpoint_reset {
-            true => start,
-            false => checkpointed,
+        let first_dirty_offset = if checkpoint_reset {
+            start
+        } else {
+            checkpointed
         };
         let Some((active, closed)) = segments.split_last() else {
             return Ok(nothing(first_dirty_offset, checkpoint_reset));
@@ -96,8 +97,10 @@ impl LogReader {
         let dirty_from = floor(&segments, first_dirty_offset).min(closed.len());
         let dirty = &closed[dirty_from..];
         let young = self.first_young(config, dirty, now)?;
-        let bound = upper.min(young.unwrap_or(active.base_offset));
-        let bound = bound.max(first_dirty_offset).min(active.base_offset);
+        let bound = upper
+            .min(young.unwrap_or(active.base_offset))
+            .max(first_dirty_offset)
+            .min(active.base_offset);
         let uncleanable = floor(&segments, bound);
         let first_uncleanable_offset = segments
             .get(uncleanable)

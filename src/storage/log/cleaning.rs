@@ -89,8 +89,11 @@ impl Log {
                 .segments
                 .split_last()
                 .map_or(&[][..], |(_, closed)| closed);
-            let below = closed.iter().filter(|segment| segment.base_offset < end);
-            below.copied().collect()
+            closed
+                .iter()
+                .filter(|segment| segment.base_offset < end)
+                .copied()
+                .collect()
         };
         if segments.is_empty() || end <= cleanable.first_dirty_offset {
             return Ok(None);
@@ -170,7 +173,8 @@ impl Cleaning {
     }
 
     fn try_fill(&mut self, map: &mut OffsetMap, pace: &mut dyn Pace) -> Result<(), CleaningError> {
-        let (from, end) = (self.first_dirty_offset, self.first_uncleanable_offset);
+        let from = self.first_dirty_offset;
+        let end = self.first_uncleanable_offset;
         map.begin((end - from).unsigned_abs());
         let aborted = self.reader.aborted_transactions(from, end)?;
         let mut stats = self.stats;
@@ -185,9 +189,10 @@ impl Cleaning {
         let first = floor(&self.segments, from);
         for (at, info) in self.segments.iter().enumerate().skip(first) {
             let file = open(&self.reader, info, FileKind::Log)?;
-            let position = match from > info.base_offset {
-                true => position_of(&self.reader, info, &file, from),
-                false => 0,
+            let position = if from > info.base_offset {
+                position_of(&self.reader, info, &file, from)
+            } else {
+                0
             };
             let mut source = Source::new(file, info, position, &mut self.buffers.input);
             if !filling.add_segment(&mut source, pace)? {
@@ -250,8 +255,9 @@ impl Cleaning {
                 return Ok(None);
             }
             let group = self.left.start..self.left.start + count;
-            let written = self.rewrite(group.clone(), &mut transactions, map, pace);
-            let written = written.map_err(|error| self.sorted(error))?;
+            let written = self
+                .rewrite(group.clone(), &mut transactions, map, pace)
+                .map_err(|error| self.sorted(error))?;
             self.transactions = Some(transactions);
             self.left.start = group.end;
             if written.is_some() {
@@ -330,8 +336,9 @@ impl Cleaning {
         let view = self.reader.shared.view();
         let left = self.segments.get(self.left.start..).unwrap_or_default();
         left.iter().all(|segment| {
-            let known = view.segments.position_of(segment.base_offset);
-            known.is_some_and(|at| view.segments[at].size == segment.size)
+            view.segments
+                .position_of(segment.base_offset)
+                .is_some_and(|at| view.segments[at].size == segment.size)
         })
     }
 

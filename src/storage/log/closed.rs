@@ -109,8 +109,9 @@ impl Log {
     fn settle_names(&self) -> Result<bool, StorageError> {
         let disk = &*self.shared.disk;
         let entries = disk.list(self.directory())?;
-        let named = entries.iter().filter(|entry| !entry.is_directory);
-        let named: Vec<(FileName, &DirectoryEntry)> = named
+        let named: Vec<(FileName, &DirectoryEntry)> = entries
+            .iter()
+            .filter(|entry| !entry.is_directory)
             .filter_map(|entry| Some((FileName::parse(&entry.name)?, entry)))
             .collect();
         let by_name: HashMap<(Offset, FileKind), &DirectoryEntry> = named

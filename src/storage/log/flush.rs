@@ -58,7 +58,8 @@ impl Log {
             return None;
         }
         self.take_back_what_is_under_way();
-        let (dirty_from, names_changed) = (self.dirty_from, self.names_changed);
+        let dirty_from = self.dirty_from;
+        let names_changed = self.names_changed;
         let names = self.unflushed_files.clone();
         let files = match self
             .write_changed_epochs()
@@ -132,8 +133,12 @@ impl Log {
             let clean = view
                 .segments
                 .partition_point(|s| s.base_offset < dirty_from);
-            let touched = view.segments.iter().skip(clean);
-            let touched: Vec<Offset> = touched.map(|s| s.base_offset).collect();
+            let touched: Vec<Offset> = view
+                .segments
+                .iter()
+                .skip(clean)
+                .map(|s| s.base_offset)
+                .collect();
             let active = touched.last().copied();
             (touched, active)
         };

@@ -43,8 +43,8 @@ impl Log {
         let segment = {
             let view = self.shared.view();
             let at = view.segments.position_of(base_offset);
-            let closed = at.filter(|at| at + 1 < view.segments.len());
-            closed.map(|at| view.segments[at])
+            at.filter(|at| at + 1 < view.segments.len())
+                .map(|at| view.segments[at])
         };
         let Some(segment) = segment else {
             return Ok(false);

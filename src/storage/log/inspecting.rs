@@ -98,9 +98,12 @@ impl Inspection {
         let path = self.walk.file().path().to_owned();
         let mut view = self.reader.shared.view();
         let now = view.segments.iter().find(|info| info.base_offset == base);
-        let same = now.is_some_and(|now| match self.is_active {
-            true => now.size >= self.info.size,
-            false => now.size == self.info.size,
+        let same = now.is_some_and(|now| {
+            if self.is_active {
+                now.size >= self.info.size
+            } else {
+                now.size == self.info.size
+            }
         });
         if !same || view.readings != self.readings {
             return Verdict::Outdated;
@@ -155,8 +158,7 @@ impl LogReader {
     pub fn check(&self, from: Offset, bytes_max: usize) {
         let chunk = self.chunk(from, bytes_max);
         let damaged = chunk.is_ok_and(|chunk| {
-            let mut found = batches(&chunk.bytes);
-            found.any(|batch| !batch.is_ok_and(|(_, bytes)| verify_crc(bytes)))
+            batches(&chunk.bytes).any(|batch| !batch.is_ok_and(|(_, bytes)| verify_crc(bytes)))
         });
         if damaged {
             self.suspect(from);

@@ -72,8 +72,9 @@ use view::{Tail, View};
 /// Returns the base offset of the segment that contains `offset`, or else of the first segment.
 fn floor_segment(segments: &[SegmentInfo], offset: Offset) -> Offset {
     let above = segments.partition_point(|segment| segment.base_offset <= offset);
-    let floor = segments.get(above.saturating_sub(1));
-    floor.map_or(Offset::ZERO, |segment| segment.base_offset)
+    segments
+        .get(above.saturating_sub(1))
+        .map_or(Offset::ZERO, |segment| segment.base_offset)
 }
 
 /// Returns the base offset of the first segment that may have unflushed data. A roll's writes are
@@ -193,9 +194,10 @@ impl Log {
         now: Timestamp,
     ) -> Log {
         let mut random = input.random;
-        let active = recovered.active.zip(recovered.segments.last());
-        let active =
-            active.map(|(facts, info)| Active::opened(info, &facts, &config, &mut random, now));
+        let active = recovered
+            .active
+            .zip(recovered.segments.last())
+            .map(|(facts, info)| Active::opened(info, &facts, &config, &mut random, now));
         let mut unflushed_files = recovered.unflushed_files;
         if !input.clean_shutdown {
             // After a crash the checkpoint may exist only in the page cache.

@@ -266,7 +266,8 @@ impl Blueprint {
             random: self.random,
             ..RecoveryInput::unknown()
         };
-        let (disk, config) = (Arc::clone(&self.disk), Arc::clone(&self.config));
+        let disk = Arc::clone(&self.disk);
+        let config = Arc::clone(&self.config);
         let (mut log, _) = Log::open(disk, directory, config, &input, now)?;
         log.copied_generation = self.generation;
         log.make_first_segment(start, now)?;

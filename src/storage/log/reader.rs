@@ -293,7 +293,8 @@ impl LogReader {
                 let range = range_from(&search, first, end, &wanted.up_to(&island))?;
                 let warm = first.position >= warm_from;
                 let mut view = self.shared.view();
-                let (offset, position) = (range.end.next_offset, range.end.position);
+                let offset = range.end.next_offset;
+                let position = range.end.position;
                 if view.replacements == replacements {
                     view.tail.note_sequel(info.base_offset, offset, position);
                 }
@@ -307,7 +308,8 @@ impl LogReader {
 }
 
 fn empty_plan(view: &View, from: Offset) -> Result<ReadPlan, ReadError> {
-    let (log_start_offset, log_end_offset) = (view.log_start_offset, view.log_end_offset);
+    let log_start_offset = view.log_start_offset;
+    let log_end_offset = view.log_end_offset;
     if from < log_start_offset || from > log_end_offset {
         return Err(ReadError::OffsetOutOfRange {
             offset: from,
@@ -368,8 +370,10 @@ fn look(view: &mut View, wanted: &Wanted) -> Result<Look, ReadError> {
             .written_from
             .max(info.size.saturating_sub(WARM_BYTES)),
     };
-    let island = view.damages.island(info.base_offset, wanted.from);
-    let island = island.map_err(ReadError::Damaged)?;
+    let island = view
+        .damages
+        .island(info.base_offset, wanted.from)
+        .map_err(ReadError::Damaged)?;
     let damage = island.ends_at.as_ref().map(|damage| damage.first_offset);
     let complete = next.is_some_and(|next| next <= wanted.upper)
         || damage.is_some_and(|damage| damage < wanted.upper);
@@ -516,12 +520,13 @@ fn end_of(
         return Ok(readable);
     }
     if first.end() > limit {
-        return Ok(match wanted.min_one_batch {
-            true => Boundary {
+        return Ok(if wanted.min_one_batch {
+            Boundary {
                 position: first.end(),
                 next_offset: first.header.next_offset(),
-            },
-            false => nothing,
+            }
+        } else {
+            nothing
         });
     }
     search.boundary_before(first, limit)

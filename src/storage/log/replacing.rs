@@ -182,9 +182,10 @@ impl Log {
         let mut deleted = Vec::new();
         for old in &replacement.old {
             // Keep the producer snapshot at the first base offset, where the new segment starts.
-            let kinds = match old.base_offset == replacement.base_offset() {
-                true => &FileKind::ALL[..4],
-                false => &FileKind::ALL[..],
+            let kinds = if old.base_offset == replacement.base_offset() {
+                &FileKind::ALL[..4]
+            } else {
+                &FileKind::ALL[..]
             };
             deleted.push(self.rename_kinds(old, kinds, DeletionReason::Compaction)?);
         }

@@ -185,7 +185,8 @@ impl Log {
         };
         let entry = active.next_time_entry();
         let trim = active.allocated > active.size;
-        let (base_offset, size) = (active.base_offset, active.size);
+        let base_offset = active.base_offset;
+        let size = active.size;
         active.allocated = active.size;
         self.shared.view().tail.pending_times.extend(entry);
         self.write_pending_indexes()?;

@@ -410,14 +410,15 @@ fn find_in_batch(
     let appended = header.timestamp_type() == TimestampType::LogAppendTime;
     while let Some(record) = reader.next().map_err(|error| damaged(&error))? {
         let offset = header.base_offset + i64::from(record.offset_delta);
-        let timestamp = match appended {
-            true => header.max_timestamp,
-            false => Timestamp(
+        let timestamp = if appended {
+            header.max_timestamp
+        } else {
+            Timestamp(
                 header
                     .base_timestamp
                     .0
                     .saturating_add(record.timestamp_delta),
-            ),
+            )
         };
         if timestamp >= target && offset >= start {
             return Ok(Some(found(timestamp, offset)));

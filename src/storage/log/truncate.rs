@@ -60,8 +60,8 @@ impl Log {
         }
         if !deleted.is_empty() {
             let directory = &self.shared.directory;
-            let forgotten = delete_snapshots(&*self.shared.disk, directory, |_| true);
-            let flushed = forgotten.and_then(|()| self.shared.disk.sync_dir(directory));
+            let flushed = delete_snapshots(&*self.shared.disk, directory, |_| true)
+                .and_then(|()| self.shared.disk.sync_dir(directory));
             self.note_failure(flushed)?;
         }
         self.generation += 1;
@@ -103,8 +103,10 @@ impl Log {
         let (last, gone) = {
             let mut view = self.shared.view();
             let kept = view.segments.partition_point(|s| s.base_offset <= offset);
-            let last = kept.checked_sub(1).and_then(|at| view.segments.get(at));
-            let last = last.copied();
+            let last = kept
+                .checked_sub(1)
+                .and_then(|at| view.segments.get(at))
+                .copied();
             (last, view.segments.change(|all| all.split_off(kept)))
         };
         let mut deleted = Vec::new();

@@ -91,9 +91,10 @@ impl MetaProperties {
 
 /// Returns whether the file is version 0, which only ZooKeeper-based Kafka wrote.
 pub(super) fn is_of_zookeeper(text: &str) -> bool {
-    let mut properties = text.lines().filter_map(property);
-    let version = properties.rfind(|(key, _)| key == "version");
-    version.is_some_and(|(_, value)| value == "0")
+    text.lines()
+        .filter_map(property)
+        .rfind(|(key, _)| key == "version")
+        .is_some_and(|(_, value)| value == "0")
 }
 
 /// Parses one line of a Java properties file. Returns `None` for comments and blank lines.

@@ -121,8 +121,8 @@ pub fn read_meta_properties(
     directory: &Path,
 ) -> Result<Option<MetaProperties>, StorageError> {
     let text = read_meta_text(disk, directory)?;
-    let parsed = text.map(|text| parse_meta_properties(directory, &text));
-    parsed.transpose()
+    text.map(|text| parse_meta_properties(directory, &text))
+        .transpose()
 }
 
 fn read_meta_text(disk: &dyn Disk, directory: &Path) -> Result<Option<String>, StorageError> {
@@ -204,9 +204,10 @@ pub fn list(disk: &dyn Disk, directory: &Path) -> Result<Listing, StorageError> 
     let mut listing = Listing::default();
     for entry in disk.list(directory)? {
         let name = entry.name.as_str();
-        let is_ours = match entry.is_directory {
-            true => OWN_DIRECTORIES.contains(&name),
-            false => entry.is_file && is_own_file(name),
+        let is_ours = if entry.is_directory {
+            OWN_DIRECTORIES.contains(&name)
+        } else {
+            entry.is_file && is_own_file(name)
         };
         if is_ours {
             continue;

@@ -53,7 +53,8 @@ impl PartitionDirectory {
             let partition = parse_partition(partition)?;
             return Some(PartitionDirectory { partition, role });
         }
-        let (partition, role) = (parse_partition(name)?, DirectoryRole::Current);
+        let partition = parse_partition(name)?;
+        let role = DirectoryRole::Current;
         Some(PartitionDirectory { partition, role })
     }
 }

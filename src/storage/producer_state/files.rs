@@ -32,8 +32,11 @@ pub fn list_snapshots(disk: &dyn Disk, directory: &Path) -> Result<Vec<Offset>, 
         Err(error) if error.is_not_found() => return Ok(Vec::new()),
         Err(error) => return Err(error),
     };
-    let files = entries.iter().filter(|entry| !entry.is_directory);
-    let mut offsets: Vec<Offset> = files.filter_map(|entry| offset_of(&entry.name)).collect();
+    let mut offsets: Vec<Offset> = entries
+        .iter()
+        .filter(|entry| !entry.is_directory)
+        .filter_map(|entry| offset_of(&entry.name))
+        .collect();
     offsets.sort_unstable();
     Ok(offsets)
 }

@@ -4,7 +4,8 @@ use crate::producer_state::ProducerBatch;
 use milena_wire::model::{ProducerEpoch, ProducerId};
 
 fn load(directory: &Path, end: i64) -> ProducerStates {
-    let (start, end) = (Offset(0), Offset(end));
+    let start = Offset(0);
+    let end = Offset(end);
     load_newest_snapshot(&SystemDisk, directory, start, end, 1_000, Timestamp(0)).unwrap()
 }
 

@@ -384,17 +384,20 @@ impl ProducerStates {
         now: Timestamp,
         idle_ms: i64,
     ) -> Option<(Offset, ProducerId, &ProducerEntry)> {
-        let open = self.ongoing.iter().filter_map(|(first_offset, producer)| {
-            Some((*first_offset, *producer, self.producers.get(producer)?))
-        });
-        let oldest = open.min_by_key(|(_, _, entry)| entry.last_timestamp);
-        oldest.filter(|(_, _, entry)| now.0.saturating_sub(entry.last_timestamp.0) > idle_ms)
+        self.ongoing
+            .iter()
+            .filter_map(|(first_offset, producer)| {
+                Some((*first_offset, *producer, self.producers.get(producer)?))
+            })
+            .min_by_key(|(_, _, entry)| entry.last_timestamp)
+            .filter(|(_, _, entry)| now.0.saturating_sub(entry.last_timestamp.0) > idle_ms)
     }
 
     /// Returns the first and marker offset of each transaction completed above the high watermark.
     pub fn ended_transactions(&self) -> impl Iterator<Item = (Offset, Offset)> {
-        let ended = self.unreplicated.iter();
-        ended.map(|(first_offset, marker)| (*first_offset, *marker))
+        self.unreplicated
+            .iter()
+            .map(|(first_offset, marker)| (*first_offset, *marker))
     }
 
     /// Marks the transactions whose markers are below `high_watermark` as stable.

@@ -145,8 +145,9 @@ fn transaction_is_unstable_until_its_marker_is_replicated() {
         })
     );
 
-    let completed = states.update_marker(&marker(1, 0, 5, true), Offset(30));
-    let completed = completed.expect("a transaction was open");
+    let completed = states
+        .update_marker(&marker(1, 0, 5, true), Offset(30))
+        .expect("a transaction was open");
     assert_eq!(completed.first_offset, Offset(0));
     assert_eq!(completed.last_offset, Offset(30));
     assert!(completed.aborted);
@@ -158,8 +159,9 @@ fn transaction_is_unstable_until_its_marker_is_replicated() {
     states.advance_high_watermark(Offset(31));
     assert_eq!(states.first_unstable_offset(), Some(Offset(10)));
 
-    let completed = states.update_marker(&marker(2, 0, 5, false), Offset(31));
-    let completed = completed.expect("a transaction was open");
+    let completed = states
+        .update_marker(&marker(2, 0, 5, false), Offset(31))
+        .expect("a transaction was open");
     assert_eq!(states.last_stable_offset(&completed), Offset(32));
     assert_eq!(
         states.update_marker(&marker(2, 0, 5, false), Offset(32)),

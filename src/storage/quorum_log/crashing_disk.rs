@@ -123,9 +123,10 @@ impl DiskFile for CrashingFile {
         let written = spend(&self.power, bytes.len());
         let part = IoSlice::new(&bytes[..written]);
         self.file.write_at(&[part], position)?;
-        match written == bytes.len() {
-            true => Ok(()),
-            false => Err(no_power(self.path())),
+        if written == bytes.len() {
+            Ok(())
+        } else {
+            Err(no_power(self.path()))
         }
     }
     fn truncate(&self, length: u64) -> Result<(), StorageError> {

@@ -132,8 +132,10 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Frame<'_>, InvalidFrame> {
 
 /// Returns the position of the next intact frame at or after `from`.
 pub(super) fn find_next(bytes: &[u8], from: usize) -> Option<usize> {
-    let candidates = bytes.get(from..)?.windows(MAGIC.len()).enumerate();
-    candidates
+    bytes
+        .get(from..)?
+        .windows(MAGIC.len())
+        .enumerate()
         .filter(|(_, window)| *window == MAGIC)
         .map(|(at, _)| from + at)
         .find(|at| is_sound(parse(&bytes[*at..])))

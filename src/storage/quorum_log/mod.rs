@@ -298,8 +298,10 @@ impl QuorumLog {
     fn remove_purged_files(&mut self) -> Result<(), StorageError> {
         while let Some(segment) = self.segments.pop_purged() {
             let path = Segment::path(&self.directory, segment.number);
-            let removed = self.disk.remove_file(&path);
-            let synced = removed.and_then(|()| self.disk.sync_dir(&self.directory));
+            let synced = self
+                .disk
+                .remove_file(&path)
+                .and_then(|()| self.disk.sync_dir(&self.directory));
             self.poison_on_error(synced)?;
         }
         Ok(())

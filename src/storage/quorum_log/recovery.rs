@@ -47,8 +47,9 @@ pub(super) fn recover(
 
 fn list(disk: &dyn Disk, directory: &Path) -> Result<Vec<u64>, StorageError> {
     let entries = disk.list(directory)?;
-    let names = entries.iter().filter(|entry| !entry.is_directory);
-    let mut numbers: Vec<u64> = names
+    let mut numbers: Vec<u64> = entries
+        .iter()
+        .filter(|entry| !entry.is_directory)
         .filter_map(|entry| Segment::number_of(&entry.name))
         .collect();
     numbers.sort_unstable();

@@ -79,8 +79,10 @@ impl Segments {
 
     /// Returns the index of the next entry.
     pub(super) fn next_index(&self) -> u64 {
-        let last = self.frames().next_back().map_or(0, FrameAt::end);
-        last.max(self.first_index())
+        self.frames()
+            .next_back()
+            .map_or(0, FrameAt::end)
+            .max(self.first_index())
     }
 
     /// Returns the oldest index that has not been purged.

@@ -111,8 +111,9 @@ impl ClosedLog {
 
     /// Returns the base offset and size of each segment.
     pub(crate) fn lengths(&self) -> impl Iterator<Item = (Offset, u64)> + '_ {
-        let each = self.segments.iter();
-        each.map(|segment| (Offset(segment.base_offset), segment.size))
+        self.segments
+            .iter()
+            .map(|segment| (Offset(segment.base_offset), segment.size))
     }
 
     /// Returns whether the log belongs to the given topic.
@@ -174,12 +175,13 @@ impl ClosedLog {
             return Ok(None);
         }
         let expiration_ms = config.producer_id_expiration_ms;
-        let mut producers = match self.has_producers {
-            false => ProducerStates::new(expiration_ms),
-            true => match load_snapshot(disk, directory, log_end_offset, expiration_ms, now)? {
+        let mut producers = if self.has_producers {
+            match load_snapshot(disk, directory, log_end_offset, expiration_ms, now)? {
                 Some(producers) => producers,
                 None => return Ok(None),
-            },
+            }
+        } else {
+            ProducerStates::new(expiration_ms)
         };
         producers.set_end_offset(log_end_offset);
         producers.expire(now);

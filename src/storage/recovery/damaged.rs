@@ -146,7 +146,8 @@ impl Headers {
                         "{}: {detail}; producer state is rebuilt without the damaged batches",
                         path.display()
                     );
-                    let (base, size) = (self.info.base_offset, self.info.size);
+                    let base = self.info.base_offset;
+                    let size = self.info.size;
                     self.walk = Some(walk(Arc::clone(&self.file), base, size));
                 }
                 next => {

@@ -118,9 +118,10 @@ impl IndexBuilder {
         }
         self.indexed = located.position;
         if !kept {
-            match self.there.offsets.is_empty() {
-                true => self.offsets.push(entry),
-                false => self.spare.0.push(entry),
+            if self.there.offsets.is_empty() {
+                self.offsets.push(entry);
+            } else {
+                self.spare.0.push(entry);
             }
         }
         if self.times.len() + self.spare.1.len() < self.times_max {
@@ -171,9 +172,10 @@ impl IndexBuilder {
         let last = self.spare.1.last().or(self.times.last());
         let last = last.map_or(Timestamp::NONE, |last| last.timestamp);
         if self.max.timestamp > last {
-            match self.there.times.is_empty() {
-                true => self.times.push(self.max),
-                false => self.spare.1.push(self.max),
+            if self.there.times.is_empty() {
+                self.times.push(self.max);
+            } else {
+                self.spare.1.push(self.max);
             }
         }
     }

@@ -85,9 +85,10 @@ pub(super) fn take(site: &Site<'_>) -> Result<Option<Taken>, StorageError> {
         Err(error) if error.is_not_found() => return Ok(None),
         Err(error) => return Err(error),
     };
-    let entries = match settle(site, &entries)? {
-        true => list(site)?.0,
-        false => entries,
+    let entries = if settle(site, &entries)? {
+        list(site)?.0
+    } else {
+        entries
     };
     let before = strange.len();
     strange.retain(|name| name != SEGMENT_TIMES_FILE);
@@ -136,7 +137,8 @@ type Listed = Vec<(FileName, DirectoryEntry)>;
 
 /// Returns the segment files sorted by name, and the unrecognised names.
 fn list(site: &Site<'_>) -> Result<(Listed, Vec<String>), StorageError> {
-    let (mut listed, mut strange) = (Listed::new(), Vec::new());
+    let mut listed = Listed::new();
+    let mut strange = Vec::new();
     for entry in site.disk.list(site.directory)? {
         match FileName::parse(&entry.name) {
             Some(name) if entry.is_file => listed.push((name, entry)),
@@ -170,8 +172,10 @@ fn remove(site: &Site<'_>, name: &FileName) -> Result<(), StorageError> {
 /// Each step is flushed before the next, so the next startup can resume after a crash here.
 fn settle(site: &Site<'_>, entries: &Listed) -> Result<bool, StorageError> {
     let names = |stage| {
-        let of_stage = entries.iter().filter(move |(name, _)| name.stage == stage);
-        of_stage.map(|(name, _)| name)
+        entries
+            .iter()
+            .filter(move |(name, _)| name.stage == stage)
+            .map(|(name, _)| name)
     };
     if entries.iter().all(|(name, _)| name.stage == Stage::Live) {
         return Ok(false);

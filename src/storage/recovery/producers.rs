@@ -35,10 +35,14 @@ pub(super) fn load_producers(
     range: &mut Range<'_>,
     now: Timestamp,
 ) -> Result<(ProducerStates, u64), StorageError> {
-    let (start, end) = (range.log_start_offset, range.log_end_offset);
+    let start = range.log_start_offset;
+    let end = range.log_end_offset;
     let disk = &**site.disk;
-    let newest = range.snapshots.iter().rfind(|offset| **offset <= end);
-    let newest = newest.copied();
+    let newest = range
+        .snapshots
+        .iter()
+        .rfind(|offset| **offset <= end)
+        .copied();
     // Like Kafka, keep one snapshot per segment plus the newest.
     let is_kept = |offset: &Offset| {
         let at = range
@@ -128,7 +132,8 @@ fn replay_segment(
         search.scan(first.map_or(0, |first| first.position)),
         &search,
     );
-    let (mut replayed, mut begins) = (0, None);
+    let mut replayed = 0;
+    let mut begins = None;
     let mut aborted = Vec::new();
     while let Some(located) = headers.next()? {
         if located.header.last_offset() < from {

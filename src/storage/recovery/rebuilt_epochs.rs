@@ -88,7 +88,8 @@ struct Search<'a> {
 impl Search<'_> {
     /// Bisects the range `low..=high` for segments in which the epoch changes.
     fn between(&mut self, low: usize, high: usize) -> Result<(), StorageError> {
-        let (first, last) = (self.first_of(low)?, self.first_of(high)?);
+        let first = self.first_of(low)?;
+        let last = self.first_of(high)?;
         let same = first
             .zip(last)
             .is_some_and(|(first, last)| first.0 == last.0);

@@ -68,9 +68,10 @@ impl Loader<'_> {
         while let Some((base_offset, found)) = rest.next() {
             let next = rest.peek().map(|(next, _)| **next);
             if self.is_settled(next) {
-                let info = match has_indexes(found) {
-                    true => listed(*base_offset, found),
-                    false => self.index_again(*base_offset, found)?,
+                let info = if has_indexes(found) {
+                    listed(*base_offset, found)
+                } else {
+                    self.index_again(*base_offset, found)?
                 };
                 loaded.segments.push(info);
                 continue;
@@ -241,7 +242,8 @@ impl Loader<'_> {
             }
             None => IndexBuilder::new(config, base_offset, there),
         };
-        let (begin, mut told) = (scan.position(), scan.position());
+        let begin = scan.position();
+        let mut told = scan.position();
         while let Some((located, _)) = scan.next()? {
             first_timestamp.get_or_insert(located.header.max_timestamp);
             next_offset = located.header.next_offset();
@@ -309,16 +311,18 @@ impl Loader<'_> {
         found: &Found,
         next_offset: Offset,
     ) -> Result<Option<Looked>, StorageError> {
-        let flushed = match self.input.clean_shutdown {
-            true => Offset(i64::MAX),
-            false => self.input.recovery_point,
+        let flushed = if self.input.clean_shutdown {
+            Offset(i64::MAX)
+        } else {
+            self.input.recovery_point
         };
         if next_offset >= flushed {
             return Ok(None);
         }
         let mut indexes =
             IndexBuilder::new(self.site.config, base_offset, ExistingIndexes::default());
-        let (file, length) = (Arc::clone(log), found.length);
+        let file = Arc::clone(log);
+        let length = found.length;
         let walked = walk_over_damage(file, base_offset, length, flushed, &mut indexes)?;
         let Some(walked) = walked else {
             return Ok(None);

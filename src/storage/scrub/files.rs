@@ -46,8 +46,8 @@ pub fn read_damaged_ranges(
     let Some(text) = read_text(disk, &path, LENGTH_MAX)? else {
         return Ok(DamagedRanges::new());
     };
-    let lines = parse_lines(&text, parse_range);
-    let lines = lines.map_err(|error| StorageError::corrupt(&path, error.to_string()))?;
+    let lines = parse_lines(&text, parse_range)
+        .map_err(|error| StorageError::corrupt(&path, error.to_string()))?;
     let mut ranges = DamagedRanges::new();
     for (partition, damage) in lines {
         ranges.entry(partition).or_default().push(damage);
@@ -59,8 +59,11 @@ fn parse_range(line: &str) -> Option<(TopicPartition, Damage)> {
     let mut words = line.splitn(8, ' ');
     let partition = TopicPartition::new(words.next()?, words.next()?.parse().ok()?);
     let mut number = || words.next()?.parse::<i64>().ok();
-    let (segment, position, end) = (number()?, number()?, number()?);
-    let (first, next) = (number()?, number()?);
+    let segment = number()?;
+    let position = number()?;
+    let end = number()?;
+    let first = number()?;
+    let next = number()?;
     let damage = Damage {
         segment: Offset(segment),
         position: u64::try_from(position).ok()?,
@@ -155,7 +158,8 @@ mod tests {
 
     #[test]
     fn damaged_ranges_and_progress_round_trip() {
-        let (disk, directory) = (MemoryDisk::new(), Path::new("/logs"));
+        let disk = MemoryDisk::new();
+        let directory = Path::new("/logs");
         disk.create_dir_all(directory).unwrap();
         assert_eq!(
             read_damaged_ranges(&disk, directory).unwrap(),

@@ -275,8 +275,9 @@ impl Walk {
         fault: Fault,
         header: Option<BatchHeader>,
     ) -> Result<(), StorageError> {
-        let framed = header.filter(|header| header.base_offset == first_offset);
-        let framed = framed.map(|header| (position + header.size() as u64, header.next_offset()));
+        let framed = header
+            .filter(|header| header.base_offset == first_offset)
+            .map(|header| (position + header.size() as u64, header.next_offset()));
         let gap = Gap {
             position,
             end: position,
@@ -310,7 +311,8 @@ impl Walk {
             self.end_gap(search.gap, end, next_offset);
             return Ok(());
         }
-        let (extent, first) = (&self.extent, search.gap.first_offset);
+        let extent = &self.extent;
+        let first = search.gap.first_offset;
         let bytes = self.window.get(search.at, HEADER_SIZE)?;
         let starts = bytes.len().saturating_sub(HEADER_SIZE - 1);
         let left = end - search.at;
@@ -381,8 +383,7 @@ impl Walk {
     }
 
     fn trouble_or(&mut self, fault: Fault) -> Fault {
-        let trouble = self.window.take_trouble();
-        trouble.map_or(fault, Fault::Unreadable)
+        self.window.take_trouble().map_or(fault, Fault::Unreadable)
     }
 
     fn checksum_fits(&mut self, position: u64, header: &BatchHeader) -> Result<bool, StorageError> {
@@ -403,7 +404,8 @@ impl Walk {
     }
 
     fn offsets_fault(&self, header: &BatchHeader, expected: Offset) -> Option<Fault> {
-        let (first, last) = (header.base_offset, header.last_offset());
+        let first = header.base_offset;
+        let last = header.last_offset();
         let rises = first >= expected && header.last_offset_delta >= 0;
         let inside = self.extent.next.is_none_or(|next| last < next)
             && fits_relative(self.extent.base_offset, last);

@@ -73,8 +73,11 @@ fn offset_gaps_from_compaction_are_not_damage() {
 
 #[test]
 fn overlap_is_attributed_to_the_batch_with_the_corrupt_base_offset() {
-    let (a, b, c) = (batch(0, 2, b"a"), batch(2, 2, b"b"), batch(4, 2, b"c"));
-    let (from, to) = (a.len(), a.len() + b.len());
+    let a = batch(0, 2, b"a");
+    let b = batch(2, 2, b"b");
+    let c = batch(4, 2, b"c");
+    let from = a.len();
+    let to = a.len() + b.len();
     let mut bytes = joined(&[a, b, c]);
     // Offset 2 becomes 3: its last record claims offset 4, as the next batch does.
     bytes[from + 7] ^= 1;
@@ -99,7 +102,8 @@ fn ambiguous_overlap_marks_both_batches_as_damaged() {
 #[test]
 fn corrupt_length_affects_only_its_own_batch() {
     let batches = [batch(0, 1, b"a"), batch(1, 1, b"b"), batch(2, 1, b"c")];
-    let (from, to) = (batches[0].len(), batches[0].len() + batches[1].len());
+    let from = batches[0].len();
+    let to = batches[0].len() + batches[1].len();
     let mut bytes = joined(&batches);
     bytes[from + 10] ^= 0x40;
     let expected = format!("0 [{from}..{to}: 1..2] 2");
@@ -110,7 +114,8 @@ fn corrupt_length_affects_only_its_own_batch() {
 fn batches_larger_than_the_window_are_validated_and_found_after_damage() {
     let large = vec![7; 700_000];
     let batches = [batch(0, 1, &large), batch(1, 1, &large), batch(2, 1, b"c")];
-    let (from, to) = (batches[0].len(), batches[0].len() + batches[1].len());
+    let from = batches[0].len();
+    let to = batches[0].len() + batches[1].len();
     let mut bytes = joined(&batches);
     assert_eq!(walked(&disk_with(&bytes), 3), "0 1 2");
     bytes[from + 600_000] ^= 1;
@@ -163,7 +168,8 @@ fn unreadable_sector_is_a_gap_and_other_batches_stay_valid() {
         }
     }
     let batches: Vec<Vec<u8>> = (0..4).map(|n| batch(n, 1, &[7; 100_000])).collect();
-    let (from, to) = (batches[0].len() * 2, batches[0].len() * 3);
+    let from = batches[0].len() * 2;
+    let to = batches[0].len() * 3;
     let file = disk_with(&joined(&batches))
         .open(&path(), OpenMode::Read)
         .unwrap();
@@ -193,7 +199,8 @@ proptest! {
             epochs: LeaderEpochs::default(),
         };
         let mut walk = Walk::new(file, extent);
-        let (mut at, mut offset) = (0, Offset(0));
+        let mut at = 0;
+        let mut offset = Offset(0);
         loop {
             match walk.next().unwrap() {
                 Step::Batch(located) => {

@@ -32,8 +32,8 @@ pub(super) struct Files {
 impl Files {
     pub(super) fn lent(&self, offset: Offset, kind: FileKind) -> Option<Arc<dyn DiskFile>> {
         let mut lent = self.lent.iter();
-        let found = lent.find(|lent| (lent.offset, lent.kind) == (offset, kind));
-        found.map(|lent| Arc::clone(&lent.file))
+        lent.find(|lent| (lent.offset, lent.kind) == (offset, kind))
+            .map(|lent| Arc::clone(&lent.file))
     }
 }
 

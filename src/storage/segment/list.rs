@@ -75,10 +75,9 @@ impl SegmentList {
 
     /// Returns the position of the segment with this base offset.
     pub(crate) fn position_of(&self, base_offset: Offset) -> Option<usize> {
-        let found = self
-            .segments
-            .binary_search_by_key(&base_offset, |segment| segment.base_offset);
-        found.ok()
+        self.segments
+            .binary_search_by_key(&base_offset, |segment| segment.base_offset)
+            .ok()
     }
 
     /// Removes the segment with this base offset.
@@ -142,8 +141,11 @@ impl SegmentList {
             return unknown;
         }
         let older = self.closed.maxima.last().copied();
-        let last = self.segments.last().and_then(|last| last.max_timestamp);
-        let last = last.map(|entry| entry.timestamp);
+        let last = self
+            .segments
+            .last()
+            .and_then(|last| last.max_timestamp)
+            .map(|entry| entry.timestamp);
         match older.max(last) {
             Some(largest) => self.first_reaching(0, largest),
             None => Reaching::None,

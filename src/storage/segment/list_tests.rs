@@ -17,12 +17,13 @@ fn segment(at: usize, timestamp: Option<i64>, size: u64, has_aborted: bool) -> S
 
 /// The reference implementation: a linear scan.
 fn walk(list: &SegmentList, from: usize, target: i64) -> Option<Offset> {
-    let mut rest = list.iter().skip(from);
-    let found = rest.find(|segment| {
-        let known = segment.max_timestamp.expect("every one is known");
-        known.timestamp >= Timestamp(target)
-    });
-    found.map(|segment| segment.base_offset)
+    list.iter()
+        .skip(from)
+        .find(|segment| {
+            let known = segment.max_timestamp.expect("every one is known");
+            known.timestamp >= Timestamp(target)
+        })
+        .map(|segment| segment.base_offset)
 }
 
 /// Repeats a lookup, supplying unknown timestamps, until it has a result.

@@ -1,4 +1,4 @@
-//! Walking over a segment's batches: headers only, or whole with their checksums.
+//! Sequential scans of a segment: over batch headers only, or over whole batches with CRC checks.
 
 use std::sync::Arc;
 
@@ -7,26 +7,24 @@ use crate::disk::DiskFile;
 use milena_wire::model::Offset;
 use milena_wire::record::{BatchError, BatchHeader, HEADER_SIZE, verify_crc};
 
-/// Bytes of one read when only headers matter: batches between two index entries fit in.
+/// The read size of a header scan. It covers the batches between two index entries.
 const WINDOW_BYTES: usize = 4096;
 
-/// A header, and where its batch begins.
+/// A batch header and the batch's position in its segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Located {
-    /// The header as stored.
     pub(crate) header: BatchHeader,
-    /// Where the batch begins in the segment.
     pub(crate) position: u64,
 }
 
 impl Located {
-    /// Where the batch ends in the segment.
+    /// Returns the position just after the batch.
     pub(crate) fn end(&self) -> u64 {
         self.position + self.header.size() as u64
     }
 }
 
-/// Goes from header to header, reading as little as it can.
+/// Iterates over batch headers with as little I/O as possible.
 #[derive(Debug)]
 pub(crate) struct HeaderScan {
     file: Arc<dyn DiskFile>,
@@ -38,7 +36,7 @@ pub(crate) struct HeaderScan {
 }
 
 impl HeaderScan {
-    /// Walks from the batch at `position` to `end`, which is the segment's size.
+    /// Creates a scan from the batch at `position` to `end`, the size of the segment.
     pub(crate) fn new(file: Arc<dyn DiskFile>, position: u64, end: u64) -> HeaderScan {
         HeaderScan {
             file,
@@ -50,17 +48,17 @@ impl HeaderScan {
         }
     }
 
-    /// Where the next batch begins; at the end, where the last whole one ends.
+    /// Returns the position of the next batch, or the end of the last complete one.
     pub(crate) fn position(&self) -> u64 {
         self.position
     }
 
-    /// Lets the scan begin again with a batch it has come to.
+    /// Rewinds the scan to a batch that it has already returned.
     pub(crate) fn go_back_to(&mut self, batch: &Located) {
         self.position = batch.position;
     }
 
-    /// The next header; none at the end, or before a batch that is not whole.
+    /// Returns the next header, or `None` at the end or at an incomplete batch.
     pub(crate) fn next(&mut self) -> Result<Option<Located>, StorageError> {
         if self.end.saturating_sub(self.position) < HEADER_SIZE as u64 {
             return Ok(None);
@@ -104,51 +102,51 @@ fn damaged(file: &dyn DiskFile, position: u64, error: &BatchError) -> StorageErr
     StorageError::corrupt(file.path(), format!("no batch at byte {position}: {error}"))
 }
 
-/// Bytes of offset and length, with which a batch of any format begins.
+/// The size of the offset and length fields that start a batch in every message format.
 const LENGTH_END: u64 = 12;
-/// Where a batch of any format says which one that is.
+/// The position of the magic byte in every message format.
 const MAGIC_POSITION: usize = 16;
 
-/// Bytes of one read when whole batches matter.
+/// The read size of a full batch scan.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// Why a scan of whole batches stopped before the end of the file.
+/// The reason why a [`BatchScan`] stopped before the end of the file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Torn {
     /// The file ends inside a batch.
-    #[error("the last batch is not whole")]
+    #[error("the last batch is incomplete")]
     Partial,
-    /// What follows is no batch.
+    /// The next bytes are not a valid batch header.
     #[error("{0}")]
     NoBatch(BatchError),
-    /// The bytes are not those that were appended.
+    /// The batch's CRC does not match.
     #[error("the checksum of the batch at offset {0} is wrong")]
     Checksum(Offset),
-    /// What follows looks like a batch of a format that is not known here.
-    #[error("a batch of format {0} follows, and only 2 is known")]
+    /// The next bytes look like a batch in an unsupported message format.
+    #[error("a batch of format {0} follows, and only 2 is supported")]
     Format(i8),
-    /// The batch claims offsets that are taken, or belong into another segment.
+    /// The batch's offsets overlap the previous batch or lie outside the segment.
     #[error("the batch claims offset {0}, where {1} or more was expected")]
     Offsets(Offset, Offset),
 }
 
-/// Goes from batch to batch with their bytes, believing nothing: used by recovery.
+/// Iterates over whole batches and validates each one. Used by recovery.
 #[derive(Debug)]
 pub(crate) struct BatchScan {
     file: Arc<dyn DiskFile>,
     base_offset: Offset,
     expected: Offset,
     end: u64,
-    /// Bytes of the file from `buffer_position` on.
+    /// The file's content starting at `buffer_position`.
     buffer: Vec<u8>,
     buffer_position: u64,
-    /// How much of the buffer was handed out.
+    /// The number of buffered bytes already returned.
     used: usize,
     torn: Option<Torn>,
 }
 
 impl BatchScan {
-    /// Walks over a whole file of `length` bytes whose segment begins at `base_offset`.
+    /// Creates a scan over the `length` bytes of the segment at `base_offset`.
     pub(crate) fn new(file: Arc<dyn DiskFile>, base_offset: Offset, length: u64) -> BatchScan {
         BatchScan {
             file,
@@ -162,7 +160,7 @@ impl BatchScan {
         }
     }
 
-    /// Lets the walk begin behind a batch.
+    /// Starts the scan after `batch`.
     pub(crate) fn behind(self, batch: &Located) -> BatchScan {
         BatchScan {
             expected: batch.header.next_offset(),
@@ -171,17 +169,17 @@ impl BatchScan {
         }
     }
 
-    /// Where the last batch that was handed out ends: all before it is whole and right.
+    /// Returns the end of the last returned batch. All data before it is valid.
     pub(crate) fn position(&self) -> u64 {
         self.buffer_position + self.used as u64
     }
 
-    /// Why the walk ended before the file did.
+    /// Returns the reason why the scan stopped early, if it did.
     pub(crate) fn torn(&self) -> Option<&Torn> {
         self.torn.as_ref()
     }
 
-    /// The next batch, checked; none at the end or at the first thing that is wrong.
+    /// Returns the next valid batch, or `None` at the end or at the first invalid one.
     pub(crate) fn next(&mut self) -> Result<Option<(Located, &[u8])>, StorageError> {
         if self.torn.is_some() || self.position() == self.end {
             return Ok(None);
@@ -203,7 +201,7 @@ impl BatchScan {
         Ok(Some((Located { header, position }, bytes)))
     }
 
-    /// Has the whole next batch in the buffer; its size, or none when there is no whole one.
+    /// Buffers the whole next batch and returns its size, or `None` if it is incomplete or invalid.
     fn fill_batch(&mut self) -> Result<Option<usize>, StorageError> {
         if !self.fill(HEADER_SIZE)? {
             return Ok(None);
@@ -221,9 +219,11 @@ impl BatchScan {
         }
     }
 
-    /// Whether what follows has an offset and a length that would be right here. Every format of
-    /// Kafka's begins with them, and no garbage does by chance; nor do zeroes, which a loss of power
-    /// leaves where nothing arrived on the disk. Those may begin right behind the length, and are no format 0.
+    /// Returns whether the next bytes have a plausible offset and length, with which every Kafka
+    /// message format starts. Random garbage does not pass.
+    ///
+    /// A power loss can leave zeroes that start right after the length. They are not mistaken for
+    /// format 0.
     fn is_like_a_batch(&self) -> bool {
         let from_format = &self.buffer[self.used..][MAGIC_POSITION..HEADER_SIZE];
         if from_format.iter().all(|byte| *byte == 0) {
@@ -243,13 +243,13 @@ impl BatchScan {
             && u32::try_from(i32::from_be_bytes(*length)).is_ok_and(fits)
     }
 
-    /// Has at least `wanted` unused bytes in the buffer, if the file has them.
+    /// Buffers at least `wanted` unread bytes. Returns `false` if the file is too short.
     fn fill(&mut self, wanted: usize) -> Result<bool, StorageError> {
         let unused = self.buffer.len() - self.used;
         if unused >= wanted {
             return Ok(true);
         }
-        // Only now that the file is known to be that long may the size decide an allocation.
+        // Check against the file size first, so that a corrupt length cannot force an allocation.
         if self.end - self.position() < wanted as u64 {
             self.torn = Some(Torn::Partial);
             return Ok(false);

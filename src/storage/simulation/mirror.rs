@@ -128,11 +128,12 @@ impl Mirror {
     pub(super) fn note_written(&mut self, kept: &Kept) -> Result<(), Fault> {
         let place = (kept.epoch(), kept.base());
         let known = self.written.entry(place).or_insert(kept.header.crc);
-        match *known == kept.header.crc {
-            true => Ok(()),
-            false => Err(format!(
+        if *known == kept.header.crc {
+            Ok(())
+        } else {
+            Err(format!(
                 "{place:?} (epoch, offset) was used for two batches"
-            )),
+            ))
         }
     }
 
@@ -153,8 +154,10 @@ impl Mirror {
     /// Returns the log end offset after a truncation to `offset`.
     pub(super) fn boundary(&self, offset: i64) -> i64 {
         let holds = |kept: &&Kept| (kept.base()..kept.next()).contains(&offset);
-        let found = self.batches.iter().find(holds);
-        found.map_or(offset.min(self.end), Kept::base)
+        self.batches
+            .iter()
+            .find(holds)
+            .map_or(offset.min(self.end), Kept::base)
     }
 
     /// Returns the batches that are not entirely below the log start offset.
@@ -218,8 +221,10 @@ impl Mirror {
 
     /// Returns the end offset of a leader epoch.
     pub(super) fn end_of_epoch(&self, epoch: i32) -> i64 {
-        let later = self.batches.iter().find(|kept| kept.epoch() > epoch);
-        later.map_or(self.end, Kept::base)
+        self.batches
+            .iter()
+            .find(|kept| kept.epoch() > epoch)
+            .map_or(self.end, Kept::base)
     }
 }
 

@@ -125,11 +125,11 @@ impl Place {
         let log_knows = self.log_knows(wanted.producer);
         let last = known.as_ref().map_or(-1, |known| known.last_sequence);
         // If a producer's records were deleted, the log may know it only from a marker.
-        let entry = self
+        let last = self
             .log
             .as_ref()
-            .and_then(|log| log.producers().get(ProducerId(wanted.producer)));
-        let last = entry.map_or(last, ProducerEntry::last_sequence);
+            .and_then(|log| log.producers().get(ProducerId(wanted.producer)))
+            .map_or(last, ProducerEntry::last_sequence);
         let next = match last {
             -1 => 0,
             last => next_sequence(last, 1),
@@ -302,7 +302,8 @@ impl Place {
             return Ok(());
         };
         let results = log.append_run_as_leader(&given, Timestamp(now));
-        let (mut base, mut stored) = (self.mirror.end, Vec::new());
+        let mut base = self.mirror.end;
+        let mut stored = Vec::new();
         for made in &made {
             let kept = Kept::stored(made, base, self.epoch);
             base = kept.next();
@@ -357,7 +358,8 @@ impl Place {
         if self.log.as_ref().is_none_or(Log::is_poisoned) {
             return Ok(());
         }
-        let (mut sent, mut base) = (Vec::new(), self.mirror.end);
+        let mut sent = Vec::new();
+        let mut base = self.mirror.end;
         for _ in 0..batches {
             let made = self.make(wanted, None, 0, now);
             let kept = Kept::stored(&made, base, self.epoch);
@@ -368,7 +370,8 @@ impl Place {
         let Some(log) = &mut self.log else {
             return Ok(());
         };
-        let (start, at_once) = (self.mirror.end, batches.is_multiple_of(2));
+        let start = self.mirror.end;
+        let at_once = batches.is_multiple_of(2);
         let result = if at_once {
             log.append_run_as_follower(&bytes, Timestamp(now)).map(drop)
         } else {
@@ -378,7 +381,8 @@ impl Place {
             self.mirror.maybe.extend(sent);
             return Ok(());
         }
-        let (end, poisoned) = (log.log_end_offset().0, log.is_poisoned());
+        let end = log.log_end_offset().0;
+        let poisoned = log.is_poisoned();
         match &result {
             // On a full disk a follower appends a prefix and fetches the rest again.
             Ok(()) if at_once && start < end && end < base => {}
@@ -452,7 +456,8 @@ impl Place {
                 self.deleted.extend(deleted);
                 self.mirror.cut = None;
                 self.mirror.cut(offset);
-                let (start, end) = (log.log_start_offset().0, log.log_end_offset().0);
+                let start = log.log_start_offset().0;
+                let end = log.log_end_offset().0;
                 if end != self.mirror.end {
                     let due = self.mirror.end;
                     return Err(format!(
@@ -529,7 +534,8 @@ impl Place {
         let start = log.log_start_offset().0;
         self.deleted.extend(deleted.unwrap_or_default());
         if start < self.mirror.start || start > high_watermark.max(self.mirror.start) {
-            let (was, bound) = (self.mirror.start, high_watermark);
+            let was = self.mirror.start;
+            let bound = high_watermark;
             return Err(format!(
                 "retention moved the start from {was} to {start} of {bound}"
             ));

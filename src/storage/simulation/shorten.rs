@@ -15,9 +15,10 @@ pub(super) fn shorten(script: &Script, fails: &dyn Fn(&Script) -> bool) -> Scrip
             let until = (from + size).min(shortest.steps.len());
             let mut shorter = shortest.clone();
             shorter.steps.drain(from..until);
-            match fails(&shorter) {
-                true => shortest = shorter,
-                false => from = until,
+            if fails(&shorter) {
+                shortest = shorter;
+            } else {
+                from = until;
             }
         }
         if shortest.steps.len() == before || tries == 0 {

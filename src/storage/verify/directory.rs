@@ -108,7 +108,8 @@ fn check_quorum(disk: &dyn Disk, directory: &Path, tell: Tell<'_>) -> Result<(),
         }
         let bytes = unless_corrupt(disk.read_file(&path, QUORUM_FILE_LENGTH_MAX), tell)?;
         for fault in verify_file(&entry.name, &bytes.unwrap_or_default()) {
-            let (from, to) = (fault.position as u64, fault.end as u64);
+            let from = fault.position as u64;
+            let to = fault.end as u64;
             tell(Finding::damage(&path, fault.what).at(from, to));
         }
     }

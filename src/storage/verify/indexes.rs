@@ -124,7 +124,8 @@ fn read(
 
 fn tell_rest(path: &Path, length: usize, rest: usize, tell: Tell<'_>) {
     if rest > 0 {
-        let (from, to) = ((length - rest) as u64, length as u64);
+        let from = (length - rest) as u64;
+        let to = length as u64;
         tell(Finding::damage(path, "it ends within an entry").at(from, to));
     }
 }
@@ -133,7 +134,8 @@ fn tell_rest(path: &Path, length: usize, rest: usize, tell: Tell<'_>) {
 fn tell_behind_room<const N: usize>(path: &Path, entries: &[[u8; N]], at: usize, tell: Tell<'_>) {
     let behind = entries[at..].iter().position(|entry| *entry != [0; N]);
     if let Some(behind) = behind {
-        let (from, to) = ((at * N) as u64, ((at + behind) * N) as u64);
+        let from = (at * N) as u64;
+        let to = ((at + behind) * N) as u64;
         tell(Finding::damage(path, "zeroed entries are followed by others").at(from, to));
     }
 }

@@ -88,7 +88,8 @@ pub fn verify_partition(
 
 /// Lists the segment files and reports unrecognised, leftover and orphaned ones.
 fn list(disk: &Arc<dyn Disk>, directory: &Path, tell: Tell<'_>) -> Result<Files, StorageError> {
-    let (mut files, mut unfinished) = (Files::new(), Vec::new());
+    let mut files = Files::new();
+    let mut unfinished = Vec::new();
     for entry in disk.list(directory)? {
         let path = directory.join(&entry.name);
         let known = [
@@ -213,10 +214,8 @@ impl Segment<'_> {
 
     fn check(&self, scratch: &mut Scratch, tell: Tell<'_>) -> Result<Batches, StorageError> {
         let base = self.extent.base_offset;
-        let (index, times) = (
-            self.path(FileKind::OffsetIndex),
-            self.path(FileKind::TimeIndex),
-        );
+        let index = self.path(FileKind::OffsetIndex);
+        let times = self.path(FileKind::TimeIndex);
         let entries = Entries {
             offsets: indexes::read_offset_index(self.disk, &index, base, tell)?,
             times: indexes::read_time_index(self.disk, &times, base, tell)?,

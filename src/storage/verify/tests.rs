@@ -132,8 +132,11 @@ fn checkpoints_are_compared_with_the_logs() {
         disk.write_file_atomically(&path, text.as_bytes()).unwrap();
         let mut found = Vec::new();
         check_checkpoints(&disk, root, &ends, &mut |finding| found.push(finding)).unwrap();
-        let found = found.iter().map(Finding::to_string);
-        found.collect::<Vec<_>>().join("\n")
+        found
+            .iter()
+            .map(Finding::to_string)
+            .collect::<Vec<_>>()
+            .join("\n")
     };
     assert_eq!(look("0\n1\nt 0 40\n"), "");
     let path = "/data/recovery-point-offset-checkpoint";

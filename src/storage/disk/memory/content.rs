@@ -132,7 +132,8 @@ mod tests {
     use super::*;
 
     fn all(content: &Content) -> Vec<u8> {
-        let (mut bytes, mut position) = (Vec::new(), 0);
+        let mut bytes = Vec::new();
+        let mut position = 0;
         while position < content.length() {
             let piece = content.piece_at(position, usize::MAX);
             assert!(!piece.is_empty());
@@ -160,7 +161,8 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
         fn content_behaves_like_a_vector(steps in proptest::collection::vec(step(), 0..40)) {
-            let (mut content, mut plain) = (Content::default(), Vec::new());
+            let mut content = Content::default();
+            let mut plain = Vec::new();
             for step in steps {
                 match step {
                     Step::Write(position, length, byte) => {

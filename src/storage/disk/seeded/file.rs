@@ -41,9 +41,10 @@ impl SeededFile {
     }
 
     fn judge(&self, state: &mut State, call: Call) -> Verdict {
-        match state.run == self.run {
-            true => state.judge(call, &self.path),
-            false => Verdict::Fails { happens: false },
+        if state.run == self.run {
+            state.judge(call, &self.path)
+        } else {
+            Verdict::Fails { happens: false }
         }
     }
 

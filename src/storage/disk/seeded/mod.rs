@@ -1,19 +1,16 @@
-//! A disk for tests that lets a broker down in every way a disk can, as a seed has it.
+//! A deterministic in-memory disk with fault injection, for simulation tests.
 //!
-//! It lives in memory. When its power goes ([`SeededDisk::lose_power`]) each write that was not
-//! flushed is there whole, in part or not at all, whatever became of the others, and so is each
-//! name that was made, changed or removed since its directory was flushed. Any call can fail, space
-//! can end at any byte, and the process can end in the middle of any call. Everything follows from
-//! the seed and the order of calls. Clones share it.
+//! After [`SeededDisk::lose_power`], each unflushed write survives in full, in part or not at all,
+//! independently of the others. Unflushed directory changes may also be lost. Any call can fail,
+//! space can run out at any byte, and the process can crash during any call. The seed and the order
+//! of calls determine every outcome.
 //!
-//! Invariant: handles of an earlier run ([`SeededDisk::lose_power`], [`SeededDisk::end_process`])
-//! do nothing any more.
+//! [`SeededDisk::lose_power`] and [`SeededDisk::end_process`] invalidate all open handles.
 
 mod content;
 mod faults;
 mod file;
 mod names;
-mod random;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -24,7 +21,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 pub use faults::Fault;
-pub use random::Random;
 
 use super::{Call, DirectoryEntry, Disk, DiskFile, OpenMode, Space};
 use crate::StorageError;
@@ -34,17 +30,17 @@ use file::SeededFile;
 use names::{Names, Node, lock};
 use state::{State, not_found, refused};
 
-/// See the module.
+/// A simulated disk driven by a seed. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct SeededDisk(Arc<Mutex<State>>);
 
 impl SeededDisk {
-    /// An empty disk that works until told otherwise.
+    /// Creates an empty disk with no faults enabled.
     pub fn new(seed: u64) -> SeededDisk {
         SeededDisk(Arc::new(Mutex::new(State::new(seed))))
     }
 
-    /// The power goes, and comes back. What was not flushed is there or not.
+    /// Simulates a power loss and reboot. Unflushed changes survive at random.
     pub fn lose_power(&self) {
         let mut state = lock(&self.0);
         let State { names, random, .. } = &mut *state;
@@ -58,71 +54,71 @@ impl SeededDisk {
         state.begin_life();
     }
 
-    /// The process ends, as by kill -9, and another begins. What it wrote is there.
+    /// Simulates `kill -9` and a restart. All writes survive.
     pub fn end_process(&self) {
         lock(&self.0).begin_life();
     }
 
-    /// After so many calls the process ends in the middle of one: from then on every call fails,
-    /// until [`Self::lose_power`] or [`Self::end_process`].
+    /// Crashes the process during the call that follows `calls` more. Every call then fails until
+    /// [`Self::lose_power`] or [`Self::end_process`].
     pub fn end_after(&self, calls: u64) {
         lock(&self.0).faults.end_after(calls);
     }
 
-    /// Whether the process has ended.
+    /// Returns whether the process has crashed.
     pub fn has_ended(&self) -> bool {
         lock(&self.0).faults.has_ended()
     }
 
-    /// From now on `bytes` more can be written, then there is no space; none for no limit.
+    /// Limits further growth of files to `bytes`. `None` removes the limit.
     pub fn limit_space(&self, bytes: Option<u64>) {
         lock(&self.0).faults.space_left = bytes;
     }
 
-    /// Has calls fail.
+    /// Adds a fault rule.
     pub fn fail(&self, fault: Fault) {
         lock(&self.0).faults.add(fault);
     }
 
-    /// Has all calls fail about this directory or what is below it.
+    /// Fails all calls on `directory` and its descendants.
     pub fn fail_below(&self, directory: PathBuf) {
         lock(&self.0).faults.gone = Some(directory);
     }
 
-    /// How many calls failed with EIO so far.
+    /// Returns the number of calls that have failed with an injected EIO.
     pub fn failed(&self) -> u64 {
         lock(&self.0).faults.failed()
     }
 
-    /// Whether a flush failed since the power was last lost.
+    /// Returns whether a flush has failed since the last power loss.
     pub fn failed_to_flush(&self) -> bool {
         lock(&self.0).faults.failed_to_flush
     }
 
-    /// While they are paused, calls neither fail nor count.
+    /// Suspends or resumes fault injection. While it is suspended, calls neither fail nor count.
     pub fn pause_faults(&self, paused: bool) {
         lock(&self.0).faults.paused = paused;
     }
 
-    /// No call fails any more, and there is space.
+    /// Clears all faults and the space limit.
     pub fn repair(&self) {
         lock(&self.0).faults.repair();
     }
 
-    /// From now on flushes are answered and not done, for files or for directories.
+    /// Makes flushes of files or of directories report success without persisting anything.
     pub fn lie(&self, of_files: bool, of_directories: bool) {
         let faults = &mut lock(&self.0).faults;
         (faults.lies_of_files, faults.lies_of_directories) = (of_files, of_directories);
     }
 
-    /// Turns one bit of a file, as a failing medium does; false when there is no such file.
+    /// Flips one bit of a file. Returns `false` if the file does not exist.
     pub fn flip_bit(&self, path: &Path, position: usize, bit: u8) -> bool {
         let file = lock(&self.0).names.file(path);
         file.map(|file| lock(&file).flip_bit(position, bit))
             .is_some()
     }
 
-    /// Another disk with those files that are wanted, as they are seen now, and no faults.
+    /// Returns a fault-free disk with the visible content of the files that `wanted` selects.
     pub fn copy(&self, wanted: impl Fn(&Path) -> bool) -> SeededDisk {
         let copy = SeededDisk::new(0);
         let from = lock(&self.0);
@@ -136,14 +132,14 @@ impl SeededDisk {
         copy
     }
 
-    /// Every file as it is seen now.
+    /// Returns the visible content of every file.
     pub fn files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         let mut files = BTreeMap::new();
         list_below(&lock(&self.0).names, Path::new("/"), &mut files);
         files
     }
 
-    /// Judges a call; when it may go on, does it.
+    /// Runs `act`, subject to fault injection.
     fn call<T>(
         &self,
         call: Call,
@@ -155,7 +151,7 @@ impl SeededDisk {
             Verdict::Goes => act(&mut state),
             Verdict::Fails { happens } => {
                 if happens {
-                    // It happened, and nobody is told.
+                    // The call takes effect although it reports an error.
                     let _ = act(&mut state);
                 }
                 Err(faults::failure(path))
@@ -194,12 +190,11 @@ fn list_below(names: &Names, path: &Path, files: &mut BTreeMap<PathBuf, Vec<u8>>
 impl Disk for SeededDisk {
     fn create_dir_all(&self, path: &Path) -> Result<(), StorageError> {
         self.call(Call::Name, path, |state| {
-            match state.names.create_dir_all(path) {
-                true => Ok(()),
-                false => {
-                    let kind = io::ErrorKind::AlreadyExists;
-                    Err(refused("make directory", path, kind))
-                }
+            if state.names.create_dir_all(path) {
+                Ok(())
+            } else {
+                let kind = io::ErrorKind::AlreadyExists;
+                Err(refused("make directory", path, kind))
             }
         })
     }
@@ -245,9 +240,10 @@ impl Disk for SeededDisk {
             if let Some(replaced) = state.names.get(to) {
                 state.forget(&replaced);
             }
-            match state.names.rename(from, to) {
-                true => Ok(()),
-                false => Err(not_found(from)),
+            if state.names.rename(from, to) {
+                Ok(())
+            } else {
+                Err(not_found(from))
             }
         })
     }
@@ -271,8 +267,11 @@ impl Disk for SeededDisk {
                     state.forget(&node);
                 }
             }
-            let gone = state.names.unlink(path);
-            gone.map(|_| ()).ok_or_else(|| not_found(path))
+            state
+                .names
+                .unlink(path)
+                .map(|_| ())
+                .ok_or_else(|| not_found(path))
         })
     }
 

@@ -33,10 +33,10 @@ fn outcomes(work: impl Fn(&SeededDisk)) -> BTreeSet<Vec<(String, Vec<u8>)>> {
 }
 
 fn named(names: &[(&str, &[u8])]) -> Vec<(String, Vec<u8>)> {
-    let owned = names
+    names
         .iter()
-        .map(|(name, bytes)| ((*name).to_owned(), bytes.to_vec()));
-    owned.collect()
+        .map(|(name, bytes)| ((*name).to_owned(), bytes.to_vec()))
+        .collect()
 }
 
 #[test]
@@ -129,10 +129,8 @@ fn faults_match_call_kind_and_suffix_once_or_permanently() {
     for lasting in [false, true] {
         let disk = SeededDisk::new(2);
         disk.create_dir_all(Path::new("/d")).unwrap();
-        let (log, index) = (
-            write(&disk, "/d/a.log", b"", 0),
-            write(&disk, "/d/a.index", b"", 0),
-        );
+        let log = write(&disk, "/d/a.log", b"", 0);
+        let index = write(&disk, "/d/a.index", b"", 0);
         disk.fail(Fault {
             call: Call::Sync,
             suffix: ".log",

@@ -65,7 +65,8 @@ impl OnDisk {
             topic_id,
             ..RecoveryInput::unknown()
         };
-        let (disk, config) = (Arc::new(SystemDisk), Arc::new(small()));
+        let disk = Arc::new(SystemDisk);
+        let config = Arc::new(small());
         let directory = self.directory.clone();
         Log::reopen(disk, directory, config, &input, &self.closed, NOW).unwrap()
     }
@@ -220,7 +221,8 @@ proptest! {
     fn reopen_and_recovery_give_the_same_log(
         lives in prop::collection::vec((0i64..30, 0i32..3), 1..5),
     ) {
-        let (mut fast, mut slow) = (Fixture::new(small()), Fixture::new(small()));
+        let mut fast = Fixture::new(small());
+        let mut slow = Fixture::new(small());
         let mut end = 0;
         for (records, producers) in lives {
             end += records;

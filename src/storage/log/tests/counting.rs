@@ -91,16 +91,19 @@ fn read_cost_is_independent_of_the_segment_count() {
         let log = open_counted(&fixture, &disk, &killed(&fixture));
         disk.take();
         let every = (segments / 10).max(1);
-        let costs = (0..segments).step_by(every as usize).map(|offset| {
-            let reader = log.reader();
-            let plan = reader.plan(Offset(offset), 100, Offset(i64::MAX), true);
-            let found = records_of(&plan.unwrap());
-            assert_eq!(found, [(offset, format!("value {offset}"))]);
-            let aborted = reader.aborted_transactions(Offset(offset), Offset(segments));
-            assert!(aborted.unwrap().is_empty());
-            total(&disk.take())
-        });
-        costs.max().unwrap()
+        (0..segments)
+            .step_by(every as usize)
+            .map(|offset| {
+                let reader = log.reader();
+                let plan = reader.plan(Offset(offset), 100, Offset(i64::MAX), true);
+                let found = records_of(&plan.unwrap());
+                assert_eq!(found, [(offset, format!("value {offset}"))]);
+                let aborted = reader.aborted_transactions(Offset(offset), Offset(segments));
+                assert!(aborted.unwrap().is_empty());
+                total(&disk.take())
+            })
+            .max()
+            .unwrap()
     });
     assert_eq!(dearest[0], dearest[1]);
     assert!(dearest[0] <= 4, "{dearest:?}");

@@ -84,8 +84,10 @@ fn refused(fixture: &Fixture, expected: &[(i64, String)]) -> Vec<i64> {
             Err(error) => panic!("{error}"),
         };
         assert!(!plan.is_empty(), "nothing at {offset}");
-        let found = records_of(&plan);
-        let found: Vec<_> = found.into_iter().filter(|(at, _)| *at >= offset).collect();
+        let found: Vec<_> = records_of(&plan)
+            .into_iter()
+            .filter(|(at, _)| *at >= offset)
+            .collect();
         let from = usize::try_from(offset).unwrap();
         assert_eq!(found[..], expected[from..from + found.len()]);
         assert_eq!(plan.next_offset().0, offset + found.len() as i64);

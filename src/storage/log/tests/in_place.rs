@@ -5,7 +5,8 @@ use crate::disk::counting::CountingDisk;
 /// Creates a log with one record on the real file system.
 fn log_in(directory: &Path) -> (Log, CountingDisk) {
     let disk = CountingDisk::new(Arc::new(SystemDisk));
-    let (counted, config) = (Arc::new(disk.clone()), Arc::new(LogConfig::default()));
+    let counted = Arc::new(disk.clone());
+    let config = Arc::new(LogConfig::default());
     let input = RecoveryInput::unknown();
     let (mut log, _) = Log::open(counted, directory.to_owned(), config, &input, NOW).unwrap();
     write_at(&mut log, 0).unwrap();
@@ -15,8 +16,10 @@ fn log_in(directory: &Path) -> (Log, CountingDisk) {
 
 fn write_at(log: &mut Log, after_ms: i64) -> Result<Appended, AppendError> {
     let now = Timestamp(NOW.0 + after_ms);
-    let written = log.append_run_as_leader(&[(&batch(&["a"]), EPOCH)], now);
-    written.into_iter().next().unwrap()
+    log.append_run_as_leader(&[(&batch(&["a"]), EPOCH)], now)
+        .into_iter()
+        .next()
+        .unwrap()
 }
 
 #[test]

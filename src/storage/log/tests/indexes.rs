@@ -9,9 +9,10 @@ fn bytes_of_file(fixture: &Fixture, name: &str) -> Vec<u8> {
 }
 
 fn indexes(fixture: &Fixture) -> Vec<(String, Vec<u8>)> {
-    let names = fixture.names();
-    let names = names.into_iter().filter(|name| name.ends_with("index"));
-    names
+    fixture
+        .names()
+        .into_iter()
+        .filter(|name| name.ends_with("index"))
         .map(|name| (name.clone(), bytes_of_file(fixture, &name)))
         .collect()
 }

@@ -119,8 +119,12 @@ impl Fixture {
     }
 
     fn names(&self) -> Vec<String> {
-        let entries = self.disk.list(&directory()).unwrap();
-        entries.into_iter().map(|entry| entry.name).collect()
+        self.disk
+            .list(&directory())
+            .unwrap()
+            .into_iter()
+            .map(|entry| entry.name)
+            .collect()
     }
 }
 

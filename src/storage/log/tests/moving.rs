@@ -38,7 +38,8 @@ fn switch(fixture: &mut Fixture, mut copy: Log) {
 
 fn raw(log: &Log) -> Vec<u8> {
     let reader = log.reader();
-    let (mut all, mut from) = (Vec::new(), reader.copy_start().unwrap());
+    let mut all = Vec::new();
+    let mut from = reader.copy_start().unwrap();
     from = from.max(reader.log_start_offset());
     while from < reader.log_end_offset() {
         let chunk = reader.chunk(from, 500).unwrap();

@@ -288,8 +288,9 @@ fn sequential_read_needs_no_search() {
         index_interval_bytes: 1 << 20,
         ..LogConfig::default()
     });
-    let log = Log::open(shared, directory(), config, &RecoveryInput::unknown(), NOW);
-    let mut log = log.unwrap().0;
+    let mut log = Log::open(shared, directory(), config, &RecoveryInput::unknown(), NOW)
+        .unwrap()
+        .0;
     for _ in 0..1000 {
         log.append_as_leader(&batch(&[&"x".repeat(1000)]), EPOCH, NOW)
             .unwrap();

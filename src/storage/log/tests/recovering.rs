@@ -383,9 +383,10 @@ fn all_five_recent_batches_of_a_producer_survive_a_restart() {
             fixture.append(&batch_of(7, sequence, &["x"]));
         }
         fixture.log.roll(NOW).unwrap();
-        match clean {
-            true => fixture.close_and_reopen(),
-            false => fixture.kill_and_reopen(),
+        if clean {
+            fixture.close_and_reopen()
+        } else {
+            fixture.kill_and_reopen()
         };
         for sequence in 3..8 {
             let again = fixture.append(&batch_of(7, sequence, &["x"]));

@@ -172,9 +172,11 @@ fn empty_leader_epoch_is_dropped_when_the_leader_becomes_a_follower() {
 /// Builds a leader's log of plain batches, transactions, markers and epoch changes.
 fn random_leader(steps: &[(u8, i64)], config: LogConfig) -> Fixture {
     let mut leader = Fixture::new(config);
-    let (mut sequences, mut epoch) = ([0; 3], 0);
+    let mut sequences = [0; 3];
+    let mut epoch = 0;
     for (kind, producer) in steps {
-        let (at, id) = (*producer as usize, ProducerId(*producer));
+        let at = *producer as usize;
+        let id = ProducerId(*producer);
         let batch = match kind {
             0 => batch(&["plain", "too"]),
             1 => {

@@ -43,14 +43,13 @@ proptest! {
     fn run_has_the_same_result_as_single_appends(
         turns in proptest::collection::vec(proptest::collection::vec(any_batch(), 1..9), 1..8),
     ) {
-        let (mut alone, mut together) = (Fixture::new(small()), Fixture::new(small()));
+        let mut alone = Fixture::new(small());
+        let mut together = Fixture::new(small());
         for batches in turns {
-            let one_by_one = batches
+            let one_by_one: Vec<String> = batches
                 .iter()
-                .map(|batch| alone.log.append_as_leader(batch, EPOCH, NOW));
-            let one_by_one: Vec<String> = one_by_one.map(told).collect();
-            let in_runs = append_in_runs(&mut together.log, &batches);
-            let in_runs: Vec<String> = in_runs.into_iter().map(told).collect();
+                .map(|batch| alone.log.append_as_leader(batch, EPOCH, NOW)).map(told).collect();
+            let in_runs: Vec<String> = append_in_runs(&mut together.log, &batches).into_iter().map(told).collect();
             prop_assert_eq!(in_runs, one_by_one);
         }
         prop_assert_eq!(together.read_all(700), alone.read_all(700));
@@ -64,8 +63,9 @@ fn on_a_faulty_disk() -> (FaultyDisk, Log) {
     let disk = FaultyDisk::new(Arc::new(MemoryDisk::new()));
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
     let config = Arc::new(LogConfig::default());
-    let log = Log::open(shared, directory(), config, &RecoveryInput::unknown(), NOW);
-    let mut log = log.unwrap().0;
+    let mut log = Log::open(shared, directory(), config, &RecoveryInput::unknown(), NOW)
+        .unwrap()
+        .0;
     log.append_as_leader(&batch(&["first"]), EPOCH, NOW)
         .unwrap();
     (disk, log)

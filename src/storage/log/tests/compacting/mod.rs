@@ -86,8 +86,10 @@ impl Table {
     }
 
     fn append(&mut self, batch: &ValidBatch, now: i64) -> Appended {
-        let appended = self.log.append_as_leader(batch, EPOCH, Timestamp(now));
-        let appended = appended.unwrap();
+        let appended = self
+            .log
+            .append_as_leader(batch, EPOCH, Timestamp(now))
+            .unwrap();
         self.log.advance_high_watermark(self.log.log_end_offset());
         appended
     }
@@ -186,8 +188,10 @@ impl Table {
     fn read(&self, from: Offset, bytes_max: usize) -> Vec<Seen> {
         let ranges = self.ranges(from, bytes_max);
         let bytes = ranges.iter().flat_map(|(_, bytes)| batches(bytes));
-        let data = bytes.map(Result::unwrap).filter(|(h, _)| !h.is_control());
-        data.flat_map(|(header, bytes)| records_of(&header, bytes))
+        bytes
+            .map(Result::unwrap)
+            .filter(|(h, _)| !h.is_control())
+            .flat_map(|(header, bytes)| records_of(&header, bytes))
             .filter(|record| record.offset >= from.0)
             .collect()
     }

@@ -21,12 +21,14 @@ fn table(config: LogConfig) -> Table {
 
 fn kept(table: &Table) -> Vec<(i64, String, Option<String>)> {
     let text = |bytes: &Vec<u8>| String::from_utf8(bytes.clone()).unwrap();
-    let all = table.read_all().into_iter();
-    all.map(|seen| {
-        let key = seen.key.as_ref().map_or_else(String::new, text);
-        (seen.offset, key, seen.value.as_ref().map(text))
-    })
-    .collect()
+    table
+        .read_all()
+        .into_iter()
+        .map(|seen| {
+            let key = seen.key.as_ref().map_or_else(String::new, text);
+            (seen.offset, key, seen.value.as_ref().map(text))
+        })
+        .collect()
 }
 
 fn offsets(table: &Table) -> Vec<i64> {
@@ -35,8 +37,11 @@ fn offsets(table: &Table) -> Vec<i64> {
 
 /// The headers of batches that have records.
 fn full(table: &Table) -> Vec<BatchHeader> {
-    let all = table.headers().into_iter();
-    all.filter(|header| header.records_count > 0).collect()
+    table
+        .headers()
+        .into_iter()
+        .filter(|header| header.records_count > 0)
+        .collect()
 }
 
 /// Rolls the active segment, so that all records so far can be cleaned.
@@ -96,8 +101,11 @@ fn fully_retained_batches_are_copied_byte_for_byte() {
     let after = table.ranges(Offset(0), 1 << 20);
     let whole = |ranges: Vec<(Offset, Vec<u8>)>| ranges.into_iter().flat_map(|(_, b)| b);
     let last = |bytes: Vec<u8>| {
-        let all = batches(&bytes).map(Result::unwrap);
-        all.map(|(_, bytes)| bytes.to_vec()).last().unwrap()
+        batches(&bytes)
+            .map(Result::unwrap)
+            .map(|(_, bytes)| bytes.to_vec())
+            .last()
+            .unwrap()
     };
     assert_eq!(last(whole(before).collect()), last(whole(after).collect()));
     // Each other batch lost one record but kept its codec and offset range.
@@ -202,8 +210,10 @@ fn aborted_records_are_removed_and_their_marker_after_its_delete_horizon() {
             .collect::<Vec<_>>()
     };
     let markers = |table: &Table| {
-        let headers = table.headers().into_iter().filter(BatchHeader::is_control);
-        headers
+        table
+            .headers()
+            .into_iter()
+            .filter(BatchHeader::is_control)
             .map(|h| (h.base_offset.0, h.records_count))
             .collect::<Vec<_>>()
     };
@@ -306,7 +316,8 @@ fn full_map_ends_the_round_at_a_batch_and_the_next_round_resumes_there() {
     });
     for round in 0..3 {
         for key in 0..100 {
-            let (key, value) = (format!("key {key}"), format!("value {round}"));
+            let key = format!("key {key}");
+            let value = format!("value {round}");
             table.append(
                 &pairs(&[(&key, Some(&value)), (&key, Some("same"))], 1000),
                 1000,
@@ -503,8 +514,11 @@ fn cancelled_round_leaves_no_files() {
     close_segment(&mut table, 1000);
     for steps in 0..100 {
         let cleanable = table.cleanable(1000);
-        let cleaning = table.log.begin_cleaning(&cleanable, Timestamp(1000));
-        let mut cleaning = cleaning.unwrap().unwrap();
+        let mut cleaning = table
+            .log
+            .begin_cleaning(&cleanable, Timestamp(1000))
+            .unwrap()
+            .unwrap();
         let mut pace = Stops(steps);
         let mut run = || {
             cleaning.fill(&mut table.map, &mut pace)?;

@@ -39,8 +39,11 @@ fn filled(disk: Arc<dyn Disk>) -> Table {
 
 fn begun(table: &mut Table, now: i64) -> Cleaning {
     let cleanable = table.cleanable(now);
-    let cleaning = table.log.begin_cleaning(&cleanable, Timestamp(now));
-    let mut cleaning = cleaning.unwrap().unwrap();
+    let mut cleaning = table
+        .log
+        .begin_cleaning(&cleanable, Timestamp(now))
+        .unwrap()
+        .unwrap();
     cleaning.fill(&mut table.map, &mut Free::default()).unwrap();
     cleaning
 }
@@ -251,9 +254,12 @@ fn recovery_resolves_a_crash_at_any_call_of_a_round() {
 fn only_snapshots_of_merged_segments_are_deleted() {
     let mut table = filled(Arc::new(MemoryDisk::new()));
     let snapshots = |table: &Table| {
-        let names = table.disk.list(&directory()).unwrap().into_iter();
-        let names = names.filter_map(|e| e.name.strip_suffix(".snapshot").map(str::to_owned));
-        names
+        table
+            .disk
+            .list(&directory())
+            .unwrap()
+            .into_iter()
+            .filter_map(|e| e.name.strip_suffix(".snapshot").map(str::to_owned))
             .map(|digits| digits.parse().unwrap())
             .collect::<Vec<i64>>()
     };
@@ -272,9 +278,12 @@ fn indexes_of_a_compacted_segment_equal_rebuilt_ones() {
     let mut table = filled(Arc::new(MemoryDisk::new()));
     table.clean(2000).unwrap().unwrap();
     let files = |table: &Table| {
-        let names = table.disk.list(&directory()).unwrap().into_iter();
-        let names = names.filter(|e| e.name.contains("index"));
-        names
+        table
+            .disk
+            .list(&directory())
+            .unwrap()
+            .into_iter()
+            .filter(|e| e.name.contains("index"))
             .map(|e| {
                 (
                     e.name.clone(),
