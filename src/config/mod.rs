@@ -15,14 +15,14 @@ mod listeners;
 mod monitoring;
 mod notice;
 pub mod properties;
-mod reading;
 pub mod reference;
-mod removed;
-mod rules;
+mod removed_keys;
 mod sasl;
 mod server_config;
+mod sources;
 mod tls;
-mod unknown;
+mod unknown_keys;
+mod validation;
 mod values;
 pub mod variables;
 
@@ -34,11 +34,11 @@ pub use milena_wire::keys;
 pub use milena_wire::properties::suggest::nearest;
 pub use monitoring::MonitoringConfig;
 pub use notice::Notice;
-pub(crate) use reading::ProcessSettings;
-pub use reading::Sources;
 pub use sasl::{JwksSource, SaslConfig};
 pub use server_config::{
     EngineConfig, LimitsConfig, LogDirsConfig, NodeConfig, QuorumConfig, ServerConfig,
     SocketConfig, TopicsConfig, UpkeepConfig,
 };
+pub(crate) use sources::ProcessSettings;
+pub use sources::Sources;
 pub use values::{Place, StaticValue, StaticValues};

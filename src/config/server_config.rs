@@ -15,9 +15,9 @@ use super::error::ConfigError;
 use super::listeners::{Listeners, listeners};
 use super::monitoring::{MonitoringConfig, derive_http_port, monitoring};
 use super::notice::Notice;
-use super::reading::{ProcessSettings, Sources, read};
-use super::rules;
 use super::sasl::{SaslConfig, sasl};
+use super::sources::{ProcessSettings, Sources, read};
+use super::validation;
 use super::values::{Place, StaticValues};
 use super::variables::Variable;
 use super::{cluster, jaas_file, java_classes, keys, tls};
@@ -261,10 +261,10 @@ impl ServerConfig {
         if embedded {
             default_to_no_listeners(&mut values);
         }
-        rules::resolve_node_id(&mut values)?;
-        rules::derive_request_memory(&mut values)?;
+        validation::resolve_node_id(&mut values)?;
+        validation::derive_request_memory(&mut values)?;
         cluster::validate(&values)?;
-        rules::reject_conflicts(&values)?;
+        validation::reject_conflicts(&values)?;
         let listeners = listeners(&values, sources.host_name, embedded)?;
         cluster::validate_listeners(&values, &listeners)?;
         tls::validate(&values, &listeners)?;
@@ -278,7 +278,7 @@ impl ServerConfig {
         if is_server {
             derive_http_port(&mut values, &listeners);
         }
-        notices.extend(rules::startup_notices(&listeners, &values));
+        notices.extend(validation::startup_notices(&listeners, &values));
         let controllers = values.list("controller.listener.names");
         let names: Vec<&str> = listeners
             .open

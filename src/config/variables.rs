@@ -1,7 +1,7 @@
 //! Maps environment variables to keys as Kafka's container images do: `KAFKA_ADVERTISED_LISTENERS`
 //! is `advertised.listeners`.
 //!
-//! Called by `cli` and `reading`. Variables that images use for Java or their own scripts, and
+//! Called by `cli` and `sources`. Variables that images use for Java or their own scripts, and
 //! Kubernetes service variables, are not treated as keys.
 
 use super::keys;

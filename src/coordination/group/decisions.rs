@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::messages::{Client, GroupError};
-use milena_wire::model::{Lasting, beginning, shown};
+use milena_wire::model::{Lasting, shown, truncate_utf8};
 
 /// Longer client-supplied strings are truncated.
 const NAME_BYTES_MAX: usize = 200;
@@ -61,7 +61,7 @@ fn truncated(text: &Arc<str>) -> Arc<str> {
     if text.len() <= NAME_BYTES_MAX {
         Arc::clone(text)
     } else {
-        Arc::from(beginning(text, NAME_BYTES_MAX))
+        Arc::from(truncate_utf8(text, NAME_BYTES_MAX))
     }
 }
 
@@ -76,7 +76,7 @@ impl Display for MemberLabel {
             .filter(|(_, uuid)| uuid.starts_with('-') && uuid.as_bytes()[9] == b'-');
         let (name, random) =
             classic.map_or((&*self.client.id, id), |(name, uuid)| (name, &uuid[1..]));
-        let random = beginning(random, ID_PREFIX_CHARS);
+        let random = truncate_utf8(random, ID_PREFIX_CHARS);
         match (name, random) {
             ("", "") => f.write_str("an unknown client"),
             (name, "") | ("", name) => write!(f, "{}", shown(name)),

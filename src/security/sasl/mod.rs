@@ -8,14 +8,14 @@ mod base64;
 mod bearer;
 mod client;
 mod client_credentials;
-mod exchange;
+mod credential_spec;
 mod jaas;
 mod jwks;
 mod plain;
 mod scram;
 #[cfg(test)]
 mod scram_tests;
-mod written;
+mod server;
 
 use std::fmt;
 
@@ -29,12 +29,12 @@ pub use bearer::{BearerRules, Denied};
 pub use client::{ClientExchange, ClientLogin};
 #[doc(hidden)]
 pub use client_credentials::{AccessToken, ClientCredentials, token_error_code};
-pub use exchange::{Exchange, Rules, Step, Users};
+pub use credential_spec::WrittenCredential;
 pub use jaas::{InvalidJaas, InvalidJaasFile, Jaas, JaasFile};
 pub use jwks::Jwks;
 pub use plain::PlainUsers;
 pub use scram::{ITERATIONS_MAX, ITERATIONS_MIN, made_up, new_salt};
-pub use written::WrittenCredential;
+pub use server::{Exchange, Rules, Step, Users};
 
 /// A supported SASL mechanism.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -4,9 +4,9 @@
 //! group. The result has one assignment per member, in member order. Invariant: every partition of
 //! a subscribed topic goes to exactly one of its subscribers, and the result is deterministic.
 
-mod mixed;
+mod heterogeneous;
+mod homogeneous;
 mod range;
-mod uniform;
 
 #[cfg(test)]
 mod tests;
@@ -87,8 +87,10 @@ impl Assignor {
     /// Computes one assignment per member, in the order of [`Subscriptions::members`].
     pub fn assign(self, subscriptions: &Subscriptions<'_>) -> Vec<Assignment> {
         match self {
-            Assignor::Uniform if subscriptions.is_homogeneous() => uniform::assign(subscriptions),
-            Assignor::Uniform => mixed::assign(subscriptions),
+            Assignor::Uniform if subscriptions.is_homogeneous() => {
+                homogeneous::assign(subscriptions)
+            }
+            Assignor::Uniform => heterogeneous::assign(subscriptions),
             Assignor::Range => range::assign(subscriptions),
         }
     }

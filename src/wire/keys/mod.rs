@@ -9,7 +9,7 @@ mod cleaner;
 mod engine;
 mod entry;
 mod group;
-mod groups;
+mod group_coordinator;
 mod listeners;
 mod log;
 mod metrics;
@@ -21,7 +21,7 @@ mod security;
 mod security_oauth;
 mod security_tls;
 mod server;
-mod shares;
+mod share_groups;
 mod topic;
 mod transactions;
 
@@ -42,10 +42,13 @@ pub const BROKER_CHAPTERS: &[Chapter] = &[
     ("Replication", replication::KEYS),
     ("Metadata quorum", quorum::KEYS),
     ("Producers and transactions", transactions::KEYS),
-    ("Groups and their coordinator", groups::COORDINATOR),
-    ("Consumer groups", groups::CONSUMER),
-    ("Share groups", shares::KEYS),
-    ("Streams groups", groups::STREAMS),
+    (
+        "Groups and their coordinator",
+        group_coordinator::COORDINATOR,
+    ),
+    ("Consumer groups", group_coordinator::CONSUMER),
+    ("Share groups", share_groups::KEYS),
+    ("Streams groups", group_coordinator::STREAMS),
     ("Authentication and authorization", security::KEYS),
     ("OAUTHBEARER", security_oauth::KEYS),
     ("TLS", security_tls::KEYS),

@@ -69,7 +69,7 @@ impl fmt::Display for Lasting {
 
 /// Returns the longest prefix of `text` that has at most `bytes_max` bytes and ends on a character
 /// boundary.
-pub fn beginning(text: &str, bytes_max: usize) -> &str {
+pub fn truncate_utf8(text: &str, bytes_max: usize) -> &str {
     let mut end = text.len().min(bytes_max);
     while !text.is_char_boundary(end) {
         end -= 1;
@@ -105,7 +105,7 @@ mod tests {
     fn truncation_respects_character_boundaries() {
         assert_eq!(
             ["aý", "a", ""],
-            [3, 2, 0].map(|bytes| beginning("aýb", bytes))
+            [3, 2, 0].map(|bytes| truncate_utf8("aýb", bytes))
         );
     }
 }

@@ -1,35 +1,35 @@
 //! Basic value types used by all other modules: ids, offsets, epochs, timestamps, topic names and
 //! error codes.
 
-mod clock_values;
 pub mod config_key;
 mod error_code;
 mod explanation;
 mod ids;
 #[doc(hidden)]
 pub mod java_regex;
-mod log_values;
+mod log_ids;
 mod provider_reference;
 mod recent;
 mod shown;
+mod time;
 mod topic_name;
 pub mod topic_pattern;
 
-pub use clock_values::{Moment, Timestamp};
 pub use error_code::ErrorCode;
 #[doc(hidden)]
-pub use explanation::beginning;
+pub use explanation::truncate_utf8;
 pub use explanation::{Explained, Explanation, Lasting};
 pub use ids::{
     BrokerId, ClusterId, DirectoryId, InvalidUuid, LOST_DIRECTORY, TopicId, UNASSIGNED_DIRECTORY,
     Uuid,
 };
-pub use log_values::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+pub use log_ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 #[doc(hidden)]
 pub use provider_reference::ProviderReference;
 pub use recent::{RECENT_MAX, Recent, RecentCount};
 #[doc(hidden)]
 pub use shown::{is_hidden, shown, shown_path};
+pub use time::{Moment, Timestamp};
 pub use topic_name::{
     CONSUMER_OFFSETS, InvalidTopicName, TRANSACTION_STATE, TopicPartition, collision_key,
     has_collision_characters, is_internal, validate_topic_name,

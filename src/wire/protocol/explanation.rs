@@ -148,7 +148,7 @@ pub fn read_answer(body: Bytes) -> Result<std::result::Result<Explanation, Refus
 }
 
 fn truncated(text: &str) -> &str {
-    model::beginning(text, SENTENCE_BYTES_MAX)
+    model::truncate_utf8(text, SENTENCE_BYTES_MAX)
 }
 
 #[cfg(test)]

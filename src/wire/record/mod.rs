@@ -27,7 +27,7 @@ mod closed_batch;
 mod compression;
 mod consumer_record;
 mod control;
-mod fast_head;
+mod fast_path;
 mod producer_record;
 mod recompress;
 mod record_reader;
@@ -56,6 +56,6 @@ pub use shared_records::SharedRecords;
 pub use validation::{validate_produce, validate_produce_within};
 
 #[cfg(test)]
-mod batches_under_attack_tests;
+mod malformed_batch_tests;
 #[cfg(test)]
 mod round_trip_tests;

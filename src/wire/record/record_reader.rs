@@ -7,7 +7,7 @@
 use super::attributes::Codec;
 use super::batch_header::{BatchHeader, HEADER_SIZE};
 use super::compression::{CodecScratch, Decompressor};
-use super::fast_head::parse_head_fast;
+use super::fast_path::parse_head_fast;
 use super::record_view::{RecordFault, RecordView};
 use super::varint::take_varint;
 use super::window::{RecordHead, WINDOW_BYTES, Window};

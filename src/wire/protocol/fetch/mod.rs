@@ -8,15 +8,17 @@
 //! diverging epochs from 12, topic ids from 13, replica state from 15, endpoints from 16 (KIP-951),
 //! replica directories from 17, the follower's high watermark from 18 (KIP-1166).
 
-mod answer;
 mod request;
-mod response;
+mod response_decoder;
+mod response_encoder;
 #[cfg(test)]
 mod tests;
 
-pub use answer::{FetchResponse, FetchedPartition};
 pub use request::{FetchRequest, FetchTopic, ForgottenTopic, PartitionFetch};
-pub use response::{AbortedTransaction, EpochEndOffset, FetchEncoder, PartitionHead, SnapshotId};
+pub use response_decoder::{FetchResponse, FetchedPartition};
+pub use response_encoder::{
+    AbortedTransaction, EpochEndOffset, FetchEncoder, PartitionHead, SnapshotId,
+};
 
 /// The first flexible version.
 const FLEXIBLE_FROM: i16 = 12;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::addresses::{Address, named_addresses};
 use super::error::ConfigError;
 use super::notice::Notice;
-use super::unknown::{explain, is_invisible, visible};
+use super::unknown_keys::{explain, is_invisible, visible};
 use super::values::{Place, StaticValues};
 use super::variables::Variable;
 use super::{keys, properties};

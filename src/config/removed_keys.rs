@@ -2,7 +2,7 @@
 //! internal keys.
 //!
 //! A file with such a name still starts the broker, with a warning that names the replacement if
-//! there is one. Called by `unknown`.
+//! there is one. Called by `unknown_keys`.
 
 /// Returns why this name is ignored, if it is a known one.
 pub(super) fn reason(name: &str) -> Option<&'static str> {

@@ -1,10 +1,10 @@
 //! Builds the warning for an unknown key in `server.properties`: why it was removed, where it
 //! belongs, or which key was probably intended.
 //!
-//! Called by `reading`. Every warning states that the key is ignored, and escapes invisible
+//! Called by `sources`. Every warning states that the key is ignored, and escapes invisible
 //! characters in its name.
 
-use super::{keys, removed};
+use super::{keys, removed_keys};
 use milena_wire::model::config_key::ConfigTable;
 use milena_wire::model::is_hidden;
 use milena_wire::properties::{HIDDEN_KEY, suggest};
@@ -13,7 +13,7 @@ use milena_wire::properties::{HIDDEN_KEY, suggest};
 /// name only if it is a known key or close to one.
 pub(super) fn explain(name: &str, may_show: bool, table: &ConfigTable) -> String {
     let shown = visible(name);
-    if let Some(reason) = removed::reason(name) {
+    if let Some(reason) = removed_keys::reason(name) {
         return format!("{shown} is ignored: {reason}");
     }
     if name.starts_with("listener.name.") {
