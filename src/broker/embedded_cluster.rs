@@ -355,12 +355,7 @@ mod tests {
                 error.starts_with(&format!("broker {unusable}: ")),
                 "{error}"
             );
-            assert!(
-                disks
-                    .borrow()
-                    .iter()
-                    .try_join_all(|disk| disk.strong_count() == 0)
-            );
+            assert!(disks.borrow().iter().all(|disk| disk.strong_count() == 0));
         }
     }
 }

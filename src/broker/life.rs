@@ -31,7 +31,7 @@ pub(crate) async fn live(
             // If the receiver is gone, the handle is dropped, which stops the broker.
             let _ = handle_tx.send(Ok(started.handle));
             let outcome = keep(started.running, started.orders, started.fatal).await;
-            Box::new(|| started.tell_end.handle_tx(outcome))
+            Box::new(|| started.tell_end.tell(outcome))
         }
     }
 }
