@@ -329,7 +329,7 @@ fn start_metadata(
     }
     metadata
         .after_registration(config.node.id, incarnation)
-        .remembering(clock)
+        .with_partition_history(clock)
         .start()
 }
 

@@ -11,7 +11,7 @@ use actix::WeakRecipient;
 use arc_swap::ArcSwap;
 
 use super::running::Running;
-use milena_actors::quorum::controller::AskController;
+use milena_actors::quorum::controller::ControllerRequest;
 use milena_metadata::controller::{ConfigOperation, Operation, Reply, Request};
 use milena_metadata::min_isr::{self, MIN_ISR};
 use milena_metadata::{ConfigResource, ConfigTables, Image, ResourceKind};
@@ -27,7 +27,7 @@ struct MinIsrTask {
     node: String,
     tables: ConfigTables,
     image: Arc<ArcSwap<Image>>,
-    controller: WeakRecipient<AskController>,
+    controller: WeakRecipient<ControllerRequest>,
     /// The file's and the cluster's value at the last warning.
     reported: Option<(i32, i32)>,
 }
@@ -131,7 +131,7 @@ impl MinIsrTask {
         let Some(controller) = self.controller.upgrade() else {
             return false;
         };
-        let reply = controller.send(AskController(request)).await;
+        let reply = controller.send(ControllerRequest(request)).await;
         matches!(reply, Ok(Ok(Reply::AlterConfigs(results))) if results == [Ok(())])
     }
 }

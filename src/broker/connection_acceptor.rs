@@ -22,8 +22,8 @@ use milena_actors::log_dir::assignment::LogDirs;
 use milena_actors::mover::Mover;
 use milena_actors::partition::host::PartitionRouter;
 use milena_actors::partition::settings::SettingsSource;
-use milena_actors::quorum::controller::AskController;
-use milena_actors::quorum::metadata::TellChanges;
+use milena_actors::quorum::controller::ControllerRequest;
+use milena_actors::quorum::metadata::GetPartitionChanges;
 use milena_actors::quorum::{ChangeMember, QuorumStatus};
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::connection::{ConnectionActor, Opening};
@@ -67,10 +67,10 @@ pub(super) struct AcceptorParts {
     pub(super) facts: Arc<StaticConfig>,
     pub(super) authorization: Option<Arc<Authorization>>,
     pub(super) quotas: Arc<ClientQuotas>,
-    pub(super) controller: Recipient<AskController>,
+    pub(super) controller: Recipient<ControllerRequest>,
     pub(super) quorum: Recipient<QuorumStatus>,
     pub(super) members: Recipient<ChangeMember>,
-    pub(super) metadata: Recipient<TellChanges>,
+    pub(super) metadata: Recipient<GetPartitionChanges>,
     pub(super) log_dirs: Arc<LogDirs>,
     pub(super) mover: Addr<Mover>,
     pub(super) log_levels: Option<Arc<LogLevels>>,

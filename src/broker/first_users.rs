@@ -13,7 +13,7 @@ use arc_swap::ArcSwap;
 
 use super::running::Running;
 use super::{Environment, ServerConfig};
-use milena_actors::quorum::controller::AskController;
+use milena_actors::quorum::controller::ControllerRequest;
 use milena_metadata::Image;
 use milena_metadata::controller::{Reply, Request, ScramChange};
 use milena_net::Shutdown;
@@ -58,7 +58,7 @@ struct FirstUsers {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     image: Arc<ArcSwap<Image>>,
-    controller: Recipient<AskController>,
+    controller: Recipient<ControllerRequest>,
 }
 
 /// Stores the credentials from the file, if there is one. After a failure, retries in the
@@ -112,7 +112,7 @@ impl FirstUsers {
         };
         let changes: Vec<ScramChange> = changes.into_iter().filter(is_new).collect();
         let request = Request::AlterScramCredentials { changes };
-        match self.controller.send(AskController(request)).await {
+        match self.controller.send(ControllerRequest(request)).await {
             Ok(Ok(Reply::AlterScramCredentials(results))) => {
                 if let Some(refusal) = results.into_iter().find_map(Result::err) {
                     return Err(refusal.to_string());

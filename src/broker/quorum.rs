@@ -35,7 +35,7 @@ use super::world::World;
 use super::{Environment, Fatal, StartError, ending};
 use crate::config::ServerConfig;
 use milena_actors::quorum::controller::{
-    AskController, AwaitLeadership, ControllerActor, ControllerUnavailable, HasEnded, Space,
+    AwaitLeadership, ControllerActor, ControllerRequest, ControllerUnavailable, HasEnded, Space,
     StopController,
 };
 use milena_actors::quorum::messages::{Propose, Subscriber};
@@ -85,7 +85,7 @@ pub(super) struct Quorum {
     /// Sends membership changes to the leader.
     pub(super) members: Recipient<ChangeMember>,
     /// Sends requests to the active controller.
-    pub(super) controller: Recipient<AskController>,
+    pub(super) controller: Recipient<ControllerRequest>,
     /// The local controller, which may not be the active one.
     own: Addr<ControllerActor>,
     cluster: Option<Cluster>,
@@ -140,10 +140,16 @@ impl Quorum {
         };
         let watch = PanicWatch::new("controller", on_panic);
         let sessions = SessionTimes::new(config);
-        let mut own = controller(config, environment, &quorum, &metadata, watch).on_a_disk(space);
+        let mut own =
+            controller(config, environment, &quorum, &metadata, watch).with_space_check(space);
         if let Some(cluster) = &cluster {
             let has_ended = has_ended(&cluster.node);
-            own = own.watching_brokers(config.node.id, world.clock, sessions.timeout, has_ended);
+            own = own.with_failure_detection(
+                config.node.id,
+                world.clock,
+                sessions.timeout,
+                has_ended,
+            );
             own = balancing_leaders(own, config);
         }
         let own = start_controller(own, &quorum);
@@ -194,7 +200,7 @@ impl Quorum {
             // This request also opens the partitions. Recovery after a crash can take arbitrarily
             // long, so the deadline does not apply to it.
             let request = Request::RegisterBroker(registration.clone());
-            match self.controller.send(AskController(request)).await {
+            match self.controller.send(ControllerRequest(request)).await {
                 Ok(Ok(Reply::RegisterBroker(Ok(epoch)))) => match &self.cluster {
                     Some(cluster) => return cluster.refuse_if_foreign().await.map(|()| epoch),
                     None => return Ok(epoch),

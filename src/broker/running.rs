@@ -32,7 +32,7 @@ use milena_actors::log_dir::reporter::Registered;
 use milena_actors::mover::{Resume, StopMoves, UnfinishedCopy};
 use milena_actors::partition::host::{CloseAll, PartitionRouter};
 use milena_actors::partition::settings::SettingsSource;
-use milena_actors::quorum::controller::{AskController, ControllerUnavailable};
+use milena_actors::quorum::controller::{ControllerRequest, ControllerUnavailable};
 use milena_actors::quorum::metadata::{FileReloaded, MetadataActor};
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::placement::Placement;
@@ -213,7 +213,7 @@ async fn serve_orders(running: &mut Running, mut orders: mpsc::UnboundedReceiver
     loop {
         match orders.recv().await {
             Some(Order::Ask { request, told }) => {
-                let pending = running.quorum.controller.send(AskController(request));
+                let pending = running.quorum.controller.send(ControllerRequest(request));
                 actix_rt::spawn(async move {
                     let reply = pending
                         .await

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::running::Running;
 use crate::config::ServerConfig;
-use milena_actors::quorum::controller::AskController;
+use milena_actors::quorum::controller::ControllerRequest;
 use milena_actors::runtime::clock::Clock;
 use milena_metadata::EffectiveConfig;
 use milena_metadata::controller::Request;
@@ -44,7 +44,7 @@ pub(super) fn begin(running: &Running, config: &ServerConfig, clock: Clock) {
             if !ids.is_empty() {
                 let request = Request::RemoveDelegationTokens { ids };
                 // After a failure, the next check finds the tokens again.
-                let _ = controller.send(AskController(request)).await;
+                let _ = controller.send(ControllerRequest(request)).await;
             }
         }
     });

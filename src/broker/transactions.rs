@@ -10,6 +10,7 @@ use arc_swap::ArcSwap;
 use super::Environment;
 use super::world::World;
 use crate::config::ServerConfig;
+use milena_actors::coordinator::peers::PeerSettings;
 use milena_actors::coordinator::quota::EntryQuota;
 use milena_actors::groups::context::CoordinatorSettings;
 use milena_actors::partition::host::{PartitionRouter, Share};
@@ -47,14 +48,16 @@ pub(super) fn start_verifier(
     };
     let parts = VerifierParts {
         broker: config.node.id,
-        cluster_id: cluster_id.to_owned(),
         image: Arc::clone(told),
         router: router.clone(),
         clock: world.clock,
-        network: world.to_brokers(config, environment),
-        random: Arc::clone(&environment.random),
-        listener: config.listeners.inter_broker.as_str().into(),
-        timeout: file.millis("request.timeout.ms"),
+        peers: PeerSettings {
+            cluster_id: cluster_id.to_owned(),
+            network: world.to_brokers(config, environment),
+            random: Arc::clone(&environment.random),
+            listener: config.listeners.inter_broker.as_str().into(),
+            timeout: file.millis("request.timeout.ms"),
+        },
         verifies: Arc::new(verifies),
         retry: (
             file.millis("add.partitions.to.txn.retry.backoff.ms"),
@@ -78,13 +81,15 @@ pub(super) fn start_hosts(
     let settings = settings(config, environment, groups);
     let markers = MarkerParts {
         broker: config.node.id,
-        cluster_id: cluster_id.to_owned(),
         partitions: partitions.clone(),
         clock: world.clock,
-        network: world.to_brokers(config, environment),
-        random: Arc::clone(&environment.random),
-        listener: config.listeners.inter_broker.as_str().into(),
-        timeout: settings.commit_timeout,
+        peers: PeerSettings {
+            cluster_id: cluster_id.to_owned(),
+            network: world.to_brokers(config, environment),
+            random: Arc::clone(&environment.random),
+            listener: config.listeners.inter_broker.as_str().into(),
+            timeout: settings.commit_timeout,
+        },
         warnings: Arc::new(RateLimitedWarnings::new(
             "milena::transactions",
             Duration::from_secs(10),

@@ -36,7 +36,49 @@ pub struct PartitionImage {
     pub(super) special: Option<Arc<SpecialReplicas>>,
 }
 
+static NO_SPECIAL_REPLICAS: SpecialReplicas = SpecialReplicas {
+    adding: Vec::new(),
+    removing: Vec::new(),
+    eligible: Vec::new(),
+    last_known: Vec::new(),
+};
+
 impl PartitionImage {
+    /// Returns the reassignment state and the eligible leader replicas.
+    pub fn special(&self) -> &SpecialReplicas {
+        self.special.as_deref().unwrap_or(&NO_SPECIAL_REPLICAS)
+    }
+
+    /// Returns the number of replicas after any reassignment in progress.
+    pub fn replication_factor(&self) -> usize {
+        self.replicas
+            .len()
+            .saturating_sub(self.special().removing.len())
+    }
+
+    /// Replays a `PartitionReassignment` or `EligibleLeaders` record.
+    fn replay_special(&mut self, record: &MetadataRecord) {
+        let mut special = self.special().clone();
+        match record {
+            MetadataRecord::PartitionReassignment {
+                adding, removing, ..
+            } => {
+                special.adding.clone_from(adding);
+                special.removing.clone_from(removing);
+            }
+            MetadataRecord::EligibleLeaders {
+                eligible,
+                last_known,
+                ..
+            } => {
+                special.eligible.clone_from(eligible);
+                special.last_known.clone_from(last_known);
+            }
+            _ => {}
+        }
+        self.special = (special != NO_SPECIAL_REPLICAS).then(|| Arc::new(special));
+    }
+
     /// Returns the log directory of this broker's replica; zero if it is unassigned or the broker
     /// has no replica.
     pub fn directory_of(&self, broker: BrokerId) -> DirectoryId {

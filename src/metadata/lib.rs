@@ -14,7 +14,7 @@ pub mod image;
 pub mod listener_keys;
 pub mod min_isr;
 pub mod partition_history;
-pub mod partition_present;
+pub mod partition_status;
 pub mod records;
 pub mod refusal;
 pub mod security_image;

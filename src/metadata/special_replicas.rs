@@ -1,12 +1,9 @@
 //! The rarely used state of a partition: a reassignment in progress, and eligible leader replicas.
 //!
-//! A [`PartitionImage`] keeps this behind one optional pointer, because a cluster can have 100,000
+//! A [`PartitionImage`](super::PartitionImage) keeps this behind one optional pointer, because a cluster can have 100,000
 //! partitions and almost none of them need it. Invariant: the pointer is `None` when all lists are
 //! empty.
 
-use std::sync::Arc;
-
-use super::image::PartitionImage;
 use super::records::MetadataRecord;
 use milena_wire::model::{BrokerId, TopicId};
 
@@ -22,13 +19,6 @@ pub struct SpecialReplicas {
     /// The last known eligible replicas, which were eligible until an unclean shutdown.
     pub last_known: Vec<BrokerId>,
 }
-
-static NONE: SpecialReplicas = SpecialReplicas {
-    adding: Vec::new(),
-    removing: Vec::new(),
-    eligible: Vec::new(),
-    last_known: Vec::new(),
-};
 
 impl SpecialReplicas {
     pub fn is_reassigning(&self) -> bool {
@@ -56,42 +46,5 @@ impl SpecialReplicas {
             last_known: self.last_known.clone(),
         });
         reassignment.into_iter().chain(leaders)
-    }
-}
-
-impl PartitionImage {
-    /// Returns the reassignment state and the eligible leader replicas.
-    pub fn special(&self) -> &SpecialReplicas {
-        self.special.as_deref().unwrap_or(&NONE)
-    }
-
-    /// Returns the number of replicas after any reassignment in progress.
-    pub fn replication_factor(&self) -> usize {
-        self.replicas
-            .len()
-            .saturating_sub(self.special().removing.len())
-    }
-
-    /// Replays a `PartitionReassignment` or `EligibleLeaders` record.
-    pub(super) fn replay_special(&mut self, record: &MetadataRecord) {
-        let mut special = self.special().clone();
-        match record {
-            MetadataRecord::PartitionReassignment {
-                adding, removing, ..
-            } => {
-                special.adding.clone_from(adding);
-                special.removing.clone_from(removing);
-            }
-            MetadataRecord::EligibleLeaders {
-                eligible,
-                last_known,
-                ..
-            } => {
-                special.eligible.clone_from(eligible);
-                special.last_known.clone_from(last_known);
-            }
-            _ => {}
-        }
-        self.special = (special != NONE).then(|| Arc::new(special));
     }
 }

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 
 use super::assignment::{LogDirs, ReplicasPlaced};
 use crate::log::device::DirectoryFailed;
-use crate::quorum::controller::AskController;
+use crate::quorum::controller::ControllerRequest;
 use crate::quorum::metadata::MetadataChanged;
 use crate::runtime::panic_watch::PanicWatch;
 use crate::runtime::probe::{self, Point};
@@ -67,7 +67,7 @@ pub struct LogDirReporter {
     failures: Failures,
     /// The partition hosts, which drop the partitions of a failed directory.
     hosts: Vec<Recipient<DirectoryFailed>>,
-    controller: Option<Recipient<AskController>>,
+    controller: Option<Recipient<ControllerRequest>>,
     broker_epoch: Option<i64>,
     placed: BTreeMap<PartitionKey, DirectoryId>,
     waiting: Vec<oneshot::Sender<()>>,
@@ -165,7 +165,7 @@ impl LogDirReporter {
         let controller = controller.clone();
         let sent = async move {
             probe::stall(Point::DirectoryUnassigned).await;
-            controller.send(AskController(request)).await
+            controller.send(ControllerRequest(request)).await
         };
         ctx.spawn(sent.into_actor(self).map(|response, reporter, ctx| {
             reporter.in_flight = false;
@@ -244,7 +244,7 @@ impl Actor for LogDirReporter {
 /// Sets the controller to report to.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct SetController(pub Recipient<AskController>);
+pub struct SetController(pub Recipient<ControllerRequest>);
 
 impl Handler<SetController> for LogDirReporter {
     type Result = ();

@@ -20,12 +20,12 @@ impl Actor for Controller {
     type Context = Context<Self>;
 }
 
-impl Handler<AskController> for Controller {
+impl Handler<ControllerRequest> for Controller {
     type Result = ResponseFuture<Result<Reply, ControllerUnavailable>>;
 
     fn handle(
         &mut self,
-        AskController(request): AskController,
+        ControllerRequest(request): ControllerRequest,
         _: &mut Context<Self>,
     ) -> Self::Result {
         match request {

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use super::PartitionActor;
 use super::messages::PartitionKey;
-use crate::quorum::controller::AskController;
+use crate::quorum::controller::ControllerRequest;
 use crate::runtime::probe::{self, Point};
 use milena_metadata::controller::{IsrChange, Reply, Request};
 use milena_metadata::{Image, Refusal};
@@ -75,7 +75,7 @@ impl Handler<IsrRefused> for PartitionActor {
 pub async fn send_isr_changes(
     broker: BrokerId,
     image: Arc<ArcSwap<Image>>,
-    controller: WeakRecipient<AskController>,
+    controller: WeakRecipient<ControllerRequest>,
     mut submitted: mpsc::UnboundedReceiver<AlterIsr>,
 ) {
     let mut pending = Vec::new();
@@ -104,7 +104,7 @@ pub async fn send_isr_changes(
         let Some(controller) = controller.upgrade() else {
             return;
         };
-        let reply = controller.send(AskController(request)).await;
+        let reply = controller.send(ControllerRequest(request)).await;
         if let Ok(Ok(Reply::AlterPartition(Ok(results)))) = reply {
             let mut results = results.into_iter();
             pending.retain(|pending| must_retry(pending, results.next().and_then(Result::err)));

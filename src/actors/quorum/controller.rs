@@ -16,7 +16,7 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::sync::oneshot;
 
 use super::messages::{
-    Committed, LeadershipChanged, LookForSpace, Propose, ProposeError, SnapshotInstalled,
+    CheckFreeSpace, Committed, LeadershipChanged, Propose, ProposeError, SnapshotInstalled,
 };
 use super::metadata::AwaitPublished;
 use crate::runtime::panic_watch::PanicWatch;
@@ -37,16 +37,16 @@ const SETTLE_BACKOFF: Duration = Duration::from_secs(1);
 /// does not cancel the request.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<Reply, ControllerUnavailable>")]
-pub struct AskController(pub Request);
+pub struct ControllerRequest(pub Request);
 
 /// A request from a broker, which may be on another node. The reply is sent as soon as the change
 /// is committed, with the log index that the broker must wait for in its own image.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct AskForBroker {
+pub struct RemoteControllerRequest {
     pub request: Request,
     /// The reply channel. Its receiver is dropped when the broker's connection closes.
-    pub told: oneshot::Sender<Result<(u64, Reply), ControllerUnavailable>>,
+    pub reply_tx: oneshot::Sender<Result<(u64, Reply), ControllerUnavailable>>,
 }
 
 /// Stops the actor after the quorum has stopped. Its timers would otherwise keep it alive.
@@ -64,24 +64,24 @@ type Outcome = Result<Reply, ControllerUnavailable>;
 type IndexedOutcome = Result<(u64, Reply), ControllerUnavailable>;
 
 /// A caller that waits for a reply.
-struct Asker {
-    told: oneshot::Sender<IndexedOutcome>,
+struct Caller {
+    reply_tx: oneshot::Sender<IndexedOutcome>,
     /// Whether the caller reads this node's image, so that its reply must wait for publication.
-    reads_here: bool,
+    is_local: bool,
 }
 
-impl Asker {
+impl Caller {
     /// The caller of the controller's own requests, whose replies are discarded.
-    fn nobody() -> Asker {
-        Asker {
-            told: oneshot::channel().0,
-            reads_here: false,
+    fn internal() -> Caller {
+        Caller {
+            reply_tx: oneshot::channel().0,
+            is_local: false,
         }
     }
 
-    fn tell(self, outcome: IndexedOutcome) {
+    fn respond(self, outcome: IndexedOutcome) {
         // The caller may have gone away.
-        let _ = self.told.send(outcome);
+        let _ = self.reply_tx.send(outcome);
     }
 }
 
@@ -90,7 +90,7 @@ pub struct Space {
     /// Set while the disk is full.
     pub is_short: Arc<AtomicBool>,
     /// Checks the free space again.
-    pub quorum: Recipient<LookForSpace>,
+    pub quorum: Recipient<CheckFreeSpace>,
 }
 
 /// Drives the controller state machine and replies to its callers.
@@ -98,15 +98,15 @@ pub struct ControllerActor {
     /// `None` if the metadata log cannot run out of space.
     space: Option<Space>,
     /// The requests that wait for the free-space check in progress.
-    awaiting_space: Vec<(Request, Asker)>,
-    pipeline: Pipeline<Asker>,
+    awaiting_space: Vec<(Request, Caller)>,
+    pipeline: Pipeline<Caller>,
     quorum: Recipient<Propose>,
     publication: Recipient<AwaitPublished>,
     random: Box<dyn FnMut() -> [u8; 16]>,
     /// The senders of [`AwaitLeadership`].
     awaiting_leadership: Vec<oneshot::Sender<()>>,
     /// The highest committed index that this actor has seen.
-    heard: u64,
+    committed_index: u64,
     /// `None` in a single-node cluster.
     liveness: Option<Liveness>,
     /// The requests that the active controller submits to itself, with their intervals.
@@ -119,7 +119,7 @@ pub struct ControllerActor {
 
 impl ControllerActor {
     /// Rejects requests that grow the metadata while the disk is full.
-    pub fn on_a_disk(mut self, space: Space) -> ControllerActor {
+    pub fn with_space_check(mut self, space: Space) -> ControllerActor {
         self.space = Some(space);
         self
     }
@@ -153,7 +153,7 @@ impl ControllerActor {
             publication,
             random,
             awaiting_leadership: Vec::new(),
-            heard: 0,
+            committed_index: 0,
             liveness: None,
             periodic: Vec::new(),
             unclean_elections: Counter::default(),
@@ -162,28 +162,28 @@ impl ControllerActor {
         }
     }
 
-    fn plan(&mut self, request: Request, asker: Asker, ctx: &mut Context<Self>) {
-        let steps = self.pipeline.handle(request, asker, &mut self.random);
-        self.carry_out(steps, ctx);
+    fn plan(&mut self, request: Request, caller: Caller, ctx: &mut Context<Self>) {
+        let steps = self.pipeline.handle(request, caller, &mut self.random);
+        self.execute(steps, ctx);
     }
 
-    fn carry_out(&mut self, steps: impl IntoIterator<Item = Step<Asker>>, ctx: &mut Context<Self>) {
+    fn execute(&mut self, steps: impl IntoIterator<Item = Step<Caller>>, ctx: &mut Context<Self>) {
         for step in steps {
             match step {
                 Step::Propose(leadership, records) => self.propose(leadership, records, ctx),
                 Step::SettleLater(leadership) => {
                     ctx.run_later(SETTLE_BACKOFF, move |actor, ctx| {
                         let step = actor.pipeline.settle(leadership);
-                        actor.carry_out(step, ctx);
+                        actor.execute(step, ctx);
                     });
                 }
-                Step::Answer(None, replies) => send_replies(self.heard, replies),
+                Step::Answer(None, replies) => send_replies(self.committed_index, replies),
                 Step::Answer(Some(version), replies) => {
-                    let reads_here = |(asker, reply): &(Asker, Reply)| {
-                        asker.reads_here && !reply.is_to_stranger()
+                    let is_local = |(caller, reply): &(Caller, Reply)| {
+                        caller.is_local && !reply.is_rejected_registration()
                     };
                     let (here, elsewhere): (Vec<_>, Vec<_>) =
-                        replies.into_iter().partition(reads_here);
+                        replies.into_iter().partition(is_local);
                     send_replies(version, elsewhere);
                     if !here.is_empty() {
                         self.reply_when_published(version, here, ctx);
@@ -193,9 +193,9 @@ impl ControllerActor {
                     log::warn!("{election}");
                     self.unclean_elections.inc();
                 }
-                Step::Refuse(askers, reason) => {
-                    for asker in askers {
-                        asker.tell(Err(reason));
+                Step::Refuse(callers, reason) => {
+                    for caller in callers {
+                        caller.respond(Err(reason));
                     }
                 }
             }
@@ -220,7 +220,7 @@ impl ControllerActor {
                 Ok(Err(_)) | Err(()) => Err(ProposeError::Undecided),
             };
             let steps = actor.pipeline.handle_proposed(leadership, outcome);
-            actor.carry_out(steps, ctx);
+            actor.execute(steps, ctx);
         }));
     }
 
@@ -228,7 +228,7 @@ impl ControllerActor {
     fn reply_when_published(
         &mut self,
         version: u64,
-        replies: Vec<(Asker, Reply)>,
+        replies: Vec<(Caller, Reply)>,
         ctx: &mut Context<Self>,
     ) {
         let published = self
@@ -246,20 +246,20 @@ impl ControllerActor {
 
     /// Resumes or fails the requests that waited for the free-space check.
     fn space_checked(&mut self, is_short: bool, ctx: &mut Context<Self>) {
-        for (request, asker) in std::mem::take(&mut self.awaiting_space) {
+        for (request, caller) in std::mem::take(&mut self.awaiting_space) {
             if is_short {
-                asker.tell(Err(ControllerUnavailable::Full));
+                caller.respond(Err(ControllerUnavailable::Full));
             } else {
-                self.plan_in_slices(request, asker, ctx);
+                self.plan_in_slices(request, caller, ctx);
             }
         }
     }
 
     /// Submits a periodic request, and repeats it after the commit if work is left.
     fn submit_periodic(&mut self, request: fn() -> Request, ctx: &mut Context<Self>) {
-        let (told, outcome) = oneshot::channel();
-        let reads_here = false;
-        self.ask(request(), Asker { told, reads_here }, ctx);
+        let (reply_tx, outcome) = oneshot::channel();
+        let is_local = false;
+        self.send_request(request(), Caller { reply_tx, is_local }, ctx);
         ctx.spawn(outcome.into_actor(self).map(move |outcome, actor, ctx| {
             if let Ok(Ok((_, Reply::BalanceLeaders(true)))) = outcome {
                 actor.submit_periodic(request, ctx);
@@ -268,35 +268,35 @@ impl ControllerActor {
     }
 
     /// Starts processing a request. The caller receives the outcome later.
-    fn ask(&mut self, request: Request, asker: Asker, ctx: &mut Context<Self>) {
+    fn send_request(&mut self, request: Request, caller: Caller, ctx: &mut Context<Self>) {
         match (&self.space, request) {
-            (_, Request::Heartbeat(heartbeat)) => self.hear(heartbeat, asker, ctx),
+            (_, Request::Heartbeat(heartbeat)) => self.handle_heartbeat(heartbeat, caller, ctx),
             (Some(space), request)
                 if grows_metadata(&request)
                     && self.pipeline.leads()
                     && space.is_short.load(Ordering::Acquire) =>
             {
                 if self.awaiting_space.is_empty() {
-                    let check = space.quorum.send(LookForSpace).into_actor(self);
+                    let check = space.quorum.send(CheckFreeSpace).into_actor(self);
                     ctx.spawn(check.map(|is_short, actor, ctx| {
                         actor.space_checked(!matches!(is_short, Ok(false)), ctx);
                     }));
                 }
-                self.awaiting_space.push((request, asker));
+                self.awaiting_space.push((request, caller));
             }
             (_, request) => {
                 if let Request::RegisterBroker(registration) = &request {
-                    self.suspect_earlier_run(registration, ctx);
+                    self.suspect_previous_incarnation(registration, ctx);
                 }
-                self.plan_in_slices(request, asker, ctx);
+                self.plan_in_slices(request, caller, ctx);
             }
         }
     }
 }
 
-fn send_replies(version: u64, replies: Vec<(Asker, Reply)>) {
-    for (asker, reply) in replies {
-        asker.tell(Ok((version, reply)));
+fn send_replies(version: u64, replies: Vec<(Caller, Reply)>) {
+    for (caller, reply) in replies {
+        caller.respond(Ok((version, reply)));
     }
 }
 
@@ -314,17 +314,17 @@ impl Actor for ControllerActor {
     }
 }
 
-impl Handler<AskController> for ControllerActor {
+impl Handler<ControllerRequest> for ControllerActor {
     type Result = ResponseFuture<Outcome>;
 
     fn handle(
         &mut self,
-        AskController(request): AskController,
+        ControllerRequest(request): ControllerRequest,
         ctx: &mut Context<Self>,
     ) -> Self::Result {
-        let (told, outcome) = oneshot::channel();
-        let reads_here = true;
-        self.ask(request, Asker { told, reads_here }, ctx);
+        let (reply_tx, outcome) = oneshot::channel();
+        let is_local = true;
+        self.send_request(request, Caller { reply_tx, is_local }, ctx);
         Box::pin(async move {
             // The sender is dropped only if this actor stops.
             outcome
@@ -335,12 +335,16 @@ impl Handler<AskController> for ControllerActor {
     }
 }
 
-impl Handler<AskForBroker> for ControllerActor {
+impl Handler<RemoteControllerRequest> for ControllerActor {
     type Result = ();
 
-    fn handle(&mut self, AskForBroker { request, told }: AskForBroker, ctx: &mut Context<Self>) {
-        let reads_here = false;
-        self.ask(request, Asker { told, reads_here }, ctx);
+    fn handle(
+        &mut self,
+        RemoteControllerRequest { request, reply_tx }: RemoteControllerRequest,
+        ctx: &mut Context<Self>,
+    ) {
+        let is_local = false;
+        self.send_request(request, Caller { reply_tx, is_local }, ctx);
     }
 }
 
@@ -361,9 +365,9 @@ impl Handler<Committed> for ControllerActor {
 
     fn handle(&mut self, committed: Committed, ctx: &mut Context<Self>) {
         let Committed { index, records } = committed;
-        self.heard = self.heard.max(index);
+        self.committed_index = self.committed_index.max(index);
         let steps = self.pipeline.handle_committed(index, &records);
-        self.carry_out(steps, ctx);
+        self.execute(steps, ctx);
     }
 }
 
@@ -371,10 +375,10 @@ impl Handler<SnapshotInstalled> for ControllerActor {
     type Result = ();
 
     fn handle(&mut self, snapshot: SnapshotInstalled, ctx: &mut Context<Self>) {
-        self.heard = self.heard.max(snapshot.index);
+        self.committed_index = self.committed_index.max(snapshot.index);
         let image = Image::of_records(snapshot.records.iter());
         let steps = self.pipeline.handle_loaded(snapshot.index, image);
-        self.carry_out(steps, ctx);
+        self.execute(steps, ctx);
     }
 }
 
@@ -384,8 +388,8 @@ impl Handler<LeadershipChanged> for ControllerActor {
     fn handle(&mut self, changed: LeadershipChanged, ctx: &mut Context<Self>) {
         let LeadershipChanged { leads, leader } = changed;
         let steps = self.pipeline.handle_leadership(leads, leader);
-        self.carry_out(steps, ctx);
-        self.look_after_brokers_since(changed, ctx);
+        self.execute(steps, ctx);
+        self.handle_leader_change(changed, ctx);
         if leads {
             for waiting in self.awaiting_leadership.drain(..) {
                 // The receiver may have timed out.
@@ -407,9 +411,9 @@ impl Handler<AwaitLeadership> for ControllerActor {
     type Result = ResponseFuture<()>;
 
     fn handle(&mut self, _: AwaitLeadership, _: &mut Context<Self>) -> Self::Result {
-        let (told, leads) = oneshot::channel();
+        let (reply_tx, leads) = oneshot::channel();
         if !self.pipeline.leads() {
-            self.awaiting_leadership.push(told);
+            self.awaiting_leadership.push(reply_tx);
         }
         Box::pin(async move {
             // An error means that this actor stopped; the caller has its own timeout.

@@ -95,9 +95,9 @@ impl Actor for FakeSpace {
     type Context = Context<Self>;
 }
 
-impl Handler<LookForSpace> for FakeSpace {
+impl Handler<CheckFreeSpace> for FakeSpace {
     type Result = ResponseFuture<bool>;
-    fn handle(&mut self, _: LookForSpace, _: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, _: CheckFreeSpace, _: &mut Context<Self>) -> Self::Result {
         *self.checks.lock().unwrap() += 1;
         let is_short = Arc::clone(&self.is_short);
         Box::pin(async move {
@@ -157,7 +157,7 @@ impl Node {
             proposals,
         };
         node.lead(true).await;
-        node.ask(register(1, 1, false)).await.unwrap();
+        node.send_request(register(1, 1, false)).await.unwrap();
         node.proposals.lock().unwrap().clear();
         node
     }
@@ -170,13 +170,16 @@ impl Node {
             .unwrap();
     }
 
-    async fn ask(&self, request: Request) -> Outcome {
-        self.controller.send(AskController(request)).await.unwrap()
+    async fn send_request(&self, request: Request) -> Outcome {
+        self.controller
+            .send(ControllerRequest(request))
+            .await
+            .unwrap()
     }
 
     /// Submits a request without waiting. It is in the mailbox when this returns.
     fn begin(&self, request: Request) -> tokio::task::JoinHandle<Outcome> {
-        let requests_in_flight = self.controller.send(AskController(request));
+        let requests_in_flight = self.controller.send(ControllerRequest(request));
         actix::spawn(async move { requests_in_flight.await.unwrap() })
     }
 
@@ -253,9 +256,12 @@ async fn a_reply_waits_for_commit_and_publication() {
 async fn a_node_that_does_not_lead_plans_nothing() {
     let node = Node::start(&[]).await;
     node.lead(false).await;
-    assert_eq!(summary(&node.ask(create("t")).await), "not the controller");
+    assert_eq!(
+        summary(&node.send_request(create("t")).await),
+        "not the controller"
+    );
     node.lead(true).await;
-    assert_eq!(summary(&node.ask(create("t")).await), "created");
+    assert_eq!(summary(&node.send_request(create("t")).await), "created");
 }
 
 #[actix::test]
@@ -269,8 +275,8 @@ async fn losing_leadership_fails_pending_requests_and_discards_plans() {
     tokio::time::sleep(FLUSH * 2).await;
     node.lead(true).await;
     // The first request was committed after all; the second was never proposed.
-    assert_eq!(summary(&node.ask(create("a")).await), "exists");
-    assert_eq!(summary(&node.ask(create("b")).await), "created");
+    assert_eq!(summary(&node.send_request(create("a")).await), "exists");
+    assert_eq!(summary(&node.send_request(create("b")).await), "created");
 }
 
 #[actix::test]
@@ -280,7 +286,10 @@ async fn a_refused_proposal_makes_the_node_a_follower() {
     let second = node.begin(create("b"));
     assert_eq!(summary(&first.await.unwrap()), "not the controller");
     assert_eq!(summary(&second.await.unwrap()), "not the controller");
-    assert_eq!(summary(&node.ask(create("a")).await), "not the controller");
+    assert_eq!(
+        summary(&node.send_request(create("a")).await),
+        "not the controller"
+    );
 }
 
 #[actix::test]
@@ -288,11 +297,11 @@ async fn planning_pauses_until_an_unknown_outcome_is_resolved() {
     let node = Node::start(&[ProposalOutcome::Lost]).await;
     let lost = node.begin(create("a"));
     assert_eq!(summary(&lost.await.unwrap()), "undecided");
-    assert_eq!(summary(&node.ask(create("a")).await), "busy");
+    assert_eq!(summary(&node.send_request(create("a")).await), "busy");
     tokio::time::sleep(FLUSH * 2).await;
     assert_eq!(node.proposals(), [2, 0], "an empty entry resolves it");
-    assert_eq!(summary(&node.ask(create("a")).await), "exists");
-    assert_eq!(summary(&node.ask(create("b")).await), "created");
+    assert_eq!(summary(&node.send_request(create("a")).await), "exists");
+    assert_eq!(summary(&node.send_request(create("b")).await), "created");
 }
 
 #[actix::test]
@@ -319,7 +328,10 @@ async fn a_proposal_times_out_on_an_unresponsive_quorum() {
     };
     node.lead(true).await;
     let begun = tokio::time::Instant::now();
-    assert_eq!(summary(&node.ask(register(1, 1, false)).await), "undecided");
+    assert_eq!(
+        summary(&node.send_request(register(1, 1, false)).await),
+        "undecided"
+    );
     assert!(begun.elapsed() >= PROPOSE_DEADLINE);
 }
 
@@ -335,7 +347,7 @@ async fn requests_on_a_full_disk_share_one_free_space_check() {
         is_short: Arc::new(AtomicBool::new(true)),
         quorum: quorum.start().recipient(),
     };
-    let node = Node::start_with(&[], |controller| controller.on_a_disk(space)).await;
+    let node = Node::start_with(&[], |controller| controller.with_space_check(space)).await;
     for (round, expected) in [(1, "full"), (2, "created")] {
         let requests_in_flight: Vec<_> = (0..100)
             .map(|i| node.begin(create(&format!("t{i}"))))
@@ -360,7 +372,7 @@ fn heartbeat() -> Request {
 const SESSION: Duration = Duration::from_secs(9);
 
 fn with_failure_detection(controller: ControllerActor) -> ControllerActor {
-    controller.watching_brokers(
+    controller.with_failure_detection(
         BrokerId(9),
         Clock::system(),
         SESSION,
@@ -382,7 +394,10 @@ async fn a_heartbeat_is_parked_until_the_next_and_waits_for_no_write() {
     // Losing leadership completes the parked heartbeats.
     node.lead(false).await;
     assert_eq!(second.await.unwrap(), Ok(Reply::Heartbeat(Ok(()))));
-    assert_eq!(summary(&node.ask(heartbeat()).await), "not the controller");
+    assert_eq!(
+        summary(&node.send_request(heartbeat()).await),
+        "not the controller"
+    );
     assert_eq!(node.proposals(), [2]);
 }
 
@@ -395,14 +410,14 @@ async fn a_broker_is_fenced_on_session_timeout_and_soon_after_a_disconnect() {
     tokio::time::sleep(Duration::from_millis(20)).await;
     assert_eq!(node.proposals(), [2], "the reason and the fencing record");
     // The next heartbeat unfences the broker.
-    let parked = |told| AskForBroker {
+    let parked = |reply_tx| RemoteControllerRequest {
         request: heartbeat(),
-        told,
+        reply_tx,
     };
-    assert!(node.ask(heartbeat()).await.is_ok());
+    assert!(node.send_request(heartbeat()).await.is_ok());
     assert_eq!(node.proposals(), [2, 1]);
-    let (told, answer) = oneshot::channel();
-    node.controller.send(parked(told)).await.unwrap();
+    let (reply_tx, answer) = oneshot::channel();
+    node.controller.send(parked(reply_tx)).await.unwrap();
     drop(answer);
     tokio::time::sleep(Duration::from_millis(250)).await;
     assert_eq!(node.proposals(), [2, 1]);

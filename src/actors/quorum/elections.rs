@@ -18,7 +18,8 @@ use super::QuorumConfig;
 use super::runtime::Runtime;
 use super::safeguards::CatchUp;
 use super::state::State;
-use super::types::{Metrics, Raft, ServerMetrics};
+use super::state_machine::Raft;
+use super::types::{Metrics, ServerMetrics};
 
 /// The maximum random jitter of the election timer, which keeps voters from starting elections at
 /// the same time.
@@ -46,7 +47,7 @@ enum Duty {
 /// Spawns the task that sends heartbeats while this node leads other nodes, and starts an election
 /// when it is one of several voters and the leader times out. A node that is still copying the log
 /// starts no election. The task ends with the engine.
-pub(super) fn take_part(
+pub(super) fn spawn_timers(
     raft: Raft,
     state: Rc<State>,
     catch_up: Rc<CatchUp>,
@@ -67,7 +68,7 @@ pub(super) fn take_part(
         loop {
             let election = ELECTION_TIMEOUT + state.vote_took() * VOTES_PER_ELECTION;
             let election = election.min(leader_timeout) + jitter;
-            let last_contact = state.leader_heard();
+            let last_contact = state.last_leader_contact();
             let deadline = last_contact
                 .map(|last_contact| last_contact + leader_timeout)
                 .max(last_campaign);
@@ -84,7 +85,7 @@ pub(super) fn take_part(
                 }
                 Duty::Campaign(after) => match timeout(after, server.changed()).await {
                     Ok(changed) => changed.is_ok(),
-                    Err(_) if state.leader_heard() != last_contact => true,
+                    Err(_) if state.last_leader_contact() != last_contact => true,
                     Err(_) => {
                         jitter = draw();
                         last_campaign = Some(Instant::now());
@@ -130,7 +131,7 @@ pub(super) fn leads(raft: &Raft) -> bool {
 
 /// If this node leads, transfers leadership to the most up-to-date voter and waits for the
 /// transfer, at most for `deadline`.
-pub(super) async fn hand_over(raft: &Raft, deadline: Duration) {
+pub(super) async fn transfer_leadership(raft: &Raft, deadline: Duration) {
     let mut metrics = raft.metrics();
     let handed_over = async {
         let successor = loop {

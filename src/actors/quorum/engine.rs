@@ -11,17 +11,17 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{BasicNode, Config, Instant, ServerState, SnapshotPolicy};
 
-use super::answers::Answers;
 use super::disk::QuorumDisk;
 use super::log_store::LogStore;
 use super::peer_messages::Incarnation;
+use super::peer_server::PeerServer;
 use super::peers::{Network, Peers};
 use super::runtime::Runtime;
 use super::safeguards::{CatchUp, CommitGuard};
 use super::state::State;
-use super::state_machine::StateMachine;
-use super::types::{Raft, broker_id};
-use super::{QuorumConfig, QuorumDescription, QuorumReplica, elections, members, voter_id};
+use super::state_machine::{Raft, StateMachine};
+use super::types::broker_id;
+use super::{QuorumConfig, QuorumDescription, QuorumReplica, elections, reconciler, voter_id};
 use milena_wire::model::BrokerId;
 
 const ENGINE_PANICKED: &str = "the Raft engine panicked";
@@ -33,7 +33,7 @@ pub(super) async fn start(
     state: Rc<State>,
     peers: Rc<dyn Peers>,
     seed: u64,
-) -> Result<(Raft, Answers), String> {
+) -> Result<(Raft, PeerServer), String> {
     Runtime::seeded(seed, async {
         let engine_config = engine_config(&config)
             .validate()
@@ -49,9 +49,9 @@ pub(super) async fn start(
         let network = Network {
             peers,
             emptied: Rc::default(),
-            asked_for_vote: Rc::default(),
+            vote_requests: Rc::default(),
         };
-        let asked_for_vote = Rc::clone(&network.asked_for_vote);
+        let vote_requests = Rc::clone(&network.vote_requests);
         let raft = Raft::new(
             voter_id(config.node_id),
             Arc::new(engine_config),
@@ -62,26 +62,20 @@ pub(super) async fn start(
         .await
         .map_err(|error| error.to_string())?;
         let has_log = initialize_or_elect(&raft, &config, &catch_up).await?;
-        elections::take_part(
+        elections::spawn_timers(
             raft.clone(),
             Rc::clone(&state),
             Rc::clone(&catch_up),
             &config,
         );
         for id in config.voters.keys() {
-            state.is_to_vote(voter_id(*id));
+            state.mark_for_promotion(voter_id(*id));
         }
-        members::look_after(raft.clone(), network, Rc::clone(&state));
+        reconciler::spawn(raft.clone(), network, Rc::clone(&state));
         let emptied = (!has_log).then_some(Incarnation(seed));
-        let answers = Answers::new(
-            raft.clone(),
-            state,
-            emptied,
-            asked_for_vote,
-            catch_up,
-            guard,
-        );
-        Ok((raft, answers))
+        let peer_server =
+            PeerServer::new(raft.clone(), state, emptied, vote_requests, catch_up, guard);
+        Ok((raft, peer_server))
     })
     .await
 }
@@ -185,7 +179,7 @@ pub(super) async fn watch(state: Rc<State>, raft: Raft) -> String {
     // The handle would keep the engine alive.
     drop(raft);
     loop {
-        state.saw_metrics(&server.borrow_and_update());
+        state.handle_metrics(&server.borrow_and_update());
         if server.changed().await.is_err() {
             let last = metrics.borrow_watched();
             let fatal = last.running_state.as_ref().err();
@@ -195,7 +189,7 @@ pub(super) async fn watch(state: Rc<State>, raft: Raft) -> String {
 }
 
 /// Waits until `leader` is no longer the known leader, or the engine has stopped.
-pub(super) async fn another_leads(raft: Raft, leader: BrokerId) {
+pub(super) async fn wait_for_leader_change(raft: Raft, leader: BrokerId) {
     let mut server = raft.server_metrics();
     // The handle would keep the engine alive.
     drop(raft);

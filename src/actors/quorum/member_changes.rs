@@ -2,7 +2,7 @@
 //! RemoveRaftVoter.
 //!
 //! Nodes announce themselves periodically, so a new leader needs no stored state about them. An
-//! unknown node becomes a learner, and `members` promotes an intended voter once it has caught up.
+//! unknown node becomes a learner, and `reconciler` promotes an intended voter once it has caught up.
 //! Invariant: a change that was not committed returns an error and can be retried.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,8 +17,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::state::State;
-use super::types::{Membership, Metrics, Raft, broker_id};
-use super::{QuorumActor, elections, members, voter_id};
+use super::state_machine::Raft;
+use super::types::{Membership, Metrics, broker_id};
+use super::{QuorumActor, elections, reconciler, voter_id};
 use milena_wire::model::BrokerId;
 
 /// How long a new voter may take to catch up.
@@ -33,7 +34,7 @@ const VOTER_TIMEOUT: Duration = Duration::from_secs(1);
 #[rtype(result = "Result<(), MemberError>")]
 pub enum ChangeMember {
     /// Announces a running node, which becomes at least a learner.
-    Attend {
+    Announce {
         node: BrokerId,
         /// Its controller listener as `host:port`; empty for an observer without one.
         address: String,
@@ -104,11 +105,11 @@ impl MembershipChanger {
                     "{node} is not a valid node.id"
                 )))
             }
-            ChangeMember::Attend {
+            ChangeMember::Announce {
                 node,
                 address,
                 votes,
-            } => self.attend(node, &address, votes).await,
+            } => self.announce(node, &address, votes).await,
             ChangeMember::AddVoter { node, address } => self.add_voter(node, &address).await,
             ChangeMember::RemoveVoter { node } => self.remove_voter(node).await,
         }
@@ -124,9 +125,14 @@ impl MembershipChanger {
         self.membership().voter_ids().any(|voter| voter == id)
     }
 
-    async fn attend(&self, node: BrokerId, address: &str, votes: bool) -> Result<(), MemberError> {
+    async fn announce(
+        &self,
+        node: BrokerId,
+        address: &str,
+        votes: bool,
+    ) -> Result<(), MemberError> {
         let id = voter_id(node);
-        self.state.attends(id, votes);
+        self.state.record_announcement(id, votes);
         let known = self
             .membership()
             .get_node(&id)
@@ -160,11 +166,11 @@ impl MembershipChanger {
             let nodes = BTreeMap::from([(id, BasicNode::new(address))]);
             self.commit(ChangeMembers::AddNodes(nodes)).await?;
         }
-        self.state.is_to_vote(id);
+        self.state.mark_for_promotion(id);
         let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         while !self.is_voter(id) {
             if Instant::now() >= deadline {
-                self.state.is_not_to_vote(id);
+                self.state.unmark_for_promotion(id);
                 return Err(MemberError::Behind(node));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -185,8 +191,8 @@ impl MembershipChanger {
         if self.membership().voter_ids().count() == 2 {
             return self.remove_one_of_two(node).await;
         }
-        let attends = self.state.attendance(id);
-        if attends == Some(true) {
+        let announced = self.state.announced_as_voter(id);
+        if announced == Some(true) {
             return Err(MemberError::NotDone(format!(
                 "node {node} is running and configured as a voter, so it would be added again; stop it first, wait five seconds and retry"
             )));
@@ -198,7 +204,7 @@ impl MembershipChanger {
                 .membership()
                 .voter_ids()
                 .filter(|voter| *voter != id)
-                .partition(|id| *id == now.id || members::answers(now, *id));
+                .partition(|id| *id == now.id || reconciler::is_reachable(now, *id));
             reachable.len() > unreachable.len()
         };
         let waiting = self.raft.wait(Some(VOTER_TIMEOUT));
@@ -211,9 +217,9 @@ impl MembershipChanger {
                 "without node {node}, too few voters would be reachable; start the other voters, or remove the failed ones first"
             )));
         }
-        self.state.is_not_to_vote(id);
+        self.state.unmark_for_promotion(id);
         let removal = ChangeMembers::RemoveVoters(BTreeSet::from([id]));
-        self.change(removal, attends.is_some()).await
+        self.change(removal, announced.is_some()).await
     }
 
     /// Removes one of two voters. Both must be running to commit the change; the removed one
@@ -225,7 +231,7 @@ impl MembershipChanger {
                 .membership()
                 .voter_ids()
                 .filter(|voter| *voter != now.id)
-                .all(|other| members::answers(now, other))
+                .all(|other| reconciler::is_reachable(now, other))
         };
         let waiting = self.raft.wait(Some(VOTER_TIMEOUT));
         if waiting
@@ -238,16 +244,16 @@ impl MembershipChanger {
             )));
         }
         if id == *self.raft.node_id() {
-            return Err(self.hand_over().await);
+            return Err(self.transfer_leadership().await);
         }
-        self.state.removes_running(id);
+        self.state.exclude_until_restart(id);
         let removal = ChangeMembers::RemoveVoters(BTreeSet::from([id]));
         self.change(removal, true).await
     }
 
     /// Transfers the leadership, and returns the error that redirects the caller to the new leader.
-    async fn hand_over(&self) -> MemberError {
-        elections::hand_over(&self.raft, VOTER_TIMEOUT).await;
+    async fn transfer_leadership(&self) -> MemberError {
+        elections::transfer_leadership(&self.raft, VOTER_TIMEOUT).await;
         let own_id = self.raft.node_id();
         let others_lead = |now: &Metrics| now.current_leader.is_some_and(|id| id != *own_id);
         let waiting = self.raft.wait(Some(VOTER_TIMEOUT));

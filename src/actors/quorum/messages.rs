@@ -52,7 +52,7 @@ pub struct LeadershipChanged {
 /// still full and this node is still the leader.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "bool")]
-pub struct LookForSpace;
+pub struct CheckFreeSpace;
 
 /// The recipients of one subscriber. It first receives the current state, if any, as
 /// [`SnapshotInstalled`].

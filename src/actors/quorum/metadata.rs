@@ -20,8 +20,8 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 use tokio::sync::oneshot;
 
-use self::history::Remembering;
-pub use self::history::TellChanges;
+pub use self::history::GetPartitionChanges;
+use self::history::HistoryRecorder;
 use self::publications::Publications;
 use super::messages::{Committed, SnapshotInstalled};
 use super::topic_changes;
@@ -109,7 +109,7 @@ pub struct MetadataActor {
     /// See [`TakeDeletedTopics`].
     deleted: BTreeSet<TopicId>,
     has_started: bool,
-    remembering: Option<Remembering>,
+    recorder: Option<HistoryRecorder>,
     publications: Publications,
     /// The listeners. Stages are notified in order, and the listeners within a stage concurrently.
     stages: Vec<Vec<Recipient<MetadataChanged>>>,
@@ -146,7 +146,7 @@ impl MetadataActor {
             awaited: None,
             deleted: BTreeSet::new(),
             has_started: false,
-            remembering: None,
+            recorder: None,
             stages,
             _watch: watch,
         }
@@ -285,7 +285,7 @@ impl Handler<Committed> for MetadataActor {
             return;
         }
         let mut history = self
-            .remembering
+            .recorder
             .as_mut()
             .filter(|_| self.awaited.is_none())
             .map(|it| it.begin(&committed.records));

@@ -6,19 +6,19 @@
 //! flush. Invariant: a proposal returns an index only after its records are committed and sent to
 //! the subscribers.
 
-mod answers;
 pub mod controller;
 mod disk;
 mod elections;
 mod engine;
 mod log_store;
 mod member_changes;
-mod members;
 pub mod messages;
 pub mod metadata;
 mod peer_messages;
+mod peer_server;
 mod peers;
 mod proposals;
+mod reconciler;
 mod runtime;
 mod safeguards;
 mod state;
@@ -42,18 +42,18 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use answers::Answers;
 use disk::QuorumDisk;
 pub use member_changes::{ChangeMember, MemberError};
 pub use peer_messages::PEER_MESSAGE_BYTES_MAX;
-pub use peers::{NoPeers, PeerAnswer, PeerUnreachable, Peers};
+use peer_server::PeerServer;
+pub use peers::{NoPeers, PeerResponseFuture, PeerUnreachable, Peers};
 use proposals::{Proposal, Proposals};
 use state::{SnapshotDue, SnapshotLimits, State};
-use state_machine::read_snapshot;
+use state_machine::{Raft, read_snapshot};
+use types::broker_id;
 pub use types::{QuorumTypes, Records};
-use types::{Raft, broker_id};
 
-use self::messages::{LookForSpace, Propose, ProposeError, Subscriber};
+use self::messages::{CheckFreeSpace, Propose, ProposeError, Subscriber};
 use crate::runtime::disk_threads::DiskThreads;
 use crate::runtime::panic_watch::PanicWatch;
 use crate::runtime::unfinished::{Finished, unfinished};
@@ -105,7 +105,7 @@ pub struct QuorumStatus;
 /// Completes when the given node is no longer the leader known to this node.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct AwaitAnotherLeader(pub BrokerId);
+pub struct AwaitLeaderChange(pub BrokerId);
 
 /// The state of the quorum as this node sees it. Nodes serialize this type as it is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -145,7 +145,7 @@ pub struct QuorumReplica {
 /// above [`PEER_MESSAGE_BYTES_MAX`] are rejected.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<Vec<u8>, PeerUnreachable>")]
-pub struct AnswerPeer(pub Vec<u8>);
+pub struct HandlePeerRequest(pub Vec<u8>);
 
 /// Stops the quorum. Completes after pending writes are flushed and the leadership, if held, is
 /// transferred to another voter.
@@ -189,7 +189,7 @@ pub struct QuorumActor {
     state: Rc<State>,
     failed: Recipient<QuorumFailed>,
     raft: Option<Raft>,
-    answers: Option<Answers>,
+    peer_server: Option<PeerServer>,
     proposals: Proposals,
     /// Signals that the last proposed entry has been committed or has failed.
     written: Option<Finished>,
@@ -229,7 +229,7 @@ impl QuorumActor {
             state,
             failed: parts.failed,
             raft: None,
-            answers: None,
+            peer_server: None,
             proposals: Proposals::default(),
             written: None,
             stopping: false,
@@ -238,11 +238,11 @@ impl QuorumActor {
         })
     }
 
-    fn engine_started(&mut self, raft: Raft, answers: Answers, ctx: &mut Context<Self>) {
+    fn engine_started(&mut self, raft: Raft, peer_server: PeerServer, ctx: &mut Context<Self>) {
         let end = engine::watch(Rc::clone(&self.state), raft.clone()).into_actor(self);
         ctx.spawn(end.map(|reason, actor, _| actor.fail(&reason)));
         self.raft = Some(raft);
-        self.answers = Some(answers);
+        self.peer_server = Some(peer_server);
         self.write_next(ctx);
     }
 
@@ -307,7 +307,7 @@ impl Actor for QuorumActor {
         )
         .into_actor(self);
         ctx.spawn(engine.map(|result, actor, ctx| match result {
-            Ok((raft, answers)) => actor.engine_started(raft, answers, ctx),
+            Ok((raft, peer_server)) => actor.engine_started(raft, peer_server, ctx),
             Err(reason) => actor.fail(&reason),
         }));
     }
@@ -346,18 +346,18 @@ impl Handler<QuorumStatus> for QuorumActor {
     }
 }
 
-impl Handler<AwaitAnotherLeader> for QuorumActor {
+impl Handler<AwaitLeaderChange> for QuorumActor {
     type Result = ResponseFuture<()>;
 
     fn handle(
         &mut self,
-        AwaitAnotherLeader(leader): AwaitAnotherLeader,
+        AwaitLeaderChange(leader): AwaitLeaderChange,
         _: &mut Context<Self>,
     ) -> Self::Result {
         let raft = self.raft.clone();
         Box::pin(async move {
             if let Some(raft) = raft {
-                engine::another_leads(raft, leader).await;
+                engine::wait_for_leader_change(raft, leader).await;
             }
         })
     }
@@ -377,28 +377,32 @@ impl Handler<SnapshotDue> for QuorumActor {
     }
 }
 
-impl Handler<AnswerPeer> for QuorumActor {
+impl Handler<HandlePeerRequest> for QuorumActor {
     type Result = ResponseFuture<Result<Vec<u8>, PeerUnreachable>>;
 
-    fn handle(&mut self, AnswerPeer(request): AnswerPeer, _: &mut Context<Self>) -> Self::Result {
-        let answers = self.answers.clone();
+    fn handle(
+        &mut self,
+        HandlePeerRequest(request): HandlePeerRequest,
+        _: &mut Context<Self>,
+    ) -> Self::Result {
+        let peer_server = self.peer_server.clone();
         let peer = voter_id(self.config.node_id);
         Box::pin(async move {
             let unreachable = |reason: String| PeerUnreachable { peer, reason };
-            let answers =
-                answers.ok_or_else(|| unreachable("the node is still starting".to_owned()))?;
-            let answer = answers.answer(&request).await.write();
+            let peer_server =
+                peer_server.ok_or_else(|| unreachable("the node is still starting".to_owned()))?;
+            let answer = peer_server.handle(&request).await.write();
             answer.map_err(|error| unreachable(error.to_string()))
         })
     }
 }
 
-impl Handler<LookForSpace> for QuorumActor {
+impl Handler<CheckFreeSpace> for QuorumActor {
     type Result = ResponseActFuture<Self, bool>;
 
     /// Transfers the leadership if the disk is still full, since another voter may have space.
     /// Transfers are rate-limited in case all disks are full.
-    fn handle(&mut self, _: LookForSpace, _: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, _: CheckFreeSpace, _: &mut Context<Self>) -> Self::Result {
         let disk = self.disk.clone();
         let may_transfer = self
             .last_transfer
@@ -417,7 +421,7 @@ impl Handler<LookForSpace> for QuorumActor {
             };
             let transfers = may_transfer && elections::leads(&raft);
             if transfers {
-                elections::hand_over(&raft, deadline).await;
+                elections::transfer_leadership(&raft, deadline).await;
             }
             (elections::leads(&raft), transfers)
         };
@@ -447,7 +451,7 @@ impl Handler<Shutdown> for QuorumActor {
                 let _ = tokio::time::timeout(heartbeat, written.wait()).await;
             }
             if let Some(raft) = raft {
-                elections::hand_over(&raft, deadline).await;
+                elections::transfer_leadership(&raft, deadline).await;
                 // An error means that the engine panicked earlier, which its metrics reported.
                 let _ = raft.shutdown().await;
             }

@@ -44,13 +44,13 @@ pub struct PeerUnreachable {
 }
 
 /// The future of an encoded response.
-pub type PeerAnswer = Pin<Box<dyn Future<Output = Result<Vec<u8>, PeerUnreachable>>>>;
+pub type PeerResponseFuture = Pin<Box<dyn Future<Output = Result<Vec<u8>, PeerUnreachable>>>>;
 
 /// The transport for Raft requests to other nodes.
 pub trait Peers: std::fmt::Debug {
     /// Sends a request to `peer` at `address`, whose quorum actor receives it as
-    /// [`super::AnswerPeer`]. The caller drops the future on timeout.
-    fn ask(&self, peer: u64, address: &str, request: Vec<u8>) -> PeerAnswer;
+    /// [`super::HandlePeerRequest`]. The caller drops the future on timeout.
+    fn send_request(&self, peer: u64, address: &str, request: Vec<u8>) -> PeerResponseFuture;
 
     /// Whether this transport can reach other nodes at all.
     fn reaches_others(&self) -> bool {
@@ -63,7 +63,7 @@ pub trait Peers: std::fmt::Debug {
 pub struct NoPeers;
 
 impl Peers for NoPeers {
-    fn ask(&self, peer: u64, _address: &str, _request: Vec<u8>) -> PeerAnswer {
+    fn send_request(&self, peer: u64, _address: &str, _request: Vec<u8>) -> PeerResponseFuture {
         Box::pin(async move {
             let reason = "this node has no transport to other voters".to_owned();
             Err(PeerUnreachable { peer, reason })
@@ -84,7 +84,7 @@ pub(super) struct Network {
     pub(super) peers: Rc<dyn Peers>,
     pub(super) emptied: Emptied,
     /// The number of vote requests that this node has received.
-    pub(super) asked_for_vote: Rc<Cell<u64>>,
+    pub(super) vote_requests: Rc<Cell<u64>>,
 }
 
 impl Network {
@@ -123,7 +123,7 @@ impl Connection {
         }
     }
 
-    pub(super) async fn ask(
+    pub(super) async fn send_request(
         &self,
         request: &PeerRequest,
         deadline: Duration,
@@ -131,7 +131,10 @@ impl Connection {
         let bytes = request
             .write()
             .map_err(|error| self.unreachable(&error.to_string()))?;
-        let response = self.network.peers.ask(self.peer, &self.address, bytes);
+        let response = self
+            .network
+            .peers
+            .send_request(self.peer, &self.address, bytes);
         let bytes = timeout(deadline, response)
             .await
             .map_err(|_| self.unreachable("the request timed out"))??;
@@ -166,7 +169,7 @@ impl Connection {
             is_transfer: request.leadership_transfer,
         });
         match self
-            .ask(&request, option.hard_ttl())
+            .send_request(&request, option.hard_ttl())
             .await
             .map_err(failed)?
         {
@@ -209,7 +212,11 @@ impl RaftNetworkV2<QuorumTypes> for Connection {
             entries: entries.map_err(|error| failed(self.unreachable(&error.to_string())))?,
             committed: rpc.leader_commit.map(StoredLogId::from),
         });
-        match self.ask(&request, APPEND_TIMEOUT).await.map_err(failed)? {
+        match self
+            .send_request(&request, APPEND_TIMEOUT)
+            .await
+            .map_err(failed)?
+        {
             PeerResponse::Appended(appended) => Ok(match appended {
                 Appended::All => AppendEntriesResponse::Success,
                 Appended::UpTo(last) => {
@@ -235,9 +242,9 @@ impl RaftNetworkV2<QuorumTypes> for Connection {
         rpc: VoteRequest<QuorumTypes>,
         option: RPCOption,
     ) -> Result<VoteResponse<QuorumTypes>, CallError> {
-        let requests_before = self.network.asked_for_vote.get();
+        let requests_before = self.network.vote_requests.get();
         let response = self.request_vote(PeerRequest::PreVote, rpc, &option).await;
-        if self.network.asked_for_vote.get() == requests_before {
+        if self.network.vote_requests.get() == requests_before {
             response
         } else {
             // Starting an election now would depose the candidate that this node just voted for.
@@ -274,7 +281,7 @@ impl RaftNetworkV2<QuorumTypes> for Connection {
             last: rpc.last_log_id().copied().map(StoredLogId::from),
         });
         match self
-            .ask(&request, option.hard_ttl())
+            .send_request(&request, option.hard_ttl())
             .await
             .map_err(failed)?
         {
@@ -302,7 +309,9 @@ impl Connection {
                 position: position as u64,
                 bytes: bytes[position..end].to_vec(),
             });
-            let PeerResponse::SnapshotTaken(vote) = self.ask(&part, SNAPSHOT_TIMEOUT).await? else {
+            let PeerResponse::SnapshotTaken(vote) =
+                self.send_request(&part, SNAPSHOT_TIMEOUT).await?
+            else {
                 return Err(self.unreachable("unexpected response type"));
             };
             let vote: Vote = vote.into();

@@ -5,13 +5,14 @@
 //! everything that was committed when it began to copy.
 //!
 //! Independently, a node never follows a leader whose log contradicts a committed entry. It stops, and remembers the entry
-//! on disk so that a restart does not remove the protection. `engine`, `elections` and `answers` call both.
+//! on disk so that a restart does not remove the protection. `engine`, `elections` and `peer_server` call both.
 
 use std::cell::Cell;
 
 use super::disk::{DiskFailure, QuorumDisk};
+use super::state_machine::Raft;
 use super::stored::StoredLogId;
-use super::types::{LogId, Raft, Vote};
+use super::types::{LogId, Vote};
 use milena_storage::quorum_log::codec::{decode, encode};
 
 /// Tracks whether this node is still copying the log that it started without.

@@ -48,7 +48,7 @@ pub(super) struct State {
     /// How long it took to save the newest vote.
     vote_took: Cell<Duration>,
     /// When this node last received a request from its leader.
-    leader_heard: Cell<Option<Instant>>,
+    last_leader_contact: Cell<Option<Instant>>,
     /// The leader id under which this node announced its own leadership.
     leads_as: Cell<Option<LeaderId>>,
     announced: Cell<Option<LeadershipChanged>>,
@@ -67,16 +67,16 @@ pub(super) struct State {
 
 /// The leader's bookkeeping for membership changes.
 impl State {
-    pub(super) fn is_to_vote(&self, id: u64) {
+    pub(super) fn mark_for_promotion(&self, id: u64) {
         self.removed.borrow_mut().remove(&id);
         self.to_promote.borrow_mut().insert(id);
     }
 
-    pub(super) fn is_not_to_vote(&self, id: u64) {
+    pub(super) fn unmark_for_promotion(&self, id: u64) {
         self.to_promote.borrow_mut().remove(&id);
     }
 
-    pub(super) fn should_vote(&self, id: u64) -> bool {
+    pub(super) fn is_marked_for_promotion(&self, id: u64) -> bool {
         self.to_promote.borrow().contains(&id)
     }
 
@@ -86,25 +86,25 @@ impl State {
         let voters: BTreeSet<u64> = members.voter_ids().collect();
         let before = self.members.replace(members);
         for id in before.voter_ids().filter(|id| !voters.contains(id)) {
-            self.is_not_to_vote(id);
+            self.unmark_for_promotion(id);
         }
     }
 
     /// Keeps a running node from being promoted again until it restarts, regardless of its
     /// configuration.
-    pub(super) fn removes_running(&self, id: u64) {
-        self.is_not_to_vote(id);
+    pub(super) fn exclude_until_restart(&self, id: u64) {
+        self.unmark_for_promotion(id);
         self.removed.borrow_mut().insert(id);
         let now = (Instant::now(), false);
         self.announcements.borrow_mut().insert(id, now);
     }
 
     /// Records a node's announcement.
-    pub(super) fn attends(&self, id: u64, votes: bool) {
-        let has_run_since = self.attendance(id).is_some();
+    pub(super) fn record_announcement(&self, id: u64, votes: bool) {
+        let has_run_since = self.announced_as_voter(id).is_some();
         let is_removed = has_run_since && self.removed.borrow().contains(&id);
         if votes && !is_removed {
-            self.is_to_vote(id);
+            self.mark_for_promotion(id);
         }
         let now = (Instant::now(), votes);
         self.announcements.borrow_mut().insert(id, now);
@@ -122,7 +122,7 @@ impl State {
     }
 
     /// Returns whether a running node is configured as a voter, or `None` if it is not running.
-    pub(super) fn attendance(&self, id: u64) -> Option<bool> {
+    pub(super) fn announced_as_voter(&self, id: u64) -> Option<bool> {
         let announcements = self.announcements.borrow();
         let (last_seen, votes) = announcements.get(&id)?;
         (last_seen.elapsed() < ANNOUNCEMENT_TIMEOUT).then_some(*votes)
@@ -142,7 +142,7 @@ impl State {
             members: RefCell::default(),
             vote: Cell::default(),
             vote_took: Cell::default(),
-            leader_heard: Cell::default(),
+            last_leader_contact: Cell::default(),
             leads_as: Cell::default(),
             announced: Cell::default(),
             subscribers: RefCell::default(),
@@ -198,13 +198,14 @@ impl State {
         self.vote_took.set(time);
     }
 
-    pub(super) fn leader_heard(&self) -> Option<Instant> {
-        self.leader_heard.get()
+    pub(super) fn last_leader_contact(&self) -> Option<Instant> {
+        self.last_leader_contact.get()
     }
 
     /// Records contact with a valid leader.
-    pub(super) fn heard_leader(&self, at: Instant) {
-        self.leader_heard.set(self.leader_heard.get().max(Some(at)));
+    pub(super) fn record_leader_contact(&self, at: Instant) {
+        self.last_leader_contact
+            .set(self.last_leader_contact.get().max(Some(at)));
     }
 
     pub(super) fn set_vote(&self, vote: Vote) {
@@ -292,7 +293,7 @@ impl State {
 
     /// Handles a change of openraft's server state. This node's own leadership is announced later,
     /// by `apply`.
-    pub(super) fn saw_metrics(&self, metrics: &ServerMetrics) {
+    pub(super) fn handle_metrics(&self, metrics: &ServerMetrics) {
         let leads_as = self.leads_as.get();
         // Metrics lag behind; ignore those that are not newer than this node's term.
         if leads_as.is_some_and(|own| metrics.vote.leader_id <= own) {

@@ -21,6 +21,9 @@ use super::types::{LogId, QuorumTypes, Snapshot, SnapshotMeta, StoredMembership}
 use crate::runtime::probe::{self, Point};
 use milena_storage::quorum_log::QuorumLog;
 
+/// The Raft engine, with this state machine.
+pub(super) type Raft = openraft::Raft<QuorumTypes, StateMachine>;
+
 #[derive(Debug)]
 pub(super) struct StateMachine {
     disk: QuorumDisk,

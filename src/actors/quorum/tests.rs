@@ -446,7 +446,7 @@ impl std::fmt::Debug for LocalPeers {
 }
 
 impl Peers for LocalPeers {
-    fn ask(&self, peer: u64, _address: &str, request: Vec<u8>) -> PeerAnswer {
+    fn send_request(&self, peer: u64, _address: &str, request: Vec<u8>) -> PeerResponseFuture {
         let node = self.0.borrow().get(&peer).cloned();
         Box::pin(async move {
             let reason = || "it is down".to_owned();
@@ -455,7 +455,7 @@ impl Peers for LocalPeers {
                 reason: reason(),
             };
             let node = node.ok_or_else(unreachable)?;
-            node.send(AnswerPeer(request))
+            node.send(HandlePeerRequest(request))
                 .await
                 .map_err(|_| unreachable())?
         })

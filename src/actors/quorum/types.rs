@@ -8,7 +8,6 @@ use openraft::BasicNode;
 use openraft::type_config::alias;
 
 use super::runtime::Runtime;
-use super::state_machine::StateMachine;
 use milena_metadata::MetadataRecord;
 use milena_wire::model::BrokerId;
 
@@ -43,7 +42,6 @@ pub(super) type SnapshotMeta = alias::SnapshotMetaOf<QuorumTypes>;
 pub(super) type Snapshot = alias::SnapshotOf<QuorumTypes, Vec<u8>>;
 pub(super) type Metrics = openraft::RaftMetrics<QuorumTypes>;
 pub(super) type ServerMetrics = openraft::metrics::RaftServerMetrics<QuorumTypes>;
-pub(super) type Raft = openraft::Raft<QuorumTypes, StateMachine>;
 
 /// Converts openraft's node id to a broker id.
 pub(super) fn broker_id(id: u64) -> BrokerId {

@@ -17,12 +17,12 @@ use crate::groups::common::failure;
 use crate::handler::Row;
 use crate::request_context::{Operation, RequestContext, Resource, authorize, authorize_quietly};
 use crate::transactions::common::failure as failure_of_transaction;
-use milena_actors::quorum::metadata::TellChanges;
+use milena_actors::quorum::metadata::GetPartitionChanges;
 use milena_coordination::messages::{Reply as GroupReply, Request as GroupRequest};
 use milena_coordination::transaction::messages::{
     Reply as TransactionReply, Request as TransactionRequest,
 };
-use milena_metadata::{ConfigLayers, PartitionChanges, TopicSettings, partition_present};
+use milena_metadata::{ConfigLayers, PartitionChanges, TopicSettings, partition_status};
 use milena_net::{LocalBoxFuture, Reply};
 use milena_wire::model::{ErrorCode, Explained, Explanation};
 use milena_wire::protocol::explanation::{VERSIONS, read_question, write_answer};
@@ -149,7 +149,7 @@ async fn explain_partition(
         ConfigLayers::of_topic(&image, &static_config.tables, static_config.broker_id, name);
     let settings = TopicSettings::from_layers(&layers, &static_config.tables);
     let min_isr = usize::try_from(settings.min_insync_replicas).unwrap_or(1);
-    let present = partition_present::present(&image, topic, index, min_isr);
+    let present = partition_status::describe_status(&image, topic, index, min_isr);
     let (mut present, mut advice) = present.ok_or_else(|| {
         let count = topic.partitions.len();
         unknown(format!(
@@ -163,7 +163,7 @@ async fn explain_partition(
         advice =
             Some("start a majority of the voters, or repair the network between them".to_owned());
     }
-    let query = TellChanges {
+    let query = GetPartitionChanges {
         topic: topic.id,
         partition: index,
         broker: static_config.broker_id,

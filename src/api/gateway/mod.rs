@@ -21,7 +21,7 @@ use arc_swap::ArcSwap;
 use super::authorization::Authorization;
 use super::data_path::DataPath;
 use super::quotas::ClientQuotas;
-use milena_actors::quorum::metadata::TellChanges;
+use milena_actors::quorum::metadata::GetPartitionChanges;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image};
 use milena_security::TokenSecret;
 use milena_telemetry::record_metrics::RecordMetrics;
@@ -50,7 +50,7 @@ pub struct Gateway {
     pub controller: Rc<dyn ControllerClient>,
     pub quorum: Rc<dyn QuorumClient>,
     /// The source of partition histories, if they are recorded.
-    pub changes: Option<Recipient<TellChanges>>,
+    pub changes: Option<Recipient<GetPartitionChanges>>,
     pub log_dirs: Rc<dyn LogDirClient>,
     /// The group coordinator.
     pub groups: Rc<dyn GroupClient>,

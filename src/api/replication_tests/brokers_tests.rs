@@ -33,7 +33,7 @@ use milena_actors::partition::isr_changes::send_isr_changes;
 use milena_actors::partition::opener::PartitionOpener;
 use milena_actors::partition::settings::{BrokerRules, SettingsSource};
 use milena_actors::partition::throttles::Throttles;
-use milena_actors::quorum::controller::{AskController, ControllerUnavailable};
+use milena_actors::quorum::controller::{ControllerRequest, ControllerUnavailable};
 use milena_actors::quorum::metadata::MetadataChanged;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::disk_threads::ThreadSource;
@@ -139,12 +139,12 @@ impl Actor for ToController {
     type Context = Context<Self>;
 }
 
-impl Handler<AskController> for ToController {
+impl Handler<ControllerRequest> for ToController {
     type Result = Result<Reply, ControllerUnavailable>;
 
     fn handle(
         &mut self,
-        AskController(request): AskController,
+        ControllerRequest(request): ControllerRequest,
         _: &mut Context<Self>,
     ) -> Self::Result {
         Ok(self.0.decide(request))

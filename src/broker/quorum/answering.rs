@@ -17,9 +17,10 @@ use super::node::{Answering, Contact, Log, QuorumNode};
 use super::node_messages::{self, Introduction, Question, Sender};
 use super::rejections::WRONG_NODE;
 use super::visitors::{Fetch, InUse, write_question};
-use milena_actors::quorum::controller::{AskForBroker, ControllerUnavailable};
+use milena_actors::quorum::controller::{ControllerUnavailable, RemoteControllerRequest};
 use milena_actors::quorum::{
-    AnswerPeer, ChangeMember, MemberError, PeerAnswer, PeerUnreachable, Peers, QuorumDescription,
+    ChangeMember, HandlePeerRequest, MemberError, PeerResponseFuture, PeerUnreachable, Peers,
+    QuorumDescription,
 };
 use milena_api::controller_listener::{NodeRequestHandler, Refused};
 use milena_api::gateway::QuorumClient;
@@ -161,7 +162,7 @@ impl QuorumNode {
         match question {
             Question::Vote => answering
                 .quorum
-                .send(AnswerPeer(bytes.into()))
+                .send(HandlePeerRequest(bytes.into()))
                 .await
                 .map_err(|_| unavailable("the node's quorum has stopped"))?
                 .map_err(|error| unavailable(error.reason)),
@@ -180,8 +181,10 @@ impl QuorumNode {
             }
             Question::Introduce | Question::Describe | Question::Change | Question::Heartbeat => {
                 let request = Request::read(&bytes).map_err(unavailable)?;
-                let (told, outcome) = oneshot::channel();
-                answering.controller.do_send(AskForBroker { request, told });
+                let (reply_tx, outcome) = oneshot::channel();
+                answering
+                    .controller
+                    .do_send(RemoteControllerRequest { request, reply_tx });
                 let outcome: Outcome = outcome
                     .await
                     .unwrap_or(Err(ControllerUnavailable::Undecided));
@@ -197,7 +200,7 @@ impl QuorumNode {
         bytes: &[u8],
     ) -> Result<Vec<u8>, Refused> {
         let change: ChangeMember = decode(bytes).map_err(invalid)?;
-        if matches!(change, ChangeMember::Attend { .. }) {
+        if matches!(change, ChangeMember::Announce { .. }) {
             self.validate_address(sender).await?;
             self.validate_role(sender).await?;
         }
@@ -226,12 +229,12 @@ fn own_log_end(status: &QuorumDescription, id: BrokerId) -> u64 {
 pub(super) struct SharedNode(pub(super) Arc<QuorumNode>);
 
 impl Peers for SharedNode {
-    fn ask(&self, peer: u64, address: &str, request: Vec<u8>) -> PeerAnswer {
+    fn send_request(&self, peer: u64, address: &str, request: Vec<u8>) -> PeerResponseFuture {
         let node = Arc::clone(&self.0);
         let to = BrokerId(i32::try_from(peer).unwrap_or(BrokerId::NONE.0));
         node.learn_from_others(to, address);
         Box::pin(async move {
-            let answer = node.ask(to, Question::Vote, request.into()).await;
+            let answer = node.send_request(to, Question::Vote, request.into()).await;
             let unreachable = |error: NoAnswer| PeerUnreachable {
                 peer,
                 reason: error.to_string(),

@@ -214,7 +214,7 @@ impl QuorumNode {
             log::error!("cannot encode a request to the controller: {error}");
             ControllerUnavailable::Undecided
         })?;
-        match self.ask(node, question, request.into()).await {
+        match self.send_request(node, question, request.into()).await {
             Ok(response) => Outcome::read(&response).unwrap_or_else(|error| {
                 log::warn!("node {node}: {error}");
                 Err(ControllerUnavailable::Undecided)
@@ -229,7 +229,9 @@ impl QuorumNode {
     pub(super) async fn status_of_leader(&self) -> QuorumDescription {
         let mut status = self.quorum_status().await;
         if let Some(leader) = status.leader.filter(|leader| *leader != self.id) {
-            let response = self.ask(leader, Question::Describe, Bytes::new()).await;
+            let response = self
+                .send_request(leader, Question::Describe, Bytes::new())
+                .await;
             match response.ok().and_then(|response| decode(&response).ok()) {
                 Some(of_leader) => status = of_leader,
                 None => status.leader = None,
@@ -294,7 +296,10 @@ impl QuorumNode {
         }
         let not_done = MemberError::NotDone;
         let change = encode(change).map_err(|error| not_done(error.to_string()))?;
-        match self.ask(leader, Question::Members, change.into()).await {
+        match self
+            .send_request(leader, Question::Members, change.into())
+            .await
+        {
             Ok(response) => decode(&response).unwrap_or(Err(MemberError::Undecided)),
             // The node may be gone, and another may have become the leader.
             Err(NoAnswer::NotAsked(_) | NoAnswer::OtherCluster(_)) => Err(not_leader),
@@ -314,7 +319,7 @@ impl QuorumNode {
         matches!(connected, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 
-    pub(super) async fn ask(
+    pub(super) async fn send_request(
         &self,
         node: BrokerId,
         question: Question,
@@ -336,7 +341,7 @@ impl QuorumNode {
             )));
         }
         self.visitors
-            .ask(node, bytes)
+            .send_request(node, bytes)
             .await
             .ok_or_else(|| NoAnswer::Unknown(format!("observer {node} is not polling this node")))
     }

@@ -12,7 +12,7 @@ use super::forming::{Missing, look_for_voters};
 use super::node::QuorumNode;
 use super::node_messages::Question;
 use super::visitors::{FETCHERS, Fetch, read_question};
-use milena_actors::quorum::{AnswerPeer, ChangeMember, MemberError};
+use milena_actors::quorum::{ChangeMember, HandlePeerRequest, MemberError};
 use milena_net::Shutdown;
 
 /// The interval between announcements.
@@ -48,7 +48,7 @@ pub(super) fn begin(node: &Arc<QuorumNode>, shutdown: &Shutdown) {
 }
 
 async fn attend(node: &QuorumNode) {
-    let attend = ChangeMember::Attend {
+    let attend = ChangeMember::Announce {
         node: node.id,
         address: node.address.clone(),
         votes: node.votes,
@@ -107,7 +107,10 @@ async fn fetch(node: &QuorumNode, fetcher: u8) {
             }
             continue;
         };
-        match node.ask(target, Question::Fetch, fetch.write()).await {
+        match node
+            .send_request(target, Question::Fetch, fetch.write())
+            .await
+        {
             Ok(question) => {
                 if let Some((ticket, question)) = read_question(question) {
                     let response = handle_locally(node, question).await;
@@ -125,6 +128,9 @@ async fn fetch(node: &QuorumNode, fetcher: u8) {
 /// Passes a Raft request to the local quorum actor and returns its response.
 async fn handle_locally(node: &QuorumNode, question: Bytes) -> Option<Bytes> {
     let answering = node.answering()?;
-    let answer = answering.quorum.send(AnswerPeer(question.into())).await;
+    let answer = answering
+        .quorum
+        .send(HandlePeerRequest(question.into()))
+        .await;
     Some(answer.ok()?.ok()?.into())
 }

@@ -12,9 +12,11 @@ use actix::prelude::*;
 use tokio::time::{Instant, timeout};
 
 use super::node::QuorumNode;
-use milena_actors::quorum::controller::{AskController, ControllerActor, ControllerUnavailable};
+use milena_actors::quorum::controller::{
+    ControllerActor, ControllerRequest, ControllerUnavailable,
+};
 use milena_actors::quorum::metadata::{AwaitPublished, MetadataActor};
-use milena_actors::quorum::{AwaitAnotherLeader, QuorumDescription, QuorumStatus};
+use milena_actors::quorum::{AwaitLeaderChange, QuorumDescription, QuorumStatus};
 use milena_metadata::controller::{Reply, Request};
 use milena_wire::model::BrokerId;
 
@@ -42,10 +44,10 @@ pub(super) struct ControllerChannel {
 type Outcome = Result<Reply, ControllerUnavailable>;
 
 impl ControllerChannel {
-    pub(super) async fn ask(self, request: Request) -> Outcome {
+    pub(super) async fn send_request(self, request: Request) -> Outcome {
         let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {
-            let local_outcome = self.own.send(AskController(request.clone())).await;
+            let local_outcome = self.own.send(ControllerRequest(request.clone())).await;
             let leader = match local_outcome.unwrap_or(Err(ControllerUnavailable::Undecided)) {
                 Err(ControllerUnavailable::NotController { leader }) => leader,
                 outcome => return outcome,
@@ -78,7 +80,7 @@ impl ControllerChannel {
             // A partitioned leader never responds, and the request may or may not take effect.
             () = leader_changed => return Err(ControllerUnavailable::Undecided),
         };
-        if reply.is_to_stranger() {
+        if reply.is_rejected_registration() {
             return Ok(reply);
         }
         let published = self.metadata.send(AwaitPublished(index));
@@ -94,7 +96,7 @@ impl ControllerChannel {
         tokio::time::sleep(LEADER_INTERVAL).await;
         if let Some(answering) = self.node.answering() {
             // An error means that the quorum has stopped, so there is no leader.
-            let _ = answering.quorum.send(AwaitAnotherLeader(leader)).await;
+            let _ = answering.quorum.send(AwaitLeaderChange(leader)).await;
         }
     }
 }
@@ -103,15 +105,15 @@ impl Actor for ControllerChannel {
     type Context = Context<Self>;
 }
 
-impl Handler<AskController> for ControllerChannel {
+impl Handler<ControllerRequest> for ControllerChannel {
     type Result = ResponseFuture<Outcome>;
 
     fn handle(
         &mut self,
-        AskController(request): AskController,
+        ControllerRequest(request): ControllerRequest,
         _: &mut Context<Self>,
     ) -> Self::Result {
-        Box::pin(self.clone().ask(request))
+        Box::pin(self.clone().send_request(request))
     }
 }
 

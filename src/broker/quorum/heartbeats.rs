@@ -154,7 +154,7 @@ impl HeartbeatSender {
             published: self.image.load().version,
             wants_to_stop,
         });
-        match self.controller.clone().ask(request).await? {
+        match self.controller.clone().send_request(request).await? {
             Reply::Heartbeat(response) => Ok(response),
             _ => Err(ControllerUnavailable::Undecided),
         }

@@ -141,7 +141,7 @@ impl Visitors {
 
     /// Queues a request for an observer that has polled before. Returns `None` if there is no
     /// response.
-    pub(super) async fn ask(&self, node: BrokerId, question: Bytes) -> Option<Bytes> {
+    pub(super) async fn send_request(&self, node: BrokerId, question: Bytes) -> Option<Bytes> {
         let answer = {
             let mut visitors = self.lock();
             let queue = visitors.get_mut(&node)?;
@@ -219,20 +219,23 @@ mod tests {
                 .await
                 .unwrap()
         };
-        assert_eq!(visitors.ask(node, Bytes::new()).await, None);
+        assert_eq!(visitors.send_request(node, Bytes::new()).await, None);
         assert_eq!(fetch(None).await, None);
         let answered = async {
             let (ticket, _) = fetch(None).await.unwrap();
             fetch(Some((ticket, Bytes::from_static(b"yes")))).await
         };
-        let (result, _) = tokio::join!(visitors.ask(node, Bytes::from_static(b"well?")), answered);
+        let (result, _) = tokio::join!(
+            visitors.send_request(node, Bytes::from_static(b"well?")),
+            answered
+        );
         assert_eq!(result.as_deref(), Some(&b"yes"[..]));
         let lost = async {
             fetch(None).await.unwrap();
             // The observer restarted and lost the request.
             fetch(None).await
         };
-        let (result, _) = tokio::join!(visitors.ask(node, Bytes::new()), lost);
+        let (result, _) = tokio::join!(visitors.send_request(node, Bytes::new()), lost);
         assert_eq!(result, None);
         let another = async || {
             let fetch = Fetch {

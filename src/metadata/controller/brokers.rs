@@ -68,14 +68,14 @@ impl Planner<'_, '_> {
         }
         if unclean {
             // This broker may have lost records; the other ISR members have every acknowledged one.
-            self.take_out(broker, true);
+            self.remove_from_isrs(broker, true);
             if self.leads_any(broker) {
                 self.write(MetadataRecord::RaiseLeaderEpochs { broker });
             }
         }
-        self.take_out_of_offline_directories(broker);
+        self.remove_from_offline_directories(broker);
         if !fenced {
-            self.bring_in(broker);
+            self.elect_for_leaderless(broker);
         }
         Ok(epoch)
     }
@@ -131,9 +131,9 @@ impl Planner<'_, '_> {
         }
         self.write(MetadataRecord::FenceBroker { id: broker, fenced });
         if fenced {
-            self.take_out(broker, false);
+            self.remove_from_isrs(broker, false);
         } else {
-            self.bring_in(broker);
+            self.elect_for_leaderless(broker);
         }
         Ok(())
     }
@@ -141,15 +141,15 @@ impl Planner<'_, '_> {
     /// Applies a heartbeat for which [`Sessions`](super::Sessions) reported a state change. A
     /// broker that wants to shut down is fenced: it loses its leaderships and leaves every ISR, so
     /// clients move to other brokers.
-    pub(super) fn take_heartbeat(&mut self, heartbeat: &Heartbeat) -> Result<(), Refusal> {
-        self.judge_broker_epoch(heartbeat.broker, heartbeat.broker_epoch)?;
+    pub(super) fn apply_heartbeat(&mut self, heartbeat: &Heartbeat) -> Result<(), Refusal> {
+        self.validate_broker_epoch(heartbeat.broker, heartbeat.broker_epoch)?;
         let reason = heartbeat.wants_to_stop.then_some(FencingReason::Stopped);
         self.fence_broker(heartbeat.broker, reason)
     }
 
     pub(super) fn unregister_broker(&mut self, broker: BrokerId) -> Result<(), Refusal> {
         self.registered(broker)?;
-        self.take_out(broker, false);
+        self.remove_from_isrs(broker, false);
         self.write(MetadataRecord::UnregisterBroker { id: broker });
         Ok(())
     }
@@ -161,5 +161,20 @@ impl Planner<'_, '_> {
                 "Broker ID {broker} is not currently registered"
             ))
         })
+    }
+
+    /// Rejects a request from an earlier registration of the broker.
+    pub(super) fn validate_broker_epoch(
+        &self,
+        broker: BrokerId,
+        broker_epoch: i64,
+    ) -> Result<(), Refusal> {
+        let current = self.registered(broker)?.broker_epoch;
+        if current == broker_epoch {
+            return Ok(());
+        }
+        Err(Refusal::StaleBrokerEpoch(format!(
+            "Expected broker epoch {current}, but got broker epoch {broker_epoch}"
+        )))
     }
 }

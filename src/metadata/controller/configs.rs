@@ -36,7 +36,7 @@ impl Planner<'_, '_> {
                 let after = self.validate_alteration(&resource, &operations, replace)?;
                 if !validate_only {
                     self.write_values(&resource, after);
-                    self.follow_settings(&resource);
+                    self.reevaluate_partitions(&resource);
                 }
                 Ok(())
             })

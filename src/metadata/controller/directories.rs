@@ -7,13 +7,11 @@
 use std::collections::BTreeMap;
 
 use super::Planner;
+use super::requests::Assignments;
 use crate::image::PartitionImage;
 use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
 use milena_wire::model::{BrokerId, DirectoryId, LOST_DIRECTORY, TopicId};
-
-/// A broker's partitions, grouped by log directory and topic.
-pub type Assignments = Vec<(DirectoryId, Vec<(TopicId, Vec<i32>)>)>;
 
 impl Planner<'_, '_> {
     /// Records a running broker's offline and cordoned directories, which Kafka reports in
@@ -25,7 +23,7 @@ impl Planner<'_, '_> {
         offline: &[DirectoryId],
         cordoned: &[DirectoryId],
     ) -> Result<(), Refusal> {
-        self.judge_broker_epoch(broker, broker_epoch)?;
+        self.validate_broker_epoch(broker, broker_epoch)?;
         let known = self.registered(broker)?;
         let mut online = known.directories.clone();
         online.retain(|directory| !offline.contains(directory));
@@ -44,7 +42,7 @@ impl Planner<'_, '_> {
         });
         if lost {
             self.lose_unassigned_replicas(broker);
-            self.take_out_of_offline_directories(broker);
+            self.remove_from_offline_directories(broker);
         }
         Ok(())
     }
@@ -58,7 +56,7 @@ impl Planner<'_, '_> {
         broker_epoch: i64,
         assignments: Assignments,
     ) -> Result<(), Refusal> {
-        self.judge_broker_epoch(broker, broker_epoch)?;
+        self.validate_broker_epoch(broker, broker_epoch)?;
         let known = self.registered(broker)?;
         let mut leaders_may_change = false;
         for (directory, topics) in assignments {
@@ -94,8 +92,8 @@ impl Planner<'_, '_> {
             }
         }
         if leaders_may_change {
-            self.take_out_of_offline_directories(broker);
-            self.bring_in(broker);
+            self.remove_from_offline_directories(broker);
+            self.elect_for_leaderless(broker);
         }
         Ok(())
     }
@@ -125,20 +123,5 @@ impl Planner<'_, '_> {
                 partitions: lost.into_iter().collect(),
             });
         }
-    }
-
-    /// Rejects a request from an earlier registration of the broker.
-    pub(super) fn judge_broker_epoch(
-        &self,
-        broker: BrokerId,
-        broker_epoch: i64,
-    ) -> Result<(), Refusal> {
-        let current = self.registered(broker)?.broker_epoch;
-        if current == broker_epoch {
-            return Ok(());
-        }
-        Err(Refusal::StaleBrokerEpoch(format!(
-            "Expected broker epoch {current}, but got broker epoch {broker_epoch}"
-        )))
     }
 }

@@ -4,7 +4,7 @@
 //! broker event are written in one log entry.
 
 use super::Planner;
-use super::partition_changes::{Draft, ElectionRules, Loss};
+use super::partition_changes::{ElectionRules, Loss, PartitionChangeBuilder};
 use crate::config_layers::ConfigLayers;
 use crate::effective_config::EffectiveConfig;
 use crate::image::{Image, PartitionImage, TopicImage};
@@ -15,7 +15,7 @@ impl Planner<'_, '_> {
     /// Removes a broker from all leaderships and ISRs. After an unclean shutdown it may have lost
     /// records, so it also stops being an eligible leader, but it stays in an ISR if no other
     /// replica has the records.
-    pub(super) fn take_out(&mut self, broker: BrokerId, unclean_shutdown: bool) {
+    pub(super) fn remove_from_isrs(&mut self, broker: BrokerId, unclean_shutdown: bool) {
         let is_affected = |_: &Image, partition: &PartitionImage| {
             let eligible = &partition.special().eligible;
             let is_member = partition.isr.contains(&broker) || partition.leader == broker;
@@ -31,30 +31,30 @@ impl Planner<'_, '_> {
         } else {
             Loss::Nothing
         };
-        self.change_partitions(is_affected, |draft| draft.lose(broker, loss));
+        self.change_partitions(is_affected, |builder| builder.lose(broker, loss));
     }
 
     /// Removes a broker from the leadership, ISR and eligible leaders of the partitions in its
     /// offline directories. The disk may come back empty, so the replica is not eligible if the
     /// partition has others.
-    pub(super) fn take_out_of_offline_directories(&mut self, broker: BrokerId) {
+    pub(super) fn remove_from_offline_directories(&mut self, broker: BrokerId) {
         let is_affected = |image: &Image, partition: &PartitionImage| {
             let is_in_sync = partition.isr.contains(&broker) || partition.leader == broker;
             let is_member = is_in_sync || partition.special().eligible.contains(&broker);
             is_member && image.is_in_offline_directory(partition, broker)
         };
-        self.change_partitions(is_affected, |draft| {
-            let loss = if draft.replicas.len() > 1 {
+        self.change_partitions(is_affected, |builder| {
+            let loss = if builder.replicas.len() > 1 {
                 Loss::All
             } else {
                 Loss::Nothing
             };
-            draft.lose(broker, loss);
+            builder.lose(broker, loss);
         });
     }
 
     /// Runs an election for each leaderless partition that has a replica on `broker`.
-    pub(super) fn bring_in(&mut self, broker: BrokerId) {
+    pub(super) fn elect_for_leaderless(&mut self, broker: BrokerId) {
         let is_affected = |_: &Image, partition: &PartitionImage| {
             partition.leader == BrokerId::NONE && partition.replicas.contains(&broker)
         };
@@ -63,7 +63,7 @@ impl Planner<'_, '_> {
 
     /// Re-evaluates partitions after a configuration change, which may enable unclean elections or
     /// change the eligible leaders through `min.insync.replicas`.
-    pub(super) fn follow_settings(&mut self, resource: &ConfigResource) {
+    pub(super) fn reevaluate_partitions(&mut self, resource: &ConfigResource) {
         let is_affected = |_: &Image, partition: &PartitionImage| {
             partition.leader == BrokerId::NONE || !partition.special().eligible.is_empty()
         };
@@ -93,7 +93,7 @@ impl Planner<'_, '_> {
     fn change_partitions(
         &mut self,
         is_affected: impl Fn(&Image, &PartitionImage) -> bool,
-        change: impl Fn(&mut Draft<'_>),
+        change: impl Fn(&mut PartitionChangeBuilder<'_>),
     ) {
         // Iterate over a cheap copy, because the writes modify the planned image.
         let image = self.image().clone();
@@ -109,7 +109,7 @@ impl Planner<'_, '_> {
         &mut self,
         topics: impl Iterator<Item = &'t TopicImage>,
         is_affected: impl Fn(&Image, &PartitionImage) -> bool,
-        change: impl Fn(&mut Draft<'_>),
+        change: impl Fn(&mut PartitionChangeBuilder<'_>),
     ) {
         let mut records = Vec::new();
         for topic in topics {
@@ -117,25 +117,12 @@ impl Planner<'_, '_> {
             for (partition, index) in topic.partitions.iter().zip(0..) {
                 if is_affected(self.image(), partition) {
                     let rules = rules.get_or_insert_with(|| self.election_rules(topic));
-                    let mut draft = Draft::new(self.image(), partition, *rules);
-                    change(&mut draft);
-                    records.extend(draft.records((topic.id, index)));
+                    let mut builder = PartitionChangeBuilder::new(self.image(), partition, *rules);
+                    change(&mut builder);
+                    records.extend(builder.records((topic.id, index)));
                 }
             }
         }
         records.into_iter().for_each(|record| self.write(record));
     }
-}
-
-/// Whether a broker is alive and its replica is in an online directory.
-pub(super) fn can_lead(image: &Image, partition: &PartitionImage, broker: BrokerId) -> bool {
-    is_alive(image, broker) && !image.is_in_offline_directory(partition, broker)
-}
-
-/// Whether a broker is registered and not fenced.
-pub(super) fn is_alive(image: &Image, broker: BrokerId) -> bool {
-    image
-        .brokers
-        .get(&broker)
-        .is_some_and(|broker| !broker.fenced)
 }

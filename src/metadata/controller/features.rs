@@ -151,7 +151,7 @@ impl Planner<'_, '_> {
             _ if *name == ELR_VERSION && *level < current => {
                 invalid("Eligible leader replicas cannot be disabled.".to_owned())
             }
-            _ if *name == RECORDS_VERSION && *level < current && self.knows_users() => invalid(
+            _ if *name == RECORDS_VERSION && *level < current && self.has_security_records() => invalid(
                 "The cluster has ACLs, credentials, quotas or delegation tokens, which nodes at that level cannot read."
                     .to_owned(),
             ),

@@ -9,11 +9,11 @@
 //! leadership resets it to `committed`.
 
 mod brokers;
+mod colliding_names;
 mod configs;
 mod directories;
 mod elections;
 mod features;
-mod names;
 mod partition_changes;
 mod partitions;
 mod pipeline;
@@ -28,23 +28,22 @@ mod slices;
 mod topics;
 mod unclean_elections;
 
-pub use directories::Assignments;
 pub use features::{
     FEATURES, GROUP_VERSION, METADATA_VERSION, METADATA_VERSION_MAX, METADATA_VERSION_MIN,
     RECORDS_VERSION, RECORDS_VERSION_MAX, TRANSACTION_VERSION, records_level,
 };
 pub use pipeline::{ControllerUnavailable, Leadership, Pipeline, ProposeError, Step};
 pub use requests::{
-    BrokerRegistration, ConfigOperation, CreatedTopic, CreatedTopicConfig, DeletedTopic, Election,
-    Elections, FeatureUpdate, Heartbeat, IsrChange, NewPartitions, NewTopic, Operation,
-    PartitionState, Plan, ProducerIdBlock, QuotaChange, Reassignment, Reply, Request, ScramChange,
-    TopicRef, UpgradeType,
+    Assignments, BrokerRegistration, ConfigOperation, CreatedTopic, CreatedTopicConfig,
+    DeletedTopic, Election, Elections, FeatureUpdate, Heartbeat, IsrChange, NewPartitions,
+    NewTopic, Operation, PartitionState, Plan, ProducerIdBlock, QuotaChange, Reassignment, Reply,
+    Request, ScramChange, TopicRef, UpgradeType,
 };
 pub use security::ACLS_PER_REQUEST_MAX;
-pub use sessions::{Heard, Sessions};
+pub use sessions::{HeartbeatOutcome, Sessions};
 pub use unclean_elections::UncleanElection;
 
-use names::CollidingNames;
+use colliding_names::CollidingNames;
 
 use super::config_layers::{ConfigLayers, ConfigTables};
 use super::image::Image;
@@ -214,7 +213,7 @@ impl Planner<'_, '_> {
             Request::EndBroker { broker } => {
                 Reply::FenceBroker(self.fence_broker(broker, Some(FencingReason::Ended)))
             }
-            Request::Heartbeat(heartbeat) => Reply::Heartbeat(self.take_heartbeat(&heartbeat)),
+            Request::Heartbeat(heartbeat) => Reply::Heartbeat(self.apply_heartbeat(&heartbeat)),
             Request::UnregisterBroker { broker } => {
                 Reply::UnregisterBroker(self.unregister_broker(broker))
             }

@@ -1,15 +1,13 @@
 //! Computes the new state of a partition when its replicas or their brokers change (Kafka's
 //! `PartitionChangeBuilder`).
 //!
-//! The caller sets the requested change on a [`Draft`], which derives the consequences. A complete
+//! The caller sets the requested change on a [`PartitionChangeBuilder`], which derives the consequences. A complete
 //! reassignment ends. A replica that leaves an ISR smaller than `min.insync.replicas` remains an
 //! eligible leader (KIP-966). A new leader is elected if the old one cannot stay.
 //!
 //! Invariants: the leader is in the ISR. The ISR is never empty: its last member stays even when
 //! its broker is down, because it has every committed record.
 
-use super::elections::can_lead;
-use super::partitions::directory_on;
 use crate::image::{Image, PartitionImage};
 use crate::records::MetadataRecord;
 use crate::special_replicas::SpecialReplicas;
@@ -36,7 +34,7 @@ pub(super) enum Loss {
 
 /// The target state of a partition, initialized to its current state.
 #[derive(Debug)]
-pub(super) struct Draft<'a> {
+pub(super) struct PartitionChangeBuilder<'a> {
     image: &'a Image,
     before: &'a PartitionImage,
     pub(super) rules: ElectionRules,
@@ -49,13 +47,13 @@ pub(super) struct Draft<'a> {
     lost: Option<(BrokerId, Loss)>,
 }
 
-impl<'a> Draft<'a> {
+impl<'a> PartitionChangeBuilder<'a> {
     pub(super) fn new(
         image: &'a Image,
         before: &'a PartitionImage,
         rules: ElectionRules,
-    ) -> Draft<'a> {
-        Draft {
+    ) -> PartitionChangeBuilder<'a> {
+        PartitionChangeBuilder {
             image,
             before,
             rules,
@@ -111,7 +109,7 @@ impl<'a> Draft<'a> {
     }
 
     fn assert_invariants(&self, leader: BrokerId) {
-        let Draft { replicas, isr, .. } = self;
+        let PartitionChangeBuilder { replicas, isr, .. } = self;
         let eligible = &self.special.eligible;
         assert!(
             leader == BrokerId::NONE || isr.contains(&leader),
@@ -263,5 +261,31 @@ impl<'a> Draft<'a> {
         } else {
             directory_on(self.image, broker)
         }
+    }
+}
+
+/// Whether a broker is alive and its replica is in an online directory.
+pub(super) fn can_lead(image: &Image, partition: &PartitionImage, broker: BrokerId) -> bool {
+    is_alive(image, broker) && !image.is_in_offline_directory(partition, broker)
+}
+
+/// Whether a broker is registered and not fenced.
+pub(super) fn is_alive(image: &Image, broker: BrokerId) -> bool {
+    image
+        .brokers
+        .get(&broker)
+        .is_some_and(|broker| !broker.fenced)
+}
+
+/// Returns the directory for a new replica: the broker's only directory, or zero to let the broker
+/// choose.
+pub(super) fn directory_on(image: &Image, broker: BrokerId) -> DirectoryId {
+    match image
+        .brokers
+        .get(&broker)
+        .map(|broker| &*broker.directories)
+    {
+        Some([only]) => *only,
+        _ => DirectoryId::ZERO,
     }
 }

@@ -1,13 +1,14 @@
 //! Handles CreatePartitions and AlterPartition (Kafka's `ReplicationControlManager`).
 
-use super::elections::{can_lead, is_alive};
-use super::partition_changes::{Draft, ElectionRules};
+use super::partition_changes::{
+    ElectionRules, PartitionChangeBuilder, can_lead, directory_on, is_alive,
+};
 use super::requests::{IsrChange, NewPartitions, PartitionState};
 use super::{PARTITIONS_PER_REQUEST_MAX, Planner, placement};
 use crate::image::{Image, PartitionImage, TopicImage};
 use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
-use milena_wire::model::{BrokerId, DirectoryId, TopicId};
+use milena_wire::model::{BrokerId, TopicId};
 
 /// The replica assignment of a new partition, with the preferred leader first.
 pub(super) type Replicas = Vec<BrokerId>;
@@ -96,7 +97,7 @@ impl Planner<'_, '_> {
         }
         let factor = topic.partitions.first().map(|p| p.replication_factor());
         for (replicas, index) in assignments.iter().zip(topic.partitions.len()..) {
-            self.judge_assignment(index, replicas, factor)?;
+            self.validate_assignment(index, replicas, factor)?;
         }
         Ok(assignments.to_vec())
     }
@@ -116,13 +117,13 @@ impl Planner<'_, '_> {
 
     /// Validates a manual assignment for a new partition. `factor` is the replication factor of the
     /// earlier partitions.
-    pub(super) fn judge_assignment(
+    pub(super) fn validate_assignment(
         &self,
         partition: usize,
         replicas: &[BrokerId],
         factor: Option<usize>,
     ) -> Result<(), Refusal> {
-        self.judge_replicas(replicas, factor)?;
+        self.validate_replicas(replicas, factor)?;
         if !replicas.iter().any(|id| is_alive(self.image(), *id)) {
             return Err(Refusal::InvalidReplicaAssignment(format!(
                 "All brokers specified in the manual partition assignment for partition \
@@ -133,7 +134,7 @@ impl Planner<'_, '_> {
     }
 
     /// Validates a manual replica list, without regard to whether the brokers are alive.
-    pub(super) fn judge_replicas(
+    pub(super) fn validate_replicas(
         &self,
         replicas: &[BrokerId],
         factor: Option<usize>,
@@ -235,9 +236,9 @@ impl Planner<'_, '_> {
         if is_self_removal(broker, partition, change) {
             validate_self_removal(self.image(), broker, partition, rules)?;
         }
-        let mut draft = Draft::new(self.image(), partition, rules);
-        draft.isr = change.isr.iter().map(|(id, _)| *id).collect();
-        let records = draft.records((change.topic_id, change.partition));
+        let mut builder = PartitionChangeBuilder::new(self.image(), partition, rules);
+        builder.isr = change.isr.iter().map(|(id, _)| *id).collect();
+        let records = builder.records((change.topic_id, change.partition));
         records.into_iter().for_each(|record| self.write(record));
         let topic = self.image().topic_by_id(&change.topic_id);
         let partition = topic
@@ -335,19 +336,6 @@ fn validate_self_removal(
         )));
     }
     Ok(())
-}
-
-/// Returns the directory for a new replica: the broker's only directory, or zero to let the broker
-/// choose.
-pub(super) fn directory_on(image: &Image, broker: BrokerId) -> DirectoryId {
-    match image
-        .brokers
-        .get(&broker)
-        .map(|broker| &*broker.directories)
-    {
-        Some([only]) => *only,
-        _ => DirectoryId::ZERO,
-    }
 }
 
 /// The error for a request that exceeds [`PARTITIONS_PER_REQUEST_MAX`].

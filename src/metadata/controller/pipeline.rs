@@ -153,7 +153,7 @@ impl<A> Pipeline<A> {
         // A partitioned controller does not know that it was replaced, and could reply "no such
         // ACL" or "no change" from stale metadata. Committing an empty entry confirms its
         // leadership.
-        let needs_majority = request.is_of_client() && self.controller.can_be_replaced();
+        let needs_majority = request.is_from_client() && self.controller.can_be_replaced();
         let plan = self.controller.handle(request, random);
         let mut steps = Vec::new();
         self.hold(caller, plan, needs_majority, &mut steps);

@@ -1,11 +1,11 @@
 //! Reassignments of partitions (KIP-455; Kafka's `alterPartitionReassignments`).
 //!
 //! A partition has both its old and its new replicas until the new ones are in the ISR. One write
-//! then removes the old ones ([`Draft::records`]). Invariant: the replicas minus the adding
+//! then removes the old ones ([`PartitionChangeBuilder::records`]). Invariant: the replicas minus the adding
 //! replicas are those from before the first incomplete reassignment.
 
 use super::Planner;
-use super::partition_changes::Draft;
+use super::partition_changes::PartitionChangeBuilder;
 use super::partitions::unknown;
 use super::requests::Reassignment;
 use crate::refusal::Refusal;
@@ -38,10 +38,11 @@ impl Planner<'_, '_> {
         let partition = topic
             .partition(request.partition)
             .ok_or_else(|| unknown("partition"))?;
-        let mut draft = Draft::new(self.image(), partition, self.election_rules(topic));
+        let mut builder =
+            PartitionChangeBuilder::new(self.image(), partition, self.election_rules(topic));
         match &request.replicas {
             Some(target) => {
-                self.judge_replicas(target, None)?;
+                self.validate_replicas(target, None)?;
                 let factor = partition.replication_factor();
                 if !allow_factor_change && factor != target.len() {
                     return Err(Refusal::InvalidReplicationFactor(format!(
@@ -49,13 +50,13 @@ impl Planner<'_, '_> {
                         target.len()
                     )));
                 }
-                draft.reassign(target);
+                builder.reassign(target);
             }
-            None if !draft.special.is_reassigning() => {
+            None if !builder.special.is_reassigning() => {
                 return Err(Refusal::NoReassignmentInProgress);
             }
             None => {
-                if !draft.cancel_reassignment() && !draft.rules.unclean {
+                if !builder.cancel_reassignment() && !builder.rules.unclean {
                     return Err(Refusal::InvalidReplicaAssignment(format!(
                         "Unable to revert partition assignment for {name}:{} because it would \
                          require an unclean leader election.",
@@ -64,13 +65,13 @@ impl Planner<'_, '_> {
                 }
             }
         }
-        let records = draft.records((topic.id, request.partition));
+        let records = builder.records((topic.id, request.partition));
         records.into_iter().for_each(|record| self.write(record));
         Ok(())
     }
 }
 
-impl Draft<'_> {
+impl PartitionChangeBuilder<'_> {
     /// Starts a reassignment to `target`, replacing any that is in progress.
     fn reassign(&mut self, target: &[BrokerId]) {
         let adding = &self.special.adding;

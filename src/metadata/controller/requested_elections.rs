@@ -5,8 +5,7 @@
 //! may have records that it lacks.
 
 use super::Planner;
-use super::elections::can_lead;
-use super::partition_changes::Draft;
+use super::partition_changes::{PartitionChangeBuilder, can_lead};
 use super::partitions::unknown;
 use super::requests::{Election, Elections};
 use crate::image::{Image, PartitionImage};
@@ -57,10 +56,11 @@ impl Planner<'_, '_> {
         let topic = self.image().topic(topic).ok_or_else(|| unknown("topic"))?;
         let partition = topic.partition(index).ok_or_else(|| unknown("partition"))?;
         validate_election(self.image(), election, partition)?;
-        let mut draft = Draft::new(self.image(), partition, self.election_rules(topic));
-        draft.prefers_first = election == Election::Preferred;
-        draft.rules.unclean |= election == Election::Unclean;
-        let records = draft.records((topic.id, index));
+        let mut builder =
+            PartitionChangeBuilder::new(self.image(), partition, self.election_rules(topic));
+        builder.prefers_first = election == Election::Preferred;
+        builder.rules.unclean |= election == Election::Unclean;
+        let records = builder.records((topic.id, index));
         records.into_iter().for_each(|record| self.write(record));
         Ok(())
     }

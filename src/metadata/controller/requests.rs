@@ -9,7 +9,6 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use super::directories::Assignments;
 use crate::config_layers::ConfigSource;
 use crate::records::{ConfigResource, EndpointRecord, MetadataRecord};
 use crate::refusal::Refusal;
@@ -121,7 +120,7 @@ pub enum Request {
 
 impl Request {
     /// Whether a client acts on the reply. Brokers act on the metadata, not on replies.
-    pub(super) fn is_of_client(&self) -> bool {
+    pub(super) fn is_from_client(&self) -> bool {
         !matches!(
             self,
             Request::RegisterBroker(_)
@@ -333,7 +332,7 @@ pub enum Reply {
 impl Reply {
     /// Whether this rejects a registration. An unregistered broker publishes no metadata, so it
     /// must not wait for an image before it handles this reply.
-    pub fn is_to_stranger(&self) -> bool {
+    pub fn is_rejected_registration(&self) -> bool {
         matches!(self, Reply::RegisterBroker(Err(_)))
     }
 }
@@ -384,3 +383,6 @@ pub struct PartitionState {
     /// Incremented by every change of the partition.
     pub partition_epoch: i32,
 }
+
+/// A broker's partitions, grouped by log directory and topic.
+pub type Assignments = Vec<(DirectoryId, Vec<(TopicId, Vec<i32>)>)>;

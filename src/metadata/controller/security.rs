@@ -32,7 +32,7 @@ impl Planner<'_, '_> {
     }
 
     /// Whether the image has security records, which nodes below [`LEVEL`] cannot read.
-    pub(super) fn knows_users(&self) -> bool {
+    pub(super) fn has_security_records(&self) -> bool {
         self.image().security != SecurityImage::default()
     }
 

@@ -39,12 +39,12 @@ struct Session {
 
 /// The effect of a heartbeat on its broker's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Heard {
-    AsBefore,
+pub enum HeartbeatOutcome {
+    Unchanged,
     /// The broker stays fenced until it has published this metadata version.
-    IsBehind(u64),
+    CatchingUp(u64),
     /// The broker must be fenced or unfenced.
-    Changes,
+    StateChange,
 }
 
 impl Sessions {
@@ -68,30 +68,30 @@ impl Sessions {
     }
 
     /// Renews the session of a registered broker. `committed` is the committed metadata version.
-    pub fn hear(
+    pub fn handle_heartbeat(
         &mut self,
         heartbeat: &Heartbeat,
         is_fenced: bool,
         committed: u64,
         now: Moment,
-    ) -> Heard {
+    ) -> HeartbeatOutcome {
         let end = now + self.timeout;
         let session = self.session(heartbeat.broker, end);
         session.end = end;
         session.has_ended = false;
         if heartbeat.wants_to_stop {
             session.stopping = Some(heartbeat.broker_epoch);
-            return Heard::Changes;
+            return HeartbeatOutcome::StateChange;
         }
         if !is_fenced || session.stopping == Some(heartbeat.broker_epoch) {
             session.catch_up_to = None;
-            return Heard::AsBefore;
+            return HeartbeatOutcome::Unchanged;
         }
         let catch_up_to = *session.catch_up_to.get_or_insert(committed);
         if heartbeat.published < catch_up_to {
-            Heard::IsBehind(catch_up_to)
+            HeartbeatOutcome::CatchingUp(catch_up_to)
         } else {
-            Heard::Changes
+            HeartbeatOutcome::StateChange
         }
     }
 
@@ -112,7 +112,7 @@ impl Sessions {
     }
 
     /// Returns the brokers in `alive` whose sessions have expired, and the time of the next check.
-    pub fn look(
+    pub fn check(
         &mut self,
         alive: impl IntoIterator<Item = BrokerId>,
         now: Moment,
@@ -164,16 +164,16 @@ mod tests {
     fn a_session_expires_unless_heartbeats_renew_it() {
         let mut sessions = sessions();
         sessions.begin();
-        let look = |sessions: &mut Sessions, now| sessions.look([ONE, TWO], Moment(now));
-        assert_eq!(look(&mut sessions, 0), (vec![], Moment(9_000)));
+        let check = |sessions: &mut Sessions, now| sessions.check([ONE, TWO], Moment(now));
+        assert_eq!(check(&mut sessions, 0), (vec![], Moment(9_000)));
         assert!(!sessions.has_ended(TWO));
-        let outcome = sessions.hear(&heartbeat(5), false, 5, Moment(4_000));
-        assert_eq!(outcome, Heard::AsBefore);
-        assert_eq!(look(&mut sessions, 8_999), (vec![], Moment(9_099)));
+        let outcome = sessions.handle_heartbeat(&heartbeat(5), false, 5, Moment(4_000));
+        assert_eq!(outcome, HeartbeatOutcome::Unchanged);
+        assert_eq!(check(&mut sessions, 8_999), (vec![], Moment(9_099)));
         // The broker has not been fenced yet, so it is checked again.
-        assert_eq!(look(&mut sessions, 9_000), (vec![TWO], Moment(9_100)));
-        assert_eq!(look(&mut sessions, 9_100).0, [TWO]);
-        assert_eq!(sessions.look([ONE], Moment(9_101)).1, Moment(13_000));
+        assert_eq!(check(&mut sessions, 9_000), (vec![TWO], Moment(9_100)));
+        assert_eq!(check(&mut sessions, 9_100).0, [TWO]);
+        assert_eq!(sessions.check([ONE], Moment(9_101)).1, Moment(13_000));
     }
 
     #[test]
@@ -183,21 +183,22 @@ mod tests {
         sessions.end(TWO, Moment(50));
         sessions.suspect(ONE, Moment(100));
         sessions.suspect(ONE, Moment(200));
-        assert_eq!(sessions.look([ONE, TWO], Moment(300)).0, [TWO]);
+        assert_eq!(sessions.check([ONE, TWO], Moment(300)).0, [TWO]);
         assert!(sessions.has_ended(ONE) && sessions.has_ended(TWO));
-        sessions.hear(&heartbeat(5), false, 5, Moment(399));
+        sessions.handle_heartbeat(&heartbeat(5), false, 5, Moment(399));
         assert!(!sessions.has_ended(ONE));
-        assert_eq!(sessions.look([ONE], Moment(400)), (vec![], Moment(9_399)));
+        assert_eq!(sessions.check([ONE], Moment(400)), (vec![], Moment(9_399)));
     }
 
     #[test]
     fn a_fenced_broker_is_unfenced_at_the_version_committed_at_its_first_heartbeat() {
         let mut sessions = sessions();
-        let mut hear =
-            |published, committed| sessions.hear(&heartbeat(published), true, committed, Moment(0));
-        assert_eq!(hear(3, 5), Heard::IsBehind(5));
-        assert_eq!(hear(4, 90), Heard::IsBehind(5));
-        assert_eq!(hear(5, 99), Heard::Changes);
+        let mut handle_heartbeat = |published, committed| {
+            sessions.handle_heartbeat(&heartbeat(published), true, committed, Moment(0))
+        };
+        assert_eq!(handle_heartbeat(3, 5), HeartbeatOutcome::CatchingUp(5));
+        assert_eq!(handle_heartbeat(4, 90), HeartbeatOutcome::CatchingUp(5));
+        assert_eq!(handle_heartbeat(5, 99), HeartbeatOutcome::StateChange);
     }
 
     #[test]
@@ -207,14 +208,17 @@ mod tests {
             wants_to_stop: true,
             ..heartbeat(5)
         };
-        assert_eq!(sessions.hear(&stop, false, 5, Moment(0)), Heard::Changes);
-        let earlier = sessions.hear(&heartbeat(5), true, 5, Moment(1));
-        assert_eq!(earlier, Heard::AsBefore);
+        assert_eq!(
+            sessions.handle_heartbeat(&stop, false, 5, Moment(0)),
+            HeartbeatOutcome::StateChange
+        );
+        let earlier = sessions.handle_heartbeat(&heartbeat(5), true, 5, Moment(1));
+        assert_eq!(earlier, HeartbeatOutcome::Unchanged);
         let next_incarnation = Heartbeat {
             broker_epoch: 8,
             ..heartbeat(5)
         };
-        let outcome = sessions.hear(&next_incarnation, true, 5, Moment(2));
-        assert_eq!(outcome, Heard::Changes);
+        let outcome = sessions.handle_heartbeat(&next_incarnation, true, 5, Moment(2));
+        assert_eq!(outcome, HeartbeatOutcome::StateChange);
     }
 }

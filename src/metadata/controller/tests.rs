@@ -35,7 +35,7 @@ impl Cluster {
             counter: 0,
         };
         for broker in 1..=brokers {
-            cluster.ask(register(broker, 1, false));
+            cluster.submit(register(broker, 1, false));
         }
         cluster
     }
@@ -61,7 +61,7 @@ impl Cluster {
     }
 
     /// Plans and commits.
-    pub(super) fn ask(&mut self, request: Request) -> Reply {
+    pub(super) fn submit(&mut self, request: Request) -> Reply {
         let plan = self.plan(request);
         self.commit(&plan.records);
         plan.reply
@@ -72,7 +72,7 @@ impl Cluster {
             topics,
             validate_only: false,
         };
-        match self.ask(request) {
+        match self.submit(request) {
             Reply::CreateTopics(results) => results,
             other => panic!("not a reply to CreateTopics: {other:?}"),
         }

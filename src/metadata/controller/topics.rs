@@ -178,7 +178,7 @@ impl Planner<'_, '_> {
                     "Found multiple manual partition assignments for partition {partition}"
                 )));
             }
-            self.judge_assignment(index, replicas, factor)?;
+            self.validate_assignment(index, replicas, factor)?;
             factor = Some(replicas.len());
         }
         if placed.keys().copied().ne(0..placed.len()) {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::elections::can_lead;
+use super::partition_changes::can_lead;
 use crate::image::Image;
 use crate::records::MetadataRecord;
 use milena_wire::model::{BrokerId, TopicPartition};

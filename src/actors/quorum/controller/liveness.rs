@@ -14,10 +14,10 @@ use std::time::Duration;
 use actix::prelude::*;
 use tokio::sync::oneshot;
 
-use super::{Asker, ControllerActor, LeadershipChanged};
+use super::{Caller, ControllerActor, LeadershipChanged};
 use crate::runtime::clock::Clock;
 use milena_metadata::controller::{
-    BrokerRegistration, Heard, Heartbeat, Reply, Request, Sessions, Step,
+    BrokerRegistration, Heartbeat, HeartbeatOutcome, Reply, Request, Sessions, Step,
 };
 use milena_net::LocalBoxFuture;
 use milena_wire::model::BrokerId;
@@ -37,13 +37,13 @@ pub(super) struct Liveness {
     former_leader: Option<BrokerId>,
     has_ended: HasEnded,
     /// The timer of the next session check.
-    look: SpawnHandle,
+    check: SpawnHandle,
 }
 
 impl ControllerActor {
     /// Enables broker failure detection, for a cluster that can have other brokers. `timeout` is
     /// the session timeout.
-    pub fn watching_brokers(
+    pub fn with_failure_detection(
         mut self,
         node: BrokerId,
         clock: Clock,
@@ -57,15 +57,15 @@ impl ControllerActor {
             parked: BTreeMap::new(),
             former_leader: None,
             has_ended,
-            look: SpawnHandle::default(),
+            check: SpawnHandle::default(),
         });
         self
     }
 
-    pub(super) fn hear(
+    pub(super) fn handle_heartbeat(
         &mut self,
         heartbeat: Heartbeat,
-        asker: Asker,
+        caller: Caller,
         ctx: &mut Context<ControllerActor>,
     ) {
         let leads = self.pipeline.leads();
@@ -77,21 +77,24 @@ impl ControllerActor {
             .filter(|known| leads && known.broker_epoch == heartbeat.broker_epoch);
         let (Some(liveness), Some(registered)) = (&mut self.liveness, registered) else {
             // The pipeline replies with the appropriate error.
-            return self.plan(Request::Heartbeat(heartbeat), asker, ctx);
+            return self.plan(Request::Heartbeat(heartbeat), caller, ctx);
         };
         let now = liveness.clock.now();
-        let heard = liveness
-            .sessions
-            .hear(&heartbeat, registered.fenced, self.heard, now);
-        match heard {
-            Heard::AsBefore => self.park_heartbeat(heartbeat.broker, asker, ctx),
-            Heard::IsBehind(version) => {
+        let outcome = liveness.sessions.handle_heartbeat(
+            &heartbeat,
+            registered.fenced,
+            self.committed_index,
+            now,
+        );
+        match outcome {
+            HeartbeatOutcome::Unchanged => self.park_heartbeat(heartbeat.broker, caller, ctx),
+            HeartbeatOutcome::CatchingUp(version) => {
                 let reply = Reply::Heartbeat(Ok(()));
-                self.carry_out([Step::Answer(Some(version), vec![(asker, reply)])], ctx);
+                self.execute([Step::Answer(Some(version), vec![(caller, reply)])], ctx);
             }
-            Heard::Changes => {
+            HeartbeatOutcome::StateChange => {
                 liveness.parked.remove(&heartbeat.broker);
-                self.plan(Request::Heartbeat(heartbeat), asker, ctx);
+                self.plan(Request::Heartbeat(heartbeat), caller, ctx);
             }
         }
     }
@@ -101,7 +104,7 @@ impl ControllerActor {
     fn park_heartbeat(
         &mut self,
         broker: BrokerId,
-        mut asker: Asker,
+        mut caller: Caller,
         ctx: &mut Context<ControllerActor>,
     ) {
         let Some(liveness) = &mut self.liveness else {
@@ -113,10 +116,10 @@ impl ControllerActor {
             let disconnected = tokio::select! {
                 biased;
                 _ = next => false,
-                () = asker.told.closed() => true,
+                () = caller.reply_tx.closed() => true,
             };
             // Version 0: the reply does not depend on any metadata.
-            asker.tell(Ok((0, Reply::Heartbeat(Ok(())))));
+            caller.respond(Ok((0, Reply::Heartbeat(Ok(())))));
             disconnected
         };
         ctx.spawn(
@@ -134,7 +137,7 @@ impl ControllerActor {
 
     /// Handles the registration of a new incarnation while the previous one is unfenced. Unless
     /// that one has a parked heartbeat, it becomes a suspect and must send one quickly.
-    pub(super) fn suspect_earlier_run(
+    pub(super) fn suspect_previous_incarnation(
         &mut self,
         registration: &BrokerRegistration,
         ctx: &mut Context<ControllerActor>,
@@ -157,7 +160,7 @@ impl ControllerActor {
         let Some(liveness) = &mut self.liveness else {
             return;
         };
-        ctx.cancel_future(liveness.look);
+        ctx.cancel_future(liveness.check);
         if !self.pipeline.leads() {
             return;
         }
@@ -166,8 +169,8 @@ impl ControllerActor {
         let is_alone = planned.brokers.keys().eq([&liveness.node]);
         let alive = planned.alive_brokers().filter(|_| !is_alone);
         let now = liveness.clock.now();
-        let (expired, next) = liveness.sessions.look(alive.map(|broker| broker.id), now);
-        liveness.look = ctx.run_later(next.since(now), ControllerActor::check_sessions);
+        let (expired, next) = liveness.sessions.check(alive.map(|broker| broker.id), now);
+        liveness.check = ctx.run_later(next.since(now), ControllerActor::check_sessions);
         let expired: Vec<_> = expired
             .into_iter()
             .map(|id| (id, liveness.sessions.has_ended(id)))
@@ -181,7 +184,7 @@ impl ControllerActor {
                     fenced: true,
                 }
             };
-            self.plan(fence, Asker::nobody(), ctx);
+            self.plan(fence, Caller::internal(), ctx);
             let planned = self.pipeline.planned().brokers.get(&broker);
             if planned.is_some_and(|planned| planned.fenced) {
                 log::warn!(
@@ -192,7 +195,7 @@ impl ControllerActor {
     }
 
     /// Resets failure detection after the quorum's leader has changed.
-    pub(super) fn look_after_brokers_since(
+    pub(super) fn handle_leader_change(
         &mut self,
         changed: LeadershipChanged,
         ctx: &mut Context<ControllerActor>,

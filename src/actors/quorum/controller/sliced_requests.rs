@@ -6,7 +6,9 @@
 use actix::prelude::*;
 use tokio::sync::oneshot;
 
-use super::{AskForBroker, Asker, ControllerActor, ControllerUnavailable, IndexedOutcome};
+use super::{
+    Caller, ControllerActor, ControllerUnavailable, IndexedOutcome, RemoteControllerRequest,
+};
 use milena_metadata::controller::{Reply, Request, Step};
 
 /// How many large requests may be in progress. They continue after their callers have disconnected.
@@ -17,15 +19,15 @@ impl ControllerActor {
     pub(super) fn plan_in_slices(
         &mut self,
         request: Request,
-        asker: Asker,
+        caller: Caller,
         ctx: &mut Context<Self>,
     ) {
         let slices = match <[Request; 1]>::try_from(request.into_slices()) {
-            Ok([request]) => return self.plan(request, asker, ctx),
+            Ok([request]) => return self.plan(request, caller, ctx),
             Err(slices) => slices,
         };
         if self.sliced_requests >= SLICED_REQUESTS_MAX {
-            return asker.tell(Err(ControllerUnavailable::Busy));
+            return caller.respond(Err(ControllerUnavailable::Busy));
         }
         self.sliced_requests += 1;
         let outcome = run(ctx.address(), slices).into_actor(self);
@@ -33,9 +35,9 @@ impl ControllerActor {
             actor.sliced_requests -= 1;
             match outcome {
                 Ok((version, reply)) => {
-                    actor.carry_out([Step::Answer(Some(version), vec![(asker, reply)])], ctx);
+                    actor.execute([Step::Answer(Some(version), vec![(caller, reply)])], ctx);
                 }
-                Err(unavailable) => asker.tell(Err(unavailable)),
+                Err(unavailable) => caller.respond(Err(unavailable)),
             }
         }));
     }
@@ -47,8 +49,8 @@ async fn run(controller: Addr<ControllerActor>, slices: Vec<Request>) -> Indexed
     for request in slices {
         // A slice that writes nothing may be answered without waiting for the disk or the network.
         tokio::task::yield_now().await;
-        let (told, outcome) = oneshot::channel();
-        controller.do_send(AskForBroker { request, told });
+        let (reply_tx, outcome) = oneshot::channel();
+        controller.do_send(RemoteControllerRequest { request, reply_tx });
         let outcome = outcome.await.unwrap_or(Err(undecided));
         match &mut merged {
             None => merged = Some(outcome?),

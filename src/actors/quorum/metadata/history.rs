@@ -11,7 +11,7 @@ use milena_wire::model::{BrokerId, TopicId};
 /// Returns this broker's history of one partition.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "PartitionChanges")]
-pub struct TellChanges {
+pub struct GetPartitionChanges {
     pub topic: TopicId,
     pub partition: i32,
     /// The local broker.
@@ -19,12 +19,12 @@ pub struct TellChanges {
 }
 
 /// The partition history, and the clock for its timestamps.
-pub(super) struct Remembering {
+pub(super) struct HistoryRecorder {
     clock: Clock,
     history: PartitionHistory,
 }
 
-impl Remembering {
+impl HistoryRecorder {
     /// Starts a log entry. The caller must pass each of its records to [`PartitionHistory::note`].
     pub(super) fn begin(&mut self, records: &[MetadataRecord]) -> &mut PartitionHistory {
         self.history.begin(self.clock.wall(), records);
@@ -35,19 +35,19 @@ impl Remembering {
 impl MetadataActor {
     /// Enables the partition history. Recording starts once the broker is registered, because the
     /// times of earlier changes are unknown.
-    pub fn remembering(mut self, clock: Clock) -> MetadataActor {
+    pub fn with_partition_history(mut self, clock: Clock) -> MetadataActor {
         let history = PartitionHistory::default();
-        self.remembering = Some(Remembering { clock, history });
+        self.recorder = Some(HistoryRecorder { clock, history });
         self
     }
 }
 
-impl Handler<TellChanges> for MetadataActor {
-    type Result = MessageResult<TellChanges>;
+impl Handler<GetPartitionChanges> for MetadataActor {
+    type Result = MessageResult<GetPartitionChanges>;
 
-    fn handle(&mut self, request: TellChanges, _: &mut Context<Self>) -> Self::Result {
-        let changes = self.remembering.as_ref().map(|remembering| {
-            let history = &remembering.history;
+    fn handle(&mut self, request: GetPartitionChanges, _: &mut Context<Self>) -> Self::Result {
+        let changes = self.recorder.as_ref().map(|recorder| {
+            let history = &recorder.history;
             history.changes_of(request.topic, request.partition, request.broker)
         });
         MessageResult(changes.unwrap_or_default())

@@ -21,7 +21,7 @@ use crate::quorum::messages::{
 };
 use crate::quorum::peer_messages::PeerRequest;
 use crate::quorum::{
-    AnswerPeer, ChangeMember, MemberError, QuorumActor, QuorumConfig, QuorumDescription,
+    ChangeMember, HandlePeerRequest, MemberError, QuorumActor, QuorumConfig, QuorumDescription,
     QuorumFailed, QuorumParts, QuorumStatus, Shutdown, voter_id,
 };
 use crate::runtime::disk_threads::ThreadSource;
@@ -289,7 +289,7 @@ impl Cluster {
 
     /// Delivers a request to a node as if another voter had sent it.
     pub(super) async fn deliver(&self, id: i32, request: &PeerRequest) {
-        let request = AnswerPeer(request.write().unwrap());
+        let request = HandlePeerRequest(request.write().unwrap());
         // The tests observe the node, not its response.
         let _ = self.processes[&id].quorum.send(request).await;
     }

@@ -22,12 +22,12 @@ async fn three(cluster: &mut Cluster) -> [i32; 3] {
 fn the_next_leader_does_not_promote_a_removed_voter() {
     simulate(1, async |mut cluster| {
         let [leader, next, removed] = three(&mut cluster).await;
-        let attend = ChangeMember::Attend {
+        let announce = ChangeMember::Announce {
             node: BrokerId(removed),
             address: format!("node:{removed}"),
             votes: false,
         };
-        cluster.change(leader, attend).await.unwrap();
+        cluster.change(leader, announce).await.unwrap();
         cluster.change(leader, remove(removed)).await.unwrap();
         cluster.stop(leader).await;
         cluster.start(leader);

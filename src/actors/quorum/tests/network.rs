@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use actix::Addr;
 
-use crate::quorum::{AnswerPeer, PeerAnswer, PeerUnreachable, Peers, QuorumActor, voter_id};
+use crate::quorum::{
+    HandlePeerRequest, PeerResponseFuture, PeerUnreachable, Peers, QuorumActor, voter_id,
+};
 use milena_wire::model::BrokerId;
 use milena_wire::random::SplitMix64;
 
@@ -88,7 +90,7 @@ struct Transport {
 }
 
 impl Peers for Transport {
-    fn ask(&self, peer: u64, _address: &str, request: Vec<u8>) -> PeerAnswer {
+    fn send_request(&self, peer: u64, _address: &str, request: Vec<u8>) -> PeerResponseFuture {
         let network = self.network.clone();
         let node = self.node;
         Box::pin(async move {
@@ -98,7 +100,10 @@ impl Peers for Transport {
                 peer,
                 reason: "it is down".to_owned(),
             };
-            let response = target.ok_or_else(refused)?.send(AnswerPeer(request)).await;
+            let response = target
+                .ok_or_else(refused)?
+                .send(HandlePeerRequest(request))
+                .await;
             network.transmit(peer, node).await;
             response.map_err(|_| refused())?
         })

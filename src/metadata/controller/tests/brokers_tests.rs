@@ -38,7 +38,7 @@ fn describe(partition: &PartitionImage) -> String {
 fn each_incarnation_gets_a_higher_epoch_and_the_first_finalizes_features() {
     let mut cluster = Cluster::of(0);
     assert_eq!(
-        cluster.ask(register(1, 1, false)),
+        cluster.submit(register(1, 1, false)),
         Reply::RegisterBroker(Ok(1))
     );
     assert_eq!(cluster.image().features.get(METADATA_VERSION), Some(&33));
@@ -50,11 +50,11 @@ fn each_incarnation_gets_a_higher_epoch_and_the_first_finalizes_features() {
         "unsupported features are not finalized"
     );
     assert_eq!(
-        cluster.ask(register(1, 2, false)),
+        cluster.submit(register(1, 2, false)),
         Reply::RegisterBroker(Ok(2))
     );
     assert_eq!(
-        cluster.ask(register(1, 2, false)),
+        cluster.submit(register(1, 2, false)),
         Reply::RegisterBroker(Ok(2))
     );
 }
@@ -63,10 +63,10 @@ fn each_incarnation_gets_a_higher_epoch_and_the_first_finalizes_features() {
 fn every_unclean_start_gives_each_partition_a_new_leader_epoch() {
     let mut cluster = Cluster::of(1);
     cluster.topic(topic("t", 3, 1));
-    cluster.ask(register(1, 2, false));
+    cluster.submit(register(1, 2, false));
     assert_eq!(describe(partition(&cluster, "t")), "1@0 [1]");
     let before = cluster.log.len();
-    cluster.ask(register(1, 3, true));
+    cluster.submit(register(1, 3, true));
     assert_eq!(
         cluster.log.len() - before,
         2,
@@ -85,7 +85,7 @@ fn an_unclean_start_moves_leadership_to_other_isr_members() {
     let mut cluster = Cluster::of(2);
     cluster.topic(assigned_topic("both", &[1, 2], false));
     cluster.topic(assigned_topic("sole", &[1], false));
-    cluster.ask(register(1, 2, true));
+    cluster.submit(register(1, 2, true));
     assert_eq!(describe(partition(&cluster, "both")), "2@1 [2]");
     assert_eq!(describe(partition(&cluster, "sole")), "1@1 [1]");
 }
@@ -102,12 +102,12 @@ fn a_stale_epoch_on_disk_counts_as_an_unclean_shutdown() {
         other => panic!("{other:?}"),
     };
     assert_eq!(
-        cluster.ask(registration_request(2, 1)),
+        cluster.submit(registration_request(2, 1)),
         Reply::RegisterBroker(Ok(3))
     );
     assert_eq!(describe(partition(&cluster, "both")), "1@0 [1,2]");
     assert_eq!(
-        cluster.ask(registration_request(3, 1)),
+        cluster.submit(registration_request(3, 1)),
         Reply::RegisterBroker(Ok(4))
     );
     assert_eq!(describe(partition(&cluster, "both")), "2@1 [2]");
@@ -118,12 +118,12 @@ fn the_epoch_of_an_unregistered_broker_is_not_reused() {
     let mut cluster = Cluster::of(1);
     cluster.controller.handle_replayed(7);
     let registered = |epoch| Reply::RegisterBroker(Ok(epoch));
-    assert_eq!(cluster.ask(register(2, 1, false)), registered(8));
-    cluster.ask(Request::UnregisterBroker {
+    assert_eq!(cluster.submit(register(2, 1, false)), registered(8));
+    cluster.submit(Request::UnregisterBroker {
         broker: BrokerId(2),
     });
     cluster.controller.handle_replayed(9);
-    assert_eq!(cluster.ask(register(2, 2, false)), registered(10));
+    assert_eq!(cluster.submit(register(2, 2, false)), registered(10));
 }
 
 #[test]
@@ -131,10 +131,10 @@ fn a_fenced_broker_leads_nothing_until_it_is_unfenced() {
     let mut cluster = Cluster::of(2);
     cluster.topic(assigned_topic("both", &[1, 2], false));
     cluster.topic(assigned_topic("sole", &[1], false));
-    cluster.ask(fence(1, true));
+    cluster.submit(fence(1, true));
     assert_eq!(describe(partition(&cluster, "both")), "2@1 [2]");
     assert_eq!(describe(partition(&cluster, "sole")), "-1@1 [1]");
-    cluster.ask(fence(1, false));
+    cluster.submit(fence(1, false));
     assert_eq!(describe(partition(&cluster, "both")), "2@1 [2]");
     assert_eq!(describe(partition(&cluster, "sole")), "1@2 [1]");
 }
@@ -152,12 +152,12 @@ fn a_cluster_broker_is_fenced_until_it_catches_up_and_on_shutdown() {
     };
     let in_use = "node.id=1 is in use by another broker; configure a unique node.id".to_owned();
     assert_eq!(
-        cluster.ask(registration_request()),
+        cluster.submit(registration_request()),
         Reply::RegisterBroker(Err(Refusal::DuplicateBrokerRegistration(in_use)))
     );
-    cluster.ask(fence(1, true));
+    cluster.submit(fence(1, true));
     assert_eq!(
-        cluster.ask(registration_request()),
+        cluster.submit(registration_request()),
         Reply::RegisterBroker(Ok(3))
     );
     let heartbeat = |broker_epoch, wants_to_stop| {
@@ -170,23 +170,26 @@ fn a_cluster_broker_is_fenced_until_it_catches_up_and_on_shutdown() {
     };
     let is_fenced = |cluster: &Cluster| cluster.image().brokers[&BrokerId(1)].fenced;
     assert!(is_fenced(&cluster));
-    let stale = cluster.ask(heartbeat(1, false));
+    let stale = cluster.submit(heartbeat(1, false));
     assert!(matches!(
         stale,
         Reply::Heartbeat(Err(Refusal::StaleBrokerEpoch(_)))
     ));
-    assert_eq!(cluster.ask(heartbeat(3, false)), Reply::Heartbeat(Ok(())));
+    assert_eq!(
+        cluster.submit(heartbeat(3, false)),
+        Reply::Heartbeat(Ok(()))
+    );
     assert!(!is_fenced(&cluster));
     // The same incarnation registers again and keeps its state.
     assert_eq!(
-        cluster.ask(registration_request()),
+        cluster.submit(registration_request()),
         Reply::RegisterBroker(Ok(3))
     );
     assert!(!is_fenced(&cluster));
-    cluster.ask(fence(2, true));
+    cluster.submit(fence(2, true));
     assert_eq!(describe(partition(&cluster, "both")), "-1@2 [2]");
-    cluster.ask(fence(2, false));
-    cluster.ask(heartbeat(3, true));
+    cluster.submit(fence(2, false));
+    cluster.submit(heartbeat(3, true));
     assert!(is_fenced(&cluster));
     assert_eq!(describe(partition(&cluster, "both")), "2@3 [2]");
 }
@@ -197,10 +200,10 @@ fn unclean_elections_need_the_topic_setting() {
     for (name, unclean) in [("clean", false), ("unclean", true)] {
         cluster.topic(assigned_topic(name, &[1, 2], unclean));
     }
-    cluster.ask(fence(2, true));
-    cluster.ask(fence(1, true));
+    cluster.submit(fence(2, true));
+    cluster.submit(fence(1, true));
     assert_eq!(describe(partition(&cluster, "clean")), "-1@1 [1]");
-    cluster.ask(fence(2, false));
+    cluster.submit(fence(2, false));
     assert_eq!(describe(partition(&cluster, "clean")), "-1@1 [1]");
     assert_eq!(describe(partition(&cluster, "unclean")), "2@2 [2]");
 }
@@ -212,11 +215,11 @@ fn an_unregistered_broker_loses_its_leaderships() {
     let leave = || Request::UnregisterBroker {
         broker: BrokerId(1),
     };
-    assert_eq!(cluster.ask(leave()), Reply::UnregisterBroker(Ok(())));
+    assert_eq!(cluster.submit(leave()), Reply::UnregisterBroker(Ok(())));
     assert_eq!(describe(partition(&cluster, "both")), "2@1 [2]");
     let gone = "Broker ID 1 is not currently registered".to_owned();
     assert_eq!(
-        cluster.ask(leave()),
+        cluster.submit(leave()),
         Reply::UnregisterBroker(Err(Refusal::BrokerIdNotRegistered(gone)))
     );
 }
@@ -224,14 +227,14 @@ fn an_unregistered_broker_loses_its_leaderships() {
 #[test]
 fn no_producer_id_is_allocated_twice() {
     let mut cluster = Cluster::of(1);
-    let ask = |length| Request::AllocateProducerIds {
+    let submit = |length| Request::AllocateProducerIds {
         broker: BrokerId(1),
         length,
     };
     let block = |first, length| Reply::AllocateProducerIds(Ok(ProducerIdBlock { first, length }));
-    assert_eq!(cluster.plan(ask(1000)).reply, block(0, 1000));
-    assert_eq!(cluster.plan(ask(1000)).reply, block(1000, 1000));
-    let refused = cluster.plan(ask(0)).reply;
+    assert_eq!(cluster.plan(submit(1000)).reply, block(0, 1000));
+    assert_eq!(cluster.plan(submit(1000)).reply, block(1000, 1000));
+    let refused = cluster.plan(submit(0)).reply;
     assert!(matches!(
         refused,
         Reply::AllocateProducerIds(Err(Refusal::InvalidRequest(_)))
@@ -247,7 +250,7 @@ fn feature_updates_are_validated_as_in_kafka() {
             level,
             upgrade_type,
         };
-        match cluster.ask(Request::UpdateFeatures {
+        match cluster.submit(Request::UpdateFeatures {
             updates: vec![update],
             validate_only: false,
         }) {
@@ -311,11 +314,11 @@ fn an_upgraded_cluster_keeps_its_feature_level_until_it_is_raised() {
         level: 0,
     };
     cluster.commit(&[earlier, no_records]);
-    cluster.ask(register(1, 2, false));
+    cluster.submit(register(1, 2, false));
     assert_eq!(records_level(cluster.image()), 2, "a single node upgrades");
     let level = |cluster: &Cluster| cluster.image().features[METADATA_VERSION];
     assert_eq!(level(&cluster), 30);
-    cluster.ask(Request::UpdateFeatures {
+    cluster.submit(Request::UpdateFeatures {
         updates: vec![FeatureUpdate {
             feature: METADATA_VERSION.to_owned(),
             level: METADATA_VERSION_MAX,
@@ -339,7 +342,7 @@ fn isr_change(cluster: &Cluster, isr: &[i32]) -> IsrChange {
 
 fn alter_isr(cluster: &mut Cluster, broker: i32, change: IsrChange) -> Result<String, Refusal> {
     let broker_epoch = cluster.image().brokers[&BrokerId(broker)].broker_epoch;
-    let reply = cluster.ask(Request::AlterPartition {
+    let reply = cluster.submit(Request::AlterPartition {
         broker: BrokerId(broker),
         broker_epoch,
         partitions: vec![change],
@@ -395,13 +398,13 @@ fn only_the_current_leader_can_change_the_isr() {
             InvalidRequest(_)
         ));
     }
-    cluster.ask(fence(3, true));
+    cluster.submit(fence(3, true));
     let change = isr_change(&cluster, &[1, 2, 3]);
     assert!(matches!(
         refused(alter_isr(&mut cluster, 1, change)),
         IneligibleReplica(_)
     ));
-    let reply = cluster.ask(Request::AlterPartition {
+    let reply = cluster.submit(Request::AlterPartition {
         broker: BrokerId(1),
         broker_epoch: 99,
         partitions: Vec::new(),

@@ -16,7 +16,7 @@ fn alter(
             operation: *operation,
             value: value.map(str::to_owned),
         });
-    let reply = cluster.ask(Request::AlterConfigs {
+    let reply = cluster.submit(Request::AlterConfigs {
         resources: vec![(on.clone(), operations.collect())],
         replace,
         validate_only: false,

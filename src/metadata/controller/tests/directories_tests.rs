@@ -61,7 +61,7 @@ fn describe(cluster: &Cluster, topic: &str) -> Vec<String> {
 
 fn two_directories() -> (Cluster, TopicId) {
     let mut cluster = Cluster::of(0);
-    cluster.ask(with_directories(1, 1, &[A, B]));
+    cluster.submit(with_directories(1, 1, &[A, B]));
     let created = cluster.topic(topic("t", 2, 1));
     (cluster, created.id)
 }
@@ -70,17 +70,17 @@ fn two_directories() -> (Cluster, TopicId) {
 fn a_broker_with_several_directories_reports_its_assignments() {
     let (mut cluster, id) = two_directories();
     assert_eq!(describe(&cluster, "t"), ["1@0 in ?", "1@0 in ?"]);
-    cluster.ask(assign(1, A, id, &[0]));
-    cluster.ask(assign(1, B, id, &[1, 7]));
+    cluster.submit(assign(1, A, id, &[0]));
+    cluster.submit(assign(1, B, id, &[1, 7]));
     assert_eq!(describe(&cluster, "t"), ["1@0 in a", "1@0 in b"]);
     let before = cluster.log.len();
-    cluster.ask(assign(1, A, id, &[0]));
+    cluster.submit(assign(1, A, id, &[0]));
     assert_eq!(
         cluster.log.len(),
         before,
         "an unchanged assignment writes no record"
     );
-    let stale = cluster.ask(assign(0, B, id, &[0]));
+    let stale = cluster.submit(assign(0, B, id, &[0]));
     assert!(matches!(
         stale,
         Reply::AssignDirectories(Err(Refusal::StaleBrokerEpoch(_)))
@@ -92,21 +92,21 @@ fn a_broker_with_several_directories_reports_its_assignments() {
 #[test]
 fn partitions_in_a_failed_directory_are_leaderless_until_it_returns() {
     let (mut cluster, id) = two_directories();
-    cluster.ask(assign(1, A, id, &[0]));
-    cluster.ask(assign(1, B, id, &[1]));
-    cluster.ask(change(1, &[B], &[]));
+    cluster.submit(assign(1, A, id, &[0]));
+    cluster.submit(assign(1, B, id, &[1]));
+    cluster.submit(change(1, &[B], &[]));
     assert_eq!(describe(&cluster, "t"), ["1@0 in a", "-1@1 in b"]);
-    cluster.ask(change(1, &[B], &[]));
+    cluster.submit(change(1, &[B], &[]));
     assert_eq!(
         describe(&cluster, "t")[1],
         "-1@1 in b",
         "a repeat is a no-op"
     );
-    cluster.ask(with_directories(1, 2, &[A]));
+    cluster.submit(with_directories(1, 2, &[A]));
     assert_eq!(describe(&cluster, "t"), ["1@0 in a", "-1@1 in b"]);
-    cluster.ask(with_directories(1, 3, &[A, B]));
+    cluster.submit(with_directories(1, 3, &[A, B]));
     assert_eq!(describe(&cluster, "t"), ["1@0 in a", "1@2 in b"]);
-    cluster.ask(with_directories(1, 4, &[B]));
+    cluster.submit(with_directories(1, 4, &[B]));
     assert_eq!(
         describe(&cluster, "t"),
         ["-1@1 in a", "1@2 in b"],
@@ -118,16 +118,16 @@ fn partitions_in_a_failed_directory_are_leaderless_until_it_returns() {
 fn an_unassigned_replica_counts_as_lost_when_its_broker_loses_any_directory() {
     for loss in [change(1, &[B], &[]), with_directories(1, 2, &[A])] {
         let mut cluster = Cluster::of(0);
-        cluster.ask(with_directories(1, 1, &[A, B]));
-        cluster.ask(with_directories(2, 1, &[A, B]));
+        cluster.submit(with_directories(1, 1, &[A, B]));
+        cluster.submit(with_directories(2, 1, &[A, B]));
         let id = cluster.topic(topic("t", 1, 2)).id;
-        cluster.ask(loss);
+        cluster.submit(loss);
         let partition = |cluster: &Cluster| cluster.image().topics[&id].partitions[0].clone();
         let lost = partition(&cluster);
         assert_eq!(lost.directory_of(BrokerId(1)), LOST_DIRECTORY);
         assert_eq!(*lost.isr, [BrokerId(2)]);
         let epoch = cluster.image().brokers[&BrokerId(1)].broker_epoch;
-        cluster.ask(assign(epoch, A, id, &[0]));
+        cluster.submit(assign(epoch, A, id, &[0]));
         assert_eq!(partition(&cluster).directory_of(BrokerId(1)), A);
     }
 }
@@ -135,33 +135,33 @@ fn an_unassigned_replica_counts_as_lost_when_its_broker_loses_any_directory() {
 #[test]
 fn a_replica_found_in_another_directory_leads_again_but_a_lost_one_does_not() {
     let (mut cluster, id) = two_directories();
-    cluster.ask(assign(1, B, id, &[0, 1]));
-    cluster.ask(with_directories(1, 2, &[A]));
+    cluster.submit(assign(1, B, id, &[0, 1]));
+    cluster.submit(with_directories(1, 2, &[A]));
     assert_eq!(describe(&cluster, "t"), ["-1@1 in b", "-1@1 in b"]);
-    cluster.ask(assign(2, A, id, &[0]));
-    cluster.ask(assign(2, LOST_DIRECTORY, id, &[1]));
+    cluster.submit(assign(2, A, id, &[0]));
+    cluster.submit(assign(2, LOST_DIRECTORY, id, &[1]));
     assert_eq!(describe(&cluster, "t"), ["1@2 in a", "-1@1 in lost"]);
-    cluster.ask(with_directories(1, 3, &[A, B]));
+    cluster.submit(with_directories(1, 3, &[A, B]));
     assert_eq!(
         describe(&cluster, "t")[1],
         "-1@1 in lost",
         "the broker has not reported the replica's directory"
     );
-    cluster.ask(assign(3, B, id, &[1]));
+    cluster.submit(assign(3, B, id, &[1]));
     assert_eq!(describe(&cluster, "t")[1], "1@2 in b");
 }
 
 #[test]
 fn a_directory_failure_moves_leadership_to_another_replica() {
     let mut cluster = Cluster::of(0);
-    cluster.ask(with_directories(1, 1, &[A, B]));
-    cluster.ask(register(2, 1, false));
+    cluster.submit(with_directories(1, 1, &[A, B]));
+    cluster.submit(register(2, 1, false));
     let created = cluster.topic(NewTopic {
         assignments: vec![(0, ids(&[1, 2]))],
         ..topic("t", -1, -1)
     });
-    cluster.ask(assign(1, B, created.id, &[0]));
-    cluster.ask(change(1, &[B], &[]));
+    cluster.submit(assign(1, B, created.id, &[0]));
+    cluster.submit(change(1, &[B], &[]));
     assert_eq!(describe(&cluster, "t"), ["2@1 in b,other"]);
     let change = IsrChange {
         topic_id: created.id,
@@ -170,7 +170,7 @@ fn a_directory_failure_moves_leadership_to_another_replica() {
         partition_epoch: 2,
         isr: vec![(BrokerId(2), -1), (BrokerId(1), -1)],
     };
-    let reply = cluster.ask(Request::AlterPartition {
+    let reply = cluster.submit(Request::AlterPartition {
         broker: BrokerId(2),
         broker_epoch: 2,
         partitions: vec![change],
@@ -188,9 +188,9 @@ fn a_directory_failure_moves_leadership_to_another_replica() {
 #[test]
 fn a_broker_whose_directories_are_all_cordoned_takes_no_new_replicas() {
     let (mut cluster, _) = two_directories();
-    cluster.ask(change(1, &[], &[A]));
+    cluster.submit(change(1, &[], &[A]));
     cluster.topic(topic("u", 1, 1));
-    cluster.ask(change(1, &[], &[A, B]));
+    cluster.submit(change(1, &[], &[A, B]));
     let refused = cluster.create(vec![topic("v", 1, 1)]).remove(0);
     let Err(Refusal::InvalidReplicationFactor(why)) = refused else {
         panic!("not refused for its replicas: {refused:?}");
@@ -198,7 +198,7 @@ fn a_broker_whose_directories_are_all_cordoned_takes_no_new_replicas() {
     assert!(why.contains("all their log directories cordoned"), "{why}");
     let copy = Image::of_records(&cluster.image().to_records());
     assert_eq!(copy.brokers, cluster.image().brokers);
-    cluster.ask(change(1, &[], &[]));
+    cluster.submit(change(1, &[], &[]));
     cluster.topic(topic("v", 1, 1));
 }
 
@@ -216,12 +216,12 @@ fn a_replica_whose_directory_was_replaced_is_not_an_eligible_leader() {
         topic.partitions[0].special().eligible.clone()
     };
     assert_eq!(eligible(&cluster), ids(&[2]));
-    cluster.ask(with_directories(2, 2, &[A]));
+    cluster.submit(with_directories(2, 2, &[A]));
     assert_eq!(eligible(&cluster), []);
     let topic = cluster.image().topic("t").expect("it exists");
     let last_known = &topic.partitions[0].special().last_known;
     assert_eq!(*last_known, [], "its disk may be empty");
-    cluster.ask(Request::AssignDirectories {
+    cluster.submit(Request::AssignDirectories {
         broker: BrokerId(2),
         broker_epoch: 4,
         assignments: vec![(A, vec![(created.id, vec![0])])],

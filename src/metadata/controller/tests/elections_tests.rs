@@ -7,7 +7,7 @@ fn elect(cluster: &mut Cluster, election: Election, partitions: &[i32]) -> Vec<S
         election,
         topics: Some(vec![("t".to_owned(), partitions.to_vec())]),
     };
-    let Reply::ElectLeaders(mut elections) = cluster.ask(request) else {
+    let Reply::ElectLeaders(mut elections) = cluster.submit(request) else {
         panic!("not a reply to ElectLeaders");
     };
     let (_, results) = elections.pop().expect("one topic");
@@ -19,7 +19,7 @@ fn elect(cluster: &mut Cluster, election: Election, partitions: &[i32]) -> Vec<S
 }
 
 pub(super) fn fence(cluster: &mut Cluster, broker: i32, fenced: bool) {
-    cluster.ask(Request::FenceBroker {
+    cluster.submit(Request::FenceBroker {
         broker: BrokerId(broker),
         fenced,
     });
@@ -88,7 +88,7 @@ fn electing_all_partitions_omits_those_that_need_no_election() {
             election: Election::Preferred,
             topics: None,
         };
-        cluster.ask(request)
+        cluster.submit(request)
     };
     assert_eq!(
         all(),
@@ -108,7 +108,7 @@ fn electing_all_partitions_sorts_results_by_topic() {
         election: Election::Preferred,
         topics: None,
     };
-    let Reply::ElectLeaders(elections) = cluster.ask(request) else {
+    let Reply::ElectLeaders(elections) = cluster.submit(request) else {
         panic!("not a reply to ElectLeaders");
     };
     let names: Vec<_> = elections.into_iter().map(|(topic, _)| topic).collect();

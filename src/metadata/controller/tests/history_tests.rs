@@ -4,7 +4,7 @@ use expect_test::{Expect, expect};
 
 use super::*;
 use crate::partition_history::PartitionHistory;
-use crate::partition_present::present;
+use crate::partition_status::describe_status;
 use milena_wire::model::Timestamp;
 
 /// A cluster, and a broker that replays its metadata log.
@@ -33,7 +33,7 @@ fn on(replicas: &[i32]) -> Fixture {
 
 impl Fixture {
     /// Advances the clock by a second, commits a request and replays its records.
-    fn ask(&mut self, request: Request) {
+    fn submit(&mut self, request: Request) {
         let plan = self.cluster.plan(request);
         self.cluster.commit(&plan.records);
         self.seconds += 1;
@@ -47,7 +47,7 @@ impl Fixture {
 
     fn fence(&mut self, broker: i32, fenced: bool) {
         let broker = BrokerId(broker);
-        self.ask(Request::FenceBroker { broker, fenced });
+        self.submit(Request::FenceBroker { broker, fenced });
     }
 
     /// Sends an AlterPartition request from the leader.
@@ -62,7 +62,7 @@ impl Fixture {
             partition_epoch: partition.partition_epoch,
             isr: isr.iter().map(|id| (BrokerId(*id), -1)).collect(),
         };
-        self.ask(Request::AlterPartition {
+        self.submit(Request::AlterPartition {
             broker: partition.leader,
             broker_epoch,
             partitions: vec![change],
@@ -74,7 +74,7 @@ impl Fixture {
             partition: 0,
             replicas: Some(ids(replicas)),
         };
-        self.ask(Request::ReassignPartitions {
+        self.submit(Request::ReassignPartitions {
             topics: vec![("t".to_owned(), vec![partition])],
             allow_factor_change: true,
         });
@@ -87,7 +87,7 @@ impl Fixture {
             .changes
             .iter()
             .map(|(at, text)| format!("{} {text}\n", at.0 / 1_000));
-        let (now, advice) = present(&self.seen, topic, 0, 2).expect("it exists");
+        let (now, advice) = describe_status(&self.seen, topic, 0, 2).expect("it exists");
         let advice = advice.map(|advice| format!("helps: {advice}\n"));
         let now = [format!("now: {now}\n")];
         let lines: String = changes.chain(now).chain(advice).collect();
@@ -98,7 +98,7 @@ impl Fixture {
 #[test]
 fn a_change_names_the_fenced_broker_and_the_reason() {
     let mut fixture = on(&[1, 2, 3]);
-    fixture.ask(Request::EndBroker {
+    fixture.submit(Request::EndBroker {
         broker: BrokerId(1),
     });
     fixture.fence(2, true);
@@ -114,7 +114,7 @@ fn a_change_names_the_fenced_broker_and_the_reason() {
         published: 0,
         wants_to_stop: true,
     };
-    fixture.ask(Request::Heartbeat(stops));
+    fixture.submit(Request::Heartbeat(stops));
     fixture.check(&expect![[r#"
         1 broker 1 was fenced because its process exited: new leader 2, ISR [2, 3]
         2 broker 2 was fenced because it sent no heartbeat for broker.session.timeout.ms: new leader 3, ISR [3]
@@ -158,8 +158,8 @@ fn a_log_directory_failure_is_reported() {
     };
     let first = again.directories[0];
     again.directories.push(Uuid([99; 16]));
-    fixture.ask(Request::RegisterBroker(again));
-    fixture.ask(Request::ChangeDirectories {
+    fixture.submit(Request::RegisterBroker(again));
+    fixture.submit(Request::ChangeDirectories {
         broker: BrokerId(1),
         broker_epoch: fixture.seen.brokers[&BrokerId(1)].broker_epoch,
         offline: vec![first],
@@ -194,7 +194,7 @@ fn an_unclean_election_reports_data_loss() {
     let mut fixture = on(&[1, 2]);
     fixture.alter_isr(&[1]);
     // Broker 2 remains an eligible leader until it shuts down uncleanly.
-    fixture.ask(register(2, 2, true));
+    fixture.submit(register(2, 2, true));
     fixture.fence(1, true);
     fixture.check(&expect![[r#"
         1 broker 2 lagged for more than replica.lag.time.max.ms or ran out of disk space: ISR [1]
@@ -202,7 +202,7 @@ fn an_unclean_election_reports_data_loss() {
         now: offline: no leader, last ISR [1]; broker 1 is fenced; broker 2 is lagging
         helps: start broker 1, or check why no heartbeats reach the controller; as a last resort, `milena elect-leaders --election-type unclean --topic t --partition 0` elects another replica and loses the records that it lacks
     "#]]);
-    fixture.ask(Request::ElectLeaders {
+    fixture.submit(Request::ElectLeaders {
         election: Election::Unclean,
         topics: None,
     });
@@ -218,7 +218,7 @@ fn an_unclean_election_reports_data_loss() {
 #[test]
 fn an_unregistered_broker_is_reported() {
     let mut fixture = on(&[1, 2]);
-    fixture.ask(Request::UnregisterBroker {
+    fixture.submit(Request::UnregisterBroker {
         broker: BrokerId(1),
     });
     fixture.check(&expect![[r#"

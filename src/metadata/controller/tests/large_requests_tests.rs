@@ -29,7 +29,7 @@ fn a_reassignment_does_not_parse_the_throttle_lists_for_each_partition() {
         .copied()
         .collect();
     cluster.controller.config.tables.topic = ConfigTable::new(&[keys.leak()]).into();
-    let reply = cluster.ask(reassignment(2));
+    let reply = cluster.submit(reassignment(2));
     assert_eq!(reply, Reply::ReassignPartitions(vec![Ok(()), Ok(())]));
 }
 
@@ -74,11 +74,11 @@ fn the_slices_of_a_request_have_the_same_effect_and_reply_as_the_whole() {
         let mut replies = Vec::new();
         for slice in slices {
             assert_eq!(slice.clone().into_slices().len(), 1);
-            replies.push(sliced.ask(slice));
+            replies.push(sliced.submit(slice));
         }
         let mut merged = replies.remove(0);
         replies.into_iter().for_each(|next| merged.merge(next));
-        assert!(merged == whole.ask(request));
+        assert!(merged == whole.submit(request));
         assert!(sliced.log == whole.log);
     }
 }

@@ -82,13 +82,13 @@ impl Model {
                     self.holders.remove(&BrokerId(broker));
                 }
                 self.cluster
-                    .ask(register(broker, self.incarnation, uncleanly));
+                    .submit(register(broker, self.incarnation, uncleanly));
             }
             Event::InSync(bits) => self.alter_isr(bits),
             Event::Reassign(replicas) => self.reassign(Some(ids(&replicas))),
             Event::Cancel => self.reassign(None),
             Event::Balance => {
-                self.cluster.ask(Request::BalanceLeaders);
+                self.cluster.submit(Request::BalanceLeaders);
             }
         }
         self.check();
@@ -102,7 +102,7 @@ impl Model {
 
     fn fence(&mut self, broker: i32, fenced: bool) {
         let broker = BrokerId(broker);
-        self.cluster.ask(Request::FenceBroker { broker, fenced });
+        self.cluster.submit(Request::FenceBroker { broker, fenced });
     }
 
     fn alter_isr(&mut self, bits: u8) {
@@ -128,7 +128,7 @@ impl Model {
             partition_epoch: partition.partition_epoch,
             isr: isr.iter().map(|id| (*id, -1)).collect(),
         };
-        let reply = self.cluster.ask(Request::AlterPartition {
+        let reply = self.cluster.submit(Request::AlterPartition {
             broker: leader.id,
             broker_epoch: leader.broker_epoch,
             partitions: vec![change],
@@ -139,7 +139,7 @@ impl Model {
 
     fn reassign(&mut self, replicas: Option<Vec<BrokerId>>) {
         let before = self.partition().replicas.iter().copied().collect();
-        let reply = self.cluster.ask(Request::ReassignPartitions {
+        let reply = self.cluster.submit(Request::ReassignPartitions {
             topics: vec![(
                 "t".to_owned(),
                 vec![Reassignment {

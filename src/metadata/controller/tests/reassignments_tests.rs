@@ -20,7 +20,7 @@ fn reassign(cluster: &mut Cluster, replicas: Option<&[i32]>) -> Result<(), Refus
         partition: 0,
         replicas: replicas.map(ids),
     };
-    let reply = cluster.ask(Request::ReassignPartitions {
+    let reply = cluster.submit(Request::ReassignPartitions {
         topics: vec![("t".to_owned(), vec![partition])],
         allow_factor_change: true,
     });
@@ -41,7 +41,7 @@ fn alter_isr(cluster: &mut Cluster, isr: &[i32]) {
         partition_epoch: topic.partitions[0].partition_epoch,
         isr: isr.iter().map(|id| (BrokerId(*id), -1)).collect(),
     };
-    let reply = cluster.ask(Request::AlterPartition {
+    let reply = cluster.submit(Request::AlterPartition {
         broker: leader,
         broker_epoch: cluster.image().brokers[&leader].broker_epoch,
         partitions: vec![change],
@@ -176,7 +176,7 @@ fn a_replica_that_leaves_the_isr_below_min_isr_stays_eligible() {
     );
     fence(&mut cluster, 2, false);
     assert_eq!(describe(&cluster), "2@2 1,2,3 [2] eligible 1");
-    cluster.ask(register(1, 2, true));
+    cluster.submit(register(1, 2, true));
     assert_eq!(describe(&cluster), "2@2 1,2,3 [2] last known 1");
     alter_isr(&mut cluster, &[2, 3]);
     assert_eq!(describe(&cluster), "2@2 1,2,3 [2,3]");
@@ -187,9 +187,9 @@ fn an_eligible_replica_replaces_the_last_isr_member_after_an_unclean_stop() {
     let mut cluster = on(&[1, 2], 2);
     fence(&mut cluster, 2, true);
     fence(&mut cluster, 1, true);
-    cluster.ask(register(1, 2, true));
+    cluster.submit(register(1, 2, true));
     assert_eq!(describe(&cluster), "-1@1 1,2 [2] last known 1");
-    cluster.ask(register(2, 2, true));
+    cluster.submit(register(2, 2, true));
     assert_eq!(
         describe(&cluster),
         "2@2 1,2 [2] last known 1",
@@ -203,7 +203,7 @@ fn set(cluster: &mut Cluster, key: &str, value: &str) {
         operation: Operation::Set,
         value: Some(value.to_owned()),
     };
-    cluster.ask(Request::AlterConfigs {
+    cluster.submit(Request::AlterConfigs {
         resources: vec![(resource(ResourceKind::Topic, "t"), vec![operation])],
         replace: false,
         validate_only: false,
@@ -237,7 +237,7 @@ fn leader_rebalancing_elects_at_most_a_thousand_per_round() {
     });
     fence(&mut cluster, 1, true);
     assert_eq!(
-        cluster.ask(Request::BalanceLeaders),
+        cluster.submit(Request::BalanceLeaders),
         Reply::BalanceLeaders(false),
         "the preferred replica is fenced"
     );
@@ -253,7 +253,7 @@ fn leader_rebalancing_elects_at_most_a_thousand_per_round() {
     let caught_up: Vec<_> = (0..1500).map(catch_up).collect();
     cluster.commit(&caught_up);
     for (led, more) in [(1000, true), (1500, false), (1500, false)] {
-        let reply = cluster.ask(Request::BalanceLeaders);
+        let reply = cluster.submit(Request::BalanceLeaders);
         assert_eq!(reply, Reply::BalanceLeaders(more));
         let partitions = &cluster.image().topic("t").expect("it exists").partitions;
         let by_first = partitions.iter().filter(|each| each.leader.0 == 1);
@@ -276,7 +276,7 @@ fn partitions_added_during_a_reassignment_use_the_target_replication_factor() {
     assert_eq!(reassign(&mut cluster, Some(&[3, 4])), Ok(()));
     for (count, assignments) in [(2, None), (3, Some(vec![ids(&[4, 5])]))] {
         let topic = "t".to_owned();
-        cluster.ask(Request::CreatePartitions {
+        cluster.submit(Request::CreatePartitions {
             topics: vec![NewPartitions {
                 topic,
                 count,

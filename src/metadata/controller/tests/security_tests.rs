@@ -44,11 +44,11 @@ fn acls_are_deduplicated_and_deleted_by_match_filters() {
     let all_l = acl(AclPattern::Prefixed("l".to_owned()));
     let diary = acl(AclPattern::Literal("diary".to_owned()));
     let acls = vec![letters.clone(), all_l.clone(), diary.clone(), diary.clone()];
-    let done = cluster.ask(Request::CreateAcls { acls });
+    let done = cluster.submit(Request::CreateAcls { acls });
     assert_eq!(done, Reply::CreateAcls(vec![Ok(()); 4]));
     assert_eq!(cluster.image().security.acls.size(), 3);
     let filters = vec![matching("letters"), matching("letters")];
-    let deleted = cluster.ask(Request::DeleteAcls { filters });
+    let deleted = cluster.submit(Request::DeleteAcls { filters });
     assert_eq!(
         deleted,
         Reply::DeleteAcls(vec![
@@ -64,7 +64,7 @@ fn security_records_require_feature_level_two() {
     let mut cluster = at_level(1, 2);
     let acls = vec![acl(AclPattern::Literal("letters".to_owned()))];
     let create = Request::CreateAcls { acls };
-    let refused = cluster.ask(create.clone());
+    let refused = cluster.submit(create.clone());
     assert!(
         matches!(&refused, Reply::CreateAcls(done) if matches!(done[..], [Err(Refusal::UnsupportedVersion(_))])),
         "{refused:?}"
@@ -77,10 +77,10 @@ fn security_records_require_feature_level_two() {
         }],
         validate_only: false,
     };
-    let raised = cluster.ask(level(2, UpgradeType::Upgrade));
+    let raised = cluster.submit(level(2, UpgradeType::Upgrade));
     assert_eq!(raised, Reply::UpdateFeatures(Ok(())));
-    assert_eq!(cluster.ask(create), Reply::CreateAcls(vec![Ok(())]));
-    let lowered = cluster.ask(level(1, UpgradeType::UnsafeDowngrade));
+    assert_eq!(cluster.submit(create), Reply::CreateAcls(vec![Ok(())]));
+    let lowered = cluster.submit(level(1, UpgradeType::UnsafeDowngrade));
     assert!(
         matches!(lowered, Reply::UpdateFeatures(Err(_))),
         "{lowered:?}"
@@ -103,7 +103,7 @@ fn credentials_and_quotas_are_set_and_deleted() {
     };
     let changes = vec![change(Some(credential)), change(None), change(None)];
     let Reply::AlterScramCredentials(done) =
-        cluster.ask(Request::AlterScramCredentials { changes })
+        cluster.submit(Request::AlterScramCredentials { changes })
     else {
         panic!("another reply");
     };
@@ -123,10 +123,10 @@ fn credentials_and_quotas_are_set_and_deleted() {
         }],
         validate_only: false,
     };
-    cluster.ask(quota(Some(0.5)));
+    cluster.submit(quota(Some(0.5)));
     let values = cluster.image().security.quotas.get(&entity).cloned();
     assert_eq!(values.unwrap()["producer_byte_rate"], QuotaValue(0.5));
-    cluster.ask(quota(None));
+    cluster.submit(quota(None));
     assert!(cluster.image().security.quotas.is_empty());
 }
 
@@ -134,7 +134,7 @@ fn credentials_and_quotas_are_set_and_deleted() {
 fn a_snapshot_includes_security_records() {
     let mut cluster = Cluster::of(1);
     let acls = vec![acl(AclPattern::Prefixed("l".to_owned()))];
-    cluster.ask(Request::CreateAcls { acls });
+    cluster.submit(Request::CreateAcls { acls });
     let image = cluster.image();
     let again = Image::of_records(&image.to_records());
     assert_eq!(again.security, image.security);

@@ -245,7 +245,7 @@ fn names_collide_within_one_request_too() {
     assert!(matches!(&results[1], Err(Refusal::InvalidTopic(_))));
     // Once the first is gone, its name is free again.
     let topics = vec![TopicRef::Name("both.a".to_owned())];
-    cluster.ask(Request::DeleteTopics { topics });
+    cluster.submit(Request::DeleteTopics { topics });
     cluster.topic(topic("both_a", 1, 1));
 }
 
@@ -289,7 +289,7 @@ fn validate_only_writes_no_records() {
 fn a_topic_deleted_and_created_again_has_another_id() {
     let mut cluster = Cluster::of(1);
     let first = cluster.topic(with_config("retention.ms", Some("5")));
-    let reply = cluster.ask(Request::DeleteTopics {
+    let reply = cluster.submit(Request::DeleteTopics {
         topics: vec![
             TopicRef::Id(first.id),
             TopicRef::Name("configured".to_owned()),
@@ -317,7 +317,7 @@ fn a_topic_deleted_and_created_again_has_another_id() {
 }
 
 fn grow(cluster: &mut Cluster, count: i32, manual: Option<&[&[i32]]>) -> Result<(), Refusal> {
-    let reply = cluster.ask(Request::CreatePartitions {
+    let reply = cluster.submit(Request::CreatePartitions {
         topics: vec![NewPartitions {
             topic: "grow".to_owned(),
             count,
@@ -440,7 +440,7 @@ fn replicas_are_spread_over_brokers_and_racks() {
             panic!("another request");
         };
         registration.rack = Some(rack.to_owned());
-        cluster.ask(Request::RegisterBroker(registration));
+        cluster.submit(Request::RegisterBroker(registration));
     }
     cluster.topic(topic("spread", 60, 3));
     let image = cluster.image().topic("spread").expect("it exists");

@@ -17,7 +17,8 @@ use super::peer_messages::{Incarnation, PeerRequest};
 use super::peers::Network;
 use super::runtime::Runtime;
 use super::state::State;
-use super::types::{Metrics, Raft};
+use super::state_machine::Raft;
+use super::types::Metrics;
 
 /// The interval between reconciliation rounds.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(500);
@@ -47,7 +48,7 @@ enum Action {
 }
 
 /// Spawns the task, which is active while this node leads other nodes and ends with the engine.
-pub(super) fn look_after(raft: Raft, network: Network, state: Rc<State>) {
+pub(super) fn spawn(raft: Raft, network: Network, state: Rc<State>) {
     Runtime::spawn(async move {
         let mut server = raft.server_metrics();
         let mut leads_since = None;
@@ -87,7 +88,7 @@ pub(super) fn look_after(raft: Raft, network: Network, state: Rc<State>) {
 }
 
 /// Whether a node has responded to this leader recently.
-pub(super) fn answers(now: &Metrics, id: u64) -> bool {
+pub(super) fn is_reachable(now: &Metrics, id: u64) -> bool {
     now.heartbeat
         .as_ref()
         .and_then(|acks| acks.get(&id)?.as_ref())
@@ -130,12 +131,12 @@ fn next_action(
     let listens = |id: &u64| members.get_node(id).is_some_and(|at| !at.addr.is_empty());
     let mut learners = members
         .learner_ids()
-        .filter(|id| state.should_vote(*id) && answers(now, *id) && listens(id));
+        .filter(|id| state.is_marked_for_promotion(*id) && is_reachable(now, *id) && listens(id));
     if let Some(learner) = learners.find(has_caught_up) {
         return Some(Action::Promote(learner));
     }
     let is_forgotten = |id: &u64| {
-        led_for >= REMOVE_AFTER && !answers(now, *id) && state.is_forgotten(*id, REMOVE_AFTER)
+        led_for >= REMOVE_AFTER && !is_reachable(now, *id) && state.is_forgotten(*id, REMOVE_AFTER)
     };
     members.learner_ids().find(is_forgotten).map(Action::Remove)
 }
@@ -158,7 +159,7 @@ async fn execute(raft: &Raft, network: &Network, state: &State, action: Action) 
                 log::warn!("cannot demote voter {peer} to an observer: {error}");
             }
             // This must follow the change, because applying a demotion clears the flag.
-            state.is_to_vote(peer);
+            state.mark_for_promotion(peer);
         }
         Action::Admit(peer, incarnation, node) => {
             // Allow its replication progress to reset, so that the whole log is sent again.
@@ -170,7 +171,7 @@ async fn execute(raft: &Raft, network: &Network, state: &State, action: Action) 
             }
             let connection = network.connect(peer, &node);
             let admit = PeerRequest::Admit(incarnation);
-            let _ = connection.ask(&admit, ADMIT_TIMEOUT).await;
+            let _ = connection.send_request(&admit, ADMIT_TIMEOUT).await;
         }
         Action::Remove(peer) => {
             let change = ChangeMembers::RemoveNodes(BTreeSet::from([peer]));
@@ -215,7 +216,7 @@ mod tests {
         let network = Network {
             peers: Rc::new(NoPeers),
             emptied: Rc::default(),
-            asked_for_vote: Rc::default(),
+            vote_requests: Rc::default(),
         };
         let limits = SnapshotLimits {
             entries: 1,

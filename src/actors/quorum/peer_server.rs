@@ -21,8 +21,9 @@ use super::peer_messages::{
 };
 use super::safeguards::{CatchUp, CommitGuard};
 use super::state::State;
+use super::state_machine::Raft;
 use super::stored::{SnapshotHead, StoredEntry, StoredLogId, StoredVote};
-use super::types::{LogId, QuorumTypes, Raft, Snapshot, Vote};
+use super::types::{LogId, QuorumTypes, Snapshot, Vote};
 use crate::runtime::probe::{self, Point};
 use milena_storage::quorum_log::codec::VALUE_LENGTH_MAX;
 
@@ -36,14 +37,14 @@ struct PartialSnapshot {
 
 /// The handler of peer requests. Clones share their state.
 #[derive(Clone)]
-pub(super) struct Answers {
+pub(super) struct PeerServer {
     raft: Raft,
     state: Rc<State>,
     /// Set while this node waits to be admitted.
     emptied: Rc<Cell<Option<Incarnation>>>,
     incoming: Rc<RefCell<Option<PartialSnapshot>>>,
     /// The number of vote requests received; shared with [`super::peers::Network`].
-    asked_for_vote: Rc<Cell<u64>>,
+    vote_requests: Rc<Cell<u64>>,
     catch_up: Rc<CatchUp>,
     guard: Rc<CommitGuard>,
 }
@@ -69,28 +70,28 @@ impl From<DiskFailure> for Rejection {
     }
 }
 
-impl Answers {
+impl PeerServer {
     pub(super) fn new(
         raft: Raft,
         state: Rc<State>,
         emptied: Option<Incarnation>,
-        asked_for_vote: Rc<Cell<u64>>,
+        vote_requests: Rc<Cell<u64>>,
         catch_up: Rc<CatchUp>,
         guard: CommitGuard,
-    ) -> Answers {
-        Answers {
+    ) -> PeerServer {
+        PeerServer {
             raft,
             state,
             emptied: Rc::new(Cell::new(emptied)),
             incoming: Rc::default(),
-            asked_for_vote,
+            vote_requests,
             catch_up,
             guard: Rc::new(guard),
         }
     }
 
     /// Decodes and handles one request.
-    pub(super) async fn answer(&self, bytes: &[u8]) -> PeerResponse {
+    pub(super) async fn handle(&self, bytes: &[u8]) -> PeerResponse {
         let response = match PeerRequest::read(bytes) {
             Ok(request) => self.handle_request(request).await,
             Err(error) => Err(Rejection(error.to_string())),
@@ -114,7 +115,7 @@ impl Answers {
                 Ok(PeerResponse::Voted(voted.into()))
             }
             PeerRequest::Vote(candidacy) => {
-                self.asked_for_vote.set(self.asked_for_vote.get() + 1);
+                self.vote_requests.set(self.vote_requests.get() + 1);
                 let voted = self.raft.vote(candidacy.into()).await?;
                 Ok(PeerResponse::Voted(voted.into()))
             }
@@ -166,7 +167,7 @@ impl Answers {
             AppendEntriesResponse::HigherVote(vote) => Appended::HigherVote(vote.into()),
         };
         if !matches!(appended, Appended::HigherVote(_)) {
-            self.state.heard_leader(received_at);
+            self.state.record_leader_contact(received_at);
         }
         Ok(PeerResponse::Appended(appended))
     }

@@ -9,7 +9,7 @@ use milena_wire::model::BrokerId;
 
 /// Returns the partition's state and, if there is one, the action that repairs it. `min_isr` is the
 /// topic's `min.insync.replicas`.
-pub fn present(
+pub fn describe_status(
     image: &Image,
     topic: &TopicImage,
     index: i32,
