@@ -46,12 +46,12 @@ pub(super) fn run(arguments: &BrokersArguments) -> ExitCode {
             }) => list(session, include_fenced_brokers).await?,
             Some(Action::ClusterId) => {
                 let id = session.admin.describe_cluster(false).await?.cluster_id;
-                session.tell(&format!("Cluster ID: {id}"), &json!({ "clusterId": id }));
+                session.print_result(&format!("Cluster ID: {id}"), &json!({ "clusterId": id }));
             }
             Some(Action::Unregister { id }) => {
                 session.admin.unregister_broker(BrokerId(id)).await?;
                 let line = format!("Broker {id} is no longer registered.");
-                session.tell(&line, &json!({ "unregistered": id }));
+                session.print_result(&line, &json!({ "unregistered": id }));
             }
         }
         Ok(())

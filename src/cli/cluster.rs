@@ -16,7 +16,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::mpsc;
 
 use super::fail;
-use super::stops::Stops;
+use super::signals::StopSignals;
 use crate::config::properties::parse;
 
 /// The default number of brokers.
@@ -300,8 +300,8 @@ impl Cluster {
 }
 
 async fn supervise(arguments: &ClusterArguments, files: Vec<PathBuf>) -> ExitCode {
-    let mut stops = match Stops::listen() {
-        Ok(stops) => stops,
+    let mut signals = match StopSignals::listen() {
+        Ok(signals) => signals,
         Err(error) => return fail(&format!("cannot install signal handlers: {error}")),
     };
     let addresses = files.iter().filter_map(|file| client_address(file));
@@ -326,7 +326,7 @@ async fn supervise(arguments: &ClusterArguments, files: Vec<PathBuf>) -> ExitCod
     while !cluster.reap() {
         tokio::select! {
             biased;
-            (name, _) = stops.next() => {
+            (name, _) = signals.next() => {
                 print_line(&format!("received {name}: stopping all brokers; send it again to stop them immediately"));
                 cluster.stop();
             }

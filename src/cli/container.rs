@@ -1,5 +1,5 @@
-//! The conventions of Kafka's container images that involve files: a mounted configuration file, the secrets
-//! directory, and the data volume. Used by `sources` with `--env`.
+//! The conventions of Kafka's container images that involve files: a mounted configuration file,
+//! the secrets directory, and the data volume. Used by `sources` with `--env`.
 
 use std::path::{Path, PathBuf};
 
@@ -26,11 +26,13 @@ const PASSWORDS: [(&str, &str); 3] = [
 /// Returns the first existing file of the colon-separated `MILENA_CONFIG_FILES`.
 pub(super) fn mounted_file() -> Option<PathBuf> {
     let paths = std::env::var_os("MILENA_CONFIG_FILES")?;
-    // A file that may exist but is inaccessible must stop the start, not leave the broker with open defaults.
+    // A file that may exist but is inaccessible must stop the start, not leave the broker with open
+    // defaults.
     std::env::split_paths(&paths).find(|path| path.try_exists().unwrap_or(true))
 }
 
-/// Returns the keys that `…_FILENAME` and `…_CREDENTIALS` set, except those that one of `explicit` sets.
+/// Returns the keys that `…_FILENAME` and `…_CREDENTIALS` set, except those that one of `explicit`
+/// sets.
 pub(super) fn secret_variables(explicit: &[Variable]) -> Result<Vec<Variable>, String> {
     let directory = std::env::var_os("MILENA_SECRETS_DIR");
     let directory = directory.map_or_else(|| PathBuf::from("/etc/kafka/secrets"), PathBuf::from);
@@ -55,7 +57,8 @@ pub(super) fn secret_variables(explicit: &[Variable]) -> Result<Vec<Variable>, S
     Ok(variables)
 }
 
-/// Returns a warning if the image's default log directory contains data that the configuration does not use.
+/// Returns a warning if the image's default log directory contains data that the configuration does
+/// not use.
 pub(super) fn unused_volume(defaults: &[Variable], log_dirs: &LogDirsConfig) -> Option<Notice> {
     let default = defaults.iter().find(|item| item.key == "log.dirs")?;
     let volume = Path::new(&default.value).canonicalize().ok()?;
@@ -72,7 +75,8 @@ pub(super) fn unused_volume(defaults: &[Variable], log_dirs: &LogDirsConfig) -> 
     })
 }
 
-/// The error omits the file's name, because the variable is often set to the password itself by mistake.
+/// The error omits the file's name, because the variable is often set to the password itself by
+/// mistake.
 fn read_password(variable: &str, path: &Path, directory: &Path) -> Result<String, String> {
     read_secret(path).map_err(|error| {
         format!(

@@ -1,7 +1,9 @@
-//! Runs a broker in the background (`kafka-server-start.sh -daemon`) and stops brokers (`kafka-server-stop.sh`).
+//! Runs a broker in the background (`kafka-server-start.sh -daemon`) and stops brokers
+//! (`kafka-server-stop.sh`).
 //!
-//! Invariant: a stop signals only processes that were started through a `kafka-server-start` link in the same
-//! directory as the `kafka-server-stop` link. Kafka's script stops every broker on the machine.
+//! Invariant: a stop signals only processes that were started through a `kafka-server-start` link
+//! in the same directory as the `kafka-server-stop` link. Kafka's script stops every broker on the
+//! machine.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, OpenOptions};
@@ -15,7 +17,7 @@ use clap::Args;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::sources::SourceArguments;
-use super::{fail, names, print};
+use super::{fail, kafka_scripts, print};
 
 /// Marks the background process, which gets the same arguments as its parent.
 const DETACHED: &str = "MILENA_DETACHED";
@@ -42,8 +44,8 @@ pub(super) fn detach() -> bool {
     is_detached
 }
 
-/// Validates the configuration and starts the background process. It does not wait until the broker is ready,
-/// because the broker may need nodes that the calling script starts next.
+/// Validates the configuration and starts the background process. It does not wait until the broker
+/// is ready, because the broker may need nodes that the calling script starts next.
 pub(super) fn start(sources: &SourceArguments) -> ExitCode {
     if let Err(message) = sources.read() {
         return fail(&message);
@@ -176,7 +178,7 @@ impl Process {
         self.arguments
             .first()
             .map(Path::new)
-            .and_then(names::script_name)
+            .and_then(kafka_scripts::script_name)
             == Some(START_SCRIPT)
     }
 

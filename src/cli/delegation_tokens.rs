@@ -105,7 +105,7 @@ fn date(time: Timestamp) -> String {
 fn print_expiry(session: &Session, action: &str, expires: Timestamp) {
     let expires = date(expires);
     let line = format!("Completed {action} operation. New expiry date : {expires}");
-    session.tell(&line, &json!({ "EXPIRYDATE": expires }));
+    session.print_result(&line, &json!({ "EXPIRYDATE": expires }));
 }
 
 /// Prints tokens as a table. It is never truncated to the terminal width, because that would cut
@@ -136,5 +136,5 @@ fn show(session: &Session, title: &str, tokens: Vec<DelegationToken>) {
         ]);
     }
     let text = format!("{title}\n{}", table.text(None));
-    session.tell(text.trim_end(), &table.json(&[]));
+    session.print_result(text.trim_end(), &table.json(&[]));
 }

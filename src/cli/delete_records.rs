@@ -55,14 +55,14 @@ fn of_file(
         .into_iter()
         .map(|entry| {
             let offset = entry.field("offset").and_then(Value::as_i64);
-            let at = &entry.at;
+            let tp = &entry.tp;
             let offset = offset.ok_or_else(|| {
                 format!(
                     "the entry for {}-{} has no `offset`",
-                    at.topic, at.partition
+                    tp.topic, tp.partition
                 )
             })?;
-            Ok((entry.at, Offset(offset)))
+            Ok((entry.tp, Offset(offset)))
         })
         .collect()
 }
@@ -103,12 +103,12 @@ async fn delete(session: &Session, before: BTreeMap<TopicPartition, Offset>) -> 
         session.print("Records delete operation completed:\n");
     }
     let mut json = Vec::new();
-    for (at, result) in results {
-        let name = format!("{}-{}", at.topic, at.partition);
+    for (tp, result) in results {
+        let name = format!("{}-{}", tp.topic, tp.partition);
         match result {
             Ok(offset) => {
                 json.push(json!({
-                    "topic": &*at.topic, "partition": at.partition, "lowWatermark": offset.0,
+                    "topic": &*tp.topic, "partition": tp.partition, "lowWatermark": offset.0,
                 }));
                 if !session.is_json() {
                     session.print(&format!("partition: {name}\tlow_watermark: {offset}\n"));

@@ -51,7 +51,7 @@ impl ElectLeadersArguments {
         }
         if let Some(path) = &self.path_to_json_file {
             let entries = partition_files::read(path)?.into_iter();
-            return Ok(Some(entries.map(|entry| entry.at).collect()));
+            return Ok(Some(entries.map(|entry| entry.tp).collect()));
         }
         if self.all_topic_partitions {
             Ok(None)
@@ -71,14 +71,14 @@ pub(super) fn run(arguments: &ElectLeadersArguments) -> ExitCode {
         };
         let mut elected = Vec::new();
         let mut not_needed = Vec::new();
-        for (at, result) in session.admin.elect_leaders(kind, partitions).await? {
-            let at = format!("{}-{}", at.topic, at.partition);
+        for (tp, result) in session.admin.elect_leaders(kind, partitions).await? {
+            let tp = format!("{}-{}", tp.topic, tp.partition);
             match result {
-                Ok(()) => elected.push(at),
+                Ok(()) => elected.push(tp),
                 Err(error) if error.code() == Some(ErrorCode::ElectionNotNeeded) => {
-                    not_needed.push(at);
+                    not_needed.push(tp);
                 }
-                Err(error) => session.failed(at, &error),
+                Err(error) => session.failed(tp, &error),
             }
         }
         if session.is_json() {

@@ -14,7 +14,7 @@ use super::features;
 use super::sources::SourceArguments;
 use super::users::credentials;
 use crate::broker::Environment;
-use crate::broker::first_users::{self, FirstUser};
+use crate::broker::bootstrap_users::{self, BootstrapUser};
 use crate::config::ServerConfig;
 use milena_security::sasl::new_salt;
 use milena_security::{ScramCredential, ScramMechanism};
@@ -91,7 +91,7 @@ fn format(arguments: &FormatArguments) -> Result<String, String> {
     }
     disk.create_dir_all(&metadata).map_err(message)?;
     if !users.is_empty() {
-        first_users::leave(disk, &metadata, users).map_err(message)?;
+        bootstrap_users::write(disk, &metadata, users).map_err(message)?;
     }
     if let Some(cluster) = &arguments.cluster_id {
         name_cluster(disk, &config, cluster)?;
@@ -136,8 +136,9 @@ fn lower_feature_levels(arguments: &FormatArguments) -> Result<Vec<String>, Stri
         .collect())
 }
 
-/// Fails unless the configuration forms the quorum that `--initial-controllers` describes. Milena takes its first
-/// voters from the configuration, so ignoring the option could start several separate clusters.
+/// Fails unless the configuration forms the quorum that `--initial-controllers` describes. Milena
+/// takes its first voters from the configuration, so ignoring the option could start several
+/// separate clusters.
 fn check_initial_controllers(controllers: &[String], config: &ServerConfig) -> Result<(), String> {
     let mut voters = Vec::new();
     let mut ids = BTreeSet::new();
@@ -199,7 +200,7 @@ fn name_cluster(disk: &dyn Disk, config: &ServerConfig, cluster: &str) -> Result
     Ok(())
 }
 
-fn users(written: &[String], environment: &Environment) -> Result<Vec<FirstUser>, String> {
+fn users(written: &[String], environment: &Environment) -> Result<Vec<BootstrapUser>, String> {
     let mut users = Vec::new();
     for text in written {
         for (name, item) in credentials(text)? {

@@ -1,4 +1,5 @@
-//! Loads the JAAS file that `-Djava.security.auth.login.config` names in `KAFKA_OPTS`, for brokers and commands.
+//! Loads the JAAS file that `-Djava.security.auth.login.config` names in `KAFKA_OPTS`, for brokers
+//! and commands.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,7 +11,8 @@ use milena_wire::properties::providers::read_file;
 const LOGIN_CONFIG: &str = "java.security.auth.login.config";
 const CLIENT_SECTION: &str = "KafkaClient";
 
-/// Returns the JAAS file, or a message if it cannot be loaded. Returns `None` if `KAFKA_OPTS` names none.
+/// Returns the JAAS file, or a message if it cannot be loaded. Returns `None` if `KAFKA_OPTS` names
+/// none.
 pub(super) fn jaas_file() -> Option<Result<JaasFile, String>> {
     let mut properties = system_properties(&std::env::var("KAFKA_OPTS").ok()?);
     let path = file_path(properties.get(LOGIN_CONFIG)?).to_owned();
@@ -29,7 +31,8 @@ pub(super) fn jaas_file() -> Option<Result<JaasFile, String>> {
     Some(file.map_err(|error| format!("cannot use {path}, the JAAS file of KAFKA_OPTS: {error}")))
 }
 
-/// Returns `sasl.jaas.config` for a client from the `KafkaClient` section, if `KAFKA_OPTS` names a JAAS file.
+/// Returns `sasl.jaas.config` for a client from the `KafkaClient` section, if `KAFKA_OPTS` names a
+/// JAAS file.
 pub(super) fn client_login(mechanism: Mechanism) -> Result<Option<String>, String> {
     let Some(file) = jaas_file().transpose()? else {
         return Ok(None);

@@ -81,10 +81,10 @@ impl LogDirsArguments {
             let partitions = item
                 .replicas
                 .iter()
-                .filter(|(at, _)| self.is_selected(&at.topic))
-                .map(|(at, replica)| {
+                .filter(|(tp, _)| self.is_selected(&tp.topic))
+                .map(|(tp, replica)| {
                     json!({
-                        "partition": format!("{}-{}", at.topic, at.partition),
+                        "partition": format!("{}-{}", tp.topic, tp.partition),
                         "size": replica.size,
                         "offsetLag": replica.offset_lag,
                         "isFuture": replica.is_future,
@@ -127,8 +127,8 @@ impl LogDirsArguments {
                 };
                 let (id, path) = name();
                 table.row([id, path, nothing(), nothing(), nothing(), state]);
-                for (at, replica) in &directory.replicas {
-                    if !self.is_selected(&at.topic) {
+                for (tp, replica) in &directory.replicas {
+                    if !self.is_selected(&tp.topic) {
                         continue;
                     }
                     let state = if replica.is_future {
@@ -140,7 +140,7 @@ impl LogDirsArguments {
                     table.row([
                         id,
                         path,
-                        format!("{}-{}", at.topic, at.partition),
+                        format!("{}-{}", tp.topic, tp.partition),
                         bytes(u64::try_from(replica.size).unwrap_or_default()),
                         replica.offset_lag.to_string(),
                         state.to_owned(),

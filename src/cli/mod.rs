@@ -21,8 +21,8 @@ mod groups;
 mod host;
 mod import;
 mod java_options;
+mod kafka_scripts;
 mod log_dirs;
-mod names;
 mod offsets;
 mod partition_files;
 mod perf;
@@ -35,8 +35,8 @@ mod serve;
 mod service;
 mod session;
 mod shell;
+mod signals;
 mod sources;
-mod stops;
 mod storage;
 mod storage_info;
 mod table;
@@ -55,7 +55,6 @@ use std::process::ExitCode;
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
 
 use self::sources::SourceArguments;
-use self::terminal::Style;
 use crate::config::{Notice, Place, StaticValues};
 
 /// An Apache Kafka-compatible broker, with command-line tools for any Kafka cluster.
@@ -244,7 +243,7 @@ struct ServeArguments {
 
 /// Parses the process's arguments, runs the command and returns its exit status.
 pub fn main() -> ExitCode {
-    let words = match names::words(std::env::args_os(), Arguments::command()) {
+    let words = match kafka_scripts::words(std::env::args_os(), Arguments::command()) {
         Ok(words) => words,
         Err(message) => return fail(&message),
     };
@@ -262,7 +261,7 @@ pub fn main() -> ExitCode {
 
 /// Returns the configuration sources in the command line of a `kafka-server-start` process.
 fn serve_sources(command_line: Vec<OsString>) -> Option<SourceArguments> {
-    let words = names::words(command_line.into_iter(), Arguments::command()).ok()?;
+    let words = kafka_scripts::words(command_line.into_iter(), Arguments::command()).ok()?;
     match Arguments::try_parse_from(words).ok()?.command? {
         Command::Serve { serve } => Some(serve.sources),
         _ => None,
@@ -299,7 +298,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Some(Command::DumpLog(arguments)) => dump_log::run(&arguments),
         Some(Command::Completions { shell }) => complete(shell),
         Some(Command::ManPages { directory }) => write_man_pages(&directory),
-        Some(Command::LinkScripts { directory }) => names::link_scripts(&directory),
+        Some(Command::LinkScripts { directory }) => kafka_scripts::link_scripts(&directory),
         Some(Command::ServerStop(arguments)) => daemon::stop(&arguments),
         Some(Command::Config {
             action: ConfigAction::Check { sources },
@@ -403,7 +402,7 @@ fn warn(message: &str) {
 /// Prints an error message to standard error and returns exit status 1.
 fn fail(message: &str) -> ExitCode {
     let mut errors = std::io::stderr().lock();
-    let name = Style::Red.of("milena:", &errors);
+    let name = terminal::styled(terminal::ERROR, "milena:", &errors);
     let _ = writeln!(errors, "{name} {message}");
     ExitCode::FAILURE
 }

@@ -45,7 +45,11 @@ fn offset_spec(text: &str) -> Result<OffsetSpec, String> {
         "latest-tiered" | "-5" => OffsetSpec::LatestTiered,
         "earliest-pending-upload" | "-6" => OffsetSpec::EarliestPendingUpload,
         _ => {
-            let time = text.parse().ok().filter(|time| *time >= 0).ok_or("expected a keyword such as earliest or latest, or milliseconds since the Unix epoch")?;
+            let time = text
+                .parse()
+                .ok()
+                .filter(|time| *time >= 0)
+                .ok_or("expected a keyword such as latest, or a timestamp in milliseconds")?;
             OffsetSpec::ForTimestamp(Timestamp(time))
         }
     })
@@ -79,8 +83,8 @@ pub(super) fn run(arguments: &OffsetsArguments) -> ExitCode {
                 let is_selected = ranges.iter().any(|range| range.contains(&info.partition));
                 let numbers = &arguments.partitions;
                 if is_selected && (numbers.is_empty() || numbers.contains(&info.partition)) {
-                    let at = TopicPartition::new(&*name, info.partition);
-                    requested.insert(at, arguments.time);
+                    let tp = TopicPartition::new(&*name, info.partition);
+                    requested.insert(tp, arguments.time);
                 }
             }
         }
@@ -140,18 +144,18 @@ async fn print_offsets(
         .list_offsets(requested, IsolationLevel::default());
     let mut text = String::new();
     let mut json = Vec::new();
-    for (at, listed) in told.await? {
+    for (tp, listed) in told.await? {
         let listed = match listed {
             Ok(listed) => listed,
             Err(error) => {
-                session.failed(format!("{}-{}", at.topic, at.partition), &error);
+                session.failed(format!("{}-{}", tp.topic, tp.partition), &error);
                 continue;
             }
         };
         if let Some(offset) = listed.offset {
-            text.push_str(&format!("{}:{}:{offset}\n", at.topic, at.partition));
+            text.push_str(&format!("{}:{}:{offset}\n", tp.topic, tp.partition));
             json.push(json!({
-                "topic": &*at.topic, "partition": at.partition, "offset": offset.0,
+                "topic": &*tp.topic, "partition": tp.partition, "offset": offset.0,
             }));
         }
     }

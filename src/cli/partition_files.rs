@@ -9,7 +9,7 @@ use milena_wire::model::TopicPartition;
 
 /// One element of the `partitions` array.
 pub(super) struct Entry {
-    pub(super) at: TopicPartition,
+    pub(super) tp: TopicPartition,
     /// All fields of the element.
     fields: Value,
 }
@@ -42,11 +42,11 @@ fn parse(mut file: Value) -> Result<Vec<Entry>, String> {
         let (Some(topic), Some(number)) = (topic, number) else {
             return Err(format!("{fields} lacks a `topic` or a `partition`"));
         };
-        let at = TopicPartition::new(topic, number);
-        if entries.iter().any(|entry| entry.at == at) {
+        let tp = TopicPartition::new(topic, number);
+        if entries.iter().any(|entry| entry.tp == tp) {
             return Err(format!("{topic}-{number} is listed twice"));
         }
-        entries.push(Entry { at, fields });
+        entries.push(Entry { tp, fields });
     }
     Ok(entries)
 }

@@ -25,7 +25,7 @@ impl ServiceManager {
     }
 
     /// Returns whether a service manager is present, in which case SIGHUP requests a reload.
-    pub(super) fn is_there(&self) -> bool {
+    pub(super) fn is_present(&self) -> bool {
         self.0.is_some()
     }
 

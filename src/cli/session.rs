@@ -18,7 +18,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use super::table::Table;
-use super::terminal::Style;
+use super::terminal::{HEADER, styled};
 use super::{fail, java_options, warn};
 use crate::config::properties;
 use milena_client::{Admin, Client, ClientError, keys};
@@ -192,7 +192,8 @@ fn last_value<'a>(settings: &'a [(String, String)], key: &str) -> Option<&'a str
         .filter(|value| !value.is_empty())
 }
 
-/// Takes the login from the JAAS file of `KAFKA_OPTS`, if the settings use SASL and have no `sasl.jaas.config`.
+/// Takes the login from the JAAS file of `KAFKA_OPTS`, if the settings use SASL and have no
+/// `sasl.jaas.config`.
 fn add_jaas_file_login(settings: &mut Vec<(String, String)>) -> Result<(), String> {
     const JAAS: &str = "sasl.jaas.config";
     let upper_case = |key| {
@@ -341,7 +342,7 @@ impl Session {
     }
 
     /// Prints a result as a line of text or as JSON, depending on `--output`.
-    pub(super) fn tell(&self, line: &str, value: &serde_json::Value) {
+    pub(super) fn print_result(&self, line: &str, value: &serde_json::Value) {
         if self.is_json() {
             self.print_json(value)
         } else {
@@ -354,7 +355,7 @@ impl Session {
     pub(super) fn print_table(&self, table: &Table) {
         let text = table.text(self.terminal_width());
         let (head, rows) = text.split_at(text.find('\n').unwrap_or_default());
-        self.write(&Style::Bold.of(head, &std::io::stdout()));
+        self.write(&styled(HEADER, head, &std::io::stdout()));
         self.print(rows);
     }
 

@@ -81,7 +81,8 @@ impl SourceArguments {
         named.or_else(|| self.env.then(container::mounted_file).flatten())
     }
 
-    /// Returns the last value that the file or an override gives one of `keys`, without validating anything.
+    /// Returns the last value that the file or an override gives one of `keys`, without validating
+    /// anything.
     pub(super) fn written_value(&self, keys: &[&str], working_directory: &Path) -> Option<String> {
         let file = self.path().map(|path| working_directory.join(path));
         let settings = super::session::properties_of(file.as_deref(), &self.overrides).ok()?;

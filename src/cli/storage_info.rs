@@ -1,5 +1,5 @@
-//! `milena storage info`: reports whether the directories of a configuration are formatted, in the layout of
-//! `kafka-storage info`. It changes nothing, and the broker may be running.
+//! `milena storage info`: reports whether the directories of a configuration are formatted, in the
+//! layout of `kafka-storage info`. It changes nothing, and the broker may be running.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -67,8 +67,8 @@ impl Table {
         std::iter::once(names).chain(rows).collect()
     }
 
-    /// Returns an object for each row, keyed by column name. Only the `numeric` columns have numbers: a name such
-    /// as `007` stays a string.
+    /// Returns an object for each row, keyed by column name. Only the `numeric` columns have
+    /// numbers: a name such as `007` stays a string.
     pub(super) fn json(&self, numeric: &[&str]) -> Value {
         self.rows
             .iter()

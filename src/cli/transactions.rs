@@ -112,7 +112,7 @@ struct PartitionArguments {
 }
 
 impl PartitionArguments {
-    fn at(&self) -> TopicPartition {
+    fn tp(&self) -> TopicPartition {
         TopicPartition::new(self.topic.as_str(), self.partition)
     }
 }
@@ -136,11 +136,11 @@ pub(super) fn run(arguments: &TransactionsArguments) -> ExitCode {
             Action::DescribeProducers {
                 partition,
                 broker_id,
-            } => describe_producers(session, partition.at(), broker_id.map(BrokerId)).await,
+            } => describe_producers(session, partition.tp(), broker_id.map(BrokerId)).await,
             Action::Abort {
                 partition,
                 start_offset,
-            } => abort(session, partition.at(), Offset(*start_offset)).await,
+            } => abort(session, partition.tp(), Offset(*start_offset)).await,
             Action::FindHanging {
                 broker_id,
                 topic,
@@ -213,7 +213,7 @@ async fn describe(session: &Session, id: &str) -> Done {
         let partitions = found
             .partitions
             .iter()
-            .map(|at| format!("{}-{}", at.topic, at.partition));
+            .map(|tp| format!("{}-{}", tp.topic, tp.partition));
         table.row([
             found.coordinator.to_string(),
             id,
@@ -236,12 +236,12 @@ fn now() -> i64 {
 
 async fn producers(
     session: &Session,
-    at: TopicPartition,
+    tp: TopicPartition,
     broker: Option<BrokerId>,
 ) -> Result<Vec<ProducerState>, Failure> {
     let described = session
         .admin
-        .describe_producers(BTreeSet::from([at]), broker)
+        .describe_producers(BTreeSet::from([tp]), broker)
         .await?;
     let described = described.into_values().next().transpose()?;
     Ok(described.unwrap_or_default())
@@ -249,7 +249,7 @@ async fn producers(
 
 async fn describe_producers(
     session: &Session,
-    at: TopicPartition,
+    tp: TopicPartition,
     broker: Option<BrokerId>,
 ) -> Done {
     let mut table = Table::new(&[
@@ -260,7 +260,7 @@ async fn describe_producers(
         ("LastTimestamp", 0),
         ("CurrentTransactionStartOffset", 0),
     ]);
-    for item in producers(session, at, broker).await? {
+    for item in producers(session, tp, broker).await? {
         table.row([
             item.producer_id.to_string(),
             item.producer_epoch.to_string(),
@@ -274,14 +274,18 @@ async fn describe_producers(
     Ok(())
 }
 
-async fn abort(session: &Session, at: TopicPartition, start: Offset) -> Done {
-    let producer = producers(session, at.clone(), None).await?.into_iter().find(|item| item.transaction_start_offset == Some(start)).ok_or_else(|| {
-        let name = format!("{}-{}", at.topic, at.partition);
+async fn abort(session: &Session, tp: TopicPartition, start: Offset) -> Done {
+    let active = producers(session, tp.clone(), None).await?;
+    let producer = active
+        .into_iter()
+        .find(|producer| producer.transaction_start_offset == Some(start));
+    let producer = producer.ok_or_else(|| {
+        let name = format!("{}-{}", tp.topic, tp.partition);
         format!("no open transaction in {name} starts at offset {start}; run describe-producers to list them")
     })?;
     let epoch = i16::try_from(producer.producer_epoch).unwrap_or(i16::MAX);
     let spec = AbortTransactionSpec {
-        partition: at,
+        partition: tp,
         producer_id: producer.producer_id,
         producer_epoch: epoch,
         // Without an earlier marker, use epoch 0, which cannot fence any coordinator.
@@ -326,12 +330,12 @@ async fn find_hanging(
     age_ms: i64,
 ) -> Done {
     let mut open = Vec::new();
-    for (at, producers) in session.admin.describe_producers(partitions, broker).await? {
+    for (tp, producers) in session.admin.describe_producers(partitions, broker).await? {
         let old = producers?.into_iter().filter(|item| {
             let is_open = item.transaction_start_offset.is_some();
             is_open && now().saturating_sub(item.last_timestamp) > age_ms
         });
-        open.extend(old.map(|item| (at.clone(), item)));
+        open.extend(old.map(|item| (tp.clone(), item)));
     }
     let coordinated = coordinated(session, &open).await?;
     let mut table = Table::new(&[
@@ -344,14 +348,14 @@ async fn find_hanging(
         ("LastTimestamp", 0),
         ("Duration(min)", 0),
     ]);
-    for (at, item) in open {
+    for (tp, item) in open {
         let known = coordinated.get(&item.producer_id);
-        if known.is_some_and(|partitions| partitions.contains(&at)) {
+        if known.is_some_and(|partitions| partitions.contains(&tp)) {
             continue;
         }
         table.row([
-            at.topic.to_string(),
-            at.partition.to_string(),
+            tp.topic.to_string(),
+            tp.partition.to_string(),
             item.producer_id.to_string(),
             item.producer_epoch.to_string(),
             item.coordinator_epoch.unwrap_or(-1).to_string(),

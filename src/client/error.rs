@@ -42,7 +42,7 @@ pub enum ClientError {
 
 impl ClientError {
     /// Converts the error code and message of a response into a `Result`.
-    pub(crate) fn of_answer(code: i16, message: Option<&str>) -> Result<(), ClientError> {
+    pub(crate) fn check_response(code: i16, message: Option<&str>) -> Result<(), ClientError> {
         if code == 0 {
             return Ok(());
         }
@@ -55,10 +55,10 @@ impl ClientError {
         })
     }
 
-    /// Like [`ClientError::of_answer`], for a mutating request. Codes that leave its outcome
+    /// Like [`ClientError::check_response`], for a mutating request. Codes that leave its outcome
     /// unknown become `Undecided`.
-    pub(crate) fn of_change(code: i16, message: Option<&str>) -> Result<(), ClientError> {
-        let result = ClientError::of_answer(code, message);
+    pub(crate) fn check_mutation(code: i16, message: Option<&str>) -> Result<(), ClientError> {
+        let result = ClientError::check_response(code, message);
         result.map_err(|error| match error.code() {
             Some(
                 ErrorCode::RequestTimedOut
@@ -157,13 +157,13 @@ mod tests {
 
     #[test]
     fn error_code_zero_is_ok() {
-        assert_eq!(ClientError::of_answer(0, Some("fine")), Ok(()));
+        assert_eq!(ClientError::check_response(0, Some("fine")), Ok(()));
     }
 
     #[test]
     fn display_shows_the_broker_message_and_the_error_name() {
         let display = |code, message| {
-            ClientError::of_answer(code, message)
+            ClientError::check_response(code, message)
                 .unwrap_err()
                 .to_string()
         };
@@ -183,12 +183,12 @@ mod tests {
 
     #[test]
     fn unknown_outcome_is_not_retriable() {
-        let timed_out = ClientError::of_change(7, None).unwrap_err();
+        let timed_out = ClientError::check_mutation(7, None).unwrap_err();
         assert!(matches!(timed_out, ClientError::Undecided(_)));
         assert!(!timed_out.is_retriable());
-        let unavailable = ClientError::of_change(15, None).unwrap_err();
+        let unavailable = ClientError::check_mutation(15, None).unwrap_err();
         assert!(matches!(unavailable, ClientError::Undecided(_)));
-        let refused = ClientError::of_change(41, None).unwrap_err();
+        let refused = ClientError::check_mutation(41, None).unwrap_err();
         assert!(refused.is_retriable());
         let of = |error: CallError| ClientError::from(error).is_retriable();
         assert!(of(CallError::NotSent("no route".to_owned())));

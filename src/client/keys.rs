@@ -1,7 +1,7 @@
 //! The names of the keys of Kafka's Java clients, and warnings about settings that are ignored.
 //!
-//! `settings` logs the warnings, and `cli` prints them. A key is known if any of Kafka's clients has it, because one
-//! file usually configures producers, consumers and admin clients.
+//! `settings` logs the warnings, and `cli` prints them. A key is known if any of Kafka's clients
+//! has it, because one file usually configures producers, consumers and admin clients.
 
 use milena_wire::model::shown;
 use milena_wire::properties::suggest::nearest;

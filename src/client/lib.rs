@@ -12,6 +12,7 @@
 #![warn(missing_docs)]
 
 mod admin;
+mod builders;
 pub(crate) mod cluster;
 mod consumer;
 mod error;
@@ -30,13 +31,15 @@ use std::sync::Arc;
 pub use admin::{
     AbortTransactionSpec, Admin, AlterConfigOp, ApiVersion, ClusterDescription, ConfigEntry,
     ConfigResource, ConfigResourceType, ConfigSource, ConfigSynonym, ConsumerGroupDescription,
-    CreatedTopic, DelegationToken, Each, ElectionType, FeatureMetadata, FeatureUpdate, GroupFilter,
-    GroupListing, IsolationLevel, ListedOffset, LogDirDescription, MemberDescription,
-    MemberToRemove, NewPartitions, NewTopic, Node, OffsetSpec, PartitionReassignment,
-    ProducerState, QuorumInfo, QuorumReplica, QuotaFilter, ReplicaInfo, ScramCredentialInfo,
-    TopicDescription, TopicListing, TopicPartitionInfo, TransactionDescription, TransactionFilter,
-    TransactionListing, UpgradeType, UserScramCredentialAlteration, VersionLevels, VoterEndpoint,
+    CreateTopicsOptions, CreatedTopic, DelegationToken, Each, ElectionType, FeatureMetadata,
+    FeatureUpdate, GroupFilter, GroupListing, IsolationLevel, ListedOffset, LogDirDescription,
+    MemberDescription, MemberToRemove, NewPartitions, NewTopic, Node, OffsetSpec,
+    PartitionReassignment, ProducerState, QuorumInfo, QuorumReplica, QuotaFilter, ReplicaInfo,
+    ScramCredentialInfo, TopicDescription, TopicListing, TopicPartitionInfo,
+    TransactionDescription, TransactionFilter, TransactionListing, UpgradeType,
+    UserScramCredentialAlteration, VersionLevels, VoterEndpoint,
 };
+pub use builders::{Acks, AutoOffsetReset, ConsumerBuilder, ProducerBuilder};
 pub use consumer::{Consumer, ConsumerRebalanceListener, ConsumerStream, OffsetAndTimestamp};
 pub use error::ClientError;
 pub use group_offsets::{ConsumerGroupMetadata, OffsetAndMetadata};
@@ -48,7 +51,7 @@ use self::settings::Settings;
 use self::thread::ClientThread;
 use milena_net::connector::Random;
 use milena_net::{Network, SystemNetwork};
-pub use milena_wire::record::{Payload, ProducerRecord};
+pub use milena_wire::record::{Codec, Payload, ProducerRecord};
 
 /// The entry point for connecting to a cluster. It holds the settings shared by the producers,
 /// consumers and admin clients that it creates, and the thread on which they run. Clones share that
@@ -66,12 +69,12 @@ pub use milena_wire::record::{Payload, ProducerRecord};
 #[derive(Clone)]
 pub struct Client {
     settings: Settings,
-    place: Place,
+    context: ClientContext,
 }
 
 /// The thread, network and source of randomness that a client's actors run with.
 #[derive(Clone)]
-pub(crate) struct Place {
+pub(crate) struct ClientContext {
     pub(crate) thread: Arc<ClientThread>,
     pub(crate) network: Arc<dyn Network>,
     /// The network without the TLS of the brokers, for OAuth token requests.
@@ -117,13 +120,13 @@ impl Client {
                 .expect("the system's random source is available after boot");
             bytes
         });
-        let place = Place {
+        let context = ClientContext {
             thread: Arc::new(ClientThread::start()?),
             network,
             issuer_network,
             random,
         };
-        Ok(Client { settings, place })
+        Ok(Client { settings, context })
     }
 }
 

@@ -80,8 +80,8 @@ impl Settings {
         Settings(all)
     }
 
-    /// As [`Settings::and`], for settings from the user: resolves their references to config providers, and logs a
-    /// warning for each one that is ignored.
+    /// As [`Settings::and`], for settings from the user: resolves their references to config
+    /// providers, and logs a warning for each one that is ignored.
     pub(crate) fn configure(&self, settings: &[(&str, &str)]) -> Result<Settings, ClientError> {
         let mut all = self.and(settings);
         let providers = Providers::new(|key| all.text(key));

@@ -16,7 +16,7 @@ use clap::Args;
 use self::format::Formatter;
 use super::selection::{missing, select};
 use super::session::{self, Done, Failure, Session, SessionArguments, properties_of};
-use super::stops::Stops;
+use super::signals::StopSignals;
 use milena_client::Consumer;
 use milena_wire::model::{Offset, TopicPartition};
 
@@ -179,13 +179,13 @@ impl ConsumeArguments {
         let first = partitions.first().cloned();
         consumer.assign(partitions).await?;
         let offset = self.offset.as_deref().unwrap_or("latest");
-        if let (Some(at), false) = (first, matches!(offset, "earliest" | "latest")) {
+        if let (Some(tp), false) = (first, matches!(offset, "earliest" | "latest")) {
             let offset = offset
                 .parse()
                 .ok()
                 .filter(|offset| *offset >= 0)
                 .ok_or("--offset must be earliest, latest or a non-negative number")?;
-            consumer.seek(&at, Offset(offset)).await?;
+            consumer.seek(&tp, Offset(offset)).await?;
         }
         Ok(())
     }
@@ -221,15 +221,15 @@ impl ConsumeArguments {
         formatter: &Formatter,
         count: &mut u64,
     ) -> Result<bool, Failure> {
-        let mut stops =
-            Stops::listen().map_err(|error| format!("cannot install signal handlers: {error}"))?;
+        let mut signals = StopSignals::listen()
+            .map_err(|error| format!("cannot install signal handlers: {error}"))?;
         let mut output = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
         let wait = self.timeout_ms.map_or(POLL, Duration::from_millis);
         let limit = self.max_messages.unwrap_or(u64::MAX);
         while *count < limit {
             let records = tokio::select! {
                 biased;
-                (_, status) = stops.next() => return Err(Failure::stopped(status)),
+                (_, status) = signals.next() => return Err(Failure::stopped(status)),
                 records = consumer.poll(wait) => records,
             };
             let records = match records {

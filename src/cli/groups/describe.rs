@@ -14,7 +14,7 @@ use milena_wire::model::{LeaderEpoch, TopicPartition};
 
 /// A partition that a group has committed or been assigned.
 struct Row<'a> {
-    at: TopicPartition,
+    tp: TopicPartition,
     committed: Option<OffsetAndMetadata>,
     end: Option<i64>,
     member: Option<&'a MemberDescription>,
@@ -91,22 +91,22 @@ async fn rows<'a>(
     let mut committed = committed.unwrap_or_default();
     let mut members = BTreeMap::new();
     for member in &group.members {
-        members.extend(member.assignment.iter().map(|at| (at.clone(), member)));
+        members.extend(member.assignment.iter().map(|tp| (tp.clone(), member)));
     }
     let all: BTreeSet<TopicPartition> = committed.keys().chain(members.keys()).cloned().collect();
-    let requested = all.iter().map(|at| (at.clone(), OffsetSpec::Latest));
+    let requested = all.iter().map(|tp| (tp.clone(), OffsetSpec::Latest));
     let ends = session
         .admin
         .list_offsets(requested.collect(), IsolationLevel::default())
         .await?;
-    let rows = all.into_iter().map(|at| {
+    let rows = all.into_iter().map(|tp| {
         // The log end offset is unknown for a deleted or leaderless partition.
-        let end = ends.get(&at).and_then(|end| end.as_ref().ok()?.offset);
+        let end = ends.get(&tp).and_then(|end| end.as_ref().ok()?.offset);
         Row {
-            committed: committed.remove(&at),
+            committed: committed.remove(&tp),
             end: end.map(|end| end.0),
-            member: members.get(&at).copied(),
-            at,
+            member: members.get(&tp).copied(),
+            tp,
         }
     });
     Ok(rows.collect())
@@ -138,8 +138,8 @@ fn offsets(group: &ConsumerGroupDescription, rows: &[Row<'_>], is_verbose: bool)
         };
         table.row([
             group.group_id.clone(),
-            row.at.topic.to_string(),
-            row.at.partition.to_string(),
+            row.tp.topic.to_string(),
+            row.tp.partition.to_string(),
             shown_number(epoch.map(|epoch| epoch.0.into())),
             shown_number(row.current()),
             shown_number(row.end),
@@ -158,9 +158,9 @@ fn offsets(group: &ConsumerGroupDescription, rows: &[Row<'_>], is_verbose: bool)
 /// Formats partitions as `orders:0,1;payments:2`.
 fn assigned(partitions: &BTreeSet<TopicPartition>) -> String {
     let mut topics = BTreeMap::<&str, Vec<String>>::new();
-    for at in partitions {
-        let numbers = topics.entry(&at.topic).or_default();
-        numbers.push(at.partition.to_string());
+    for tp in partitions {
+        let numbers = topics.entry(&tp.topic).or_default();
+        numbers.push(tp.partition.to_string());
     }
     topics
         .into_iter()
@@ -254,8 +254,8 @@ fn state(group: &ConsumerGroupDescription, is_verbose: bool) -> Table {
 fn to_json(group: &ConsumerGroupDescription, rows: &[Row<'_>]) -> Value {
     let offsets = rows.iter().map(|row| {
         json!({
-            "topic": &*row.at.topic,
-            "partition": row.at.partition,
+            "topic": &*row.tp.topic,
+            "partition": row.tp.partition,
             "currentOffset": row.current(),
             "logEndOffset": row.end,
             "lag": row.lag(),

@@ -265,15 +265,15 @@ async fn delete_offsets(session: &Session, arguments: &GroupsArguments) -> Done 
     let partitions = partitions(session, &arguments.topic).await?;
     let deleted = session.admin.delete_consumer_group_offsets(id, partitions);
     let mut table = Table::new(&[("TOPIC", 15), ("PARTITION", 10), ("STATUS", 15)]);
-    for (at, result) in deleted.await? {
+    for (tp, result) in deleted.await? {
         let status = match result {
             Ok(()) => "Successful".to_owned(),
             Err(error) => {
-                session.failed(format!("{}-{}", at.topic, at.partition), &error);
+                session.failed(format!("{}-{}", tp.topic, tp.partition), &error);
                 "Error".to_owned()
             }
         };
-        table.row([at.topic.to_string(), at.partition.to_string(), status]);
+        table.row([tp.topic.to_string(), tp.partition.to_string(), status]);
     }
     session.print(&format!(
         "Request succeeded for deleting offsets from group {id}.\n\n"

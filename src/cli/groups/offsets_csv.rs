@@ -1,5 +1,5 @@
-//! The CSV format of `--export` and `--from-file`: `topic,partition,offset`, with the group in front if the file
-//! covers several groups. Any field may be quoted, as in Kafka's files.
+//! The CSV format of `--export` and `--from-file`: `topic,partition,offset`, with the group in
+//! front if the file covers several groups. Any field may be quoted, as in Kafka's files.
 
 use std::collections::BTreeMap;
 
@@ -73,7 +73,8 @@ pub(super) fn parse(
     Ok(offsets)
 }
 
-/// Returns the last separator in the text. Only the group, which comes first, can contain one itself.
+/// Returns the last separator in the text. Only the group, which comes first, can contain one
+/// itself.
 fn delimiter(text: &str) -> u8 {
     let mut bytes = text.trim_end().bytes();
     bytes.rfind(|byte| b",;\t".contains(byte)).unwrap_or(b',')

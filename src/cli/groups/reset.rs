@@ -94,14 +94,14 @@ pub(super) async fn reset(session: &Session, arguments: &GroupsArguments) -> Don
 async fn commit(session: &Session, id: &str, plan: &Offsets) -> Done {
     let offsets = plan
         .iter()
-        .map(|(at, offset)| (at.clone(), OffsetAndMetadata::from(*offset)));
-    for (at, result) in session
+        .map(|(tp, offset)| (tp.clone(), OffsetAndMetadata::from(*offset)));
+    for (tp, result) in session
         .admin
         .alter_consumer_group_offsets(id, offsets.collect())
         .await?
     {
         if let Err(error) = result {
-            session.failed(format!("{}-{}", at.topic, at.partition), &error);
+            session.failed(format!("{}-{}", tp.topic, tp.partition), &error);
         }
     }
     Ok(())
@@ -110,7 +110,7 @@ async fn commit(session: &Session, id: &str, plan: &Offsets) -> Done {
 fn print(session: &Session, reset: &ResetArguments, plans: &BTreeMap<String, Offsets>) {
     let rows = plans.iter().flat_map(|(id, plan)| {
         plan.iter()
-            .map(move |(at, offset)| (id, &*at.topic, at.partition, offset.0))
+            .map(move |(tp, offset)| (id, &*tp.topic, tp.partition, offset.0))
     });
     if session.is_json() {
         let rows = rows.map(|(id, topic, partition, offset)| {
@@ -177,7 +177,7 @@ async fn plan(
     let committed: Offsets = committed
         .unwrap_or_default()
         .into_iter()
-        .map(|(at, item)| (at, item.offset))
+        .map(|(tp, item)| (tp, item.offset))
         .collect();
     let all: BTreeSet<TopicPartition> = match (arguments.all_topics, arguments.topic.is_empty()) {
         (true, _) => committed.keys().cloned().collect(),
@@ -185,26 +185,26 @@ async fn plan(
         _ => return Err("no topic specified; add --topic NAME or --all-topics".into()),
     };
     if let Some(offset) = reset.to_offset {
-        let wanted = all.into_iter().map(|at| (at, Offset(offset)));
+        let wanted = all.into_iter().map(|tp| (tp, Offset(offset)));
         return clamped(session, wanted.collect()).await;
     }
     if let Some(count) = reset.shift_by {
-        let shifted = all.into_iter().map(|at| match committed.get(&at) {
-            Some(offset) => Ok((at, *offset + count)),
+        let shifted = all.into_iter().map(|tp| match committed.get(&tp) {
+            Some(offset) => Ok((tp, *offset + count)),
             None => Err(Failure::from(format!(
                 "{}-{} cannot be shifted: the group has no committed offset for it",
-                at.topic, at.partition
+                tp.topic, tp.partition
             ))),
         });
         return clamped(session, shifted.collect::<Result<_, _>>()?).await;
     }
     if reset.to_current {
-        let (known, unknown) = all.into_iter().partition(|at| committed.contains_key(at));
+        let (known, unknown) = all.into_iter().partition(|tp| committed.contains_key(tp));
         let mut plan = find(session, unknown, OffsetSpec::Latest).await?;
         plan.extend(
             committed
                 .into_iter()
-                .filter(|(at, _)| BTreeSet::contains(&known, at)),
+                .filter(|(tp, _)| BTreeSet::contains(&known, tp)),
         );
         return Ok(plan);
     }
@@ -224,18 +224,18 @@ async fn find(
     partitions: BTreeSet<TopicPartition>,
     spec: OffsetSpec,
 ) -> Result<Offsets, Failure> {
-    let requested = partitions.into_iter().map(|at| (at, spec)).collect();
+    let requested = partitions.into_iter().map(|tp| (tp, spec)).collect();
     let listed = session
         .admin
         .list_offsets(requested, IsolationLevel::default());
     let mut found = Offsets::new();
     let mut without = BTreeSet::new();
-    for (at, listed) in listed.await? {
-        let name = format!("{}-{}", at.topic, at.partition);
+    for (tp, listed) in listed.await? {
+        let name = format!("{}-{}", tp.topic, tp.partition);
         let listed = listed.map_err(|error| format!("{name}: {error}"))?;
         match listed.offset {
-            Some(offset) => drop(found.insert(at, offset)),
-            None => drop(without.insert(at)),
+            Some(offset) => drop(found.insert(tp, offset)),
+            None => drop(without.insert(tp)),
         }
     }
     if !without.is_empty() && spec != OffsetSpec::Latest {
@@ -249,15 +249,15 @@ async fn clamped(session: &Session, wanted: Offsets) -> Result<Offsets, Failure>
     let all: BTreeSet<TopicPartition> = wanted.keys().cloned().collect();
     let first = find(session, all.clone(), OffsetSpec::Earliest).await?;
     let end = find(session, all, OffsetSpec::Latest).await?;
-    let clamped = wanted.into_iter().map(|(at, offset)| {
-        let first = first.get(&at).copied().unwrap_or(offset);
-        let end = end.get(&at).copied().unwrap_or(offset).max(first);
+    let clamped = wanted.into_iter().map(|(tp, offset)| {
+        let first = first.get(&tp).copied().unwrap_or(offset);
+        let end = end.get(&tp).copied().unwrap_or(offset).max(first);
         let nearest = offset.clamp(first, end);
         if nearest != offset {
-            let name = format!("{}-{}", at.topic, at.partition);
+            let name = format!("{}-{}", tp.topic, tp.partition);
             session.note(&format!("note: offset {offset} is outside the range of {name} ({first} to {end}); using {nearest}"));
         }
-        (at, nearest)
+        (tp, nearest)
     });
     Ok(clamped.collect())
 }

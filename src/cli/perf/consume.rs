@@ -196,7 +196,7 @@ async fn read(session: &Session, arguments: &PerfConsumeArguments) -> Done {
         let figures = json!({
             "records": read.count, "bytes": read.bytes, "elapsedMs": read.elapsed_ms, "rebalanceMs": read.joining_ms,
         });
-        session.tell(
+        session.print_result(
             &format!("{start}, {}, {}", now(), read.since(reported)),
             &figures,
         );

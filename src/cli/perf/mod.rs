@@ -4,7 +4,7 @@
 mod consume;
 mod produce;
 mod records;
-mod tally;
+mod stats;
 
 use std::process::ExitCode;
 

@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep_until};
 
 use super::real;
 use super::records::{Records, RecordsArguments};
-use super::tally::Tally;
+use super::stats::Stats;
 use crate::cli::session::{self, Done, Failure, Session, SessionArguments, properties_of};
-use crate::cli::stops::Stops;
+use crate::cli::signals::StopSignals;
 use crate::cli::terminal::Progress;
 use milena_client::{ClientError, Producer, ProducerRecord};
 
@@ -59,19 +59,19 @@ pub(in crate::cli) struct PerfProduceArguments {
 
 /// The results so far, updated by the send callbacks.
 #[derive(Default)]
-struct Tallies {
-    all: Tally,
+struct Results {
+    all: Stats,
     /// The records since the last report.
-    window: Tally,
+    window: Stats,
     /// The records after the warm-up.
-    steady: Tally,
+    steady: Stats,
     /// The time at which the warm-up ended.
     warm: Option<Instant>,
     failure: Option<ClientError>,
 }
 
-fn lock(tallies: &Mutex<Tallies>) -> MutexGuard<'_, Tallies> {
-    tallies.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(results: &Mutex<Results>) -> MutexGuard<'_, Results> {
+    results.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Runs `milena perf produce`.
@@ -121,8 +121,8 @@ impl PerfProduceArguments {
     }
 }
 
-impl Tallies {
-    fn tell(&self, session: &Session, began: Instant) {
+impl Results {
+    fn print_result(&self, session: &Session, began: Instant) {
         let (mut lines, all) = self.all.summary(began.elapsed());
         let mut figures = json!({ "all": all });
         if let Some(warm) = self.warm {
@@ -133,7 +133,7 @@ impl Tallies {
             );
             figures["steadyState"] = steady;
         }
-        session.tell(&lines, &figures);
+        session.print_result(&lines, &figures);
     }
 
     fn add(&mut self, bytes: usize, latency: Duration, is_steady: bool) {
@@ -151,14 +151,14 @@ async fn measure(session: &Session, arguments: &PerfProduceArguments) -> Done {
     }
     let records = arguments.records.records()?;
     let (producer, transaction) = arguments.producer(session).await?;
-    let mut stops =
-        Stops::listen().map_err(|error| format!("cannot install signal handlers: {error}"))?;
-    let tallies = Arc::default();
+    let mut signals = StopSignals::listen()
+        .map_err(|error| format!("cannot install signal handlers: {error}"))?;
+    let results = Arc::default();
     let began = Instant::now();
     let sent = tokio::select! {
         biased;
-        (_, status) = stops.next() => Err(Failure::stopped(status)),
-        sent = send_all(session, arguments, (&producer, transaction), &records, &tallies) => sent,
+        (_, status) = signals.next() => Err(Failure::stopped(status)),
+        sent = send_all(session, arguments, (&producer, transaction), &records, &results) => sent,
     };
     // Always end the transaction, because an open one blocks read_committed consumers.
     let ending = async {
@@ -171,12 +171,12 @@ async fn measure(session: &Session, arguments: &PerfProduceArguments) -> Done {
     };
     let ended = tokio::select! {
         ended = ending => ended,
-        (_, status) = stops.next() => return Err(Failure::stopped(status)),
+        (_, status) = signals.next() => return Err(Failure::stopped(status)),
     };
-    let tallies = lock(&tallies);
-    tallies.tell(session, began);
+    let results = lock(&results);
+    results.print_result(session, began);
     sent?;
-    Ok(tallies.failure.clone().map_or(ended, Err)?)
+    Ok(results.failure.clone().map_or(ended, Err)?)
 }
 
 async fn send_all(
@@ -184,7 +184,7 @@ async fn send_all(
     arguments: &PerfProduceArguments,
     (producer, transaction): (&Producer, Option<Duration>),
     records: &Records<'_>,
-    tallies: &Arc<Mutex<Tallies>>,
+    results: &Arc<Mutex<Results>>,
 ) -> Done {
     let interval = Duration::from_millis(arguments.reporting_interval.max(1));
     let mut progress = Progress::new(arguments.num_records, "records");
@@ -199,10 +199,10 @@ async fn send_all(
         let value = records.value(number);
         let sent = Instant::now();
         let size = value.len();
-        let counted = Arc::clone(tallies);
+        let counted = Arc::clone(results);
         if number > 0 && number == arguments.warmup_records {
             is_warm = true;
-            lock(tallies).warm = Some(sent);
+            lock(results).warm = Some(sent);
         }
         let record = ProducerRecord::new(&*value).key(key.as_deref());
         producer.send_with(&arguments.topic, record, move |stored| match stored {
@@ -215,7 +215,7 @@ async fn send_all(
             committed = Instant::now();
         }
         if sent - reported >= interval && !session.is_json() {
-            let window = std::mem::take(&mut lock(tallies).window);
+            let window = std::mem::take(&mut lock(results).window);
             progress.hide();
             session.print(&format!("{}.\n", window.line(sent - reported)));
             reported = sent;

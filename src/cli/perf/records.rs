@@ -8,6 +8,7 @@ use clap::{Args, ValueEnum};
 use regex::bytes::Regex;
 
 use crate::cli::session::read_file;
+use milena_wire::random::SplitMix64;
 
 /// The size of the pool of random letters from which values are sliced. It exceeds a batch, so that
 /// values do not compress unrealistically well.
@@ -93,18 +94,7 @@ impl RecordsArguments {
 
     /// Returns the element at index `at` of the seed's SplitMix64 sequence.
     fn random(&self, at: u64) -> u64 {
-        let mix = |bits: u64, shift, factor| {
-            u64::wrapping_mul(bits ^ u64::wrapping_shr(bits, shift), factor)
-        };
-        let state = at
-            .wrapping_mul(0x9e37_79b9_7f4a_7c15)
-            .wrapping_add(self.random_seed);
-        let mixed = mix(
-            mix(state, 30, 0xbf58_476d_1ce4_e5b9),
-            27,
-            0x94d0_49bb_1331_11eb,
-        );
-        mixed ^ (mixed >> 31)
+        SplitMix64::value_at(self.random_seed, at)
     }
 }
 

@@ -66,7 +66,8 @@ impl<R: Read> Input<R> {
         }
     }
 
-    /// Appends the next line and those that arrived with it. Returns `false` at the end of the input.
+    /// Appends the next line and those that arrived with it. Returns `false` at the end of the
+    /// input.
     fn read_batch(&mut self, lines: &mut Vec<Vec<u8>>) -> Result<bool, InputError> {
         let mut bytes = 0;
         while let Some(line) = self.read_line()? {

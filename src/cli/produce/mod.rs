@@ -15,7 +15,7 @@ use clap::Args;
 
 use self::lines::LineReader;
 use super::session::{self, Done, Failure, Session, SessionArguments, properties_of};
-use super::stops::Stops;
+use super::signals::StopSignals;
 use milena_client::{ClientError, Producer};
 use milena_wire::record::ProducerRecord;
 
@@ -130,8 +130,8 @@ impl LineSender<'_> {
     /// Sends lines until the input ends or a signal arrives, then flushes. A second signal skips
     /// the flush.
     async fn run(self, session: &Session, producer: Producer) -> Done {
-        let mut stops =
-            Stops::listen().map_err(|error| format!("cannot install signal handlers: {error}"))?;
+        let mut signals = StopSignals::listen()
+            .map_err(|error| format!("cannot install signal handlers: {error}"))?;
         let mut lines = input::read_ahead(producer.max_request_size());
         let mut number = 0;
         let mut stopped = None;
@@ -147,7 +147,7 @@ impl LineSender<'_> {
             };
             let next: Result<bool, Failure> = tokio::select! {
                 biased;
-                (_, status) = stops.next() => {
+                (_, status) = signals.next() => {
                     stopped = Some(status);
                     break None;
                 }
@@ -163,7 +163,7 @@ impl LineSender<'_> {
         // there are none.
         let closed = tokio::select! {
             closed = producer.close() => closed,
-            (_, status) = stops.next() => {
+            (_, status) = signals.next() => {
                 session.note("milena: stopped with records in flight; some of the last lines may not be stored");
                 return Err(Failure::stopped(status));
             }

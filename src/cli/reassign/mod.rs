@@ -100,8 +100,8 @@ pub(super) fn run(arguments: &ReassignArguments) -> ExitCode {
     })
 }
 
-fn name(at: &TopicPartition) -> String {
-    format!("{}-{}", at.topic, at.partition)
+fn name(tp: &TopicPartition) -> String {
+    format!("{}-{}", tp.topic, tp.partition)
 }
 
 fn ids(brokers: &[BrokerId]) -> String {
@@ -112,7 +112,7 @@ fn ids(brokers: &[BrokerId]) -> String {
 async fn list(session: &Session) -> Done {
     let moving = session.admin.list_partition_reassignments(None).await?;
     if session.is_json() {
-        let replicas = moving.into_iter().map(|(at, moving)| (at, moving.replicas));
+        let replicas = moving.into_iter().map(|(tp, moving)| (tp, moving.replicas));
         session.print_json(&to_json(&replicas.collect(), &Directories::new()));
         return Ok(());
     }
@@ -122,7 +122,7 @@ async fn list(session: &Session) -> Done {
     }
     let lines: String = moving
         .iter()
-        .map(|(at, moving)| {
+        .map(|(tp, moving)| {
             let more = |label, brokers: &[BrokerId]| {
                 if brokers.is_empty() {
                     String::new()
@@ -134,7 +134,7 @@ async fn list(session: &Session) -> Done {
             let removing = more("removing", &moving.removing_replicas);
             format!(
                 "{}: replicas: {}.{adding}{removing}\n",
-                name(at),
+                name(tp),
                 ids(&moving.replicas)
             )
         })
@@ -162,11 +162,11 @@ fn replicas(topics: &BTreeMap<String, Vec<TopicPartitionInfo>>) -> Replicas {
     topics
         .iter()
         .flat_map(|(topic, partitions)| {
-            let at =
+            let tp =
                 |info: &TopicPartitionInfo| TopicPartition::new(topic.as_str(), info.partition);
             partitions
                 .iter()
-                .map(move |info| (at(info), info.replicas.clone()))
+                .map(move |info| (tp(info), info.replicas.clone()))
         })
         .collect()
 }
@@ -182,7 +182,7 @@ async fn rollback_plan(session: &Session, current: &Replicas) -> Value {
                 .replicas
                 .into_iter()
                 .filter(|(_, replica)| !replica.is_future);
-            directories.extend(replicas.map(|(at, _)| ((broker, at), directory.path.clone())));
+            directories.extend(replicas.map(|(tp, _)| ((broker, tp), directory.path.clone())));
         }
     }
     to_json(current, &directories)
@@ -230,7 +230,7 @@ async fn generate(session: &Session, arguments: &ReassignArguments) -> Done {
     let lines = format!(
         "Current partition replica assignment\n{current}\n\nProposed partition reassignment configuration\n{proposed}"
     );
-    session.tell(&lines, &json!({ "current": current, "proposed": proposed }));
+    session.print_result(&lines, &json!({ "current": current, "proposed": proposed }));
     Ok(())
 }
 
@@ -241,9 +241,9 @@ async fn execute(session: &Session, arguments: &ReassignArguments, plan: Plan) -
             "other reassignments are in progress; wait for them, or add --additional".into(),
         );
     }
-    let topics = plan.replicas.keys().map(|at| at.topic.to_string());
+    let topics = plan.replicas.keys().map(|tp| tp.topic.to_string());
     let mut current = replicas(&described(session, topics).await?);
-    current.retain(|at, _| plan.replicas.contains_key(at));
+    current.retain(|tp, _| plan.replicas.contains_key(tp));
     session.print(&format!(
         "Current partition replica assignment\n\n{}\n\nSave this to use as the --reassignment-json-file option during rollback\n",
         rollback_plan(session, &current).await
@@ -251,19 +251,19 @@ async fn execute(session: &Session, arguments: &ReassignArguments, plan: Plan) -
     let moves: BTreeMap<_, _> = plan
         .replicas
         .iter()
-        .map(|(at, ids)| (at.clone(), Some(ids.clone())))
+        .map(|(tp, ids)| (tp.clone(), Some(ids.clone())))
         .collect();
     throttle(session, arguments, &current, &plan).await?;
     let may_change = !arguments.disallow_replication_factor_change;
     let mut started = Vec::new();
-    for (at, result) in session
+    for (tp, result) in session
         .admin
         .alter_partition_reassignments(moves, may_change)
         .await?
     {
         match result {
-            Ok(()) => started.push(name(&at)),
-            Err(error) => session.failed(name(&at), &error),
+            Ok(()) => started.push(name(&tp)),
+            Err(error) => session.failed(name(&tp), &error),
         }
     }
     if !started.is_empty() {
@@ -307,8 +307,8 @@ async fn choose_directories(session: &Session, plan: Plan, timeout: Duration) ->
     let mut rounds = timeout.as_millis() / RETRY_INTERVAL.as_millis();
     while !open.is_empty() {
         for (replica, result) in session.admin.alter_replica_log_dirs(open.clone()).await? {
-            let (broker, at) = &replica;
-            let title = format!("{}-{broker}", name(at));
+            let (broker, tp) = &replica;
+            let title = format!("{}-{broker}", name(tp));
             match result {
                 Ok(()) => session.print(&format!(
                     "Successfully started moving log directory to {} for replica {title}\n",
@@ -336,8 +336,8 @@ async fn cancel(session: &Session, arguments: &ReassignArguments, plan: Plan) ->
     let moves: BTreeMap<_, _> = plan
         .replicas
         .keys()
-        .filter(|at| moving.contains_key(at))
-        .map(|at| (at.clone(), None))
+        .filter(|tp| moving.contains_key(tp))
+        .map(|tp| (tp.clone(), None))
         .collect();
     if moves.is_empty() {
         session.print("None of the specified partition reassignments are active.\n");
@@ -345,10 +345,10 @@ async fn cancel(session: &Session, arguments: &ReassignArguments, plan: Plan) ->
     }
     let results = session.admin.alter_partition_reassignments(moves, true);
     let mut cancelled = Vec::new();
-    for (at, result) in results.await? {
+    for (tp, result) in results.await? {
         match result {
-            Ok(()) => cancelled.push(name(&at)),
-            Err(error) => session.failed(name(&at), &error),
+            Ok(()) => cancelled.push(name(&tp)),
+            Err(error) => session.failed(name(&tp), &error),
         }
     }
     let all = cancelled.join(",");
@@ -364,11 +364,11 @@ async fn cancel(session: &Session, arguments: &ReassignArguments, plan: Plan) ->
 
 async fn verify(session: &Session, arguments: &ReassignArguments, plan: Plan) -> Done {
     let moving = session.admin.list_partition_reassignments(None).await?;
-    let topics = plan.replicas.keys().map(|at| at.topic.to_string());
+    let topics = plan.replicas.keys().map(|tp| tp.topic.to_string());
     let current = replicas(&described(session, topics).await?);
     session.print("Status of partition reassignment:\n");
-    for (at, wanted) in &plan.replicas {
-        session.print(&progress(at, wanted, moving.get(at), current.get(at)));
+    for (tp, wanted) in &plan.replicas {
+        session.print(&progress(tp, wanted, moving.get(tp), current.get(tp)));
     }
     let is_moving = verify_directories(session, &plan).await?;
     if is_moving || !moving.is_empty() || arguments.preserve_throttles {
@@ -386,23 +386,23 @@ async fn verify_directories(session: &Session, plan: &Plan) -> Result<bool, Fail
     let brokers = Some(brokers.into_iter().collect());
     let found = session.admin.describe_log_dirs(brokers).await?;
     let mut is_moving = false;
-    for ((broker, at), path) in &plan.directories {
+    for ((broker, tp), path) in &plan.directories {
         let directories = found.get(broker).and_then(|found| found.as_ref().ok());
         let directories = directories.map_or(&[][..], Vec::as_slice);
-        session.print(&directory_status(*broker, at, path, directories));
-        let mut replicas = directories.iter().filter_map(|item| item.replicas.get(at));
+        session.print(&directory_status(*broker, tp, path, directories));
+        let mut replicas = directories.iter().filter_map(|item| item.replicas.get(tp));
         is_moving |= replicas.any(|replica| replica.is_future);
     }
     Ok(is_moving)
 }
 
 fn progress(
-    at: &TopicPartition,
+    tp: &TopicPartition,
     wanted: &[BrokerId],
     moving: Option<&PartitionReassignment>,
     current: Option<&Vec<BrokerId>>,
 ) -> String {
-    let name = name(at);
+    let name = name(tp);
     let current = current.map_or(&[][..], Vec::as_slice);
     match (moving.is_some(), current == wanted) {
         (true, _) => format!("Reassignment of partition {name} is still in progress.\n"),
@@ -417,14 +417,14 @@ fn progress(
 
 fn directory_status(
     broker: BrokerId,
-    at: &TopicPartition,
+    tp: &TopicPartition,
     path: &str,
     directories: &[LogDirDescription],
 ) -> String {
-    let name = name(at);
+    let name = name(tp);
     let found = |is_future: bool| {
         let found = directories.iter().find(|item| {
-            let replica = item.replicas.get(at);
+            let replica = item.replicas.get(tp);
             replica.is_some_and(|replica| replica.is_future == is_future)
         });
         found.map(|item| item.path.as_str())

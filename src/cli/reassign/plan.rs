@@ -32,7 +32,7 @@ impl Plan {
     pub(super) fn read(path: &Path) -> Result<Plan, String> {
         let mut plan = Plan::default();
         for entry in partition_files::read(path)? {
-            let name = format!("{}-{}", entry.at.topic, entry.at.partition);
+            let name = format!("{}-{}", entry.tp.topic, entry.tp.partition);
             let invalid = |why| format!("{}: {name} {why}", path.display());
             plan.add(entry).map_err(invalid)?;
         }
@@ -61,26 +61,26 @@ impl Plan {
         for (broker, directory) in replicas.iter().zip(directories) {
             let path = directory.as_str().unwrap_or(ANY);
             if path != ANY {
-                let replica = (*broker, entry.at.clone());
+                let replica = (*broker, entry.tp.clone());
                 self.directories.insert(replica, path.to_owned());
             }
         }
-        self.replicas.insert(entry.at, replicas);
+        self.replicas.insert(entry.tp, replicas);
         Ok(())
     }
 }
 
 /// Returns the reassignment file for an assignment.
 pub(super) fn to_json(replicas: &Replicas, directories: &Directories) -> Value {
-    let partitions = replicas.iter().map(|(at, brokers)| {
+    let partitions = replicas.iter().map(|(tp, brokers)| {
         let directory = |id: &BrokerId| {
             directories
-                .get(&(*id, at.clone()))
+                .get(&(*id, tp.clone()))
                 .map_or(ANY, String::as_str)
         };
         json!({
-            "topic": &*at.topic,
-            "partition": at.partition,
+            "topic": &*tp.topic,
+            "partition": tp.partition,
             "replicas": brokers.iter().map(|id| id.0).collect::<Vec<_>>(),
             "log_dirs": brokers.iter().map(directory).collect::<Vec<_>>(),
         })
@@ -113,8 +113,8 @@ pub(super) fn spread(
                     "{topic} has {count} replicas, but --broker-list has only {available} brokers"
                 ));
             }
-            let at = TopicPartition::new(topic.as_str(), info.partition);
-            spread.insert(at, replicas(&brokers, first, count));
+            let tp = TopicPartition::new(topic.as_str(), info.partition);
+            spread.insert(tp, replicas(&brokers, first, count));
             first += 1;
         }
     }
@@ -145,7 +145,7 @@ fn replicas(brokers: &[&BrokerRack], first: usize, count: usize) -> Vec<BrokerId
         .map(|next| (first + 1 + (next + shift) % (brokers.len() - 1)) % brokers.len());
     let mut left: Vec<&BrokerRack> = std::iter::once(first % brokers.len())
         .chain(followers)
-        .filter_map(|at| brokers.get(at).copied())
+        .filter_map(|index| brokers.get(index).copied())
         .collect();
     let mut chosen: Vec<&BrokerRack> = Vec::new();
     while chosen.len() < count && !left.is_empty() {
@@ -158,8 +158,8 @@ fn replicas(brokers: &[&BrokerRack], first: usize, count: usize) -> Vec<BrokerId
         let next = left
             .iter()
             .enumerate()
-            .min_by_key(|(at, broker)| (in_rack(broker), *at));
-        let next = next.map_or(0, |(at, _)| at);
+            .min_by_key(|(index, broker)| (in_rack(broker), *index));
+        let next = next.map_or(0, |(index, _)| index);
         chosen.push(left.remove(next));
     }
     chosen.into_iter().map(|(id, _)| *id).collect()

@@ -77,7 +77,7 @@ pub(super) async fn between_directories(
 pub(super) async fn clear(session: &Session, partitions: &Replicas) -> Done {
     let cluster = session.admin.describe_cluster(false).await?;
     let brokers: BTreeSet<BrokerId> = cluster.nodes.iter().map(|node| node.id).collect();
-    let topics: BTreeSet<String> = partitions.keys().map(|at| at.topic.to_string()).collect();
+    let topics: BTreeSet<String> = partitions.keys().map(|tp| tp.topic.to_string()).collect();
     let deleted = |keys: &[&str]| {
         keys.iter()
             .map(|key| ((*key).to_owned(), AlterConfigOp::Delete))
@@ -120,16 +120,16 @@ fn throttled(
 ) -> (BTreeSet<BrokerId>, BTreeMap<String, Lists>) {
     let mut brokers = BTreeSet::new();
     let mut lists = BTreeMap::<String, Lists>::new();
-    for (at, wanted) in wanted {
-        let sources = current.get(at).map_or(&[][..], Vec::as_slice);
+    for (tp, wanted) in wanted {
+        let sources = current.get(tp).map_or(&[][..], Vec::as_slice);
         let mut destinations = wanted.iter().filter(|id| !sources.contains(id)).peekable();
         if destinations.peek().is_none() {
             continue;
         }
-        let name = |at: &TopicPartition, id: &BrokerId| format!("{}:{id}", at.partition);
-        let [leaders, followers] = lists.entry(at.topic.to_string()).or_default();
-        leaders.extend(sources.iter().map(|id| name(at, id)));
-        followers.extend(destinations.map(|id| name(at, id)));
+        let name = |tp: &TopicPartition, id: &BrokerId| format!("{}:{id}", tp.partition);
+        let [leaders, followers] = lists.entry(tp.topic.to_string()).or_default();
+        leaders.extend(sources.iter().map(|id| name(tp, id)));
+        followers.extend(destinations.map(|id| name(tp, id)));
         brokers.extend(sources.iter().chain(wanted));
     }
     (brokers, lists)

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::print_event;
 use crate::cli::session::{self, Done, Failure, SessionArguments};
-use crate::cli::stops::Stops;
+use crate::cli::signals::StopSignals;
 use milena_client::{Consumer, ConsumerRebalanceListener, OffsetAndMetadata};
 use milena_wire::model::{Offset, TopicPartition};
 use milena_wire::record::ConsumerRecord;
@@ -67,7 +67,7 @@ struct EventListener;
 fn named(partitions: &[TopicPartition]) -> Value {
     let partitions = partitions
         .iter()
-        .map(|at| json!({"topic": &*at.topic, "partition": at.partition}));
+        .map(|tp| json!({"topic": &*tp.topic, "partition": tp.partition}));
     json!({"partitions": partitions.collect::<Vec<_>>()})
 }
 
@@ -120,8 +120,8 @@ impl VerifiableConsumerArguments {
 }
 
 async fn read(arguments: &VerifiableConsumerArguments, consumer: &Consumer) -> Done {
-    let mut stops =
-        Stops::listen().map_err(|error| format!("cannot install signal handlers: {error}"))?;
+    let mut signals = StopSignals::listen()
+        .map_err(|error| format!("cannot install signal handlers: {error}"))?;
     consumer
         .subscribe_with([&arguments.topic], EventListener)
         .await?;
@@ -131,7 +131,7 @@ async fn read(arguments: &VerifiableConsumerArguments, consumer: &Consumer) -> D
     while count < total {
         let records = tokio::select! {
             biased;
-            (_, status) = stops.next() => {
+            (_, status) = signals.next() => {
                 print_event("shutdown_requested", json!({}));
                 return Err(Failure::stopped(status));
             }
@@ -154,9 +154,9 @@ async fn read(arguments: &VerifiableConsumerArguments, consumer: &Consumer) -> D
 fn consumed(records: &[ConsumerRecord], is_verbose: bool) -> BTreeMap<TopicPartition, Offset> {
     let mut partitions = BTreeMap::<TopicPartition, (u64, Offset, Offset)>::new();
     for record in records {
-        let at = TopicPartition::new(record.topic.clone(), record.partition);
+        let tp = TopicPartition::new(record.topic.clone(), record.partition);
         let first = (0, record.offset, record.offset);
-        let (count, _, last) = partitions.entry(at).or_insert(first);
+        let (count, _, last) = partitions.entry(tp).or_insert(first);
         *count = *count + 1;
         *last = record.offset;
         if is_verbose {
@@ -179,9 +179,9 @@ fn consumed(records: &[ConsumerRecord], is_verbose: bool) -> BTreeMap<TopicParti
     }
     let summaries: Vec<Value> = partitions
         .iter()
-        .map(|(at, (count, first, last))| {
+        .map(|(tp, (count, first, last))| {
             json!({
-                "topic": &*at.topic, "partition": at.partition, "count": count,
+                "topic": &*tp.topic, "partition": tp.partition, "count": count,
                 "minOffset": first.0, "maxOffset": last.0,
             })
         })
@@ -192,17 +192,17 @@ fn consumed(records: &[ConsumerRecord], is_verbose: bool) -> BTreeMap<TopicParti
     );
     partitions
         .into_iter()
-        .map(|(at, (_, _, last))| (at, last + 1))
+        .map(|(tp, (_, _, last))| (tp, last + 1))
         .collect()
 }
 
 async fn commit(consumer: &Consumer, ends: BTreeMap<TopicPartition, Offset>) {
     let offsets: Vec<Value> = ends.iter().map(
-        |(at, offset)| json!({"topic": &*at.topic, "partition": at.partition, "offset": offset.0}),
+        |(tp, offset)| json!({"topic": &*tp.topic, "partition": tp.partition, "offset": offset.0}),
     ).collect();
     let ends = ends
         .into_iter()
-        .map(|(at, offset)| (at, OffsetAndMetadata::from(offset)));
+        .map(|(tp, offset)| (tp, OffsetAndMetadata::from(offset)));
     let mut event = json!({"offsets": offsets, "success": true});
     if let Err(error) = consumer.commit_offsets(ends).await {
         event["success"] = json!(false);

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::print_event;
 use crate::cli::session::{self, Done, Failure, Session, SessionArguments};
-use crate::cli::stops::Stops;
+use crate::cli::signals::StopSignals;
 use milena_client::Producer;
 use milena_wire::model::Timestamp;
 use milena_wire::record::ProducerRecord;
@@ -89,8 +89,8 @@ impl VerifiableProducerArguments {
 }
 
 async fn send(session: &Session, arguments: &VerifiableProducerArguments) -> Done {
-    let mut stops =
-        Stops::listen().map_err(|error| format!("cannot install signal handlers: {error}"))?;
+    let mut signals = StopSignals::listen()
+        .map_err(|error| format!("cannot install signal handlers: {error}"))?;
     let settings = [("acks", &*arguments.acks), ("retries", "0")];
     // Retry only with idempotence, since a retry could otherwise duplicate a record.
     let idempotent = [("acks", &*arguments.acks)];
@@ -117,7 +117,7 @@ async fn send(session: &Session, arguments: &VerifiableProducerArguments) -> Don
         };
         tokio::select! {
             biased;
-            (_, status) = stops.next() => {
+            (_, status) = signals.next() => {
                 stopped = Some(status);
                 break;
             }

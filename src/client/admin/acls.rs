@@ -1,7 +1,7 @@
 //! Admin operations on ACLs: describe, create and delete.
 
 use super::Admin;
-use super::asking::Call;
+use super::call::Call;
 use crate::ClientError;
 use milena_security::{Acl, AclFilter, AclOperation, AclPattern, Permission, ResourceType};
 use milena_wire::message;
@@ -35,8 +35,8 @@ impl Admin {
                     permission_type: filter.permission_type,
                 })
             };
-            let response = call.ask(build).await?;
-            ClientError::of_answer(response.error_code, response.error_message.as_deref())?;
+            let response = call.query(build).await?;
+            ClientError::check_response(response.error_code, response.error_message.as_deref())?;
             let found = response.resources.into_iter().flat_map(|resource| {
                 let kind = resource.resource_type;
                 let pattern = resource.pattern_type;
@@ -84,11 +84,13 @@ impl Admin {
             let error = |response: &CreateAclsResponse| {
                 response.results.first().map(|item| item.error_code)
             };
-            let response = call.change(build, error).await?;
+            let response = call.mutate(build, error).await?;
             Ok(response
                 .results
                 .into_iter()
-                .map(|item| ClientError::of_change(item.error_code, item.error_message.as_deref()))
+                .map(|item| {
+                    ClientError::check_mutation(item.error_code, item.error_message.as_deref())
+                })
                 .collect())
         })
         .await
@@ -112,9 +114,9 @@ impl Admin {
             let error = |response: &DeleteAclsResponse| {
                 response.filter_results.first().map(|item| item.error_code)
             };
-            let response = call.change(build, error).await?;
+            let response = call.mutate(build, error).await?;
             let results = response.filter_results.into_iter().map(|item| {
-                ClientError::of_change(item.error_code, item.error_message.as_deref())?;
+                ClientError::check_mutation(item.error_code, item.error_message.as_deref())?;
                 let acls = item.matching_acls.into_iter().filter_map(|acl| {
                     let pattern = (acl.pattern_type, &acl.resource_name);
                     let access = (acl.operation, acl.permission_type);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::asking::{Call, Intent};
+use super::call::{Call, Intent};
 use super::{Admin, Each};
 use crate::{ClientError, cluster};
 use milena_wire::message;
@@ -94,8 +94,8 @@ impl Admin {
                     include_fenced_brokers: include_fenced_brokers
                 })
             };
-            let response = call.ask(build).await?;
-            ClientError::of_answer(response.error_code, response.error_message.as_deref())?;
+            let response = call.query(build).await?;
+            ClientError::check_response(response.error_code, response.error_message.as_deref())?;
             let mut nodes: Vec<Node> = response
                 .brokers
                 .into_iter()
@@ -124,7 +124,7 @@ impl Admin {
     /// The call fails if no broker responds. A broker's entry fails if that broker does not
     /// respond.
     pub async fn api_versions(&self) -> Result<Each<BrokerId, Vec<ApiVersion>>, ClientError> {
-        self.call(async |call: Call| call.ask_brokers(None, api_versions_of).await)
+        self.call(async |call: Call| call.for_each_broker(None, api_versions_of).await)
             .await
     }
 
@@ -140,16 +140,18 @@ impl Admin {
                 })
             };
             let error = |response: &UnregisterBrokerResponse| Some(response.error_code);
-            let response = call.change(build, error).await?;
-            ClientError::of_change(response.error_code, response.error_message.as_deref())
+            let response = call.mutate(build, error).await?;
+            ClientError::check_mutation(response.error_code, response.error_message.as_deref())
         })
         .await
     }
 }
 
 async fn api_versions_of(call: Call, broker: BrokerId) -> Result<Vec<ApiVersion>, ClientError> {
-    let response = call.ask_broker(broker, Intent::Ask, api_versions).await?;
-    ClientError::of_answer(response.error_code, None)?;
+    let response = call
+        .send_to_broker(broker, Intent::ReadOnly, api_versions)
+        .await?;
+    ClientError::check_response(response.error_code, None)?;
     let mut known: Vec<ApiVersion> = response
         .api_keys
         .into_iter()

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::asking::{Call, Intent};
+use super::call::{Call, Intent};
 use super::{Admin, Each};
 use crate::ClientError;
 use milena_wire::message;
@@ -241,15 +241,18 @@ impl Admin {
                         response.responses.first().map(|item| item.error_code)
                     };
                 let response = match broker {
-                    Some(broker) => call.ask_broker(broker, Intent::Change, build).await,
-                    None => call.change(build, first).await,
+                    Some(broker) => call.send_to_broker(broker, Intent::Mutation, build).await,
+                    None => call.mutate(build, first).await,
                 };
                 match response {
                     Ok(response) => {
                         results.extend(response.responses.into_iter().filter_map(|item| {
                             let resource = parse_resource(item.resource_type, &item.resource_name)?;
                             let message = item.error_message.as_deref();
-                            Some((resource, ClientError::of_change(item.error_code, message)))
+                            Some((
+                                resource,
+                                ClientError::check_mutation(item.error_code, message),
+                            ))
                         }));
                     }
                     Err(error) => {
@@ -280,8 +283,8 @@ impl Admin {
                     resource_types: types
                 }),
             };
-            let response = call.ask(build).await?;
-            ClientError::of_answer(response.error_code, None)?;
+            let response = call.query(build).await?;
+            ClientError::check_response(response.error_code, None)?;
             Ok(response
                 .config_resources
                 .iter()
@@ -332,12 +335,12 @@ async fn describe(
         })
     };
     let response = match broker {
-        Some(broker) => call.ask_broker(broker, Intent::Ask, build).await?,
-        None => call.ask(build).await?,
+        Some(broker) => call.send_to_broker(broker, Intent::ReadOnly, build).await?,
+        None => call.query(build).await?,
     };
     let results = response.results.into_iter().filter_map(|item| {
         let resource = parse_resource(item.resource_type, &item.resource_name)?;
-        let results = ClientError::of_answer(item.error_code, item.error_message.as_deref());
+        let results = ClientError::check_response(item.error_code, item.error_message.as_deref());
         let entries = item.configs.into_iter().map(entry).collect();
         Some((resource, results.map(|()| entries)))
     });

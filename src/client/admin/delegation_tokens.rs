@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::Admin;
-use super::asking::Call;
+use super::call::Call;
 use crate::ClientError;
 use milena_security::Principal;
 use milena_security::sasl::{decode_base64, encode_base64};
@@ -79,9 +79,9 @@ impl Admin {
         }
         self.call(async move |call: Call| {
             let response = call
-                .change(move |_| request, |response| Some(response.error_code))
+                .mutate(move |_| request, |response| Some(response.error_code))
                 .await?;
-            ClientError::of_change(response.error_code, None)?;
+            ClientError::check_mutation(response.error_code, None)?;
             Ok(DelegationToken {
                 id: response.token_id.to_string(),
                 hmac: encode_base64(&response.hmac),
@@ -116,9 +116,9 @@ impl Admin {
         });
         self.call(async move |call: Call| {
             let response = call
-                .change(move |_| request, |response| Some(response.error_code))
+                .mutate(move |_| request, |response| Some(response.error_code))
                 .await?;
-            ClientError::of_change(response.error_code, None)?;
+            ClientError::check_mutation(response.error_code, None)?;
             Ok(Timestamp(response.expiry_timestamp_ms))
         })
         .await
@@ -139,9 +139,9 @@ impl Admin {
         });
         self.call(async move |call: Call| {
             let response = call
-                .change(move |_| request, |response| Some(response.error_code))
+                .mutate(move |_| request, |response| Some(response.error_code))
                 .await?;
-            ClientError::of_change(response.error_code, None)?;
+            ClientError::check_mutation(response.error_code, None)?;
             Ok(Timestamp(response.expiry_timestamp_ms))
         })
         .await
@@ -166,8 +166,8 @@ impl Admin {
             owners: (!owners.is_empty()).then(|| principals.collect()),
         });
         self.call(async move |call: Call| {
-            let response = call.ask(move |_| request).await?;
-            ClientError::of_answer(response.error_code, None)?;
+            let response = call.query(move |_| request).await?;
+            ClientError::check_response(response.error_code, None)?;
             Ok(response.tokens.iter().map(described).collect())
         })
         .await

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use super::Admin;
-use super::asking::Call;
+use super::call::Call;
 use crate::ClientError;
-use crate::cluster::Coordinated;
+use crate::cluster::CoordinatorType;
 use milena_net::connector::{CallError, EncodedRequest};
 use milena_wire::model::{
     BrokerId, CONSUMER_OFFSETS, ErrorCode, Explained, Explanation, TRANSACTION_STATE,
@@ -29,12 +29,12 @@ impl Admin {
     pub async fn explain(&self, explained: Explained) -> Result<Explanation, ClientError> {
         self.call(async move |call: Call| {
             let call = call.within(TIMEOUT);
-            let coordinated = match &explained {
-                Explained::Group(id) => (Coordinated::Group, &**id),
-                Explained::TransactionalId(id) => (Coordinated::Transaction, &**id),
+            let coordinator_type = match &explained {
+                Explained::Group(id) => (CoordinatorType::Group, &**id),
+                Explained::TransactionalId(id) => (CoordinatorType::Transaction, &**id),
                 Explained::Partition(..) => return explain_on_all_brokers(&call, &explained).await,
             };
-            explain_on_coordinator(&call, coordinated, &explained).await
+            explain_on_coordinator(&call, coordinator_type, &explained).await
         })
         .await
     }
@@ -42,16 +42,16 @@ impl Admin {
 
 async fn explain_on_coordinator(
     call: &Call,
-    (coordinated, id): (Coordinated, &str),
+    (coordinator_type, id): (CoordinatorType, &str),
     explained: &Explained,
 ) -> Result<Explanation, ClientError> {
     let mut retry = call.cluster().retry(call.deadline());
     loop {
         let coordinator = call
             .cluster()
-            .coordinator(coordinated, id, call.deadline())
+            .coordinator(coordinator_type, id, call.deadline())
             .await
-            .map_err(|error| no_broker_error(coordinated, error))?;
+            .map_err(|error| no_broker_error(coordinator_type, error))?;
         let response = explain_on(call, coordinator, explained).await;
         // The coordinator may have moved.
         let should_retry = response.as_ref().is_err_and(ClientError::is_retriable);
@@ -62,10 +62,10 @@ async fn explain_on_coordinator(
 }
 
 /// Adds the cause and the next step to a COORDINATOR_NOT_AVAILABLE error.
-fn no_broker_error(coordinated: Coordinated, error: ClientError) -> ClientError {
-    let topic = match coordinated {
-        Coordinated::Group => CONSUMER_OFFSETS,
-        Coordinated::Transaction => TRANSACTION_STATE,
+fn no_broker_error(coordinator_type: CoordinatorType, error: ClientError) -> ClientError {
+    let topic = match coordinator_type {
+        CoordinatorType::Group => CONSUMER_OFFSETS,
+        CoordinatorType::Transaction => TRANSACTION_STATE,
     };
     match error {
         ClientError::Refused {
@@ -95,7 +95,7 @@ async fn explain_on_all_brokers(
     };
     let mut longest: Option<Explanation> = None;
     let mut failure = None;
-    for (_, explanation) in call.ask_brokers(None, explain_on).await? {
+    for (_, explanation) in call.for_each_broker(None, explain_on).await? {
         let since =
             |explanation: &Explanation| explanation.known_since.as_ref().map(|(since, _)| *since);
         match explanation {

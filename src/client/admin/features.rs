@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::asking::Call;
 use super::brokers::api_versions;
+use super::call::Call;
 use super::{Admin, Each};
 use crate::ClientError;
 use milena_wire::message;
@@ -58,8 +58,8 @@ impl Admin {
     /// Fails if no broker responds.
     pub async fn describe_features(&self) -> Result<FeatureMetadata, ClientError> {
         self.call(async |call: Call| {
-            let response = call.ask(api_versions).await?;
-            ClientError::of_answer(response.error_code, None)?;
+            let response = call.query(api_versions).await?;
+            ClientError::check_response(response.error_code, None)?;
             let supported = response.supported_features.into_iter().map(|feature| {
                 let levels = VersionLevels {
                     min: feature.min_version,
@@ -112,14 +112,15 @@ impl Admin {
                 })
             };
             let error = |response: &UpdateFeaturesResponse| Some(response.error_code);
-            let response = call.change(build, error).await?;
+            let response = call.mutate(build, error).await?;
             // Newer brokers return only a top-level error, which applies to every feature.
             let all =
-                ClientError::of_change(response.error_code, response.error_message.as_deref());
+                ClientError::check_mutation(response.error_code, response.error_message.as_deref());
             let mut results: Each<_, _> =
                 names.into_iter().map(|name| (name, all.clone())).collect();
             results.extend(response.results.into_iter().map(|item| {
-                let result = ClientError::of_change(item.error_code, item.error_message.as_deref());
+                let result =
+                    ClientError::check_mutation(item.error_code, item.error_message.as_deref());
                 (item.feature.to_string(), result)
             }));
             Ok(results)

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::asking::{Call, Intent};
 use super::brokers::Node;
+use super::call::{Call, Intent};
 use super::{Admin, Each};
 use crate::ClientError;
-use crate::cluster::Coordinated;
+use crate::cluster::CoordinatorType;
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
 use milena_wire::protocol::consumer_protocol::MemberAssignment;
@@ -127,7 +127,7 @@ impl Admin {
                 let filter = filter.clone();
                 async move { list(&call, broker, filter).await }
             };
-            call.ask_brokers(None, list).await
+            call.for_each_broker(None, list).await
         })
         .await
     }
@@ -203,8 +203,8 @@ async fn list(
         }
         request
     };
-    let response = call.ask_broker(broker, Intent::Ask, build).await?;
-    ClientError::of_answer(response.error_code, None)?;
+    let response = call.send_to_broker(broker, Intent::ReadOnly, build).await?;
+    ClientError::check_response(response.error_code, None)?;
     let groups = response.groups.into_iter().map(|group| GroupListing {
         group_id: group.group_id.to_string(),
         protocol_type: group.protocol_type.to_string(),
@@ -215,20 +215,21 @@ async fn list(
 }
 
 async fn describe(call: Call, group_id: String) -> Result<ConsumerGroupDescription, ClientError> {
-    let key = (Coordinated::Group, &*group_id);
+    let key = (CoordinatorType::Group, &*group_id);
     let name = group_id.clone();
     let build = move |_| {
         message!(ConsumerGroupDescribeRequest {
             group_ids: vec![name.into()]
         })
     };
-    let response = call.ask_coordinator(key, Intent::Ask, build, |response| {
+    let response = call.send_to_coordinator(key, Intent::ReadOnly, build, |response| {
         response.groups.first().map(|group| group.error_code)
     });
     let described = match response.await {
         Ok((broker, response)) => {
             let group = response.groups.into_iter().next().unwrap_or_default();
-            let result = ClientError::of_answer(group.error_code, group.error_message.as_deref());
+            let result =
+                ClientError::check_response(group.error_code, group.error_message.as_deref());
             result.map(|()| consumer_group(group, node(&call, broker)))
         }
         Err(error) => Err(error),
@@ -256,14 +257,14 @@ async fn describe_classic(
             groups: vec![name.into()]
         })
     };
-    let key = (Coordinated::Group, &*group_id);
+    let key = (CoordinatorType::Group, &*group_id);
     let (broker, response) = call
-        .ask_coordinator(key, Intent::Ask, build, |response| {
+        .send_to_coordinator(key, Intent::ReadOnly, build, |response| {
             response.groups.first().map(|group| group.error_code)
         })
         .await?;
     let group = response.groups.into_iter().next().unwrap_or_default();
-    ClientError::of_answer(group.error_code, group.error_message.as_deref())?;
+    ClientError::check_response(group.error_code, group.error_message.as_deref())?;
     if !group.protocol_type.is_empty() && &*group.protocol_type != CONSUMER {
         let kind = &group.protocol_type;
         return Err(ClientError::Refused {
@@ -295,8 +296,8 @@ fn classic_member(member: describe_groups_response::DescribedGroupMember) -> Mem
     let assignment = MemberAssignment::parse(&member.member_assignment);
     let partitions = assignment.map(|found| found.partitions).unwrap_or_default();
     let partitions = partitions.into_iter().flat_map(|(topic, numbers)| {
-        let at = move |number| TopicPartition::new(Arc::clone(&topic), number);
-        numbers.into_iter().map(at)
+        let tp = move |number| TopicPartition::new(Arc::clone(&topic), number);
+        numbers.into_iter().map(tp)
     });
     MemberDescription {
         member_id: member.member_id.to_string(),
@@ -349,8 +350,8 @@ fn assigned(found: consumer_group_describe_response::Assignment) -> BTreeSet<Top
         .into_iter()
         .flat_map(|topic| {
             let name: Arc<str> = Arc::from(&*topic.topic_name);
-            let at = move |number| TopicPartition::new(Arc::clone(&name), number);
-            topic.partitions.into_iter().map(at)
+            let tp = move |number| TopicPartition::new(Arc::clone(&name), number);
+            topic.partitions.into_iter().map(tp)
         })
         .collect()
 }
@@ -362,16 +363,16 @@ async fn delete(call: Call, group_id: String) -> Result<(), ClientError> {
             groups_names: vec![name.into()]
         })
     };
-    let key = (Coordinated::Group, &*group_id);
+    let key = (CoordinatorType::Group, &*group_id);
     let (_, response) = call
-        .ask_coordinator(key, Intent::Change, build, |response| {
+        .send_to_coordinator(key, Intent::Mutation, build, |response| {
             response.results.first().map(|group| group.error_code)
         })
         .await?;
     let omitted =
         || ClientError::Undecided(format!("the coordinator's response omits group {group_id}"));
     let group = response.results.into_iter().next().ok_or_else(omitted)?;
-    ClientError::of_change(group.error_code, group.error_message.as_deref())
+    ClientError::check_mutation(group.error_code, group.error_message.as_deref())
 }
 
 async fn all_members(call: &Call, group_id: &str) -> Result<Vec<MemberToRemove>, ClientError> {
@@ -415,17 +416,17 @@ async fn remove(
             })
         }
     };
-    let key = (Coordinated::Group, &*group_id);
+    let key = (CoordinatorType::Group, &*group_id);
     let (_, response) = call
-        .ask_coordinator(key, Intent::Change, build, |response| {
+        .send_to_coordinator(key, Intent::Mutation, build, |response| {
             Some(response.error_code)
         })
         .await?;
-    ClientError::of_change(response.error_code, None)?;
+    ClientError::check_mutation(response.error_code, None)?;
     // The response lists the members in request order.
     Ok(members
         .into_iter()
         .zip(response.members)
-        .map(|(member, item)| (member, ClientError::of_change(item.error_code, None)))
+        .map(|(member, item)| (member, ClientError::check_mutation(item.error_code, None)))
         .collect())
 }

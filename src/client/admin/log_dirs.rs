@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::asking::{Call, Intent, by_topic};
+use super::call::{Call, Intent, by_topic};
 use super::{Admin, Each};
 use crate::ClientError;
 use milena_wire::message;
@@ -54,7 +54,7 @@ impl Admin {
         &self,
         brokers: Option<Vec<BrokerId>>,
     ) -> Result<Each<BrokerId, Vec<LogDirDescription>>, ClientError> {
-        self.call(async |call| call.ask_brokers(brokers, describe).await)
+        self.call(async |call| call.for_each_broker(brokers, describe).await)
             .await
     }
 
@@ -70,9 +70,9 @@ impl Admin {
     ) -> Result<Each<(BrokerId, TopicPartition), ()>, ClientError> {
         self.call(async |call| {
             let mut brokers = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
-            for ((broker, at), path) in moves {
+            for ((broker, tp), path) in moves {
                 let paths = brokers.entry(broker).or_default();
-                paths.entry(path).or_default().push((at, ()));
+                paths.entry(path).or_default().push((tp, ()));
             }
             let alter = |call: Call, broker| {
                 let paths = brokers.get(&broker).cloned().unwrap_or_default();
@@ -83,7 +83,7 @@ impl Admin {
                 by_partition
                     .unwrap_or_default()
                     .into_iter()
-                    .map(move |(at, result)| ((broker, at), result))
+                    .map(move |(tp, result)| ((broker, tp), result))
             });
             Ok(results.collect())
         })
@@ -93,21 +93,21 @@ impl Admin {
 
 async fn describe(call: Call, broker: BrokerId) -> Result<Vec<LogDirDescription>, ClientError> {
     let build = |_| message!(DescribeLogDirsRequest { topics: None });
-    let response = call.ask_broker(broker, Intent::Ask, build).await?;
-    ClientError::of_answer(response.error_code, None)?;
+    let response = call.send_to_broker(broker, Intent::ReadOnly, build).await?;
+    ClientError::check_response(response.error_code, None)?;
     Ok(response.results.into_iter().map(directory).collect())
 }
 
 fn directory(found: DescribeLogDirsResult) -> LogDirDescription {
     let replicas = found.topics.into_iter().flat_map(|topic| {
         topic.partitions.into_iter().map(move |replica| {
-            let at = TopicPartition::new(&*topic.name, replica.partition_index);
+            let tp = TopicPartition::new(&*topic.name, replica.partition_index);
             let info = ReplicaInfo {
                 size: replica.partition_size,
                 offset_lag: replica.offset_lag,
                 is_future: replica.is_future_key,
             };
-            (at, info)
+            (tp, info)
         })
     });
     let code = ErrorCode::from_code(found.error_code).unwrap_or(ErrorCode::UnknownServerError);
@@ -127,7 +127,7 @@ async fn alter(call: &Call, broker: BrokerId, paths: ByPath) -> Each<TopicPartit
     let all: Vec<TopicPartition> = paths
         .values()
         .flatten()
-        .map(|(at, ())| at.clone())
+        .map(|(tp, ())| tp.clone())
         .collect();
     let build = move |_| {
         let numbers = |all: Vec<(i32, ())>| all.into_iter().map(|(number, ())| number).collect();
@@ -147,17 +147,17 @@ async fn alter(call: &Call, broker: BrokerId, paths: ByPath) -> Each<TopicPartit
             dirs: dirs.collect()
         })
     };
-    let response = match call.ask_broker(broker, Intent::Change, build).await {
+    let response = match call.send_to_broker(broker, Intent::Mutation, build).await {
         Ok(response) => response,
-        Err(error) => return all.into_iter().map(|at| (at, Err(error.clone()))).collect(),
+        Err(error) => return all.into_iter().map(|tp| (tp, Err(error.clone()))).collect(),
     };
     response
         .results
         .into_iter()
         .flat_map(|topic| {
             topic.partitions.into_iter().map(move |found| {
-                let at = TopicPartition::new(&*topic.topic_name, found.partition_index);
-                (at, ClientError::of_change(found.error_code, None))
+                let tp = TopicPartition::new(&*topic.topic_name, found.partition_index);
+                (tp, ClientError::check_mutation(found.error_code, None))
             })
         })
         .collect()

@@ -1,12 +1,12 @@
 //! The admin client, created by [`Client::admin`].
 //!
 //! There is one file per resource type, and methods are named after those of Kafka's `Admin`.
-//! [`asking`] routes and retries the requests. A request that modifies the cluster is resent only
+//! [`call`] routes and retries the requests. A request that modifies the cluster is resent only
 //! if the previous attempt certainly had no effect.
 
 mod acls;
-mod asking;
 mod brokers;
+mod call;
 mod configs;
 mod delegation_tokens;
 mod explanations;
@@ -40,7 +40,8 @@ pub use quotas::QuotaFilter;
 pub use reassignments::{ElectionType, PartitionReassignment};
 pub use records::{IsolationLevel, ListedOffset, OffsetSpec};
 pub use topics::{
-    CreatedTopic, NewPartitions, NewTopic, TopicDescription, TopicListing, TopicPartitionInfo,
+    CreateTopicsOptions, CreatedTopic, NewPartitions, NewTopic, TopicDescription, TopicListing,
+    TopicPartitionInfo,
 };
 pub use transactions::{
     AbortTransactionSpec, ProducerState, TransactionDescription, TransactionFilter,
@@ -48,7 +49,7 @@ pub use transactions::{
 };
 pub use users::{ScramCredentialInfo, UserScramCredentialAlteration};
 
-use self::asking::Call;
+use self::call::Call;
 use super::cluster::ClusterHandle;
 use super::{Client, ClientError};
 
@@ -68,9 +69,8 @@ pub type Each<K, T> = BTreeMap<K, Result<T, ClientError>>;
 /// # async fn make() -> Result<(), ClientError> {
 /// let admin = Client::new("localhost:9092")?.admin()?;
 /// let letters = NewTopic::new("letters").partitions(3).config("retention.ms", "3600000");
-/// for (name, created) in admin.create_topics(vec![letters], false).await? {
-///     println!("{name} has {} partitions", created?.partitions);
-/// }
+/// let created = admin.create_topic(letters).await?;
+/// println!("the topic has {} partitions", created.partitions);
 /// # Ok(())
 /// # }
 /// ```
@@ -86,7 +86,7 @@ impl Client {
     /// Returns [`ClientError::Invalid`] if a setting is invalid.
     pub fn admin(&self) -> Result<Admin, ClientError> {
         let settings = self.settings.common()?;
-        let cluster = ClusterHandle::start(self.place.clone(), settings);
+        let cluster = ClusterHandle::start(self.context.clone(), settings);
         Ok(Admin { cluster })
     }
 }

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::asking::{Call, Intent, by_topic};
+use super::call::{Call, Intent, by_topic};
 use super::{Admin, Each};
-use crate::cluster::Coordinated;
+use crate::cluster::CoordinatorType;
 use crate::{ClientError, OffsetAndMetadata};
 use milena_wire::message;
 use milena_wire::model::{LeaderEpoch, Offset, TopicPartition};
@@ -52,17 +52,17 @@ impl Admin {
                     topics: to_commit(offsets),
                 })
             };
-            let key = (Coordinated::Group, &*group_id);
+            let key = (CoordinatorType::Group, &*group_id);
             let (_, response) = call
-                .ask_coordinator(key, Intent::Change, build, |response| {
+                .send_to_coordinator(key, Intent::Mutation, build, |response| {
                     let partitions = response.topics.first()?.partitions.first()?;
                     Some(partitions.error_code)
                 })
                 .await?;
             let results = response.topics.into_iter().flat_map(|topic| {
                 topic.partitions.into_iter().map(move |found| {
-                    let at = TopicPartition::new(&*topic.name, found.partition_index);
-                    (at, ClientError::of_change(found.error_code, None))
+                    let tp = TopicPartition::new(&*topic.name, found.partition_index);
+                    (tp, ClientError::check_mutation(found.error_code, None))
                 })
             });
             Ok(results.collect())
@@ -89,18 +89,18 @@ impl Admin {
                     topics: to_delete(partitions),
                 })
             };
-            let key = (Coordinated::Group, &*group_id);
+            let key = (CoordinatorType::Group, &*group_id);
             let error = |response: &milena_wire::protocol::messages::OffsetDeleteResponse| {
                 Some(response.error_code)
             };
             let (_, response) = call
-                .ask_coordinator(key, Intent::Change, build, error)
+                .send_to_coordinator(key, Intent::Mutation, build, error)
                 .await?;
-            ClientError::of_change(response.error_code, None)?;
+            ClientError::check_mutation(response.error_code, None)?;
             let results = response.topics.into_iter().flat_map(|topic| {
                 topic.partitions.into_iter().map(move |found| {
-                    let at = TopicPartition::new(&*topic.name, found.partition_index);
-                    (at, ClientError::of_change(found.error_code, None))
+                    let tp = TopicPartition::new(&*topic.name, found.partition_index);
+                    (tp, ClientError::check_mutation(found.error_code, None))
                 })
             });
             Ok(results.collect())
@@ -123,18 +123,18 @@ async fn committed(
             groups: vec![group]
         })
     };
-    let key = (Coordinated::Group, &*group_id);
+    let key = (CoordinatorType::Group, &*group_id);
     let (_, response) = call
-        .ask_coordinator(key, Intent::Ask, build, |response| {
+        .send_to_coordinator(key, Intent::ReadOnly, build, |response| {
             response.groups.first().map(|group| group.error_code)
         })
         .await?;
     let group = response.groups.into_iter().next().unwrap_or_default();
-    ClientError::of_answer(group.error_code, None)?;
+    ClientError::check_response(group.error_code, None)?;
     let mut offsets = BTreeMap::new();
     for topic in group.topics {
         for found in topic.partitions {
-            ClientError::of_answer(found.error_code, None)?;
+            ClientError::check_response(found.error_code, None)?;
             if found.committed_offset < 0 {
                 continue;
             }
@@ -143,8 +143,8 @@ async fn committed(
                 leader_epoch: LeaderEpoch(found.committed_leader_epoch),
                 metadata: found.metadata.as_deref().unwrap_or_default().to_owned(),
             };
-            let at = TopicPartition::new(&*topic.name, found.partition_index);
-            offsets.insert(at, committed);
+            let tp = TopicPartition::new(&*topic.name, found.partition_index);
+            offsets.insert(tp, committed);
         }
     }
     Ok(offsets)
@@ -178,7 +178,7 @@ fn to_delete(partitions: BTreeSet<TopicPartition>) -> Vec<OffsetDeleteRequestTop
             partition_index: index
         })
     };
-    let partitions = partitions.into_iter().map(|at| (at, ()));
+    let partitions = partitions.into_iter().map(|tp| (tp, ()));
     by_topic(partitions)
         .into_iter()
         .map(|(name, partitions)| {

@@ -1,7 +1,7 @@
 //! Admin operations on the metadata quorum: describe it, add and remove voters.
 
 use super::Admin;
-use super::asking::Call;
+use super::call::Call;
 use crate::ClientError;
 use milena_wire::message;
 use milena_wire::model::{BrokerId, DirectoryId};
@@ -79,15 +79,15 @@ impl Admin {
                     topics: vec![topic]
                 })
             };
-            let response = call.ask(build).await?;
-            ClientError::of_answer(response.error_code, response.error_message.as_deref())?;
+            let response = call.query(build).await?;
+            ClientError::check_response(response.error_code, response.error_message.as_deref())?;
             let found = response
                 .topics
                 .into_iter()
                 .flat_map(|topic| topic.partitions)
                 .next()
                 .unwrap_or_default();
-            ClientError::of_answer(found.error_code, found.error_message.as_deref())?;
+            ClientError::check_response(found.error_code, found.error_message.as_deref())?;
             let nodes = response.nodes;
             let replica = |found: ReplicaState| {
                 let node = nodes.iter().find(|node| node.node_id == found.replica_id);
@@ -133,8 +133,8 @@ impl Admin {
                 })
             };
             let error = |response: &AddRaftVoterResponse| Some(response.error_code);
-            let response = call.change(build, error).await?;
-            ClientError::of_change(response.error_code, response.error_message.as_deref())
+            let response = call.mutate(build, error).await?;
+            ClientError::check_mutation(response.error_code, response.error_message.as_deref())
         })
         .await
     }
@@ -156,8 +156,8 @@ impl Admin {
                 })
             };
             let error = |response: &RemoveRaftVoterResponse| Some(response.error_code);
-            let response = call.change(build, error).await?;
-            ClientError::of_change(response.error_code, response.error_message.as_deref())
+            let response = call.mutate(build, error).await?;
+            ClientError::check_mutation(response.error_code, response.error_message.as_deref())
         })
         .await
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Admin;
-use super::asking::Call;
+use super::call::Call;
 use crate::ClientError;
 use milena_security::{QuotaEntity, QuotaName};
 use milena_wire::message;
@@ -46,8 +46,8 @@ impl Admin {
                     strict: strict,
                 })
             };
-            let response = call.ask(build).await?;
-            ClientError::of_answer(response.error_code, response.error_message.as_deref())?;
+            let response = call.query(build).await?;
+            ClientError::check_response(response.error_code, response.error_message.as_deref())?;
             let entries = response
                 .entries
                 .unwrap_or_default()
@@ -120,9 +120,9 @@ impl Admin {
             let error = |response: &AlterClientQuotasResponse| {
                 response.entries.first().map(|item| item.error_code)
             };
-            let response = call.change(build, error).await?;
+            let response = call.mutate(build, error).await?;
             response.entries.iter().try_for_each(|entry| {
-                ClientError::of_change(entry.error_code, entry.error_message.as_deref())
+                ClientError::check_mutation(entry.error_code, entry.error_message.as_deref())
             })
         })
         .await

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::asking::{Call, by_topic};
+use super::call::{Call, by_topic};
 use super::{Admin, Each};
 use crate::ClientError;
 use milena_wire::message;
@@ -66,14 +66,16 @@ impl Admin {
                 request
             };
             let error = |response: &AlterPartitionReassignmentsResponse| Some(response.error_code);
-            let response = call.change(build, error).await?;
-            ClientError::of_change(response.error_code, response.error_message.as_deref())?;
+            let response = call.mutate(build, error).await?;
+            ClientError::check_mutation(response.error_code, response.error_message.as_deref())?;
             let results = response.responses.into_iter().flat_map(|topic| {
                 topic.partitions.into_iter().map(move |found| {
-                    let at = TopicPartition::new(&*topic.name, found.partition_index);
-                    let outcome =
-                        ClientError::of_change(found.error_code, found.error_message.as_deref());
-                    (at, outcome)
+                    let tp = TopicPartition::new(&*topic.name, found.partition_index);
+                    let outcome = ClientError::check_mutation(
+                        found.error_code,
+                        found.error_message.as_deref(),
+                    );
+                    (tp, outcome)
                 })
             });
             Ok(results.collect())
@@ -97,18 +99,18 @@ impl Admin {
                     topics: partitions.map(requested),
                 })
             };
-            let response = call.ask(build).await?;
-            ClientError::of_answer(response.error_code, response.error_message.as_deref())?;
+            let response = call.query(build).await?;
+            ClientError::check_response(response.error_code, response.error_message.as_deref())?;
             let brokers = |ids: Vec<i32>| ids.into_iter().map(BrokerId).collect();
             let found = response.topics.into_iter().flat_map(|topic| {
                 topic.partitions.into_iter().map(move |found| {
-                    let at = TopicPartition::new(&*topic.name, found.partition_index);
+                    let tp = TopicPartition::new(&*topic.name, found.partition_index);
                     let reassignment = PartitionReassignment {
                         replicas: brokers(found.replicas),
                         adding_replicas: brokers(found.adding_replicas),
                         removing_replicas: brokers(found.removing_replicas),
                     };
-                    (at, reassignment)
+                    (tp, reassignment)
                 })
             });
             Ok(found.collect())
@@ -141,19 +143,19 @@ impl Admin {
                 request
             };
             let error = |response: &ElectLeadersResponse| Some(response.error_code);
-            let response = call.change(build, error).await?;
-            ClientError::of_change(response.error_code, None)?;
+            let response = call.mutate(build, error).await?;
+            ClientError::check_mutation(response.error_code, None)?;
             let results = response
                 .replica_election_results
                 .into_iter()
                 .flat_map(|topic| {
                     topic.partition_result.into_iter().map(move |found| {
-                        let at = TopicPartition::new(&*topic.topic, found.partition_id);
-                        let outcome = ClientError::of_change(
+                        let tp = TopicPartition::new(&*topic.topic, found.partition_id);
+                        let outcome = ClientError::check_mutation(
                             found.error_code,
                             found.error_message.as_deref(),
                         );
-                        (at, outcome)
+                        (tp, outcome)
                     })
                 });
             Ok(results.collect())
@@ -185,7 +187,7 @@ fn reassigned(
 
 /// Groups partition indexes by topic name.
 fn numbers(partitions: BTreeSet<TopicPartition>) -> impl Iterator<Item = (String, Vec<i32>)> {
-    let topics = by_topic(partitions.into_iter().map(|at| (at, ())));
+    let topics = by_topic(partitions.into_iter().map(|tp| (tp, ())));
     topics.into_iter().map(|(name, partitions)| {
         let partitions = partitions.into_iter().map(|(number, ())| number);
         (name.to_string(), partitions.collect())

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::asking::{ByTopic, Intent};
+use super::call::{ByTopic, Intent};
 use super::{Admin, Each};
 use crate::ClientError;
 use milena_wire::message;
@@ -88,7 +88,7 @@ impl Admin {
         self.call(async move |call| {
             let build = move |requested, timeout_ms| to_list(requested, isolation, timeout_ms);
             Ok(call
-                .ask_leaders(partitions, Intent::Ask, build, listed)
+                .send_to_leaders(partitions, Intent::ReadOnly, build, listed)
                 .await)
         })
         .await
@@ -106,7 +106,7 @@ impl Admin {
     ) -> Result<Each<TopicPartition, Offset>, ClientError> {
         self.call(async move |call| {
             Ok(call
-                .ask_leaders(before, Intent::Change, to_delete, deleted)
+                .send_to_leaders(before, Intent::Mutation, to_delete, deleted)
                 .await)
         })
         .await
@@ -152,9 +152,9 @@ fn listed(
                     timestamp: Timestamp(found.timestamp),
                     leader_epoch: LeaderEpoch(found.leader_epoch),
                 };
-                let at = TopicPartition::new(&*topic.name, found.partition_index);
-                let outcome = ClientError::of_answer(found.error_code, None);
-                (at, outcome.map(|()| offset))
+                let tp = TopicPartition::new(&*topic.name, found.partition_index);
+                let outcome = ClientError::check_response(found.error_code, None);
+                (tp, outcome.map(|()| offset))
             })
         })
         .collect()
@@ -185,9 +185,9 @@ fn deleted(response: DeleteRecordsResponse) -> Vec<(TopicPartition, Result<Offse
         .into_iter()
         .flat_map(|topic| {
             topic.partitions.into_iter().map(move |found| {
-                let at = TopicPartition::new(&*topic.name, found.partition_index);
-                let outcome = ClientError::of_change(found.error_code, None);
-                (at, outcome.map(|()| Offset(found.low_watermark)))
+                let tp = TopicPartition::new(&*topic.name, found.partition_index);
+                let outcome = ClientError::check_mutation(found.error_code, None);
+                (tp, outcome.map(|()| Offset(found.low_watermark)))
             })
         })
         .collect()

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::asking::{ByTopic, Call, Intent, by_topic};
+use super::call::{ByTopic, Call, Intent, by_topic};
 use super::{Admin, Each};
 use crate::ClientError;
-use crate::cluster::Coordinated;
+use crate::cluster::CoordinatorType;
 use milena_wire::message;
 use milena_wire::model::{BrokerId, Offset, TopicPartition};
 use milena_wire::protocol::messages::describe_producers_request::TopicRequest;
@@ -116,7 +116,7 @@ impl Admin {
                 let filter = filter.clone();
                 async move { list(&call, broker, filter).await }
             };
-            call.ask_brokers(None, list).await
+            call.for_each_broker(None, list).await
         })
         .await
     }
@@ -144,17 +144,17 @@ impl Admin {
         broker: Option<BrokerId>,
     ) -> Result<Each<TopicPartition, Vec<ProducerState>>, ClientError> {
         self.call(async move |call: Call| {
-            let requested = partitions.into_iter().map(|at| (at, ()));
+            let requested = partitions.into_iter().map(|tp| (tp, ()));
             let Some(broker) = broker else {
                 let build = |requested, _| producers_request(requested);
                 let requested = requested.collect();
                 return Ok(call
-                    .ask_leaders(requested, Intent::Ask, build, producers)
+                    .send_to_leaders(requested, Intent::ReadOnly, build, producers)
                     .await);
             };
             let requested = by_topic(requested);
             let build = move |_| producers_request(requested);
-            let response = call.ask_broker(broker, Intent::Ask, build).await?;
+            let response = call.send_to_broker(broker, Intent::ReadOnly, build).await?;
             Ok(producers(response).into_iter().collect())
         })
         .await
@@ -175,7 +175,7 @@ impl Admin {
             let build = move |requested, _| marker(requested, producer);
             let requested = BTreeMap::from([(spec.partition, ())]);
             let outcome = call
-                .ask_leaders(requested, Intent::Change, build, marker_results)
+                .send_to_leaders(requested, Intent::Mutation, build, marker_results)
                 .await;
             outcome.into_values().collect()
         })
@@ -229,8 +229,8 @@ async fn list(
         }
         request
     };
-    let response = call.ask_broker(broker, Intent::Ask, build).await?;
-    ClientError::of_answer(response.error_code, None)?;
+    let response = call.send_to_broker(broker, Intent::ReadOnly, build).await?;
+    ClientError::check_response(response.error_code, None)?;
     if let Some(state) = response.unknown_state_filters.first() {
         return Err(ClientError::Invalid(format!(
             "unknown transaction state `{state}`"
@@ -257,9 +257,9 @@ async fn describe(
             transactional_ids: vec![name.into()]
         })
     };
-    let key = (Coordinated::Transaction, &*transactional_id);
+    let key = (CoordinatorType::Transaction, &*transactional_id);
     let (coordinator, response) = call
-        .ask_coordinator(key, Intent::Ask, build, |response| {
+        .send_to_coordinator(key, Intent::ReadOnly, build, |response| {
             response
                 .transaction_states
                 .first()
@@ -268,11 +268,11 @@ async fn describe(
         .await?;
     let found = response.transaction_states.into_iter().next();
     let found = found.unwrap_or_default();
-    ClientError::of_answer(found.error_code, None)?;
+    ClientError::check_response(found.error_code, None)?;
     let partitions = found.topics.into_iter().flat_map(|topic| {
         let name: Arc<str> = Arc::from(&*topic.topic);
-        let at = move |number| TopicPartition::new(Arc::clone(&name), number);
-        topic.partitions.into_iter().map(at)
+        let tp = move |number| TopicPartition::new(Arc::clone(&name), number);
+        topic.partitions.into_iter().map(tp)
     });
     let start = found.transaction_start_time_ms;
     Ok(TransactionDescription {
@@ -307,9 +307,9 @@ fn producers(response: DescribeProducersResponse) -> PartitionResults<Vec<Produc
         .into_iter()
         .flat_map(|topic| {
             topic.partitions.into_iter().map(move |found| {
-                let at = TopicPartition::new(&*topic.name, found.partition_index);
+                let tp = TopicPartition::new(&*topic.name, found.partition_index);
                 let outcome =
-                    ClientError::of_answer(found.error_code, found.error_message.as_deref());
+                    ClientError::check_response(found.error_code, found.error_message.as_deref());
                 let active = found
                     .active_producers
                     .into_iter()
@@ -323,7 +323,7 @@ fn producers(response: DescribeProducersResponse) -> PartitionResults<Vec<Produc
                         transaction_start_offset: (item.current_txn_start_offset >= 0)
                             .then_some(Offset(item.current_txn_start_offset)),
                     });
-                (at, outcome.map(|()| active.collect()))
+                (tp, outcome.map(|()| active.collect()))
             })
         })
         .collect()
@@ -359,8 +359,8 @@ fn marker_results(response: WriteTxnMarkersResponse) -> PartitionResults<()> {
         .flat_map(|marker| marker.topics)
         .flat_map(|topic| {
             topic.partitions.into_iter().map(move |found| {
-                let at = TopicPartition::new(&*topic.name, found.partition_index);
-                (at, ClientError::of_change(found.error_code, None))
+                let tp = TopicPartition::new(&*topic.name, found.partition_index);
+                (tp, ClientError::check_mutation(found.error_code, None))
             })
         })
         .collect()
@@ -377,11 +377,11 @@ async fn fence(call: Call, transactional_id: String) -> Result<(i64, i16), Clien
             producer_epoch: -1,
         })
     };
-    let key = (Coordinated::Transaction, &*transactional_id);
+    let key = (CoordinatorType::Transaction, &*transactional_id);
     let error = |response: &InitProducerIdResponse| Some(response.error_code);
     let (_, response) = call
-        .ask_coordinator(key, Intent::Change, build, error)
+        .send_to_coordinator(key, Intent::Mutation, build, error)
         .await?;
-    ClientError::of_change(response.error_code, None)?;
+    ClientError::check_mutation(response.error_code, None)?;
     Ok((response.producer_id, response.producer_epoch))
 }

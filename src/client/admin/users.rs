@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
-use super::asking::Call;
+use super::call::Call;
 use super::{Admin, Each};
 use crate::ClientError;
 use milena_security::ScramMechanism;
@@ -114,11 +114,11 @@ impl Admin {
             let name = |name: String| message!(UserName { name: name.into() });
             let users: Vec<UserName> = users.into_iter().map(name).collect();
             let request = message!(DescribeUserScramCredentialsRequest { users: Some(users) });
-            let response = call.ask(move |_| request).await?;
-            ClientError::of_answer(response.error_code, response.error_message.as_deref())?;
+            let response = call.query(move |_| request).await?;
+            ClientError::check_response(response.error_code, response.error_message.as_deref())?;
             let results = response.results.into_iter().map(|result| {
                 let outcome =
-                    ClientError::of_answer(result.error_code, result.error_message.as_deref());
+                    ClientError::check_response(result.error_code, result.error_message.as_deref());
                 let infos = result.credential_infos.into_iter().filter_map(|info| {
                     let found = ScramMechanism::ALL
                         .into_iter()
@@ -171,10 +171,10 @@ impl Admin {
             let error = |response: &AlterUserScramCredentialsResponse| {
                 response.results.first().map(|result| result.error_code)
             };
-            let response = call.change(move |_| request, error).await?;
+            let response = call.mutate(move |_| request, error).await?;
             let results = response.results.into_iter().map(|result| {
                 let outcome =
-                    ClientError::of_change(result.error_code, result.error_message.as_deref());
+                    ClientError::check_mutation(result.error_code, result.error_message.as_deref());
                 (result.user.to_string(), outcome)
             });
             Ok(results.collect::<BTreeMap<_, _>>())

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use super::Cluster;
 use crate::settings::CommonSettings;
-use crate::{ClientError, Place};
+use crate::{ClientContext, ClientError};
 use milena_net::LocalBoxFuture;
 
 /// Owns the [`Cluster`] and runs each [`Task`] as a future.
@@ -38,18 +38,18 @@ impl Handler<Task> for ClusterActor {
 pub(crate) struct ClusterHandle {
     actor: Addr<ClusterActor>,
     /// Keeps the client thread alive.
-    place: Place,
+    context: ClientContext,
 }
 
 impl ClusterHandle {
     /// Starts the actor on the client thread. Connections are opened lazily.
-    pub(crate) fn start(place: Place, settings: CommonSettings) -> ClusterHandle {
-        let actor_context = place.clone();
+    pub(crate) fn start(context: ClientContext, settings: CommonSettings) -> ClusterHandle {
+        let actor_context = context.clone();
         let begin = move |_: &mut Context<ClusterActor>| {
             ClusterActor(Cluster::new(actor_context, settings))
         };
-        let actor = ClusterActor::start_in_arbiter(place.thread.arbiter(), begin);
-        ClusterHandle { actor, place }
+        let actor = ClusterActor::start_in_arbiter(context.thread.arbiter(), begin);
+        ClusterHandle { actor, context }
     }
 
     /// Runs an operation on the client thread and returns its result.
@@ -75,7 +75,7 @@ impl ClusterHandle {
 
 impl std::fmt::Debug for ClusterHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let _ = &self.place;
+        let _ = &self.context;
         f.debug_struct("ClusterHandle").finish_non_exhaustive()
     }
 }

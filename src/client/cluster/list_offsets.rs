@@ -82,14 +82,14 @@ pub(crate) async fn list_offsets(
             let lookups = leaders.entry(leader).or_default();
             lookups.push((partition.clone(), epoch, *spec));
         }
-        let timeout = retry.rest().min(cluster.settings().request_timeout);
+        let timeout = retry.remaining().min(cluster.settings().request_timeout);
         let results: Vec<_> = leaders
             .into_iter()
             .map(|(leader, lookups)| {
                 let cluster = cluster.clone();
                 spawn_local(async move {
                     let request = request(&lookups, committed_only);
-                    let response = cluster.ask(leader, timeout, |_| request).await;
+                    let response = cluster.send(leader, timeout, |_| request).await;
                     results(lookups, response.map_err(ClientError::from))
                 })
             })
@@ -105,7 +105,7 @@ pub(crate) async fn list_offsets(
                     // ListOffsets is read-only, so an unknown outcome can be retried too.
                     Err(error) if error.is_retriable() || is_undecided(&error) => {
                         let TopicPartition { topic, partition } = &partition;
-                        cluster.change_view(|view| view.forget_leader(topic, *partition));
+                        cluster.update_view(|view| view.forget_leader(topic, *partition));
                         last_error = Some(error);
                     }
                     Err(error) => return Err(error),
@@ -140,7 +140,7 @@ async fn refresh_leaders(
         return Ok(());
     }
     cluster
-        .learn(
+        .update_metadata(
             Topics::Named {
                 names,
                 create: false,
@@ -207,7 +207,7 @@ fn results(
             code: ErrorCode::UnknownServerError,
             message: Some(format!("the ListOffsets response omits {partition}")),
         })?;
-        ClientError::of_answer(found.error_code, None)?;
+        ClientError::check_response(found.error_code, None)?;
         Ok((found.offset >= 0).then_some(FoundOffset {
             offset: Offset(found.offset),
             timestamp: Timestamp(found.timestamp),

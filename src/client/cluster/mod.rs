@@ -209,7 +209,7 @@ impl Cluster {
         loop {
             let mut failures = Vec::new();
             for (host, port) in self.candidates() {
-                let timeout = retry.rest().min(self.0.settings.request_timeout);
+                let timeout = retry.remaining().min(self.0.settings.request_timeout);
                 let connector = self.connector_to(Purpose::General, &host, port);
                 let versions = versions_of::<R>();
                 match exchange(&connector, versions, timeout, build.clone()).await {
@@ -223,7 +223,7 @@ impl Cluster {
                     }
                     Err(error) => return Err(error.into()),
                 }
-                if retry.rest().is_zero() {
+                if retry.remaining().is_zero() {
                     break;
                 }
             }
@@ -236,7 +236,8 @@ impl Cluster {
         }
     }
 
-    /// Fails if a broker rejected the last login. Called when no broker could be used, to end the retries.
+    /// Fails if a broker rejected the last login. Called when no broker could be used, to end the
+    /// retries.
     pub(crate) fn check_authentication(&self) -> Result<(), ClientError> {
         let Some(login) = &self.0.login else {
             return Ok(());
@@ -433,14 +434,14 @@ pub(crate) struct Retry {
 
 impl Retry {
     /// Returns the time left until the deadline.
-    pub(crate) fn rest(&self) -> Duration {
+    pub(crate) fn remaining(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
     /// Sleeps until the next attempt. Returns `false` immediately if that would be after the
     /// deadline.
     pub(crate) async fn wait(&mut self) -> bool {
-        if self.rest() <= self.backoff {
+        if self.remaining() <= self.backoff {
             return false;
         }
         sleep(self.backoff).await;

@@ -60,9 +60,9 @@ pub(crate) struct PartitionView {
 }
 
 impl ClusterView {
-    /// Applies a Metadata response. If it covers all topics (`is_complete`), topics that it omits are
-    /// removed.
-    pub(crate) fn learn(&mut self, response: MetadataResponse, is_complete: bool) {
+    /// Applies a Metadata response. If it covers all topics (`is_complete`), topics that it omits
+    /// are removed.
+    pub(crate) fn update_metadata(&mut self, response: MetadataResponse, is_complete: bool) {
         self.cluster_id = response.cluster_id.map(|id| id.to_string());
         self.controller = broker(response.controller_id);
         let brokers = response.brokers.into_iter().filter_map(|found| {
@@ -91,7 +91,7 @@ impl ClusterView {
     }
 
     /// Records a broker's address, keeping its known rack.
-    pub(crate) fn note_broker(&mut self, id: BrokerId, node: Node) {
+    pub(crate) fn update_broker(&mut self, id: BrokerId, node: Node) {
         let rack = self.brokers.get(&id).and_then(|known| known.rack.clone());
         self.brokers.insert(id, Node { rack, ..node });
     }
@@ -113,7 +113,7 @@ impl ClusterView {
 
     /// Applies a leader hint and, if given, the leader's address (KIP-951). Returns whether the
     /// hint was newer than the cached leader.
-    pub(crate) fn note_leader(
+    pub(crate) fn apply_leader_hint(
         &mut self,
         topic: &str,
         partition: i32,
@@ -230,21 +230,21 @@ mod tests {
     #[test]
     fn stale_metadata_does_not_restore_an_earlier_leader() {
         let mut view = ClusterView::default();
-        view.learn(response("t", 2, 5), false);
-        view.learn(response("t", 1, 4), false);
+        view.update_metadata(response("t", 2, 5), false);
+        view.update_metadata(response("t", 1, 4), false);
         assert_eq!(view.leader("t", 0), leader(2, 5));
-        view.learn(response("t", 1, 6), true);
+        view.update_metadata(response("t", 1, 6), true);
         assert_eq!(view.leader("t", 0), leader(1, 6));
     }
 
     #[test]
     fn leader_hint_is_applied_only_with_a_higher_epoch() {
         let mut view = ClusterView::default();
-        view.learn(response("t", 1, 5), false);
+        view.update_metadata(response("t", 1, 5), false);
         let received = |id, epoch| (BrokerId(id), LeaderEpoch(epoch));
-        assert!(!view.note_leader("t", 0, received(2, 5), None));
+        assert!(!view.apply_leader_hint("t", 0, received(2, 5), None));
         assert!(
-            !view.note_leader("t", 0, received(3, 6), None),
+            !view.apply_leader_hint("t", 0, received(3, 6), None),
             "the address of broker 3 is unknown"
         );
         let node = Node {
@@ -252,7 +252,7 @@ mod tests {
             port: 1,
             rack: None,
         };
-        assert!(view.note_leader("t", 0, received(3, 6), Some(node)));
+        assert!(view.apply_leader_hint("t", 0, received(3, 6), Some(node)));
         assert_eq!(view.leader("t", 0), leader(3, 6));
         view.forget_leader("t", 0);
         assert_eq!(view.leader("t", 0), None);
@@ -261,17 +261,17 @@ mod tests {
     #[test]
     fn full_metadata_response_removes_deleted_topics() {
         let mut view = ClusterView::default();
-        view.learn(response("a", 1, 1), false);
-        view.learn(response("b", 1, 1), false);
+        view.update_metadata(response("a", 1, 1), false);
+        view.update_metadata(response("b", 1, 1), false);
         assert_eq!(view.topics.len(), 2);
-        view.learn(response("b", 1, 1), true);
+        view.update_metadata(response("b", 1, 1), true);
         assert_eq!(view.topics.keys().collect::<Vec<_>>(), ["b"]);
     }
 
     #[test]
     fn leader_that_is_not_a_live_broker_is_ignored() {
         let mut view = ClusterView::default();
-        view.learn(response("t", 7, 1), false);
+        view.update_metadata(response("t", 7, 1), false);
         assert_eq!(view.leader("t", 0), None);
     }
 }

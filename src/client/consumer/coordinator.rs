@@ -5,7 +5,7 @@
 //! after any error that suggests it has moved. Commits are sent one at a time, each with the member
 //! identity from when it was requested, so that a delayed commit cannot move an offset backwards.
 
-mod joining;
+mod membership;
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::settings::{GroupProtocol, GroupSettings};
-use crate::cluster::{Cluster, Coordinated, Purpose, ask_within};
+use crate::cluster::{Cluster, CoordinatorType, Purpose, send_with_versions};
 use crate::{ClientError, ConsumerGroupMetadata, OffsetAndMetadata};
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicPartition};
@@ -127,7 +127,7 @@ impl Coordinator {
     }
 
     /// Sends a request once, discovering the coordinator first if it is unknown.
-    async fn ask<R>(
+    async fn send<R>(
         &self,
         purpose: Purpose,
         versions: (i16, i16),
@@ -147,7 +147,7 @@ impl Coordinator {
                 let deadline = now.checked_add(timeout).unwrap_or(now);
                 let group = &self.0.settings.id;
                 let found = cluster
-                    .coordinator(Coordinated::Group, group, deadline)
+                    .coordinator(CoordinatorType::Group, group, deadline)
                     .await?;
                 broker.set(Some(found));
                 found
@@ -155,7 +155,7 @@ impl Coordinator {
         };
         let sent = async {
             let connector = cluster.connector_for(known, purpose)?;
-            ask_within(&connector, versions, timeout, build).await
+            send_with_versions(&connector, versions, timeout, build).await
         };
         sent.await
             .map_err(|error| self.forget_if_moved(error.into()))
@@ -178,7 +178,7 @@ impl Coordinator {
     }
 
     fn check_error(&self, code: i16, message: Option<&str>) -> Result<(), ClientError> {
-        ClientError::of_answer(code, message).map_err(|error| self.forget_if_moved(error))
+        ClientError::check_response(code, message).map_err(|error| self.forget_if_moved(error))
     }
 
     /// Commits offsets, retrying transient errors until the deadline.
@@ -195,9 +195,11 @@ impl Coordinator {
         let mut retry = self.0.cluster.retry(deadline);
         loop {
             let is_renewed = self.renew(&mut committer);
-            let timeout = retry.rest().min(self.0.cluster.settings().request_timeout);
+            let timeout = retry
+                .remaining()
+                .min(self.0.cluster.settings().request_timeout);
             let request = commit_request(&committer.member, &offsets);
-            let response = self.ask(Purpose::Questions, COMMIT_VERSIONS, timeout, |_| request);
+            let response = self.send(Purpose::General, COMMIT_VERSIONS, timeout, |_| request);
             let committed = response.await.and_then(|response| {
                 response
                     .topics
@@ -223,9 +225,11 @@ impl Coordinator {
     ) -> Result<Committed, ClientError> {
         let mut retry = self.0.cluster.retry(deadline);
         loop {
-            let timeout = retry.rest().min(self.0.cluster.settings().request_timeout);
+            let timeout = retry
+                .remaining()
+                .min(self.0.cluster.settings().request_timeout);
             let request = committed_request(&self.0.settings.id, &partitions);
-            let response = self.ask(Purpose::Questions, COMMITTED_VERSIONS, timeout, |_| request);
+            let response = self.send(Purpose::General, COMMITTED_VERSIONS, timeout, |_| request);
             let committed = response.await.and_then(|response| {
                 let group = response.groups.into_iter().next().unwrap_or_default();
                 self.check_error(group.error_code, None)?;
@@ -267,7 +271,7 @@ impl Coordinator {
                     group_id: member.group_id.as_str().into(),
                     members: vec![identity],
                 });
-                self.ask(Purpose::Questions, LEAVE_VERSIONS, timeout, |_| request)
+                self.send(Purpose::General, LEAVE_VERSIONS, timeout, |_| request)
                     .await
                     .map(drop)
             }
@@ -278,7 +282,7 @@ impl Coordinator {
                     instance_id: member.instance_id.as_deref().map(Into::into),
                     member_epoch: if is_static { LEAVING_STATIC } else { LEAVING },
                 });
-                self.ask(Purpose::Questions, HEARTBEAT_VERSIONS, timeout, |_| request)
+                self.send(Purpose::General, HEARTBEAT_VERSIONS, timeout, |_| request)
                     .await
                     .map(drop)
             }

@@ -71,7 +71,7 @@ pub(super) enum Change {
 
 /// An object-safe form of [`ConsumerRebalanceListener`].
 pub(super) trait AnyListener: Send {
-    fn tell<'a>(
+    fn notify<'a>(
         &'a mut self,
         change: Change,
         consumer: &'a Consumer,
@@ -80,7 +80,7 @@ pub(super) trait AnyListener: Send {
 }
 
 impl<L: ConsumerRebalanceListener> AnyListener for L {
-    fn tell<'a>(
+    fn notify<'a>(
         &'a mut self,
         change: Change,
         consumer: &'a Consumer,

@@ -1,24 +1,24 @@
 //! The consumer, created by [`Client::consumer`](super::Client::consumer). It reads manually
 //! assigned partitions or takes part in a group.
 //!
-//! The [`actor`] prefetches on the client thread, and polls decode the records from the [`intake`]
-//! on the application's thread. [`partitions`] and [`session`] decide what to fetch, and [`group`]
-//! implements group membership.
+//! The [`actor`] prefetches on the client thread, and polls decode the records from the
+//! [`fetch_buffer`] on the application's thread. [`partitions`] and [`fetch_session`] decide what
+//! to fetch, and [`group`] implements group membership.
 //!
 //! Unless the application seeks, each record is returned once and in order. The periodic
 //! auto-commit covers only records returned before the latest poll.
 
 mod actor;
 mod coordinator;
+mod fetch_buffer;
+mod fetch_session;
 mod group;
-mod intake;
 mod listener;
 mod offsets;
 mod partitions;
+mod poll_timer;
 mod progress;
-mod pulse;
-mod session;
-mod settings;
+pub(crate) mod settings;
 mod stream;
 
 use std::sync::Arc;
@@ -32,11 +32,11 @@ pub use self::listener::ConsumerRebalanceListener;
 pub use self::offsets::OffsetAndTimestamp;
 pub use self::stream::ConsumerStream;
 
-use self::actor::{ConsumerActor, Ctx, Order, Told, Wake};
+use self::actor::{Command, ConsumerActor, Ctx, Reply, Wake};
+use self::fetch_buffer::FetchBuffer;
 use self::group::Subscribed;
-use self::intake::Intake;
 use self::listener::{AnyListener, Change};
-use self::pulse::Pulse;
+use self::poll_timer::PollTimer;
 use self::settings::ConsumerSettings;
 use super::cluster::Cluster;
 use super::{Client, ClientError, ConsumerGroupMetadata};
@@ -75,8 +75,8 @@ pub struct Consumer(Arc<Shared>);
 
 struct Shared {
     actor: Addr<ConsumerActor>,
-    intake: Mutex<Intake>,
-    pulse: Arc<Pulse>,
+    fetch_buffer: Mutex<FetchBuffer>,
+    poll_timer: Arc<PollTimer>,
     poll_records_max: usize,
     commits: bool,
 }
@@ -92,19 +92,19 @@ impl Client {
         let common = settings.common()?;
         let settings = ConsumerSettings::new(&settings)?;
         let (events, receiver) = mpsc::unbounded_channel();
-        let pulse = Arc::new(Pulse::new(Instant::now()));
+        let poll_timer = Arc::new(PollTimer::new(Instant::now()));
         let poll_records_max = settings.poll_records_max;
         let commits = settings.auto_commit.is_some();
-        let place = self.place.clone();
-        let actor_pulse = Arc::clone(&pulse);
+        let context = self.context.clone();
+        let actor_pulse = Arc::clone(&poll_timer);
         let begin = move |_: &mut Ctx| {
-            ConsumerActor::new(Cluster::new(place, common), settings, events, actor_pulse)
+            ConsumerActor::new(Cluster::new(context, common), settings, events, actor_pulse)
         };
-        let actor = ConsumerActor::start_in_arbiter(self.place.thread.arbiter(), begin);
+        let actor = ConsumerActor::start_in_arbiter(self.context.thread.arbiter(), begin);
         Ok(Consumer(Arc::new(Shared {
             actor,
-            intake: Mutex::new(Intake::new(receiver)),
-            pulse,
+            fetch_buffer: Mutex::new(FetchBuffer::new(receiver)),
+            poll_timer,
             poll_records_max,
             commits,
         })))
@@ -124,7 +124,7 @@ impl Consumer {
         let mut partitions: Vec<_> = partitions.into_iter().collect();
         partitions.sort_unstable();
         partitions.dedup();
-        self.ask(move |actor, _, told| drop(told.send(actor.assign(&partitions))))
+        self.execute(move |actor, _, reply| drop(reply.send(actor.assign(&partitions))))
             .await
     }
 
@@ -182,7 +182,7 @@ impl Consumer {
         subscribed: Subscribed,
         listener: Option<Box<dyn AnyListener>>,
     ) -> Result<(), ClientError> {
-        self.ask(move |actor, _, told| drop(told.send(actor.subscribe(subscribed, listener))))
+        self.execute(move |actor, _, reply| drop(reply.send(actor.subscribe(subscribed, listener))))
             .await
     }
 
@@ -193,10 +193,10 @@ impl Consumer {
     /// Returns [`ClientError::Invalid`] if another task is polling.
     pub async fn unsubscribe(&self) -> Result<(), ClientError> {
         self.revoke_all().await?;
-        let leave = |actor: &mut ConsumerActor, ctx: &mut Ctx, told: Told<()>| {
-            actor.leave(move |_| drop(told.send(Ok(()))), ctx);
+        let leave = |actor: &mut ConsumerActor, ctx: &mut Ctx, reply: Reply<()>| {
+            actor.leave(move |_| drop(reply.send(Ok(()))), ctx);
         };
-        self.ask(leave).await
+        self.execute(leave).await
     }
 
     /// Commits the current positions if `enable.auto.commit` is set, leaves the group and closes
@@ -213,30 +213,30 @@ impl Consumer {
             Ok(()) | Err(ClientError::Invalid(_)) => {}
             Err(error) => return Err(error),
         }
-        self.ask(|actor, ctx, told| actor.close(Some(told), ctx))
+        self.execute(|actor, ctx, reply| actor.close(Some(reply), ctx))
             .await
     }
 
     /// Marks all returned records as processed and calls the listener's `revoked` callback.
     async fn revoke_all(&self) -> Result<(), ClientError> {
-        let mut intake = self.intake()?;
-        intake.begin();
-        intake.receive();
-        let given = self.ask(|actor, _, told| {
+        let mut fetch_buffer = self.fetch_buffer()?;
+        fetch_buffer.begin();
+        fetch_buffer.receive();
+        let given = self.execute(|actor, _, reply| {
             let partitions = if actor.is_member() {
                 actor.assignment()
             } else {
                 Vec::new()
             };
-            drop(told.send(Ok(partitions)));
+            drop(reply.send(Ok(partitions)));
         });
         let partitions = given.await?;
-        if let Some(listener) = &mut intake.listener
+        if let Some(listener) = &mut fetch_buffer.listener
             && !partitions.is_empty()
         {
-            listener.tell(Change::Revoked, self, &partitions).await;
+            listener.notify(Change::Revoked, self, &partitions).await;
         }
-        intake.rebalances.clear();
+        fetch_buffer.rebalances.clear();
         Ok(())
     }
 
@@ -260,36 +260,36 @@ impl Consumer {
         records_max: usize,
         timeout: Option<Duration>,
     ) -> Result<Vec<ConsumerRecord>, ClientError> {
-        let mut intake = self.intake()?;
-        let _polling = self.beat();
-        intake.begin();
+        let mut fetch_buffer = self.fetch_buffer()?;
+        let _polling = self.begin_poll();
+        fetch_buffer.begin();
         let mut records = Vec::new();
         let mut wait = None;
         loop {
-            intake.receive();
-            self.rebalance(&mut intake).await;
-            if let Some(error) = intake.take_error() {
+            fetch_buffer.receive();
+            self.rebalance(&mut fetch_buffer).await;
+            if let Some(error) = fetch_buffer.take_error() {
                 return Err(error);
             }
-            intake.take(records_max, &mut records);
+            fetch_buffer.take(records_max, &mut records);
             if !records.is_empty() {
                 return Ok(records);
             }
-            if intake.is_interrupted() {
+            if fetch_buffer.is_interrupted() {
                 continue;
             }
             match wait {
-                Some(number) if intake.is_woken(number) => return Ok(records),
+                Some(number) if fetch_buffer.is_woken(number) => return Ok(records),
                 Some(_) => {}
                 None => {
-                    let number = intake.wait();
+                    let number = fetch_buffer.wait();
                     self.0.actor.do_send(Wake {
                         number,
                         after: timeout,
                     });
                     wait = Some(number);
                     if timeout == Some(Duration::ZERO) {
-                        return if intake.events.is_closed() {
+                        return if fetch_buffer.events.is_closed() {
                             Err(ClientError::Closed)
                         } else {
                             Ok(records)
@@ -297,15 +297,15 @@ impl Consumer {
                     }
                 }
             }
-            match intake.events.recv().await {
-                Some(event) => intake.handle(event),
+            match fetch_buffer.events.recv().await {
+                Some(event) => fetch_buffer.handle(event),
                 None => return Err(ClientError::Closed),
             }
         }
     }
 
-    fn intake(&self) -> Result<MutexGuard<'_, Intake>, ClientError> {
-        self.0.intake.try_lock().map_err(|_| {
+    fn fetch_buffer(&self) -> Result<MutexGuard<'_, FetchBuffer>, ClientError> {
+        self.0.fetch_buffer.try_lock().map_err(|_| {
             let reason =
                 "the consumer is already being polled, by another task or by a caller of this method";
             ClientError::Invalid(reason.to_owned())
@@ -313,17 +313,17 @@ impl Consumer {
     }
 
     /// Marks the start of a poll, and rejoins the group if `max.poll.interval.ms` had expired.
-    fn beat(&self) -> pulse::Polling<'_> {
-        if self.0.pulse.is_missed() {
-            self.order(|actor, _| actor.come_back());
+    fn begin_poll(&self) -> poll_timer::Polling<'_> {
+        if self.0.poll_timer.is_expired() {
+            self.command(|actor, _| actor.resume_polling());
         }
-        self.0.pulse.beat()
+        self.0.poll_timer.begin_poll()
     }
 
     /// Runs the listener for each pending rebalance. A rebalance stays queued until its callback
     /// completes, so a cancelled poll repeats it.
-    async fn rebalance(&self, intake: &mut Intake) {
-        while let Some(rebalance) = intake.rebalances.front() {
+    async fn rebalance(&self, fetch_buffer: &mut FetchBuffer) {
+        while let Some(rebalance) = fetch_buffer.rebalances.front() {
             if rebalance.change == Change::Revoked
                 && self.0.commits
                 && let Err(error) = self.commit().await
@@ -332,20 +332,20 @@ impl Consumer {
                     "offset commit before revocation failed; records may be redelivered: {error}"
                 );
             }
-            if let Some(listener) = &mut intake.listener {
+            if let Some(listener) = &mut fetch_buffer.listener {
                 listener
-                    .tell(rebalance.change, self, &rebalance.partitions)
+                    .notify(rebalance.change, self, &rebalance.partitions)
                     .await;
             }
-            if let Some(rebalance) = intake.rebalances.pop_front() {
+            if let Some(rebalance) = fetch_buffer.rebalances.pop_front() {
                 rebalance.ended.iter().for_each(|progress| progress.end());
                 if rebalance.change != Change::Assigned {
                     // Also discard the records that arrived while the listener was running.
-                    intake.receive();
-                    intake.end(&rebalance.partitions);
+                    fetch_buffer.receive();
+                    fetch_buffer.end(&rebalance.partitions);
                 }
                 // The actor may have stopped in the meantime.
-                let _ = rebalance.told.send(());
+                let _ = rebalance.reply.send(());
             }
         }
     }
@@ -356,22 +356,22 @@ impl Consumer {
     /// # Errors
     /// Returns [`ClientError::Invalid`] if `group.id` is not set.
     pub async fn group_metadata(&self) -> Result<ConsumerGroupMetadata, ClientError> {
-        self.ask(|actor, _, told| drop(told.send(actor.group_metadata())))
+        self.execute(|actor, _, reply| drop(reply.send(actor.group_metadata())))
             .await
     }
 
     /// Sends a command to the actor.
-    fn order(&self, order: impl FnOnce(&mut ConsumerActor, &mut Ctx) + Send + 'static) {
-        self.0.actor.do_send(Order(Box::new(order)));
+    fn command(&self, command: impl FnOnce(&mut ConsumerActor, &mut Ctx) + Send + 'static) {
+        self.0.actor.do_send(Command(Box::new(command)));
     }
 
     /// Sends a command to the actor and waits for its reply.
-    async fn ask<T: Send + 'static>(
+    async fn execute<T: Send + 'static>(
         &self,
-        order: impl FnOnce(&mut ConsumerActor, &mut Ctx, Told<T>) + Send + 'static,
+        command: impl FnOnce(&mut ConsumerActor, &mut Ctx, Reply<T>) + Send + 'static,
     ) -> Result<T, ClientError> {
-        let (told, receiver) = oneshot::channel();
-        self.order(move |actor, ctx| order(actor, ctx, told));
+        let (reply, receiver) = oneshot::channel();
+        self.command(move |actor, ctx| command(actor, ctx, reply));
         receiver.await.map_err(|_| ClientError::Closed)?
     }
 }
@@ -389,7 +389,7 @@ fn named<T: AsRef<str>>(topics: impl IntoIterator<Item = T>) -> Subscribed {
 impl Drop for Shared {
     fn drop(&mut self) {
         let close = |actor: &mut ConsumerActor, ctx: &mut Ctx| actor.close(None, ctx);
-        self.actor.do_send(Order(Box::new(close)));
+        self.actor.do_send(Command(Box::new(close)));
     }
 }
 

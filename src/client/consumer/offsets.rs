@@ -60,7 +60,7 @@ impl Consumer {
 
     async fn start(&self, partitions: &[TopicPartition], start: Start) -> Result<(), ClientError> {
         let partitions = partitions.to_vec();
-        self.ask(move |actor, _, told| drop(told.send(actor.seek(&partitions, start))))
+        self.execute(move |actor, _, reply| drop(reply.send(actor.seek(&partitions, start))))
             .await
     }
 
@@ -87,7 +87,7 @@ impl Consumer {
         is_paused: bool,
     ) -> Result<(), ClientError> {
         let partitions = partitions.to_vec();
-        self.ask(move |actor, _, told| drop(told.send(actor.pause(&partitions, is_paused))))
+        self.execute(move |actor, _, reply| drop(reply.send(actor.pause(&partitions, is_paused))))
             .await
     }
 
@@ -96,7 +96,7 @@ impl Consumer {
     /// # Errors
     /// Returns [`ClientError::Closed`] if the consumer is closed.
     pub async fn assignment(&self) -> Result<Vec<TopicPartition>, ClientError> {
-        self.ask(|actor, _, told| drop(told.send(Ok(actor.assignment()))))
+        self.execute(|actor, _, reply| drop(reply.send(Ok(actor.assignment()))))
             .await
     }
 
@@ -107,7 +107,7 @@ impl Consumer {
     /// within `default.api.timeout.ms`.
     pub async fn position(&self, partition: &TopicPartition) -> Result<Offset, ClientError> {
         let partition = partition.clone();
-        self.ask(move |actor, _, told| actor.position(partition, told))
+        self.execute(move |actor, _, reply| actor.position(partition, reply))
             .await
     }
 
@@ -117,7 +117,7 @@ impl Consumer {
     /// Fails if the partitions have been reassigned to other members, or the coordinator does not
     /// respond within `default.api.timeout.ms`.
     pub async fn commit(&self) -> Result<(), ClientError> {
-        self.ask(|actor, ctx, told| actor.commit(None, told, ctx))
+        self.execute(|actor, ctx, reply| actor.commit(None, reply, ctx))
             .await
     }
 
@@ -131,7 +131,7 @@ impl Consumer {
     ) -> Result<(), ClientError> {
         let offsets: BTreeMap<_, _> = offsets.into_iter().collect();
         let offsets = Some(offsets.into_iter().collect());
-        self.ask(|actor, ctx, told| actor.commit(offsets, told, ctx))
+        self.execute(|actor, ctx, reply| actor.commit(offsets, reply, ctx))
             .await
     }
 
@@ -139,9 +139,9 @@ impl Consumer {
     /// The callback runs on the client thread and must not block. Commits reach the coordinator in
     /// the order of the calls.
     pub fn commit_async(&self, then: impl FnOnce(Result<(), ClientError>) + Send + 'static) {
-        let (told, receiver) = tokio::sync::oneshot::channel();
-        self.order(move |actor, ctx| {
-            actor.commit(None, told, ctx);
+        let (reply, receiver) = tokio::sync::oneshot::channel();
+        self.command(move |actor, ctx| {
+            actor.commit(None, reply, ctx);
             actix_rt::spawn(
                 async move { then(receiver.await.unwrap_or(Err(ClientError::Closed))) },
             );
@@ -158,7 +158,7 @@ impl Consumer {
         partitions: &[TopicPartition],
     ) -> Result<BTreeMap<TopicPartition, Option<OffsetAndMetadata>>, ClientError> {
         let partitions = sorted(partitions);
-        self.ask(move |actor, _, told| actor.tell_committed(partitions, told))
+        self.execute(move |actor, _, reply| actor.fetch_committed(partitions, reply))
             .await
     }
 
@@ -225,13 +225,13 @@ impl Consumer {
         &self,
         lookups: Vec<(TopicPartition, OffsetSpec)>,
     ) -> Result<FoundOffsets, ClientError> {
-        self.ask(move |actor, _, told| {
+        self.execute(move |actor, _, reply| {
             let (cluster, committed_only) = actor.cluster();
             let deadline = Instant::now() + cluster.settings().api_timeout;
             actix_rt::spawn(async move {
                 let found = list_offsets(&cluster, lookups, committed_only, deadline).await;
                 // The caller may have stopped waiting.
-                let _ = told.send(found);
+                let _ = reply.send(found);
             });
         })
         .await

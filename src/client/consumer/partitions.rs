@@ -12,8 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::fetch_session::{FetchFrom, PartitionKey};
 use super::progress::{Position, Progress};
-use super::session::{FetchFrom, PartitionKey};
 use super::settings::ResetPolicy;
 use crate::ClientError;
 use crate::cluster::{ClusterView, OffsetSpec};
@@ -75,7 +75,7 @@ pub(super) struct Ticket {
 
 /// The lookups needed to initialize positions.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Questions {
+pub(super) struct PositionLookups {
     /// The partitions that need their committed offset (OffsetFetch).
     pub(super) committed: Vec<Ticket>,
     /// The partitions that need a ListOffsets lookup.
@@ -86,15 +86,15 @@ pub(super) struct Questions {
 #[derive(Debug, Default)]
 pub(super) struct Fetch {
     pub(super) wanted: BTreeMap<PartitionKey, FetchFrom>,
-    pub(super) asked: BTreeMap<PartitionKey, AskedPartition>,
+    pub(super) requested: BTreeMap<PartitionKey, RequestedPartition>,
     /// Whether a partition was skipped because its buffer is full. The fetch must then not wait at
     /// the broker, or it would delay that partition.
-    pub(super) is_held_up: bool,
+    pub(super) is_backpressured: bool,
 }
 
 /// The context needed to handle one partition of a fetch response.
 #[derive(Debug, Clone)]
-pub(super) struct AskedPartition {
+pub(super) struct RequestedPartition {
     ticket: Ticket,
     offset: Offset,
     is_follower: bool,
@@ -109,7 +109,7 @@ pub(super) enum Outcome {
     /// The leader has changed. The response may name the new one.
     Moved(TopicPartition, Option<CurrentLeader>),
     /// Report this error to the application.
-    Tell(ClientError),
+    Fail(ClientError),
 }
 
 /// Complete batches fetched from one partition.
@@ -257,13 +257,13 @@ impl Partitions {
 
     /// Returns the lookups to start now. ListOffsets lookups wait until the leader is known.
     /// `wall_clock` is the wall-clock time.
-    pub(super) fn questions(
+    pub(super) fn lookups(
         &mut self,
         view: &ClusterView,
         wall_clock: Timestamp,
         now: Instant,
-    ) -> Questions {
-        let mut questions = Questions::default();
+    ) -> PositionLookups {
+        let mut lookups = PositionLookups::default();
         for (partition, assigned) in &mut self.all {
             let number = assigned.number;
             let is_backing_off = assigned.is_backing_off(now);
@@ -294,18 +294,18 @@ impl Partitions {
                 number,
             };
             match spec {
-                None => questions.committed.push(ticket),
+                None => lookups.committed.push(ticket),
                 Some(spec) if view.leader(&partition.topic, partition.partition).is_some() => {
-                    questions.searched.push((ticket, spec));
+                    lookups.searched.push((ticket, spec));
                 }
                 Some(_) => continue,
             }
             *is_in_flight = true;
         }
-        questions
+        lookups
     }
 
-    fn asked(&mut self, ticket: &Ticket) -> Option<&mut Assigned> {
+    fn current_assignment(&mut self, ticket: &Ticket) -> Option<&mut Assigned> {
         let assigned = self.all.get_mut(&ticket.partition);
         assigned.filter(|assigned| assigned.number == ticket.number)
     }
@@ -317,7 +317,7 @@ impl Partitions {
         ticket: &Ticket,
         committed: Option<Position>,
     ) -> Option<ClientError> {
-        self.asked(ticket)?;
+        self.current_assignment(ticket)?;
         match committed {
             Some(position) => {
                 self.start(&ticket.partition, Start::At(position));
@@ -330,7 +330,7 @@ impl Partitions {
     /// Applies a ListOffsets result. `None` means that no record is at or after the timestamp, so
     /// the partition starts at its end.
     pub(super) fn handle_found(&mut self, ticket: &Ticket, offset: Option<Offset>) {
-        if self.asked(ticket).is_some() {
+        if self.current_assignment(ticket).is_some() {
             let start = match offset {
                 Some(offset) => Start::At(Position::at(offset)),
                 None => Start::Search(OffsetSpec::Latest),
@@ -340,9 +340,9 @@ impl Partitions {
     }
 
     /// Schedules a failed lookup for retry after the backoff.
-    pub(super) fn handle_unanswered(&mut self, ticket: &Ticket, now: Instant) {
+    pub(super) fn handle_lookup_failure(&mut self, ticket: &Ticket, now: Instant) {
         let not_before = now.checked_add(self.backoff);
-        if let Some(assigned) = self.asked(ticket) {
+        if let Some(assigned) = self.current_assignment(ticket) {
             assigned.not_before = not_before;
             if let State::Unpositioned { is_in_flight, .. } = &mut assigned.state {
                 *is_in_flight = false;
@@ -353,7 +353,7 @@ impl Partitions {
     /// Resets a partition according to `auto.offset.reset`. With `none`, stops it and returns an
     /// error.
     fn reset_position(&mut self, partition: &TopicPartition, why: &str) -> Option<ClientError> {
-        if self.reset != ResetPolicy::Tell {
+        if self.reset != ResetPolicy::Fail {
             log::info!("{partition}: {why}; resetting the position according to auto.offset.reset");
             self.start(partition, Start::Reset);
             return None;
@@ -408,7 +408,7 @@ impl Partitions {
             let replica = replica.filter(is_known);
             let fetch = fetches.entry(replica.unwrap_or(leader)).or_default();
             if *buffered >= PREFETCH_CHUNKS_MAX || is_full {
-                fetch.is_held_up = true;
+                fetch.is_backpressured = true;
                 continue;
             }
             let key = (topic.id, partition.partition);
@@ -422,12 +422,12 @@ impl Partitions {
                 number: assigned.number,
             };
             fetch.wanted.insert(key, from);
-            let asked = AskedPartition {
+            let requested = RequestedPartition {
                 ticket,
                 offset: next.offset,
                 is_follower: replica.is_some_and(|replica| replica != leader),
             };
-            fetch.asked.insert(key, asked);
+            fetch.requested.insert(key, requested);
         }
         (fetches, lacks_leader)
     }
@@ -468,31 +468,31 @@ impl Partitions {
     /// Handles one partition of a fetch response.
     pub(super) fn handle_fetched(
         &mut self,
-        asked: &AskedPartition,
+        requested: &RequestedPartition,
         response: FetchedPartition,
         now: Instant,
     ) -> Outcome {
         let replica_until = now.checked_add(self.replica_age_max);
         let not_before = now.checked_add(self.backoff);
-        let Some(assigned) = self.asked(&asked.ticket) else {
+        let Some(assigned) = self.current_assignment(&requested.ticket) else {
             return Outcome::Nothing;
         };
         let State::Fetching { next, .. } = &assigned.state else {
             return Outcome::Nothing;
         };
-        if next.offset != asked.offset {
+        if next.offset != requested.offset {
             return Outcome::Nothing;
         }
         if response.error_code != ErrorCode::None {
-            return self.handle_error(asked, &response, now);
+            return self.handle_error(requested, &response, now);
         }
-        if response.diverging_epoch.is_some() && asked.is_follower {
+        if response.diverging_epoch.is_some() && requested.is_follower {
             // The follower may merely lag, so let the leader decide.
             assigned.replica = None;
             return Outcome::Nothing;
         }
         if let Some(diverging) = response.diverging_epoch {
-            return self.handle_diverging(&asked.ticket.partition, diverging);
+            return self.handle_diverging(&requested.ticket.partition, diverging);
         }
         if response.preferred_read_replica != BrokerId::NONE {
             let replica = response.preferred_read_replica;
@@ -503,7 +503,7 @@ impl Partitions {
             assigned.replica = replica_until.map(|until| (replica, until));
             return Outcome::Nothing;
         }
-        match self.take_records(&asked.ticket.partition, response) {
+        match self.take_records(&requested.ticket.partition, response) {
             Some(records) => Outcome::Records(records),
             None => Outcome::Nothing,
         }
@@ -578,9 +578,9 @@ impl Partitions {
             "log truncation detected: the consumer is at offset {}, but the log diverges at offset {}",
             taken.offset, end.end_offset
         );
-        if self.reset == ResetPolicy::Tell {
+        if self.reset == ResetPolicy::Fail {
             self.stop(partition);
-            return Outcome::Tell(ClientError::Refused {
+            return Outcome::Fail(ClientError::Refused {
                 code: ErrorCode::OffsetOutOfRange,
                 message: Some(format!("{partition}: {why}; seek to continue")),
             });
@@ -592,16 +592,16 @@ impl Partitions {
 
     fn handle_error(
         &mut self,
-        asked: &AskedPartition,
+        requested: &RequestedPartition,
         response: &FetchedPartition,
         now: Instant,
     ) -> Outcome {
-        let partition = &asked.ticket.partition;
+        let partition = &requested.ticket.partition;
         let not_before = now.checked_add(self.backoff);
         let Some(assigned) = self.all.get_mut(partition) else {
             return Outcome::Nothing;
         };
-        let is_follower = asked.is_follower && assigned.replica.take().is_some();
+        let is_follower = requested.is_follower && assigned.replica.take().is_some();
         match response.error_code {
             // The leader may have data that the follower lacks.
             _ if is_follower => Outcome::Nothing,
@@ -610,9 +610,9 @@ impl Partitions {
                     assigned.not_before = not_before;
                     return Outcome::Nothing;
                 }
-                let why = format!("offset {} is out of range", asked.offset);
+                let why = format!("offset {} is out of range", requested.offset);
                 let error = self.reset_position(partition, &why);
-                error.map_or(Outcome::Nothing, Outcome::Tell)
+                error.map_or(Outcome::Nothing, Outcome::Fail)
             }
             code if crate::error::is_retriable(code) => {
                 assigned.not_before = not_before;
@@ -621,7 +621,7 @@ impl Partitions {
             code => {
                 assigned.not_before = not_before;
                 let message = Some(format!("{partition}: {}", code.message()));
-                Outcome::Tell(ClientError::Refused { code, message })
+                Outcome::Fail(ClientError::Refused { code, message })
             }
         }
     }

@@ -37,7 +37,7 @@ fn view() -> ClusterView {
         brokers: vec![broker(1), broker(2)],
         topics: vec![topic],
     });
-    view.learn(response, true);
+    view.update_metadata(response, true);
     view
 }
 
@@ -93,17 +93,17 @@ fn batch(offset: i64) -> Bytes {
 }
 
 /// Returns the broker, the offset and the context of the only partition's next fetch.
-fn asked(partitions: &Partitions, now: Instant) -> Option<(i32, i64, AskedPartition)> {
+fn requested(partitions: &Partitions, now: Instant) -> Option<(i32, i64, RequestedPartition)> {
     let (fetches, _) = partitions.fetches(&view(), now);
     let (broker, fetch) = fetches.into_iter().next()?;
     let (_, from) = fetch.wanted.first_key_value()?;
-    let (_, asked) = fetch.asked.first_key_value()?;
-    Some((broker.0, from.offset.0, asked.clone()))
+    let (_, requested) = fetch.requested.first_key_value()?;
+    Some((broker.0, from.offset.0, requested.clone()))
 }
 
 fn fetched(partitions: &mut Partitions, response: FetchedPartition, now: Instant) -> Outcome {
-    let (_, _, asked) = asked(partitions, now).unwrap();
-    partitions.handle_fetched(&asked, response, now)
+    let (_, _, requested) = requested(partitions, now).unwrap();
+    partitions.handle_fetched(&requested, response, now)
 }
 
 #[test]
@@ -111,13 +111,13 @@ fn position_comes_from_the_committed_offset_or_the_reset_policy() {
     let mut partitions = partitions(ResetPolicy::Earliest);
     let now = Instant::now();
     partitions.add(&[letters(0), letters(1)], Start::Committed);
-    let questions = partitions.questions(&view(), Timestamp(0), now);
-    let [first, second] = &questions.committed[..] else {
-        panic!("{questions:?}");
+    let lookups = partitions.lookups(&view(), Timestamp(0), now);
+    let [first, second] = &lookups.committed[..] else {
+        panic!("{lookups:?}");
     };
     assert_eq!(
-        partitions.questions(&view(), Timestamp(0), now),
-        Questions::default(),
+        partitions.lookups(&view(), Timestamp(0), now),
+        PositionLookups::default(),
         "the lookups are already in flight"
     );
     let committed = Position::at(Offset(5));
@@ -125,9 +125,9 @@ fn position_comes_from_the_committed_offset_or_the_reset_policy() {
     assert_eq!(partitions.handle_committed(second, None), None);
     let position = partitions.progress_of(&letters(0)).unwrap().taken();
     assert_eq!(position, committed);
-    let questions = partitions.questions(&view(), Timestamp(0), now);
-    let [(ticket, OffsetSpec::Earliest)] = &questions.searched[..] else {
-        panic!("{questions:?}");
+    let lookups = partitions.lookups(&view(), Timestamp(0), now);
+    let [(ticket, OffsetSpec::Earliest)] = &lookups.searched[..] else {
+        panic!("{lookups:?}");
     };
     partitions.handle_found(ticket, Some(Offset(2)));
     let position = partitions.progress_of(&letters(1)).unwrap().taken();
@@ -136,16 +136,16 @@ fn position_comes_from_the_committed_offset_or_the_reset_policy() {
 
 #[test]
 fn reset_policy_none_reports_one_error_and_allows_a_seek() {
-    let mut partitions = partitions(ResetPolicy::Tell);
+    let mut partitions = partitions(ResetPolicy::Fail);
     let now = Instant::now();
     partitions.add(&[letters(0)], Start::Committed);
-    let questions = partitions.questions(&view(), Timestamp(0), now);
-    let error = partitions.handle_committed(&questions.committed[0], None);
+    let lookups = partitions.lookups(&view(), Timestamp(0), now);
+    let error = partitions.handle_committed(&lookups.committed[0], None);
     assert!(error.unwrap().to_string().contains("letters-0"));
-    let questions = partitions.questions(&view(), Timestamp(0), now);
-    assert_eq!(questions, Questions::default());
+    let lookups = partitions.lookups(&view(), Timestamp(0), now);
+    assert_eq!(lookups, PositionLookups::default());
     assert!(partitions.start(&letters(0), Start::At(Position::at(Offset(1)))));
-    assert_eq!(asked(&partitions, now).unwrap().1, 1);
+    assert_eq!(requested(&partitions, now).unwrap().1, 1);
 }
 
 #[test]
@@ -155,12 +155,12 @@ fn reset_by_duration_looks_up_a_timestamp_and_falls_back_to_latest() {
     let mut partitions = partitions(ResetPolicy::ByDuration(hour));
     partitions.add(&[letters(0)], Start::Reset);
     let wall_clock = Timestamp(10_000_000);
-    let questions = partitions.questions(&view(), wall_clock, now);
-    let (ticket, spec) = &questions.searched[0];
+    let lookups = partitions.lookups(&view(), wall_clock, now);
+    let (ticket, spec) = &lookups.searched[0];
     assert_eq!(*spec, OffsetSpec::At(Timestamp(6_400_000)));
     partitions.handle_found(ticket, None);
-    let questions = partitions.questions(&view(), wall_clock, now);
-    assert_eq!(questions.searched[0].1, OffsetSpec::Latest);
+    let lookups = partitions.lookups(&view(), wall_clock, now);
+    assert_eq!(lookups.searched[0].1, OffsetSpec::Latest);
 }
 
 #[test]
@@ -175,10 +175,10 @@ fn prefetching_stops_at_the_limit_and_resumes_when_a_chunk_is_drained() {
         }
     }
     let (fetches, _) = partitions.fetches(&view(), now);
-    assert!(fetches[&BrokerId(1)].is_held_up && fetches[&BrokerId(1)].wanted.is_empty());
+    assert!(fetches[&BrokerId(1)].is_backpressured && fetches[&BrokerId(1)].wanted.is_empty());
     partitions.handle_drained(&pieces[0].progress, pieces[0].bytes.len(), false);
     assert_eq!(
-        asked(&partitions, now).unwrap().1,
+        requested(&partitions, now).unwrap().1,
         PREFETCH_CHUNKS_MAX as i64
     );
 }
@@ -188,11 +188,11 @@ fn response_to_a_fetch_sent_before_a_seek_is_ignored() {
     let mut partitions = reading(ResetPolicy::Latest, 0);
     let now = Instant::now();
     let before = partitions.progress_of(&letters(0)).cloned().unwrap();
-    let (_, _, asked) = asked(&partitions, now).unwrap();
+    let (_, _, requested) = requested(&partitions, now).unwrap();
     partitions.start(&letters(0), Start::At(Position::at(Offset(0))));
-    let outcome = partitions.handle_fetched(&asked, response(&batch(0)), now);
+    let outcome = partitions.handle_fetched(&requested, response(&batch(0)), now);
     assert!(matches!(outcome, Outcome::Nothing), "{outcome:?}");
-    assert!(before.is_over());
+    assert!(before.is_invalidated());
 }
 
 #[test]
@@ -204,15 +204,15 @@ fn offset_reset_waits_until_buffered_records_are_consumed() {
     };
     fetched(&mut partitions, refused(ErrorCode::OffsetOutOfRange), now);
     assert!(
-        asked(&partitions, now).is_none(),
+        requested(&partitions, now).is_none(),
         "the partition is backing off"
     );
     assert!(partitions.progress_of(&letters(0)).is_some());
     partitions.handle_drained(&records.progress, records.bytes.len(), false);
     let later = now + Duration::from_secs(2);
     fetched(&mut partitions, refused(ErrorCode::OffsetOutOfRange), later);
-    let questions = partitions.questions(&view(), Timestamp(0), later);
-    assert_eq!(questions.searched[0].1, OffsetSpec::Earliest);
+    let lookups = partitions.lookups(&view(), Timestamp(0), later);
+    assert_eq!(lookups.searched[0].1, OffsetSpec::Earliest);
 }
 
 #[test]
@@ -230,9 +230,9 @@ fn log_truncation_rewinds_the_position_or_reports_an_error() {
     let position = partitions.progress_of(&letters(0)).unwrap().taken();
     assert_eq!(position.offset, Offset(5));
     assert_eq!(position.leader_epoch, LeaderEpoch(1));
-    let mut partitions = reading(ResetPolicy::Tell, 9);
+    let mut partitions = reading(ResetPolicy::Fail, 9);
     let outcome = fetched(&mut partitions, diverging(5), now);
-    assert!(matches!(outcome, Outcome::Tell(_)), "{outcome:?}");
+    assert!(matches!(outcome, Outcome::Fail(_)), "{outcome:?}");
 }
 
 #[test]
@@ -245,9 +245,9 @@ fn refetch_does_not_mark_returned_records_as_processed() {
     let before = records.progress;
     before.take(Position::at(Offset(1)));
     partitions.handle_drained(&before, records.bytes.len(), true);
-    assert_eq!(asked(&partitions, now).unwrap().1, 1);
+    assert_eq!(requested(&partitions, now).unwrap().1, 1);
     let again = partitions.progress_of(&letters(0)).cloned().unwrap();
-    assert!(before.is_over() && !again.is_over());
+    assert!(before.is_invalidated() && !again.is_invalidated());
     assert_eq!(again.done().offset, Offset(0));
     before.finish();
     assert_eq!(again.done().offset, Offset(1));
@@ -264,11 +264,11 @@ fn unknown_preferred_replica_triggers_a_metadata_refresh_and_a_backoff() {
     assert!(!partitions.fetches(&view(), now).1);
     fetched(&mut partitions, nearer(), now);
     assert!(partitions.fetches(&view(), now).1);
-    assert_eq!(asked(&partitions, now).unwrap().0, 1);
+    assert_eq!(requested(&partitions, now).unwrap().0, 1);
     fetched(&mut partitions, nearer(), now);
-    assert!(asked(&partitions, now).is_none());
+    assert!(requested(&partitions, now).is_none());
     let later = now + Duration::from_secs(2);
-    assert_eq!(asked(&partitions, later).unwrap().0, 1);
+    assert_eq!(requested(&partitions, later).unwrap().0, 1);
 }
 
 #[test]
@@ -280,9 +280,9 @@ fn preferred_replica_is_used_until_it_returns_an_error() {
         ..response(&[])
     };
     fetched(&mut partitions, nearer, now);
-    assert_eq!(asked(&partitions, now).unwrap().0, 2);
+    assert_eq!(requested(&partitions, now).unwrap().0, 2);
     fetched(&mut partitions, refused(ErrorCode::OffsetOutOfRange), now);
-    assert_eq!(asked(&partitions, now).unwrap().0, 1);
+    assert_eq!(requested(&partitions, now).unwrap().0, 1);
 }
 
 #[test]
@@ -302,8 +302,8 @@ fn lagging_preferred_replica_does_not_rewind_the_position() {
         ..response(&[])
     };
     fetched(&mut partitions, behind, now);
-    let asked = asked(&partitions, now).unwrap();
-    assert_eq!((asked.0, asked.1), (1, 9));
+    let requested = requested(&partitions, now).unwrap();
+    assert_eq!((requested.0, requested.1), (1, 9));
 }
 
 #[test]
@@ -313,8 +313,8 @@ fn paused_partition_is_not_fetched_and_does_not_count_towards_the_buffer_limit()
     partitions.add(&[letters(1)], Start::At(Position::at(Offset(0))));
     partitions.buffered_bytes_max = 1;
     let (fetches, _) = partitions.fetches(&view(), now);
-    let asked = &fetches[&BrokerId(1)].asked[&(TOPIC, 0)];
-    partitions.handle_fetched(asked, response(&batch(0)), now);
+    let requested = &fetches[&BrokerId(1)].requested[&(TOPIC, 0)];
+    partitions.handle_fetched(requested, response(&batch(0)), now);
     let wanted = |partitions: &Partitions| -> BTreeSet<i32> {
         let (fetches, _) = partitions.fetches(&view(), now);
         fetches

@@ -34,7 +34,7 @@ pub(super) struct Progress {
     partition: TopicPartition,
     /// Shared with the trackers that replace this one after a refetch.
     reached: Arc<Mutex<Reached>>,
-    is_over: AtomicBool,
+    is_invalidated: AtomicBool,
     is_paused: AtomicBool,
 }
 
@@ -59,7 +59,7 @@ impl Progress {
                 done: at,
                 committed: None,
             })),
-            is_over: AtomicBool::new(false),
+            is_invalidated: AtomicBool::new(false),
             is_paused: AtomicBool::new(is_paused),
         })
     }
@@ -75,7 +75,7 @@ impl Progress {
         Arc::new(Progress {
             partition: self.partition.clone(),
             reached: Arc::clone(&self.reached),
-            is_over: AtomicBool::new(false),
+            is_invalidated: AtomicBool::new(false),
             is_paused: AtomicBool::new(is_paused),
         })
     }
@@ -112,7 +112,7 @@ impl Progress {
 
     /// Returns the processed position if it differs from the committed one, and marks it as
     /// committed.
-    pub(super) fn take_news(&self) -> Option<Position> {
+    pub(super) fn take_uncommitted(&self) -> Option<Position> {
         let mut reached = self.reached();
         let done = Some(reached.done);
         (std::mem::replace(&mut reached.committed, done) != done).then_some(reached.done)
@@ -125,12 +125,12 @@ impl Progress {
 
     /// Invalidates the buffered records after a seek or a revocation.
     pub(super) fn end(&self) {
-        self.is_over.store(true, Ordering::Release);
+        self.is_invalidated.store(true, Ordering::Release);
     }
 
     /// Returns whether [`Progress::end`] has been called.
-    pub(super) fn is_over(&self) -> bool {
-        self.is_over.load(Ordering::Acquire)
+    pub(super) fn is_invalidated(&self) -> bool {
+        self.is_invalidated.load(Ordering::Acquire)
     }
 
     /// Pauses or resumes the delivery of buffered records.

@@ -7,63 +7,63 @@ use crate::settings::Settings;
 
 /// The validated settings of a consumer.
 #[derive(Debug, Clone)]
-pub(super) struct ConsumerSettings {
+pub(crate) struct ConsumerSettings {
     /// `None` without a `group.id`, in which case the consumer cannot subscribe.
-    pub(super) group: Option<GroupSettings>,
+    pub(crate) group: Option<GroupSettings>,
     /// `auto.offset.reset`.
-    pub(super) reset: ResetPolicy,
+    pub(crate) reset: ResetPolicy,
     /// `isolation.level=read_committed`.
-    pub(super) committed_only: bool,
+    pub(crate) committed_only: bool,
     /// `auto.commit.interval.ms`, if `enable.auto.commit`.
-    pub(super) auto_commit: Option<Duration>,
+    pub(crate) auto_commit: Option<Duration>,
     /// `allow.auto.create.topics`.
-    pub(super) creates_topics: bool,
+    pub(crate) creates_topics: bool,
     /// `max.poll.records`.
-    pub(super) poll_records_max: usize,
-    pub(super) fetch: FetchSettings,
+    pub(crate) poll_records_max: usize,
+    pub(crate) fetch: FetchSettings,
 }
 
 /// The parameters of Fetch requests.
 #[derive(Debug, Clone)]
-pub(super) struct FetchSettings {
+pub(crate) struct FetchSettings {
     /// `fetch.min.bytes`.
-    pub(super) bytes_min: i32,
+    pub(crate) bytes_min: i32,
     /// `fetch.max.wait.ms`.
-    pub(super) wait_max: Duration,
+    pub(crate) wait_max: Duration,
     /// `fetch.max.bytes`.
-    pub(super) bytes_max: i32,
+    pub(crate) bytes_max: i32,
     /// `max.partition.fetch.bytes`.
-    pub(super) partition_bytes_max: i32,
+    pub(crate) partition_bytes_max: i32,
     /// `check.crcs`.
-    pub(super) checks_crcs: bool,
+    pub(crate) checks_crcs: bool,
 }
 
 /// The settings for group membership.
 #[derive(Debug, Clone)]
-pub(super) struct GroupSettings {
+pub(crate) struct GroupSettings {
     /// `group.id`.
-    pub(super) id: String,
+    pub(crate) id: String,
     /// `group.instance.id`, which enables static membership (KIP-345).
-    pub(super) instance_id: Option<String>,
+    pub(crate) instance_id: Option<String>,
     /// `group.protocol`.
-    pub(super) protocol: GroupProtocol,
+    pub(crate) protocol: GroupProtocol,
     /// `partition.assignment.strategy`, in order of preference.
-    pub(super) strategies: Vec<Strategy>,
+    pub(crate) strategies: Vec<Strategy>,
     /// `group.remote.assignor`. If unset, the coordinator chooses.
-    pub(super) remote_assignor: Option<String>,
+    pub(crate) remote_assignor: Option<String>,
     /// `session.timeout.ms`.
-    pub(super) session_timeout: Duration,
+    pub(crate) session_timeout: Duration,
     /// `heartbeat.interval.ms`.
-    pub(super) heartbeat_interval: Duration,
+    pub(crate) heartbeat_interval: Duration,
     /// `max.poll.interval.ms`.
-    pub(super) poll_interval_max: Duration,
+    pub(crate) poll_interval_max: Duration,
     /// `client.rack`, or empty if unset.
-    pub(super) rack: String,
+    pub(crate) rack: String,
 }
 
 /// `group.protocol`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum GroupProtocol {
+pub(crate) enum GroupProtocol {
     /// The group leader, which is one of the members, computes the assignment.
     Classic,
     /// The coordinator computes the assignment (KIP-848).
@@ -72,7 +72,7 @@ pub(super) enum GroupProtocol {
 
 /// An assignment strategy of the classic protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Strategy {
+pub(crate) enum Strategy {
     /// Assigns a contiguous range of each topic's partitions to each member.
     Range,
     /// Assigns the partitions of all topics to the members in turn.
@@ -83,14 +83,14 @@ pub(super) enum Strategy {
 }
 
 impl Strategy {
-    pub(super) const ALL: [Strategy; 3] = [
+    pub(crate) const ALL: [Strategy; 3] = [
         Strategy::Range,
         Strategy::RoundRobin,
         Strategy::CooperativeSticky,
     ];
 
     /// Returns the protocol name sent in JoinGroup.
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Strategy::Range => "range",
             Strategy::RoundRobin => "roundrobin",
@@ -113,19 +113,19 @@ impl Strategy {
 
 /// `auto.offset.reset`: where to start if there is no committed offset or it is out of range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ResetPolicy {
+pub(crate) enum ResetPolicy {
     /// `latest`.
     Latest,
     /// `earliest`.
     Earliest,
     /// `none`: report an error to the application.
-    Tell,
+    Fail,
     /// `by_duration:P1DT2H`: start at the records from that long ago (KIP-1106).
     ByDuration(Duration),
 }
 
 impl ConsumerSettings {
-    pub(super) fn new(settings: &Settings) -> Result<ConsumerSettings, ClientError> {
+    pub(crate) fn new(settings: &Settings) -> Result<ConsumerSettings, ClientError> {
         let group = group(settings)?;
         let commits = settings.choice("enable.auto.commit", &[("true", true), ("false", false)])?;
         if group.is_none() && commits && settings.text("enable.auto.commit").is_some() {
@@ -200,7 +200,7 @@ fn reset(text: &str) -> Result<ResetPolicy, ClientError> {
     let found = match text.to_ascii_lowercase().as_str() {
         "latest" => Some(ResetPolicy::Latest),
         "earliest" => Some(ResetPolicy::Earliest),
-        "none" => Some(ResetPolicy::Tell),
+        "none" => Some(ResetPolicy::Fail),
         other => other
             .strip_prefix("by_duration:")
             .and_then(duration)

@@ -58,12 +58,12 @@ impl Consumer {
 
     /// Takes one buffered record, unless a rebalance or an error must be handled first.
     fn take_one(&self, records: &mut Vec<ConsumerRecord>) -> Result<(), ClientError> {
-        let mut intake = self.intake()?;
-        let _polling = self.beat();
-        intake.receive();
-        if !intake.is_interrupted() {
-            intake.begin();
-            intake.take(1, records);
+        let mut fetch_buffer = self.fetch_buffer()?;
+        let _polling = self.begin_poll();
+        fetch_buffer.receive();
+        if !fetch_buffer.is_interrupted() {
+            fetch_buffer.begin();
+            fetch_buffer.take(1, records);
         }
         Ok(())
     }
@@ -75,7 +75,7 @@ impl ConsumerStream {
         // `filling` outlives a cancelled call. This guard ends the poll on cancellation, so that
         // the leftover future does not count as polling.
         let consumer = self.consumer.clone();
-        let _polling = consumer.beat();
+        let _polling = consumer.begin_poll();
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 }

@@ -15,15 +15,16 @@ use tokio::time::Instant;
 use super::batch::{Batch, Callback, Fields, OpenBatch};
 use super::delivery::{Delivery, Failures, Outcome, Ticket};
 use super::lock;
-use super::parked::{OwnedRecord, Parked, ParkedDelivery, Told};
+use super::parked::{Notification, OwnedRecord, Parked, ParkedDelivery};
 use super::partitioner::{Partitioning, of_key};
 use super::settings::ProducerSettings;
 use super::topic::{Partition, Topic};
 use crate::ClientError;
+use milena_wire::random::SplitMix64;
 use milena_wire::record::BatchBuilder;
 
 /// An event for the actor.
-pub(super) enum News {
+pub(super) enum Event {
     /// A batch was opened. It may wait for more records until `due`.
     Opened {
         partition: Arc<Partition>,
@@ -45,7 +46,7 @@ enum Unplaced {
     /// The partition's metadata is missing.
     Unknown,
     /// `buffer.memory` is exhausted.
-    NoRoom,
+    BufferFull,
     /// The sticky partitioner must switch to another partition first.
     SwitchPartition,
     /// The record can never be sent.
@@ -59,11 +60,11 @@ pub(super) struct Accumulator {
     topics: ArcSwap<BTreeMap<Arc<str>, Arc<Topic>>>,
     /// The free bytes of `buffer.memory`. Can be negative while parked records are moved into
     /// batches.
-    room: AtomicIsize,
+    free_memory: AtomicIsize,
     /// The error with which new records are currently rejected.
     refusal: Mutex<Option<ClientError>>,
     is_refusing: AtomicBool,
-    news: Mutex<Vec<News>>,
+    events: Mutex<Vec<Event>>,
     /// Whether the actor must be woken for the next event.
     is_listening: AtomicBool,
     /// The sequence that orders all batches and parked records.
@@ -80,17 +81,17 @@ impl Accumulator {
         random: u64,
     ) -> Accumulator {
         Accumulator {
-            room: AtomicIsize::new(settings.buffer_memory.cast_signed()),
+            free_memory: AtomicIsize::new(settings.buffer_memory.cast_signed()),
             settings,
             partitioning,
             topics: ArcSwap::default(),
             refusal: Mutex::default(),
             is_refusing: AtomicBool::new(false),
-            news: Mutex::default(),
+            events: Mutex::default(),
             is_listening: AtomicBool::new(true),
             next_number: AtomicU64::new(0),
             next_slot: AtomicUsize::new(0),
-            random: AtomicU64::new(random | 1),
+            random: AtomicU64::new(random),
             failures: Arc::default(),
         }
     }
@@ -124,7 +125,7 @@ impl Accumulator {
         };
         if !topic.has_parked.load(Ordering::Acquire) {
             match self.place((topic, partition), record, bytes, &mut callback, false) {
-                Ok((ticket, has_news)) => return (Delivery::batched(ticket), has_news),
+                Ok((ticket, has_event)) => return (Delivery::batched(ticket), has_event),
                 Err(Unplaced::Never(error)) => return (self.fail(error, callback), false),
                 Err(_) => {}
             }
@@ -182,15 +183,15 @@ impl Accumulator {
         self.topics.load_full()
     }
 
-    /// Appends a record to a batch. If it has already reserved memory (`has_room`), a new batch is
-    /// opened even if that exceeds `buffer.memory`.
+    /// Appends a record to a batch. If it has already reserved memory (`has_memory`), a new batch
+    /// is opened even if that exceeds `buffer.memory`.
     fn place(
         &self,
         (topic, partition): (&Topic, Option<i32>),
         record: &Fields<'_>,
         bytes: usize,
         callback: &mut Option<Callback>,
-        has_room: bool,
+        has_memory: bool,
     ) -> Result<(Ticket, bool), Unplaced> {
         let partitions = topic.partitions.load();
         if partitions.is_empty() {
@@ -203,14 +204,23 @@ impl Accumulator {
         if chosen.is_some() || partition.is_some() {
             let chosen = chosen.and_then(|index| partitions.get(index));
             let chosen = chosen.ok_or(Unplaced::Unknown)?;
-            return self.append(chosen, record, bytes, callback, has_room, || false);
+            return self.append(chosen, record, bytes, callback, has_memory, || false);
         }
         let share = self.settings.batch_size;
         loop {
             let partition = &partitions[topic.sticky.current(partitions.len())];
             let should_switch = || topic.sticky.is_used_up(bytes, share);
-            match self.append(partition, record, bytes, callback, has_room, should_switch) {
-                Err(Unplaced::SwitchPartition) => topic.sticky.go_on(&partitions, self.random()),
+            match self.append(
+                partition,
+                record,
+                bytes,
+                callback,
+                has_memory,
+                should_switch,
+            ) {
+                Err(Unplaced::SwitchPartition) => {
+                    topic.sticky.switch_partition(&partitions, self.random())
+                }
                 placed => {
                     topic.sticky.add(bytes);
                     return placed;
@@ -255,12 +265,7 @@ impl Accumulator {
     }
 
     fn random(&self) -> u64 {
-        let mut random = self.random.load(Ordering::Relaxed);
-        random ^= random << 13;
-        random ^= random >> 7;
-        random ^= random << 17;
-        self.random.store(random, Ordering::Relaxed);
-        random
+        SplitMix64::new(self.random.fetch_add(1, Ordering::Relaxed)).next_u64()
     }
 
     /// Appends a record to the partition's open batch. If it does not fit, opens a new batch unless
@@ -271,7 +276,7 @@ impl Accumulator {
         record: &Fields<'_>,
         bytes: usize,
         callback: &mut Option<Callback>,
-        has_room: bool,
+        has_memory: bool,
         should_switch: impl FnOnce() -> bool,
     ) -> Result<(Ticket, bool), Unplaced> {
         let mut open = lock(&partition.open);
@@ -283,14 +288,14 @@ impl Accumulator {
             partition.backlog.fetch_add(1, Ordering::Relaxed);
             let partition = Arc::clone(partition);
             let batch = full.close();
-            lock(&self.news).push(News::Closed { partition, batch });
+            lock(&self.events).push(Event::Closed { partition, batch });
         }
         if should_switch() {
             return Err(Unplaced::SwitchPartition);
         }
         let reserved = bytes.max(self.settings.batch_size);
-        if !self.take_room(reserved, has_room) {
-            return Err(Unplaced::NoRoom);
+        if !self.reserve_memory(reserved, has_memory) {
+            return Err(Unplaced::BufferFull);
         }
         let mut batch = self.open(partition, reserved);
         let ticket = batch.append(record, callback);
@@ -314,7 +319,7 @@ impl Accumulator {
         let now = Instant::now();
         let expires = now + settings.delivery_timeout;
         let number = self.number();
-        lock(&self.news).push(News::Opened {
+        lock(&self.events).push(Event::Opened {
             partition: Arc::clone(partition),
             number,
             due: now + settings.linger,
@@ -329,28 +334,30 @@ impl Accumulator {
     }
 
     /// Returns a sequence number greater than that of every batch and parked record so far.
-    pub(super) fn number_of_now(&self) -> u64 {
+    pub(super) fn next_number(&self) -> u64 {
         self.next_number.load(Ordering::Relaxed)
     }
 
-    fn take_room(&self, bytes: usize, in_any_case: bool) -> bool {
+    fn reserve_memory(&self, bytes: usize, in_any_case: bool) -> bool {
         let bytes = bytes.cast_signed();
-        let take = |room: isize| (in_any_case || room >= bytes).then(|| room - bytes);
+        let take =
+            |free_memory: isize| (in_any_case || free_memory >= bytes).then(|| free_memory - bytes);
         let order = Ordering::Relaxed;
-        self.room.fetch_update(order, order, take).is_ok()
+        self.free_memory.fetch_update(order, order, take).is_ok()
     }
 
     /// Returns reserved bytes to `buffer.memory`.
-    pub(super) fn give_back_room(&self, bytes: usize) {
-        self.room.fetch_add(bytes.cast_signed(), Ordering::Relaxed);
+    pub(super) fn release_memory(&self, bytes: usize) {
+        self.free_memory
+            .fetch_add(bytes.cast_signed(), Ordering::Relaxed);
     }
 
     /// Returns whether the free memory covers both one batch and `eighths`/8 of `buffer.memory`.
-    pub(super) fn has_room(&self, eighths: usize) -> bool {
+    pub(super) fn has_memory(&self, eighths: usize) -> bool {
         let settings = &self.settings;
         let needed = (settings.buffer_memory / 8 * eighths).max(settings.batch_size);
-        let room = self.room.load(Ordering::Relaxed);
-        room >= needed.min(settings.buffer_memory).cast_signed()
+        let free_memory = self.free_memory.load(Ordering::Relaxed);
+        free_memory >= needed.min(settings.buffer_memory).cast_signed()
     }
 }
 
@@ -363,9 +370,9 @@ impl Accumulator {
         bytes: usize,
         callback: Option<Callback>,
     ) -> Delivery {
-        let is_reserved = self.take_room(bytes, false);
+        let is_reserved = self.reserve_memory(bytes, false);
         if callback.is_some() && !is_reserved {
-            return self.fail(self.no_room(), callback);
+            return self.fail(self.buffer_full_error(), callback);
         }
         let due = Instant::now() + self.settings.max_block;
         let reserved = if is_reserved { bytes } else { 0 };
@@ -381,7 +388,7 @@ impl Accumulator {
         let waiting = Arc::new(waiting);
         parked.push_back(Arc::clone(&waiting));
         topic.has_parked.store(true, Ordering::Release);
-        lock(&self.news).push(News::Parked(Arc::clone(topic)));
+        lock(&self.events).push(Event::Parked(Arc::clone(topic)));
         drop(parked);
         Delivery::parked(ParkedDelivery(waiting))
     }
@@ -397,25 +404,25 @@ impl Accumulator {
         error: Option<&ClientError>,
         last: Option<&ClientError>,
     ) -> bool {
-        let mut notifications: Vec<Told> = Vec::new();
+        let mut notifications: Vec<Notification> = Vec::new();
         let mut is_unknown = false;
         let mut parked = lock(&topic.parked);
         while let Some(first) = parked.front() {
             let to = (topic, first.partition);
-            let has_room = first.reserved > 0;
+            let has_memory = first.reserved > 0;
             let placed = first.place(|record, callback| {
                 if let Some(error) = error {
                     return Some(Err(error.clone()));
                 }
                 let bytes = record.bytes_max();
-                match self.place(to, record, bytes, callback, has_room) {
+                match self.place(to, record, bytes, callback, has_memory) {
                     Ok((ticket, _)) => Some(Ok(ticket)),
                     Err(Unplaced::Never(error)) => Some(Err(error)),
                     Err(why) if first.due > now => {
                         is_unknown = matches!(why, Unplaced::Unknown);
                         None
                     }
-                    Err(Unplaced::NoRoom) => Some(Err(self.no_room())),
+                    Err(Unplaced::BufferFull) => Some(Err(self.buffer_full_error())),
                     Err(_) => Some(Err(last.cloned().unwrap_or_else(|| unknown(topic)))),
                 }
             });
@@ -426,14 +433,14 @@ impl Accumulator {
                 self.note_failure(error);
             }
             notifications.push(notification);
-            self.give_back_room(first.reserved);
+            self.release_memory(first.reserved);
             parked.pop_front();
         }
         if parked.is_empty() {
             topic.has_parked.store(false, Ordering::Release);
         }
         drop(parked);
-        notifications.into_iter().for_each(Told::tell);
+        notifications.into_iter().for_each(Notification::complete);
         is_unknown
     }
 }
@@ -455,7 +462,7 @@ fn unknown(topic: &Topic) -> ClientError {
 /// The interface to the actor.
 impl Accumulator {
     /// Returns the error for a record that found no buffer space.
-    pub(super) fn no_room(&self) -> ClientError {
+    pub(super) fn buffer_full_error(&self) -> ClientError {
         let bytes = self.settings.buffer_memory;
         ClientError::Unreachable(format!(
             "buffer.memory={bytes} is exhausted: records are produced faster than the brokers accept them"
@@ -463,14 +470,14 @@ impl Accumulator {
     }
 
     /// Takes the pending events.
-    pub(super) fn take_news(&self) -> Vec<News> {
-        std::mem::take(&mut lock(&self.news))
+    pub(super) fn take_events(&self) -> Vec<Event> {
+        std::mem::take(&mut lock(&self.events))
     }
 
     /// Requests a wake-up for the next event. Returns `false` if events are already pending.
     pub(super) fn listen(&self) -> bool {
         self.is_listening.store(true, Ordering::SeqCst);
-        lock(&self.news).is_empty()
+        lock(&self.events).is_empty()
     }
 
     /// Returns whether the caller must wake the actor, and clears the request.
@@ -495,20 +502,22 @@ impl Accumulator {
 
     /// Applies a topic's metadata. `leaders` has one entry per partition, which is `true` if it has
     /// a leader.
-    pub(super) fn learn(&self, topic: &Topic, leaders: &[bool]) {
+    pub(super) fn update_metadata(&self, topic: &Topic, leaders: &[bool]) {
         let known = topic.partitions.load();
         let partition = |index: usize| match known.get(index) {
             Some(known) => Arc::clone(known),
             None => {
-                let place = self.next_slot.fetch_add(1, Ordering::Relaxed);
+                let slot = self.next_slot.fetch_add(1, Ordering::Relaxed);
                 let index = i32::try_from(index).unwrap_or(i32::MAX);
-                Arc::new(Partition::new(Arc::clone(&topic.name), index, place))
+                Arc::new(Partition::new(Arc::clone(&topic.name), index, slot))
             }
         };
         if known.len() < leaders.len() {
             let all: Vec<_> = (0..leaders.len()).map(partition).collect();
             topic.partitions.store(Arc::new(all));
-            topic.sticky.go_on(&topic.partitions.load(), self.random());
+            topic
+                .sticky
+                .switch_partition(&topic.partitions.load(), self.random());
         }
         for (partition, has_leader) in topic.partitions.load().iter().zip(leaders) {
             partition.has_leader.store(*has_leader, Ordering::Relaxed);

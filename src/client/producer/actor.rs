@@ -56,7 +56,7 @@ pub(super) enum Command {
     /// Run a task with the producer's connections.
     Run(Task),
     /// The last `Producer` handle was dropped.
-    Leave,
+    Dropped,
 }
 
 /// An operation to run with the producer's connections.
@@ -86,7 +86,7 @@ pub(super) struct ProducerActor {
     flushes: Vec<Flush>,
     memory_waiters: Vec<(Instant, oneshot::Sender<Result<(), ClientError>>)>,
     timer: Option<(Instant, SpawnHandle)>,
-    is_left: bool,
+    is_dropped: bool,
 }
 
 impl Actor for ProducerActor {
@@ -116,7 +116,7 @@ impl Handler<Command> for ProducerActor {
                 let due = Instant::now() + self.accumulator.settings.max_block;
                 self.memory_waiters.push((due, reply));
             }
-            Command::Leave => self.is_left = true,
+            Command::Dropped => self.is_dropped = true,
         }
         self.run(ctx);
     }
@@ -154,7 +154,7 @@ impl ProducerActor {
             flushes: Vec::new(),
             memory_waiters: Vec::new(),
             timer: None,
-            is_left: false,
+            is_dropped: false,
         }
     }
 
@@ -168,12 +168,12 @@ impl ProducerActor {
                     Event::Parked(topic) => {
                         self.parked.insert(Arc::clone(&topic.name), topic);
                     }
-                    event => self.sender.note(event),
+                    event => self.sender.handle_event(event),
                 }
             }
             // Batches opened here are picked up as events in the next iteration.
             self.place_parked(now);
-            self.end_linger_below();
+            self.advance_flushes();
             self.send(now, ctx);
             self.refresh_metadata(now, ctx);
             let brokers = self.cluster.view();
@@ -191,7 +191,7 @@ impl ProducerActor {
 
     fn flush(&mut self, reply: oneshot::Sender<()>) {
         self.flushes.push(Flush {
-            parked: self.accumulator.number_of_now(),
+            parked: self.accumulator.next_number(),
             batches: None,
             reply,
         });
@@ -208,7 +208,7 @@ impl ProducerActor {
                     self.accumulator
                         .place_parked(&topic, now, Some(&error), None);
                 }
-                event => self.sender.note(event),
+                event => self.sender.handle_event(event),
             }
         }
         for topic in self.parked.values() {
@@ -230,15 +230,15 @@ impl ProducerActor {
     }
 
     /// Ends the linger time of the batches that a flush is waiting for.
-    fn end_linger_below(&mut self) {
+    fn advance_flushes(&mut self) {
         for flush in &mut self.flushes {
             let mut parked = self.parked.values();
             if flush.batches.is_none() && parked.all(|topic| !topic.has_parked_below(flush.parked))
             {
-                flush.batches = Some(self.accumulator.number_of_now());
+                flush.batches = Some(self.accumulator.next_number());
             }
         }
-        let below = if self.is_left {
+        let below = if self.is_dropped {
             Some(u64::MAX)
         } else {
             self.flushes.iter().filter_map(|flush| flush.batches).max()
@@ -279,7 +279,7 @@ impl ProducerActor {
         let parked = self.parked.values().filter_map(|topic| topic.parked_due());
         let free_memory = self.memory_waiters.iter().map(|(due, _)| *due);
         let sender = self.sender.next_deadline(now).into_iter();
-        let metadata = self.metadata.next_deadline(self.is_left);
+        let metadata = self.metadata.next_deadline(self.is_dropped);
         let next = sender
             .chain(metadata)
             .chain(parked)

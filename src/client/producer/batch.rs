@@ -47,17 +47,17 @@ impl Fields<'_> {
 }
 
 /// The futures and callbacks to complete, and the memory to release, when a batch finishes.
-pub(super) struct Reports {
+pub(super) struct Completion {
     outcome: Arc<Outcome>,
     callbacks: Vec<(Ticket, Callback)>,
     /// The bytes of `buffer.memory` that the batch holds.
     pub(super) reserved: usize,
 }
 
-impl Reports {
+impl Completion {
     /// Completes every record of the batch.
-    pub(super) fn tell(self, result: Result<Written, ClientError>) {
-        self.outcome.tell(result);
+    pub(super) fn complete(self, result: Result<Written, ClientError>) {
+        self.outcome.complete(result);
         for (ticket, callback) in self.callbacks {
             if let Some(result) = ticket.result() {
                 call(callback, result);
@@ -73,7 +73,7 @@ pub(super) struct OpenBatch {
     bytes_max: usize,
     /// The delivery deadline (`delivery.timeout.ms`).
     expires: Instant,
-    reports: Reports,
+    completion: Completion,
 }
 
 impl OpenBatch {
@@ -88,7 +88,7 @@ impl OpenBatch {
             builder,
             bytes_max,
             expires,
-            reports: Reports {
+            completion: Completion {
                 outcome: Arc::new(outcome),
                 callbacks: Vec::new(),
                 reserved: bytes_max,
@@ -116,14 +116,14 @@ impl OpenBatch {
             return None;
         }
         let ticket = || Ticket {
-            outcome: Arc::clone(&self.reports.outcome),
+            outcome: Arc::clone(&self.completion.outcome),
             index,
             timestamp,
         };
         let own = ticket();
         if let Some(callback) = callback.take() {
             let called = ticket();
-            self.reports.callbacks.push((called, callback));
+            self.completion.callbacks.push((called, callback));
         }
         Some(own)
     }
@@ -136,7 +136,7 @@ impl OpenBatch {
             number: self.number,
             records: self.builder.close().map_err(invalid),
             expires: self.expires,
-            reports: self.reports,
+            completion: self.completion,
         }
     }
 }
@@ -147,5 +147,5 @@ pub(super) struct Batch {
     /// An error if the batch could not be built.
     pub(super) records: Result<ClosedBatch, ClientError>,
     pub(super) expires: Instant,
-    pub(super) reports: Reports,
+    pub(super) completion: Completion,
 }

@@ -113,7 +113,7 @@ impl Outcome {
     }
 
     /// Sets the result and wakes all waiting tasks.
-    pub(super) fn tell(&self, result: Result<Written, ClientError>) {
+    pub(super) fn complete(&self, result: Result<Written, ClientError>) {
         // A batch completes only once.
         let _ = self.result.set(result);
         let waiting = std::mem::take(&mut *lock(&self.waiting));

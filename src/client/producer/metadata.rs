@@ -42,8 +42,8 @@ impl Metadata {
     }
 
     /// Returns the time of the next refresh, or `None` while one is in flight.
-    pub(super) fn next_deadline(&self, is_left: bool) -> Option<Instant> {
-        let refresh = (!is_left).then_some(self.refresh);
+    pub(super) fn next_deadline(&self, is_dropped: bool) -> Option<Instant> {
+        let refresh = (!is_dropped).then_some(self.refresh);
         let next = self
             .not_before
             .filter(|_| !self.wanted.is_empty())
@@ -80,7 +80,7 @@ impl ProducerActor {
     }
 
     /// Starts a metadata refresh if one is due.
-    pub(super) fn ask_metadata(&mut self, now: Instant, ctx: &mut Context<Self>) {
+    pub(super) fn refresh_metadata(&mut self, now: Instant, ctx: &mut Context<Self>) {
         if self.metadata.refresh <= now {
             self.metadata.refresh = now + self.cluster.settings().metadata_max_age;
             let topics = self.accumulator.topics();
@@ -97,7 +97,7 @@ impl ProducerActor {
         let refresh = async move {
             let deadline = Instant::now() + cluster.settings().request_timeout;
             cluster
-                .learn(
+                .update_metadata(
                     Topics::Named {
                         names,
                         create: true,
@@ -126,7 +126,7 @@ impl ProducerActor {
             let topic = topics.get(&name);
             let known = view.topics.get(&*name);
             if let (Some(topic), Some(known)) = (topic, known) {
-                self.accumulator.learn(topic, &leaders(known));
+                self.accumulator.update_metadata(topic, &leaders(known));
             }
         }
     }

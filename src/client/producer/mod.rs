@@ -9,15 +9,15 @@
 
 mod accumulator;
 mod actor;
-mod answers;
 mod batch;
 mod delivery;
 mod metadata;
 mod parked;
 mod partitioner;
 mod queue;
+mod responses;
 mod sender;
-mod settings;
+pub(crate) mod settings;
 mod topic;
 mod transactions;
 mod verdict;
@@ -33,13 +33,13 @@ pub use self::partitioner::Partitioner;
 pub use self::transactions::PreparedTxnState;
 
 use self::accumulator::Accumulator;
-use self::actor::{Order, ProducerActor};
+use self::actor::{Command, ProducerActor};
 use self::batch::{Callback, Fields};
 use self::partitioner::Partitioning;
 use self::settings::ProducerSettings;
 use self::transactions::Transactions;
 use super::cluster::Cluster;
-use super::{Client, ClientError, Place};
+use super::{Client, ClientContext, ClientError};
 use milena_wire::model::Timestamp;
 use milena_wire::record::ProducerRecord;
 
@@ -78,7 +78,7 @@ struct Shared {
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        self.actor.do_send(Order::Leave);
+        self.actor.do_send(Command::Dropped);
     }
 }
 
@@ -148,7 +148,7 @@ impl Client {
         common.requests_in_flight_max = own.in_flight_max;
         common.request_bytes_max = request_bytes_max(&own);
         let partitioning = partitioning.unwrap_or_else(|| Partitioning::new(&own));
-        let [a, b, c, d, e, f, g, h, ..] = (self.place.random)();
+        let [a, b, c, d, e, f, g, h, ..] = (self.context.random)();
         let random = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
         let transactions = Transactions::new(&own).map(Arc::new);
         let accumulator = Arc::new(Accumulator::new(own, partitioning, random));
@@ -156,10 +156,12 @@ impl Client {
             let first = ClientError::Invalid("call init_transactions first".to_owned());
             accumulator.refuse(Some(first));
         }
-        let actor = start(&self.place, {
+        let actor = start(&self.context, {
             let accumulator = Arc::clone(&accumulator);
             let transactions = transactions.clone();
-            move |place| ProducerActor::new(accumulator, transactions, Cluster::new(place, common))
+            move |context| {
+                ProducerActor::new(accumulator, transactions, Cluster::new(context, common))
+            }
         });
         Ok(Producer(Arc::new(Shared {
             accumulator,
@@ -170,12 +172,12 @@ impl Client {
 }
 
 fn start(
-    place: &Place,
-    begin: impl FnOnce(Place) -> ProducerActor + Send + 'static,
+    context: &ClientContext,
+    begin: impl FnOnce(ClientContext) -> ProducerActor + Send + 'static,
 ) -> Addr<ProducerActor> {
-    let actor_context = place.clone();
+    let actor_context = context.clone();
     let begin = move |_: &mut Context<ProducerActor>| begin(actor_context);
-    ProducerActor::start_in_arbiter(place.thread.arbiter(), begin)
+    ProducerActor::start_in_arbiter(context.thread.arbiter(), begin)
 }
 
 /// Returns a connection's queue limit: room for all in-flight Produce requests and the other
@@ -240,9 +242,9 @@ impl Producer {
         };
         let accumulator = &self.0.accumulator;
         let to = (to.topic, to.partition);
-        let (delivery, has_news) = accumulator.send(to, &fields, callback);
-        if has_news && accumulator.call() {
-            self.0.actor.do_send(Order::Look);
+        let (delivery, has_event) = accumulator.send(to, &fields, callback);
+        if has_event && accumulator.call() {
+            self.0.actor.do_send(Command::Wake);
         }
         delivery
     }
@@ -253,10 +255,10 @@ impl Producer {
     /// # Errors
     /// Fails if the wait times out or the producer is closed.
     pub async fn ready(&self) -> Result<(), ClientError> {
-        if self.0.accumulator.has_room(0) {
+        if self.0.accumulator.has_memory(0) {
             return Ok(());
         }
-        self.ask(Order::AwaitRoom).await?
+        self.execute(Command::AwaitMemory).await?
     }
 
     /// Sends all buffered records immediately and waits for their outcomes.
@@ -265,7 +267,7 @@ impl Producer {
     /// Returns the first failure of any record since the previous flush, even if its [`Delivery`]
     /// has already reported it. `Ok` means that all records were stored.
     pub async fn flush(&self) -> Result<(), ClientError> {
-        self.ask(Order::Flush).await?;
+        self.execute(Command::Flush).await?;
         match self.0.accumulator.take_failure() {
             Some(error) => Err(error),
             None => Ok(()),
@@ -281,12 +283,12 @@ impl Producer {
         self.flush().await
     }
 
-    async fn ask<T>(
+    async fn execute<T>(
         &self,
-        order: impl FnOnce(oneshot::Sender<T>) -> Order,
+        command: impl FnOnce(oneshot::Sender<T>) -> Command,
     ) -> Result<T, ClientError> {
         let (sender, receiver) = oneshot::channel();
-        self.0.actor.do_send(order(sender));
+        self.0.actor.do_send(command(sender));
         receiver.await.map_err(|_| ClientError::Closed)
     }
 }

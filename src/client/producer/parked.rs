@@ -105,7 +105,7 @@ impl Parked {
     pub(super) fn place(
         &self,
         place: impl FnOnce(&Fields<'_>, &mut Option<Callback>) -> Option<Result<Ticket, ClientError>>,
-    ) -> Option<Told> {
+    ) -> Option<Notification> {
         let mut state = lock(&self.state);
         let State::Waiting {
             record,
@@ -113,17 +113,17 @@ impl Parked {
             waker,
         } = &mut *state
         else {
-            return Some(Told::default());
+            return Some(Notification::default());
         };
         let placed = record.lend(|record| place(record, callback))?;
         let error = placed.as_ref().err().cloned();
-        let told = Told {
+        let reply = Notification {
             waker: waker.take(),
             callback: callback.take(),
             error,
         };
         *state = State::Done(Some(placed));
-        Some(told)
+        Some(reply)
     }
 
     /// Returns whether the caller has cancelled the record.
@@ -135,19 +135,19 @@ impl Parked {
 /// The waker and callback of a record that is no longer parked. They must run with no lock held,
 /// because they may send more records.
 #[derive(Default)]
-pub(super) struct Told {
+pub(super) struct Notification {
     waker: Option<Waker>,
     callback: Option<Callback>,
     error: Option<ClientError>,
 }
 
-impl Told {
+impl Notification {
     /// Returns the error if the record failed.
     pub(super) fn error(&self) -> Option<&ClientError> {
         self.error.as_ref()
     }
 
-    pub(super) fn tell(self) {
+    pub(super) fn complete(self) {
         if let Some(waker) = self.waker {
             waker.wake();
         }

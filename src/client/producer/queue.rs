@@ -11,9 +11,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::batch::{Batch, Reports};
+use super::batch::{Batch, Completion};
 use super::delivery::Written;
-use super::verdict::{Answer, Verdict, judge};
+use super::verdict::{AttemptResult, Verdict, classify};
 use crate::ClientError;
 use milena_wire::model::{ProducerEpoch, ProducerId};
 use milena_wire::record::{next_sequence, produced_again};
@@ -23,7 +23,7 @@ const RETAINED_BATCHES: usize = 5;
 
 /// The retry and idempotence settings shared by all partitions.
 #[derive(Debug, Clone)]
-pub(super) struct Rules {
+pub(super) struct SendPolicy {
     /// The maximum number of retries per batch.
     pub(super) retries: u32,
     /// The backoff before the first retry.
@@ -53,7 +53,7 @@ impl Identity {
 /// A batch with its final result.
 pub(super) struct Finished {
     pub(super) number: u64,
-    pub(super) reports: Reports,
+    pub(super) completion: Completion,
     pub(super) result: Result<Written, ClientError>,
 }
 
@@ -69,7 +69,7 @@ struct Sent {
     sending: Sending,
     records: i32,
     base_sequence: i32,
-    reports: Reports,
+    completion: Completion,
     attempts: u32,
     is_in_flight: bool,
     not_before: Instant,
@@ -95,9 +95,9 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    pub(super) fn new(rules: &Rules) -> Queue {
+    pub(super) fn new(policy: &SendPolicy) -> Queue {
         // Transactions need no such protection: one with a sequence gap is aborted.
-        let begins_alone = rules.is_idempotent && !rules.is_transactional;
+        let begins_alone = policy.is_idempotent && !policy.is_transactional;
         Queue {
             ready: VecDeque::new(),
             sent: VecDeque::new(),
@@ -204,7 +204,7 @@ impl Queue {
             sending: sending.clone(),
             records: count,
             base_sequence,
-            reports: batch.reports,
+            completion: batch.completion,
             attempts: 0,
             is_in_flight: true,
             not_before: now,
@@ -260,51 +260,51 @@ impl Queue {
     }
 
     /// Handles the result of one attempt. Returns the batch if the result is final.
-    pub(super) fn answered(
+    pub(super) fn handle_response(
         &mut self,
         number: u64,
-        answer: Answer,
+        attempt: AttemptResult,
         now: Instant,
-        rules: &Rules,
+        policy: &SendPolicy,
     ) -> Option<Finished> {
         let is_match = |sent: &Sent| sent.sending.number == number;
         let index = self.sent.iter().position(is_match)?;
         let sent = &mut self.sent[index];
         sent.is_in_flight = false;
         self.in_flight -= 1;
-        let skips_backoff = answer.knows_leader();
-        let (error, is_uncertain) = match judge(answer, index == 0, rules) {
+        let skips_backoff = attempt.knows_leader();
+        let (error, is_uncertain) = match classify(attempt, index == 0, policy) {
             Verdict::Done(result) => {
                 self.is_alone &= result.is_err();
                 return self.finish(index, result);
             }
-            Verdict::AfterOthers => {
+            Verdict::RetryAfterEarlier => {
                 sent.not_before = now;
                 return None;
             }
             // An earlier attempt may still reach the broker after the missing batch. Resending in a
             // new epoch could then duplicate the records.
-            Verdict::Anew if sent.may_be_written => {
+            Verdict::BumpEpoch if sent.may_be_written => {
                 let why = "the broker reported a sequence gap before these records";
                 return self.finish(index, Err(ClientError::Undecided(why.to_owned())));
             }
-            Verdict::Anew => {
+            Verdict::BumpEpoch => {
                 sent.not_before = now;
                 self.needs_epoch_bump = true;
                 return None;
             }
-            Verdict::Again(error) => (error, false),
-            Verdict::AgainUncertain(error) => (error, true),
+            Verdict::Retry(error) => (error, false),
+            Verdict::RetryUncertain(error) => (error, true),
         };
         sent.may_be_written |= is_uncertain;
         sent.attempts += 1;
         let backoff = if skips_backoff {
             Duration::ZERO
         } else {
-            backoff(sent.attempts, rules)
+            backoff(sent.attempts, policy)
         };
         sent.not_before = now + backoff;
-        if sent.attempts > rules.retries || now >= sent.sending.expires {
+        if sent.attempts > policy.retries || now >= sent.sending.expires {
             return self.finish(index, Err(error));
         }
         sent.last_error = Some(error);
@@ -323,7 +323,7 @@ impl Queue {
         });
         Some(Finished {
             number: sent.sending.number,
-            reports: sent.reports,
+            completion: sent.completion,
             result,
         })
     }
@@ -357,7 +357,7 @@ impl Queue {
         let index = self.ready.iter().position(is_match)?;
         self.ready.remove(index).map(|batch| Finished {
             number,
-            reports: batch.reports,
+            completion: batch.completion,
             result: Err(error),
         })
     }
@@ -373,7 +373,7 @@ impl Queue {
         finished.reverse();
         finished.extend(self.ready.drain(..).map(|batch| Finished {
             number: batch.number,
-            reports: batch.reports,
+            completion: batch.completion,
             result: Err(error.clone()),
         }));
         finished
@@ -381,9 +381,12 @@ impl Queue {
 }
 
 /// Returns the exponential backoff after `attempts` attempts.
-fn backoff(attempts: u32, rules: &Rules) -> Duration {
+fn backoff(attempts: u32, policy: &SendPolicy) -> Duration {
     let doubled = 2u32.saturating_pow(attempts.saturating_sub(1));
-    rules.backoff.saturating_mul(doubled).min(rules.backoff_max)
+    policy
+        .backoff
+        .saturating_mul(doubled)
+        .min(policy.backoff_max)
 }
 
 #[cfg(test)]

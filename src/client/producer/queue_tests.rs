@@ -7,6 +7,7 @@ use super::*;
 use crate::producer::batch::{Fields, OpenBatch};
 use crate::producer::delivery::Outcome;
 use milena_wire::model::{ErrorCode, Offset, Timestamp};
+use milena_wire::random::SplitMix64;
 use milena_wire::record::{BatchBuilder, BatchHeader, verify_crc};
 
 const PRODUCER: Identity = Identity {
@@ -15,8 +16,8 @@ const PRODUCER: Identity = Identity {
 };
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-fn rules() -> Rules {
-    Rules {
+fn policy() -> SendPolicy {
+    SendPolicy {
         retries: u32::MAX,
         backoff: Duration::from_millis(100),
         backoff_max: Duration::from_secs(1),
@@ -44,7 +45,7 @@ fn batch(number: u64, now: Instant) -> Batch {
 
 /// Returns a queue in the state that follows a first acknowledged batch.
 fn queue(batches: u64, now: Instant) -> Queue {
-    let mut queue = Queue::new(&rules());
+    let mut queue = Queue::new(&policy());
     queue.identity = PRODUCER;
     queue.is_alone = false;
     (0..batches).for_each(|number| queue.push(batch(number, now)));
@@ -64,23 +65,23 @@ fn next(queue: &mut Queue, now: Instant) -> Option<(u64, i16, i32)> {
     ))
 }
 
-fn written(offset: i64) -> Answer {
-    Answer::Written(Written {
+fn written(offset: i64) -> AttemptResult {
+    AttemptResult::Written(Written {
         base_offset: Offset(offset),
         log_append_time: Timestamp::NONE,
     })
 }
 
-fn refused(code: ErrorCode) -> Answer {
-    Answer::Refused {
+fn refused(code: ErrorCode) -> AttemptResult {
+    AttemptResult::Refused {
         code,
         message: None,
         knows_leader: false,
     }
 }
 
-fn lost() -> Answer {
-    Answer::Unknown("the connection broke".to_owned())
+fn lost() -> AttemptResult {
+    AttemptResult::Unknown("the connection broke".to_owned())
 }
 
 #[test]
@@ -90,17 +91,27 @@ fn failed_batch_is_retried_alone_before_later_batches() {
     let sent: Vec<_> = (0..3).filter_map(|_| next(&mut queue, now)).collect();
     assert_eq!(sent, [(0, 0, 0), (1, 0, 2), (2, 0, 4)]);
     let no_leader = refused(ErrorCode::NotLeaderOrFollower);
-    assert!(queue.answered(0, no_leader, now, &rules()).is_none());
+    assert!(
+        queue
+            .handle_response(0, no_leader, now, &policy())
+            .is_none()
+    );
     assert_eq!(next(&mut queue, now), None, "others are in flight");
     for number in [1, 2] {
         let missing = refused(ErrorCode::OutOfOrderSequenceNumber);
-        assert!(queue.answered(number, missing, now, &rules()).is_none());
+        assert!(
+            queue
+                .handle_response(number, missing, now, &policy())
+                .is_none()
+        );
     }
     assert_eq!(next(&mut queue, now), None, "the backoff has not ended");
     let now = queue.paused_until().expect("a pause");
     assert_eq!(next(&mut queue, now), Some((0, 0, 0)));
     assert_eq!(next(&mut queue, now), None, "alone");
-    let done = queue.answered(0, written(7), now, &rules()).expect("done");
+    let done = queue
+        .handle_response(0, written(7), now, &policy())
+        .expect("done");
     assert_eq!(done.number, 0);
     assert_eq!(next(&mut queue, now), Some((1, 0, 2)));
 }
@@ -108,15 +119,19 @@ fn failed_batch_is_retried_alone_before_later_batches() {
 #[test]
 fn only_one_batch_is_in_flight_until_the_first_is_stored() {
     let now = Instant::now();
-    let mut queue = Queue::new(&rules());
+    let mut queue = Queue::new(&policy());
     (0..4).for_each(|number| queue.push(batch(number, now)));
     assert_eq!(next(&mut queue, now), Some((0, 0, 0)));
     assert_eq!(next(&mut queue, now), None);
     let too_large = refused(ErrorCode::MessageTooLarge);
-    queue.answered(0, too_large, now, &rules()).expect("done");
+    queue
+        .handle_response(0, too_large, now, &policy())
+        .expect("done");
     assert_eq!(next(&mut queue, now), Some((1, 0, 2)));
     assert_eq!(next(&mut queue, now), None, "nothing is stored yet");
-    queue.answered(1, written(0), now, &rules()).expect("done");
+    queue
+        .handle_response(1, written(0), now, &policy())
+        .expect("done");
     assert_eq!(next(&mut queue, now), Some((2, 0, 4)));
     assert_eq!(next(&mut queue, now), Some((3, 0, 6)));
 }
@@ -129,13 +144,17 @@ fn permanent_sequence_gap_bumps_the_epoch() {
         next(&mut queue, now).expect("a batch");
     }
     let too_large = refused(ErrorCode::MessageTooLarge);
-    let failed = queue.answered(0, too_large, now, &rules()).expect("done");
+    let failed = queue
+        .handle_response(0, too_large, now, &policy())
+        .expect("done");
     let error = failed.result.expect_err("refused");
     assert_eq!(error.code(), Some(ErrorCode::MessageTooLarge));
     let missing = refused(ErrorCode::OutOfOrderSequenceNumber);
-    assert!(queue.answered(1, missing, now, &rules()).is_none());
+    assert!(queue.handle_response(1, missing, now, &policy()).is_none());
     assert_eq!(next(&mut queue, now), Some((1, 1, 0)));
-    queue.answered(1, written(0), now, &rules()).expect("done");
+    queue
+        .handle_response(1, written(0), now, &policy())
+        .expect("done");
     assert_eq!(next(&mut queue, now), Some((2, 1, 2)));
 }
 
@@ -144,11 +163,13 @@ fn rejection_after_an_unknown_outcome_is_undecided() {
     let now = Instant::now();
     let mut queue = queue(1, now);
     next(&mut queue, now).expect("a batch");
-    assert!(queue.answered(0, lost(), now, &rules()).is_none());
+    assert!(queue.handle_response(0, lost(), now, &policy()).is_none());
     let now = queue.paused_until().expect("a pause");
     next(&mut queue, now).expect("again");
     let too_large = refused(ErrorCode::MessageTooLarge);
-    let failed = queue.answered(0, too_large, now, &rules()).expect("done");
+    let failed = queue
+        .handle_response(0, too_large, now, &policy())
+        .expect("done");
     let error = failed.result.expect_err("the outcome is unknown");
     assert!(matches!(error, ClientError::Undecided(_)), "{error}");
 }
@@ -160,9 +181,9 @@ fn expired_batch_reports_whether_it_may_have_been_stored() {
     next(&mut queue, now).expect("a batch");
     next(&mut queue, now).expect("a batch");
     assert!(queue.expire(0).is_none(), "the batch is in flight");
-    assert!(queue.answered(0, lost(), now, &rules()).is_none());
-    let not_sent = Answer::NotSent("no route".to_owned());
-    assert!(queue.answered(1, not_sent, now, &rules()).is_none());
+    assert!(queue.handle_response(0, lost(), now, &policy()).is_none());
+    let not_sent = AttemptResult::NotSent("no route".to_owned());
+    assert!(queue.handle_response(1, not_sent, now, &policy()).is_none());
     let mut end = |number| {
         let finished = queue.expire(number).expect("the batch has expired");
         finished.result.expect_err("the batch has expired")
@@ -182,7 +203,9 @@ fn new_producer_id_is_used_after_earlier_batches_complete() {
         ..PRODUCER
     };
     assert!(queue.next(now, other).is_none());
-    queue.answered(0, written(0), now, &rules()).expect("done");
+    queue
+        .handle_response(0, written(0), now, &policy())
+        .expect("done");
     let sending = queue.next(now, other).expect("a batch");
     let header = BatchHeader::parse(&sending.bytes).expect("a batch");
     assert_eq!((header.producer_id, header.base_sequence), (other.id, 0));
@@ -199,7 +222,7 @@ struct Leader {
 }
 
 impl Leader {
-    fn take(&mut self, sending: &Sending) -> Answer {
+    fn take(&mut self, sending: &Sending) -> AttemptResult {
         let header = BatchHeader::parse(&sending.bytes).expect("a batch");
         let epoch = header.producer_epoch.0;
         let sequence = header.base_sequence;
@@ -236,13 +259,8 @@ impl Leader {
 #[test]
 fn faults_cause_no_duplicates_or_reordering() {
     for seed in 1..=3_000u64 {
-        let mut random = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-        let mut below = |limit: u64| {
-            random ^= random << 13;
-            random ^= random >> 7;
-            random ^= random << 17;
-            (random >> 16) % limit
-        };
+        let mut random = SplitMix64::new(seed);
+        let mut below = |limit| random.below(limit);
         let mut now = Instant::now();
         let mut queue = queue(12, now);
         let mut leader = Leader::default();
@@ -263,7 +281,7 @@ fn faults_cause_no_duplicates_or_reordering() {
                 leader.take(&late.remove(0));
             }
             if let Some(sending) = wire.pop_front() {
-                let answer = match below(8) {
+                let attempt = match below(8) {
                     0 => refused(ErrorCode::NotLeaderOrFollower),
                     1 => lost(),
                     2 => {
@@ -277,7 +295,7 @@ fn faults_cause_no_duplicates_or_reordering() {
                     4 if below(3) == 0 => refused(ErrorCode::InvalidRecord),
                     _ => leader.take(&sending),
                 };
-                completed.extend(queue.answered(sending.number, answer, now, &rules()));
+                completed.extend(queue.handle_response(sending.number, attempt, now, &policy()));
             } else if below(10) == 0 {
                 let number = below(12);
                 completed.extend(queue.expire(number));

@@ -12,12 +12,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::accumulator::News;
+use super::accumulator::Event;
 use super::batch::Batch;
-use super::queue::{Finished, Identity, Queue, Rules};
+use super::queue::{Finished, Identity, Queue, SendPolicy};
 use super::topic::Partition;
 use super::transactions::Protocol;
-use super::verdict::Answer;
+use super::verdict::AttemptResult;
 use crate::ClientError;
 use milena_wire::model::BrokerId;
 
@@ -75,7 +75,7 @@ struct PartitionState {
 
 /// The send state of all partitions of a producer.
 pub(super) struct Sender {
-    rules: Rules,
+    policy: SendPolicy,
     limits: Limits,
     identity: Option<Identity>,
     /// The transaction protocol, once it is known.
@@ -95,12 +95,12 @@ pub(super) struct Sender {
 }
 
 impl Sender {
-    pub(super) fn new(rules: Rules, limits: Limits) -> Sender {
+    pub(super) fn new(policy: SendPolicy, limits: Limits) -> Sender {
         Sender {
-            identity: (!rules.is_idempotent).then_some(Identity::NONE),
+            identity: (!policy.is_idempotent).then_some(Identity::NONE),
             protocol: None,
             abandoned: None,
-            rules,
+            policy,
             limits,
             states: BTreeMap::new(),
             sendable: VecDeque::new(),
@@ -117,7 +117,7 @@ impl Sender {
     }
 
     /// Resets the per-transaction state and sets the identity for the next transaction.
-    pub(super) fn go_on_as(&mut self, identity: Identity, protocol: Protocol) {
+    pub(super) fn begin_epoch(&mut self, identity: Identity, protocol: Protocol) {
         self.identity = Some(identity);
         self.protocol = Some(protocol);
         self.abandoned = None;
@@ -139,31 +139,31 @@ impl Sender {
     }
 
     /// Handles an event from the accumulator.
-    pub(super) fn note(&mut self, news: News) {
-        match news {
-            News::Opened {
+    pub(super) fn handle_event(&mut self, event: Event) {
+        match event {
+            Event::Opened {
                 partition,
                 number,
                 due,
                 expires,
             } => {
-                let place = partition.place;
+                let slot = partition.slot;
                 self.state(&partition);
-                self.lingering.insert((due, number), place);
-                self.unfinished.insert(number, (expires, place));
+                self.lingering.insert((due, number), slot);
+                self.unfinished.insert(number, (expires, slot));
             }
-            News::Closed { partition, batch } => self.push(&partition, batch),
-            News::Parked(_) => {}
+            Event::Closed { partition, batch } => self.push(&partition, batch),
+            Event::Parked(_) => {}
         }
     }
 
     fn state(&mut self, partition: &Arc<Partition>) -> &mut PartitionState {
-        let rules = &self.rules;
+        let policy = &self.policy;
         self.states
-            .entry(partition.place)
+            .entry(partition.slot)
             .or_insert_with(|| PartitionState {
                 partition: Arc::clone(partition),
-                queue: Queue::new(rules),
+                queue: Queue::new(policy),
                 due: None,
                 is_sendable: false,
                 is_added: false,
@@ -174,25 +174,25 @@ impl Sender {
         if let Err(error) = batch.records {
             return self.finish(Finished {
                 number: batch.number,
-                reports: batch.reports,
+                completion: batch.completion,
                 result: Err(error),
             });
         }
         self.state(partition).queue.push(batch);
-        self.mark_sendable(partition.place);
+        self.mark_sendable(partition.slot);
     }
 
-    fn mark_sendable(&mut self, place: usize) {
-        if let Some(state) = self.states.get_mut(&place)
+    fn mark_sendable(&mut self, slot: usize) {
+        if let Some(state) = self.states.get_mut(&slot)
             && !std::mem::replace(&mut state.is_sendable, true)
         {
-            self.sendable.push_back(place);
+            self.sendable.push_back(slot);
         }
     }
 
     fn finish(&mut self, finished: Finished) {
-        if let Some((_, place)) = self.unfinished.remove(&finished.number)
-            && let Some(state) = self.states.get(&place)
+        if let Some((_, slot)) = self.unfinished.remove(&finished.number)
+            && let Some(state) = self.states.get(&slot)
         {
             state.partition.backlog.fetch_sub(1, Ordering::Relaxed);
         }
@@ -214,7 +214,7 @@ impl Sender {
     }
 
     /// Ends the linger time of all open batches with a number less than `below`.
-    pub(super) fn hurry(&mut self, below: u64) {
+    pub(super) fn end_linger_below(&mut self, below: u64) {
         for key in self
             .lingering
             .keys()
@@ -227,13 +227,13 @@ impl Sender {
     }
 
     fn end_linger(&mut self, key: (Instant, u64)) {
-        if let Some(place) = self.lingering.remove(&key)
+        if let Some(slot) = self.lingering.remove(&key)
             && self.unfinished.contains_key(&key.1)
         {
-            if let Some(state) = self.states.get_mut(&place) {
+            if let Some(state) = self.states.get_mut(&slot) {
                 state.due = Some(key.1);
             }
-            self.mark_sendable(place);
+            self.mark_sendable(slot);
         }
     }
 
@@ -270,10 +270,10 @@ impl Sender {
         let mut drafts: BTreeMap<BrokerId, Draft> = BTreeMap::new();
         let mut failed = Vec::new();
         for _ in 0..self.sendable.len() {
-            let Some(place) = self.sendable.pop_front() else {
+            let Some(slot) = self.sendable.pop_front() else {
                 break;
             };
-            let Some(state) = self.states.get_mut(&place) else {
+            let Some(state) = self.states.get_mut(&slot) else {
                 continue;
             };
             match leader(&state.partition) {
@@ -298,7 +298,7 @@ impl Sender {
             }
             state.is_sendable = state.due.is_some() || state.queue.has_to_send();
             if state.is_sendable {
-                self.sendable.push_back(place);
+                self.sendable.push_back(slot);
             }
         }
         failed.into_iter().for_each(|failed| self.finish(failed));
@@ -320,26 +320,28 @@ impl Sender {
     }
 
     /// Handles the per-batch results of a request.
-    pub(super) fn answered(
+    pub(super) fn handle_response(
         &mut self,
         broker: BrokerId,
-        answers: Vec<(BatchKey, Answer)>,
+        responses: Vec<(BatchKey, AttemptResult)>,
         now: Instant,
     ) {
         if let Some(in_flight) = self.in_flight.get_mut(&broker) {
             *in_flight = in_flight.saturating_sub(1);
         }
-        for (key, answer) in answers {
-            let place = key.partition.place;
-            let Some(state) = self.states.get_mut(&place) else {
+        for (key, attempt) in responses {
+            let slot = key.partition.slot;
+            let Some(state) = self.states.get_mut(&slot) else {
                 continue;
             };
-            let finished = state.queue.answered(key.number, answer, now, &self.rules);
+            let finished = state
+                .queue
+                .handle_response(key.number, attempt, now, &self.policy);
             if let Some(error) = &self.abandoned {
                 let others = state.queue.abandon(error);
                 others.into_iter().for_each(|other| self.finish(other));
             } else if state.queue.has_to_send() {
-                self.mark_sendable(place);
+                self.mark_sendable(slot);
             }
             if let Some(finished) = finished {
                 self.finish(finished);
@@ -348,14 +350,14 @@ impl Sender {
     }
 
     fn expire(&mut self, now: Instant) {
-        for (number, place) in self
+        for (number, slot) in self
             .unfinished
             .iter()
             .take_while(|(_, (expires, _))| *expires <= now)
-            .map(|(number, (_, place))| (*number, *place))
+            .map(|(number, (_, slot))| (*number, *slot))
             .collect::<Vec<_>>()
         {
-            let Some(state) = self.states.get_mut(&place) else {
+            let Some(state) = self.states.get_mut(&slot) else {
                 continue;
             };
             if let Some(batch) = state.partition.close(number) {
@@ -371,10 +373,10 @@ impl Sender {
     /// not retried either.
     pub(super) fn abandon(&mut self, error: &ClientError) {
         self.abandoned = self.protocol.map(|_| error.clone());
-        self.hurry(u64::MAX);
-        let places: Vec<usize> = self.states.keys().copied().collect();
-        for place in places {
-            let Some(state) = self.states.get_mut(&place) else {
+        self.end_linger_below(u64::MAX);
+        let slots: Vec<usize> = self.states.keys().copied().collect();
+        for slot in slots {
+            let Some(state) = self.states.get_mut(&slot) else {
                 continue;
             };
             if let Some(number) = state.due.take()
@@ -401,8 +403,8 @@ impl Sender {
             .values()
             .map(|(expires, _)| *expires)
             .find(|expires| *expires > now);
-        let paused = self.sendable.iter().filter_map(|place| {
-            let until = self.states.get(place)?.queue.paused_until()?;
+        let paused = self.sendable.iter().filter_map(|slot| {
+            let until = self.states.get(slot)?.queue.paused_until()?;
             (until > now).then_some(until)
         });
         lingering.into_iter().chain(expiring).chain(paused).min()
@@ -441,7 +443,7 @@ impl PartitionState {
             }
             Err(error) => Some(Finished {
                 number: batch.number,
-                reports: batch.reports,
+                completion: batch.completion,
                 result: Err(error),
             }),
         }

@@ -29,7 +29,7 @@ impl Fixture {
         let settings = Settings::new(&settings);
         let common = settings.common().unwrap();
         let own = ProducerSettings::new(&settings, &common).unwrap();
-        let rules = Rules {
+        let policy = SendPolicy {
             retries: own.retries,
             backoff: common.retry_backoff,
             backoff_max: common.retry_backoff_max,
@@ -44,14 +44,14 @@ impl Fixture {
         };
         let mut fixture = Fixture {
             accumulator: Accumulator::new(own, Partitioning::ByKey, 7),
-            sender: Sender::new(rules, limits),
+            sender: Sender::new(policy, limits),
             now: Instant::now(),
         };
         // The first record registers the topic and is parked until its metadata arrives.
         fixture.send(0);
         let topics = fixture.accumulator.topics();
         let leaders = vec![true; partitions];
-        fixture.accumulator.learn(&topics["t"], &leaders);
+        fixture.accumulator.update_metadata(&topics["t"], &leaders);
         let now = fixture.now;
         fixture
             .accumulator
@@ -73,8 +73,8 @@ impl Fixture {
 
     /// Returns the requests that are due.
     fn next(&mut self) -> Vec<Outgoing> {
-        for news in self.accumulator.take_news() {
-            self.sender.note(news);
+        for event in self.accumulator.take_events() {
+            self.sender.handle_event(event);
         }
         let leader = |partition: &Partition| Some(BrokerId(partition.index));
         self.sender.next(self.now, &leader).requests
@@ -84,17 +84,18 @@ impl Fixture {
         self.now += Duration::from_secs(1);
     }
 
-    fn answer(&mut self, request: Outgoing) {
-        let written = Answer::Written(Written {
+    fn acknowledge(&mut self, request: Outgoing) {
+        let written = AttemptResult::Written(Written {
             base_offset: Offset(0),
             log_append_time: Timestamp::NONE,
         });
-        let answers = request
+        let responses = request
             .batches
             .into_iter()
             .map(|(key, _)| (key, written.clone()))
             .collect();
-        self.sender.answered(request.broker, answers, self.now);
+        self.sender
+            .handle_response(request.broker, responses, self.now);
     }
 }
 
@@ -115,7 +116,7 @@ fn batch_is_sent_when_full_or_after_linger() {
     (0..4).for_each(|_| fixture.send(0));
     let full = fixture.next();
     assert_eq!(full.len(), 1, "the fourth record is in the next batch");
-    fixture.answer(full.into_iter().next().unwrap());
+    fixture.acknowledge(full.into_iter().next().unwrap());
 }
 
 #[test]
@@ -131,7 +132,7 @@ fn batch_keeps_growing_while_the_broker_is_at_its_in_flight_limit() {
     fixture.linger();
     assert!(fixture.next().is_empty(), "two are in flight");
     fixture.send(0);
-    fixture.answer(busy.remove(0));
+    fixture.acknowledge(busy.remove(0));
     let grown = fixture.next();
     assert!(sizes(&grown) > sizes(&busy), "it has two records");
 }
@@ -141,8 +142,8 @@ fn leaderless_partition_does_not_block_other_brokers() {
     let mut fixture = Fixture::new(3);
     (1..3).for_each(|partition| fixture.send(partition));
     fixture.linger();
-    for news in fixture.accumulator.take_news() {
-        fixture.sender.note(news);
+    for event in fixture.accumulator.take_events() {
+        fixture.sender.handle_event(event);
     }
     let leader = |partition: &Partition| match partition.index {
         1 => None,
@@ -164,8 +165,8 @@ fn request_has_one_batch_for_each_partition_of_the_broker() {
     let mut fixture = Fixture::new(3);
     (0..3).for_each(|partition| (0..4).for_each(|_| fixture.send(partition)));
     fixture.linger();
-    for news in fixture.accumulator.take_news() {
-        fixture.sender.note(news);
+    for event in fixture.accumulator.take_events() {
+        fixture.sender.handle_event(event);
     }
     let next = fixture.sender.next(fixture.now, &|_| Some(BrokerId(7)));
     let batches = next.requests.iter().map(|request| request.batches.len());
@@ -178,8 +179,8 @@ fn producer_id_is_requested_after_a_fatal_error_only_for_new_batches() {
     fixture.sender.identity = None;
     fixture.linger();
     let needs_identity = |fixture: &mut Fixture| {
-        for news in fixture.accumulator.take_news() {
-            fixture.sender.note(news);
+        for event in fixture.accumulator.take_events() {
+            fixture.sender.handle_event(event);
         }
         let next = fixture.sender.next(fixture.now, &|_| Some(BrokerId(0)));
         next.needs_identity
@@ -205,7 +206,7 @@ fn every_batch_completes_exactly_once() {
         }
         requests
             .into_iter()
-            .for_each(|request| fixture.answer(request));
+            .for_each(|request| fixture.acknowledge(request));
         completed += fixture.sender.take_finished().len();
     }
     assert_eq!(fixture.sender.first_unfinished(), None);

@@ -18,45 +18,45 @@ const BYTES_MAX: u64 = i32::MAX as u64;
 
 /// The validated settings of a producer.
 #[derive(Debug, Clone)]
-pub(super) struct ProducerSettings {
+pub(crate) struct ProducerSettings {
     /// `acks`: 0, 1, or -1 for all.
-    pub(super) acks: i16,
+    pub(crate) acks: i16,
     /// `batch.size` before compression, capped at `buffer.memory`.
-    pub(super) batch_size: usize,
+    pub(crate) batch_size: usize,
     /// `linger.ms`.
-    pub(super) linger: Duration,
+    pub(crate) linger: Duration,
     /// `buffer.memory`.
-    pub(super) buffer_memory: usize,
+    pub(crate) buffer_memory: usize,
     /// `max.block.ms`.
-    pub(super) max_block: Duration,
+    pub(crate) max_block: Duration,
     /// `compression.type`.
-    pub(super) codec: Codec,
+    pub(crate) codec: Codec,
     /// `compression.gzip.level`, `compression.zstd.level`.
-    pub(super) level: Option<i32>,
+    pub(crate) level: Option<i32>,
     /// `max.request.size`.
-    pub(super) max_request_size: usize,
+    pub(crate) max_request_size: usize,
     /// `max.in.flight.requests.per.connection`.
-    pub(super) in_flight_max: usize,
+    pub(crate) in_flight_max: usize,
     /// `enable.idempotence`.
-    pub(super) is_idempotent: bool,
+    pub(crate) is_idempotent: bool,
     /// `delivery.timeout.ms`.
-    pub(super) delivery_timeout: Duration,
+    pub(crate) delivery_timeout: Duration,
     /// `retries`.
-    pub(super) retries: u32,
+    pub(crate) retries: u32,
     /// Whether `partitioner.class` is `RoundRobinPartitioner`.
-    pub(super) is_round_robin: bool,
+    pub(crate) is_round_robin: bool,
     /// `partitioner.ignore.keys`.
-    pub(super) ignores_keys: bool,
+    pub(crate) ignores_keys: bool,
     /// `transactional.id`.
-    pub(super) transactional_id: Option<Arc<str>>,
+    pub(crate) transactional_id: Option<Arc<str>>,
     /// `transaction.timeout.ms`.
-    pub(super) transaction_timeout_ms: i32,
+    pub(crate) transaction_timeout_ms: i32,
     /// `transaction.two.phase.commit.enable`.
-    pub(super) is_in_two_phases: bool,
+    pub(crate) is_in_two_phases: bool,
 }
 
 impl ProducerSettings {
-    pub(super) fn new(
+    pub(crate) fn new(
         settings: &Settings,
         common: &CommonSettings,
     ) -> Result<ProducerSettings, ClientError> {

@@ -20,7 +20,7 @@ pub(super) struct Partition {
     pub(super) topic: Arc<str>,
     pub(super) index: i32,
     /// A key that is unique among all partitions of the producer.
-    pub(super) place: usize,
+    pub(super) slot: usize,
     pub(super) open: Mutex<Option<OpenBatch>>,
     /// The number of closed batches that have not completed.
     pub(super) backlog: AtomicUsize,
@@ -28,11 +28,11 @@ pub(super) struct Partition {
 }
 
 impl Partition {
-    pub(super) fn new(topic: Arc<str>, index: i32, place: usize) -> Partition {
+    pub(super) fn new(topic: Arc<str>, index: i32, slot: usize) -> Partition {
         Partition {
             topic,
             index,
-            place,
+            slot,
             open: Mutex::default(),
             backlog: AtomicUsize::new(0),
             has_leader: AtomicBool::new(true),
@@ -123,14 +123,14 @@ impl Sticky {
     }
 
     /// Switches to the less loaded of two randomly chosen partitions.
-    pub(super) fn go_on(&self, partitions: &[Arc<Partition>], random: u64) {
+    pub(super) fn switch_partition(&self, partitions: &[Arc<Partition>], random: u64) {
         let others = partitions.len().saturating_sub(1).max(1);
         let now = self.current(partitions.len());
         // Exclude the current partition unless it is the only one.
         let other = |random: u64| (now + 1 + random as usize % others) % partitions.len();
         let two = [other(random), other(random >> 32)];
-        let burden = |place: &usize| {
-            let partition = &partitions[*place];
+        let burden = |slot: &usize| {
+            let partition = &partitions[*slot];
             let has_leader = partition.has_leader.load(Ordering::Relaxed);
             (!has_leader, partition.backlog.load(Ordering::Relaxed))
         };
@@ -153,18 +153,18 @@ mod tests {
         // Makes partitions 1 and 2 the candidates.
         let random = 1 << 32;
         partitions[1].backlog.store(5, Ordering::Relaxed);
-        sticky.go_on(&partitions, random);
+        sticky.switch_partition(&partitions, random);
         assert_eq!(sticky.current(3), 2);
-        sticky.go_on(&partitions, 0);
+        sticky.switch_partition(&partitions, 0);
         assert_eq!(
             sticky.current(3),
             0,
             "the only candidate wins regardless of load"
         );
         partitions[2].has_leader.store(false, Ordering::Relaxed);
-        sticky.go_on(&partitions, random);
+        sticky.switch_partition(&partitions, random);
         assert_eq!(sticky.current(3), 1);
-        sticky.go_on(&partitions[..1], random);
+        sticky.switch_partition(&partitions[..1], random);
         assert_eq!(sticky.current(1), 0);
     }
 }

@@ -3,14 +3,14 @@
 //! An error claims that a batch was not stored only if the broker rejected it or it was never sent.
 
 use super::delivery::Written;
-use super::queue::Rules;
+use super::queue::SendPolicy;
 use crate::ClientError;
 use crate::error::is_retriable;
 use milena_wire::model::{ErrorCode, Offset, Timestamp};
 
 /// The result of one attempt to send a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum AttemptResult {
     /// The batch was stored.
     Written(Written),
     /// The broker returned an error.
@@ -26,11 +26,11 @@ pub(super) enum Answer {
     Unknown(String),
 }
 
-impl Answer {
+impl AttemptResult {
     pub(super) fn knows_leader(&self) -> bool {
         matches!(
             self,
-            Answer::Refused {
+            AttemptResult::Refused {
                 knows_leader: true,
                 ..
             }
@@ -43,25 +43,25 @@ impl Answer {
 pub(super) enum Verdict {
     Done(Result<Written, ClientError>),
     /// Retry: the batch was not stored.
-    Again(ClientError),
+    Retry(ClientError),
     /// Retry: the batch may have been stored. With idempotence, the broker deduplicates it.
-    AgainUncertain(ClientError),
+    RetryUncertain(ClientError),
     /// Retry after an earlier batch, which the broker is missing.
-    AfterOthers,
+    RetryAfterEarlier,
     /// Bump the epoch and restart the sequence, because the broker is missing a batch that has
     /// already completed.
-    Anew,
+    BumpEpoch,
 }
 
 /// Classifies the result of an attempt. `is_first` means that no earlier batch is in flight or
 /// waiting for a retry.
-pub(super) fn judge(answer: Answer, is_first: bool, rules: &Rules) -> Verdict {
+pub(super) fn classify(attempt: AttemptResult, is_first: bool, policy: &SendPolicy) -> Verdict {
     use ErrorCode::*;
-    let (code, message) = match answer {
-        Answer::Written(written) => return Verdict::Done(Ok(written)),
-        Answer::NotSent(why) => return Verdict::Again(ClientError::Unreachable(why)),
-        Answer::Unknown(why) => return Verdict::AgainUncertain(ClientError::Undecided(why)),
-        Answer::Refused { code, message, .. } => (code, message),
+    let (code, message) = match attempt {
+        AttemptResult::Written(written) => return Verdict::Done(Ok(written)),
+        AttemptResult::NotSent(why) => return Verdict::Retry(ClientError::Unreachable(why)),
+        AttemptResult::Unknown(why) => return Verdict::RetryUncertain(ClientError::Undecided(why)),
+        AttemptResult::Refused { code, message, .. } => (code, message),
     };
     let refused = || ClientError::Refused {
         code,
@@ -69,26 +69,26 @@ pub(super) fn judge(answer: Answer, is_first: bool, rules: &Rules) -> Verdict {
     };
     match code {
         // An earlier attempt was stored, but the broker no longer has its offset.
-        DuplicateSequenceNumber if rules.is_idempotent => Verdict::Done(Ok(Written {
+        DuplicateSequenceNumber if policy.is_idempotent => Verdict::Done(Ok(Written {
             base_offset: Offset::NONE,
             log_append_time: Timestamp::NONE,
         })),
         OutOfOrderSequenceNumber | UnknownProducerId | InvalidProducerEpoch
-            if rules.is_idempotent && !is_first =>
+            if policy.is_idempotent && !is_first =>
         {
-            Verdict::AfterOthers
+            Verdict::RetryAfterEarlier
         }
         OutOfOrderSequenceNumber | UnknownProducerId | InvalidProducerEpoch
-            if rules.is_idempotent && !rules.is_transactional =>
+            if policy.is_idempotent && !policy.is_transactional =>
         {
-            Verdict::Anew
+            Verdict::BumpEpoch
         }
         // The records may be in the leader's log, but it is unknown whether they will be committed.
         RequestTimedOut | NotEnoughReplicasAfterAppend | KafkaStorageError | NetworkException => {
-            Verdict::AgainUncertain(uncertain(code, message))
+            Verdict::RetryUncertain(uncertain(code, message))
         }
         UnknownServerError => Verdict::Done(Err(uncertain(code, message))),
-        _ if is_retriable(code) => Verdict::Again(refused()),
+        _ if is_retriable(code) => Verdict::Retry(refused()),
         _ => Verdict::Done(Err(refused())),
     }
 }

@@ -83,8 +83,8 @@ impl ConsumerActor {
             .min()
     }
 
-    /// Builds a Fetch request. With `is_backpressured` the broker must not wait for records, because the
-    /// skipped partitions may become fetchable sooner.
+    /// Builds a Fetch request. With `is_backpressured` the broker must not wait for records,
+    /// because the skipped partitions may become fetchable sooner.
     fn request(&self, session: SessionFetch, is_backpressured: bool) -> EncodedRequest {
         let settings = &self.settings.fetch;
         let bytes = PARTITION_BYTES * (session.partitions.len() + session.forgotten.len());

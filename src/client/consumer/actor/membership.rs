@@ -7,15 +7,15 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::orders::no_group;
-use super::{ConsumerActor, Ctx, Told};
+use super::commands::no_group;
+use super::{ConsumerActor, Ctx, Reply};
 use crate::ClientError;
 use crate::OffsetAndMetadata;
 use crate::consumer::coordinator::Committed;
+use crate::consumer::fetch_buffer::{Event, Rebalance};
 use crate::consumer::group::classic::ClassicMember;
-use crate::consumer::group::reconciled::ReconciledMember;
+use crate::consumer::group::consumer_group::ConsumerProtocolMember;
 use crate::consumer::group::{Member, Step, Subscribed};
-use crate::consumer::intake::{Event, Rebalance};
 use crate::consumer::listener::{AnyListener, Change};
 use crate::consumer::partitions::{Start, Ticket};
 use crate::consumer::progress::{Position, Progress};
@@ -57,7 +57,12 @@ impl ConsumerActor {
             }
             GroupProtocol::Consumer => {
                 let id = Uuid(self.cluster.random()).to_string();
-                Box::new(ReconciledMember::new(&Rc::new(group), id, backoff, now))
+                Box::new(ConsumerProtocolMember::new(
+                    &Rc::new(group),
+                    id,
+                    backoff,
+                    now,
+                ))
             }
         });
         match &subscribed {
@@ -68,10 +73,10 @@ impl ConsumerActor {
             member.subscribe(subscribed, now);
         }
         if is_new {
-            self.pulse.restart(now);
+            self.poll_timer.restart(now);
         }
         self.metadata.is_stale = true;
-        self.tell(Event::Listener(listener));
+        self.notify(Event::Listener(listener));
         Ok(())
     }
 
@@ -114,7 +119,7 @@ impl ConsumerActor {
     }
 
     /// Executes the member's pending steps.
-    pub(super) fn be_member(&mut self, now: Instant, ctx: &mut Ctx) {
+    pub(super) fn drive_member(&mut self, now: Instant, ctx: &mut Ctx) {
         self.check_poll_timeout(now, ctx);
         let (Some(member), Some(coordinator)) = (&mut self.member, self.coordinator.clone()) else {
             return;
@@ -124,14 +129,14 @@ impl ConsumerActor {
         let left = self.left;
         for step in steps {
             match step {
-                Step::Ask(request) => {
+                Step::Request(request) => {
                     let coordinator = coordinator.clone();
-                    let work = async move { coordinator.put(request).await };
+                    let work = async move { coordinator.send_request(request).await };
                     let then = move |actor: &mut ConsumerActor, response, _: &mut Ctx| {
                         if let Some(member) = &mut actor.member
                             && actor.left == left
                         {
-                            member.handle_answer(response, Instant::now());
+                            member.handle_response(response, Instant::now());
                         }
                     };
                     self.after(work, then, ctx);
@@ -142,11 +147,11 @@ impl ConsumerActor {
                 } => self.release(partitions, is_lost, ctx),
                 Step::Take(partitions) => {
                     self.partitions.add(&partitions, Start::Committed);
-                    self.tell(Event::Rebalance(Rebalance {
+                    self.notify(Event::Rebalance(Rebalance {
                         change: Change::Assigned,
                         partitions,
                         ended: Vec::new(),
-                        told: oneshot::channel().0,
+                        reply: oneshot::channel().0,
                     }));
                 }
                 Step::Fail(error) => self.fail(error),
@@ -156,11 +161,11 @@ impl ConsumerActor {
 
     /// Revokes partitions. The application sees the revocation in its next poll.
     fn release(&self, partitions: Vec<TopicPartition>, is_lost: bool, ctx: &mut Ctx) {
-        let (told, done) = oneshot::channel();
+        let (reply, done) = oneshot::channel();
         let ended = partitions
             .iter()
             .filter_map(|partition| self.partitions.progress_of(partition).cloned());
-        self.tell(Event::Rebalance(Rebalance {
+        self.notify(Event::Rebalance(Rebalance {
             change: if is_lost {
                 Change::Lost
             } else {
@@ -168,7 +173,7 @@ impl ConsumerActor {
             },
             partitions: partitions.clone(),
             ended: ended.collect(),
-            told,
+            reply,
         }));
         let left = self.left;
         let then = move |actor: &mut ConsumerActor, _, _: &mut Ctx| {
@@ -185,19 +190,21 @@ impl ConsumerActor {
     }
 
     /// Returns the time at which `max.poll.interval.ms` expires.
-    pub(super) fn next_missed_poll(&self, now: Instant) -> Option<Instant> {
+    pub(super) fn poll_deadline(&self, now: Instant) -> Option<Instant> {
         let group = self.settings.group.as_ref()?;
-        self.member.as_ref().filter(|_| !self.pulse.is_missed())?;
-        let since = self.pulse.rests_since().unwrap_or(now);
+        self.member
+            .as_ref()
+            .filter(|_| !self.poll_timer.is_expired())?;
+        let since = self.poll_timer.idle_since().unwrap_or(now);
         since.checked_add(group.poll_interval_max)
     }
 
     fn check_poll_timeout(&mut self, now: Instant, ctx: &mut Ctx) {
         // A poll started just as the interval expired.
-        if self.pulse.is_missed() && self.pulse.rests_since().is_none() {
-            self.come_back();
+        if self.poll_timer.is_expired() && self.poll_timer.idle_since().is_none() {
+            self.resume_polling();
         }
-        let is_due = self.next_missed_poll(now).is_some_and(|due| due <= now);
+        let is_due = self.poll_deadline(now).is_some_and(|due| due <= now);
         let (Some(member), Some(coordinator)) = (&mut self.member, &self.coordinator) else {
             return;
         };
@@ -209,8 +216,8 @@ impl ConsumerActor {
             "consumer is leaving group {}: no poll within max.poll.interval.ms; increase it or reduce max.poll.records",
             metadata.group_id
         );
-        self.pulse.set_missed(true);
-        member.step_out();
+        self.poll_timer.set_expired(true);
+        member.leave_on_poll_timeout();
         let coordinator = coordinator.clone();
         let timeout = self.cluster.settings().request_timeout;
         let work = async move { coordinator.leave(metadata, timeout).await };
@@ -218,10 +225,10 @@ impl ConsumerActor {
     }
 
     /// Rejoins the group when the application polls again after exceeding `max.poll.interval.ms`.
-    pub(in crate::consumer) fn come_back(&mut self) {
-        self.pulse.set_missed(false);
+    pub(in crate::consumer) fn resume_polling(&mut self) {
+        self.poll_timer.set_expired(false);
         if let Some(member) = &mut self.member {
-            member.come_back(Instant::now());
+            member.resume_polling(Instant::now());
         }
     }
 
@@ -252,7 +259,8 @@ impl ConsumerActor {
         for ticket in tickets {
             let offsets = found.as_ref().ok();
             let Some(committed) = offsets.and_then(|found| found.get(&ticket.partition)) else {
-                self.partitions.handle_unanswered(ticket, Instant::now());
+                self.partitions
+                    .handle_lookup_failure(ticket, Instant::now());
                 continue;
             };
             let committed = committed.as_ref().map(|next| Position {
@@ -269,13 +277,13 @@ impl ConsumerActor {
     }
 
     /// Commits the processed offsets if `auto.commit.interval.ms` has elapsed.
-    pub(super) fn commit_done(&mut self, now: Instant, ctx: &mut Ctx) {
+    pub(super) fn auto_commit(&mut self, now: Instant, ctx: &mut Ctx) {
         let is_due = self.commit_at.is_some_and(|at| at <= now);
         let Some(interval) = self.settings.auto_commit.filter(|_| is_due) else {
             return;
         };
         self.commit_at = now.checked_add(interval);
-        let (uncommitted, offsets) = self.take_news();
+        let (uncommitted, offsets) = self.take_uncommitted();
         let Some(coordinator) = self.coordinator.clone().filter(|_| !uncommitted.is_empty()) else {
             return;
         };
@@ -294,13 +302,13 @@ impl ConsumerActor {
     }
 
     /// Returns the offsets that are processed but not yet committed, and marks them as committed.
-    pub(super) fn take_news(
+    pub(super) fn take_uncommitted(
         &self,
     ) -> (Vec<Arc<Progress>>, Vec<(TopicPartition, OffsetAndMetadata)>) {
         self.partitions
             .progress()
             .filter_map(|progress| {
-                let next = progress.take_news()?.into();
+                let next = progress.take_uncommitted()?.into();
                 Some((Arc::clone(progress), (progress.partition().clone(), next)))
             })
             .unzip()
@@ -310,11 +318,11 @@ impl ConsumerActor {
     pub(in crate::consumer) fn commit(
         &mut self,
         offsets: Option<Vec<(TopicPartition, OffsetAndMetadata)>>,
-        told: Told<()>,
+        reply: Reply<()>,
         ctx: &mut Ctx,
     ) {
         let Some(coordinator) = self.coordinator.clone() else {
-            let _ = told.send(Err(no_group()));
+            let _ = reply.send(Err(no_group()));
             return;
         };
         let offsets = offsets.unwrap_or_else(|| {
@@ -326,7 +334,7 @@ impl ConsumerActor {
         let deadline = self.deadline(Instant::now());
         let committer = coordinator.committer();
         let work = async move { coordinator.commit(committer, offsets, deadline).await };
-        self.after(work, |_, committed, _| drop(told.send(committed)), ctx);
+        self.after(work, |_, committed, _| drop(reply.send(committed)), ctx);
     }
 }
 

@@ -5,9 +5,9 @@
 //! to the application as [`Event`]s. After every message it starts all work that is due and sets a
 //! single timer for the rest.
 
-mod fetching;
+mod commands;
+mod fetch;
 mod membership;
-mod orders;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -18,12 +18,12 @@ use actix::prelude::*;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use self::fetching::Reader;
+use self::fetch::BrokerFetchState;
 use super::coordinator::Coordinator;
+use super::fetch_buffer::{Drained, Event, Failure};
 use super::group::Member;
-use super::intake::{Drained, Event, Failure};
 use super::partitions::{Partitions, Ticket};
-use super::pulse::Pulse;
+use super::poll_timer::PollTimer;
 use super::settings::ConsumerSettings;
 use crate::ClientError;
 use crate::cluster::{Cluster, FoundOffsets, OffsetSpec, Topics, list_offsets};
@@ -36,12 +36,12 @@ const ERRORS_WAITING_MAX: usize = 16;
 const TIMER_MIN: Duration = Duration::from_millis(1);
 
 /// The reply channel of a command.
-pub(super) type Told<T> = oneshot::Sender<Result<T, ClientError>>;
+pub(super) type Reply<T> = oneshot::Sender<Result<T, ClientError>>;
 
 /// A command from the application, executed on the actor.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(super) struct Order(pub(super) Work);
+pub(super) struct Command(pub(super) Work);
 
 type Work = Box<dyn FnOnce(&mut ConsumerActor, &mut Ctx) + Send>;
 
@@ -67,10 +67,10 @@ struct Metadata {
 }
 
 /// A pending call of `Consumer::position`.
-struct AskedPosition {
+struct PositionQuery {
     partition: TopicPartition,
     deadline: Instant,
-    told: Told<Offset>,
+    reply: Reply<Offset>,
 }
 
 /// The background half of a `Consumer`.
@@ -80,9 +80,9 @@ pub(super) struct ConsumerActor {
     events: mpsc::UnboundedSender<Event>,
     /// Each queued error holds a clone, so the reference count is the queue length.
     error_permits: Arc<()>,
-    pulse: Arc<Pulse>,
+    poll_timer: Arc<PollTimer>,
     partitions: Partitions,
-    readers: BTreeMap<BrokerId, Reader>,
+    fetch_states: BTreeMap<BrokerId, BrokerFetchState>,
     metadata: Metadata,
     coordinator: Option<Coordinator>,
     member: Option<Box<dyn Member>>,
@@ -95,7 +95,7 @@ pub(super) struct ConsumerActor {
     pattern: Option<TopicPattern>,
     /// Fetching starts only with the first poll, so that the application can seek first.
     is_polled: bool,
-    asked_positions: Vec<AskedPosition>,
+    position_queries: Vec<PositionQuery>,
     commit_at: Option<Instant>,
     wake: Option<SpawnHandle>,
     timer: Option<(Instant, SpawnHandle)>,
@@ -107,7 +107,7 @@ impl ConsumerActor {
         cluster: Cluster,
         settings: ConsumerSettings,
         events: mpsc::UnboundedSender<Event>,
-        pulse: Arc<Pulse>,
+        poll_timer: Arc<PollTimer>,
     ) -> ConsumerActor {
         let now = Instant::now();
         let common = cluster.settings();
@@ -135,9 +135,9 @@ impl ConsumerActor {
             settings: Rc::new(settings),
             events,
             error_permits: Arc::default(),
-            pulse,
+            poll_timer,
             partitions,
-            readers: BTreeMap::new(),
+            fetch_states: BTreeMap::new(),
             metadata,
             coordinator,
             member: None,
@@ -145,14 +145,14 @@ impl ConsumerActor {
             topics: Vec::new(),
             pattern: None,
             is_polled: false,
-            asked_positions: Vec::new(),
+            position_queries: Vec::new(),
             wake: None,
             timer: None,
         }
     }
 
     /// Sends an event to the application. It is dropped if the consumer handle is gone.
-    fn tell(&self, event: Event) {
+    fn notify(&self, event: Event) {
         let _ = self.events.send(event);
     }
 
@@ -162,9 +162,9 @@ impl ConsumerActor {
             log::warn!("consumer dropped an error because it is not being polled: {error}");
             return;
         }
-        self.tell(Event::Failed(Failure {
+        self.notify(Event::Failed(Failure {
             error,
-            _place: Arc::clone(&self.error_permits),
+            _permit: Arc::clone(&self.error_permits),
         }));
     }
 
@@ -177,7 +177,7 @@ impl ConsumerActor {
     ) {
         let work = work.into_actor(self).map(|done, actor, ctx| {
             then(actor, done, ctx);
-            actor.go_on(ctx);
+            actor.advance(ctx);
         });
         ctx.spawn(work);
     }
@@ -189,25 +189,25 @@ impl ConsumerActor {
     }
 
     /// Starts all work that is due and resets the timer.
-    fn go_on(&mut self, ctx: &mut Ctx) {
+    fn advance(&mut self, ctx: &mut Ctx) {
         let now = Instant::now();
-        self.be_member(now, ctx);
+        self.drive_member(now, ctx);
         self.find_positions(now, ctx);
         self.fetch(now, ctx);
-        self.learn(now, ctx);
-        self.commit_done(now, ctx);
+        self.update_metadata(now, ctx);
+        self.auto_commit(now, ctx);
         self.complete_position_queries(now);
         self.reset_timer(now, ctx);
     }
 
     /// Starts the offset lookups for partitions that have no position.
     fn find_positions(&mut self, now: Instant, ctx: &mut Ctx) {
-        let questions = {
+        let lookups = {
             let view = self.cluster.view();
-            self.partitions.questions(&view, wall_clock(), now)
+            self.partitions.lookups(&view, wall_clock(), now)
         };
-        self.search(questions.searched, now, ctx);
-        self.find_committed(questions.committed, now, ctx);
+        self.search(lookups.searched, now, ctx);
+        self.find_committed(lookups.committed, now, ctx);
     }
 
     /// Runs a separate lookup per leader, so that an unreachable leader does not delay other
@@ -266,7 +266,9 @@ impl ConsumerActor {
                     let offset = found.map(|found| found.offset);
                     self.partitions.handle_found(ticket, offset);
                 }
-                Err(_) => self.partitions.handle_unanswered(ticket, Instant::now()),
+                Err(_) => self
+                    .partitions
+                    .handle_lookup_failure(ticket, Instant::now()),
             }
         }
         if let Err(error) = found {
@@ -285,7 +287,7 @@ impl ConsumerActor {
     }
 
     /// Refreshes the metadata if it is stale or older than `metadata.max.age.ms`.
-    fn learn(&mut self, now: Instant, ctx: &mut Ctx) {
+    fn update_metadata(&mut self, now: Instant, ctx: &mut Ctx) {
         let is_due = self.metadata.is_stale || now >= self.metadata.refresh_at;
         if self.metadata.is_in_flight || !is_due || now < self.metadata.not_before {
             return;
@@ -298,7 +300,7 @@ impl ConsumerActor {
         self.metadata.is_in_flight = true;
         let cluster = self.cluster.clone();
         let deadline = self.deadline(now);
-        let work = async move { cluster.learn(topics, deadline).await };
+        let work = async move { cluster.update_metadata(topics, deadline).await };
         self.after(
             work,
             |actor, refreshed, _| actor.handle_refreshed(refreshed),
@@ -349,7 +351,7 @@ impl ConsumerActor {
 
     /// Completes the position queries whose position is known or whose deadline has passed.
     fn complete_position_queries(&mut self, now: Instant) {
-        for query in std::mem::take(&mut self.asked_positions) {
+        for query in std::mem::take(&mut self.position_queries) {
             let partition = &query.partition;
             let position = match self.partitions.progress_of(partition) {
                 Some(progress) => Ok(progress.taken().offset),
@@ -358,12 +360,12 @@ impl ConsumerActor {
                     Err(ClientError::Unreachable(reason))
                 }
                 None => {
-                    self.asked_positions.push(query);
+                    self.position_queries.push(query);
                     continue;
                 }
             };
             // The caller may have stopped waiting.
-            let _ = query.told.send(position);
+            let _ = query.reply.send(position);
         }
     }
 
@@ -382,9 +384,9 @@ impl ConsumerActor {
                 .as_ref()
                 .and_then(|member| member.next_timeout()),
             self.next_fetch(now),
-            self.next_missed_poll(now),
+            self.poll_deadline(now),
             self.commit_at,
-            self.asked_positions
+            self.position_queries
                 .iter()
                 .map(|query| query.deadline)
                 .min(),
@@ -401,7 +403,7 @@ impl ConsumerActor {
         let wait = at.saturating_duration_since(now).max(TIMER_MIN);
         let timer = ctx.run_later(wait, |actor, ctx| {
             actor.timer = None;
-            actor.go_on(ctx);
+            actor.advance(ctx);
         });
         self.timer = Some((now + wait, timer));
     }
@@ -411,12 +413,12 @@ impl Actor for ConsumerActor {
     type Context = Ctx;
 }
 
-impl Handler<Order> for ConsumerActor {
+impl Handler<Command> for ConsumerActor {
     type Result = ();
 
-    fn handle(&mut self, Order(order): Order, ctx: &mut Ctx) {
-        order(self, ctx);
-        self.go_on(ctx);
+    fn handle(&mut self, Command(command): Command, ctx: &mut Ctx) {
+        command(self, ctx);
+        self.advance(ctx);
     }
 }
 
@@ -430,10 +432,10 @@ impl Handler<Drained> for ConsumerActor {
             is_damaged,
         } = drained;
         self.partitions.handle_drained(&progress, bytes, is_damaged);
-        for reader in self.readers.values_mut() {
-            reader.is_held_up = false;
+        for fetch_state in self.fetch_states.values_mut() {
+            fetch_state.is_backpressured = false;
         }
-        self.go_on(ctx);
+        self.advance(ctx);
     }
 }
 
@@ -447,13 +449,13 @@ impl Handler<Wake> for ConsumerActor {
         if let Some(after) = after {
             let wake = ctx.run_later(after, move |actor, _| {
                 actor.wake = None;
-                actor.tell(Event::Woken(number));
+                actor.notify(Event::Woken(number));
             });
             self.wake = Some(wake);
         }
-        if !self.is_polled || self.pulse.is_missed() {
+        if !self.is_polled || self.poll_timer.is_expired() {
             self.is_polled = true;
-            self.go_on(ctx);
+            self.advance(ctx);
         }
     }
 }

@@ -12,8 +12,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::assigning::assign;
-use super::{Answer, Joined, Led, Member, Question, Step, Subscribed, is_of_coordinator};
+use super::assignors::assign;
+use super::{
+    GroupRequest, GroupResponse, Joined, LeaderView, Member, Step, Subscribed, is_coordinator_error,
+};
 use crate::consumer::settings::{GroupSettings, Strategy};
 use crate::{ClientError, ConsumerGroupMetadata};
 use milena_wire::model::{ErrorCode, TopicPartition};
@@ -160,22 +162,22 @@ impl ClassicMember {
         }
     }
 
-    fn next_request(&mut self, now: Instant) -> Option<Question> {
+    fn next_request(&mut self, now: Instant) -> Option<GroupRequest> {
         let is_member = self.metadata.generation != NONE;
         match &self.phase {
             _ if self.is_in_flight || now < self.not_before => None,
             Phase::Joining => self.join(),
             Phase::Syncing(strategy, assignments) => {
-                Some(Question::Sync(*strategy, assignments.clone()))
+                Some(GroupRequest::Sync(*strategy, assignments.clone()))
             }
             Phase::Stable | Phase::Releasing(_) if is_member && now >= self.heartbeat_at => {
-                Some(Question::Heartbeat)
+                Some(GroupRequest::Heartbeat)
             }
             _ => None,
         }
     }
 
-    fn join(&mut self) -> Option<Question> {
+    fn join(&mut self) -> Option<GroupRequest> {
         self.joined_topics.clone_from(&self.topics);
         match self.subscription() {
             Ok(bytes) => {
@@ -184,7 +186,7 @@ impl ClassicMember {
                     .strategies
                     .iter()
                     .map(|strategy| (*strategy, bytes.clone()));
-                Some(Question::Join(protocols.collect()))
+                Some(GroupRequest::Join(protocols.collect()))
             }
             Err(error) => {
                 self.fail(error);
@@ -204,7 +206,7 @@ impl ClassicMember {
         self.metadata.generation = joined.generation;
         self.led.clear();
         let assignments = match joined.led {
-            Some(Led {
+            Some(LeaderView {
                 members,
                 partitions,
             }) => {
@@ -246,7 +248,7 @@ impl ClassicMember {
             },
             Some(ErrorCode::UnknownMemberId) => self.lose(true),
             Some(ErrorCode::IllegalGeneration) => self.lose(false),
-            _ if is_of_coordinator(&error) => self.not_before = now + self.backoff,
+            _ if is_coordinator_error(&error) => self.not_before = now + self.backoff,
             _ => {
                 self.lose(true);
                 self.fail(error);
@@ -275,10 +277,10 @@ impl Member for ClassicMember {
     fn steps(&mut self, now: Instant) -> Vec<Step> {
         if let Some(next_request) = self.next_request(now) {
             self.is_in_flight = true;
-            if next_request == Question::Heartbeat {
+            if next_request == GroupRequest::Heartbeat {
                 self.heartbeat_at = now + self.settings.heartbeat_interval;
             }
-            self.steps.push(Step::Ask(next_request));
+            self.steps.push(Step::Request(next_request));
         }
         std::mem::take(&mut self.steps)
     }
@@ -297,15 +299,19 @@ impl Member for ClassicMember {
         }
     }
 
-    fn handle_answer(&mut self, response: Result<Answer, ClientError>, now: Instant) {
+    fn handle_response(&mut self, response: Result<GroupResponse, ClientError>, now: Instant) {
         self.is_in_flight = false;
         if let Phase::Inactive = self.phase {
             return;
         }
         match (response, &self.phase) {
-            (Ok(Answer::Named(member_id)), _) => self.metadata.member_id = member_id,
-            (Ok(Answer::Joined(joined)), Phase::Joining) => self.handle_joined(joined),
-            (Ok(Answer::Synced(assigned)), Phase::Syncing(..)) => self.handle_synced(assigned, now),
+            (Ok(GroupResponse::MemberIdRequired(member_id)), _) => {
+                self.metadata.member_id = member_id
+            }
+            (Ok(GroupResponse::Joined(joined)), Phase::Joining) => self.handle_joined(joined),
+            (Ok(GroupResponse::Synced(assigned)), Phase::Syncing(..)) => {
+                self.handle_synced(assigned, now)
+            }
             (Ok(_), _) => {}
             (Err(error), _) => self.handle_error(error, now),
         }
@@ -342,7 +348,7 @@ impl Member for ClassicMember {
         }
     }
 
-    fn step_out(&mut self) {
+    fn leave_on_poll_timeout(&mut self) {
         if self.is_poll_expired || matches!(self.phase, Phase::Inactive) {
             return;
         }
@@ -353,7 +359,7 @@ impl Member for ClassicMember {
         }
     }
 
-    fn come_back(&mut self, _: Instant) {
+    fn resume_polling(&mut self, _: Instant) {
         if std::mem::take(&mut self.is_poll_expired) && matches!(self.phase, Phase::Inactive) {
             self.phase = Phase::Joining;
         }

@@ -37,10 +37,12 @@ fn steps(member: &mut ClassicMember, now: Instant) -> Vec<String> {
         .steps(now)
         .into_iter()
         .map(|step| match step {
-            Step::Ask(Question::Join(_)) => "join".to_owned(),
-            Step::Ask(Question::Sync(_, assignments)) => format!("sync for {}", assignments.len()),
-            Step::Ask(Question::Heartbeat) => "heartbeat".to_owned(),
-            Step::Ask(other) => format!("{other:?}"),
+            Step::Request(GroupRequest::Join(_)) => "join".to_owned(),
+            Step::Request(GroupRequest::Sync(_, assignments)) => {
+                format!("sync for {}", assignments.len())
+            }
+            Step::Request(GroupRequest::Heartbeat) => "heartbeat".to_owned(),
+            Step::Request(other) => format!("{other:?}"),
             Step::Release {
                 partitions,
                 is_lost,
@@ -57,14 +59,14 @@ fn steps(member: &mut ClassicMember, now: Instant) -> Vec<String> {
         .collect()
 }
 
-fn refused(code: ErrorCode) -> Result<Answer, ClientError> {
+fn refused(code: ErrorCode) -> Result<GroupResponse, ClientError> {
     Err(ClientError::Refused {
         code,
         message: None,
     })
 }
 
-fn joined(generation: i32, led: bool) -> Result<Answer, ClientError> {
+fn joined(generation: i32, led: bool) -> Result<GroupResponse, ClientError> {
     let subscription = Subscription {
         version: 3,
         topics: vec![Arc::from("a")],
@@ -78,11 +80,11 @@ fn joined(generation: i32, led: bool) -> Result<Answer, ClientError> {
         instance_id: None,
         subscription,
     };
-    let led = led.then(|| Led {
+    let led = led.then(|| LeaderView {
         members: vec![me],
         partitions: BTreeMap::from([(Arc::from("a"), 2)]),
     });
-    Ok(Answer::Joined(Joined {
+    Ok(GroupResponse::Joined(Joined {
         member_id: "me".to_owned(),
         generation,
         strategy: Strategy::Range,
@@ -93,15 +95,18 @@ fn joined(generation: i32, led: bool) -> Result<Answer, ClientError> {
 /// Takes the member through JoinGroup and SyncGroup.
 fn join(member: &mut ClassicMember, generation: i32, numbers: &[i32], now: Instant) {
     assert_eq!(steps(member, now), ["join"]);
-    member.handle_answer(joined(generation, false), now);
+    member.handle_response(joined(generation, false), now);
     assert_eq!(steps(member, now), ["sync for 0"]);
-    member.handle_answer(Ok(Answer::Synced(partitions(numbers))), now);
+    member.handle_response(Ok(GroupResponse::Synced(partitions(numbers))), now);
 }
 
-fn next_heartbeat(member: &mut ClassicMember, response: Result<Answer, ClientError>) -> Instant {
+fn next_heartbeat(
+    member: &mut ClassicMember,
+    response: Result<GroupResponse, ClientError>,
+) -> Instant {
     let now = member.next_timeout().unwrap();
     assert_eq!(steps(member, now), ["heartbeat"]);
-    member.handle_answer(response, now);
+    member.handle_response(response, now);
     now
 }
 
@@ -111,15 +116,15 @@ fn member_rejoins_with_its_assigned_id_and_assigns_as_leader() {
     let mut member = member(&[], now);
     assert_eq!(steps(&mut member, now), ["join"]);
     assert_eq!(steps(&mut member, now), [""; 0], "a request is in flight");
-    member.handle_answer(Ok(Answer::Named("me".to_owned())), now);
+    member.handle_response(Ok(GroupResponse::MemberIdRequired("me".to_owned())), now);
     assert_eq!(member.metadata().member_id, "me");
     assert_eq!(steps(&mut member, now), ["join"]);
-    member.handle_answer(joined(1, true), now);
+    member.handle_response(joined(1, true), now);
     assert_eq!(steps(&mut member, now), ["sync for 1"]);
-    member.handle_answer(Ok(Answer::Synced(partitions(&[0, 1]))), now);
+    member.handle_response(Ok(GroupResponse::Synced(partitions(&[0, 1]))), now);
     assert_eq!(steps(&mut member, now), ["take [0, 1]"]);
     assert_eq!(member.metadata().generation, 1);
-    let later = next_heartbeat(&mut member, Ok(Answer::Unchanged));
+    let later = next_heartbeat(&mut member, Ok(GroupResponse::Unchanged));
     assert_eq!(later, now + Duration::from_secs(3));
     member.handle_topics(&|_| Some(2), later);
     assert_eq!(steps(&mut member, later), [""; 0]);
@@ -191,11 +196,11 @@ fn member_leaves_on_poll_timeout_and_rejoins_on_the_next_poll() {
     let mut member = member(&[], now);
     join(&mut member, 1, &[0], now);
     steps(&mut member, now);
-    member.step_out();
+    member.leave_on_poll_timeout();
     assert_eq!(steps(&mut member, now), ["lose [0]"]);
     member.handle_released(now);
     assert_eq!(steps(&mut member, now), [""; 0]);
-    member.come_back(now);
+    member.resume_polling(now);
     assert_eq!(steps(&mut member, now), ["join"]);
 }
 
@@ -204,7 +209,7 @@ fn fatal_error_is_reported_once() {
     let now = Instant::now();
     let mut member = member(&[], now);
     steps(&mut member, now);
-    member.handle_answer(refused(ErrorCode::GroupAuthorizationFailed), now);
+    member.handle_response(refused(ErrorCode::GroupAuthorizationFailed), now);
     let [failed] = &steps(&mut member, now)[..] else {
         panic!("one step");
     };
@@ -219,8 +224,8 @@ fn subscription_change_during_a_join_triggers_a_rejoin() {
     assert_eq!(steps(&mut member, now), ["join"]);
     let topics = ["a", "b"].map(Arc::from).to_vec();
     member.subscribe(Subscribed::Topics(topics), now);
-    member.handle_answer(joined(1, false), now);
+    member.handle_response(joined(1, false), now);
     steps(&mut member, now);
-    member.handle_answer(Ok(Answer::Synced(partitions(&[0]))), now);
+    member.handle_response(Ok(GroupResponse::Synced(partitions(&[0]))), now);
     assert_eq!(steps(&mut member, now), ["take [0]", "join"]);
 }

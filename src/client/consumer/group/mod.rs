@@ -1,13 +1,13 @@
 //! Group membership state machines for the classic and the KIP-848 protocol.
 //!
-//! [`classic`] and [`reconciled`] perform no I/O. The actor passes in the time and the
+//! [`classic`] and [`consumer_group`] perform no I/O. The actor passes in the time and the
 //! coordinator's responses, and executes the [`Step`]s they return. At most one request is in
 //! flight. A partition is reported as free only after the application has released it, and is
 //! consumed only after the coordinator has assigned it.
 
-pub(super) mod assigning;
+pub(super) mod assignors;
 pub(super) mod classic;
-pub(super) mod reconciled;
+pub(super) mod consumer_group;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub(super) enum Subscribed {
 #[derive(Debug, PartialEq)]
 pub(super) enum Step {
     /// Send a request to the coordinator.
-    Ask(Question),
+    Request(GroupRequest),
     /// Revoke partitions. They are lost if other members may already own them.
     Release {
         partitions: Vec<TopicPartition>,
@@ -48,7 +48,7 @@ pub(super) enum Step {
 
 /// A request to the group coordinator.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Question {
+pub(super) enum GroupRequest {
     /// JoinGroup, with the encoded subscription for each strategy.
     Join(Vec<(Strategy, Bytes)>),
     /// SyncGroup, with the assignments if this member is the leader.
@@ -68,16 +68,16 @@ pub(super) struct Reconcile {
 
 /// A successful response from the group coordinator.
 #[derive(Debug)]
-pub(super) enum Answer {
+pub(super) enum GroupResponse {
     /// MEMBER_ID_REQUIRED: the member must rejoin with this id.
-    Named(String),
+    MemberIdRequired(String),
     /// The JoinGroup response.
     Joined(Joined),
     /// The SyncGroup response, with this member's assignment.
     Synced(Vec<TopicPartition>),
     /// A Heartbeat response: no rebalance is in progress.
     Unchanged,
-    /// The response to [`Question::Reconcile`].
+    /// The response to [`GroupRequest::Reconcile`].
     Reconciled(Reconciled),
 }
 
@@ -88,12 +88,12 @@ pub(super) struct Joined {
     pub(super) generation: i32,
     pub(super) strategy: Strategy,
     /// Set if this member is the leader and must compute the assignment.
-    pub(super) led: Option<Led>,
+    pub(super) led: Option<LeaderView>,
 }
 
 /// The leader's input for computing an assignment.
 #[derive(Debug)]
-pub(super) struct Led {
+pub(super) struct LeaderView {
     pub(super) members: Vec<MemberOfGroup>,
     /// The partition count of each subscribed topic.
     pub(super) partitions: BTreeMap<Arc<str>, i32>,
@@ -128,7 +128,7 @@ pub(super) trait Member {
     /// Returns the time at which `steps` must be called again if no other event occurs.
     fn next_timeout(&self) -> Option<Instant>;
     /// Handles the result of the request in flight.
-    fn handle_answer(&mut self, response: Result<Answer, ClientError>, now: Instant);
+    fn handle_response(&mut self, response: Result<GroupResponse, ClientError>, now: Instant);
     /// Handles the completion of a [`Step::Release`].
     fn handle_released(&mut self, now: Instant);
     /// Returns the topics of all members if this member is the leader, so that their metadata is
@@ -139,15 +139,15 @@ pub(super) trait Member {
     /// Handles new metadata. `partitions` returns the partition count of a topic.
     fn handle_topics(&mut self, partitions: &dyn Fn(&str) -> Option<i32>, now: Instant);
     /// Leaves the group because the application exceeded `max.poll.interval.ms`.
-    fn step_out(&mut self);
+    fn leave_on_poll_timeout(&mut self);
     /// Rejoins the group because the application is polling again.
-    fn come_back(&mut self, now: Instant);
+    fn resume_polling(&mut self, now: Instant);
     /// Returns the member identity used for offset commits.
     fn metadata(&self) -> &ConsumerGroupMetadata;
 }
 
 /// Returns whether `error` means that the coordinator has moved or is unreachable, which does not
 /// affect the membership.
-fn is_of_coordinator(error: &ClientError) -> bool {
+fn is_coordinator_error(error: &ClientError) -> bool {
     error.is_retriable() || matches!(error, ClientError::Undecided(_))
 }

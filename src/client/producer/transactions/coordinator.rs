@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::super::lock;
 use super::super::queue::Identity;
 use super::state::Protocol;
-use crate::cluster::{Cluster, Coordinated, ask_within};
+use crate::cluster::{Cluster, CoordinatorType, send_with_versions};
 use crate::{ClientError, ConsumerGroupMetadata, OffsetAndMetadata};
 use milena_net::connector::CallError;
 use milena_wire::message;
@@ -130,8 +130,8 @@ impl Coordinator {
                 client_software_version: env!("CARGO_PKG_VERSION").into(),
             })
         };
-        let response = cluster.ask_any(self.deadline(), request).await?;
-        ClientError::of_answer(response.error_code, None)?;
+        let response = cluster.send_to_any(self.deadline(), request).await?;
+        ClientError::check_response(response.error_code, None)?;
         let feature = response
             .finalized_features
             .iter()
@@ -263,7 +263,7 @@ impl Coordinator {
             })
         };
         let group = Target {
-            coordinated: Coordinated::Group,
+            coordinator_type: CoordinatorType::Group,
             key: &group_id,
             known: &Mutex::default(),
             is_uncertain: false,
@@ -294,7 +294,7 @@ impl Coordinator {
     /// Returns the target for a request to the transaction coordinator.
     fn own_target(&self) -> Target<'_> {
         Target {
-            coordinated: Coordinated::Transaction,
+            coordinator_type: CoordinatorType::Transaction,
             key: &self.id,
             known: &self.known,
             is_uncertain: false,
@@ -341,14 +341,14 @@ impl Coordinator {
         let mut retry = cluster.retry(deadline);
         loop {
             let broker = target.coordinator(cluster, deadline).await?;
-            let timeout = retry.rest().min(cluster.settings().request_timeout);
+            let timeout = retry.remaining().min(cluster.settings().request_timeout);
             let sent = request.clone();
             let response = match cluster.connector(broker) {
-                Ok(connector) => ask_within(&connector, versions, timeout, |_| sent).await,
+                Ok(connector) => send_with_versions(&connector, versions, timeout, |_| sent).await,
                 Err(error) => Err(error),
             };
             let error = match response {
-                Ok(response) => match ClientError::of_answer(code(&response), None) {
+                Ok(response) => match ClientError::check_response(code(&response), None) {
                     Ok(()) => return Ok(response),
                     Err(error) => classify(error)?,
                 },
@@ -358,8 +358,8 @@ impl Coordinator {
             };
             target.is_uncertain |= matches!(error, ClientError::Undecided(_));
             if error.code() == Some(ErrorCode::ConcurrentTransactions) {
-                tokio::time::sleep(CONCURRENT_TRANSACTIONS_BACKOFF.min(retry.rest())).await;
-                if !retry.rest().is_zero() {
+                tokio::time::sleep(CONCURRENT_TRANSACTIONS_BACKOFF.min(retry.remaining())).await;
+                if !retry.remaining().is_zero() {
                     continue;
                 }
             }
@@ -373,7 +373,7 @@ impl Coordinator {
 
 /// The coordinator that a request is for, with its cached broker id.
 struct Target<'a> {
-    coordinated: Coordinated,
+    coordinator_type: CoordinatorType,
     key: &'a str,
     known: &'a Mutex<Option<BrokerId>>,
     /// Whether an attempt may have taken effect.
@@ -391,7 +391,7 @@ impl Target<'_> {
             return Ok(known);
         }
         let found = cluster
-            .coordinator(self.coordinated, self.key, deadline)
+            .coordinator(self.coordinator_type, self.key, deadline)
             .await?;
         *lock(self.known) = Some(found);
         Ok(found)

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use self::coordinator::{Coordinator, Ending, TwoPhases};
 pub(super) use self::state::{Protocol, Transaction};
-use super::actor::{Order, ProducerActor, Task};
+use super::actor::{Command, ProducerActor, Task};
 use super::queue::Identity;
 use super::settings::ProducerSettings;
 use super::{Producer, lock};
@@ -139,7 +139,7 @@ impl Producer {
                     .await
             })
             .await?;
-        self.go_on_as(begun.identity, begun.protocol).await?;
+        self.begin_epoch(begun.identity, begun.protocol).await?;
         let mut state = transaction(transactions);
         let kept = begun.kept.map(PreparedTxnState);
         state.initialised(begun.identity, begun.protocol, kept);
@@ -218,18 +218,18 @@ impl Producer {
     async fn end(&self, committed: bool) -> Result<(), ClientError> {
         let transactions = self.transactions()?;
         self.finish_records(transactions, committed).await?;
-        let (is_asked, ending) = {
+        let (is_sent, ending) = {
             let mut state = transaction(transactions);
             let ending = Ending {
                 producer: state.identity,
                 protocol: state.protocol,
                 // An empty transaction can only be aborted.
                 committed: committed && state.is_known,
-                is_repeated: state.is_end_asked(),
+                is_repeated: state.is_end_txn_sent(),
             };
-            (state.ask_end()?, ending)
+            (state.begin_end_txn()?, ending)
         };
-        let next = if is_asked {
+        let next = if is_sent {
             let coordinator = transactions.coordinator.clone();
             self.run(async move |cluster| coordinator.end(&cluster, ending).await)
                 .await
@@ -237,7 +237,7 @@ impl Producer {
             Ok(ending.producer)
         };
         let next = self.note(transactions, next)?;
-        self.go_on_as(next, ending.protocol).await?;
+        self.begin_epoch(next, ending.protocol).await?;
         // Records discarded by an abort must not fail the next flush.
         drop(self.0.accumulator.take_failure());
         let mut state = transaction(transactions);
@@ -258,9 +258,9 @@ impl Producer {
             self.refuse(&state);
         }
         if !committed {
-            return self.ask(Order::Abandon).await;
+            return self.execute(Command::Abandon).await;
         }
-        self.ask(Order::Flush).await?;
+        self.execute(Command::Flush).await?;
         if let Some(error) = self.0.accumulator.take_lost() {
             let mut state = transaction(transactions);
             state.lost(&error);
@@ -293,8 +293,8 @@ impl Producer {
     }
 
     /// Sets the identity for subsequent batches.
-    async fn go_on_as(&self, identity: Identity, protocol: Protocol) -> Result<(), ClientError> {
-        self.ask(|told| Order::GoOnAs(identity, protocol, told))
+    async fn begin_epoch(&self, identity: Identity, protocol: Protocol) -> Result<(), ClientError> {
+        self.execute(|reply| Command::SetIdentity(identity, protocol, reply))
             .await
     }
 
@@ -314,9 +314,9 @@ impl Producer {
                     let _ = reply.send(begin(cluster).await);
                 })
             });
-            Order::Run(task)
+            Command::Run(task)
         };
-        self.ask(task).await?
+        self.execute(task).await?
     }
 }
 

@@ -27,10 +27,10 @@ enum State {
     Open,
     /// All records are stored, and the application decides the outcome.
     Prepared,
-    /// Records are being flushed or, with `is_asked`, EndTxn may have been sent.
+    /// Records are being flushed or, with `is_sent`, EndTxn may have been sent.
     Ending {
         committed: bool,
-        is_asked: bool,
+        is_sent: bool,
     },
     MustAbort(ClientError),
     /// A fatal error: the producer can no longer be used.
@@ -130,7 +130,7 @@ impl Transaction {
         match self.state {
             State::Ending {
                 committed: true,
-                is_asked: false,
+                is_sent: false,
             } => {
                 self.state = State::Prepared;
                 let own = PreparedTxnState(self.identity);
@@ -149,22 +149,22 @@ impl Transaction {
     pub(super) fn end(&mut self, committed: bool) -> Result<(), ClientError> {
         let next = State::Ending {
             committed,
-            is_asked: false,
+            is_sent: false,
         };
         match &self.state {
             State::Open | State::Prepared => self.state = next,
             State::MustAbort(_) if !committed => self.state = next,
             State::Ending {
                 committed: before,
-                is_asked,
+                is_sent,
             } => {
-                if *before != committed && *is_asked {
+                if *before != committed && *is_sent {
                     let method = if *before { "commit" } else { "abort" };
                     let error =
                         format!("the transaction is ending: call {method}_transaction again");
                     return Err(ClientError::Invalid(error));
                 }
-                if !is_asked {
+                if !is_sent {
                     self.state = next;
                 }
             }
@@ -174,18 +174,18 @@ impl Transaction {
     }
 
     /// Returns whether EndTxn may already have been sent.
-    pub(super) fn is_end_asked(&self) -> bool {
-        matches!(self.state, State::Ending { is_asked: true, .. })
+    pub(super) fn is_end_txn_sent(&self) -> bool {
+        matches!(self.state, State::Ending { is_sent: true, .. })
     }
 
     /// Returns whether EndTxn must be sent, once all records have an outcome. It is also required
     /// for an empty prepared transaction, so that no later transaction gets the identifier that the
     /// application has stored.
-    pub(super) fn ask_end(&mut self) -> Result<bool, ClientError> {
+    pub(super) fn begin_end_txn(&mut self) -> Result<bool, ClientError> {
         match &mut self.state {
-            State::Ending { is_asked, .. } => {
-                *is_asked = self.is_known || self.prepared.is_some();
-                Ok(*is_asked)
+            State::Ending { is_sent, .. } => {
+                *is_sent = self.is_known || self.prepared.is_some();
+                Ok(*is_sent)
             }
             _ => self.invalid_call("ending the transaction"),
         }
@@ -203,7 +203,7 @@ impl Transaction {
     /// transaction is prepared or EndTxn was sent, because all records of the transaction are
     /// stored by then.
     pub(super) fn lost(&mut self, error: &ClientError) {
-        if self.prepared.is_none() && !self.is_end_asked() {
+        if self.prepared.is_none() && !self.is_end_txn_sent() {
             self.failed(error);
         }
     }
@@ -223,7 +223,7 @@ impl Transaction {
                 _,
             ) => {}
             // The only valid next step is to retry EndTxn.
-            (State::Ending { is_asked: true, .. }, error)
+            (State::Ending { is_sent: true, .. }, error)
                 if error.is_retriable() || matches!(error, ClientError::Undecided(_)) => {}
             _ => self.state = State::MustAbort(must_abort(error)),
         }
@@ -267,7 +267,7 @@ mod tests {
             assert!(matches!(error, Err(ClientError::MustAbort(_))), "{error:?}");
         }
         transaction.end(false).unwrap();
-        assert_eq!(transaction.ask_end(), Ok(true));
+        assert_eq!(transaction.begin_end_txn(), Ok(true));
         transaction.ended(PRODUCER);
         transaction.begin().unwrap();
     }
@@ -278,7 +278,7 @@ mod tests {
         transaction.end(true).unwrap();
         transaction.failed(&ClientError::Undecided("timeout".to_owned()));
         assert!(matches!(
-            transaction.ask_end(),
+            transaction.begin_end_txn(),
             Err(ClientError::MustAbort(_))
         ));
     }
@@ -287,14 +287,14 @@ mod tests {
     fn commit_with_unknown_outcome_can_be_retried_but_not_aborted() {
         let mut transaction = open();
         transaction.end(true).unwrap();
-        assert_eq!(transaction.ask_end(), Ok(true));
+        assert_eq!(transaction.begin_end_txn(), Ok(true));
         transaction.failed(&ClientError::Undecided("timeout".to_owned()));
         assert!(matches!(
             transaction.end(false),
             Err(ClientError::Invalid(_))
         ));
         transaction.end(true).unwrap();
-        assert_eq!(transaction.ask_end(), Ok(true));
+        assert_eq!(transaction.begin_end_txn(), Ok(true));
         transaction.ended(PRODUCER);
     }
 
@@ -302,15 +302,15 @@ mod tests {
     fn commit_can_be_retried_after_a_retriable_error() {
         let mut transaction = open();
         transaction.end(true).unwrap();
-        assert_eq!(transaction.ask_end(), Ok(true));
+        assert_eq!(transaction.begin_end_txn(), Ok(true));
         transaction.failed(&ClientError::Refused {
             code: ErrorCode::CoordinatorNotAvailable,
             message: None,
         });
-        assert!(transaction.is_end_asked());
+        assert!(transaction.is_end_txn_sent());
         transaction.lost(&ClientError::Closed);
         transaction.end(true).unwrap();
-        assert_eq!(transaction.ask_end(), Ok(true));
+        assert_eq!(transaction.begin_end_txn(), Ok(true));
     }
 
     #[test]
@@ -321,7 +321,11 @@ mod tests {
         let prepared = transaction.prepare().unwrap();
         transaction.lost(&ClientError::Closed);
         transaction.end(true).unwrap();
-        assert_eq!(transaction.ask_end(), Ok(true), "even though it is empty");
+        assert_eq!(
+            transaction.begin_end_txn(),
+            Ok(true),
+            "even though it is empty"
+        );
         transaction.failed(&ClientError::Undecided("timeout".to_owned()));
         assert_eq!(transaction.prepared(), Some(prepared));
         transaction.ended(PRODUCER);
@@ -348,7 +352,7 @@ mod tests {
         transaction.begin().unwrap();
         transaction.end(true).unwrap();
         assert_eq!(
-            transaction.ask_end(),
+            transaction.begin_end_txn(),
             Ok(false),
             "the coordinator has not seen it"
         );

@@ -12,7 +12,8 @@ use crate::ClientError;
 use crate::cluster::{Purpose, Topics};
 use crate::consumer::group::classic::parse_assignment;
 use crate::consumer::group::{
-    Answer, Joined, Led, MemberOfGroup, Question, Reconcile, Reconciled, Subscribed,
+    GroupRequest, GroupResponse, Joined, LeaderView, MemberOfGroup, Reconcile, Reconciled,
+    Subscribed,
 };
 use crate::consumer::settings::Strategy;
 use milena_wire::message;
@@ -35,12 +36,15 @@ const JOIN_GRACE: Duration = Duration::from_secs(5);
 
 impl Coordinator {
     /// Sends a membership request to the coordinator.
-    pub(in crate::consumer) async fn put(&self, request: Question) -> Result<Answer, ClientError> {
+    pub(in crate::consumer) async fn send_request(
+        &self,
+        request: GroupRequest,
+    ) -> Result<GroupResponse, ClientError> {
         match request {
-            Question::Join(protocols) => self.join(protocols).await,
-            Question::Sync(strategy, assignments) => self.sync(strategy, assignments).await,
-            Question::Heartbeat => self.heartbeat().await,
-            Question::Reconcile(changes) => self.reconcile(changes).await,
+            GroupRequest::Join(protocols) => self.join(protocols).await,
+            GroupRequest::Sync(strategy, assignments) => self.sync(strategy, assignments).await,
+            GroupRequest::Heartbeat => self.heartbeat().await,
+            GroupRequest::Reconcile(changes) => self.reconcile(changes).await,
         }
     }
 
@@ -65,7 +69,7 @@ impl Coordinator {
             .min(cluster.settings().request_timeout)
     }
 
-    async fn join(&self, protocols: Vec<(Strategy, Bytes)>) -> Result<Answer, ClientError> {
+    async fn join(&self, protocols: Vec<(Strategy, Bytes)>) -> Result<GroupResponse, ClientError> {
         let member = self.member().clone();
         let settings = &self.0.settings;
         let protocols = protocols.into_iter().map(|(strategy, metadata)| {
@@ -85,10 +89,12 @@ impl Coordinator {
         });
         let timeout = self.join_timeout();
         let response: JoinGroupResponse = self
-            .ask(Purpose::Group, JOIN_VERSIONS, timeout, |_| request)
+            .send(Purpose::Group, JOIN_VERSIONS, timeout, |_| request)
             .await?;
         if response.error_code == ErrorCode::MemberIdRequired.code() {
-            return Ok(Answer::Named(response.member_id.to_string()));
+            return Ok(GroupResponse::MemberIdRequired(
+                response.member_id.to_string(),
+            ));
         }
         self.check_error(response.error_code, None)?;
         let name = response.protocol_name.as_deref().unwrap_or_default();
@@ -105,7 +111,7 @@ impl Coordinator {
         } else {
             None
         };
-        Ok(Answer::Joined(Joined {
+        Ok(GroupResponse::Joined(Joined {
             member_id: response.member_id.to_string(),
             generation: response.generation_id,
             strategy,
@@ -115,7 +121,7 @@ impl Coordinator {
 
     /// Collects the group leader's input for the assignment: all members and the partition counts
     /// of their topics.
-    async fn led(&self, response: &JoinGroupResponse) -> Result<Led, ClientError> {
+    async fn led(&self, response: &JoinGroupResponse) -> Result<LeaderView, ClientError> {
         let members = response
             .members
             .iter()
@@ -138,7 +144,7 @@ impl Coordinator {
         let names = topics.iter().map(ToString::to_string).collect();
         let cluster = &self.0.cluster;
         cluster
-            .learn(
+            .update_metadata(
                 Topics::Named {
                     names,
                     create: false,
@@ -155,7 +161,7 @@ impl Coordinator {
                 .map_or(0, |topic| topic.partitions.len());
             (topic, i32::try_from(count).unwrap_or(i32::MAX))
         });
-        Ok(Led {
+        Ok(LeaderView {
             members,
             partitions: partitions.collect(),
         })
@@ -170,7 +176,7 @@ impl Coordinator {
         &self,
         strategy: Strategy,
         assignments: Vec<(String, Bytes)>,
-    ) -> Result<Answer, ClientError> {
+    ) -> Result<GroupResponse, ClientError> {
         let member = self.member().clone();
         let assignments = assignments.into_iter().map(|(member_id, assignment)| {
             message!(SyncGroupRequestAssignment {
@@ -189,13 +195,15 @@ impl Coordinator {
         });
         let timeout = self.join_timeout();
         let response = self
-            .ask(Purpose::Group, SYNC_VERSIONS, timeout, |_| request)
+            .send(Purpose::Group, SYNC_VERSIONS, timeout, |_| request)
             .await?;
         self.check_error(response.error_code, None)?;
-        Ok(Answer::Synced(parse_assignment(&response.assignment)?))
+        Ok(GroupResponse::Synced(parse_assignment(
+            &response.assignment,
+        )?))
     }
 
-    async fn heartbeat(&self) -> Result<Answer, ClientError> {
+    async fn heartbeat(&self) -> Result<GroupResponse, ClientError> {
         let member = self.member().clone();
         let request = message!(HeartbeatRequest {
             group_id: member.group_id.as_str().into(),
@@ -205,17 +213,17 @@ impl Coordinator {
         });
         let versions = CLASSIC_HEARTBEAT_VERSIONS;
         let timeout = self.heartbeat_timeout();
-        let response = self.ask(Purpose::Group, versions, timeout, |_| request);
+        let response = self.send(Purpose::Group, versions, timeout, |_| request);
         self.check_error(response.await?.error_code, None)?;
-        Ok(Answer::Unchanged)
+        Ok(GroupResponse::Unchanged)
     }
 
-    async fn reconcile(&self, changes: Reconcile) -> Result<Answer, ClientError> {
+    async fn reconcile(&self, changes: Reconcile) -> Result<GroupResponse, ClientError> {
         let request = self.reconcile_request(changes);
         let versions = HEARTBEAT_VERSIONS;
         let timeout = self.heartbeat_timeout();
         let response = self
-            .ask(Purpose::Group, versions, timeout, |_| request)
+            .send(Purpose::Group, versions, timeout, |_| request)
             .await?;
         self.check_error(response.error_code, response.error_message.as_deref())?;
         let mut assigned = None;
@@ -231,7 +239,7 @@ impl Coordinator {
             assigned = named;
         }
         let interval = u64::try_from(response.heartbeat_interval_ms).unwrap_or(0);
-        Ok(Answer::Reconciled(Reconciled {
+        Ok(GroupResponse::Reconciled(Reconciled {
             member_id: response.member_id.map(|id| id.to_string()),
             epoch: response.member_epoch,
             heartbeat_interval: Duration::from_millis(interval.max(1)),
@@ -296,7 +304,7 @@ impl Coordinator {
         }
         self.0
             .cluster
-            .learn(Topics::All, self.metadata_deadline())
+            .update_metadata(Topics::All, self.metadata_deadline())
             .await?;
         Ok(self.known_names(topics))
     }

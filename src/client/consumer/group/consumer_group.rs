@@ -10,7 +10,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Answer, Member, Question, Reconcile, Reconciled, Step, Subscribed, is_of_coordinator};
+use super::{
+    GroupRequest, GroupResponse, Member, Reconcile, Reconciled, Step, Subscribed,
+    is_coordinator_error,
+};
 use crate::consumer::settings::GroupSettings;
 use crate::{ClientError, ConsumerGroupMetadata};
 use milena_wire::model::{ErrorCode, TopicId, TopicPartition};
@@ -28,7 +31,7 @@ enum Phase {
 
 /// A member of a KIP-848 consumer group.
 #[derive(Debug)]
-pub(crate) struct ReconciledMember {
+pub(crate) struct ConsumerProtocolMember {
     metadata: ConsumerGroupMetadata,
     subscribed: Option<Subscribed>,
     owned: BTreeMap<TopicPartition, TopicId>,
@@ -49,7 +52,7 @@ pub(crate) struct ReconciledMember {
     backoff: Duration,
 }
 
-impl ReconciledMember {
+impl ConsumerProtocolMember {
     /// Creates a member with no subscription. `member_id` must be unique, and `backoff` is the
     /// backoff after a coordinator error.
     pub(crate) fn new(
@@ -57,12 +60,12 @@ impl ReconciledMember {
         member_id: String,
         backoff: Duration,
         now: Instant,
-    ) -> ReconciledMember {
+    ) -> ConsumerProtocolMember {
         let mut metadata = ConsumerGroupMetadata::new(settings.id.clone());
         metadata.instance_id.clone_from(&settings.instance_id);
         metadata.member_id = member_id;
         metadata.generation = JOINING;
-        ReconciledMember {
+        ConsumerProtocolMember {
             metadata,
             subscribed: None,
             owned: BTreeMap::new(),
@@ -147,7 +150,7 @@ impl ReconciledMember {
         self.phase == Phase::Active && !self.is_in_flight && is_settled
     }
 
-    fn next_request(&mut self) -> Option<Question> {
+    fn next_request(&mut self) -> Option<GroupRequest> {
         let subscribed = self.subscribed.clone()?;
         let owned: BTreeSet<_> = self.owned.keys().cloned().collect();
         let (sent_subscribed, sent_owned) = match &self.last_sent {
@@ -160,7 +163,7 @@ impl ReconciledMember {
             owned: (sent_owned != Some(&owned)).then(|| ids.collect()),
         };
         self.last_sent = Some((subscribed, owned));
-        Some(Question::Reconcile(reconcile))
+        Some(GroupRequest::Reconcile(reconcile))
     }
 
     fn handle_reconciled(&mut self, response: Reconciled, now: Instant) {
@@ -183,7 +186,7 @@ impl ReconciledMember {
     }
 }
 
-impl Member for ReconciledMember {
+impl Member for ConsumerProtocolMember {
     fn subscribe(&mut self, subscribed: Subscribed, now: Instant) {
         if self.subscribed.as_ref() != Some(&subscribed) {
             self.subscribed = Some(subscribed);
@@ -200,7 +203,7 @@ impl Member for ReconciledMember {
             && let Some(next_request) = self.next_request()
         {
             self.is_in_flight = true;
-            self.steps.push(Step::Ask(next_request));
+            self.steps.push(Step::Request(next_request));
         }
         std::mem::take(&mut self.steps)
     }
@@ -209,13 +212,15 @@ impl Member for ReconciledMember {
         self.can_send().then_some(self.heartbeat_at)
     }
 
-    fn handle_answer(&mut self, response: Result<Answer, ClientError>, now: Instant) {
+    fn handle_response(&mut self, response: Result<GroupResponse, ClientError>, now: Instant) {
         self.is_in_flight = false;
         if self.phase == Phase::Inactive {
             return;
         }
         let error = match response {
-            Ok(Answer::Reconciled(response)) => return self.handle_reconciled(response, now),
+            Ok(GroupResponse::Reconciled(response)) => {
+                return self.handle_reconciled(response, now);
+            }
             Ok(_) => return,
             Err(error) => error,
         };
@@ -224,7 +229,7 @@ impl Member for ReconciledMember {
             Some(ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId) => self.lose(),
             // The previous instance of this static member has not been removed yet.
             Some(ErrorCode::UnreleasedInstanceId) => self.heartbeat_at = now + self.interval,
-            _ if is_of_coordinator(&error) => self.heartbeat_at = now + self.backoff,
+            _ if is_coordinator_error(&error) => self.heartbeat_at = now + self.backoff,
             _ => {
                 self.lose();
                 self.phase = Phase::Inactive;
@@ -243,7 +248,7 @@ impl Member for ReconciledMember {
 
     fn handle_topics(&mut self, _: &dyn Fn(&str) -> Option<i32>, _: Instant) {}
 
-    fn step_out(&mut self) {
+    fn leave_on_poll_timeout(&mut self) {
         if self.phase == Phase::Active {
             self.is_poll_expired = true;
             self.lose();
@@ -251,7 +256,7 @@ impl Member for ReconciledMember {
         }
     }
 
-    fn come_back(&mut self, now: Instant) {
+    fn resume_polling(&mut self, now: Instant) {
         if std::mem::take(&mut self.is_poll_expired) {
             self.phase = Phase::Active;
             self.heartbeat_at = now;
@@ -264,5 +269,5 @@ impl Member for ReconciledMember {
 }
 
 #[cfg(test)]
-#[path = "reconciled_tests.rs"]
+#[path = "consumer_group_tests.rs"]
 mod tests;

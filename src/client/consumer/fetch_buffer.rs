@@ -40,7 +40,7 @@ pub(super) enum Event {
 pub(super) struct Failure {
     pub(super) error: ClientError,
     /// Counts towards the actor's limit on queued errors until dropped.
-    pub(super) _place: Arc<()>,
+    pub(super) _permit: Arc<()>,
 }
 
 /// The batches that one fetch returned for one partition.
@@ -48,7 +48,7 @@ pub(super) struct Chunk {
     pub(super) progress: Arc<Progress>,
     pub(super) records: ConsumerRecords,
     /// Notifies the actor when the chunk is dropped.
-    pub(super) held: Option<Held>,
+    pub(super) held: Option<DrainGuard>,
 }
 
 /// Notifies the actor that a chunk has been consumed or discarded.
@@ -63,12 +63,12 @@ pub(super) struct Drained {
 }
 
 /// A guard that sends [`Drained`] to the actor on drop.
-pub(super) struct Held {
+pub(super) struct DrainGuard {
     pub(super) drained: Option<Drained>,
     pub(super) actor: Recipient<Drained>,
 }
 
-impl Drop for Held {
+impl Drop for DrainGuard {
     fn drop(&mut self) {
         if let Some(drained) = self.drained.take() {
             self.actor.do_send(drained);
@@ -82,11 +82,11 @@ pub(super) struct Rebalance {
     pub(super) partitions: Vec<TopicPartition>,
     /// The progress trackers to invalidate once the listener has returned.
     pub(super) ended: Vec<Arc<Progress>>,
-    pub(super) told: oneshot::Sender<()>,
+    pub(super) reply: oneshot::Sender<()>,
 }
 
 /// The receiving end of the actor's events, locked by the task that is polling.
-pub(super) struct Intake {
+pub(super) struct FetchBuffer {
     pub(super) events: mpsc::UnboundedReceiver<Event>,
     pub(super) rebalances: VecDeque<Rebalance>,
     pub(super) listener: Option<Box<dyn AnyListener>>,
@@ -99,9 +99,9 @@ pub(super) struct Intake {
     woken: u64,
 }
 
-impl Intake {
-    pub(super) fn new(events: mpsc::UnboundedReceiver<Event>) -> Intake {
-        Intake {
+impl FetchBuffer {
+    pub(super) fn new(events: mpsc::UnboundedReceiver<Event>) -> FetchBuffer {
+        FetchBuffer {
             events,
             rebalances: VecDeque::new(),
             listener: None,
@@ -179,7 +179,7 @@ impl Intake {
             let Some(chunk) = self.chunks.get_mut(index) else {
                 return;
             };
-            if chunk.progress.is_paused() && !chunk.progress.is_over() {
+            if chunk.progress.is_paused() && !chunk.progress.is_invalidated() {
                 index += 1;
                 continue;
             }
@@ -193,7 +193,7 @@ impl Intake {
                 Taken::All => {}
                 Taken::Damaged(error) => self.errors.push_back(Failure {
                     error,
-                    _place: Arc::default(),
+                    _permit: Arc::default(),
                 }),
             }
             self.chunks.remove(index);
@@ -213,7 +213,7 @@ enum Taken {
 
 impl Chunk {
     fn take(&mut self, records_max: usize, records: &mut Vec<ConsumerRecord>) -> Taken {
-        if self.progress.is_over() {
+        if self.progress.is_invalidated() {
             return Taken::All;
         }
         let mut offset = self.records.position();
@@ -270,5 +270,5 @@ impl Chunk {
 }
 
 #[cfg(test)]
-#[path = "intake_tests.rs"]
+#[path = "fetch_buffer_tests.rs"]
 mod tests;

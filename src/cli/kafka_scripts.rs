@@ -125,7 +125,8 @@ const UNSUPPORTED_OPTIONS: &[(&str, &[&str], &str)] = &[
 const JAVA_ONLY: &str =
     "omit this option; it requires Java classes that only Kafka's own script can load";
 
-/// Rewrites a command line of Kafka's scripts into one that `root` parses. The error is a message for the user.
+/// Rewrites a command line of Kafka's scripts into one that `root` parses. The error is a message
+/// for the user.
 pub(super) fn words(
     given: impl Iterator<Item = OsString>,
     mut root: Command,
@@ -231,7 +232,8 @@ pub(super) fn script_name(program: &Path) -> Option<&str> {
     Some(stem.unwrap_or(name))
 }
 
-/// Returns the command for a program name; it is empty unless that is the name of one of Kafka's scripts.
+/// Returns the command for a program name; it is empty unless that is the name of one of Kafka's
+/// scripts.
 fn script(program: &Path) -> Result<&'static [&'static str], String> {
     let name = script_name(program).unwrap_or_default();
     if let Some((_, ours)) = SCRIPTS.iter().find(|(script, _)| *script == name) {

@@ -8,58 +8,58 @@ use tokio::time::Instant;
 
 /// The time of the last poll, shared between threads without a lock.
 #[derive(Debug)]
-pub(super) struct Pulse {
+pub(super) struct PollTimer {
     began: Instant,
     /// One plus the milliseconds from `began` to the end of the last poll, or 0 during a poll.
-    rests_since: AtomicU64,
-    is_missed: AtomicBool,
+    idle_since: AtomicU64,
+    is_expired: AtomicBool,
 }
 
 /// A guard that marks a poll as in progress until it is dropped.
-pub(super) struct Polling<'a>(&'a Pulse);
+pub(super) struct Polling<'a>(&'a PollTimer);
 
-impl Pulse {
+impl PollTimer {
     /// Creates a timer that runs from `now`.
-    pub(super) fn new(now: Instant) -> Pulse {
-        Pulse {
+    pub(super) fn new(now: Instant) -> PollTimer {
+        PollTimer {
             began: now,
-            rests_since: AtomicU64::new(1),
-            is_missed: AtomicBool::new(false),
+            idle_since: AtomicU64::new(1),
+            is_expired: AtomicBool::new(false),
         }
     }
 
     /// Marks the start of a poll.
-    pub(super) fn beat(&self) -> Polling<'_> {
-        self.rests_since.store(0, Ordering::Relaxed);
+    pub(super) fn begin_poll(&self) -> Polling<'_> {
+        self.idle_since.store(0, Ordering::Relaxed);
         Polling(self)
     }
 
     fn rest(&self, now: Instant) {
         let since = now.saturating_duration_since(self.began).as_millis();
         let since = u64::try_from(since).unwrap_or(u64::MAX - 1);
-        self.rests_since.store(since + 1, Ordering::Relaxed);
+        self.idle_since.store(since + 1, Ordering::Relaxed);
     }
 
     /// Restarts the interval as if a poll had just ended. Does nothing during a poll.
     pub(super) fn restart(&self, now: Instant) {
-        if self.rests_since.load(Ordering::Relaxed) != 0 {
+        if self.idle_since.load(Ordering::Relaxed) != 0 {
             self.rest(now);
         }
     }
 
     /// Returns the time at which the last poll ended, or `None` during a poll.
-    pub(super) fn rests_since(&self) -> Option<Instant> {
-        let since = self.rests_since.load(Ordering::Relaxed).checked_sub(1)?;
+    pub(super) fn idle_since(&self) -> Option<Instant> {
+        let since = self.idle_since.load(Ordering::Relaxed).checked_sub(1)?;
         self.began.checked_add(Duration::from_millis(since))
     }
 
     /// Records whether the consumer is out of the group because the interval expired.
-    pub(super) fn set_missed(&self, is_missed: bool) {
-        self.is_missed.store(is_missed, Ordering::Relaxed);
+    pub(super) fn set_expired(&self, is_expired: bool) {
+        self.is_expired.store(is_expired, Ordering::Relaxed);
     }
 
-    pub(super) fn is_missed(&self) -> bool {
-        self.is_missed.load(Ordering::Relaxed)
+    pub(super) fn is_expired(&self) -> bool {
+        self.is_expired.load(Ordering::Relaxed)
     }
 }
 

@@ -11,7 +11,7 @@ const LATENCY_MAX: usize = 120_000;
 
 /// Counters and a latency histogram for acknowledged records.
 #[derive(Default)]
-pub(super) struct Tally {
+pub(super) struct Stats {
     count: u64,
     bytes: u64,
     latency_ms: u64,
@@ -20,7 +20,7 @@ pub(super) struct Tally {
     latencies: Vec<u64>,
 }
 
-impl Tally {
+impl Stats {
     pub(super) fn add(&mut self, bytes: usize, latency: Duration) {
         let latency = usize::try_from(latency.as_millis()).unwrap_or(LATENCY_MAX);
         let latency = latency.min(LATENCY_MAX);
@@ -78,13 +78,13 @@ mod tests {
 
     #[test]
     fn percentiles_come_from_the_latency_histogram() {
-        let mut tally = Tally::default();
+        let mut stats = Stats::default();
         for latency in 1..=100 {
-            tally.add(10, Duration::from_millis(latency));
+            stats.add(10, Duration::from_millis(latency));
         }
-        assert_eq!((tally.within(500), tally.within(990)), (50, 99));
-        assert_eq!(tally.within(999), 100);
-        let line = tally.line(Duration::from_secs(1));
+        assert_eq!((stats.within(500), stats.within(990)), (50, 99));
+        assert_eq!(stats.within(999), 100);
+        let line = stats.line(Duration::from_secs(1));
         assert!(
             line.starts_with("100 records sent, 100.0 records/sec (0.00 MB/sec), 50.50 ms avg")
         );

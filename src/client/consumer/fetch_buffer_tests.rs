@@ -35,25 +35,25 @@ fn chunk(progress: &Arc<Progress>, bytes: Vec<u8>, offsets: std::ops::Range<i64>
     }))
 }
 
-fn intake() -> Intake {
-    Intake::new(mpsc::unbounded_channel().1)
+fn fetch_buffer() -> FetchBuffer {
+    FetchBuffer::new(mpsc::unbounded_channel().1)
 }
 
-fn take(intake: &mut Intake, records_max: usize) -> Vec<i64> {
+fn take(fetch_buffer: &mut FetchBuffer, records_max: usize) -> Vec<i64> {
     let mut records = Vec::new();
-    intake.begin();
-    intake.take(records_max, &mut records);
+    fetch_buffer.begin();
+    fetch_buffer.take(records_max, &mut records);
     records.iter().map(|record| record.offset.0).collect()
 }
 
 #[test]
 fn records_are_returned_in_order_across_chunks() {
-    let mut intake = intake();
+    let mut fetch_buffer = fetch_buffer();
     let letters = progress(1);
     let first = [batch(0, 4, &["a", "b"]), batch(2, 5, &["c"])].concat();
-    intake.handle(chunk(&letters, first, 1..3));
-    intake.handle(chunk(&letters, batch(3, 5, &["d", "e"]), 3..5));
-    assert_eq!(take(&mut intake, 1), [1]);
+    fetch_buffer.handle(chunk(&letters, first, 1..3));
+    fetch_buffer.handle(chunk(&letters, batch(3, 5, &["d", "e"]), 3..5));
+    assert_eq!(take(&mut fetch_buffer, 1), [1]);
     let position = |offset, epoch| Position {
         offset: Offset(offset),
         leader_epoch: LeaderEpoch(epoch),
@@ -64,57 +64,57 @@ fn records_are_returned_in_order_across_chunks() {
         Position::at(Offset(1)),
         "still being processed"
     );
-    assert_eq!(take(&mut intake, 2), [2, 3]);
+    assert_eq!(take(&mut fetch_buffer, 2), [2, 3]);
     assert_eq!(letters.done(), position(2, 4));
-    assert_eq!(take(&mut intake, 9), [4]);
-    assert_eq!(take(&mut intake, 9), [0; 0]);
+    assert_eq!(take(&mut fetch_buffer, 9), [4]);
+    assert_eq!(take(&mut fetch_buffer, 9), [0; 0]);
     assert_eq!(letters.done(), position(5, 5));
 }
 
 #[test]
 fn invalidated_chunks_are_discarded_and_paused_chunks_are_kept() {
-    let mut intake = intake();
+    let mut fetch_buffer = fetch_buffer();
     let gone = progress(0);
     let paused = progress(0);
     let other = progress(0);
     for progress in [&gone, &paused, &other] {
-        intake.handle(chunk(progress, batch(0, 1, &["a", "b"]), 0..2));
+        fetch_buffer.handle(chunk(progress, batch(0, 1, &["a", "b"]), 0..2));
     }
     gone.end();
     paused.pause(true);
-    assert_eq!(take(&mut intake, 9), [0, 1]);
+    assert_eq!(take(&mut fetch_buffer, 9), [0, 1]);
     assert_eq!(other.taken().offset, Offset(2));
-    assert_eq!(take(&mut intake, 9), [0; 0]);
+    assert_eq!(take(&mut fetch_buffer, 9), [0; 0]);
     paused.pause(false);
-    assert_eq!(take(&mut intake, 9), [0, 1]);
+    assert_eq!(take(&mut fetch_buffer, 9), [0, 1]);
     assert_eq!(gone.taken().offset, Offset(0));
 }
 
 #[test]
 fn revoked_partitions_return_no_records() {
-    let mut intake = intake();
+    let mut fetch_buffer = fetch_buffer();
     let letters = progress(0);
-    intake.handle(chunk(&letters, batch(0, 1, &["a"]), 0..1));
-    intake.end(&[TopicPartition::new("letters", 1)]);
-    assert!(!letters.is_over());
-    intake.end(&[TopicPartition::new("letters", 0)]);
-    assert_eq!(take(&mut intake, 9), [0; 0]);
+    fetch_buffer.handle(chunk(&letters, batch(0, 1, &["a"]), 0..1));
+    fetch_buffer.end(&[TopicPartition::new("letters", 1)]);
+    assert!(!letters.is_invalidated());
+    fetch_buffer.end(&[TopicPartition::new("letters", 0)]);
+    assert_eq!(take(&mut fetch_buffer, 9), [0; 0]);
 }
 
 #[test]
 fn corrupt_batch_is_reported_after_the_preceding_records() {
-    let mut intake = intake();
+    let mut fetch_buffer = fetch_buffer();
     let letters = progress(0);
     let mut bytes = [batch(0, 1, &["a"]), batch(1, 1, &["b"])].concat();
     *bytes.last_mut().unwrap() ^= 1;
-    intake.handle(chunk(&letters, bytes, 0..2));
-    intake.handle(chunk(&letters, batch(2, 1, &["c"]), 2..3));
-    assert_eq!(take(&mut intake, 9), [0]);
-    let error = intake.take_error().unwrap();
+    fetch_buffer.handle(chunk(&letters, bytes, 0..2));
+    fetch_buffer.handle(chunk(&letters, batch(2, 1, &["c"]), 2..3));
+    assert_eq!(take(&mut fetch_buffer, 9), [0]);
+    let error = fetch_buffer.take_error().unwrap();
     assert_eq!(error.code(), Some(ErrorCode::CorruptMessage));
     assert!(error.to_string().contains("at offset 1:"), "{error}");
     assert_eq!(letters.taken().offset, Offset(1));
-    assert_eq!(take(&mut intake, 9), [0; 0], "no records are skipped");
+    assert_eq!(take(&mut fetch_buffer, 9), [0; 0], "no records are skipped");
 }
 
 #[test]
@@ -136,12 +136,12 @@ fn aborted_transaction_is_hidden_but_the_producers_next_one_is_not() {
         marker,
         transactional(3, "committed"),
     ];
-    let mut intake = intake();
+    let mut fetch_buffer = fetch_buffer();
     let letters = progress(0);
     let Event::Fetched(mut chunk) = chunk(&letters, bytes.concat(), 0..4) else {
         return;
     };
     chunk.records = chunk.records.without_aborted(vec![(PRODUCER, Offset(0))]);
-    intake.handle(Event::Fetched(chunk));
-    assert_eq!(take(&mut intake, 9), [1, 3]);
+    fetch_buffer.handle(Event::Fetched(chunk));
+    assert_eq!(take(&mut fetch_buffer, 9), [1, 3]);
 }

@@ -6,18 +6,18 @@ use milena_wire::model::Uuid;
 const TOPIC: TopicId = Uuid([1; 16]);
 const INTERVAL: Duration = Duration::from_secs(5);
 
-fn member(now: Instant) -> ReconciledMember {
+fn member(now: Instant) -> ConsumerProtocolMember {
     let settings = Settings::new(&[("group.id", "readers")]);
     let settings = ConsumerSettings::new(&settings).unwrap().group.unwrap();
     let backoff = Duration::from_millis(100);
-    let mut member = ReconciledMember::new(&Rc::new(settings), "me".to_owned(), backoff, now);
+    let mut member = ConsumerProtocolMember::new(&Rc::new(settings), "me".to_owned(), backoff, now);
     member.subscribe(Subscribed::Topics(vec!["a".into()]), now);
     member
 }
 
-fn assigned(epoch: i32, numbers: Option<&[i32]>) -> Result<Answer, ClientError> {
+fn assigned(epoch: i32, numbers: Option<&[i32]>) -> Result<GroupResponse, ClientError> {
     let partition = |number: &i32| (TOPIC, TopicPartition::new("a", *number));
-    Ok(Answer::Reconciled(Reconciled {
+    Ok(GroupResponse::Reconciled(Reconciled {
         member_id: None,
         epoch,
         heartbeat_interval: INTERVAL,
@@ -27,7 +27,7 @@ fn assigned(epoch: i32, numbers: Option<&[i32]>) -> Result<Answer, ClientError> 
 }
 
 /// Returns the member's pending steps as short strings.
-fn steps(member: &mut ReconciledMember, now: Instant) -> Vec<String> {
+fn steps(member: &mut ConsumerProtocolMember, now: Instant) -> Vec<String> {
     let numbers = |partitions: &[TopicPartition]| {
         let numbers = partitions.iter().map(|item| item.partition);
         format!("{:?}", numbers.collect::<Vec<_>>())
@@ -36,7 +36,7 @@ fn steps(member: &mut ReconciledMember, now: Instant) -> Vec<String> {
         .steps(now)
         .into_iter()
         .map(|step| match step {
-            Step::Ask(Question::Reconcile(sent)) => {
+            Step::Request(GroupRequest::Reconcile(sent)) => {
                 let owned = sent
                     .owned
                     .map(|owned| owned.into_iter().map(|(_, number)| number))
@@ -64,10 +64,10 @@ fn heartbeat_sends_only_changes_and_acknowledges_the_assignment() {
     let now = Instant::now();
     let mut member = member(now);
     assert_eq!(steps(&mut member, now), ["wants true, has Some([])"]);
-    member.handle_answer(assigned(1, Some(&[0, 1])), now);
+    member.handle_response(assigned(1, Some(&[0, 1])), now);
     let taken = ["take [0, 1]", "wants false, has Some([0, 1])"];
     assert_eq!(steps(&mut member, now), taken);
-    member.handle_answer(assigned(1, None), now);
+    member.handle_response(assigned(1, None), now);
     assert_eq!(steps(&mut member, now), [""; 0]);
     let now = member.next_timeout().unwrap();
     assert_eq!(steps(&mut member, now), ["wants false, has None"]);
@@ -78,13 +78,13 @@ fn revocation_is_acknowledged_only_after_release() {
     let now = Instant::now();
     let mut member = member(now);
     steps(&mut member, now);
-    member.handle_answer(assigned(1, Some(&[0, 1])), now);
+    member.handle_response(assigned(1, Some(&[0, 1])), now);
     steps(&mut member, now);
-    member.handle_answer(assigned(1, Some(&[1, 2])), now);
+    member.handle_response(assigned(1, Some(&[1, 2])), now);
     assert_eq!(steps(&mut member, now), ["release [0]"]);
     let now = member.next_timeout().unwrap();
     assert_eq!(steps(&mut member, now), ["wants false, has None"]);
-    member.handle_answer(assigned(1, None), now);
+    member.handle_response(assigned(1, None), now);
     member.handle_released(now);
     let taken = ["take [2]", "wants false, has Some([1, 2])"];
     assert_eq!(steps(&mut member, now), taken);
@@ -95,13 +95,13 @@ fn fenced_member_loses_its_partitions_before_rejoining() {
     let now = Instant::now();
     let mut member = member(now);
     steps(&mut member, now);
-    member.handle_answer(assigned(3, Some(&[0])), now);
+    member.handle_response(assigned(3, Some(&[0])), now);
     steps(&mut member, now);
     let fenced = ClientError::Refused {
         code: ErrorCode::FencedMemberEpoch,
         message: None,
     };
-    member.handle_answer(Err(fenced), now);
+    member.handle_response(Err(fenced), now);
     assert_eq!(steps(&mut member, now), ["lose [0]"]);
     assert_eq!(member.next_timeout(), None);
     member.handle_released(now);
@@ -115,9 +115,9 @@ fn full_heartbeat_follows_a_lost_response() {
     let now = Instant::now();
     let mut member = member(now);
     steps(&mut member, now);
-    member.handle_answer(assigned(1, Some(&[0])), now);
+    member.handle_response(assigned(1, Some(&[0])), now);
     steps(&mut member, now);
-    member.handle_answer(Err(ClientError::Undecided("broken".to_owned())), now);
+    member.handle_response(Err(ClientError::Undecided("broken".to_owned())), now);
     assert_eq!(steps(&mut member, now), [""; 0]);
     let now = member.next_timeout().unwrap();
     assert_eq!(steps(&mut member, now), ["wants true, has Some([0])"]);

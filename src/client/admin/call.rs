@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::Each;
 use crate::ClientError;
-use crate::cluster::{Cluster, Coordinated, Purpose, Topics, ask_within, failure};
+use crate::cluster::{Cluster, CoordinatorType, Purpose, Topics, failure, send_with_versions};
 use crate::error::is_retriable;
 use milena_net::connector::{CallError, Connector};
 use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
@@ -31,9 +31,9 @@ const NEW_TOPIC_GRACE: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Intent {
     /// The request is read-only.
-    Ask,
+    ReadOnly,
     /// The request modifies state, and may have taken effect even if no response arrives.
-    Change,
+    Mutation,
 }
 
 /// Per-partition request parameters, grouped by topic.
@@ -77,8 +77,8 @@ impl Call {
 
     /// Returns the timeout for one request: `request.timeout.ms`, capped by the deadline.
     pub(super) fn timeout(&self) -> Duration {
-        let rest = self.deadline.saturating_duration_since(Instant::now());
-        rest.min(self.cluster.settings().request_timeout)
+        let remaining = self.deadline.saturating_duration_since(Instant::now());
+        remaining.min(self.cluster.settings().request_timeout)
     }
 
     /// Returns [`Call::timeout`] in milliseconds, for the timeout field of a request.
@@ -87,23 +87,23 @@ impl Call {
     }
 
     /// Sends a read-only request to any broker.
-    pub(super) async fn ask<R: RequestResponsePair>(
+    pub(super) async fn query<R: RequestResponsePair>(
         &self,
         build: impl FnOnce(i16) -> R + Clone + Send + 'static,
     ) -> Result<R::Response, ClientError> {
-        self.cluster.ask_any(self.deadline, build).await
+        self.cluster.send_to_any(self.deadline, build).await
     }
 
     /// Sends a mutating request to any broker, which forwards it to the controller. Retries on
     /// NOT_CONTROLLER; `error` extracts the error code of the response's first item.
-    pub(super) async fn change<R: RequestResponsePair>(
+    pub(super) async fn mutate<R: RequestResponsePair>(
         &self,
         build: impl FnOnce(i16) -> R + Clone + Send + 'static,
         error: impl Fn(&R::Response) -> Option<i16>,
     ) -> Result<R::Response, ClientError> {
         let mut retry = self.cluster.retry(self.deadline);
         loop {
-            let response = self.change_once(build.clone()).await;
+            let response = self.mutate_once(build.clone()).await;
             let should_retry = match &response {
                 Ok(response) => error(response) == Some(ErrorCode::NotController.code()),
                 Err(error) => matches!(error, ClientError::Unreachable(_)),
@@ -115,13 +115,13 @@ impl Call {
     }
 
     /// Tries each broker in turn, and stops at the first one that may have received the request.
-    async fn change_once<R: RequestResponsePair>(
+    async fn mutate_once<R: RequestResponsePair>(
         &self,
         build: impl FnOnce(i16) -> R + Clone + Send + 'static,
     ) -> Result<R::Response, ClientError> {
         let mut failures = Vec::new();
         for (host, port) in self.cluster.candidates() {
-            let connector = self.cluster.connector_to(Purpose::Questions, &host, port);
+            let connector = self.cluster.connector_to(Purpose::General, &host, port);
             match send(&connector, self.timeout(), build.clone()).await {
                 Err(CallError::NotSent(why)) => failures.push(failure(&host, port, why)),
                 other => return Ok(other?),
@@ -140,12 +140,12 @@ impl Call {
             names: Vec::new(),
             create: false,
         };
-        self.cluster.learn(none, self.deadline).await?;
+        self.cluster.update_metadata(none, self.deadline).await?;
         Ok(self.cluster.view().brokers.keys().copied().collect())
     }
 
     /// Sends a request to `broker`, retrying while it is unreachable.
-    pub(super) async fn ask_broker<R: RequestResponsePair>(
+    pub(super) async fn send_to_broker<R: RequestResponsePair>(
         &self,
         broker: BrokerId,
         intent: Intent,
@@ -170,11 +170,11 @@ impl Call {
         }
     }
 
-    /// Runs `ask` for each of `brokers`, or for every live broker if `None`.
-    pub(super) async fn ask_brokers<T, F>(
+    /// Runs `query` for each of `brokers`, or for every live broker if `None`.
+    pub(super) async fn for_each_broker<T, F>(
         &self,
         brokers: Option<Vec<BrokerId>>,
-        ask: impl Fn(Call, BrokerId) -> F,
+        query: impl Fn(Call, BrokerId) -> F,
     ) -> Result<Each<BrokerId, T>, ClientError>
     where
         T: 'static,
@@ -184,14 +184,14 @@ impl Call {
             Some(brokers) => brokers,
             None => self.brokers().await?,
         };
-        Ok(self.each(brokers, ask).await)
+        Ok(self.each(brokers, query).await)
     }
 
     /// Sends a request to the coordinator of a group or transactional id, and finds the coordinator
     /// again on retriable errors.
-    pub(super) async fn ask_coordinator<R: RequestResponsePair>(
+    pub(super) async fn send_to_coordinator<R: RequestResponsePair>(
         &self,
-        (coordinated, key): (Coordinated, &str),
+        (coordinator_type, key): (CoordinatorType, &str),
         intent: Intent,
         build: impl FnOnce(i16) -> R + Clone + Send + 'static,
         error: impl Fn(&R::Response) -> Option<i16>,
@@ -200,7 +200,7 @@ impl Call {
         loop {
             let coordinator = self
                 .cluster
-                .coordinator(coordinated, key, self.deadline)
+                .coordinator(coordinator_type, key, self.deadline)
                 .await?;
             let response = self.send_to(coordinator, intent, build.clone()).await;
             let should_retry = match &response {
@@ -217,7 +217,7 @@ impl Call {
 
     /// Sends one request to each partition leader, and retries the partitions that fail with a
     /// retriable error. `read` splits a response into per-partition results.
-    pub(super) async fn ask_leaders<R, Q, T>(
+    pub(super) async fn send_to_leaders<R, Q, T>(
         &self,
         mut pending: BTreeMap<TopicPartition, Q>,
         intent: Intent,
@@ -234,16 +234,16 @@ impl Call {
         let mut results = BTreeMap::new();
         loop {
             let (by_leader, mut failed) = self.find_leaders(&pending).await;
-            let ask = |call: Call, leader: BrokerId| {
+            let query = |call: Call, leader: BrokerId| {
                 let requested = by_leader.get(&leader).cloned().unwrap_or_default();
                 async move {
                     Ok(call
-                        .ask_leader(leader, requested, intent, build, read)
+                        .send_to_leader(leader, requested, intent, build, read)
                         .await)
                 }
             };
             let leaders = by_leader.keys().copied().collect();
-            for (_, responses) in self.each(leaders, ask).await {
+            for (_, responses) in self.each(leaders, query).await {
                 failed.extend(responses.unwrap_or_default());
             }
             for (partition, result) in failed {
@@ -263,23 +263,23 @@ impl Call {
         }
     }
 
-    /// Groups `pending` by leader, refreshing the metadata if needed. Also returns an error for each
-    /// partition without a leader.
+    /// Groups `pending` by leader, refreshing the metadata if needed. Also returns an error for
+    /// each partition without a leader.
     async fn find_leaders<Q: Clone, T>(
         &self,
         pending: &BTreeMap<TopicPartition, Q>,
     ) -> (BTreeMap<BrokerId, ByTopic<Q>>, Each<TopicPartition, T>) {
-        let leader = |at: &TopicPartition| self.cluster.view().leader(&at.topic, at.partition);
+        let leader = |tp: &TopicPartition| self.cluster.view().leader(&tp.topic, tp.partition);
         let leaderless = pending
             .keys()
             .filter(|partition| leader(partition).is_none());
-        let mut names: Vec<String> = leaderless.map(|at| at.topic.to_string()).collect();
+        let mut names: Vec<String> = leaderless.map(|tp| tp.topic.to_string()).collect();
         names.dedup();
         let mut failure = None;
         if !names.is_empty() {
             failure = self
                 .cluster
-                .learn(
+                .update_metadata(
                     Topics::Named {
                         names,
                         create: false,
@@ -291,24 +291,24 @@ impl Call {
         }
         let mut by_leader = BTreeMap::<_, ByTopic<Q>>::new();
         let mut leaderless = BTreeMap::new();
-        for (at, parameters) in pending {
-            if let Some((leader, _)) = leader(at) {
+        for (tp, parameters) in pending {
+            if let Some((leader, _)) = leader(tp) {
                 let topics = by_leader.entry(leader).or_default();
-                let partitions = topics.entry(Arc::clone(&at.topic)).or_default();
-                partitions.push((at.partition, parameters.clone()));
+                let partitions = topics.entry(Arc::clone(&tp.topic)).or_default();
+                partitions.push((tp.partition, parameters.clone()));
                 continue;
             }
-            let code = self.cluster.why_no_leader(&at.topic, at.partition);
+            let code = self.cluster.no_leader_error(&tp.topic, tp.partition);
             let refused = ClientError::Refused {
                 code,
                 message: None,
             };
-            leaderless.insert(at.clone(), Err(failure.clone().unwrap_or(refused)));
+            leaderless.insert(tp.clone(), Err(failure.clone().unwrap_or(refused)));
         }
         (by_leader, leaderless)
     }
 
-    async fn ask_leader<R, Q, T>(
+    async fn send_to_leader<R, Q, T>(
         self,
         leader: BrokerId,
         requested: ByTopic<Q>,
@@ -321,21 +321,21 @@ impl Call {
         Q: Clone + Send + 'static,
     {
         let partitions = requested.iter().flat_map(|(topic, partitions)| {
-            let at = |(partition, _): &(i32, Q)| TopicPartition::new(Arc::clone(topic), *partition);
-            partitions.iter().map(at)
+            let tp = |(partition, _): &(i32, Q)| TopicPartition::new(Arc::clone(topic), *partition);
+            partitions.iter().map(tp)
         });
         let omitted = || {
             let why = format!("the response of broker {leader} omits the partition");
             match intent {
-                Intent::Ask => ClientError::Refused {
+                Intent::ReadOnly => ClientError::Refused {
                     code: ErrorCode::UnknownServerError,
                     message: Some(why),
                 },
-                Intent::Change => ClientError::Undecided(why),
+                Intent::Mutation => ClientError::Undecided(why),
             }
         };
         let mut results: Each<TopicPartition, T> =
-            partitions.map(|at| (at, Err(omitted()))).collect();
+            partitions.map(|tp| (tp, Err(omitted()))).collect();
         let timeout_ms = self.timeout_ms();
         let response = self.send_to(leader, intent, move |_| build(requested, timeout_ms));
         match response.await {
@@ -344,12 +344,12 @@ impl Call {
                 .values_mut()
                 .for_each(|result| *result = Err(error.clone())),
         }
-        for (at, result) in &results {
+        for (tp, result) in &results {
             if result.is_err() {
                 let forget = |view: &mut crate::cluster::ClusterView| {
-                    view.forget_leader(&at.topic, at.partition);
+                    view.forget_leader(&tp.topic, tp.partition);
                 };
-                self.cluster.change_view(forget);
+                self.cluster.update_view(forget);
             }
         }
         results
@@ -368,15 +368,19 @@ impl Call {
         let of_broker = |why: String| format!("broker {broker}: {why}");
         response.map_err(|error| match error {
             CallError::NotSent(why) => ClientError::Unreachable(of_broker(why)),
-            CallError::OutcomeUnknown(why) if intent == Intent::Ask => {
+            CallError::OutcomeUnknown(why) if intent == Intent::ReadOnly => {
                 ClientError::Unreachable(of_broker(why))
             }
             error => error.into(),
         })
     }
 
-    /// Runs `ask` for each key, at most [`CONCURRENCY_MAX`] concurrently.
-    pub(super) async fn each<K, T, F>(&self, keys: Vec<K>, ask: impl Fn(Call, K) -> F) -> Each<K, T>
+    /// Runs `query` for each key, at most [`CONCURRENCY_MAX`] concurrently.
+    pub(super) async fn each<K, T, F>(
+        &self,
+        keys: Vec<K>,
+        query: impl Fn(Call, K) -> F,
+    ) -> Each<K, T>
     where
         K: Ord + Clone,
         T: 'static,
@@ -384,7 +388,12 @@ impl Call {
     {
         let mut results = BTreeMap::new();
         for chunk in keys.chunks(CONCURRENCY_MAX) {
-            let start = |key: &K| (key.clone(), actix_rt::spawn(ask(self.clone(), key.clone())));
+            let start = |key: &K| {
+                (
+                    key.clone(),
+                    actix_rt::spawn(query(self.clone(), key.clone())),
+                )
+            };
             let tasks: Vec<_> = chunk.iter().map(start).collect();
             for (key, task) in tasks {
                 results.insert(key, task.await.unwrap_or(Err(ClientError::Closed)));
@@ -408,7 +417,7 @@ async fn send<R: RequestResponsePair>(
         api_key::OFFSET_FETCH => (8, 9),
         _ => supported_versions(api_key).unwrap_or_default(),
     };
-    ask_within(connector, versions, timeout, build).await
+    send_with_versions(connector, versions, timeout, build).await
 }
 
 /// Returns whether `code` means that the coordinator moved or is busy, and the request had no
@@ -422,15 +431,16 @@ fn is_coordinator_retriable(code: i16, intent: Intent) -> bool {
     // A coordinator also returns COORDINATOR_NOT_AVAILABLE when it cannot determine whether a write
     // was stored, so only read-only requests retry it.
     let is_unavailable = code == ErrorCode::CoordinatorNotAvailable.code();
-    retriable.iter().any(|error| error.code() == code) || is_unavailable && intent == Intent::Ask
+    retriable.iter().any(|error| error.code() == code)
+        || is_unavailable && intent == Intent::ReadOnly
 }
 
 /// Groups partitions by topic, as requests do.
 pub(super) fn by_topic<Q>(partitions: impl IntoIterator<Item = (TopicPartition, Q)>) -> ByTopic<Q> {
     let mut topics = ByTopic::new();
-    for (at, parameters) in partitions {
-        let partitions = topics.entry(at.topic).or_default();
-        partitions.push((at.partition, parameters));
+    for (tp, parameters) in partitions {
+        let partitions = topics.entry(tp.topic).or_default();
+        partitions.push((tp.partition, parameters));
     }
     topics
 }
@@ -442,9 +452,9 @@ mod tests {
     #[test]
     fn mutating_request_with_unknown_outcome_is_not_retried() {
         let unavailable = ErrorCode::CoordinatorNotAvailable.code();
-        assert!(is_coordinator_retriable(unavailable, Intent::Ask));
-        assert!(!is_coordinator_retriable(unavailable, Intent::Change));
+        assert!(is_coordinator_retriable(unavailable, Intent::ReadOnly));
+        assert!(!is_coordinator_retriable(unavailable, Intent::Mutation));
         let elsewhere = ErrorCode::NotCoordinator.code();
-        assert!(is_coordinator_retriable(elsewhere, Intent::Change));
+        assert!(is_coordinator_retriable(elsewhere, Intent::Mutation));
     }
 }

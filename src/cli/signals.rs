@@ -8,16 +8,16 @@ use super::host;
 pub(super) const HANGUP: &str = "SIGHUP";
 
 /// Listeners for SIGTERM, SIGINT and, unless it is ignored as under `nohup`, SIGHUP.
-pub(super) struct Stops {
+pub(super) struct StopSignals {
     terminate: Signal,
     interrupt: Signal,
     hangup: Option<Signal>,
 }
 
-impl Stops {
+impl StopSignals {
     /// Installs the handlers. From then on, these signals no longer terminate the process.
-    pub(super) fn listen() -> std::io::Result<Stops> {
-        Ok(Stops {
+    pub(super) fn listen() -> std::io::Result<StopSignals> {
+        Ok(StopSignals {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
             hangup: if host::ignores_hangup() {

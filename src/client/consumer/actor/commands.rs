@@ -4,10 +4,10 @@
 use actix::prelude::*;
 use tokio::time::Instant;
 
-use super::{AskedPosition, ConsumerActor, Ctx, Told};
+use super::{ConsumerActor, Ctx, PositionQuery, Reply};
 use crate::cluster::Cluster;
 use crate::consumer::coordinator::Committed;
-use crate::consumer::intake::Event;
+use crate::consumer::fetch_buffer::Event;
 use crate::consumer::partitions::Start;
 use crate::{ClientError, ConsumerGroupMetadata};
 use milena_wire::model::{Offset, TopicPartition};
@@ -78,16 +78,20 @@ impl ConsumerActor {
     }
 
     /// Replies with the position of `partition` as soon as it is known.
-    pub(in crate::consumer) fn position(&mut self, partition: TopicPartition, told: Told<Offset>) {
+    pub(in crate::consumer) fn position(
+        &mut self,
+        partition: TopicPartition,
+        reply: Reply<Offset>,
+    ) {
         if let Err(error) = self.check_assigned(std::slice::from_ref(&partition)) {
-            let _ = told.send(Err(error));
+            let _ = reply.send(Err(error));
             return;
         }
         let deadline = self.deadline(Instant::now());
-        self.asked_positions.push(AskedPosition {
+        self.position_queries.push(PositionQuery {
             partition,
             deadline,
-            told,
+            reply,
         });
     }
 
@@ -98,19 +102,19 @@ impl ConsumerActor {
     }
 
     /// Replies with the group's committed offsets.
-    pub(in crate::consumer) fn tell_committed(
+    pub(in crate::consumer) fn fetch_committed(
         &self,
         partitions: Vec<TopicPartition>,
-        told: Told<Committed>,
+        reply: Reply<Committed>,
     ) {
         let Some(coordinator) = self.coordinator.clone() else {
-            let _ = told.send(Err(no_group()));
+            let _ = reply.send(Err(no_group()));
             return;
         };
         let deadline = self.deadline(Instant::now());
         actix_rt::spawn(async move {
             // The caller may have stopped waiting.
-            let _ = told.send(coordinator.committed(partitions, deadline).await);
+            let _ = reply.send(coordinator.committed(partitions, deadline).await);
         });
     }
 
@@ -133,17 +137,17 @@ impl ConsumerActor {
         ctx: &mut Ctx,
     ) {
         let offsets = match self.settings.auto_commit {
-            Some(_) => self.take_news().1,
+            Some(_) => self.take_uncommitted().1,
             None => Vec::new(),
         };
         let names = self.assignment();
         self.partitions.remove(&names);
         self.topics.clear();
         self.pattern = None;
-        self.pulse.set_missed(false);
+        self.poll_timer.set_expired(false);
         let member = self.member.take().map(|member| member.metadata().clone());
         self.left += 1;
-        self.tell(Event::Left);
+        self.notify(Event::Left);
         let coordinator = self.coordinator.clone();
         let coordinator = coordinator.map(|coordinator| (coordinator.committer(), coordinator));
         let timeout = self.cluster.settings().request_timeout;
@@ -170,9 +174,9 @@ impl ConsumerActor {
     }
 
     /// Leaves the group and stops the actor.
-    pub(in crate::consumer) fn close(&mut self, told: Option<Told<()>>, ctx: &mut Ctx) {
+    pub(in crate::consumer) fn close(&mut self, reply: Option<Reply<()>>, ctx: &mut Ctx) {
         let end = |ctx: &mut Ctx| {
-            drop(told.map(|told| told.send(Ok(()))));
+            drop(reply.map(|reply| reply.send(Ok(()))));
             ctx.stop();
         };
         self.leave(end, ctx);
