@@ -1,8 +1,11 @@
 //! Tests of the admin client against a broker, in process and over TCP.
 
+use std::time::Duration;
+
 use milena::broker::{Broker, Environment};
-use milena::client::{Client, ClientError};
+use milena::client::{AutoOffsetReset, Client, ClientError, Codec, CreateTopicsOptions, NewTopic};
 use milena::config::ServerConfig;
+use milena::model::ErrorCode;
 
 #[tokio::test]
 async fn topics_are_listed_with_and_without_a_socket() {
@@ -49,4 +52,54 @@ async fn an_unreachable_broker_is_reported_within_the_api_timeout() {
         .expect_err("no broker is listening");
     assert!(matches!(error, ClientError::Unreachable(_)), "{error}");
     assert!(error.to_string().contains(&address), "{error}");
+}
+
+#[tokio::test]
+async fn typed_builders_create_a_topic_and_exchange_a_record() {
+    let config = ServerConfig::embedded(&[]).unwrap();
+    let broker = Broker::spawn(config, Environment::in_memory())
+        .await
+        .unwrap();
+    let client = broker.client(&[]).unwrap();
+    let admin = client.admin().unwrap();
+    let topic = NewTopic::new("orders").partitions(3);
+
+    let dry_run = CreateTopicsOptions::new().validate_only();
+    let results = admin
+        .create_topics_with([topic.clone()], dry_run)
+        .await
+        .unwrap();
+    assert!(results["orders"].is_ok(), "{results:?}");
+    assert!(admin.list_topics().await.unwrap().is_empty());
+    assert_eq!(
+        admin.create_topic(topic.clone()).await.unwrap().partitions,
+        3
+    );
+    let error = admin.create_topic(topic).await.unwrap_err();
+    assert_eq!(error.code(), Some(ErrorCode::TopicAlreadyExists));
+
+    let producer = client
+        .producer_builder()
+        .linger(Duration::ZERO)
+        .compression(Codec::Zstd)
+        .build()
+        .unwrap();
+    producer.send("orders", "one coffee").await.unwrap();
+    let consumer = client
+        .consumer_builder()
+        .group_id("billing")
+        .auto_offset_reset(AutoOffsetReset::Earliest)
+        .set("group.protocol", "consumer")
+        .build()
+        .unwrap();
+    consumer.subscribe(["orders"]).await.unwrap();
+    let records = consumer.poll(crate::binary::TIMEOUT).await.unwrap();
+    let values: Vec<_> = records
+        .iter()
+        .map(|record| record.value.as_deref())
+        .collect();
+    assert_eq!(values, [Some(&b"one coffee"[..])]);
+    assert_eq!(consumer.group_metadata().await.unwrap().group_id, "billing");
+    consumer.close().await.unwrap();
+    broker.stop().await.unwrap();
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::asking::Call;
+use super::call::Call;
 use super::{Admin, Each};
 use crate::ClientError;
 use crate::cluster::{TopicView, Topics};
@@ -89,6 +89,26 @@ impl NewTopic {
     }
 }
 
+/// Options for [`Admin::create_topics_with`]. The default creates the topics.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CreateTopicsOptions {
+    validate_only: bool,
+}
+
+impl CreateTopicsOptions {
+    /// Returns the default options.
+    pub fn new() -> CreateTopicsOptions {
+        CreateTopicsOptions::default()
+    }
+
+    /// Checks whether the topics could be created, without creating them.
+    #[must_use]
+    pub fn validate_only(mut self) -> CreateTopicsOptions {
+        self.validate_only = true;
+        self
+    }
+}
+
 /// The properties of a newly created topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -152,7 +172,9 @@ impl Admin {
     /// Fails if no broker responds or the request is rejected.
     pub async fn list_topics(&self) -> Result<Vec<TopicListing>, ClientError> {
         self.call(async |call| {
-            call.cluster().learn(Topics::All, call.deadline()).await?;
+            call.cluster()
+                .update_metadata(Topics::All, call.deadline())
+                .await?;
             let view = call.cluster().view();
             let topics = view.topics.iter().map(|(name, topic)| TopicListing {
                 name: name.clone(),
@@ -182,7 +204,53 @@ impl Admin {
         .await
     }
 
+    /// Creates one topic.
+    ///
+    /// # Errors
+    /// Fails if no broker is reachable, or the topic already exists or is invalid.
+    pub async fn create_topic(&self, topic: NewTopic) -> Result<CreatedTopic, ClientError> {
+        let name = topic.name.clone();
+        let mut results = self.create_topics(vec![topic], false).await?;
+        results.remove(&name).unwrap_or_else(|| {
+            let reason = format!("the CreateTopics response omits topic {name}");
+            Err(ClientError::Undecided(reason))
+        })
+    }
+
+    /// Creates several topics in one request, and returns a result for each.
+    ///
+    /// ```
+    /// # use milena::broker::{Broker, Environment};
+    /// # use milena::config::ServerConfig;
+    /// use milena::client::{CreateTopicsOptions, NewTopic};
+    ///
+    /// # #[tokio::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let broker = Broker::spawn(ServerConfig::embedded(&[])?, Environment::in_memory()).await?;
+    /// # let admin = broker.client(&[])?.admin()?;
+    /// let topics = [NewTopic::new("orders").partitions(3), NewTopic::new("payments")];
+    /// let options = CreateTopicsOptions::new().validate_only();
+    /// for (name, result) in admin.create_topics_with(topics, options).await? {
+    ///     println!("{name} would have {} partitions", result?.partitions);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// The same as for [`create_topics`](Admin::create_topics).
+    pub async fn create_topics_with(
+        &self,
+        topics: impl IntoIterator<Item = NewTopic>,
+        options: CreateTopicsOptions,
+    ) -> Result<Each<String, CreatedTopic>, ClientError> {
+        let topics = topics.into_iter().collect();
+        self.create_topics(topics, options.validate_only).await
+    }
+
     /// Creates topics. With `validate_only` the request is checked but nothing is created.
+    /// [`create_topic`](Admin::create_topic) and [`create_topics_with`](Admin::create_topics_with)
+    /// do the same without a positional flag.
     ///
     /// # Errors
     /// The call fails if no broker is reachable. A topic fails if it already exists or is invalid.
@@ -203,7 +271,7 @@ impl Admin {
             let first = |response: &milena_wire::protocol::messages::CreateTopicsResponse| {
                 response.topics.first().map(|topic| topic.error_code)
             };
-            let response = call.change(build, first).await?;
+            let response = call.mutate(build, first).await?;
             let results = response.topics.into_iter().map(|topic| {
                 let created = CreatedTopic {
                     id: model_uuid(topic.topic_id),
@@ -211,7 +279,7 @@ impl Admin {
                     replication_factor: topic.replication_factor,
                 };
                 let outcome =
-                    ClientError::of_change(topic.error_code, topic.error_message.as_deref());
+                    ClientError::check_mutation(topic.error_code, topic.error_message.as_deref());
                 (topic.name.to_string(), outcome.map(|()| created))
             });
             Ok(results.collect())
@@ -243,11 +311,11 @@ impl Admin {
             let first = |response: &milena_wire::protocol::messages::DeleteTopicsResponse| {
                 response.responses.first().map(|topic| topic.error_code)
             };
-            let response = call.change(build, first).await?;
+            let response = call.mutate(build, first).await?;
             let results = response.responses.into_iter().map(|topic| {
                 let name = topic.name.as_deref().unwrap_or_default().to_owned();
                 let outcome =
-                    ClientError::of_change(topic.error_code, topic.error_message.as_deref());
+                    ClientError::check_mutation(topic.error_code, topic.error_message.as_deref());
                 (name, outcome)
             });
             Ok(results.collect())
@@ -278,10 +346,10 @@ impl Admin {
             let first = |response: &milena_wire::protocol::messages::CreatePartitionsResponse| {
                 response.results.first().map(|topic| topic.error_code)
             };
-            let response = call.change(build, first).await?;
+            let response = call.mutate(build, first).await?;
             let results = response.results.into_iter().map(|topic| {
                 let outcome =
-                    ClientError::of_change(topic.error_code, topic.error_message.as_deref());
+                    ClientError::check_mutation(topic.error_code, topic.error_message.as_deref());
                 (topic.name.to_string(), outcome)
             });
             Ok(results.collect())
@@ -357,7 +425,7 @@ async fn describe(
                 cursor: from,
             })
         };
-        let response = call.ask(build).await?;
+        let response = call.query(build).await?;
         for topic in response.topics {
             merge_page(&mut outcome, topic);
         }
@@ -378,7 +446,7 @@ fn merge_page(
     topic: DescribeTopicPartitionsResponseTopic,
 ) {
     let name = topic.name.as_deref().unwrap_or_default().to_owned();
-    if let Err(error) = ClientError::of_answer(topic.error_code, None) {
+    if let Err(error) = ClientError::check_response(topic.error_code, None) {
         outcome.insert(name, Err(error));
         return;
     }
@@ -417,11 +485,13 @@ async fn describe_by_metadata(
         names: names.clone(),
         create: false,
     };
-    call.cluster().learn(requested, call.deadline()).await?;
+    call.cluster()
+        .update_metadata(requested, call.deadline())
+        .await?;
     let view = call.cluster().view();
     let describe = |name: String| {
         let outcome = match view.topics.get(&name) {
-            Some(topic) => ClientError::of_answer(topic.error.code(), None)
+            Some(topic) => ClientError::check_response(topic.error.code(), None)
                 .map(|()| from_view(name.clone(), topic)),
             None => Err(ClientError::Refused {
                 code: ErrorCode::UnknownTopicOrPartition,
