@@ -3,6 +3,7 @@
 use std::io::{IsTerminal, Write as _};
 use std::time::Duration;
 
+use anstyle::{AnsiColor, Style};
 use tokio::time::Instant;
 
 /// The width of a progress bar in characters.
@@ -11,23 +12,19 @@ const BAR_WIDTH: u64 = 30;
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 const ERASE_LINE: &str = "\r\x1b[K";
 
-/// A text style, with its ECMA-48 code.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Style {
-    Bold = 1,
-    Red = 31,
-}
+/// The style of a table's header line.
+pub(super) const HEADER: Style = Style::new().bold();
+/// The style of the prefix of an error message.
+pub(super) const ERROR: Style = AnsiColor::Red.on_default();
 
-impl Style {
-    /// Returns `text` styled for `stream`. It stays plain if the stream is not a terminal or
-    /// `NO_COLOR` is set.
-    pub(super) fn of(self, text: &str, stream: &impl IsTerminal) -> String {
-        let is_unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-        if supports_escapes(stream) && !is_unwanted {
-            format!("\x1b[{}m{text}\x1b[0m", self as u8)
-        } else {
-            text.to_owned()
-        }
+/// Returns `text` styled for `stream`. It stays plain if the stream is not a terminal or `NO_COLOR`
+/// is set.
+pub(super) fn styled(style: Style, text: &str, stream: &impl IsTerminal) -> String {
+    let is_unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+    if supports_escapes(stream) && !is_unwanted {
+        format!("{style}{text}{style:#}")
+    } else {
+        text.to_owned()
     }
 }
 
