@@ -1,18 +1,21 @@
 //! `milena serve`: loads the configuration, runs a broker and handles signals.
 //!
-//! The ready line is written once to standard output and once to the log, after the broker has
-//! started serving. A fatal error is logged and exits with status 1. The first SIGTERM, SIGINT or
-//! SIGHUP starts a clean shutdown, and a second one exits immediately. Under a service manager,
-//! SIGHUP reloads the configuration instead.
+//! The ready line is written to standard output and to the log after the broker has started
+//! serving. A log that goes to a file or a pipe also gets the full configuration. A terminal gets
+//! only the changed settings, and the ready line once.
+//!
+//! A fatal error is logged and exits with status 1. The first SIGTERM, SIGINT or SIGHUP starts a
+//! clean shutdown, and a second one exits immediately. Under a service manager, SIGHUP reloads the
+//! configuration instead.
 
-use std::io::Write as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use super::service::ServiceManager;
+use super::signals::{HANGUP, StopSignals};
 use super::sources::SourceArguments;
-use super::stops::{HANGUP, Stops};
-use super::{ServeArguments, daemon, fail, host};
+use super::{ServeArguments, daemon, fail, host, values_set};
 use crate::broker::connection_limits::connections_beside_logs;
 use crate::broker::{Broker, BrokerHandle, Environment};
 use crate::config::{Notice, ServerConfig};
@@ -61,10 +64,18 @@ fn fatal(message: &str) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Logs the effective configuration and its notices.
+/// Logs the effective configuration and its notices. On a terminal, several hundred defaults would
+/// hide the address and the warnings, so they are omitted unless debug logging is enabled.
 fn log_configuration(config: &ServerConfig) {
-    let lines: Vec<String> = config.values.listing().collect();
-    log::info!("configuration in effect:\n\t{}", lines.join("\n\t"));
+    if std::io::stderr().is_terminal() && !log::log_enabled!(log::Level::Debug) {
+        match values_set(&config.values).trim_end() {
+            "" => log::info!("using the default configuration"),
+            lines => log::info!("changed settings:\n{lines}"),
+        }
+    } else {
+        let lines: Vec<String> = config.values.listing().collect();
+        log::info!("configuration in effect:\n\t{}", lines.join("\n\t"));
+    }
     log_notices(&config.notices);
 }
 
@@ -108,8 +119,8 @@ async fn serve(
     sources: &SourceArguments,
 ) -> ExitCode {
     let manager = ServiceManager::of_environment();
-    let mut stops = match Stops::listen() {
-        Ok(stops) => stops,
+    let mut signals = match StopSignals::listen() {
+        Ok(signals) => signals,
         Err(error) => return fatal(&format!("cannot install signal handlers: {error}")),
     };
     let directories: Vec<String> = config
@@ -128,7 +139,7 @@ async fn serve(
     let node = config.node.id;
     let started = tokio::select! {
         started = start(config, levels) => started,
-        (name, status) = stops.next() => {
+        (name, status) = signals.next() => {
             log::warn!("received {name} before the broker was ready; exiting immediately");
             return ExitCode::from(status);
         }
@@ -150,7 +161,9 @@ async fn serve(
         listening.join(","),
         directories.join(",")
     );
-    log::info!("{ready}");
+    if !(std::io::stdout().is_terminal() && std::io::stderr().is_terminal()) {
+        log::info!("{ready}");
+    }
     log::info!("node {node}: {KAFKA_READY_MESSAGES}");
     // A closed standard output must not stop the broker.
     let _ = writeln!(std::io::stdout().lock(), "{ready}");
@@ -163,9 +176,9 @@ async fn serve(
                 log::error!("{fatal}");
                 std::process::exit(1)
             }
-            signal = stops.next() => signal,
+            signal = signals.next() => signal,
         };
-        if name != HANGUP || !manager.is_there() {
+        if name != HANGUP || !manager.is_present() {
             break name;
         }
         manager.reloading();
@@ -173,7 +186,7 @@ async fn serve(
         manager.ready();
     };
     manager.stopping();
-    stop(broker, stops, name).await
+    stop(broker, signals, name).await
 }
 
 /// Rereads the configuration and applies the keys that can change at runtime.
@@ -197,7 +210,7 @@ fn reload(broker: &BrokerHandle, sources: &SourceArguments) {
 }
 
 /// Shuts the broker down. A second signal exits immediately.
-async fn stop(broker: BrokerHandle, mut stops: Stops, name: &str) -> ExitCode {
+async fn stop(broker: BrokerHandle, mut signals: StopSignals, name: &str) -> ExitCode {
     log::info!("received {name}: shutting down; send it again to exit immediately");
     tokio::select! {
         stopped = broker.stop() => match stopped {
@@ -207,7 +220,7 @@ async fn stop(broker: BrokerHandle, mut stops: Stops, name: &str) -> ExitCode {
             }
             Err(error) => fatal(&format!("unclean shutdown; the next start will recover the logs: {error}")),
         },
-        (name, status) = stops.next() => {
+        (name, status) = signals.next() => {
             log::warn!("received {name} during shutdown; exiting immediately");
             std::process::exit(i32::from(status))
         }
