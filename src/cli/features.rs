@@ -227,14 +227,14 @@ async fn update(
     });
     let updated = session.admin.update_features(updates.collect(), is_dry_run);
     let (done, would) = match upgrade_type {
-        UpgradeType::Upgrade => ("upgraded", "can be upgraded"),
-        _ => ("downgraded", "can be downgraded"),
+        UpgradeType::Upgrade => ("was upgraded", "can be upgraded"),
+        _ => ("was downgraded", "can be downgraded"),
     };
     let done = if is_dry_run { would } else { done };
     for (name, result) in updated.await? {
         let level = levels.get(&name).copied().unwrap_or_default();
         match result {
-            Ok(()) => session.print(&format!("{name} was {done} to {level}.\n")),
+            Ok(()) => session.print(&format!("{name} {done} to {level}.\n")),
             Err(error) => session.failed(name, &error),
         }
     }

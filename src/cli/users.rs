@@ -92,7 +92,7 @@ pub(super) fn credentials(mut text: &str) -> Result<Vec<(String, WrittenCredenti
         let (mechanism, rest) = text.split_once("=[").ok_or(INVALID)?;
         let end = rest
             .find("],")
-            .or_else(|| rest.trim_end().len().checked_sub(1));
+            .or_else(|| rest.trim_end().strip_suffix(']').map(str::len));
         let (inner, rest) = rest.split_at(end.ok_or(INVALID)?);
         let rest = rest.strip_prefix(']').ok_or(INVALID)?;
         let written = WrittenCredential::read(inner)?;
@@ -120,6 +120,7 @@ mod tests {
             "SCRAM-SHA-256",
             "SCRAM-SHA-256=[",
             "SCRAM-SHA-256=[password=secret",
+            "SCRAM-SHA-256=[password=secreté",
         ] {
             assert!(!credentials(invalid).unwrap_err().contains("secret"));
         }
