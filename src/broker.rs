@@ -51,41 +51,32 @@
 //! # }
 //! ```
 
+pub(crate) mod bootstrap_users;
+mod broker_thread;
+mod builder;
 mod cleaner;
 mod cluster_min_isr;
 mod connection_acceptor;
 pub(crate) mod connection_limits;
+mod controller_listeners;
+mod data_threads;
 mod directories;
-mod disk_watchdog;
 mod disks;
 mod embedded_cluster;
-mod ending;
 mod environment;
 mod errors;
-mod fetched;
+mod fatal;
 mod fetchers;
-pub(crate) mod first_users;
-mod followers;
 mod groups;
-mod handle;
-pub(crate) mod import;
-mod in_process;
 mod jwks;
-mod life;
+mod lifecycle;
 mod listeners;
-mod monitoring;
-mod own_thread;
-mod partition;
-mod partition_errors;
+mod metadata_listeners;
 mod quorum;
-mod record_stream;
-mod reloading;
 mod running;
-mod sending;
-mod starting;
+mod startup;
 mod tls;
 mod token_expiry;
-mod topics;
 mod transactions;
 mod world;
 
@@ -113,36 +104,34 @@ use milena_net::listener::Listener;
 use milena_net::{Network, Shutdown};
 use milena_wire::model::Uuid;
 
+pub use crate::embedding::{
+    AddListenerError, AppendError, BrokerHandle, ConfigEntry, ConnectError, CreateTopicError,
+    Fatal, Fetched, PartitionDescription, PartitionHandle, ReadError, Record, RecordStream,
+    Reloaded, SendAllError, StopError, TopicDescription, TopicError,
+};
+use crate::embedding::{
+    Command, InProcess, PartitionContext, StopResultSender, stop_result_channel,
+};
+use crate::monitoring::{Monitoring, Stage};
+use broker_thread::BrokerThread;
+#[cfg(feature = "cli")]
+pub(crate) use broker_thread::spawn_with_metadata;
+pub use builder::{BrokerBuilder, BuildError};
 use connection_acceptor::{AcceptorParts, ConnectionAcceptor};
+use controller_listeners::Cluster;
 use directories::DirectoryServices;
 use disks::Disks;
 pub use embedded_cluster::{EmbeddedCluster, EmbeddedClusterError};
-use ending::TellEnd;
 pub use environment::Environment;
-pub use errors::{Fatal, StartError, StopError};
-pub use fetched::{Fetched, Record};
-use followers::Followers;
-pub use handle::{BrokerHandle, ConnectError};
-use in_process::InProcess;
+pub use errors::StartError;
 #[cfg(any(test, feature = "simulation"))]
-pub(crate) use life::live;
-pub use listeners::AddListenerError;
+pub(crate) use lifecycle::run_broker;
 use listeners::Listeners;
+use metadata_listeners::MetadataListeners;
 pub use milena_wire::record::{ConsumerRecord, ConsumerRecords, Payload, ProducerRecord};
-use monitoring::{Monitoring, Stage};
-use own_thread::Starting;
-use partition::PartitionContext;
-pub use partition::PartitionHandle;
-pub use partition_errors::{AppendError, ReadError};
-use quorum::{Cluster, Quorum};
-pub use record_stream::RecordStream;
-pub use reloading::Reloaded;
-use running::{Order, Running, keep};
-pub use sending::SendAllError;
+use quorum::Quorum;
+use running::{Running, run_until_stopped};
 use tls::Tls;
-pub use topics::{
-    ConfigEntry, CreateTopicError, PartitionDescription, TopicDescription, TopicError,
-};
 pub(crate) use world::World;
 
 /// Starts brokers.
@@ -152,9 +141,9 @@ pub struct Broker;
 struct Started {
     handle: BrokerHandle,
     running: Running,
-    orders: mpsc::UnboundedReceiver<Order>,
+    commands: mpsc::UnboundedReceiver<Command>,
     fatal: watch::Receiver<Option<Fatal>>,
-    tell_end: TellEnd,
+    stop_result_tx: StopResultSender,
 }
 
 impl Broker {
@@ -188,8 +177,8 @@ impl Broker {
         }
         let started = Broker::begin(World::system(), config, environment).await?;
         actix_rt::spawn(async move {
-            let outcome = keep(started.running, started.orders, started.fatal).await;
-            started.tell_end.tell(outcome);
+            let outcome = run_until_stopped(started.running, started.commands, started.fatal).await;
+            started.stop_result_tx.send(outcome);
         });
         Ok(started.handle)
     }
@@ -203,7 +192,7 @@ impl Broker {
         config: ServerConfig,
         environment: Environment,
     ) -> Result<BrokerHandle, StartError> {
-        Starting::begin(config, environment)?.finish().await
+        BrokerThread::begin(config, environment)?.finish().await
     }
 
     async fn begin(
@@ -217,8 +206,8 @@ impl Broker {
         let cluster = Cluster::enter(&config, &environment, &world, &authorization, &tls).await?;
         let world = tls.to_brokers(&world);
         let disks = Disks::take(&config, &environment, &world, Cluster::id_of(&cluster))?;
-        let (tell_fatal, fatal) = ending::fatal_news(disks.watch_gone());
-        let fatal_panic = ending::fatal_on_panic(&environment, tell_fatal.clone());
+        let (fatal_tx, fatal) = fatal::channel(disks.watch_gone());
+        let fatal_panic = fatal::on_panic(&environment, fatal_tx.clone());
         let core = Arc::downgrade(&fatal_panic);
         let threads = world.data_threads(config.engine.data_threads);
         let services = DirectoryServices::start(
@@ -227,12 +216,13 @@ impl Broker {
             &disks,
             world.clock,
             &image,
-            tell_fatal.clone(),
+            fatal_tx.clone(),
             &fatal_panic,
         );
-        let followers = Followers::start(&config, &environment, &world, &disks, threads.list());
-        let stages = [vec![services.stage()], followers.stages].concat();
-        let run = (followers.incarnation, world.clock);
+        let components =
+            MetadataListeners::start(&config, &environment, &world, &disks, threads.list());
+        let stages = [vec![services.stage()], components.stages].concat();
+        let run = (components.incarnation, world.clock);
         let metadata = start_metadata(&image, stages, &fatal_panic, &config, run);
         let quorum = Quorum::start(
             &config,
@@ -240,28 +230,28 @@ impl Broker {
             &world,
             cluster,
             metadata.clone(),
-            tell_fatal,
+            fatal_tx,
             fatal_panic,
         )
         .await;
         // The cleaner's timer would keep it alive after a failed start.
-        let quorum = quorum.inspect_err(|_| followers.cleaner.do_send(StopCleaning))?;
+        let quorum = quorum.inspect_err(|_| components.cleaner.do_send(StopCleaning))?;
         quorum.begin_with(&world.first_records).await?;
-        services.meet(&quorum, &followers.router);
-        forward_isr_changes(&quorum, &followers.opening, followers.isr_wanted);
-        let registration = starting::registration(&config, followers.incarnation, &disks, &bound);
+        services.connect(&quorum, &components.router);
+        forward_isr_changes(&quorum, &components.opening, components.isr_wanted);
+        let registration = startup::registration(&config, components.incarnation, &disks, &bound);
         let mut running = Running {
             image,
             authorization,
             shutdown: Shutdown::new(),
-            quota: followers.quota,
+            quota: components.quota,
             is_broker: config.is_broker(),
             registration,
-            router: followers.router,
-            groups: followers.groups,
-            transactions: followers.transactions,
-            cleaner: followers.cleaner,
-            fetchers: followers.fetchers,
+            router: components.router,
+            groups: components.groups,
+            transactions: components.transactions,
+            cleaner: components.cleaner,
+            fetchers: components.fetchers,
             quorum,
             metadata: metadata.clone(),
             directory_services: services,
@@ -274,8 +264,8 @@ impl Broker {
             shutdown_timeout: Duration::from_millis(config.engine.shutdown_timeout_ms),
             core,
         };
-        let settings = only_settings(followers.opening);
-        running.show(&config, &environment, &world);
+        let settings = only_settings(components.opening);
+        running.start_monitoring(&config, &environment, &world);
         let running = running
             .enter(&metadata, fatal.clone(), &config, &environment)
             .await?;
@@ -297,7 +287,8 @@ fn open(
 ) -> Result<(Arc<Tls>, Vec<Listener>, Monitoring), StartError> {
     let tls = Tls::load(config, world)?;
     let bound = listeners::bind(&config.listeners.open, config, world.network.as_ref())?;
-    Ok((tls, bound, Monitoring::open(config, environment, world)))
+    let monitoring = Monitoring::open(config, &environment.metrics, world.clock, &world.network);
+    Ok((tls, bound, monitoring))
 }
 
 /// Returns the host program's authorizer, else the configured one, if any.
@@ -340,8 +331,13 @@ fn forward_isr_changes(
     wanted: mpsc::UnboundedReceiver<AlterIsr>,
 ) {
     let controller = quorum.controller.downgrade();
-    let told = Arc::clone(&opening.latest_image);
-    actix_rt::spawn(send_isr_changes(opening.broker, told, controller, wanted));
+    let latest_image = Arc::clone(&opening.latest_image);
+    actix_rt::spawn(send_isr_changes(
+        opening.broker,
+        latest_image,
+        controller,
+        wanted,
+    ));
 }
 
 /// Starts one connection acceptor per data thread.
@@ -365,14 +361,14 @@ impl Running {
         config: &ServerConfig,
         environment: &Environment,
     ) -> Result<Running, StartError> {
-        match starting::enter(&self, metadata, fatal).await {
+        match startup::enter(&self, metadata, fatal).await {
             Ok(broker_epoch) => {
                 self.broker_epoch = broker_epoch;
                 if self.is_broker {
                     let deleted = metadata.send(TakeDeletedTopics).await.unwrap_or_default();
-                    self.look_after_directories(config.node.id, deleted);
+                    self.finish_directory_startup(config.node.id, deleted);
                 }
-                first_users::take_over(&self, config, environment).await;
+                bootstrap_users::store_at_startup(&self, config, environment).await;
                 cluster_min_isr::start(&self, config.tables()).await;
                 Ok(self)
             }
@@ -414,7 +410,7 @@ impl Running {
         let world = World { network, ..world };
         token_expiry::begin(&self, config, world.clock);
         self.monitoring.health.enter(Stage::Serving);
-        self.with_handle(config, world, settings, acceptors, fatal)
+        self.with_handle(config, world, settings, &acceptors, fatal)
     }
 
     fn open_listeners(
@@ -428,7 +424,8 @@ impl Running {
         let shutdown = self.shutdown.clone();
         let tls = Arc::clone(&self.tls);
         let image = Arc::clone(&self.image);
-        // The dynamic settings may be stricter than the file, so they apply before the first handshake.
+        // The dynamic settings may be stricter than the file, so they apply before the first
+        // handshake.
         tls.renew(&image.load());
         actix_rt::spawn(Arc::clone(&tls).follow(image, shutdown.clone()));
         let mut listeners = Listeners::new(config, network, tls, acceptors, quota, shutdown);
@@ -443,11 +440,11 @@ impl Running {
         config: &ServerConfig,
         world: World,
         settings: SettingsSource,
-        acceptors: Arc<[Addr<ConnectionAcceptor>]>,
+        acceptors: &[Addr<ConnectionAcceptor>],
         fatal: watch::Receiver<Option<Fatal>>,
     ) -> Started {
-        let (orders, receiver) = mpsc::unbounded_channel();
-        let (tell_end, end) = ending::news();
+        let (commands, receiver) = mpsc::unbounded_channel();
+        let (stop_result_tx, end) = stop_result_channel();
         let context = PartitionContext {
             image: Arc::clone(&self.image),
             broker: config.node.id,
@@ -465,7 +462,7 @@ impl Running {
             image: Arc::clone(&self.image),
             shutdown: self.shutdown.clone(),
             quota: self.quota.clone(),
-            acceptors,
+            acceptors: acceptors.iter().cloned().map(Addr::recipient).collect(),
             turn: AtomicUsize::new(0),
         };
         let listening = self.listeners.as_ref().map(Listeners::listening);
@@ -479,16 +476,16 @@ impl Running {
             context: Arc::new(context),
             in_process: Arc::new(in_process),
             tables: config.tables(),
-            orders,
+            commands,
             end,
             thread: Mutex::default(),
         };
         Started {
             handle,
             running: self,
-            orders: receiver,
+            commands: receiver,
             fatal,
-            tell_end,
+            stop_result_tx,
         }
     }
 }

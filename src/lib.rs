@@ -52,7 +52,15 @@ pub mod broker;
 #[cfg(feature = "cli")]
 pub mod cli;
 #[cfg(feature = "broker")]
+mod cluster;
+#[cfg(feature = "broker")]
 pub mod config;
+#[cfg(feature = "broker")]
+mod embedding;
+#[cfg(feature = "cli")]
+mod import;
+#[cfg(feature = "broker")]
+mod monitoring;
 #[cfg(all(feature = "broker", any(test, feature = "simulation")))]
 pub mod simulation;
 #[cfg(feature = "broker")]

@@ -1,8 +1,9 @@
 //! Stores this node's `min.insync.replicas` as the cluster-wide default, if the cluster has none.
 //!
-//! Every node of a cluster does this before it serves clients, and again after a reload or a deletion
-//! of the default. It sends only `AlterConfigs`, which controllers of earlier releases accept too.
-//! Invariant: a default that this node has seen is never overwritten; a file that differs is logged.
+//! Every node of a cluster does this before it serves clients, and again after a reload or a
+//! deletion of the default. It sends only `AlterConfigs`, which controllers of earlier releases
+//! accept too. Invariant: a default that this node has seen is never overwritten; a file that
+//! differs is logged.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use arc_swap::ArcSwap;
-use tokio::io::DuplexStream;
 
 use super::tls::{ChangedListeners, Tls};
+use crate::embedding::InProcessConnection;
 
 use crate::config::ServerConfig;
 use milena_actors::groups::router::GroupRouter;
@@ -47,7 +47,6 @@ use milena_net::{
     ConnectionContext, ConnectionLimits, ConnectionQuota, ConnectionSlot, Credits, QuotaLimits,
     Shutdown, Transport, WaitingBytes,
 };
-use milena_security::Principal;
 use milena_security::sasl::Rules;
 use milena_telemetry::connection_metrics::ConnectionMetrics;
 use milena_telemetry::log_levels::LogLevels;
@@ -301,20 +300,10 @@ impl Handler<NewConnection> for ConnectionAcceptor {
     }
 }
 
-/// A new in-process connection.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub(super) struct Entered {
-    pub(super) pipe: DuplexStream,
-    pub(super) slot: ConnectionSlot,
-    /// The principal that the host program chose for the connection.
-    pub(super) principal: Principal,
-}
-
-impl Handler<Entered> for ConnectionAcceptor {
+impl Handler<InProcessConnection> for ConnectionAcceptor {
     type Result = ();
 
-    fn handle(&mut self, entered: Entered, _: &mut Context<Self>) {
+    fn handle(&mut self, entered: InProcessConnection, _: &mut Context<Self>) {
         let connection = Connection::anonymous(IN_PROCESS, IN_PROCESS);
         connection.authenticate(entered.principal);
         let name = "connection from inside the process".to_owned();

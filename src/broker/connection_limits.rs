@@ -1,4 +1,5 @@
-//! Applies the connection limits of the broker's configuration, at startup and whenever they change.
+//! Applies the connection limits of the broker's configuration, at startup and whenever they
+//! change.
 //!
 //! Invariant: a changed `max.connections` never takes the file descriptors that the logs need.
 
@@ -17,13 +18,14 @@ use milena_metadata::{ConfigLayers, ConfigTables, EffectiveConfig, Image, Resour
 use milena_net::{ConnectionQuota, ListenerLimits, QuotaLimits};
 use milena_wire::model::BrokerId;
 
-/// File descriptors that are neither connections nor segments: listeners, runtimes, locks, checkpoints.
+/// File descriptors that are neither connections nor segments: listeners, runtimes, locks,
+/// checkpoints.
 const FILES_FOR_OTHERS: usize = 32;
 const MAX_CONNECTIONS: &str = "max.connections";
 const CREATION_RATE: &str = "max.connection.creation.rate";
 
-/// How many connections fit under a limit of `files` descriptors. The logs get `open_files_max` of them, but at
-/// most half.
+/// How many connections fit under a limit of `files` descriptors. The logs get `open_files_max` of
+/// them, but at most half.
 pub(crate) fn connections_beside_logs(files: u64, open_files_max: usize) -> usize {
     let files = usize::try_from(files).unwrap_or(usize::MAX);
     let logs = open_files_max.min(files / 2);
@@ -38,7 +40,8 @@ pub(super) struct ConnectionLimitUpdater {
     quota: ConnectionQuota,
     tables: ConfigTables,
     broker: BrokerId,
-    /// The limits that the broker started with. The program may have adjusted them after reading the keys.
+    /// The limits that the broker started with. The program may have adjusted them after reading
+    /// the keys.
     initial: LimitsConfig,
     /// The values of the keys at startup. While a key has this value, its initial limit applies.
     initial_keys: QuotaLimits,

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use super::disks::Disks;
 use super::quorum::Quorum;
-use super::{Environment, Fatal, ending};
+use super::{Environment, Fatal, fatal};
 use crate::config::ServerConfig;
 use milena_actors::log_dir::reporter::{
     CordonedSource, Failures, LogDirReporter, SetController, SetHosts, StopReporting,
@@ -43,7 +43,7 @@ impl DirectoryServices {
         disks: &Disks,
         clock: Clock,
         image: &Arc<ArcSwap<Image>>,
-        tell_fatal: watch::Sender<Option<Fatal>>,
+        fatal_tx: watch::Sender<Option<Fatal>>,
         on_panic: &OnPanic,
     ) -> DirectoryServices {
         let dirs = Arc::clone(&disks.log_dirs);
@@ -54,7 +54,7 @@ impl DirectoryServices {
             node,
             Arc::clone(&dirs),
             cordoned(tables.clone(), node, config.log_dirs.absolute()),
-            failures(config, &tables, tell_fatal),
+            failures(config, &tables, fatal_tx),
             watch("log directories"),
         )
         .start();
@@ -81,7 +81,7 @@ impl DirectoryServices {
     }
 
     /// Connects the reporter to the controller and to the partition hosts.
-    pub(super) fn meet(&self, quorum: &Quorum, router: &PartitionRouter) {
+    pub(super) fn connect(&self, quorum: &Quorum, router: &PartitionRouter) {
         self.reporter
             .do_send(SetController(quorum.controller.clone()));
         let hosts = router.hosts().iter().map(|host| host.clone().recipient());
@@ -98,12 +98,12 @@ impl Drop for DirectoryServices {
 fn failures(
     config: &ServerConfig,
     tables: &ConfigTables,
-    tell_fatal: watch::Sender<Option<Fatal>>,
+    fatal_tx: watch::Sender<Option<Fatal>>,
 ) -> Failures {
     Failures {
         metadata: config.log_dirs.absolute_metadata(),
         timeout: EffectiveConfig::of_file(tables).millis("log.dir.failure.timeout.ms"),
-        end: Box::new(move |reason| ending::end(&tell_fatal, reason)),
+        end: Box::new(move |reason| fatal::report(&fatal_tx, reason)),
     }
 }
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use actix::prelude::*;
 
-use super::disk_watchdog::DiskWatchdog;
 use super::world::World;
 use super::{Environment, StartError};
 use crate::config::ServerConfig;
+use crate::monitoring::DiskWatchdog;
 use milena_actors::log::device::{Device, DeviceParts, LogDirLimits};
 use milena_actors::log_dir::assignment::LogDirs;
 use milena_actors::log_dir::scrubber::{ScrubSettings, Scrubber};
@@ -135,7 +135,7 @@ impl Disks {
             dir.startup.set_previous_run(left, unclean);
             dirs.push(dir);
         }
-        let watchdog = DiskWatchdog::start(config, world, disk.as_ref(), &locks, &dirs)
+        let watchdog = DiskWatchdog::start(config, &world.threads, disk.as_ref(), &locks, &dirs)
             .map_err(StartError::Threads)?;
         let metrics = &environment.metrics;
         let start = |(index, dir)| start_dir_actor(config, dir, index == 0, metrics, world);
@@ -237,7 +237,7 @@ impl Disks {
     /// Handles the partition directories that remain after all assigned partitions were opened.
     /// Sets aside those reassigned to other brokers, deletes those of `deleted` topics, and only
     /// logs those of unknown topics.
-    pub(super) fn look_at_others(
+    pub(super) fn handle_leftover_partitions(
         &self,
         image: Arc<Image>,
         broker: BrokerId,

@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 use std::task::Poll;
 
-use super::own_thread::Starting;
+use super::broker_thread::BrokerThread;
 use super::{BrokerHandle, Environment, StartError, StopError};
 use crate::config::{ConfigError, ServerConfig};
 use milena_net::ReservedPort;
@@ -266,8 +266,8 @@ async fn try_join_all<E>(tasks: Vec<impl Future<Output = Result<(), E>>>) -> Res
 }
 
 impl Member {
-    fn begin(&self) -> Result<Starting, StartError> {
-        Starting::begin(self.config.clone(), self.environment.clone())
+    fn begin(&self) -> Result<BrokerThread, StartError> {
+        BrokerThread::begin(self.config.clone(), self.environment.clone())
     }
 }
 

@@ -1,4 +1,4 @@
-//! The errors of starting, running and stopping a broker.
+//! The errors of starting a broker.
 
 use milena_actors::log_dir::setup::DirectoryRefused;
 use milena_net::NetError;
@@ -51,20 +51,3 @@ fn advice(error: &NetError) -> &'static str {
         _ => "; choose another address or port, or stop the process that uses it",
     }
 }
-
-/// Why a broker did not stop cleanly. It has stopped nevertheless, and the next start recovers its
-/// logs.
-#[derive(Debug, thiserror::Error)]
-pub enum StopError {
-    /// A log could not be flushed, or a clean-shutdown file could not be written.
-    #[error(transparent)]
-    NotFlushed(#[from] StorageError),
-    /// The broker's actix `System` ended first, which ended the broker.
-    #[error("the broker's actix System ended before the broker was stopped")]
-    SystemEnded,
-}
-
-/// The error that made a running broker stop by itself.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the broker cannot continue: {0}; fix the cause and restart it")]
-pub struct Fatal(pub String);

@@ -1,6 +1,7 @@
 //! Fetches the keys with which an OAuth issuer signs its tokens, at startup and periodically.
 //!
-//! Invariants: the previous keys stay in use when a refresh fails, and other mechanisms are served without any keys.
+//! Invariants: the previous keys stay in use when a refresh fails, and other mechanisms are served
+//! without any keys.
 
 use std::collections::BTreeMap;
 use std::path::Path;

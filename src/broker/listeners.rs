@@ -5,7 +5,7 @@
 //! wait in the kernel's backlog.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use actix::prelude::*;
 use tokio::task::JoinHandle;
@@ -14,10 +14,11 @@ use super::StartError;
 use super::connection_acceptor::{self, ConnectionAcceptor};
 use super::tls::Tls;
 use crate::config::{Listener as ListenerConfig, ServerConfig};
+use crate::embedding::{AddListenerError, ListenerAddresses, in_process_host};
 use milena_api::request_context::IN_PROCESS;
 use milena_metadata::Endpoint;
 use milena_net::listener::{ListenOptions, Listener};
-use milena_net::{ConnectionQuota, NetError, Network, Shutdown};
+use milena_net::{ConnectionQuota, Network, Shutdown};
 use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::BrokerId;
 
@@ -25,61 +26,12 @@ use milena_wire::model::BrokerId;
 /// client that tries to connect to it fails clearly.
 const IN_PROCESS_PORT: u16 = 9092;
 
-/// Why a listener could not be added.
-#[derive(Debug, thiserror::Error)]
-pub enum AddListenerError {
-    /// The address is malformed, cannot be resolved, or cannot be advertised.
-    #[error("cannot listen on {address}: {reason}")]
-    Address {
-        /// The requested address.
-        address: String,
-        /// Why it is unusable.
-        reason: String,
-    },
-    /// The port cannot be bound.
-    #[error(transparent)]
-    Open(#[from] NetError),
-    /// The listener could not be registered with the controller.
-    #[error("the listener could not be registered with the controller: {0}")]
-    Registration(String),
-    /// The broker has stopped.
-    #[error("the broker has stopped")]
-    Stopped,
-}
-
-/// The names and addresses of the open listeners, shared with the broker's handle.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Listening(Arc<Mutex<Vec<(String, SocketAddr)>>>);
-
-impl Listening {
-    /// Returns the listeners in the order in which they were opened.
-    pub(super) fn list(&self) -> Vec<(String, SocketAddr)> {
-        self.lock().clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<(String, SocketAddr)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns an unused listener name: `PLAINTEXT`, then `PLAINTEXT_2` and so on.
-    fn new_name(&self) -> String {
-        let taken = self.lock();
-        (1..)
-            .map(|number: u32| match number {
-                1 => "PLAINTEXT".to_owned(),
-                number => format!("PLAINTEXT_{number}"),
-            })
-            .find(|name| !taken.iter().any(|(other, _)| other == name))
-            .unwrap_or_default()
-    }
-}
-
 /// The accept loops of a broker's client listeners.
 pub(super) struct Listeners {
     network: Arc<dyn Network>,
     tls: Arc<Tls>,
     options: ListenOptions,
-    listening: Listening,
+    listening: ListenerAddresses,
     acceptors: Arc<[Addr<ConnectionAcceptor>]>,
     quota: ConnectionQuota,
     shutdown: Shutdown,
@@ -101,7 +53,7 @@ impl Listeners {
             network,
             tls,
             options: options(config),
-            listening: Listening::default(),
+            listening: ListenerAddresses::default(),
             acceptors,
             quota,
             shutdown,
@@ -113,14 +65,13 @@ impl Listeners {
         }
     }
 
-    pub(super) fn listening(&self) -> Listening {
+    pub(super) fn listening(&self) -> ListenerAddresses {
         self.listening.clone()
     }
 
     /// Starts accepting connections on a bound listener.
     pub(super) fn open(&mut self, name: &str, listener: Listener) {
-        let named = (name.to_owned(), listener.address());
-        self.listening.lock().push(named);
+        self.listening.add(name, listener.address());
         self.accepting
             .push(actix_rt::spawn(connection_acceptor::accept(
                 listener,
@@ -210,11 +161,6 @@ fn resolve(listener: &ListenerConfig, network: &dyn Network) -> Result<SocketAdd
         reason: error.to_string(),
     };
     network.resolve(host, listener.bind.port).map_err(failed)
-}
-
-/// Returns the host name under which in-process clients see a broker.
-pub(super) fn in_process_host(node: BrokerId) -> String {
-    format!("node-{node}.{IN_PROCESS}.invalid")
 }
 
 /// Returns the endpoints to advertise: each listener with its bound port, plus the in-process

@@ -3,19 +3,6 @@
 //! A single node uses them directly. In a cluster, [`Cluster`] connects the nodes, and requests
 //! reach the active controller through a channel.
 
-mod answering;
-mod asking;
-mod attending;
-mod channel;
-mod cluster;
-mod controller_messages;
-mod forming;
-mod heartbeats;
-mod node;
-mod node_messages;
-mod rejections;
-mod visitors;
-
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -25,15 +12,14 @@ use actix::prelude::*;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use self::answering::SharedNode;
-use self::channel::ControllerChannel;
-pub(super) use self::cluster::Cluster;
-use self::heartbeats::{Heartbeats, SessionTimes};
-use self::node::{Answering, QuorumNode};
-use super::disk_watchdog::StalledDirectories;
+use super::controller_listeners::Cluster;
 use super::world::World;
-use super::{Environment, Fatal, StartError, ending};
+use super::{Environment, Fatal, StartError, fatal};
+use crate::cluster::{
+    ControllerChannel, Heartbeats, LocalActors, QuorumNode, SessionTimes, SharedNode, bootstrap,
+};
 use crate::config::ServerConfig;
+use crate::monitoring::StalledDirectories;
 use milena_actors::quorum::controller::{
     AwaitLeadership, ControllerActor, ControllerRequest, ControllerUnavailable, HasEnded, Space,
     StopController,
@@ -104,7 +90,7 @@ impl Quorum {
         world: &World,
         cluster: Option<Cluster>,
         metadata: Addr<MetadataActor>,
-        tell_fatal: watch::Sender<Option<Fatal>>,
+        fatal_tx: watch::Sender<Option<Fatal>>,
         on_panic: OnPanic,
     ) -> Result<Quorum, StartError> {
         let directory = config.log_dirs.absolute_metadata().join(QUORUM_DIRECTORY);
@@ -130,7 +116,7 @@ impl Quorum {
                 installed: metadata.clone().recipient(),
                 leadership: None,
             }],
-            failed: FailureForwarder::start_with(tell_fatal.clone()),
+            failed: FailureForwarder::start_with(fatal_tx.clone()),
             panic_watch: Some(PanicWatch::new("quorum", Arc::clone(&on_panic))),
         })?
         .start();
@@ -155,12 +141,13 @@ impl Quorum {
         let own = start_controller(own, &quorum);
         let (status, members, controller, heartbeats) = match &cluster {
             Some(cluster) => {
-                let local = Answering {
+                let local = LocalActors {
                     quorum: quorum.clone(),
                     controller: own.clone(),
                 };
                 let channel = channel(cluster, local, metadata);
-                let heartbeats = Heartbeats::new(channel.clone(), sessions, tell_fatal);
+                let on_fatal = Arc::new(move |reason| fatal::report(&fatal_tx, reason));
+                let heartbeats = Heartbeats::new(channel.clone(), sessions, on_fatal);
                 let channel = channel.start();
                 let status = channel.clone().recipient();
                 let members = channel.clone().recipient();
@@ -202,7 +189,11 @@ impl Quorum {
             let request = Request::RegisterBroker(registration.clone());
             match self.controller.send(ControllerRequest(request)).await {
                 Ok(Ok(Reply::RegisterBroker(Ok(epoch)))) => match &self.cluster {
-                    Some(cluster) => return cluster.refuse_if_foreign().await.map(|()| epoch),
+                    Some(cluster) => {
+                        return bootstrap::check_not_foreign(&cluster.node)
+                            .await
+                            .map(|()| epoch);
+                    }
                     None => return Ok(epoch),
                 },
                 Ok(Ok(Reply::RegisterBroker(Err(refusal)))) => {
@@ -211,7 +202,8 @@ impl Quorum {
                     if !is_in_use || since.elapsed() >= self.sessions.registration {
                         return Err(refusal.to_string());
                     }
-                    // The session of an earlier incarnation may still be open, and every new controller renews it.
+                    // The session of an earlier incarnation may still be open, and every new
+                    // controller renews it.
                     self.back_off().await?;
                 }
                 Ok(Ok(_)) => return Err("unexpected reply from the controller".to_owned()),
@@ -239,7 +231,7 @@ impl Quorum {
     /// partitioned.
     pub(super) fn withdraw_while(&self, stalled: StalledDirectories) {
         if let Some(cluster) = &self.cluster {
-            cluster.node.state().stalled = stalled;
+            cluster.node.set_stalled_directories(stalled);
         }
     }
 
@@ -344,12 +336,12 @@ impl Quorum {
 /// Starts serving peers and announcing this node, and returns the channel to the active controller.
 fn channel(
     cluster: &Cluster,
-    local: Answering,
+    local: LocalActors,
     metadata: Addr<MetadataActor>,
 ) -> ControllerChannel {
     let own = local.controller.clone();
     cluster.node.serve(Some(local));
-    cluster.attend();
+    cluster.announce();
     ControllerChannel {
         node: Arc::clone(&cluster.node),
         own,
@@ -393,7 +385,7 @@ fn peers(cluster: Option<&Cluster>) -> Rc<dyn Peers> {
 /// Returns the initial voters of a new cluster.
 fn voters(config: &ServerConfig, cluster: Option<&Cluster>) -> BTreeMap<BrokerId, String> {
     match cluster {
-        Some(cluster) => cluster.founders(),
+        Some(cluster) => bootstrap::initial_voters(&cluster.node),
         None => BTreeMap::from([(config.node.id, String::new())]),
     }
 }
@@ -450,12 +442,12 @@ fn start_controller(
 
 /// Turns a quorum failure into a fatal error of the broker.
 struct FailureForwarder {
-    tell_fatal: watch::Sender<Option<Fatal>>,
+    fatal_tx: watch::Sender<Option<Fatal>>,
 }
 
 impl FailureForwarder {
-    fn start_with(tell_fatal: watch::Sender<Option<Fatal>>) -> Recipient<QuorumFailed> {
-        FailureForwarder { tell_fatal }.start().recipient()
+    fn start_with(fatal_tx: watch::Sender<Option<Fatal>>) -> Recipient<QuorumFailed> {
+        FailureForwarder { fatal_tx }.start().recipient()
     }
 }
 
@@ -467,6 +459,6 @@ impl Handler<QuorumFailed> for FailureForwarder {
     type Result = ();
 
     fn handle(&mut self, failed: QuorumFailed, _: &mut Context<Self>) {
-        ending::end(&self.tell_fatal, failed.reason);
+        fatal::report(&self.fatal_tx, failed.reason);
     }
 }

@@ -11,19 +11,20 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use actix::Addr;
-use actix_rt::Arbiter;
 use arc_swap::ArcSwap;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 
 use super::connection_acceptor::{self, AcceptorParts};
+use super::data_threads::DataThreads;
 use super::directories::DirectoryServices;
 use super::disks::Disks;
-use super::listeners::{AddListenerError, Listeners};
-use super::monitoring::{Monitoring, Stage, Watched};
+use super::listeners::Listeners;
 use super::quorum::Quorum;
 use super::tls::Tls;
 use super::{Environment, Fatal, StopError, World};
 use crate::config::ServerConfig;
+use crate::embedding::{AddListenerError, Command};
+use crate::monitoring::{BrokerView, Monitoring, Stage};
 use milena_actors::cleaner::{CleanerActor, StopCleaning};
 use milena_actors::fetcher::{ReplicaFetchers, StopFetching};
 use milena_actors::groups::router::GroupRouter;
@@ -35,7 +36,6 @@ use milena_actors::partition::settings::SettingsSource;
 use milena_actors::quorum::controller::{ControllerRequest, ControllerUnavailable};
 use milena_actors::quorum::metadata::{FileReloaded, MetadataActor};
 use milena_actors::runtime::clock::Clock;
-use milena_actors::runtime::placement::Placement;
 use milena_actors::runtime::probe::{self, Point};
 use milena_actors::transactions::router::TransactionRouter;
 use milena_api::alter_replica_log_dirs::replica_here;
@@ -43,7 +43,7 @@ use milena_api::authorization::Authorization;
 use milena_api::gateway::StaticConfig;
 use milena_api::throttling::ClientQuotas;
 use milena_metadata::Image;
-use milena_metadata::controller::{BrokerRegistration, Reply, Request};
+use milena_metadata::controller::BrokerRegistration;
 use milena_net::{ConnectionQuota, Shutdown};
 use milena_wire::model::{BrokerId, TopicId};
 
@@ -51,95 +51,6 @@ use milena_wire::model::{BrokerId, TopicId};
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 /// How often it checks for that.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-
-/// A command from the handle to the running broker.
-pub(super) enum Order {
-    /// Send a request to the controller.
-    Ask {
-        request: Request,
-        told: oneshot::Sender<Result<Reply, ControllerUnavailable>>,
-    },
-    /// Open and advertise another listener.
-    AddListener {
-        address: String,
-        told: oneshot::Sender<Result<SocketAddr, AddListenerError>>,
-    },
-    /// Notify the components that the configuration file was reloaded.
-    TellReloaded,
-    /// Shut down cleanly.
-    Stop,
-    /// Stop abruptly, as in a crash.
-    Kill,
-}
-
-/// The threads that run connections, partitions and logs. Dropping this stops them.
-pub(super) struct DataThreads {
-    arbiters: Vec<(Arbiter, oneshot::Receiver<()>)>,
-    /// The number of placements on the current thread, used instead of threads in the simulation.
-    here: usize,
-}
-
-impl DataThreads {
-    /// Starts `count` threads, at least one.
-    pub(super) fn start(count: usize) -> DataThreads {
-        let start = || {
-            let arbiter = Arbiter::new();
-            let (alive, ended) = oneshot::channel();
-            arbiter.spawn(async move {
-                let _alive: oneshot::Sender<()> = alive;
-                std::future::pending().await
-            });
-            (arbiter, ended)
-        };
-        DataThreads {
-            arbiters: (0..count.max(1)).map(|_| start()).collect(),
-            here: 0,
-        }
-    }
-
-    /// Creates `count` placements on the current thread, and no threads.
-    pub(super) fn none(count: usize) -> DataThreads {
-        DataThreads {
-            arbiters: Vec::new(),
-            here: count.max(1),
-        }
-    }
-
-    /// Whether the actors run on dedicated threads, as opposed to the current one.
-    fn are_threads(&self) -> bool {
-        self.here == 0
-    }
-
-    /// Returns one placement per thread.
-    pub(super) fn list(&self) -> Vec<Placement> {
-        self.arbiters
-            .iter()
-            .map(|(arbiter, _)| Placement::On(arbiter.handle()))
-            .chain(std::iter::repeat_n(Placement::Here, self.here))
-            .collect()
-    }
-
-    /// Stops the threads with their actors, and joins them.
-    async fn end(&mut self) {
-        for (arbiter, _) in &self.arbiters {
-            arbiter.stop();
-        }
-        for (arbiter, ended) in self.arbiters.drain(..) {
-            // The sender is dropped with the arbiter's tasks, so the join below is brief.
-            let _ = ended.await;
-            // A thread that panicked has ended too.
-            let _ = arbiter.join();
-        }
-    }
-}
-
-impl Drop for DataThreads {
-    fn drop(&mut self) {
-        for (arbiter, _) in &self.arbiters {
-            arbiter.stop();
-        }
-    }
-}
 
 /// All components of a running broker.
 pub(super) struct Running {
@@ -188,9 +99,9 @@ enum Ending {
 }
 
 /// Serves the handle's commands until the broker is stopped or fails, and then shuts it down.
-pub(super) async fn keep(
+pub(super) async fn run_until_stopped(
     mut running: Running,
-    orders: mpsc::UnboundedReceiver<Order>,
+    commands: mpsc::UnboundedReceiver<Command>,
     mut fatal: watch::Receiver<Option<Fatal>>,
 ) -> Result<(), StopError> {
     let failure = async { fatal.wait_for(Option::is_some).await.ok()?.clone() };
@@ -200,7 +111,7 @@ pub(super) async fn keep(
             log::warn!("stopping the broker after a fatal error: {reason}");
             Ending::Failure
         }
-        ending = serve_orders(&mut running, orders) => ending,
+        ending = serve_commands(&mut running, commands) => ending,
     };
     if ending == Ending::Kill {
         running.kill().await;
@@ -209,26 +120,29 @@ pub(super) async fn keep(
     running.stop(ending).await
 }
 
-async fn serve_orders(running: &mut Running, mut orders: mpsc::UnboundedReceiver<Order>) -> Ending {
+async fn serve_commands(
+    running: &mut Running,
+    mut commands: mpsc::UnboundedReceiver<Command>,
+) -> Ending {
     loop {
-        match orders.recv().await {
-            Some(Order::Ask { request, told }) => {
+        match commands.recv().await {
+            Some(Command::Controller { request, reply_tx }) => {
                 let pending = running.quorum.controller.send(ControllerRequest(request));
                 actix_rt::spawn(async move {
                     let reply = pending
                         .await
                         .unwrap_or(Err(ControllerUnavailable::Undecided));
                     // The caller may have gone away.
-                    let _ = told.send(reply);
+                    let _ = reply_tx.send(reply);
                 });
             }
-            Some(Order::AddListener { address, told }) => {
-                let _ = told.send(running.add_listener(&address).await);
+            Some(Command::AddListener { address, reply_tx }) => {
+                let _ = reply_tx.send(running.add_listener(&address).await);
             }
-            Some(Order::TellReloaded) => running.metadata.do_send(FileReloaded),
-            Some(Order::Kill) => return Ending::Kill,
+            Some(Command::NotifyReloaded) => running.metadata.do_send(FileReloaded),
+            Some(Command::Kill) => return Ending::Kill,
             // A dropped handle also stops the broker.
-            Some(Order::Stop) | None => return Ending::Stop,
+            Some(Command::Stop) | None => return Ending::Stop,
         }
     }
 }
@@ -265,7 +179,11 @@ impl Running {
 
     /// Finishes the startup of the log directories once the partitions are open: handles leftover
     /// directories, and resumes interrupted replica moves.
-    pub(super) fn look_after_directories(&mut self, broker: BrokerId, deleted: BTreeSet<TopicId>) {
+    pub(super) fn finish_directory_startup(
+        &mut self,
+        broker: BrokerId,
+        deleted: BTreeSet<TopicId>,
+    ) {
         let image = self.image.load();
         self.disks.log_dirs.note_started();
         if self.quorum.heartbeats.is_some() {
@@ -274,7 +192,7 @@ impl Running {
         let registered = Registered(self.broker_epoch);
         self.directory_services.reporter.do_send(registered);
         self.disks
-            .look_at_others(Arc::clone(&image), broker, deleted);
+            .handle_leftover_partitions(Arc::clone(&image), broker, deleted);
         let copies = std::mem::take(&mut self.disks.copies).into_iter();
         let known = |copy: UnfinishedCopy| {
             let key = replica_here(&image, &copy.name, broker);
@@ -286,8 +204,13 @@ impl Running {
     }
 
     /// Makes the broker's components visible to monitoring.
-    pub(super) fn show(&mut self, config: &ServerConfig, environment: &Environment, world: &World) {
-        let watched = Watched {
+    pub(super) fn start_monitoring(
+        &mut self,
+        config: &ServerConfig,
+        environment: &Environment,
+        world: &World,
+    ) {
+        let view = BrokerView {
             broker: config.node.id,
             cluster_id: self.disks.cluster_id.clone(),
             is_broker: self.is_broker,
@@ -301,8 +224,10 @@ impl Running {
             token_keys: Default::default(),
         };
         let groups = self.groups.clone();
+        let network = world.to_brokers(config, environment);
+        let random = Arc::clone(&environment.random);
         self.monitoring
-            .watch(config, environment, world, watched, groups);
+            .watch(config, view, groups, world.clock, network, random);
     }
 
     /// Collects the dependencies of the connection acceptors.

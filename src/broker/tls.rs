@@ -192,7 +192,8 @@ impl ListenerSettings for ChangedListeners {
                     .map_err(|error| error.to_string())?;
             }
         }
-        // Connections to other nodes read the truststore and the revocation lists even if the listener does not.
+        // Connections to other nodes read the truststore and the revocation lists even if the
+        // listener does not.
         for (name, _) in self.tls.to_brokers.iter().chain(&self.tls.to_controllers) {
             if is_changed(name) {
                 settings(name)

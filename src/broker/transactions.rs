@@ -32,14 +32,14 @@ pub(super) fn start_verifier(
     environment: &Environment,
     world: &World,
     cluster_id: &str,
-    told: &Arc<ArcSwap<Image>>,
+    latest_image: &Arc<ArcSwap<Image>>,
     router: &TransactionRouter,
 ) -> Recipient<Verify> {
     let tables = config.tables();
     let file = EffectiveConfig::of_file(&tables);
     let verifies = {
         let tables = tables.clone();
-        let image = Arc::clone(told);
+        let image = Arc::clone(latest_image);
         let node = config.node.id;
         move || {
             EffectiveConfig::of_broker(&image.load(), &tables, node)
@@ -48,7 +48,7 @@ pub(super) fn start_verifier(
     };
     let parts = VerifierParts {
         broker: config.node.id,
-        image: Arc::clone(told),
+        image: Arc::clone(latest_image),
         router: router.clone(),
         clock: world.clock,
         peers: PeerSettings {

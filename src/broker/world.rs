@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::Environment;
-use super::running::DataThreads;
+use super::data_threads::DataThreads;
 use crate::config::ServerConfig;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::disk_threads::ThreadSource;

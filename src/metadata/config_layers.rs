@@ -207,7 +207,8 @@ impl<'a> ConfigLayers<'a> {
         found.into_effective(key.default)
     }
 
-    /// The topic keys to describe. Internal keys are left out unless the topic sets them, as in Kafka.
+    /// The topic keys to describe. Internal keys are left out unless the topic sets them, as in
+    /// Kafka.
     pub fn described_topic_keys(&self) -> impl Iterator<Item = &'static ConfigKey> {
         self.tables.topic.iter().filter(|key| {
             let is_set = self

@@ -1,7 +1,8 @@
-//! Validates dynamic changes of a broker's connection limits, thread counts and assignment intervals.
+//! Validates dynamic changes of a broker's connection limits, thread counts and assignment
+//! intervals.
 //!
-//! Used by the controller. Invariant: no change locks every client out, because a dynamic value survives a
-//! restart and can only be removed over a connection.
+//! Used by the controller. Invariant: no change locks every client out, because a dynamic value
+//! survives a restart and can only be removed over a connection.
 
 use core::net::IpAddr;
 
@@ -22,8 +23,8 @@ const MAX_CONNECTIONS: &str = "max.connections";
 const PER_IP: &str = "max.connections.per.ip";
 const OVERRIDES: &str = "max.connections.per.ip.overrides";
 
-/// Parses `max.connections.per.ip.overrides`: `address:count` pairs. The count follows the last colon, so IPv6
-/// addresses need no brackets.
+/// Parses `max.connections.per.ip.overrides`: `address:count` pairs. The count follows the last
+/// colon, so IPv6 addresses need no brackets.
 ///
 /// # Errors
 /// Names the first entry that is not such a pair.
@@ -79,7 +80,8 @@ pub(super) fn check_changed_values(
     Ok(())
 }
 
-/// Validates the effective values of a broker; `before` and `after` are its layers without and with a change.
+/// Validates the effective values of a broker; `before` and `after` are its layers without and with
+/// a change.
 pub(super) fn check_effective_values(
     tables: &ConfigTables,
     before: &ConfigLayers<'_>,

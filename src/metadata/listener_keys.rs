@@ -1,4 +1,5 @@
-//! Broker keys that are set for one listener: `listener.name.NAME.KEY` and `listener.name.NAME.MECHANISM.KEY`.
+//! Broker keys that are set for one listener: `listener.name.NAME.KEY` and
+//! `listener.name.NAME.MECHANISM.KEY`.
 
 use super::config_layers::ConfigTables;
 use milena_wire::model::config_key::ConfigKey;

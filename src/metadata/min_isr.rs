@@ -1,7 +1,8 @@
 //! The cluster-wide default of `min.insync.replicas`.
 //!
-//! Leaders and the controller must agree on this value, so a cluster stores it in the metadata as the
-//! dynamic default of all brokers (KIP-966). Configuration files only provide its initial value.
+//! Leaders and the controller must agree on this value, so a cluster stores it in the metadata as
+//! the dynamic default of all brokers (KIP-966). Configuration files only provide its initial
+//! value.
 
 use super::config_layers::ConfigTables;
 use super::image::Image;

@@ -1,8 +1,8 @@
 //! The rarely used state of a partition: a reassignment in progress, and eligible leader replicas.
 //!
-//! A [`PartitionImage`](super::PartitionImage) keeps this behind one optional pointer, because a cluster can have 100,000
-//! partitions and almost none of them need it. Invariant: the pointer is `None` when all lists are
-//! empty.
+//! A [`PartitionImage`](super::PartitionImage) keeps this behind one optional pointer, because a
+//! cluster can have 100,000 partitions and almost none of them need it. Invariant: the pointer is
+//! `None` when all lists are empty.
 
 use super::records::MetadataRecord;
 use milena_wire::model::{BrokerId, TopicId};

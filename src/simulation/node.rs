@@ -16,12 +16,13 @@ use tokio::task::{JoinHandle, LocalSet};
 use super::network::SimulatedNetwork;
 use super::pause::Pause;
 use super::wake_filter::WakeFilter;
-use crate::broker::{BrokerHandle, Environment, StartError, World, live};
+use crate::broker::{BrokerHandle, Environment, StartError, World, run_broker};
 use crate::config::ServerConfig;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::disk_threads::{Pace, ThreadSource};
 use milena_storage::disk::Call;
-use milena_storage::disk::seeded::{Fault, Random, SeededDisk};
+use milena_storage::disk::seeded::{Fault, SeededDisk};
+use milena_wire::random::SplitMix64;
 
 tokio::task_local! {
     /// The name of the node that owns the current task.
@@ -36,7 +37,7 @@ pub struct Node {
     name: String,
     network: SimulatedNetwork,
     disk: SeededDisk,
-    random: Arc<Mutex<Random>>,
+    random: Arc<Mutex<SplitMix64>>,
     /// The latency of disk jobs while the disk is slow.
     slow: Arc<Mutex<Option<RangeInclusive<Duration>>>>,
     clock: Clock,
@@ -54,7 +55,7 @@ impl Node {
             name: name.to_owned(),
             network,
             disk: SeededDisk::new(seed),
-            random: Arc::new(Mutex::new(Random::new(seed))),
+            random: Arc::new(Mutex::new(SplitMix64::new(seed))),
             slow: Arc::default(),
             clock: clock.set_by(clock_ahead_ms),
             clock_ahead_ms,
@@ -87,7 +88,7 @@ impl Node {
         let (started_tx, started_rx) = oneshot::channel();
         let broker_task = CURRENT_NODE.scope(self.name.clone(), async {
             let tasks = LocalSet::new();
-            let broker_task = WakeFilter::new(live(world, config, environment, started_tx));
+            let broker_task = WakeFilter::new(run_broker(world, config, environment, started_tx));
             let notify_stopped = tasks.run_until(broker_task).await;
             drop(tasks);
             notify_stopped();
@@ -226,7 +227,10 @@ impl Node {
             disk: Arc::new(self.disk.clone()),
             random: Arc::new(move || {
                 let mut random = random.lock().unwrap_or_else(PoisonError::into_inner);
-                let halves = [random.next().to_le_bytes(), random.next().to_le_bytes()];
+                let halves = [
+                    random.next_u64().to_le_bytes(),
+                    random.next_u64().to_le_bytes(),
+                ];
                 let mut bytes = [0; 16];
                 bytes.copy_from_slice(halves.as_flattened());
                 bytes

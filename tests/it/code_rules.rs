@@ -14,10 +14,17 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("src/wire/protocol", &["model", "record", "message"]),
     ("src/wire/assignment", &["model", "protocol"]),
     ("src/config", &[]),
-    ("src/broker", &["config"]),
+    ("src/monitoring", &["config"]),
+    ("src/cluster", &["config", "monitoring"]),
+    ("src/embedding", &["config"]),
+    (
+        "src/broker",
+        &["cluster", "config", "embedding", "monitoring"],
+    ),
+    ("src/import", &["broker", "config"]),
     ("src/testing", &["broker", "config"]),
     ("src/simulation", &["broker", "config"]),
-    ("src/cli", &["broker", "config"]),
+    ("src/cli", &["broker", "config", "import"]),
 ];
 
 /// Code that performs no I/O and starts no thread.

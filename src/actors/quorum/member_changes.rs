@@ -2,8 +2,8 @@
 //! RemoveRaftVoter.
 //!
 //! Nodes announce themselves periodically, so a new leader needs no stored state about them. An
-//! unknown node becomes a learner, and `reconciler` promotes an intended voter once it has caught up.
-//! Invariant: a change that was not committed returns an error and can be retried.
+//! unknown node becomes a learner, and `reconciler` promotes an intended voter once it has caught
+//! up. Invariant: a change that was not committed returns an error and can be retried.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

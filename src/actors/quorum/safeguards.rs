@@ -1,11 +1,13 @@
-//! Two safeguards for the committed metadata, which Raft alone does not give once a disk can be replaced.
+//! Two safeguards for the committed metadata, which Raft alone does not give once a disk can be
+//! replaced.
 //!
-//! A node that starts empty copies the log from its beginning, so its partial log can end in an old membership in which
-//! it is the only voter. Invariant: such a node does not stand for election, even after a restart, until it has stored
-//! everything that was committed when it began to copy.
+//! A node that starts empty copies the log from its beginning, so its partial log can end in an old
+//! membership in which it is the only voter. Invariant: such a node does not stand for election,
+//! even after a restart, until it has stored everything that was committed when it began to copy.
 //!
-//! Independently, a node never follows a leader whose log contradicts a committed entry. It stops, and remembers the entry
-//! on disk so that a restart does not remove the protection. `engine`, `elections` and `peer_server` call both.
+//! Independently, a node never follows a leader whose log contradicts a committed entry. It stops,
+//! and remembers the entry on disk so that a restart does not remove the protection. `engine`,
+//! `elections` and `peer_server` call both.
 
 use std::cell::Cell;
 
@@ -34,7 +36,8 @@ impl CatchUp {
         })
     }
 
-    /// Whether the membership in the local log may be outdated, so that this node must not stand for election.
+    /// Whether the membership in the local log may be outdated, so that this node must not stand
+    /// for election.
     pub(super) fn is_pending(&self) -> bool {
         self.is_pending.get()
     }
@@ -86,8 +89,8 @@ impl CommitGuard {
         Ok(CommitGuard { disk, remembered })
     }
 
-    /// Checks the ids of a leader's entries against the newest entry that this node has `applied`. On a contradiction the
-    /// engine is shut down with the returned error.
+    /// Checks the ids of a leader's entries against the newest entry that this node has `applied`.
+    /// On a contradiction the engine is shut down with the returned error.
     pub(super) async fn check(
         &self,
         raft: &Raft,

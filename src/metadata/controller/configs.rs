@@ -102,8 +102,8 @@ impl Planner<'_, '_> {
         Ok(after)
     }
 
-    /// Rejects `min.insync.replicas` for a single broker. Replaces a deleted cluster-wide value with
-    /// the one in this node's file, so that a broker without the key never falls back to 1.
+    /// Rejects `min.insync.replicas` for a single broker. Replaces a deleted cluster-wide value
+    /// with the one in this node's file, so that a broker without the key never falls back to 1.
     fn keep_min_isr_cluster_wide(
         &self,
         broker: &str,
@@ -305,8 +305,9 @@ impl Planner<'_, '_> {
     }
 }
 
-/// Rejects new references to config providers. Resolving one would let a client read the broker's files and
-/// environment through DescribeConfigs, and storing it unresolved would make its text the value.
+/// Rejects new references to config providers. Resolving one would let a client read the broker's
+/// files and environment through DescribeConfigs, and storing it unresolved would make its text the
+/// value.
 fn reject_provider_references(before: &ConfigValues, after: &ConfigValues) -> Result<(), Refusal> {
     for (key, value) in after {
         if before.get(key) != Some(value) && ProviderReference::find(value).is_some() {

@@ -98,10 +98,12 @@ impl Planner<'_, '_> {
         Ok(())
     }
 
-    /// A broker has lost a directory, and any replica whose directory it never reported may have been there.
+    /// A broker has lost a directory, and any replica whose directory it never reported may have
+    /// been there.
     ///
-    /// Such a replica would start empty, and as a leader make the others truncate. It counts as lost until the broker
-    /// reports where it is. This is unnecessary for a replica that cannot be elected, and for the only one.
+    /// Such a replica would start empty, and as a leader make the others truncate. It counts as
+    /// lost until the broker reports where it is. This is unnecessary for a replica that cannot be
+    /// elected, and for the only one.
     pub(super) fn lose_unassigned_replicas(&mut self, broker: BrokerId) {
         let is_at_risk = |partition: &PartitionImage| {
             let is_electable =

@@ -1,5 +1,5 @@
-//! Finalized features: `metadata.version`, `group.version` and `transaction.version` (KIP-584, KIP-778,
-//! KIP-848, KIP-890).
+//! Finalized features: `metadata.version`, `group.version` and `transaction.version` (KIP-584,
+//! KIP-778, KIP-848, KIP-890).
 //!
 //! The ranges and levels match a Kafka 4.4 cluster, so that Kafka's tools recognise them. A new
 //! cluster starts at the highest levels; a cluster created by an earlier release keeps its levels
@@ -27,8 +27,8 @@ pub const GROUP_VERSION: &str = "group.version";
 /// The feature that bumps the producer epoch after each transaction at level 2.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
-/// Eligible leader replicas (KIP-966). The controller tracks them at every level, so the feature can be
-/// enabled but not disabled.
+/// Eligible leader replicas (KIP-966). The controller tracks them at every level, so the feature
+/// can be enabled but not disabled.
 const ELR_VERSION: &str = "eligible.leader.replicas.version";
 
 /// Milena's own feature, whose level specifies the metadata records that every node can read.

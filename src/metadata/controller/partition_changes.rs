@@ -1,9 +1,10 @@
 //! Computes the new state of a partition when its replicas or their brokers change (Kafka's
 //! `PartitionChangeBuilder`).
 //!
-//! The caller sets the requested change on a [`PartitionChangeBuilder`], which derives the consequences. A complete
-//! reassignment ends. A replica that leaves an ISR smaller than `min.insync.replicas` remains an
-//! eligible leader (KIP-966). A new leader is elected if the old one cannot stay.
+//! The caller sets the requested change on a [`PartitionChangeBuilder`], which derives the
+//! consequences. A complete reassignment ends. A replica that leaves an ISR smaller than
+//! `min.insync.replicas` remains an eligible leader (KIP-966). A new leader is elected if the old
+//! one cannot stay.
 //!
 //! Invariants: the leader is in the ISR. The ISR is never empty: its last member stays even when
 //! its broker is down, because it has every committed record.

@@ -145,7 +145,8 @@ impl Planner<'_, '_> {
                 "The manual partition assignment includes an empty replica list.".to_owned(),
             );
         }
-        // A list with more entries than there are brokers is invalid within that many, however long it is.
+        // A list with more entries than there are brokers is invalid within that many, however long
+        // it is.
         let mut sorted: Vec<BrokerId> = replicas
             .iter()
             .take(self.image().brokers.len() + 1)

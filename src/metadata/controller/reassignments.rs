@@ -1,8 +1,8 @@
 //! Reassignments of partitions (KIP-455; Kafka's `alterPartitionReassignments`).
 //!
 //! A partition has both its old and its new replicas until the new ones are in the ISR. One write
-//! then removes the old ones ([`PartitionChangeBuilder::records`]). Invariant: the replicas minus the adding
-//! replicas are those from before the first incomplete reassignment.
+//! then removes the old ones ([`PartitionChangeBuilder::records`]). Invariant: the replicas minus
+//! the adding replicas are those from before the first incomplete reassignment.
 
 use super::Planner;
 use super::partition_changes::PartitionChangeBuilder;

@@ -2,7 +2,7 @@
 //!
 //! A reply has one item per request item, in the same order. `api` rejects duplicates within a
 //! request before it calls the controller. Nodes serialize these types as they are
-//! (`broker/quorum/controller_messages.rs`), so changing one requires a new version of every
+//! (`cluster/controller_messages.rs`), so changing one requires a new version of every
 //! message that contains it.
 
 use std::borrow::Cow;

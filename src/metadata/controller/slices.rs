@@ -1,8 +1,8 @@
 //! Splits large requests into slices that the controller plans and commits one after the other.
 //!
 //! The controller shares its thread with the quorum, so a long plan delays heartbeats and causes an
-//! election. Only requests whose items succeed or fail independently are split. Invariant: the merged
-//! reply has the same items in the same order as the reply to the whole request.
+//! election. Only requests whose items succeed or fail independently are split. Invariant: the
+//! merged reply has the same items in the same order as the reply to the whole request.
 
 use super::requests::{Reply, Request};
 

@@ -1,0 +1,75 @@
+//! The arbiters that run a broker's connections, partitions and coordinators.
+
+use actix_rt::Arbiter;
+use tokio::sync::oneshot;
+
+use milena_actors::runtime::placement::Placement;
+
+/// The threads that run connections, partitions and logs. Dropping this stops them.
+pub(super) struct DataThreads {
+    arbiters: Vec<(Arbiter, oneshot::Receiver<()>)>,
+    /// The number of placements on the current thread, used instead of threads in the simulation.
+    here: usize,
+}
+
+impl DataThreads {
+    /// Starts `count` threads, at least one.
+    pub(super) fn start(count: usize) -> DataThreads {
+        let start = || {
+            let arbiter = Arbiter::new();
+            let (alive, ended) = oneshot::channel();
+            arbiter.spawn(async move {
+                let _alive: oneshot::Sender<()> = alive;
+                std::future::pending().await
+            });
+            (arbiter, ended)
+        };
+        DataThreads {
+            arbiters: (0..count.max(1)).map(|_| start()).collect(),
+            here: 0,
+        }
+    }
+
+    /// Creates `count` placements on the current thread, and no threads.
+    pub(super) fn none(count: usize) -> DataThreads {
+        DataThreads {
+            arbiters: Vec::new(),
+            here: count.max(1),
+        }
+    }
+
+    /// Whether the actors run on dedicated threads, as opposed to the current one.
+    pub(super) fn are_threads(&self) -> bool {
+        self.here == 0
+    }
+
+    /// Returns one placement per thread.
+    pub(super) fn list(&self) -> Vec<Placement> {
+        self.arbiters
+            .iter()
+            .map(|(arbiter, _)| Placement::On(arbiter.handle()))
+            .chain(std::iter::repeat_n(Placement::Here, self.here))
+            .collect()
+    }
+
+    /// Stops the threads with their actors, and joins them.
+    pub(super) async fn end(&mut self) {
+        for (arbiter, _) in &self.arbiters {
+            arbiter.stop();
+        }
+        for (arbiter, ended) in self.arbiters.drain(..) {
+            // The sender is dropped with the arbiter's tasks, so the join below is brief.
+            let _ = ended.await;
+            // A thread that panicked has ended too.
+            let _ = arbiter.join();
+        }
+    }
+}
+
+impl Drop for DataThreads {
+    fn drop(&mut self) {
+        for (arbiter, _) in &self.arbiters {
+            arbiter.stop();
+        }
+    }
+}
