@@ -5,14 +5,14 @@
 //! `Cleaning` in `storage::log` combines them into a round that runs on a cleaner thread. Offsets
 //! never change, and live segments are never written.
 
-pub(crate) mod filling;
-pub(crate) mod groups;
+pub(crate) mod batch_reader;
+pub(crate) mod map_builder;
 mod offset_map;
-pub(crate) mod rewriting;
-pub(crate) mod source;
-pub(crate) mod target;
+pub(crate) mod rewriter;
+pub(crate) mod rules;
+pub(crate) mod segment_groups;
+pub(crate) mod segment_writer;
 pub(crate) mod transactions;
-pub(crate) mod verdict;
 
 use std::path::PathBuf;
 

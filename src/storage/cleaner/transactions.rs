@@ -31,10 +31,10 @@ pub(crate) struct Transactions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Marker {
     /// The marker is retained. An abort marker also keeps its transaction index entry.
-    Stays(Option<AbortedTransaction>),
+    Retain(Option<AbortedTransaction>),
     /// The transaction has no records left, so the marker can be removed after its delete horizon.
     /// Its index entry is dropped now.
-    MayGo {
+    Removable {
         /// Whether the index had an entry.
         was_indexed: bool,
     },
@@ -91,21 +91,21 @@ impl Transactions {
         self.reach(header.last_offset());
         match control {
             // An earlier round already removed the record.
-            None => Marker::MayGo { was_indexed: false },
+            None => Marker::Removable { was_indexed: false },
             Some(ControlType::Abort) => match self.ongoing_aborted.remove(&header.producer_id) {
-                Some(ongoing) if ongoing.has_batches => Marker::Stays(Some(ongoing.transaction)),
-                other => Marker::MayGo {
+                Some(ongoing) if ongoing.has_batches => Marker::Retain(Some(ongoing.transaction)),
+                other => Marker::Removable {
                     was_indexed: other.is_some(),
                 },
             },
             Some(ControlType::Commit) => {
                 if self.ongoing_committed.remove(&header.producer_id) {
-                    Marker::Stays(None)
+                    Marker::Retain(None)
                 } else {
-                    Marker::MayGo { was_indexed: false }
+                    Marker::Removable { was_indexed: false }
                 }
             }
-            Some(_) => Marker::Stays(None),
+            Some(_) => Marker::Retain(None),
         }
     }
 }
@@ -144,16 +144,16 @@ mod tests {
         assert!(!walk.on_records(&header(1, 2)));
         assert!(walk.on_records(&header(1, 3)));
         assert!(!walk.on_records(&header(2, 4)));
-        let stays = Marker::Stays(Some(aborted(1, 3, 5)));
-        assert_eq!(walk.on_control(&header(1, 5), abort), stays);
+        let retain = Marker::Retain(Some(aborted(1, 3, 5)));
+        assert_eq!(walk.on_control(&header(1, 5), abort), retain);
         assert!(!walk.on_records(&header(1, 6)));
-        let stays = Marker::Stays(None);
+        let retain = Marker::Retain(None);
         let commit = Some(ControlType::Commit);
-        assert_eq!(walk.on_control(&header(1, 7), commit), stays);
+        assert_eq!(walk.on_control(&header(1, 7), commit), retain);
         // This transaction has no records left.
-        let gone = Marker::MayGo { was_indexed: true };
+        let gone = Marker::Removable { was_indexed: true };
         assert_eq!(walk.on_control(&header(1, 12), abort), gone);
-        let gone = Marker::MayGo { was_indexed: false };
+        let gone = Marker::Removable { was_indexed: false };
         assert_eq!(walk.on_control(&header(1, 13), commit), gone);
         assert_eq!(walk.on_control(&header(1, 14), None), gone);
     }

@@ -86,7 +86,7 @@ impl Faults {
     }
 
     /// Makes truncated bytes available again.
-    fn give_back_space(&mut self, bytes: u64) {
+    fn release_space(&mut self, bytes: u64) {
         if let Some(left) = &mut self.space_left {
             *left = left.saturating_add(bytes);
         }
@@ -239,7 +239,7 @@ impl DiskFile for FaultyFile {
         self.admit(Call::Truncate)?;
         let before = self.inner.length()?;
         self.inner.truncate(length)?;
-        lock(&self.faults).give_back_space(before.saturating_sub(length));
+        lock(&self.faults).release_space(before.saturating_sub(length));
         Ok(())
     }
 

@@ -24,7 +24,7 @@ use content::Content;
 /// The visible and the flushed content of a file.
 #[derive(Debug, Default, Clone)]
 struct Images {
-    seen: Content,
+    visible: Content,
     flushed: Content,
 }
 
@@ -39,8 +39,8 @@ enum Node {
 }
 
 #[derive(Debug, Default)]
-struct Names {
-    seen: BTreeMap<PathBuf, Node>,
+struct Namespace {
+    visible: BTreeMap<PathBuf, Node>,
     flushed: BTreeMap<PathBuf, Node>,
     /// Directory renames (from, to) whose parent has not been flushed yet. Flushing the parent also
     /// moves the flushed entries inside them to the new path.
@@ -48,10 +48,10 @@ struct Names {
     locks: BTreeMap<PathBuf, std::sync::Weak<MemoryFile>>,
 }
 
-impl Names {
+impl Namespace {
     /// Returns all descendants of a directory, sorted by path.
     fn below<'a>(&'a self, path: &'a Path) -> impl Iterator<Item = (&'a PathBuf, &'a Node)> {
-        self.seen
+        self.visible
             .range::<Path, _>((Bound::Excluded(path), Bound::Unbounded))
             .take_while(move |(name, _)| name.starts_with(path))
     }
@@ -60,7 +60,7 @@ impl Names {
 /// An in-memory file system. Clones share the same files.
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
-    names: Arc<Mutex<Names>>,
+    names: Arc<Mutex<Namespace>>,
     volatile: bool,
 }
 
@@ -68,7 +68,7 @@ impl fmt::Debug for MemoryDisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names = lock(&self.names);
         f.debug_struct("MemoryDisk")
-            .field("names", &names.seen.len())
+            .field("names", &names.visible.len())
             .finish()
     }
 }
@@ -84,7 +84,7 @@ fn not_found(path: &Path) -> StorageError {
     }
 }
 
-fn refused(operation: &'static str, path: &Path, kind: io::ErrorKind) -> StorageError {
+fn io_error(operation: &'static str, path: &Path, kind: io::ErrorKind) -> StorageError {
     StorageError::from_io(operation, path, kind.into())
 }
 
@@ -111,14 +111,14 @@ impl MemoryDisk {
     pub fn lose_power(&self, kept: &mut dyn FnMut(&Path, usize) -> usize) {
         let mut names = lock(&self.names);
         let mut survivors = names.flushed.clone();
-        for (path, node) in &names.seen {
+        for (path, node) in &names.visible {
             match node {
                 Node::Directory => {
                     survivors.insert(path.clone(), Node::Directory);
                 }
                 Node::File(inode) => {
-                    let lucky = lose_content(path, inode, kept);
-                    if lucky {
+                    let survived = drop_unflushed(path, inode, kept);
+                    if survived {
                         survivors.insert(path.clone(), node.clone());
                     }
                 }
@@ -127,11 +127,11 @@ impl MemoryDisk {
         for node in survivors.values() {
             if let Node::File(inode) = node {
                 let mut content = lock(inode);
-                content.seen = content.flushed.clone();
+                content.visible = content.flushed.clone();
             }
         }
         names.flushed.clone_from(&survivors);
-        names.seen = survivors;
+        names.visible = survivors;
         names.renamed.clear();
     }
 
@@ -142,8 +142,8 @@ impl MemoryDisk {
     pub fn flip_bit(&self, path: &Path, position: usize, bit: u8) -> Result<(), StorageError> {
         let inode = self.inode(path)?;
         let mut images = lock(&inode);
-        let Images { seen, flushed } = &mut *images;
-        for content in [seen, flushed] {
+        let Images { visible, flushed } = &mut *images;
+        for content in [visible, flushed] {
             if let [byte] = *content.piece_at(position, 1) {
                 content.write(&[IoSlice::new(&[byte ^ (1 << (bit & 7))])], position);
             }
@@ -152,7 +152,7 @@ impl MemoryDisk {
     }
 
     fn inode(&self, path: &Path) -> Result<Inode, StorageError> {
-        match lock(&self.names).seen.get(path) {
+        match lock(&self.names).visible.get(path) {
             Some(Node::File(inode)) => Ok(Arc::clone(inode)),
             _ => Err(not_found(path)),
         }
@@ -169,39 +169,39 @@ impl MemoryDisk {
 
 /// Extends the flushed image by the part of the unflushed tail that `kept` selects. Returns whether
 /// any unflushed byte survived.
-fn lose_content(path: &Path, inode: &Inode, kept: &mut dyn FnMut(&Path, usize) -> usize) -> bool {
+fn drop_unflushed(path: &Path, inode: &Inode, kept: &mut dyn FnMut(&Path, usize) -> usize) -> bool {
     let mut images = lock(inode);
-    let Images { seen, flushed } = &mut *images;
-    let common = flushed.length().min(seen.length());
-    let appended = seen.length() - common;
+    let Images { visible, flushed } = &mut *images;
+    let common = flushed.length().min(visible.length());
+    let appended = visible.length() - common;
     if appended == 0 {
         return false;
     }
-    let lucky = kept(path, appended).min(appended);
+    let survived = kept(path, appended).min(appended);
     flushed.resize(common);
-    flushed.take_from(seen, common, lucky);
-    lucky > 0
+    flushed.append_from(visible, common, survived);
+    survived > 0
 }
 
 impl Disk for MemoryDisk {
     fn create_dir_all(&self, path: &Path) -> Result<(), StorageError> {
         let mut names = lock(&self.names);
         for ancestor in path.ancestors() {
-            if let Some(Node::File(_)) = names.seen.get(ancestor) {
-                return Err(refused(
+            if let Some(Node::File(_)) = names.visible.get(ancestor) {
+                return Err(io_error(
                     "make directory",
                     path,
                     io::ErrorKind::AlreadyExists,
                 ));
             }
-            names.seen.insert(ancestor.to_owned(), Node::Directory);
+            names.visible.insert(ancestor.to_owned(), Node::Directory);
         }
         Ok(())
     }
 
     fn list(&self, path: &Path) -> Result<Vec<DirectoryEntry>, StorageError> {
         let names = lock(&self.names);
-        if !matches!(names.seen.get(path), Some(Node::Directory)) {
+        if !matches!(names.visible.get(path), Some(Node::Directory)) {
             return Err(not_found(path));
         }
         let mut entries = Vec::new();
@@ -218,7 +218,7 @@ impl Disk for MemoryDisk {
                 is_file: matches!(node, Node::File(_)),
                 length: match node {
                     Node::Directory => 0,
-                    Node::File(inode) => lock(inode).seen.length() as u64,
+                    Node::File(inode) => lock(inode).visible.length() as u64,
                 },
                 modified: None,
             });
@@ -228,16 +228,16 @@ impl Disk for MemoryDisk {
 
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Arc<dyn DiskFile>, StorageError> {
         let mut names = lock(&self.names);
-        let existing = match names.seen.get(path) {
+        let existing = match names.visible.get(path) {
             Some(Node::Directory) => {
-                return Err(refused("open", path, io::ErrorKind::IsADirectory));
+                return Err(io_error("open", path, io::ErrorKind::IsADirectory));
             }
             Some(Node::File(inode)) => Some(Arc::clone(inode)),
             None => None,
         };
         let inode = match (existing, mode) {
             (Some(inode), OpenMode::Truncate) => {
-                lock(&inode).seen.resize(0);
+                lock(&inode).visible.resize(0);
                 inode
             }
             (Some(inode), _) => inode,
@@ -245,13 +245,13 @@ impl Disk for MemoryDisk {
             (None, OpenMode::Create | OpenMode::Truncate) => {
                 let parent = path.parent().unwrap_or(Path::new(""));
                 if parent != Path::new("")
-                    && !matches!(names.seen.get(parent), Some(Node::Directory))
+                    && !matches!(names.visible.get(parent), Some(Node::Directory))
                 {
                     return Err(not_found(path));
                 }
                 let inode = Inode::default();
                 names
-                    .seen
+                    .visible
                     .insert(path.to_owned(), Node::File(Arc::clone(&inode)));
                 inode
             }
@@ -260,13 +260,13 @@ impl Disk for MemoryDisk {
     }
 
     fn exists(&self, path: &Path) -> Result<bool, StorageError> {
-        Ok(lock(&self.names).seen.contains_key(path))
+        Ok(lock(&self.names).visible.contains_key(path))
     }
 
     fn look(&self, path: &Path) -> Result<Option<DirectoryEntry>, StorageError> {
         let names = lock(&self.names);
         let name = path.file_name().and_then(|name| name.to_str());
-        let (Some(node), Some(name)) = (names.seen.get(path), name) else {
+        let (Some(node), Some(name)) = (names.visible.get(path), name) else {
             return Ok(None);
         };
         Ok(Some(DirectoryEntry {
@@ -275,7 +275,7 @@ impl Disk for MemoryDisk {
             is_file: matches!(node, Node::File(_)),
             length: match node {
                 Node::Directory => 0,
-                Node::File(inode) => lock(inode).seen.length() as u64,
+                Node::File(inode) => lock(inode).visible.length() as u64,
             },
             modified: None,
         }))
@@ -283,8 +283,8 @@ impl Disk for MemoryDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> Result<(), StorageError> {
         let mut names = lock(&self.names);
-        let itself = names.seen.contains_key(from).then(|| from.to_owned());
-        if matches!(names.seen.get(from), Some(Node::Directory)) {
+        let itself = names.visible.contains_key(from).then(|| from.to_owned());
+        if matches!(names.visible.get(from), Some(Node::Directory)) {
             names.renamed.push((from.to_owned(), to.to_owned()));
         }
         let below = names.below(from).map(|(name, _)| name.clone());
@@ -301,8 +301,8 @@ impl Disk for MemoryDisk {
             } else {
                 to.join(rest)
             };
-            if let Some(node) = names.seen.remove(&old) {
-                names.seen.insert(new, node);
+            if let Some(node) = names.visible.remove(&old) {
+                names.visible.insert(new, node);
             }
         }
         Ok(())
@@ -310,9 +310,9 @@ impl Disk for MemoryDisk {
 
     fn remove_file(&self, path: &Path) -> Result<(), StorageError> {
         let mut names = lock(&self.names);
-        match names.seen.get(path) {
+        match names.visible.get(path) {
             Some(Node::File(_)) => {
-                names.seen.remove(path);
+                names.visible.remove(path);
                 Ok(())
             }
             _ => Err(not_found(path)),
@@ -322,9 +322,9 @@ impl Disk for MemoryDisk {
     fn remove_dir_all(&self, path: &Path) -> Result<(), StorageError> {
         let mut names = lock(&self.names);
         let below: Vec<PathBuf> = names.below(path).map(|(name, _)| name.clone()).collect();
-        let itself = names.seen.remove(path);
+        let itself = names.visible.remove(path);
         for name in &below {
-            names.seen.remove(name);
+            names.visible.remove(name);
         }
         if itself.is_none() && below.is_empty() {
             return Err(not_found(path));
@@ -334,7 +334,7 @@ impl Disk for MemoryDisk {
 
     fn sync_dir(&self, path: &Path) -> Result<(), StorageError> {
         let mut names = lock(&self.names);
-        if !matches!(names.seen.get(path), Some(Node::Directory)) {
+        if !matches!(names.visible.get(path), Some(Node::Directory)) {
             return Err(not_found(path));
         }
         if self.volatile {
@@ -360,7 +360,7 @@ impl Disk for MemoryDisk {
         }
         names.flushed.retain(|name, _| !inside(name));
         let current: Vec<(PathBuf, Node)> = names
-            .seen
+            .visible
             .iter()
             .filter(|(name, _)| inside(name))
             .map(|(name, node)| (name.clone(), node.clone()))
@@ -375,13 +375,13 @@ impl Disk for MemoryDisk {
 
     fn sync_all(&self, _: &dyn DiskFile) -> Result<(), StorageError> {
         let mut names = lock(&self.names);
-        for node in names.seen.values() {
+        for node in names.visible.values() {
             if let Node::File(inode) = node {
                 let mut content = lock(inode);
-                content.flushed = content.seen.clone();
+                content.flushed = content.visible.clone();
             }
         }
-        names.flushed = names.seen.clone();
+        names.flushed = names.visible.clone();
         Ok(())
     }
 
@@ -426,19 +426,21 @@ fn position_in_memory(path: &Path, position: u64) -> Result<usize, StorageError>
     usize::try_from(position)
         .ok()
         .filter(|position| *position <= isize::MAX as usize / 2)
-        .ok_or_else(|| refused("seek in", path, io::ErrorKind::InvalidInput))
+        .ok_or_else(|| io_error("seek in", path, io::ErrorKind::InvalidInput))
 }
 
 impl DiskFile for MemoryFile {
     fn length(&self) -> Result<u64, StorageError> {
-        Ok(lock(&self.images).seen.length() as u64)
+        Ok(lock(&self.images).visible.length() as u64)
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> Result<usize, StorageError> {
         let start = position_in_memory(&self.path, position)?;
         let mut read = 0;
         while let Some(rest) = buffer.get_mut(read..).filter(|rest| !rest.is_empty()) {
-            let piece = lock(&self.images).seen.piece_at(start + read, rest.len());
+            let piece = lock(&self.images)
+                .visible
+                .piece_at(start + read, rest.len());
             if piece.is_empty() {
                 break;
             }
@@ -450,19 +452,19 @@ impl DiskFile for MemoryFile {
 
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> Result<(), StorageError> {
         let start = position_in_memory(&self.path, position)?;
-        lock(&self.images).seen.write(slices, start);
+        lock(&self.images).visible.write(slices, start);
         Ok(())
     }
 
     fn truncate(&self, length: u64) -> Result<(), StorageError> {
         let length = position_in_memory(&self.path, length)?;
-        lock(&self.images).seen.resize(length);
+        lock(&self.images).visible.resize(length);
         Ok(())
     }
 
     fn share_at(&self, position: u64, length: usize) -> Option<Bytes> {
         let start = usize::try_from(position).ok()?;
-        let piece = lock(&self.images).seen.piece_at(start, length);
+        let piece = lock(&self.images).visible.piece_at(start, length);
         (piece.len() == length).then_some(piece)
     }
 
@@ -473,7 +475,7 @@ impl DiskFile for MemoryFile {
     fn sync_data(&self) -> Result<(), StorageError> {
         if !self.volatile {
             let mut images = lock(&self.images);
-            images.flushed = images.seen.clone();
+            images.flushed = images.visible.clone();
         }
         Ok(())
     }

@@ -120,11 +120,11 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Flushes all data and directory entries of the file system that contains `open`. Write-back
     /// errors are reported if they occurred while that file was open.
     fn sync_all(&self, open: &dyn DiskFile) -> Result<(), StorageError> {
-        let refused = io::ErrorKind::Unsupported.into();
+        let unsupported = io::ErrorKind::Unsupported.into();
         Err(StorageError::from_io(
             "sync the file system of",
             open.path(),
-            refused,
+            unsupported,
         ))
     }
 
@@ -166,14 +166,14 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Replaces a small file atomically: writes and flushes a temporary file, renames it, and
     /// flushes the directory. After a crash the file has either its old or its new content.
     fn write_file_atomically(&self, path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
-        let mut beside = path.as_os_str().to_owned();
-        beside.push(".tmp");
-        let beside = Path::new(&beside);
-        let file = self.open(beside, OpenMode::Truncate)?;
+        let mut temporary = path.as_os_str().to_owned();
+        temporary.push(".tmp");
+        let temporary = Path::new(&temporary);
+        let file = self.open(temporary, OpenMode::Truncate)?;
         file.write_at(&[IoSlice::new(bytes)], 0)?;
         file.sync_data()?;
         drop(file);
-        self.rename(beside, path)?;
+        self.rename(temporary, path)?;
         match path.parent() {
             Some(parent) => self.sync_dir(parent),
             None => Ok(()),

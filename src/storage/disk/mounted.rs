@@ -17,22 +17,22 @@ use crate::StorageError;
 /// Blocks callers while a device hangs.
 #[derive(Debug, Default)]
 struct Gate {
-    shut: Mutex<bool>,
-    opened: Condvar,
+    blocked: Mutex<bool>,
+    unblocked: Condvar,
 }
 
 impl Gate {
-    fn shut(&self) -> MutexGuard<'_, bool> {
+    fn blocked(&self) -> MutexGuard<'_, bool> {
         // A flag stays valid after a panic.
-        self.shut.lock().unwrap_or_else(PoisonError::into_inner)
+        self.blocked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn pass(&self) {
-        let mut shut = self.shut();
-        while *shut {
-            shut = self
-                .opened
-                .wait(shut)
+        let mut blocked = self.blocked();
+        while *blocked {
+            blocked = self
+                .unblocked
+                .wait(blocked)
                 .unwrap_or_else(PoisonError::into_inner);
         }
     }
@@ -40,17 +40,17 @@ impl Gate {
 
 /// The number of calls left until the disk stops, or `None` for no limit.
 #[derive(Debug, Default)]
-struct Power {
+struct CallBudget {
     left: Mutex<Option<u64>>,
 }
 
-impl Power {
+impl CallBudget {
     fn left(&self) -> MutexGuard<'_, Option<u64>> {
         // A counter stays valid after a panic.
         self.left.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn use_some(&self, path: &Path) -> Result<(), StorageError> {
+    fn consume(&self, path: &Path) -> Result<(), StorageError> {
         match &mut *self.left() {
             None => Ok(()),
             Some(0) => {
@@ -76,7 +76,7 @@ struct Device {
 #[derive(Clone)]
 pub struct MountedDisk {
     devices: Vec<Device>,
-    power: Arc<Power>,
+    budget: Arc<CallBudget>,
 }
 
 impl fmt::Debug for MountedDisk {
@@ -100,33 +100,33 @@ impl MountedDisk {
         devices.sort_by_key(|device| std::cmp::Reverse(device.at.components().count()));
         MountedDisk {
             devices,
-            power: Arc::default(),
+            budget: Arc::default(),
         }
     }
 
     /// Fails every call after `calls` more, which simulates a killed process. To simulate a power
     /// loss, also drop the devices' unflushed data. `None` removes the limit.
     pub fn stop_after(&self, calls: Option<u64>) {
-        *self.power.left() = calls;
+        *self.budget.left() = calls;
     }
 
     /// Returns whether the limit set by [`Self::stop_after`] has been reached.
     pub fn is_off(&self) -> bool {
-        *self.power.left() == Some(0)
+        *self.budget.left() == Some(0)
     }
 
     /// Blocks every call to the device mounted at `at` until [`Self::go_on`] is called.
     pub fn hang(&self, at: &str) {
         for device in self.devices.iter().filter(|d| d.at == Path::new(at)) {
-            *device.gate.shut() = true;
+            *device.gate.blocked() = true;
         }
     }
 
     /// Unblocks the device mounted at `at`.
     pub fn go_on(&self, at: &str) {
         for device in self.devices.iter().filter(|d| d.at == Path::new(at)) {
-            *device.gate.shut() = false;
-            device.gate.opened.notify_all();
+            *device.gate.blocked() = false;
+            device.gate.unblocked.notify_all();
         }
     }
 
@@ -146,7 +146,7 @@ impl MountedDisk {
     ) -> Result<T, StorageError> {
         let device = self.device(path)?;
         device.gate.pass();
-        self.power.use_some(path)?;
+        self.budget.consume(path)?;
         call(&*device.disk)
     }
 
@@ -156,11 +156,11 @@ impl MountedDisk {
         file: Arc<dyn DiskFile>,
     ) -> Result<Arc<dyn DiskFile>, StorageError> {
         let gate = Arc::clone(&self.device(path)?.gate);
-        let power = Arc::clone(&self.power);
+        let budget = Arc::clone(&self.budget);
         Ok(Arc::new(MountedFile {
             inner: file,
             gate,
-            power,
+            budget,
         }))
     }
 }
@@ -227,13 +227,13 @@ impl Disk for MountedDisk {
 struct MountedFile {
     inner: Arc<dyn DiskFile>,
     gate: Arc<Gate>,
-    power: Arc<Power>,
+    budget: Arc<CallBudget>,
 }
 
 impl MountedFile {
     fn pass(&self) -> Result<(), StorageError> {
         self.gate.pass();
-        self.power.use_some(self.inner.path())
+        self.budget.consume(self.inner.path())
     }
 }
 

@@ -29,7 +29,7 @@ const CACHE_PROBE_STEP: usize = 128 << 10;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemDisk;
 
-fn sorted<T>(
+fn with_context<T>(
     operation: &'static str,
     path: &Path,
     result: io::Result<T>,
@@ -60,7 +60,7 @@ fn timestamp(time: SystemTime) -> Option<Timestamp> {
     Some(Timestamp(i64::try_from(since.as_millis()).ok()?))
 }
 
-fn described(name: String, metadata: &fs::Metadata) -> DirectoryEntry {
+fn to_entry(name: String, metadata: &fs::Metadata) -> DirectoryEntry {
     let is_file = metadata.is_file();
     DirectoryEntry {
         name,
@@ -86,7 +86,7 @@ impl SystemDisk {
             }
         };
         match entry.metadata() {
-            Ok(metadata) => Ok(Some(described(name, &metadata))),
+            Ok(metadata) => Ok(Some(to_entry(name, &metadata))),
             // The entry was deleted between readdir and stat.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
@@ -96,21 +96,21 @@ impl SystemDisk {
 
 impl Disk for SystemDisk {
     fn create_dir_all(&self, path: &Path) -> Result<(), StorageError> {
-        sorted("make directory", path, fs::create_dir_all(path))
+        with_context("make directory", path, fs::create_dir_all(path))
     }
 
     fn list(&self, path: &Path) -> Result<Vec<DirectoryEntry>, StorageError> {
         let mut entries = Vec::new();
-        for entry in sorted("list", path, fs::read_dir(path))? {
-            let entry = sorted("list", path, entry)?;
-            entries.extend(sorted("list", path, Self::entry(&entry))?);
+        for entry in with_context("list", path, fs::read_dir(path))? {
+            let entry = with_context("list", path, entry)?;
+            entries.extend(with_context("list", path, Self::entry(&entry))?);
         }
         entries.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Arc<dyn DiskFile>, StorageError> {
-        let file = sorted("open", path, open(path, mode))?;
+        let file = with_context("open", path, open(path, mode))?;
         Ok(Arc::new(SystemFile {
             file,
             path: path.to_owned(),
@@ -118,27 +118,27 @@ impl Disk for SystemDisk {
     }
 
     fn exists(&self, path: &Path) -> Result<bool, StorageError> {
-        sorted("stat", path, path.try_exists())
+        with_context("stat", path, path.try_exists())
     }
 
     fn look(&self, path: &Path) -> Result<Option<DirectoryEntry>, StorageError> {
         let name = path.file_name().and_then(|name| name.to_str());
         match fs::symlink_metadata(path) {
-            Ok(metadata) => Ok(name.map(|name| described(name.to_owned(), &metadata))),
+            Ok(metadata) => Ok(name.map(|name| to_entry(name.to_owned(), &metadata))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => sorted("stat", path, Err(error)),
+            Err(error) => with_context("stat", path, Err(error)),
         }
     }
 
     fn leads_to(&self, path: &Path, open: &dyn DiskFile) -> Result<bool, StorageError> {
         let named = match stat(path) {
             Err(Errno::NOENT | Errno::NOTDIR) => return Ok(false),
-            named => sorted("stat", path, named.map_err(Into::into))?,
+            named => with_context("stat", path, named.map_err(Into::into))?,
         };
         let Some(descriptor) = open.descriptor() else {
             return Ok(true);
         };
-        let written = sorted("stat", path, fstat(descriptor).map_err(Into::into))?;
+        let written = with_context("stat", path, fstat(descriptor).map_err(Into::into))?;
         // Some network file systems change inode numbers, so a mismatch alone proves nothing. If
         // the open file also has no links left, the file at `path` is a replacement.
         Ok(
@@ -149,31 +149,35 @@ impl Disk for SystemDisk {
 
     fn keep_from_others(&self, path: &Path) -> Result<(), StorageError> {
         const OTHERS: u32 = 0o007;
-        let mode = sorted("stat", path, fs::metadata(path))?
+        let mode = with_context("stat", path, fs::metadata(path))?
             .permissions()
             .mode();
         if mode & OTHERS == 0 {
             return Ok(());
         }
-        let fewer = fs::Permissions::from_mode(mode & !OTHERS);
-        sorted("change the mode of", path, fs::set_permissions(path, fewer))
+        let restricted = fs::Permissions::from_mode(mode & !OTHERS);
+        with_context(
+            "change the mode of",
+            path,
+            fs::set_permissions(path, restricted),
+        )
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<(), StorageError> {
-        sorted("rename", from, fs::rename(from, to))
+        with_context("rename", from, fs::rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> Result<(), StorageError> {
-        sorted("remove", path, fs::remove_file(path))
+        with_context("remove", path, fs::remove_file(path))
     }
 
     fn remove_dir_all(&self, path: &Path) -> Result<(), StorageError> {
-        sorted("remove", path, fs::remove_dir_all(path))
+        with_context("remove", path, fs::remove_dir_all(path))
     }
 
     fn sync_dir(&self, path: &Path) -> Result<(), StorageError> {
-        let directory = sorted("open", path, File::open(path))?;
-        sorted("flush", path, directory.sync_all())
+        let directory = with_context("open", path, File::open(path))?;
+        with_context("flush", path, directory.sync_all())
     }
 
     /// Returns Linux's boot id. Other systems have none.
@@ -198,7 +202,7 @@ impl Disk for SystemDisk {
             Some(descriptor) => syncfs(descriptor),
             None => Err(Errno::BADF),
         };
-        sorted(
+        with_context(
             "sync the file system of",
             open.path(),
             flushed.map_err(Into::into),
@@ -206,19 +210,19 @@ impl Disk for SystemDisk {
     }
 
     fn space(&self, path: &Path) -> Result<Space, StorageError> {
-        let answer = sorted(
+        let stats = with_context(
             "get the free space of",
             path,
             statvfs(path).map_err(Into::into),
         )?;
         Ok(Space {
-            free: answer.f_bavail.saturating_mul(answer.f_frsize),
-            total: answer.f_blocks.saturating_mul(answer.f_frsize),
+            free: stats.f_bavail.saturating_mul(stats.f_frsize),
+            total: stats.f_blocks.saturating_mul(stats.f_frsize),
         })
     }
 
     fn lock(&self, path: &Path) -> Result<Option<Arc<dyn DiskFile>>, StorageError> {
-        let file = sorted("open", path, open(path, OpenMode::Create))?;
+        let file = with_context("open", path, open(path, OpenMode::Create))?;
         // flock excludes other Milena brokers, even in the same process. The fcntl lock excludes
         // Apache Kafka.
         let lock = FlockOperation::NonBlockingLockExclusive;
@@ -249,8 +253,12 @@ fn probes(position: u64, length: usize) -> impl Iterator<Item = u64> {
 }
 
 impl SystemFile {
-    fn sorted<T>(&self, operation: &'static str, result: io::Result<T>) -> Result<T, StorageError> {
-        sorted(operation, &self.path, result)
+    fn with_context<T>(
+        &self,
+        operation: &'static str,
+        result: io::Result<T>,
+    ) -> Result<T, StorageError> {
+        with_context(operation, &self.path, result)
     }
 
     /// Returns whether a byte is in the page cache. Assumes so if `RWF_NOWAIT` is unsupported.
@@ -284,7 +292,7 @@ impl SystemFile {
 
 impl DiskFile for SystemFile {
     fn length(&self) -> Result<u64, StorageError> {
-        self.sorted("get the size of", self.file.metadata())
+        self.with_context("get the size of", self.file.metadata())
             .map(|metadata| metadata.len())
     }
 
@@ -298,7 +306,7 @@ impl DiskFile for SystemFile {
                 Ok(0) => break,
                 Ok(read) => filled += read,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return self.sorted("read", Err(error)),
+                Err(error) => return self.with_context("read", Err(error)),
             }
         }
         Ok(filled)
@@ -327,29 +335,29 @@ impl DiskFile for SystemFile {
             match pwritev(&self.file, slices, position) {
                 Ok(written) => break written,
                 Err(Errno::INTR) => {}
-                Err(error) => return self.sorted("write", Err(error.into())),
+                Err(error) => return self.with_context("write", Err(error.into())),
             }
         };
         if written == total {
             return Ok(());
         }
-        self.sorted("write", self.write_rest(slices, written, position))
+        self.with_context("write", self.write_rest(slices, written, position))
     }
 
     fn truncate(&self, length: u64) -> Result<(), StorageError> {
-        self.sorted("truncate", self.file.set_len(length))
+        self.with_context("truncate", self.file.set_len(length))
     }
 
     fn allocate(&self, position: u64, length: u64) -> Result<(), StorageError> {
         match fallocate(&self.file, FallocateFlags::KEEP_SIZE, position, length) {
-            Err(Errno::IO) => self.sorted("allocate", Err(Errno::IO.into())),
+            Err(Errno::IO) => self.with_context("allocate", Err(Errno::IO.into())),
             // Unsupported, or out of space. A later write reports the latter if it matters.
             Ok(()) | Err(_) => Ok(()),
         }
     }
 
     fn sync_data(&self) -> Result<(), StorageError> {
-        self.sorted("flush", fdatasync(&self.file).map_err(Into::into))
+        self.with_context("flush", fdatasync(&self.file).map_err(Into::into))
     }
 
     fn set_modified(&self, modified: Timestamp) -> Result<(), StorageError> {
@@ -359,7 +367,7 @@ impl DiskFile for SystemFile {
         else {
             return Ok(());
         };
-        self.sorted("set the time of", self.file.set_modified(time))
+        self.with_context("set the time of", self.file.set_modified(time))
     }
 
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {

@@ -132,7 +132,7 @@ impl Log {
         now: Timestamp,
     ) -> Result<Option<Appended>, AppendError> {
         self.refuse_if_poisoned()?;
-        self.refuse_if_gone(now)?;
+        self.check_segment_linked(now)?;
         let mut whole: Option<Appended> = None;
         for batch in batches(bytes) {
             let (header, batch) = batch.map_err(|error| AppendError::Damaged(error.to_string()))?;
@@ -178,10 +178,10 @@ impl Log {
         if new_epoch {
             self.note_epoch(header.partition_leader_epoch, header.base_offset);
         }
-        if self.owes_epochs() {
+        if self.epochs_need_checkpoint() {
             self.write_epochs()?;
         }
-        let indexed = self.index_what_it_aborts(header, bytes)?;
+        let indexed = self.index_abort_marker(header, bytes)?;
         if let Err(error) = self.write(header, bytes) {
             if indexed && !self.poisoned {
                 self.unindex_from(header.base_offset)?;
@@ -223,7 +223,7 @@ impl Log {
         let head = head_of(header);
         let slices = [IoSlice::new(&head), IoSlice::new(body_of(bytes))];
         log.write_at(&slices, position)
-            .map_err(|error| self.take_back(&*log, position, error))
+            .map_err(|error| self.roll_back_write(&*log, position, error))
     }
 
     /// Returns the active segment's file and the write position, preallocating if necessary.
@@ -270,7 +270,7 @@ impl Log {
 
     /// Handles a failed write. On a full disk, truncates the file to `size`, which also frees
     /// preallocated blocks. Any other error poisons the log.
-    pub(super) fn take_back(
+    pub(super) fn roll_back_write(
         &mut self,
         log: &dyn DiskFile,
         size: u64,

@@ -38,7 +38,7 @@ impl Log {
         now: Timestamp,
     ) -> Result<Replicated, AppendError> {
         self.refuse_if_poisoned()?;
-        self.refuse_if_gone(now)?;
+        self.check_segment_linked(now)?;
         self.forget_epochs_without_batches();
         let headers = self.check_replicated(bytes)?;
         if let Some(first) = headers.first() {
@@ -112,7 +112,7 @@ impl Log {
     /// result is at least one.
     fn run_length(&self, headers: &[BatchHeader], now: Timestamp) -> usize {
         let mut bytes = 0;
-        let goes = |(at, header): &(usize, &BatchHeader)| {
+        let fits_run = |(at, header): &(usize, &BatchHeader)| {
             let behind = (*at, bytes);
             bytes += header.size();
             // A marker is written alone, because it needs the producer state of all earlier
@@ -121,10 +121,10 @@ impl Log {
             let rolls = self
                 .active
                 .as_ref()
-                .is_none_or(|active| active.should_roll_behind(behind, header, &self.config, now));
+                .is_none_or(|active| active.should_roll_after(behind, header, &self.config, now));
             *at == 0 || !is_alone && !rolls
         };
-        headers.iter().enumerate().take_while(goes).count()
+        headers.iter().enumerate().take_while(fits_run).count()
     }
 
     /// Writes a run to the active segment. After an error, either the file is unchanged or the log
@@ -135,26 +135,26 @@ impl Log {
                 self.note_epoch(header.partition_leader_epoch, header.base_offset);
             }
         }
-        let written = self.write_with_what_it_needs(&run[0], bytes);
+        let written = self.write_with_metadata(&run[0], bytes);
         if written.is_err() {
             self.forget_epochs_without_batches();
         }
         written
     }
 
-    fn write_with_what_it_needs(
+    fn write_with_metadata(
         &mut self,
         first: &BatchHeader,
         bytes: &[u8],
     ) -> Result<(), StorageError> {
-        if self.owes_epochs() {
+        if self.epochs_need_checkpoint() {
             self.write_epochs()?;
         }
-        let indexed = self.index_what_it_aborts(first, bytes)?;
+        let indexed = self.index_abort_marker(first, bytes)?;
         let (log, position) = self.writable_log()?;
         let written = log
             .write_at(&[IoSlice::new(bytes)], position)
-            .map_err(|error| self.take_back(&*log, position, error));
+            .map_err(|error| self.roll_back_write(&*log, position, error));
         if written.is_err() && indexed && !self.poisoned {
             self.unindex_from(first.base_offset)?;
         }

@@ -27,7 +27,7 @@ impl Log {
         batches: &[(&ValidBatch, LeaderEpoch)],
         now: Timestamp,
     ) -> Vec<Result<Appended, AppendError>> {
-        if let Err(error) = self.refuse_if_gone(now) {
+        if let Err(error) = self.check_segment_linked(now) {
             return vec![Err(error.into())];
         }
         let run = self.run(batches, now);
@@ -58,7 +58,7 @@ impl Log {
         let Some(active) = self.active.as_ref().filter(|active| active.size > 0) else {
             return run;
         };
-        if batches.len() < 2 || self.poisoned || self.owes_epochs() {
+        if batches.len() < 2 || self.poisoned || self.epochs_need_checkpoint() {
             return run;
         }
         let mut offset = self.log_end_offset;
@@ -70,11 +70,11 @@ impl Log {
                 ..batch.header
             };
             let size = bytes + header.size();
-            let goes = *epoch <= self.latest_epoch
+            let fits_run = *epoch <= self.latest_epoch
                 && (run.is_empty() || size <= RUN_BYTES_MAX)
-                && !active.should_roll_behind((run.len(), bytes), &header, &self.config, now)
+                && !active.should_roll_after((run.len(), bytes), &header, &self.config, now)
                 && self.follows(&run, &header);
-            if !goes {
+            if !fits_run {
                 break;
             }
             offset = header.next_offset();
@@ -120,6 +120,6 @@ impl Log {
             })
             .collect();
         log.write_at(&slices, position)
-            .map_err(|error| self.take_back(&*log, position, error))
+            .map_err(|error| self.roll_back_write(&*log, position, error))
     }
 }

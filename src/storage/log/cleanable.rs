@@ -66,10 +66,10 @@ impl LogReader {
         upper: Offset,
         now: Timestamp,
     ) -> Result<Cleanable, StorageError> {
-        self.follow(|reader| reader.look_for_dirt(config, checkpoint, upper, now))
+        self.follow(|reader| reader.compute_cleanable(config, checkpoint, upper, now))
     }
 
-    fn look_for_dirt(
+    fn compute_cleanable(
         &self,
         config: &LogConfig,
         checkpoint: Option<Offset>,

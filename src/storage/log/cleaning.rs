@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::StorageError;
-use crate::cleaner::filling::Filling;
-use crate::cleaner::groups::first_group;
-use crate::cleaner::rewriting::{Buffers, Place, Rewriting};
-use crate::cleaner::source::Source;
+use crate::cleaner::batch_reader::BatchReader;
+use crate::cleaner::map_builder::OffsetMapBuilder;
+use crate::cleaner::rewriter::{Buffers, Destination, GroupRewriter};
+use crate::cleaner::rules::{ActiveProducers, Rules};
+use crate::cleaner::segment_groups::first_group;
 use crate::cleaner::transactions::Transactions;
-use crate::cleaner::verdict::{ActiveProducers, Rules};
 use crate::cleaner::{CleaningError, CleaningStats, OffsetMap, Pace};
 use crate::disk::{DiskFile, OpenMode};
 use crate::segment::SegmentInfo;
@@ -23,7 +23,7 @@ use crate::segment::search::SegmentSearch;
 use milena_wire::model::{Offset, Timestamp};
 
 use super::cleanable::floor;
-use super::replacing::{Identity, Replacement};
+use super::segment_swap::{Replacement, RoundId};
 use super::{Cleanable, Log, LogConfig, LogReader};
 
 /// A compaction round in progress. It has its own file handles and can run on any thread.
@@ -39,7 +39,7 @@ pub struct Cleaning {
     producers: ActiveProducers,
     keeps_for_replicas: bool,
     /// Detects a truncation or a newer round since this one started.
-    identity: Identity,
+    identity: RoundId,
     clean_until: Offset,
     /// The transaction tracker for the rewrite, created once the offset map is built.
     transactions: Option<Transactions>,
@@ -100,7 +100,7 @@ impl Log {
         }
         // Flush first. Above the recovery point, recovery would take offset gaps for lost batches.
         // The producer snapshot must also be durable before the batches it covers are removed.
-        if (self.recovery_point < end || self.names_changed) && !self.flush_now()? {
+        if (self.recovery_point < end || self.directory_dirty) && !self.flush_now()? {
             return Ok(None);
         }
         self.cleanings += 1;
@@ -132,8 +132,8 @@ impl Log {
         }
     }
 
-    pub(super) fn identity(&self) -> Identity {
-        Identity {
+    pub(super) fn identity(&self) -> RoundId {
+        RoundId {
             generation: self.generation,
             round: self.cleanings,
         }
@@ -169,7 +169,7 @@ impl Cleaning {
     /// Any error ends the round.
     pub fn fill(&mut self, map: &mut OffsetMap, pace: &mut dyn Pace) -> Result<(), CleaningError> {
         let filled = self.try_fill(map, pace);
-        filled.map_err(|error| self.sorted(error))
+        filled.map_err(|error| self.classify(error))
     }
 
     fn try_fill(&mut self, map: &mut OffsetMap, pace: &mut dyn Pace) -> Result<(), CleaningError> {
@@ -178,12 +178,12 @@ impl Cleaning {
         map.begin((end - from).unsigned_abs());
         let aborted = self.reader.aborted_transactions(from, end)?;
         let mut stats = self.stats;
-        let mut filling = Filling {
+        let mut map_builder = OffsetMapBuilder {
             map,
             first_dirty_offset: from,
             transactions: Transactions::new(aborted),
             until: from + -1,
-            looking: &mut self.buffers.looking,
+            decode: &mut self.buffers.decode,
             stats: &mut stats,
         };
         let first = floor(&self.segments, from);
@@ -194,15 +194,15 @@ impl Cleaning {
             } else {
                 0
             };
-            let mut source = Source::new(file, info, position, &mut self.buffers.input);
-            if !filling.add_segment(&mut source, pace)? {
+            let mut source = BatchReader::new(file, info, position, &mut self.buffers.input);
+            if !map_builder.add_segment(&mut source, pace)? {
                 break;
             }
             let next = self.segments.get(at + 1);
             let next = next.map_or(end, |next| next.base_offset);
-            filling.until = filling.until.max(next + -1);
+            map_builder.until = map_builder.until.max(next + -1);
         }
-        self.clean_until = filling.until + 1;
+        self.clean_until = map_builder.until + 1;
         stats.map_keys = map.keys() as u64;
         stats.map_utilization = map.utilization();
         self.stats = stats;
@@ -257,7 +257,7 @@ impl Cleaning {
             let group = self.left.start..self.left.start + count;
             let written = self
                 .rewrite(group.clone(), &mut transactions, map, pace)
-                .map_err(|error| self.sorted(error))?;
+                .map_err(|error| self.classify(error))?;
             self.transactions = Some(transactions);
             self.left.start = group.end;
             if written.is_some() {
@@ -278,7 +278,7 @@ impl Cleaning {
             return Ok(None);
         };
         let shared = &self.reader.shared;
-        let place = Place {
+        let place = Destination {
             disk: &shared.disk,
             directory: &shared.directory,
             config: &self.config,
@@ -291,7 +291,7 @@ impl Cleaning {
             producers: &self.producers,
             keeps_for_replicas: self.keeps_for_replicas,
         };
-        let mut rewriting = Rewriting::begin(
+        let mut rewriter = GroupRewriter::begin(
             place,
             rules,
             transactions,
@@ -302,10 +302,10 @@ impl Cleaning {
         let last = segments.iter().rposition(|segment| segment.size > 0);
         for (at, info) in segments.iter().enumerate() {
             let file = open(&self.reader, info, FileKind::Log)?;
-            rewriting.add_segment(&file, (info, Some(at) == last), pace)?;
+            rewriter.add_segment(&file, (info, Some(at) == last), pace)?;
         }
         let modified = segments.iter().filter_map(|segment| segment.modified).max();
-        let finished = rewriting.finish(modified, pace)?;
+        let finished = rewriter.finish(modified, pace)?;
         Ok(finished.map(|finished| {
             let refused = Arc::clone(&self.refused);
             Replacement::new(finished, segments.to_vec(), self.identity, refused)
@@ -314,7 +314,7 @@ impl Cleaning {
 
     /// Reports a missing or corrupt file as `Changed` if the log was truncated or deleted
     /// meanwhile.
-    fn sorted(&self, error: CleaningError) -> CleaningError {
+    fn classify(&self, error: CleaningError) -> CleaningError {
         let may_be_gone = matches!(
             error,
             CleaningError::Damaged { .. }
@@ -322,14 +322,14 @@ impl Cleaning {
                     StorageError::NotFound { .. } | StorageError::Corrupt { .. }
                 )
         );
-        if may_be_gone && !self.is_all_there() {
+        if may_be_gone && !self.segments_unchanged() {
             return CleaningError::Changed;
         }
         error
     }
 
     /// Returns whether the remaining segments are still part of the log.
-    fn is_all_there(&self) -> bool {
+    fn segments_unchanged(&self) -> bool {
         if self.reader.has_moved() {
             return false;
         }

@@ -13,8 +13,8 @@ use crate::producer_state::snapshot_path;
 use crate::segment::names::FileKind;
 use milena_wire::model::{Offset, Timestamp};
 
-use super::flush_job::{FlushJob, Flushed, UnderWay};
-use super::{Log, unless_full};
+use super::flush_job::{FlushJob, Flushed, InFlightFlush};
+use super::{Log, unless_transient};
 
 impl Log {
     /// Returns the number of records above the recovery point, which `flush.messages` limits.
@@ -52,14 +52,14 @@ impl Log {
     /// Like [`Self::flush_job`]. With `all`, also flushes the active segment's indexes, which are
     /// not rebuilt after a clean shutdown.
     pub(super) fn flush_job_with(&mut self, all: bool) -> Option<FlushJob> {
-        let nothing_new = self.log_end_offset <= self.recovery_point && !self.names_changed;
-        let nothing_else = self.unflushed_files.is_empty() && self.under_way.is_none();
+        let nothing_new = self.log_end_offset <= self.recovery_point && !self.directory_dirty;
+        let nothing_else = self.unflushed_files.is_empty() && self.in_flight.is_none();
         if self.poisoned || self.active.is_none() || nothing_new && nothing_else {
             return None;
         }
-        self.take_back_what_is_under_way();
+        self.reclaim_in_flight();
         let dirty_from = self.dirty_from;
-        let names_changed = self.names_changed;
+        let directory_dirty = self.directory_dirty;
         let names = self.unflushed_files.clone();
         let files = match self
             .write_changed_epochs()
@@ -77,17 +77,17 @@ impl Log {
             }
         };
         let mut directories = Vec::new();
-        if std::mem::take(&mut self.names_changed) {
+        if std::mem::take(&mut self.directory_dirty) {
             directories.push(self.shared.directory.clone());
             directories.extend(self.shared.directory.parent().map(PathBuf::from));
         }
         // Later appends belong to the next job.
         self.unflushed_since = None;
         self.flush_jobs += 1;
-        self.under_way = Some(UnderWay {
+        self.in_flight = Some(InFlightFlush {
             number: self.flush_jobs,
             dirty_from,
-            names_changed,
+            directory_dirty,
             files: names,
         });
         Some(FlushJob {
@@ -103,13 +103,13 @@ impl Log {
         })
     }
 
-    fn take_back_what_is_under_way(&mut self) {
-        let Some(under_way) = self.under_way.take() else {
+    fn reclaim_in_flight(&mut self) {
+        let Some(in_flight) = self.in_flight.take() else {
             return;
         };
-        self.dirty_from = self.dirty_from.min(under_way.dirty_from);
-        self.names_changed |= under_way.names_changed;
-        for name in under_way.files {
+        self.dirty_from = self.dirty_from.min(in_flight.dirty_from);
+        self.directory_dirty |= in_flight.directory_dirty;
+        for name in in_flight.files {
             if !self.unflushed_files.contains(&name) {
                 self.unflushed_files.push(name);
             }
@@ -119,7 +119,7 @@ impl Log {
     fn write_changed_epochs(&mut self) -> Result<(), StorageError> {
         if self.epochs_changed {
             let written = self.write_epochs();
-            unless_full(written)?;
+            unless_transient(written)?;
         }
         Ok(())
     }
@@ -150,7 +150,7 @@ impl Log {
                 files.push(self.shared.handle(*base, FileKind::TimeIndex)?);
             }
         }
-        if self.names_changed
+        if self.directory_dirty
             && let Some(active) = active
             && let Ok(file) = self.shared.disk.open(
                 &snapshot_path(&self.shared.directory, active),
@@ -181,11 +181,11 @@ impl Log {
     /// ignored.
     pub fn flushed(&mut self, done: &Flushed) {
         if self
-            .under_way
+            .in_flight
             .as_ref()
             .is_some_and(|job| job.number == done.number)
         {
-            self.under_way = None;
+            self.in_flight = None;
         }
         // A successful flush does not restore data that an earlier failed flush lost.
         if self.poisoned || done.generation != self.generation {

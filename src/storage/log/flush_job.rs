@@ -29,10 +29,10 @@ pub struct Flushed {
 /// The work handed to the latest job. Until that job is confirmed, the next one repeats the work,
 /// because closing a log does not wait for a flush in flight.
 #[derive(Debug)]
-pub(super) struct UnderWay {
+pub(super) struct InFlightFlush {
     pub(super) number: u64,
     pub(super) dirty_from: Offset,
-    pub(super) names_changed: bool,
+    pub(super) directory_dirty: bool,
     pub(super) files: Vec<Box<str>>,
 }
 

@@ -4,10 +4,10 @@
 //! batches are left to inspections and readers.
 
 use crate::StorageError;
-use crate::recovery::{self, Site};
+use crate::recovery::{self, RecoveryContext};
 use milena_wire::model::Offset;
 
-use super::{Log, unless_full};
+use super::{Log, unless_transient};
 
 impl Log {
     /// Rebuilds the suspect indexes of closed segments and returns the number of segments handled.
@@ -23,7 +23,7 @@ impl Log {
         let mut count = 0;
         for base_offset in self.shared.suspects.take() {
             let rebuilt = self.rebuild(base_offset);
-            if unless_full(rebuilt)? == Some(true) {
+            if unless_transient(rebuilt)? == Some(true) {
                 count += 1;
             }
         }
@@ -49,15 +49,15 @@ impl Log {
         let Some(segment) = segment else {
             return Ok(false);
         };
-        let site = Site::of(&self.shared.disk, &self.shared.directory, &self.config);
-        let indexed = recovery::index_again(&site, segment);
-        let (indexed, is_right) = self.note_failure(indexed)?;
-        if !is_right {
+        let context = RecoveryContext::of(&self.shared.disk, &self.shared.directory, &self.config);
+        let indexed = recovery::rebuild_indexes(&context, segment);
+        let (indexed, is_intact) = self.note_failure(indexed)?;
+        if !is_intact {
             self.shared.suspect(base_offset);
         }
         log::info!("rebuilt the indexes of segment {base_offset}");
         self.shared.handles.forget(base_offset);
-        self.names_changed = true;
+        self.directory_dirty = true;
         let mut view = self.shared.view();
         if let Some(at) = view.segments.position_of(base_offset) {
             view.segments.change(|all| all[at] = indexed);

@@ -10,31 +10,31 @@
 //!
 //! Files are created by the first append. After [`Log::close_idle`] the log has no open files.
 
-mod active;
+mod active_segment;
 mod append;
 mod append_replicated;
 mod append_run;
+mod clean_shutdown;
 mod cleanable;
 mod cleaning;
-mod closed;
-mod damages;
+mod damaged_ranges;
 mod flush;
 mod flush_job;
-mod in_place;
 mod index_rebuild;
-mod inspecting;
-mod moving;
+mod inspection;
+mod log_copy;
 mod producers;
 mod reader;
-mod repairing;
-mod replacing;
+mod repair;
 mod retention;
 mod roll;
+mod segment_swap;
 mod shared;
 #[cfg(test)]
 mod tests;
 mod timestamps;
 mod truncate;
+mod unlink_check;
 mod view;
 
 use std::path::{Path, PathBuf};
@@ -46,11 +46,11 @@ pub use append_run::{RUN_BATCHES_MAX, RUN_BYTES_MAX};
 pub use cleanable::Cleanable;
 pub use cleaning::{Cleaning, CleaningHold};
 pub use flush_job::{FlushJob, Flushed};
-pub use inspecting::{Inspection, Verdict};
-pub use moving::{Blueprint, Chunk, CopyError};
+pub use inspection::{Inspection, Verdict};
+pub use log_copy::{Blueprint, Chunk, CopyError};
 pub use reader::{LogReader, ReadError};
-pub use replacing::Replacement;
 pub use retention::{DeletedFiles, DeletionReason};
+pub use segment_swap::Replacement;
 pub use shared::{DamageWatch, Suspect};
 pub use timestamps::TimestampedOffset;
 
@@ -59,14 +59,16 @@ use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId};
 use super::disk::Disk;
 use super::leader_epochs::LEADER_EPOCH_CHECKPOINT;
 use super::producer_state::ProducerStates;
-use super::recovery::{self, ClosedLog, Progress, Recovered, RecoveryInput, RecoveryReport, Site};
+use super::recovery::{
+    self, ClosedLog, Progress, Recovered, RecoveryContext, RecoveryInput, RecoveryReport,
+};
 use super::segment::SegmentInfo;
 use super::segment::open_files::OpenFiles;
 use super::{LogConfig, StorageError};
-use active::Active;
-use damages::Damages;
-use flush_job::UnderWay;
-use shared::Shared;
+use active_segment::ActiveSegment;
+use damaged_ranges::Damages;
+use flush_job::InFlightFlush;
+use shared::SharedLog;
 use view::{Tail, View};
 
 /// Returns the base offset of the segment that contains `offset`, or else of the first segment.
@@ -79,12 +81,12 @@ fn floor_segment(segments: &[SegmentInfo], offset: Offset) -> Offset {
 
 /// Returns the base offset of the first segment that may have unflushed data. A roll's writes are
 /// known to be durable only once the recovery point is past the next segment's base offset.
-fn first_unsettled(segments: &[SegmentInfo], recovery_point: Offset) -> Offset {
+fn first_unflushed_segment(segments: &[SegmentInfo], recovery_point: Offset) -> Offset {
     floor_segment(segments, Offset(recovery_point.0.saturating_sub(1)))
 }
 
 /// Logs a transient error and maps it to `None`, for a step that can be skipped.
-fn unless_full<T>(result: Result<T, StorageError>) -> Result<Option<T>, StorageError> {
+fn unless_transient<T>(result: Result<T, StorageError>) -> Result<Option<T>, StorageError> {
     match result {
         Err(error) if error.is_passing() => {
             log::warn!("{error}; skipping this step");
@@ -97,11 +99,11 @@ fn unless_full<T>(result: Result<T, StorageError>) -> Result<Option<T>, StorageE
 /// The writer of one partition's log.
 #[derive(Debug)]
 pub struct Log {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
     config: Arc<LogConfig>,
     producers: ProducerStates,
     /// The active segment, or `None` before the first append.
-    active: Option<Active>,
+    active: Option<ActiveSegment>,
     log_end_offset: Offset,
     recovery_point: Offset,
     latest_epoch: LeaderEpoch,
@@ -127,18 +129,18 @@ pub struct Log {
     /// entries written by a roll.
     dirty_from: Offset,
     /// Whether the directory's entries have changed since it was last flushed.
-    names_changed: bool,
+    directory_dirty: bool,
     /// The names of small files that were written but not flushed.
     unflushed_files: Vec<Box<str>>,
     /// The work of the flush job in flight.
-    under_way: Option<UnderWay>,
+    in_flight: Option<InFlightFlush>,
     /// The number of flush jobs created.
     flush_jobs: u64,
     /// `Some` if the log was opened from its clean shutdown summary. Holds the directory's
     /// modification time at that point, if known.
     untouched_since: Option<Option<Timestamp>>,
     /// Whether the warning about future timestamps delaying retention has been logged.
-    future_told: bool,
+    warned_future_timestamp: bool,
 }
 
 impl Log {
@@ -153,8 +155,8 @@ impl Log {
         input: &RecoveryInput,
         now: Timestamp,
     ) -> Result<(Log, RecoveryReport), StorageError> {
-        let site = Site::of(&disk, &directory, &config);
-        let recovered = recovery::recover(&site, input, now)?;
+        let context = RecoveryContext::of(&disk, &directory, &config);
+        let recovered = recovery::recover(&context, input, now)?;
         let report = recovered.report.clone();
         let log = Log::of(recovered, disk, directory, config, input, now);
         Ok((log, report))
@@ -174,12 +176,12 @@ impl Log {
         progress: &dyn Progress,
         closed: Option<&ClosedLog>,
     ) -> Result<(Log, RecoveryReport), StorageError> {
-        let site = Site {
+        let context = RecoveryContext {
             progress,
             closed,
-            ..Site::of(&disk, &directory, &config)
+            ..RecoveryContext::of(&disk, &directory, &config)
         };
-        let recovered = recovery::recover(&site, input, now)?;
+        let recovered = recovery::recover(&context, input, now)?;
         let report = recovered.report.clone();
         let log = Log::of(recovered, disk, directory, config, input, now);
         Ok((log, report))
@@ -197,7 +199,7 @@ impl Log {
         let active = recovered
             .active
             .zip(recovered.segments.last())
-            .map(|(facts, info)| Active::opened(info, &facts, &config, &mut random, now));
+            .map(|(facts, info)| ActiveSegment::opened(info, &facts, &config, &mut random, now));
         let mut unflushed_files = recovered.unflushed_files;
         if !input.clean_shutdown {
             // After a crash the checkpoint may exist only in the page cache.
@@ -205,7 +207,7 @@ impl Log {
         }
         let mut tail = Tail::default();
         tail.restart(active.as_ref().map_or(0, |active| active.size));
-        let dirty_from = first_unsettled(&recovered.segments, recovered.recovery_point);
+        let dirty_from = first_unflushed_segment(&recovered.segments, recovered.recovery_point);
         let view = View {
             log_start_offset: recovered.log_start_offset,
             log_end_offset: recovered.log_end_offset,
@@ -214,11 +216,11 @@ impl Log {
             tail,
             epochs: recovered.epochs,
             damages: Damages::recovered(&recovered.report),
-            readings: 0,
+            inspection_generation: 0,
         };
         let latest = view.epochs.latest();
         Log {
-            shared: Arc::new(Shared::new(disk, directory, view)),
+            shared: Arc::new(SharedLog::new(disk, directory, view)),
             config,
             producers: recovered.producers,
             active,
@@ -239,12 +241,12 @@ impl Log {
             unflushed_since: None,
             dirty_from,
             // A crashed process may have left unflushed directory entries.
-            names_changed: !input.clean_shutdown,
+            directory_dirty: !input.clean_shutdown,
             unflushed_files,
-            under_way: None,
+            in_flight: None,
             flush_jobs: 0,
             untouched_since: None,
-            future_told: false,
+            warned_future_timestamp: false,
         }
     }
 
@@ -349,7 +351,7 @@ impl Log {
     }
 
     /// Returns whether the epoch checkpoint must be written before the next batch.
-    fn owes_epochs(&self) -> bool {
+    fn epochs_need_checkpoint(&self) -> bool {
         self.epochs_changed || self.epoch_unwritten
     }
 
@@ -373,15 +375,15 @@ impl Log {
 
     /// Replaces a small file by renaming. The next flush makes it durable.
     fn replace_file(&mut self, path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
-        let mut beside = path.as_os_str().to_owned();
-        beside.push(".tmp");
-        let beside = PathBuf::from(beside);
+        let mut temporary = path.as_os_str().to_owned();
+        temporary.push(".tmp");
+        let temporary = PathBuf::from(temporary);
         let disk = &self.shared.disk;
-        let file = disk.open(&beside, super::disk::OpenMode::Truncate)?;
+        let file = disk.open(&temporary, super::disk::OpenMode::Truncate)?;
         file.write_at(&[std::io::IoSlice::new(bytes)], 0)?;
-        disk.rename(&beside, path)?;
+        disk.rename(&temporary, path)?;
         self.note_unflushed(path);
-        self.names_changed = true;
+        self.directory_dirty = true;
         Ok(())
     }
 
@@ -476,12 +478,12 @@ impl Log {
             // A full disk is tolerated here. Short indexes only slow down the next startup, and
             // every leader epoch that has batches is already in the checkpoint.
             let finished = self.finish_active();
-            if unless_full(finished)?.is_none() {
+            if unless_transient(finished)?.is_none() {
                 self.shared.view().tail.restart(0);
             }
             if self.epochs_changed {
                 let written = self.write_epochs();
-                unless_full(written)?;
+                unless_transient(written)?;
             }
             self.write_snapshot()?;
         }

@@ -16,7 +16,7 @@ use milena_wire::record::{BatchHeader, ValidBatch};
 
 use super::Log;
 use super::append::{AppendError, Appended};
-use super::shared::Shared;
+use super::shared::SharedLog;
 
 impl Log {
     /// Validates a batch's producer epoch and sequence. For a duplicate, returns the original
@@ -53,7 +53,7 @@ impl Log {
         epoch: LeaderEpoch,
         now: Timestamp,
     ) -> Result<Appended, AppendError> {
-        self.refuse_if_gone(now)?;
+        self.check_segment_linked(now)?;
         if is_raised && let Some(marker) = marker_of(&batch.header, &batch.bytes) {
             self.producers.check_raised_marker(&marker)?;
         }
@@ -68,7 +68,7 @@ impl Log {
 
     /// If the batch is an abort marker, adds its transaction to the index and returns `true`. This
     /// happens before the marker is written, so that a written marker always has its entry.
-    pub(super) fn index_what_it_aborts(
+    pub(super) fn index_abort_marker(
         &mut self,
         header: &BatchHeader,
         bytes: &[u8],
@@ -112,7 +112,7 @@ impl Log {
         let path = self.shared.directory.join(name);
         let mut index = TransactionIndex::open(&**disk, path, base_offset)?;
         index.append(&**disk, entry)?;
-        self.names_changed = true;
+        self.directory_dirty = true;
         self.note_unflushed(index.path());
         if let Some(info) = self.shared.view().segments.last_mut() {
             info.has_aborted = true;
@@ -135,7 +135,7 @@ impl Log {
             }
             Err(error) => self.note_failure(Err(error)),
             Ok(offset) => {
-                self.names_changed = true;
+                self.directory_dirty = true;
                 // Otherwise a crash could restore a pre-truncation snapshot with the same name.
                 self.note_unflushed(&snapshot_path(self.directory(), offset));
                 Ok(())
@@ -147,7 +147,7 @@ impl Log {
 /// Removes the entries at or above `offset`, and any partial entry, from a segment's transaction
 /// index.
 pub(super) fn cut_transaction_index(
-    shared: &Shared,
+    shared: &SharedLog,
     base_offset: Offset,
     offset: Offset,
 ) -> Result<(), StorageError> {

@@ -16,8 +16,8 @@ use crate::segment::scan::Located;
 use crate::segment::search::{Boundary, SegmentSearch};
 use milena_wire::model::{LeaderEpoch, Offset};
 
-use super::damages::Island;
-use super::shared::Shared;
+use super::damaged_ranges::IntactRange;
+use super::shared::SharedLog;
 use super::view::{RecentBatch, View};
 
 /// The number of bytes at the end of the active segment assumed to be in the page cache.
@@ -51,12 +51,12 @@ pub enum ReadError {
 /// A read handle to a log. It is cheap to clone and usable on any thread.
 #[derive(Debug, Clone)]
 pub struct LogReader {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<SharedLog>,
 }
 
 /// The parameters of a read.
 #[derive(Debug, Clone, Copy)]
-struct Wanted {
+struct ReadRequest {
     from: Offset,
     bytes_max: u64,
     /// The exclusive upper offset: the caller's bound or the log end offset, whichever is lower.
@@ -75,7 +75,7 @@ struct Range {
 }
 
 /// The location of a read, as far as the in-memory view determines it.
-enum Look {
+enum Location {
     /// There is nothing to read.
     Nothing,
     /// The range is among the newest batches.
@@ -97,7 +97,7 @@ enum Look {
         /// The likely start position, where the previous read ended.
         begins: Option<u64>,
         /// The intact part of the segment.
-        island: Island,
+        intact_range: IntactRange,
         /// Whether appends can no longer extend the readable part.
         complete: bool,
         /// The view's replacement count at the time of the lookup.
@@ -107,7 +107,7 @@ enum Look {
 
 impl LogReader {
     /// Returns the log's current state, following any moves between directories.
-    fn current(&self) -> &Arc<Shared> {
+    fn current(&self) -> &Arc<SharedLog> {
         let mut current = &self.shared;
         while let Some(next) = current.successor.get() {
             current = next;
@@ -130,12 +130,12 @@ impl LogReader {
     /// Runs a query on the current log, and retries once if it failed because the log moved.
     pub(super) fn follow<T>(
         &self,
-        question: impl Fn(&LogReader) -> Result<T, StorageError>,
+        query: impl Fn(&LogReader) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
         let reader = self.pinned();
-        match question(&reader) {
-            Err(_) if reader.shared.successor.get().is_some() => question(&self.pinned()),
-            answer => answer,
+        match query(&reader) {
+            Err(_) if reader.shared.successor.get().is_some() => query(&self.pinned()),
+            result => result,
         }
     }
 
@@ -238,7 +238,7 @@ impl LogReader {
         let (mut wanted, mut plan) = {
             let view = self.shared.view();
             let plan = empty_plan(&view, from)?;
-            let wanted = Wanted {
+            let wanted = ReadRequest {
                 from,
                 bytes_max: bytes_max as u64,
                 upper: bound.min(view.log_end_offset),
@@ -246,7 +246,7 @@ impl LogReader {
             };
             (wanted, plan)
         };
-        while let Some(next) = self.look_once(&wanted, &mut plan)? {
+        while let Some(next) = self.plan_segment(&wanted, &mut plan)? {
             wanted.from = next;
         }
         Ok(plan)
@@ -254,11 +254,15 @@ impl LogReader {
 
     /// Fills the plan from one segment. If compaction has removed all its batches from the
     /// requested offset on, returns the next segment's base offset instead.
-    fn look_once(&self, wanted: &Wanted, plan: &mut ReadPlan) -> Result<Option<Offset>, ReadError> {
-        let look = look(&mut self.shared.view(), wanted)?;
-        match look {
-            Look::Nothing => Ok(None),
-            Look::Tail {
+    fn plan_segment(
+        &self,
+        wanted: &ReadRequest,
+        plan: &mut ReadPlan,
+    ) -> Result<Option<Offset>, ReadError> {
+        let location = locate(&mut self.shared.view(), wanted)?;
+        match location {
+            Location::Nothing => Ok(None),
+            Location::Tail {
                 segment,
                 range,
                 warm,
@@ -267,36 +271,36 @@ impl LogReader {
                 fill(plan, log, &range, wanted, warm);
                 Ok(None)
             }
-            Look::Segment {
+            Location::Segment {
                 info,
                 pending,
                 end,
                 next,
                 warm_from,
                 begins,
-                island,
+                intact_range,
                 complete,
                 replacements,
             } => {
-                let search = self.shared.search(info, pending, &island)?;
+                let search = self.shared.search(info, pending, &intact_range)?;
                 if self.shared.view().replacements != replacements {
                     // The opened files may belong to the segment that replaced this one.
                     let path = search.log.path().to_owned();
                     return Err(StorageError::NotFound { path }.into());
                 }
                 let Some(first) = first_of(&search, begins, wanted.from)? else {
-                    return match island.ends_at {
+                    return match intact_range.ends_at {
                         Some(damage) => Err(ReadError::Damaged(damage)),
                         None => Ok(next),
                     };
                 };
-                let range = range_from(&search, first, end, &wanted.up_to(&island))?;
+                let range = range_from(&search, first, end, &wanted.up_to(&intact_range))?;
                 let warm = first.position >= warm_from;
                 let mut view = self.shared.view();
                 let offset = range.end.next_offset;
                 let position = range.end.position;
                 if view.replacements == replacements {
-                    view.tail.note_sequel(info.base_offset, offset, position);
+                    view.tail.add_read_hint(info.base_offset, offset, position);
                 }
                 drop(view);
                 fill(plan, search.log, &range, wanted, warm);
@@ -330,7 +334,13 @@ fn empty_plan(view: &View, from: Offset) -> Result<ReadPlan, ReadError> {
     })
 }
 
-fn fill(plan: &mut ReadPlan, log: Arc<dyn DiskFile>, range: &Range, wanted: &Wanted, warm: bool) {
+fn fill(
+    plan: &mut ReadPlan,
+    log: Arc<dyn DiskFile>,
+    range: &Range,
+    wanted: &ReadRequest,
+    warm: bool,
+) {
     let bytes = |end: u64| end.saturating_sub(range.start);
     plan.length = usize::try_from(bytes(range.end.position)).unwrap_or(0);
     plan.first_length = usize::try_from(bytes(range.first_end)).unwrap_or(usize::MAX);
@@ -343,23 +353,26 @@ fn fill(plan: &mut ReadPlan, log: Arc<dyn DiskFile>, range: &Range, wanted: &Wan
     }
 }
 
-impl Wanted {
+impl ReadRequest {
     /// Returns the request with its upper bound lowered to the next damaged range.
-    fn up_to(&self, island: &Island) -> Wanted {
-        let stop = island.ends_at.as_ref().map(|damage| damage.first_offset);
-        Wanted {
+    fn up_to(&self, intact_range: &IntactRange) -> ReadRequest {
+        let stop = intact_range
+            .ends_at
+            .as_ref()
+            .map(|damage| damage.first_offset);
+        ReadRequest {
             upper: stop.map_or(self.upper, |stop| self.upper.min(stop)),
             ..*self
         }
     }
 }
 
-fn look(view: &mut View, wanted: &Wanted) -> Result<Look, ReadError> {
+fn locate(view: &mut View, wanted: &ReadRequest) -> Result<Location, ReadError> {
     if wanted.from >= wanted.upper {
-        return Ok(Look::Nothing);
+        return Ok(Location::Nothing);
     }
     let Some(at) = view.segment_at(wanted.from) else {
-        return Ok(Look::Nothing);
+        return Ok(Location::Nothing);
     };
     let info = view.segments[at];
     let next = view.segments.get(at + 1).map(|next| next.base_offset);
@@ -370,36 +383,39 @@ fn look(view: &mut View, wanted: &Wanted) -> Result<Look, ReadError> {
             .written_from
             .max(info.size.saturating_sub(WARM_BYTES)),
     };
-    let island = view
+    let intact_range = view
         .damages
-        .island(info.base_offset, wanted.from)
+        .intact_range(info.base_offset, wanted.from)
         .map_err(ReadError::Damaged)?;
-    let damage = island.ends_at.as_ref().map(|damage| damage.first_offset);
+    let damage = intact_range
+        .ends_at
+        .as_ref()
+        .map(|damage| damage.first_offset);
     let complete = next.is_some_and(|next| next <= wanted.upper)
         || damage.is_some_and(|damage| damage < wanted.upper);
-    let wanted = wanted.up_to(&island);
+    let wanted = wanted.up_to(&intact_range);
     if next.is_none()
         && !view.damages.touch(info.base_offset)
         && let Some(range) = in_tail(view, &wanted)
     {
-        return Ok(Look::Tail {
+        return Ok(Location::Tail {
             segment: info.base_offset,
             warm: range.start >= warm_from,
             range,
         });
     }
     let mut end = readable_end(view, &info, next, wanted.upper);
-    if let (Some(end), Some(damage)) = (&mut end, &island.ends_at) {
+    if let (Some(end), Some(damage)) = (&mut end, &intact_range.ends_at) {
         end.position = end.position.min(damage.position);
     }
-    Ok(Look::Segment {
+    Ok(Location::Segment {
         info,
         pending: view.pending_of(at),
         end,
         next,
         warm_from,
-        begins: view.tail.take_sequel(info.base_offset, wanted.from),
-        island,
+        begins: view.tail.take_read_hint(info.base_offset, wanted.from),
+        intact_range,
         complete,
         replacements: view.replacements,
     })
@@ -420,7 +436,7 @@ fn first_of(
 }
 
 /// Finds the range among the cached recent batches, if they reach back far enough.
-fn in_tail(view: &View, wanted: &Wanted) -> Option<Range> {
+fn in_tail(view: &View, wanted: &ReadRequest) -> Option<Range> {
     let recent = &view.tail.recent;
     if recent.front()?.base_offset > wanted.from {
         return None;
@@ -478,7 +494,7 @@ fn range_from(
     search: &SegmentSearch,
     first: Located,
     readable: Option<Boundary>,
-    wanted: &Wanted,
+    wanted: &ReadRequest,
 ) -> Result<Range, StorageError> {
     let readable = match readable {
         Some(boundary) => boundary,
@@ -506,7 +522,7 @@ fn end_of(
     search: &SegmentSearch,
     first: Located,
     readable: Boundary,
-    wanted: &Wanted,
+    wanted: &ReadRequest,
 ) -> Result<Boundary, StorageError> {
     let nothing = Boundary {
         position: first.position,

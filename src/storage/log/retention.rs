@@ -12,10 +12,10 @@ use crate::segment::SegmentInfo;
 use crate::segment::names::{DELETED_SUFFIX, FileKind, FileName};
 use milena_wire::model::{Offset, Timestamp};
 
-use super::{Log, unless_full};
+use super::{Log, unless_transient};
 
 /// The number of segments removed from the view at once. Each removal shifts the remaining ones.
-const TAKEN_OUT_AT_A_TIME: usize = 256;
+const REMOVAL_CHUNK: usize = 256;
 
 /// The reason why a segment was deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,7 +91,7 @@ impl Log {
         if all && !due.is_empty() {
             // The log needs an active segment, so roll before deleting the last one.
             let rolled = self.roll(now);
-            if unless_full(rolled)?.is_none() {
+            if unless_transient(rolled)?.is_none() {
                 due.pop();
             }
         }
@@ -106,8 +106,8 @@ impl Log {
             "retention would delete up to {first_kept:?}, beyond the high watermark {high_watermark}"
         );
         let mut deleted = Vec::new();
-        for some in due.chunks(TAKEN_OUT_AT_A_TIME) {
-            self.take_out_first(some.len());
+        for some in due.chunks(REMOVAL_CHUNK) {
+            self.remove_oldest(some.len());
             for (at, (segment, reason)) in some.iter().enumerate() {
                 match self.rename_deleted(segment, *reason) {
                     Ok(files) => deleted.push(files),
@@ -133,7 +133,7 @@ impl Log {
         if !deleted.is_empty() && self.epochs_changed {
             // A full disk must not block deletion. The next append writes the checkpoint.
             let written = self.write_epochs();
-            unless_full(written)?;
+            unless_transient(written)?;
         }
         Ok(deleted)
     }
@@ -160,7 +160,7 @@ impl Log {
     }
 
     /// Removes the oldest `count` segments from the view and advances the log start offset.
-    fn take_out_first(&mut self, count: usize) {
+    fn remove_oldest(&mut self, count: usize) {
         let (gone, start) = {
             let mut view = self.shared.view();
             let gone: Vec<SegmentInfo> = view.segments.change(|all| all.drain(..count).collect());
@@ -230,7 +230,7 @@ impl Log {
             _ => segment.modified,
         };
         if largest.is_some_and(|largest| largest > now)
-            && !std::mem::replace(&mut self.future_told, true)
+            && !std::mem::replace(&mut self.warned_future_timestamp, true)
         {
             log::warn!(
                 "{}: segment {} has a record whose timestamp is in the future, and is retained until retention.ms after that time",
@@ -285,7 +285,7 @@ impl Log {
                 }
             }
         }
-        self.names_changed = true;
+        self.directory_dirty = true;
         Ok(DeletedFiles {
             base_offset: segment.base_offset,
             size: segment.size,

@@ -13,7 +13,7 @@ use crate::{StorageError, segment_times};
 use milena_wire::model::{Offset, Timestamp};
 
 use super::Log;
-use super::active::Active;
+use super::active_segment::ActiveSegment;
 
 /// The number of rolls between writes of `milena-segment-times`, and the minimum segment count for
 /// having that file.
@@ -73,7 +73,7 @@ impl Log {
         let empty = self.active.as_ref().filter(|active| active.size == 0);
         if let Some(empty) = empty.map(|active| active.base_offset) {
             // The segment is empty and cannot hold the next batch's offset, so replace it.
-            self.shared.view().segments.take_out(empty);
+            self.shared.view().segments.remove_segment(empty);
             self.shared.handles.forget(empty);
             for kind in [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex] {
                 let name = FileName::live(empty, kind).to_string();
@@ -88,7 +88,7 @@ impl Log {
         let old = self.active.as_ref().map(|active| active.base_offset);
         if let Err(error) = self.make_segment(base_offset, now) {
             if error.is_passing() {
-                self.take_back_segment(base_offset, old)?;
+                self.remove_partial_segment(base_offset, old)?;
             }
             return Err(error);
         }
@@ -141,8 +141,8 @@ impl Log {
         shared
             .handles
             .insert(base_offset, FileKind::Log, Arc::clone(&log));
-        self.names_changed = true;
-        let mut active = Active::new(base_offset, &self.config, &mut self.random, now);
+        self.directory_dirty = true;
+        let mut active = ActiveSegment::new(base_offset, &self.config, &mut self.random, now);
         active.log = Some(Arc::downgrade(&log));
         self.active = Some(active);
         let mut view = shared.view();
@@ -153,7 +153,7 @@ impl Log {
 
     /// Removes the files of a segment whose creation ran out of space. Until the removal is
     /// durable, recovery may treat the previous segment as closed, so its indexes are flushed too.
-    fn take_back_segment(
+    fn remove_partial_segment(
         &mut self,
         base_offset: Offset,
         old: Option<Offset>,
@@ -168,7 +168,7 @@ impl Log {
             }
         }
         self.shared.handles.forget(base_offset);
-        self.names_changed = true;
+        self.directory_dirty = true;
         for kind in [FileKind::OffsetIndex, FileKind::TimeIndex] {
             if let Some(old) = old {
                 let name = FileName::live(old, kind).to_string();

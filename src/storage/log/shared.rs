@@ -14,12 +14,12 @@ use crate::segment::search::SegmentSearch;
 use crate::segment::suspect_indexes::SuspectIndexes;
 use milena_wire::model::Offset;
 
-use super::damages::Island;
+use super::damaged_ranges::IntactRange;
 use super::view::View;
 
 /// The part of a log that the writer and all readers reference.
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(super) struct SharedLog {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) directory: PathBuf,
     pub(super) handles: Handles,
@@ -27,13 +27,13 @@ pub(super) struct Shared {
     /// The receiver of inspection requests.
     pub(super) watch: OnceLock<Arc<dyn DamageWatch>>,
     /// The log that replaced this one after a move to another directory.
-    pub(super) successor: OnceLock<Arc<Shared>>,
+    pub(super) successor: OnceLock<Arc<SharedLog>>,
     view: Mutex<View>,
 }
 
-impl Shared {
-    pub(super) fn new(disk: Arc<dyn Disk>, directory: PathBuf, view: View) -> Shared {
-        Shared {
+impl SharedLog {
+    pub(super) fn new(disk: Arc<dyn Disk>, directory: PathBuf, view: View) -> SharedLog {
+        SharedLog {
             disk,
             directory,
             handles: Handles::default(),
@@ -64,9 +64,9 @@ impl Shared {
         &self,
         mut info: SegmentInfo,
         pending: Vec<OffsetEntry>,
-        island: &Island,
+        intact_range: &IntactRange,
     ) -> Result<SegmentSearch, StorageError> {
-        if let Some(damage) = &island.ends_at {
+        if let Some(damage) = &intact_range.ends_at {
             info.size = info.size.min(damage.position);
         }
         let log = self.handle(info.base_offset, FileKind::Log)?;
@@ -80,7 +80,7 @@ impl Shared {
             index,
             pending,
             suspects: Some(Arc::clone(&self.suspects)),
-            begins_at: island.start,
+            begins_at: intact_range.start,
         })
     }
 
@@ -115,6 +115,6 @@ pub trait DamageWatch: Send + Sync + fmt::Debug {
 /// A segment that should be inspected.
 #[derive(Debug, Clone)]
 pub struct Suspect {
-    pub(super) log: Weak<Shared>,
+    pub(super) log: Weak<SharedLog>,
     pub(super) segment: Offset,
 }

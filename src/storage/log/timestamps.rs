@@ -9,7 +9,7 @@ use crate::offset_index::OffsetEntry;
 use crate::recovery::later;
 use crate::scrub::damage::Damage;
 use crate::segment::SegmentInfo;
-use crate::segment::list::Reaching;
+use crate::segment::list::TimestampLookup;
 use crate::segment::names::{FileKind, FileName};
 use crate::segment::scan::Located;
 use crate::segment::search::SegmentSearch;
@@ -19,7 +19,7 @@ use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
 use milena_wire::record::{Scratch, TimestampType, records};
 
 use super::LogReader;
-use super::damages::Island;
+use super::damaged_ranges::IntactRange;
 use super::view::View;
 
 /// A safety limit for corrupt data. The real decompression limit was enforced on append.
@@ -49,16 +49,13 @@ impl LogReader {
         &self,
         target: Timestamp,
     ) -> Result<Option<TimestampedOffset>, StorageError> {
-        self.follow(|reader| reader.undisturbed(|| reader.look_for_timestamp(target)))
+        self.follow(|reader| reader.retry_if_replaced(|| reader.find_timestamp(target)))
     }
 
-    fn look_for_timestamp(
-        &self,
-        target: Timestamp,
-    ) -> Result<Option<TimestampedOffset>, StorageError> {
+    fn find_timestamp(&self, target: Timestamp) -> Result<Option<TimestampedOffset>, StorageError> {
         let mut behind = None;
         loop {
-            let (found, start) = self.ask(|view| {
+            let (found, start) = self.resolve_segment(|view| {
                 let start = view.segment_at(view.log_start_offset).unwrap_or(0);
                 let next = behind.map_or(0, |base| {
                     view.segments.partition_point(|s| s.base_offset <= base)
@@ -80,11 +77,11 @@ impl LogReader {
     /// # Errors
     /// Fails if a file cannot be read.
     pub fn max_timestamp(&self) -> Result<Option<TimestampedOffset>, StorageError> {
-        self.follow(|reader| reader.undisturbed(|| reader.look_for_max_timestamp()))
+        self.follow(|reader| reader.retry_if_replaced(|| reader.find_max_timestamp()))
     }
 
-    fn look_for_max_timestamp(&self) -> Result<Option<TimestampedOffset>, StorageError> {
-        let (found, start) = self.ask(|view| view.segments.with_largest())?;
+    fn find_max_timestamp(&self) -> Result<Option<TimestampedOffset>, StorageError> {
+        let (found, start) = self.resolve_segment(|view| view.segments.with_largest())?;
         let Some(segment) = found else {
             return Ok(None);
         };
@@ -105,10 +102,10 @@ impl LogReader {
         from: Offset,
         upper: Offset,
     ) -> Result<Vec<AbortedTransaction>, StorageError> {
-        self.follow(|reader| reader.undisturbed(|| reader.look_for_aborted(from, upper)))
+        self.follow(|reader| reader.retry_if_replaced(|| reader.find_aborted(from, upper)))
     }
 
-    fn look_for_aborted(
+    fn find_aborted(
         &self,
         from: Offset,
         upper: Offset,
@@ -132,18 +129,18 @@ impl LogReader {
         let kind = FileKind::TransactionIndex;
         let name = FileName::live(base_offset, kind).to_string();
         let path = self.shared.directory.join(name);
-        let Some(lent) = self.shared.handles.lent(base_offset, kind) else {
+        let Some(pinned) = self.shared.handles.pinned(base_offset, kind) else {
             return TransactionIndex::open(&*self.shared.disk, path, base_offset);
         };
-        let length = usize::try_from(lent.length()?).unwrap_or(usize::MAX);
+        let length = usize::try_from(pinned.length()?).unwrap_or(usize::MAX);
         // The size needs no limit: this process wrote the file from entries held in memory.
         let mut bytes = vec![0; length];
-        lent.read_exact_at(&mut bytes, 0)?;
+        pinned.read_exact_at(&mut bytes, 0)?;
         TransactionIndex::of_bytes(&bytes, path, base_offset)
     }
 
     /// Runs a lookup, and retries it if segments were replaced or deleted while it ran.
-    fn undisturbed<T>(
+    fn retry_if_replaced<T>(
         &self,
         look: impl Fn() -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
@@ -168,19 +165,19 @@ impl LogReader {
 
     /// Repeats a segment query, loading unknown largest timestamps, until it has a result. Also
     /// returns the log start offset.
-    fn ask(
+    fn resolve_segment(
         &self,
-        question: impl Fn(&mut View) -> Reaching,
+        query: impl Fn(&mut View) -> TimestampLookup,
     ) -> Result<(Option<SegmentInfo>, Offset), StorageError> {
         loop {
-            let (answer, start) = {
+            let (result, start) = {
                 let mut view = self.shared.view();
-                (question(&mut view), view.log_start_offset)
+                (query(&mut view), view.log_start_offset)
             };
-            match answer {
-                Reaching::Segment(found) => return Ok((Some(found), start)),
-                Reaching::None => return Ok((None, start)),
-                Reaching::Unknown(segment) => match self.max_timestamp_of(&segment) {
+            match result {
+                TimestampLookup::Segment(found) => return Ok((Some(found), start)),
+                TimestampLookup::None => return Ok((None, start)),
+                TimestampLookup::Unknown(segment) => match self.max_timestamp_of(&segment) {
                     // The segment was deleted concurrently.
                     Err(error) if error.is_not_found() && !self.has(&segment) => {}
                     known => drop(known?),
@@ -229,7 +226,9 @@ impl LogReader {
             Ok(_) | Err(StorageError::Corrupt { .. } | StorageError::NotFound { .. }) => {}
             Err(error) => return Err(error),
         }
-        let search = self.shared.search(*segment, Vec::new(), &Island::WHOLE)?;
+        let search = self
+            .shared
+            .search(*segment, Vec::new(), &IntactRange::WHOLE)?;
         let max = self.largest_of(&search);
         if let Err(StorageError::Corrupt { .. }) = max {
             self.shared.suspect(base);
@@ -246,7 +245,7 @@ impl LogReader {
         };
         let mut scan = search.scan(0);
         match scan.next()? {
-            Some(first) if first.header.max_timestamp >= Timestamp(0) => scan.go_back_to(&first),
+            Some(first) if first.header.max_timestamp >= Timestamp(0) => scan.rewind_to(&first),
             // Without timestamps there is nothing to index.
             _ => return Ok(timeless),
         }
@@ -284,13 +283,13 @@ impl LogReader {
             Some(entry) => Some(entry),
             None => self.floor_in_file(segment, target)?,
         };
-        let from = self.believed(segment, &pending, floor)?;
+        let from = self.verified_offset(segment, &pending, floor)?;
         let from = from.unwrap_or(base).max(start);
-        let island = self.shared.view().damages.island(base, from);
-        let island = island.map_err(|damage| self.damaged(&damage))?;
-        let search = self.shared.search(*segment, pending, &island)?;
+        let intact_range = self.shared.view().damages.intact_range(base, from);
+        let intact_range = intact_range.map_err(|damage| self.damaged(&damage))?;
+        let search = self.shared.search(*segment, pending, &intact_range)?;
         let found = scan_for(&search, from, target, start);
-        match (found, island.ends_at) {
+        match (found, intact_range.ends_at) {
             (Err(error @ StorageError::Corrupt { .. }), _) => {
                 self.shared.suspect(base);
                 Err(error)
@@ -326,7 +325,7 @@ impl LogReader {
     }
 
     /// Returns the offset of a time index entry if the batch at that offset confirms it.
-    fn believed(
+    fn verified_offset(
         &self,
         segment: &SegmentInfo,
         pending: &[OffsetEntry],
@@ -336,10 +335,12 @@ impl LogReader {
             return Ok(None);
         };
         let base = segment.base_offset;
-        let Ok(island) = self.shared.view().damages.island(base, entry.offset) else {
+        let Ok(intact_range) = self.shared.view().damages.intact_range(base, entry.offset) else {
             return Ok(None);
         };
-        let search = self.shared.search(*segment, pending.to_vec(), &island)?;
+        let search = self
+            .shared
+            .search(*segment, pending.to_vec(), &intact_range)?;
         let batch = match search.batch_reaching(entry.offset) {
             Err(StorageError::Corrupt { .. }) => None,
             batch => batch?,

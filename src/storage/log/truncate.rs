@@ -6,17 +6,17 @@ use crate::StorageError;
 use crate::index_file::IndexEntry;
 use crate::offset_index::{self, OffsetEntry};
 use crate::producer_state::delete_snapshots;
-use crate::recovery::{self, RecoveryInput, Site};
+use crate::recovery::{self, RecoveryContext, RecoveryInput};
 use crate::segment::SegmentInfo;
 use crate::segment::names::{FileKind, FileName};
 use crate::time_index::{self, TimeEntry};
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
 
-use super::active::Active;
-use super::damages::Island;
+use super::active_segment::ActiveSegment;
+use super::damaged_ranges::IntactRange;
 use super::producers::cut_transaction_index;
 use super::retention::{DeletedFiles, DeletionReason};
-use super::{Log, first_unsettled};
+use super::{Log, first_unflushed_segment};
 
 impl Log {
     /// Removes all records at or above `offset`, including the whole batch that contains it, then
@@ -124,19 +124,19 @@ impl Log {
         self.reload(offset, now)?;
         // Make the deletion of producer snapshots above the new end durable.
         self.shared.disk.sync_dir(&self.shared.directory)?;
-        self.names_changed = true;
+        self.directory_dirty = true;
         Ok(deleted)
     }
 
     fn cut_segment(&mut self, segment: &SegmentInfo, offset: Offset) -> Result<(), StorageError> {
         let base = segment.base_offset;
-        let island = self.shared.view().damages.island(base, offset);
+        let intact_range = self.shared.view().damages.intact_range(base, offset);
         // A damaged range that spans the truncation point is removed entirely.
-        let (island, damaged) = match island {
-            Ok(island) => (island, None),
-            Err(damage) => (Island::WHOLE, Some(damage.position)),
+        let (intact_range, damaged) = match intact_range {
+            Ok(intact_range) => (intact_range, None),
+            Err(damage) => (IntactRange::WHOLE, Some(damage.position)),
         };
-        let search = self.shared.search(*segment, Vec::new(), &island)?;
+        let search = self.shared.search(*segment, Vec::new(), &intact_range)?;
         let position = match damaged {
             Some(position) => position,
             None => match search.batch_reaching(offset)? {
@@ -163,7 +163,7 @@ impl Log {
     /// Reloads the log's state from disk.
     fn reload(&mut self, offset: Offset, now: Timestamp) -> Result<(), StorageError> {
         let config = Arc::clone(&self.config);
-        let site = Site::of(&self.shared.disk, &self.shared.directory, &config);
+        let context = RecoveryContext::of(&self.shared.disk, &self.shared.directory, &config);
         let input = RecoveryInput {
             recovery_point: self.recovery_point,
             log_start_offset: self.log_start_offset().min(offset),
@@ -171,17 +171,18 @@ impl Log {
             topic_id: self.topic_id,
             random: self.random,
         };
-        let recovered = recovery::recover(&site, &input, now)?;
+        let recovered = recovery::recover(&context, &input, now)?;
         self.shared.handles.clear();
         let active = recovered.active.zip(recovered.segments.last());
-        self.active = active
-            .map(|(facts, info)| Active::opened(info, &facts, &config, &mut self.random, now));
+        self.active = active.map(|(facts, info)| {
+            ActiveSegment::opened(info, &facts, &config, &mut self.random, now)
+        });
         self.producers = recovered.producers;
         self.log_end_offset = recovered.log_end_offset;
         self.recovery_point = self.recovery_point.min(recovered.log_end_offset);
         let latest = recovered.epochs.latest();
         self.latest_epoch = latest.map_or(LeaderEpoch::NONE, |latest| latest.epoch);
-        let unsettled = first_unsettled(&recovered.segments, self.recovery_point);
+        let unsettled = first_unflushed_segment(&recovered.segments, self.recovery_point);
         self.dirty_from = self.dirty_from.min(unsettled);
         let mut view = self.shared.view();
         view.log_start_offset = recovered.log_start_offset;

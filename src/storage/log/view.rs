@@ -1,7 +1,7 @@
 //! The in-memory state that a log's writer publishes to its readers.
 //!
 //! `Log` updates the view after writing the bytes, and `LogReader` reads it, both under the
-//! short-lived lock in [`Shared`](super::shared::Shared). Everything below the published log end
+//! short-lived lock in [`SharedLog`](super::shared::SharedLog). Everything below the published log end
 //! offset is in the files, and the segments are sorted.
 
 use std::collections::VecDeque;
@@ -12,12 +12,12 @@ use crate::segment::list::SegmentList;
 use crate::time_index::TimeEntry;
 use milena_wire::model::Offset;
 
-use super::damages::Damages;
+use super::damaged_ranges::Damages;
 
 /// The number of latest batches whose positions are cached.
 const RECENT_BATCHES: usize = 64;
 /// The number of lagging readers whose next read position is cached.
-const SEQUELS: usize = 8;
+const READ_HINTS_MAX: usize = 8;
 
 /// The log as readers see it.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ pub(super) struct View {
     /// The damaged ranges, which are never served.
     pub(super) damages: Damages,
     /// Incremented by truncations and compaction swaps, which invalidate running inspections.
-    pub(super) readings: u32,
+    pub(super) inspection_generation: u32,
 }
 
 /// The cached state of the end of the active segment.
@@ -50,12 +50,12 @@ pub(super) struct Tail {
     pub(super) written_from: u64,
     /// The end positions of recent reads, where the next ones will probably start. These are hints,
     /// so the batch there is verified before use.
-    sequels: VecDeque<Sequel>,
+    read_hints: VecDeque<ReadHint>,
 }
 
 /// The offset and position at which a read ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Sequel {
+struct ReadHint {
     offset: Offset,
     segment: Offset,
     position: u64,
@@ -79,11 +79,11 @@ impl Tail {
     }
 
     /// Records where a read ended.
-    pub(super) fn note_sequel(&mut self, segment: Offset, offset: Offset, position: u64) {
-        if self.sequels.len() == SEQUELS {
-            self.sequels.pop_front();
+    pub(super) fn add_read_hint(&mut self, segment: Offset, offset: Offset, position: u64) {
+        if self.read_hints.len() == READ_HINTS_MAX {
+            self.read_hints.pop_front();
         }
-        self.sequels.push_back(Sequel {
+        self.read_hints.push_back(ReadHint {
             offset,
             segment,
             position,
@@ -91,17 +91,17 @@ impl Tail {
     }
 
     /// Removes and returns the position hint for a read at `offset`.
-    pub(super) fn take_sequel(&mut self, segment: Offset, offset: Offset) -> Option<u64> {
+    pub(super) fn take_read_hint(&mut self, segment: Offset, offset: Offset) -> Option<u64> {
         let at = self
-            .sequels
+            .read_hints
             .iter()
-            .position(|sequel| (sequel.segment, sequel.offset) == (segment, offset))?;
-        self.sequels.remove(at).map(|sequel| sequel.position)
+            .position(|hint| (hint.segment, hint.offset) == (segment, offset))?;
+        self.read_hints.remove(at).map(|hint| hint.position)
     }
 
     /// Clears the position hints after a segment was replaced.
-    pub(super) fn forget_sequels(&mut self) {
-        self.sequels.clear();
+    pub(super) fn clear_read_hints(&mut self) {
+        self.read_hints.clear();
     }
 
     /// Resets the cache for a new active segment, or one truncated to `size` bytes.
@@ -145,7 +145,7 @@ impl View {
         let mut segments: Vec<Offset> = ranges.iter().map(|range| range.segment).collect();
         segments.dedup();
         segments.retain(|base| self.segments.iter().any(|info| info.base_offset == *base));
-        self.readings += 1;
+        self.inspection_generation += 1;
         segments
     }
 }

@@ -5,8 +5,8 @@
 //! partition data. A directory that the metadata does not know is not touched, and the log of
 //! another topic with the same name is renamed to `-stray` for an operator to review.
 
-mod boot;
-mod known;
+mod boot_id;
+mod known_dirs;
 mod meta_properties;
 mod names;
 mod owner;
@@ -17,9 +17,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 #[doc(hidden)]
-pub use boot::{epoch_of_this_boot, forget_boot, note_boot};
+pub use boot_id::{epoch_of_this_boot, forget_boot, note_boot};
 #[doc(hidden)]
-pub use known::{KNOWN_DIRECTORIES_FILE, KnownDirectories};
+pub use known_dirs::{KNOWN_DIRECTORIES_FILE, KnownDirectories};
 pub use meta_properties::{InvalidMetaProperties, META_PROPERTIES, MetaProperties};
 pub use names::{
     DirectoryRole, PartitionDirectory, current_directory_name, suffixed_directory_name,
@@ -58,7 +58,7 @@ const OWN_DIRECTORIES: [&str; 3] = [QUORUM_DIRECTORY, KRAFT_DIRECTORY, "lost+fou
 const OWN_FILES: [&str; 14] = [
     FIRST_USERS_FILE,
     META_PROPERTIES,
-    boot::BOOT_ID_FILE,
+    boot_id::BOOT_ID_FILE,
     KNOWN_DIRECTORIES_FILE,
     LOCK_FILE,
     CLEAN_SHUTDOWN_FILE,

@@ -18,7 +18,7 @@ use crate::disk::Disk;
 use crate::segment::names::{FileKind, FileName};
 
 /// Files that a Milena or Kafka broker writes within seconds of starting, or at shutdown.
-const FILES_OF_USE: [&str; 5] = [
+const BROKER_FILES: [&str; 5] = [
     CLEAN_SHUTDOWN_FILE,
     RECOVERY_POINT_CHECKPOINT,
     HIGH_WATERMARK_CHECKPOINT,
@@ -54,12 +54,12 @@ pub fn read_owner(disk: &dyn Disk, directory: &Path) -> Result<Owner, StorageErr
     let properties = text
         .as_deref()
         .map(|text| parse_meta_properties(directory, text));
-    let is_there = |name: &str| Ok(disk.look(&directory.join(name))?.is_some());
+    let exists = |name: &str| Ok(disk.look(&directory.join(name))?.is_some());
     Ok(Owner {
         properties: properties.transpose()?,
         is_of_zookeeper: text.as_deref().is_some_and(is_of_zookeeper),
-        has_quorum: is_there(QUORUM_DIRECTORY)?,
-        has_kafka_metadata: is_there(KRAFT_DIRECTORY)?,
+        has_quorum: exists(QUORUM_DIRECTORY)?,
+        has_kafka_metadata: exists(KRAFT_DIRECTORY)?,
     })
 }
 
@@ -77,8 +77,8 @@ pub fn find_use(disk: &dyn Disk, directory: &Path) -> Result<Option<String>, Sto
     };
     let (directories, files): (Vec<_>, Vec<_>) =
         entries.into_iter().partition(|entry| entry.is_directory);
-    let of_use = |name: &str| FILES_OF_USE.contains(&name);
-    if let Some(file) = files.into_iter().find(|entry| of_use(&entry.name)) {
+    let is_broker_file = |name: &str| BROKER_FILES.contains(&name);
+    if let Some(file) = files.into_iter().find(|entry| is_broker_file(&entry.name)) {
         return Ok(Some(file.name));
     }
     for entry in directories {

@@ -123,7 +123,7 @@ impl ProducerEntry {
     }
 
     /// Returns this entry with the batches of `older` prepended, if both have the same epoch.
-    pub(super) fn behind(self, older: &ProducerEntry) -> ProducerEntry {
+    pub(super) fn merged_with(self, older: &ProducerEntry) -> ProducerEntry {
         let mut merged = ProducerEntry::new(self.producer_epoch);
         if older.producer_epoch == self.producer_epoch {
             merged = older.clone();

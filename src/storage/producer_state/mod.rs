@@ -223,21 +223,21 @@ impl ProducerStates {
             last_sequence: entry.last_sequence(),
         };
         // Offsets that a group coordinator commits for a producer have no sequence numbers.
-        let is_counted = batch.first_sequence >= 0;
+        let has_sequence = batch.first_sequence >= 0;
         let same_epoch = batch.producer_epoch == entry.producer_epoch;
-        if is_counted
+        if has_sequence
             && same_epoch
             && let Some(known) = entry.find(batch.first_sequence, batch.last_sequence)
         {
             return Ok(Verdict::Duplicate(*known));
         }
         check_epoch(entry, producer_id, batch.producer_epoch)?;
-        if is_counted && same_epoch && !entry.continues_with(batch.first_sequence) {
+        if has_sequence && same_epoch && !entry.continues_with(batch.first_sequence) {
             return Err(out_of_order);
         }
         // A marker may have created the entry without an epoch. The first epoch is then not a bump.
         let bumped = !same_epoch && entry.producer_epoch != ProducerEpoch::NONE;
-        if is_counted && bumped && batch.first_sequence != 0 {
+        if has_sequence && bumped && batch.first_sequence != 0 {
             return Err(out_of_order);
         }
         if entry.transaction_first_offset.is_some() && !batch.transactional {

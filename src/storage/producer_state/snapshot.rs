@@ -118,7 +118,7 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<(ProducerId, ProducerEntry)>, InvalidS
     let mut producers: Vec<(ProducerId, ProducerEntry)> = Vec::new();
     for (producer_id, entry) in entries.iter().map(decode_entry) {
         match producers.last_mut() {
-            Some((known, older)) if *known == producer_id => *older = entry.behind(older),
+            Some((known, older)) if *known == producer_id => *older = entry.merged_with(older),
             _ => producers.push((producer_id, entry)),
         }
     }

@@ -196,7 +196,7 @@ fn marker_with_a_stale_coordinator_or_producer_epoch_is_rejected() {
 }
 
 /// A snapshot of three producers, written by Apache Kafka 4.
-const KAFKAS: &str = "0001aa930aef000000030000000000000002000100000000000000000000000d00000000000001a1fcc1d734ffff\
+const KAFKA_SNAPSHOT: &str = "0001aa930aef000000030000000000000002000100000000000000000000000d00000000000001a1fcc1d734ffff\
     ffffffffffffffffffff00000000000f1207000000000000000000000000000f00000000000001a1fcc1d73dffff\
     ffffffffffffffffffff00000000000f1206000000000007000000000000000e00000000000001a1fcc1d73cffff\
     ffffffffffffffffffff";
@@ -215,7 +215,7 @@ fn bytes(hex: &str) -> Vec<u8> {
 
 #[test]
 fn kafka_snapshot_round_trips_byte_for_byte() {
-    let file = bytes(KAFKAS);
+    let file = bytes(KAFKA_SNAPSHOT);
     let entries = snapshot::decode(&file).unwrap();
     let written = snapshot::encode(entries.iter().map(|(id, entry)| (*id, entry)));
     assert_eq!(written, file);
@@ -243,7 +243,7 @@ fn empty_snapshot_matches_kafka_format() {
 
 #[test]
 fn corrupt_or_truncated_snapshot_is_rejected() {
-    let file = bytes(KAFKAS);
+    let file = bytes(KAFKA_SNAPSHOT);
     for length in 0..file.len() {
         assert!(snapshot::decode(&file[..length]).is_err(), "{length} bytes");
     }

@@ -138,11 +138,11 @@ pub(super) fn find_next(bytes: &[u8], from: usize) -> Option<usize> {
         .enumerate()
         .filter(|(_, window)| *window == MAGIC)
         .map(|(at, _)| from + at)
-        .find(|at| is_sound(parse(&bytes[*at..])))
+        .find(|at| has_valid_checksum(parse(&bytes[*at..])))
 }
 
 /// Returns whether the frame is intact, even if a later release wrote it.
-fn is_sound(parsed: Result<Frame<'_>, InvalidFrame>) -> bool {
+fn has_valid_checksum(parsed: Result<Frame<'_>, InvalidFrame>) -> bool {
     !matches!(
         parsed,
         Err(InvalidFrame::Short | InvalidFrame::Magic | InvalidFrame::Checksum)
@@ -163,11 +163,11 @@ fn checksum(frame: &[u8]) -> u32 {
 pub(super) fn split_entries<'a>(frame: &Frame<'a>) -> Option<Vec<&'a [u8]>> {
     let mut entries = Vec::new();
     let mut rest = frame.payload;
-    while let Some((length, behind)) = rest.split_first_chunk::<4>() {
+    while let Some((length, remainder)) = rest.split_first_chunk::<4>() {
         let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
-        let (entry, behind) = behind.split_at_checked(length)?;
+        let (entry, remainder) = remainder.split_at_checked(length)?;
         entries.push(entry);
-        rest = behind;
+        rest = remainder;
     }
     let complete = rest.is_empty() && u32::try_from(entries.len()) == Ok(frame.count);
     complete.then_some(entries)

@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use frame::Kind;
-use segment::{FrameAt, Segment, Segments};
+use segment::{FrameLocation, Segment, Segments};
 
 use super::StorageError;
 use super::disk::{Disk, OpenMode};
@@ -142,8 +142,8 @@ impl QuorumLog {
         }
         if index != self.next_index() {
             let expected = self.next_index();
-            let what = format!("cannot append entry {index}, expected {expected}");
-            return Err(StorageError::corrupt(&self.directory, what));
+            let detail = format!("cannot append entry {index}, expected {expected}");
+            return Err(StorageError::corrupt(&self.directory, detail));
         }
         let too_long = || StorageError::corrupt(&self.directory, "an entry is too long");
         let mut lengths = Vec::with_capacity(entries.len());
@@ -159,7 +159,7 @@ impl QuorumLog {
         let count = u32::try_from(entries.len()).map_err(|_| too_long())?;
         let bytes = frame::encode(Kind::Entries, index, count, &parts).ok_or_else(too_long)?;
         let position = self.with_reserve(|log| log.write_frame(&bytes))?;
-        let frame = FrameAt {
+        let frame = FrameLocation {
             first: index,
             count: u64::from(count),
             position,
@@ -167,7 +167,7 @@ impl QuorumLog {
         };
         let directory = &self.directory;
         let added = self.segments.add(frame);
-        added.map_err(|what| StorageError::corrupt(directory, what))
+        added.map_err(|detail| StorageError::corrupt(directory, detail))
     }
 
     /// Removes the entries from `index` on, which conflict with a new leader's.
@@ -190,7 +190,7 @@ impl QuorumLog {
         if self.segments.list.back().is_none_or(full) {
             self.start_file()?;
         }
-        self.refuse_if_gone()?;
+        self.check_file_linked()?;
         let Some(segment) = self.segments.list.back_mut() else {
             return Err(StorageError::corrupt(&self.directory, "it has no file"));
         };
@@ -210,7 +210,7 @@ impl QuorumLog {
     }
 
     /// Poisons the log if its last file was unlinked. Writes to it would succeed but be lost.
-    fn refuse_if_gone(&mut self) -> Result<(), StorageError> {
+    fn check_file_linked(&mut self) -> Result<(), StorageError> {
         let Some(segment) = self.segments.list.back() else {
             return Ok(());
         };
@@ -230,7 +230,7 @@ impl QuorumLog {
     ) -> Result<T, StorageError> {
         match write(self) {
             Err(error)
-                if error.is_out_of_space() && reserve::give_back(&*self.disk, &self.directory) =>
+                if error.is_out_of_space() && reserve::release(&*self.disk, &self.directory) =>
             {
                 log::warn!("{error}; using the space reserved for the metadata log");
                 let written = write(self);
@@ -407,10 +407,10 @@ impl QuorumLog {
     }
 }
 
-fn read_frame(segment: &Segment, frame: &FrameAt) -> Result<Vec<Vec<u8>>, StorageError> {
-    let damaged = |what: String| {
+fn read_frame(segment: &Segment, frame: &FrameLocation) -> Result<Vec<Vec<u8>>, StorageError> {
+    let damaged = |detail: String| {
         let path = segment.file.path();
-        StorageError::corrupt(path, format!("at position {}: {what}", frame.position))
+        StorageError::corrupt(path, format!("at position {}: {detail}", frame.position))
     };
     let size = usize::try_from(frame.size)
         .map_err(|_| damaged("the frame does not fit into memory".to_owned()))?;

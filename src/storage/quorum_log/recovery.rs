@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::frame::{self, Frame, InvalidFrame, Kind};
-use super::segment::{FrameAt, Segment, Segments};
+use super::segment::{FrameLocation, Segment, Segments};
 use crate::StorageError;
 use crate::disk::{Disk, OpenMode};
 
@@ -39,7 +39,7 @@ pub(super) fn recover(
         let is_last = position + 1 == numbers.len();
         read_file(disk, &path, *number, is_last, &mut segments)?;
     }
-    segments.check_reaches_back(directory)?;
+    segments.check_no_gap_after_purge(directory)?;
     // After a process crash, directory entries such as the vote's may still be unflushed.
     disk.sync_dir(directory)?;
     Ok(segments)
@@ -71,7 +71,7 @@ fn read_file(
         match frame::parse(&bytes[position..]) {
             Ok(frame) => {
                 take(segments, &frame, position as u64)
-                    .map_err(|what| at(path, position, &what))?;
+                    .map_err(|detail| at(path, position, &detail))?;
                 position += frame.size();
             }
             Err(error) if is_last && is_torn(&bytes, position, error) => {
@@ -106,11 +106,11 @@ fn is_torn(bytes: &[u8], position: usize, error: InvalidFrame) -> bool {
     }
 }
 
-fn at(path: &Path, position: usize, what: &str) -> StorageError {
+fn at(path: &Path, position: usize, detail: &str) -> StorageError {
     StorageError::corrupt(
         path,
         format!(
-            "at position {position}: {what}; it is not the end of the log, so entries that were \
+            "at position {position}: {detail}; it is not the end of the log, so entries that were \
              acknowledged would be lost, and the node does not start"
         ),
     )
@@ -123,7 +123,7 @@ fn take(segments: &mut Segments, frame: &Frame<'_>, position: u64) -> Result<(),
             if frame::split_entries(frame).is_none() || frame.count == 0 {
                 return Err("the frame's entry count does not match its payload".to_owned());
             }
-            segments.add(FrameAt {
+            segments.add(FrameLocation {
                 first: frame.index,
                 count: u64::from(frame.count),
                 position,

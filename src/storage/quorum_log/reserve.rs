@@ -21,7 +21,7 @@ pub(super) fn take(disk: &dyn Disk, directory: &Path) -> bool {
     if !disk.waits() {
         return false;
     }
-    match try_take(disk, directory) {
+    match try_fill(disk, directory) {
         Ok(()) => false,
         Err(error) if error.is_out_of_space() => true,
         Err(error) => {
@@ -33,7 +33,7 @@ pub(super) fn take(disk: &dyn Disk, directory: &Path) -> bool {
     }
 }
 
-fn try_take(disk: &dyn Disk, directory: &Path) -> Result<(), StorageError> {
+fn try_fill(disk: &dyn Disk, directory: &Path) -> Result<(), StorageError> {
     let file = disk.open(&directory.join(RESERVE_FILE), OpenMode::Create)?;
     let mut length = file.length()?;
     // Write real zeroes, because some file systems overcommit preallocated space.
@@ -49,7 +49,7 @@ fn try_take(disk: &dyn Disk, directory: &Path) -> Result<(), StorageError> {
 }
 
 /// Truncates the reserve file and returns whether that freed any space.
-pub(super) fn give_back(disk: &dyn Disk, directory: &Path) -> bool {
+pub(super) fn release(disk: &dyn Disk, directory: &Path) -> bool {
     let Ok(file) = disk.open(&directory.join(RESERVE_FILE), OpenMode::Write) else {
         return false;
     };

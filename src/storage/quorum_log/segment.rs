@@ -14,7 +14,7 @@ const NUMBER_DIGITS: usize = 20;
 
 /// The location of a frame of entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct FrameAt {
+pub(super) struct FrameLocation {
     /// The index of its first entry.
     pub(super) first: u64,
     /// The number of live entries, which is lower than the stored count after a truncation.
@@ -25,7 +25,7 @@ pub(super) struct FrameAt {
     pub(super) size: u64,
 }
 
-impl FrameAt {
+impl FrameLocation {
     /// Returns the index after the last live entry.
     pub(super) fn end(&self) -> u64 {
         self.first.saturating_add(self.count)
@@ -38,7 +38,7 @@ pub(super) struct Segment {
     pub(super) number: u64,
     pub(super) file: Arc<dyn DiskFile>,
     pub(super) length: u64,
-    pub(super) frames: VecDeque<FrameAt>,
+    pub(super) frames: VecDeque<FrameLocation>,
 }
 
 impl Segment {
@@ -81,7 +81,7 @@ impl Segments {
     pub(super) fn next_index(&self) -> u64 {
         self.frames()
             .next_back()
-            .map_or(0, FrameAt::end)
+            .map_or(0, FrameLocation::end)
             .max(self.first_index())
     }
 
@@ -90,7 +90,7 @@ impl Segments {
         self.purged.map_or(0, |purged| purged.saturating_add(1))
     }
 
-    pub(super) fn frames(&self) -> impl DoubleEndedIterator<Item = &FrameAt> {
+    pub(super) fn frames(&self) -> impl DoubleEndedIterator<Item = &FrameLocation> {
         self.list.iter().flat_map(|segment| segment.frames.iter())
     }
 
@@ -107,8 +107,8 @@ impl Segments {
 
     /// Adds a frame to the last file. It must follow the previous frame, unless all entries in
     /// between have been purged.
-    pub(super) fn add(&mut self, frame: FrameAt) -> Result<(), String> {
-        let last = self.frames().next_back().map(FrameAt::end);
+    pub(super) fn add(&mut self, frame: FrameLocation) -> Result<(), String> {
+        let last = self.frames().next_back().map(FrameLocation::end);
         let follows = last.is_none_or(|end| frame.first == end);
         let purged_between =
             last.is_some_and(|end| frame.first > end) && frame.first <= self.first_index();
@@ -154,7 +154,7 @@ impl Segments {
     }
 
     /// Checks that no entry is missing between the purge point and the oldest frame.
-    pub(super) fn check_reaches_back(&self, directory: &Path) -> Result<(), StorageError> {
+    pub(super) fn check_no_gap_after_purge(&self, directory: &Path) -> Result<(), StorageError> {
         match self.frames().next() {
             Some(oldest) if oldest.first > self.first_index() => Err(StorageError::corrupt(
                 directory,

@@ -50,11 +50,11 @@ pub(super) fn read(
         Err(error) if error.is_not_found() => return Ok(None),
         Err(error) => return Err(error),
     };
-    let damaged = |what: String| {
+    let damaged = |detail: String| {
         StorageError::corrupt(
             path,
             format!(
-                "{what} (position 0); restore it, or start the node with an empty directory so that it copies the metadata from its peers"
+                "{detail} (position 0); restore it, or start the node with an empty directory so that it copies the metadata from its peers"
             ),
         )
     };

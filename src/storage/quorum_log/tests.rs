@@ -5,6 +5,7 @@ use proptest::prelude::*;
 use super::crashing_disk::CrashingDisk;
 use super::*;
 use crate::disk::MemoryDisk;
+use milena_wire::random::SplitMix64;
 
 const DIRECTORY: &str = "/meta/quorum";
 const SEGMENT_BYTES: u64 = 200;
@@ -28,14 +29,16 @@ fn all(log: &QuorumLog) -> Vec<Vec<u8>> {
 }
 
 fn log_files(disk: &MemoryDisk) -> Vec<(PathBuf, usize)> {
-    let listed = disk.list(Path::new(DIRECTORY)).unwrap();
-    let logs = listed.into_iter().filter(|e| e.name.ends_with(".log"));
-    logs.map(|e| (Path::new(DIRECTORY).join(e.name), e.length as usize))
+    disk.list(Path::new(DIRECTORY))
+        .unwrap()
+        .into_iter()
+        .filter(|e| e.name.ends_with(".log"))
+        .map(|e| (Path::new(DIRECTORY).join(e.name), e.length as usize))
         .collect()
 }
 
 #[test]
-fn what_was_appended_is_read_again_over_files_and_restarts() {
+fn entries_are_readable_across_files_and_restarts() {
     let disk = MemoryDisk::new();
     let mut log = open(&disk).unwrap();
     assert_eq!((log.first_index(), log.next_index()), (0, 0));
@@ -55,7 +58,7 @@ fn what_was_appended_is_read_again_over_files_and_restarts() {
 }
 
 #[test]
-fn an_entry_out_of_turn_is_refused() {
+fn out_of_order_append_is_rejected() {
     let disk = MemoryDisk::new();
     let mut log = open(&disk).unwrap();
     log.append(0, &entries(0, 2)).unwrap();
@@ -67,7 +70,7 @@ fn an_entry_out_of_turn_is_refused() {
 }
 
 #[test]
-fn entries_that_were_taken_back_stay_away() {
+fn truncation_survives_a_restart() {
     let disk = MemoryDisk::new();
     let mut log = open(&disk).unwrap();
     log.append(0, &entries(0, 4)).unwrap();
@@ -86,7 +89,7 @@ fn entries_that_were_taken_back_stay_away() {
 }
 
 #[test]
-fn a_purge_removes_whole_files_and_is_remembered() {
+fn purge_deletes_whole_files_and_survives_a_restart() {
     let disk = MemoryDisk::new();
     let mut log = open(&disk).unwrap();
     for index in 0..30 {
@@ -102,7 +105,7 @@ fn a_purge_removes_whole_files_and_is_remembered() {
 }
 
 #[test]
-fn a_purge_beyond_the_end_moves_the_log_there() {
+fn purge_beyond_the_end_advances_the_next_index() {
     let disk = MemoryDisk::new();
     let mut log = open(&disk).unwrap();
     log.append(0, &entries(0, 3)).unwrap();
@@ -133,7 +136,7 @@ fn the_newest_vote_and_snapshot_are_kept() {
 }
 
 #[test]
-fn a_bit_lost_before_the_last_entry_stops_the_start_and_is_named() {
+fn corruption_before_the_last_frame_fails_open_with_file_and_position() {
     let disk = MemoryDisk::new();
     let mut log = open(&disk).unwrap();
     log.append(0, &entries(0, 2)).unwrap();
@@ -143,16 +146,16 @@ fn a_bit_lost_before_the_last_entry_stops_the_start_and_is_named() {
     for position in 0..length {
         disk.flip_bit(&path, position, 3).unwrap();
         let refused = open(&disk).expect_err("an acknowledged entry is damaged");
-        let sentence = refused.to_string();
-        assert!(sentence.contains("00000000000000000000.log"), "{sentence}");
-        assert!(sentence.contains("at position "), "{sentence}");
+        let message = refused.to_string();
+        assert!(message.contains("00000000000000000000.log"), "{message}");
+        assert!(message.contains("at position "), "{message}");
         disk.flip_bit(&path, position, 3).unwrap();
     }
     assert_eq!(all(&open(&disk).unwrap()), entries(0, 4));
 }
 
 #[test]
-fn a_missing_file_stops_the_start() {
+fn missing_file_fails_open() {
     let disk = MemoryDisk::new();
     let mut log = open(&disk).unwrap();
     for index in 0..30 {
@@ -168,7 +171,7 @@ fn a_missing_file_stops_the_start() {
 }
 
 #[test]
-fn a_damaged_vote_or_snapshot_stops_the_start_rather_than_being_forgotten() {
+fn corrupt_vote_or_snapshot_is_an_error() {
     let disk = MemoryDisk::new();
     let mut log = open(&disk).unwrap();
     log.save_vote(b"vote").unwrap();
@@ -186,7 +189,7 @@ fn a_damaged_vote_or_snapshot_stops_the_start_rather_than_being_forgotten() {
 }
 
 #[test]
-fn a_failed_flush_poisons_the_log_for_good() {
+fn failed_write_poisons_the_log_permanently() {
     let disk = Arc::new(CrashingDisk::new(MemoryDisk::new()));
     let mut log = open_on(Arc::clone(&disk) as Arc<dyn Disk>).unwrap();
     log.append(0, &entries(0, 1)).unwrap();
@@ -201,7 +204,7 @@ fn a_failed_flush_poisons_the_log_for_good() {
     ));
 }
 
-/// What the log is asked in the crash test.
+/// An operation in the crash test.
 #[derive(Debug, Clone)]
 enum Step {
     Append(u64),
@@ -221,22 +224,22 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What was promised.
+/// The state that the log has acknowledged.
 #[derive(Debug, Clone, PartialEq, Default)]
-struct Promised {
+struct Model {
     first: u64,
     entries: Vec<Vec<u8>>,
     vote: Option<Vec<u8>>,
     snapshot: Option<Vec<u8>>,
 }
 
-impl Promised {
+impl Model {
     fn next(&self) -> u64 {
         self.first + self.entries.len() as u64
     }
 
-    /// What is promised once `step` has succeeded.
-    fn after(&self, step: &Step, salt: u64) -> Promised {
+    /// Returns the state after `step` has succeeded.
+    fn after(&self, step: &Step, salt: u64) -> Model {
         let mut after = self.clone();
         match step {
             Step::Append(count) => after.entries.extend(entries(salt, *count)),
@@ -255,7 +258,7 @@ impl Promised {
         after
     }
 
-    fn ask(&self, log: &mut QuorumLog, step: &Step, salt: u64) -> Result<(), StorageError> {
+    fn apply(&self, log: &mut QuorumLog, step: &Step, salt: u64) -> Result<(), StorageError> {
         let after = self.after(step, salt);
         match step {
             Step::Append(count) => log.append(self.next(), &entries(salt, *count)),
@@ -267,8 +270,8 @@ impl Promised {
         }
     }
 
-    fn of(log: &QuorumLog) -> Promised {
-        Promised {
+    fn of(log: &QuorumLog) -> Model {
+        Model {
             first: log.first_index(),
             entries: all(log),
             vote: log.read_vote().unwrap(),
@@ -281,43 +284,40 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn whatever_was_acknowledged_survives_a_crash_at_any_byte(
-        lives in prop::collection::vec(
+    fn acknowledged_writes_survive_a_crash_at_any_byte(
+        runs in prop::collection::vec(
             (prop::collection::vec(step(), 1..20), 0..3000usize, any::<u64>()), 1..4),
     ) {
         let memory = MemoryDisk::new();
-        let mut promised = Promised::default();
+        let mut model = Model::default();
         let mut salt = 0;
-        for (steps, budget, luck) in lives {
+        for (steps, budget, seed) in runs {
             let disk = Arc::new(CrashingDisk::new(memory.clone()));
             let mut log = open_on(Arc::clone(&disk) as Arc<dyn Disk>).unwrap();
-            prop_assert_eq!(Promised::of(&log), promised.clone());
+            prop_assert_eq!(Model::of(&log), model.clone());
             disk.fail_after(budget);
-            let mut possible = vec![promised.clone()];
+            let mut possible = vec![model.clone()];
             for step in steps {
                 salt += 10;
-                let after = promised.after(&step, salt);
-                if promised.ask(&mut log, &step, salt).is_err() {
-                    possible = vec![promised.clone(), after];
+                let after = model.after(&step, salt);
+                if model.apply(&mut log, &step, salt).is_err() {
+                    possible = vec![model.clone(), after];
                     break;
                 }
-                promised = after;
-                possible = vec![promised.clone()];
+                model = after;
+                possible = vec![model.clone()];
             }
-            let mut luck = luck;
-            memory.lose_power(&mut |_, appended| {
-                luck = luck.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                (luck >> 33) as usize % (appended + 1)
-            });
-            let found = Promised::of(&open(&memory).unwrap());
+            let mut random = SplitMix64::new(seed);
+            memory.lose_power(&mut |_, appended| random.index(appended + 1));
+            let found = Model::of(&open(&memory).unwrap());
             prop_assert!(possible.contains(&found), "{:?} is none of {:?}", found, possible);
-            promised = found;
+            model = found;
         }
     }
 }
 
 #[test]
-fn a_disk_without_a_free_byte_still_takes_a_vote_and_an_entry() {
+fn full_disk_still_accepts_a_vote_and_an_entry() {
     let disk = crate::disk::FaultyDisk::new(Arc::new(MemoryDisk::new()));
     let open = || QuorumLog::open(Arc::new(disk.clone()), "/logs/quorum".into(), 1 << 20);
     drop(open().unwrap());
@@ -332,7 +332,7 @@ fn a_disk_without_a_free_byte_still_takes_a_vote_and_an_entry() {
 }
 
 #[test]
-fn a_disk_without_a_free_byte_still_lets_entries_be_purged_and_taken_back() {
+fn full_disk_still_allows_purge_and_truncation() {
     let disk = crate::disk::FaultyDisk::new(Arc::new(MemoryDisk::new()));
     let mut log = QuorumLog::open(Arc::new(disk.clone()), "/quorum".into(), 1 << 20).unwrap();
     log.append(0, &entries(0, 3)).unwrap();

@@ -15,8 +15,8 @@ use crate::time_index::TimeEntry;
 use milena_wire::model::{Offset, Timestamp};
 use milena_wire::record::HEADER_SIZE;
 
-use super::inventory::Found;
-use super::site::Site;
+use super::context::RecoveryContext;
+use super::inventory::SegmentFiles;
 
 /// The plausible entries of both index files.
 #[derive(Debug, Default)]
@@ -30,24 +30,24 @@ pub(super) struct ExistingIndexes {
 impl ExistingIndexes {
     /// Reads both index files. A missing file has no entries.
     pub(super) fn read(
-        site: &Site<'_>,
+        context: &RecoveryContext<'_>,
         base_offset: Offset,
-        found: &Found,
+        found: &SegmentFiles,
     ) -> Result<ExistingIndexes, StorageError> {
-        let mut there = ExistingIndexes::default();
+        let mut existing = ExistingIndexes::default();
         // There is at most one entry per batch.
         let entries_max = found.length / HEADER_SIZE as u64;
         let offsets = (FileKind::OffsetIndex, found.offset_index);
-        match read(site, base_offset, offsets, entries_max)? {
-            Some(entries) => there.take_offsets(entries, base_offset, found.length),
-            None => there.was_wrong = true,
+        match read(context, base_offset, offsets, entries_max)? {
+            Some(entries) => existing.take_offsets(entries, base_offset, found.length),
+            None => existing.was_wrong = true,
         }
         let times = (FileKind::TimeIndex, found.time_index);
-        match read(site, base_offset, times, entries_max)? {
-            Some(entries) => there.take_times(entries, base_offset),
-            None => there.was_wrong = true,
+        match read(context, base_offset, times, entries_max)? {
+            Some(entries) => existing.take_times(entries, base_offset),
+            None => existing.was_wrong = true,
         }
-        Ok(there)
+        Ok(existing)
     }
 
     fn take_offsets(&mut self, entries: Vec<OffsetEntry>, base_offset: Offset, length: u64) {
@@ -100,7 +100,7 @@ impl ExistingIndexes {
 
 /// Reads an index file of `length` bytes. Returns `None` if it has more than `entries_max` entries.
 fn read<const SIZE: usize, E: IndexEntry<SIZE>>(
-    site: &Site<'_>,
+    context: &RecoveryContext<'_>,
     base_offset: Offset,
     (kind, length): (FileKind, Option<u64>),
     entries_max: u64,
@@ -110,9 +110,9 @@ fn read<const SIZE: usize, E: IndexEntry<SIZE>>(
         return Ok(Some(Vec::new()));
     }
     let entries = u32::try_from(entries).unwrap_or(u32::MAX);
-    let file = site
+    let file = context
         .disk
-        .open(&site.path(base_offset, kind), OpenMode::Read)?;
+        .open(&context.path(base_offset, kind), OpenMode::Read)?;
     let entries = E::entries_in_use(&*file, entries)?;
     if u64::from(entries) > entries_max {
         return Ok(None);

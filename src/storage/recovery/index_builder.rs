@@ -13,8 +13,8 @@ use crate::segment::scan::Located;
 use crate::time_index::{self, TimeEntry};
 use milena_wire::model::{Offset, Timestamp};
 
+use super::context::RecoveryContext;
 use super::existing_indexes::ExistingIndexes;
-use super::site::Site;
 
 /// Returns the placeholder maximum of a segment without timestamps.
 pub(super) fn no_timestamp(base_offset: Offset) -> TimeEntry {
@@ -46,9 +46,9 @@ pub(crate) struct IndexBuilder {
     offsets: Vec<OffsetEntry>,
     times: Vec<TimeEntry>,
     /// Entries from the files that have not been matched to a batch yet.
-    there: ExistingIndexes,
+    existing: ExistingIndexes,
     /// New entries that are used only if the next existing entry never matches a batch.
-    spare: (Vec<OffsetEntry>, Vec<TimeEntry>),
+    fallback: (Vec<OffsetEntry>, Vec<TimeEntry>),
     /// Whether the files had invalid entries.
     pub(super) was_wrong: bool,
 }
@@ -58,7 +58,7 @@ impl IndexBuilder {
     pub(super) fn new(
         config: &LogConfig,
         base_offset: Offset,
-        there: ExistingIndexes,
+        existing: ExistingIndexes,
     ) -> IndexBuilder {
         let bytes_max = config.index_bytes_max as usize;
         IndexBuilder {
@@ -71,9 +71,9 @@ impl IndexBuilder {
             max: no_timestamp(base_offset),
             offsets: Vec::new(),
             times: Vec::new(),
-            spare: (Vec::new(), Vec::new()),
-            was_wrong: there.was_wrong,
-            there,
+            fallback: (Vec::new(), Vec::new()),
+            was_wrong: existing.was_wrong,
+            existing,
         }
     }
 
@@ -86,16 +86,16 @@ impl IndexBuilder {
     pub(super) fn behind(
         config: &LogConfig,
         base_offset: Offset,
-        mut there: ExistingIndexes,
+        mut existing: ExistingIndexes,
         indexed: &Located,
     ) -> IndexBuilder {
-        let (offsets, times) = there.take_upto(indexed.header.last_offset());
+        let (offsets, times) = existing.take_upto(indexed.header.last_offset());
         IndexBuilder {
             indexed: indexed.position,
             max: times.last().copied().unwrap_or(no_timestamp(base_offset)),
             offsets,
             times,
-            ..IndexBuilder::new(config, base_offset, there)
+            ..IndexBuilder::new(config, base_offset, existing)
         }
     }
 
@@ -111,71 +111,71 @@ impl IndexBuilder {
             position,
         };
         let kept = self.keep_offset(entry);
-        let entries = self.offsets.len() + self.spare.0.len();
+        let entries = self.offsets.len() + self.fallback.0.len();
         let is_due = located.position - self.indexed > self.interval && entries < self.offsets_max;
         if !kept && !is_due {
             return;
         }
         self.indexed = located.position;
         if !kept {
-            if self.there.offsets.is_empty() {
+            if self.existing.offsets.is_empty() {
                 self.offsets.push(entry);
             } else {
-                self.spare.0.push(entry);
+                self.fallback.0.push(entry);
             }
         }
-        if self.times.len() + self.spare.1.len() < self.times_max {
+        if self.times.len() + self.fallback.1.len() < self.times_max {
             self.push_time();
         }
     }
 
     /// Keeps the next existing offset entry if it equals `entry`, and returns whether it did.
     fn keep_offset(&mut self, entry: OffsetEntry) -> bool {
-        let next = self.there.offsets.front();
+        let next = self.existing.offsets.front();
         let Some(next) = next.filter(|next| next.position <= entry.position) else {
             return false;
         };
         if *next == entry {
-            self.there.offsets.pop_front();
-            self.spare.0.clear();
+            self.existing.offsets.pop_front();
+            self.fallback.0.clear();
             self.offsets.push(entry);
             return true;
         }
         self.was_wrong = true;
-        self.there.offsets.clear();
-        self.offsets.append(&mut self.spare.0);
+        self.existing.offsets.clear();
+        self.offsets.append(&mut self.fallback.0);
         false
     }
 
     /// Keeps the next existing time entry if it matches the batch.
     fn keep_time(&mut self, located: &Located) {
-        let next = self.there.times.front().copied();
+        let next = self.existing.times.front().copied();
         let last_offset = located.header.last_offset();
         let Some(next) = next.filter(|next| next.offset <= last_offset) else {
             return;
         };
-        let is_so = next.offset >= located.header.base_offset
+        let matches_batch = next.offset >= located.header.base_offset
             && next.timestamp == located.header.max_timestamp
             && next.timestamp == self.max.timestamp;
-        if is_so {
-            self.there.times.pop_front();
-            self.spare.1.clear();
+        if matches_batch {
+            self.existing.times.pop_front();
+            self.fallback.1.clear();
             self.times.push(next);
         } else {
             self.was_wrong = true;
-            self.there.times.clear();
-            self.times.append(&mut self.spare.1);
+            self.existing.times.clear();
+            self.times.append(&mut self.fallback.1);
         }
     }
 
     fn push_time(&mut self) {
-        let last = self.spare.1.last().or(self.times.last());
+        let last = self.fallback.1.last().or(self.times.last());
         let last = last.map_or(Timestamp::NONE, |last| last.timestamp);
         if self.max.timestamp > last {
-            if self.there.times.is_empty() {
+            if self.existing.times.is_empty() {
                 self.times.push(self.max);
             } else {
-                self.spare.1.push(self.max);
+                self.fallback.1.push(self.max);
             }
         }
     }
@@ -183,9 +183,9 @@ impl IndexBuilder {
     /// Ends the time index with the segment's largest timestamp and returns its last entry.
     /// Existing entries that matched no batch are dropped.
     pub(crate) fn finish(&mut self) -> Option<TimeEntry> {
-        self.there = ExistingIndexes::default();
-        self.offsets.append(&mut self.spare.0);
-        self.times.append(&mut self.spare.1);
+        self.existing = ExistingIndexes::default();
+        self.offsets.append(&mut self.fallback.0);
+        self.times.append(&mut self.fallback.1);
         self.push_time();
         self.times.last().copied()
     }
@@ -211,17 +211,21 @@ impl IndexBuilder {
 
     /// Writes both files and returns their entry counts. A matching prefix is not rewritten, so a
     /// full disk does not destroy a valid index.
-    pub(super) fn write(&self, site: &Site<'_>, sync: bool) -> Result<(u32, u32), StorageError> {
+    pub(super) fn write(
+        &self,
+        context: &RecoveryContext<'_>,
+        sync: bool,
+    ) -> Result<(u32, u32), StorageError> {
         let base = self.base_offset;
-        let offset_entries = write(site, base, FileKind::OffsetIndex, &self.offsets, sync)?;
-        let time_entries = write(site, base, FileKind::TimeIndex, &self.times, sync)?;
+        let offset_entries = write(context, base, FileKind::OffsetIndex, &self.offsets, sync)?;
+        let time_entries = write(context, base, FileKind::TimeIndex, &self.times, sync)?;
         Ok((offset_entries, time_entries))
     }
 }
 
 /// Writes `entries` to an index file and returns how many it holds, which is fewer on a full disk.
 fn write<const SIZE: usize, E: IndexEntry<SIZE>>(
-    site: &Site<'_>,
+    context: &RecoveryContext<'_>,
     base_offset: Offset,
     kind: FileKind,
     entries: &[E],
@@ -229,13 +233,17 @@ fn write<const SIZE: usize, E: IndexEntry<SIZE>>(
 ) -> Result<u32, StorageError> {
     let bytes = E::encode_entries(base_offset, entries);
     let count = |bytes: usize| u32::try_from(bytes / SIZE).unwrap_or(u32::MAX);
-    let file = site
+    let file = context
         .disk
-        .open(&site.path(base_offset, kind), OpenMode::Create)?;
+        .open(&context.path(base_offset, kind), OpenMode::Create)?;
     let length = usize::try_from(file.length()?).unwrap_or(usize::MAX);
-    let mut there = vec![0; length.min(bytes.len())];
-    file.read_exact_at(&mut there, 0)?;
-    let same = there.iter().zip(&bytes).take_while(|(a, b)| a == b).count();
+    let mut existing = vec![0; length.min(bytes.len())];
+    file.read_exact_at(&mut existing, 0)?;
+    let same = existing
+        .iter()
+        .zip(&bytes)
+        .take_while(|(a, b)| a == b)
+        .count();
     let same = same - same % SIZE;
     if length == same && same == bytes.len() {
         return Ok(count(same));

@@ -15,16 +15,16 @@ use crate::segment::scan::HeaderScan;
 use crate::segment_times::SEGMENT_TIMES_FILE;
 use milena_wire::model::{Offset, Timestamp};
 
-use super::closed::ClosedLog;
+use super::closed_log::ClosedLog;
+use super::context::RecoveryContext;
 use super::recovered::RecoveryReport;
-use super::site::Site;
 
 /// The suffix of segments that were removed from the log but kept on disk.
 const SET_ASIDE_SUFFIX: &str = ".set-aside";
 
 /// The files of one segment, with their sizes in bytes.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Found {
+pub(super) struct SegmentFiles {
     pub(super) length: u64,
     pub(super) modified: Option<Timestamp>,
     pub(super) offset_index: Option<u64>,
@@ -33,11 +33,11 @@ pub(super) struct Found {
 }
 
 /// The segments of a directory by base offset.
-pub(super) type Inventory = BTreeMap<Offset, Found>;
+pub(super) type Inventory = BTreeMap<Offset, SegmentFiles>;
 
 /// The classified content of a partition directory.
 #[derive(Debug, Default)]
-pub(super) struct Taken {
+pub(super) struct Listing {
     pub(super) segments: Inventory,
     /// The offsets of the producer snapshots, ascending.
     pub(super) snapshots: Vec<Offset>,
@@ -47,11 +47,11 @@ pub(super) struct Taken {
     pub(super) has_times: bool,
 }
 
-impl Taken {
+impl Listing {
     /// Excludes segments that appeared after the log was closed, provided that all of the log's own
     /// segments are unchanged. Otherwise a backup may have been restored, and all segments are
     /// kept.
-    pub(super) fn tell_foreign(&mut self, closed: &ClosedLog) {
+    pub(super) fn exclude_foreign_segments(&mut self, closed: &ClosedLog) {
         let own: BTreeMap<Offset, u64> = closed.lengths().collect();
         let is_whole = own.iter().all(|(base_offset, length)| {
             let found = self.segments.get(base_offset);
@@ -79,14 +79,14 @@ const SMALL_FILES: [&str; 2] = [PARTITION_METADATA, LEADER_EPOCH_CHECKPOINT];
 ///
 /// # Errors
 /// Fails if an entry has the name of a segment file but is not a regular file.
-pub(super) fn take(site: &Site<'_>) -> Result<Option<Taken>, StorageError> {
-    let (entries, mut strange) = match list(site) {
+pub(super) fn take(context: &RecoveryContext<'_>) -> Result<Option<Listing>, StorageError> {
+    let (entries, mut strange) = match list(context) {
         Ok(entries) => entries,
         Err(error) if error.is_not_found() => return Ok(None),
         Err(error) => return Err(error),
     };
-    let entries = if settle(site, &entries)? {
-        list(site)?.0
+    let entries = if finish_interrupted(context, &entries)? {
+        list(context)?.0
     } else {
         entries
     };
@@ -100,7 +100,7 @@ pub(super) fn take(site: &Site<'_>) -> Result<Option<Taken>, StorageError> {
             snapshots.push(name.offset);
         }
         if name.kind == FileKind::Log {
-            let found = Found {
+            let found = SegmentFiles {
                 length: entry.length,
                 modified: entry.modified,
                 offset_index: None,
@@ -116,16 +116,16 @@ pub(super) fn take(site: &Site<'_>) -> Result<Option<Taken>, StorageError> {
             (FileKind::TimeIndex, Some(found)) => found.time_index = Some(entry.length),
             // A segment swap always installs a transaction index, even an empty one, to overwrite
             // the old one.
-            (FileKind::TransactionIndex, Some(_)) if entry.length == 0 => remove(site, name)?,
+            (FileKind::TransactionIndex, Some(_)) if entry.length == 0 => remove(context, name)?,
             (FileKind::TransactionIndex, Some(found)) => found.has_aborted = true,
             (FileKind::OffsetIndex | FileKind::TimeIndex | FileKind::TransactionIndex, None) => {
                 log::warn!("removing {name}, an index without its segment");
-                remove(site, name)?;
+                remove(context, name)?;
             }
             _ => {}
         }
     }
-    Ok(Some(Taken {
+    Ok(Some(Listing {
         segments: inventory,
         snapshots,
         strange,
@@ -136,14 +136,14 @@ pub(super) fn take(site: &Site<'_>) -> Result<Option<Taken>, StorageError> {
 type Listed = Vec<(FileName, DirectoryEntry)>;
 
 /// Returns the segment files sorted by name, and the unrecognised names.
-fn list(site: &Site<'_>) -> Result<(Listed, Vec<String>), StorageError> {
+fn list(context: &RecoveryContext<'_>) -> Result<(Listed, Vec<String>), StorageError> {
     let mut listed = Listed::new();
     let mut strange = Vec::new();
-    for entry in site.disk.list(site.directory)? {
+    for entry in context.disk.list(context.directory)? {
         match FileName::parse(&entry.name) {
             Some(name) if entry.is_file => listed.push((name, entry)),
             Some(name) if name.stage == Stage::Live => {
-                let path = site.directory.join(&entry.name);
+                let path = context.directory.join(&entry.name);
                 let detail =
                     "it is named like a segment file but is not a regular file; move it away";
                 return Err(StorageError::corrupt(&path, detail));
@@ -163,14 +163,18 @@ fn is_small_file(name: &str) -> bool {
         || name.ends_with(SET_ASIDE_SUFFIX)
 }
 
-fn remove(site: &Site<'_>, name: &FileName) -> Result<(), StorageError> {
-    site.disk
-        .remove_file(&site.directory.join(name.to_string()))
+fn remove(context: &RecoveryContext<'_>, name: &FileName) -> Result<(), StorageError> {
+    context
+        .disk
+        .remove_file(&context.directory.join(name.to_string()))
 }
 
 /// Completes or rolls back interrupted deletions and swaps, and returns whether anything changed.
 /// Each step is flushed before the next, so the next startup can resume after a crash here.
-fn settle(site: &Site<'_>, entries: &Listed) -> Result<bool, StorageError> {
+fn finish_interrupted(
+    context: &RecoveryContext<'_>,
+    entries: &Listed,
+) -> Result<bool, StorageError> {
     let names = |stage| {
         entries
             .iter()
@@ -187,24 +191,24 @@ fn settle(site: &Site<'_>, entries: &Listed) -> Result<bool, StorageError> {
         names(Stage::Swap).partition(|name| undone(name));
     if !undone.is_empty() {
         for name in undone {
-            remove(site, name)?;
+            remove(context, name)?;
         }
-        site.disk.sync_dir(site.directory)?;
+        context.disk.sync_dir(context.directory)?;
     }
     for name in names(Stage::Deleted).chain(names(Stage::Cleaned)) {
-        remove(site, name)?;
+        remove(context, name)?;
     }
-    remove_replaced(site, entries, &swaps)?;
-    site.disk.sync_dir(site.directory)?;
+    remove_replaced(context, entries, &swaps)?;
+    context.disk.sync_dir(context.directory)?;
     if !swaps.is_empty() {
         for name in swaps {
             let live = FileName::live(name.offset, name.kind);
-            site.disk.rename(
-                &site.directory.join(name.to_string()),
-                &site.directory.join(live.to_string()),
+            context.disk.rename(
+                &context.directory.join(name.to_string()),
+                &context.directory.join(live.to_string()),
             )?;
         }
-        site.disk.sync_dir(site.directory)?;
+        context.disk.sync_dir(context.directory)?;
     }
     Ok(true)
 }
@@ -212,7 +216,7 @@ fn settle(site: &Site<'_>, entries: &Listed) -> Result<bool, StorageError> {
 /// Removes the segments that complete `.swap` files replace. A live file with the same offset as a
 /// swap is kept: either the rename overwrites it, or it is part of the swap and already renamed.
 fn remove_replaced(
-    site: &Site<'_>,
+    context: &RecoveryContext<'_>,
     entries: &Listed,
     swaps: &[&FileName],
 ) -> Result<(), StorageError> {
@@ -220,7 +224,7 @@ fn remove_replaced(
     let mut firsts = Vec::new();
     for (name, entry) in entries {
         if name.kind == FileKind::Log && swaps.contains(&name) {
-            let end = end_of(site, name, entry.length)?;
+            let end = end_of(context, name, entry.length)?;
             let (first, last) = replaced.unwrap_or((name.offset, end));
             replaced = Some((first.min(name.offset), last.max(end)));
             firsts.push(name.offset);
@@ -239,7 +243,7 @@ fn remove_replaced(
         entries.iter().any(|(name, _)| *name == wanted)
     };
     for (name, _) in entries.iter().filter(|(name, _)| live(name)) {
-        let goes = if firsts.contains(&name.offset) {
+        let is_replaced = if firsts.contains(&name.offset) {
             // Kafka omits an empty index from a swap, so no rename overwrites the old one.
             name.kind != FileKind::Log
                 && has(name.offset, FileKind::Log, Stage::Live)
@@ -247,17 +251,21 @@ fn remove_replaced(
         } else {
             (first..end).contains(&name.offset)
         };
-        if goes {
-            remove(site, name)?;
+        if is_replaced {
+            remove(context, name)?;
         }
     }
     Ok(())
 }
 
 /// Returns the offset after the last batch of a file.
-fn end_of(site: &Site<'_>, name: &FileName, length: u64) -> Result<Offset, StorageError> {
-    let path = site.directory.join(name.to_string());
-    let mut scan = HeaderScan::new(site.disk.open(&path, OpenMode::Read)?, 0, length);
+fn end_of(
+    context: &RecoveryContext<'_>,
+    name: &FileName,
+    length: u64,
+) -> Result<Offset, StorageError> {
+    let path = context.directory.join(name.to_string());
+    let mut scan = HeaderScan::new(context.disk.open(&path, OpenMode::Read)?, 0, length);
     let mut end = name.offset;
     while let Some(located) = scan.next()? {
         end = located.header.next_offset();
@@ -267,11 +275,11 @@ fn end_of(site: &Site<'_>, name: &FileName, length: u64) -> Result<Offset, Stora
 
 /// Removes a segment from the log by renaming its log file and deleting its indexes.
 pub(super) fn set_aside(
-    site: &Site<'_>,
+    context: &RecoveryContext<'_>,
     base_offset: Offset,
     report: &mut RecoveryReport,
 ) -> Result<(), StorageError> {
-    let path = site.path(base_offset, FileKind::Log);
+    let path = context.path(base_offset, FileKind::Log);
     let mut aside = path.clone().into_os_string();
     aside.push(SET_ASIDE_SUFFIX);
     let aside = PathBuf::from(aside);
@@ -279,17 +287,17 @@ pub(super) fn set_aside(
         "segment {base_offset} does not fit into the recovered log; keeping it as {}",
         aside.display()
     );
-    site.disk.rename(&path, &aside)?;
+    context.disk.rename(&path, &aside)?;
     report.set_aside.push(aside);
     for kind in [
         FileKind::OffsetIndex,
         FileKind::TimeIndex,
         FileKind::TransactionIndex,
     ] {
-        let path = site
+        let path = context
             .directory
             .join(FileName::live(base_offset, kind).to_string());
-        match site.disk.remove_file(&path) {
+        match context.disk.remove_file(&path) {
             Err(error) if !error.is_not_found() => return Err(error),
             _ => {}
         }

@@ -5,25 +5,25 @@
 //! CRC of every batch above the recovery point has been verified. The [`RecoveryReport`] lists
 //! anything that was truncated.
 
-mod closed;
-mod damaged;
+mod closed_log;
+mod context;
+mod damaged_segment;
+mod epoch_rebuild;
 mod existing_indexes;
 mod index_builder;
 mod inventory;
 mod producers;
-mod rebuilt_epochs;
 mod recovered;
 mod segments;
-mod site;
 
-pub use closed::ClosedLog;
-pub(crate) use closed::ClosedSegment;
+pub use closed_log::ClosedLog;
+pub(crate) use closed_log::ClosedSegment;
+pub use context::Progress;
+pub(crate) use context::RecoveryContext;
 pub(crate) use index_builder::{IndexBuilder, later};
-pub(crate) use recovered::{ActiveFacts, Recovered};
+pub(crate) use recovered::{ActiveSegmentState, Recovered};
 pub use recovered::{RecoveryInput, RecoveryReport};
-pub(crate) use segments::index_again;
-pub use site::Progress;
-pub(crate) use site::Site;
+pub(crate) use segments::rebuild_indexes;
 
 use milena_wire::model::{Offset, Timestamp};
 
@@ -34,41 +34,41 @@ use super::segment_times;
 
 /// Recovers the log in a directory. A missing directory yields an empty log.
 pub(crate) fn recover(
-    site: &Site<'_>,
+    context: &RecoveryContext<'_>,
     input: &RecoveryInput,
     now: Timestamp,
 ) -> Result<Recovered, StorageError> {
-    let Some(mut taken) = inventory::take(site)? else {
-        return Ok(nothing(site, input));
+    let Some(mut taken) = inventory::take(context)? else {
+        return Ok(empty_log(context, input));
     };
-    if let Some(closed) = site
+    if let Some(closed) = context
         .closed
         .filter(|closed| input.clean_shutdown && closed.is_of(input.topic_id))
     {
-        taken.tell_foreign(closed);
+        taken.exclude_foreign_segments(closed);
     }
     let mut report = RecoveryReport {
         strange: taken.strange,
         ..RecoveryReport::default()
     };
-    let (epochs, epochs_known) = load_epochs(site)?;
+    let (epochs, epochs_known) = load_epochs(context)?;
     let checkpointed = epochs.clone();
     let mut loader = segments::Loader {
-        site,
+        context,
         input,
         epochs,
         report: &mut report,
     };
     let loaded = loader.load(&taken.segments)?;
     let mut epochs = std::mem::take(&mut loader.epochs);
-    let mut recovered = assemble(site, input, loaded, &mut report)?;
+    let mut recovered = assemble(context, input, loaded, &mut report)?;
     if taken.has_times {
-        segment_times::recall(&**site.disk, site.directory, &mut recovered.segments)?;
+        segment_times::recall(&**context.disk, context.directory, &mut recovered.segments)?;
     }
     if !epochs_known {
         epochs.clear();
     }
-    rebuilt_epochs::complete(site, &recovered, &mut epochs)?;
+    epoch_rebuild::complete(context, &recovered, &mut epochs)?;
     epochs.truncate_from_end(recovered.log_end_offset);
     epochs.truncate_from_start(recovered.log_start_offset);
     recovered.epochs_changed = epochs != checkpointed;
@@ -87,12 +87,12 @@ pub(crate) fn recover(
         snapshots: taken.snapshots,
         rewritten: Vec::new(),
     };
-    let (producers, replayed) = producers::load_producers(site, &mut range, now)?;
+    let (producers, replayed) = producers::load_producers(context, &mut range, now)?;
     recovered.unflushed_files = range.rewritten;
     recovered.producers = producers;
     if !report.set_aside.is_empty() {
         // Otherwise a power loss could restore those files next to the segments that replace them.
-        site.disk.sync_dir(site.directory)?;
+        context.disk.sync_dir(context.directory)?;
     }
     report.batches_replayed = replayed;
     report.segments = recovered.segments.len();
@@ -100,9 +100,9 @@ pub(crate) fn recover(
     Ok(recovered)
 }
 
-fn nothing(site: &Site<'_>, input: &RecoveryInput) -> Recovered {
+fn empty_log(context: &RecoveryContext<'_>, input: &RecoveryInput) -> Recovered {
     let start = input.log_start_offset.max(Offset::ZERO);
-    let mut producers = ProducerStates::new(site.config.producer_id_expiration_ms);
+    let mut producers = ProducerStates::new(context.config.producer_id_expiration_ms);
     producers.set_end_offset(start);
     Recovered {
         segments: Vec::new(),
@@ -119,12 +119,12 @@ fn nothing(site: &Site<'_>, input: &RecoveryInput) -> Recovered {
 }
 
 fn assemble(
-    site: &Site<'_>,
+    context: &RecoveryContext<'_>,
     input: &RecoveryInput,
     loaded: segments::Loaded,
     report: &mut RecoveryReport,
 ) -> Result<Recovered, StorageError> {
-    let mut recovered = nothing(site, input);
+    let mut recovered = empty_log(context, input);
     let Some(first) = loaded.segments.first() else {
         return Ok(recovered);
     };
@@ -132,7 +132,7 @@ fn assemble(
     if loaded.log_end_offset < log_start_offset {
         // All remaining data is below the log start offset, so the log restarts empty there.
         for segment in &loaded.segments {
-            inventory::set_aside(site, segment.base_offset, report)?;
+            inventory::set_aside(context, segment.base_offset, report)?;
         }
         return Ok(recovered);
     }
@@ -151,8 +151,8 @@ fn assemble(
 }
 
 /// Reads the leader epoch checkpoint. The flag is `false` if it is missing, empty or corrupt.
-fn load_epochs(site: &Site<'_>) -> Result<(LeaderEpochs, bool), StorageError> {
-    match LeaderEpochs::read_if_there(&**site.disk, site.directory) {
+fn load_epochs(context: &RecoveryContext<'_>) -> Result<(LeaderEpochs, bool), StorageError> {
+    match LeaderEpochs::read_if_there(&**context.disk, context.directory) {
         // The file is replaced without a flush, so a power loss may leave it empty.
         Ok(Some(epochs)) => {
             let known = epochs.latest().is_some();

@@ -12,8 +12,8 @@ use crate::segment::search::SegmentSearch;
 use crate::transaction_index::{AbortedTransaction, TransactionIndex};
 use milena_wire::model::{Offset, Timestamp};
 
-use super::damaged::Headers;
-use super::site::Site;
+use super::context::RecoveryContext;
+use super::damaged_segment::Headers;
 
 /// The part of a log whose producer state is being rebuilt.
 pub(super) struct Range<'a> {
@@ -31,13 +31,13 @@ pub(super) struct Range<'a> {
 /// Returns the producer state at the log end and the number of batches replayed. Snapshots that are
 /// beyond the end, unreadable or obsolete are deleted.
 pub(super) fn load_producers(
-    site: &Site<'_>,
+    context: &RecoveryContext<'_>,
     range: &mut Range<'_>,
     now: Timestamp,
 ) -> Result<(ProducerStates, u64), StorageError> {
     let start = range.log_start_offset;
     let end = range.log_end_offset;
-    let disk = &**site.disk;
+    let disk = &**context.disk;
     let newest = range
         .snapshots
         .iter()
@@ -52,36 +52,39 @@ pub(super) fn load_producers(
     };
     let (kept, unused): (Vec<_>, Vec<_>) = range.snapshots.iter().copied().partition(is_kept);
     for unused in unused {
-        let removed = disk.remove_file(&snapshot_path(site.directory, unused));
+        let removed = disk.remove_file(&snapshot_path(context.directory, unused));
         match removed {
             Err(error) if !error.is_not_found() => return Err(error),
             _ => {}
         }
     }
-    let expiration_ms = site.config.producer_id_expiration_ms;
-    let believed = start..=end.min(range.snapshot_max);
-    let mut states = load_newest_of(disk, site.directory, &kept, believed, expiration_ms, now)?;
-    let replayed = replay(site, range, &mut states)?;
-    forget_lost_markers(site, range)?;
+    let expiration_ms = context.config.producer_id_expiration_ms;
+    let trusted = start..=end.min(range.snapshot_max);
+    let mut states = load_newest_of(disk, context.directory, &kept, trusted, expiration_ms, now)?;
+    let replayed = replay(context, range, &mut states)?;
+    drop_aborts_without_marker(context, range)?;
     states.set_end_offset(end);
     states.expire(now);
     Ok((states, replayed))
 }
 
 /// Removes transaction index entries that reached the disk although their markers did not.
-fn forget_lost_markers(site: &Site<'_>, range: &mut Range<'_>) -> Result<(), StorageError> {
+fn drop_aborts_without_marker(
+    context: &RecoveryContext<'_>,
+    range: &mut Range<'_>,
+) -> Result<(), StorageError> {
     let end = range.log_end_offset;
     let Some(last) = range.segments.last_mut().filter(|last| last.has_aborted) else {
         return Ok(());
     };
-    let written = write_aborted(site, last, end, &[])?;
+    let written = write_aborted(context, last, end, &[])?;
     range.rewritten.push(written);
     Ok(())
 }
 
 /// Replays the batches between the end offset of `states` and the log end offset.
 fn replay(
-    site: &Site<'_>,
+    context: &RecoveryContext<'_>,
     range: &mut Range<'_>,
     states: &mut ProducerStates,
 ) -> Result<u64, StorageError> {
@@ -95,7 +98,7 @@ fn replay(
         if segment.size == 0 {
             continue;
         }
-        let (batches, written) = replay_segment(site, segment, from, states)?;
+        let (batches, written) = replay_segment(context, segment, from, states)?;
         replayed += batches;
         range.rewritten.extend(written);
     }
@@ -103,14 +106,14 @@ fn replay(
 }
 
 fn replay_segment(
-    site: &Site<'_>,
+    context: &RecoveryContext<'_>,
     segment: &mut SegmentInfo,
     from: Offset,
     states: &mut ProducerStates,
 ) -> Result<(u64, Option<Box<str>>), StorageError> {
     let open = |kind| {
-        let path = site.path(segment.base_offset, kind);
-        site.disk.open(&path, OpenMode::Read)
+        let path = context.path(segment.base_offset, kind);
+        context.disk.open(&path, OpenMode::Read)
     };
     let search = SegmentSearch {
         begins_at: 0,
@@ -151,7 +154,7 @@ fn replay_segment(
     if let Some(begins) = begins
         && (segment.has_aborted || !aborted.is_empty())
     {
-        let written = write_aborted(site, segment, begins, &aborted)?;
+        let written = write_aborted(context, segment, begins, &aborted)?;
         return Ok((replayed, Some(written)));
     }
     Ok((replayed, None))
@@ -159,13 +162,13 @@ fn replay_segment(
 
 /// Replaces the transaction index entries from offset `from` on. Returns the file name to flush.
 fn write_aborted(
-    site: &Site<'_>,
+    context: &RecoveryContext<'_>,
     segment: &mut SegmentInfo,
     from: Offset,
     aborted: &[AbortedTransaction],
 ) -> Result<Box<str>, StorageError> {
-    let disk = &**site.disk;
-    let path = site.path(segment.base_offset, FileKind::TransactionIndex);
+    let disk = &**context.disk;
+    let path = context.path(segment.base_offset, FileKind::TransactionIndex);
     // Entries from `from` on may be torn. Earlier ones were flushed and are kept.
     let mut index = TransactionIndex::open_below(disk, path, segment.base_offset, from)?;
     for entry in aborted {

@@ -68,7 +68,7 @@ pub struct RecoveryReport {
 
 /// The recovered state of the active segment that only the writer needs.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ActiveFacts {
+pub(crate) struct ActiveSegmentState {
     /// The largest timestamp of the first batch, the reference for time-based rolling.
     pub(crate) first_timestamp: Option<Timestamp>,
     /// The last entry of the time index.
@@ -79,7 +79,7 @@ pub(crate) struct ActiveFacts {
 #[derive(Debug)]
 pub(crate) struct Recovered {
     pub(crate) segments: Vec<SegmentInfo>,
-    pub(crate) active: Option<ActiveFacts>,
+    pub(crate) active: Option<ActiveSegmentState>,
     pub(crate) log_start_offset: Offset,
     pub(crate) log_end_offset: Offset,
     pub(crate) recovery_point: Offset,

@@ -15,19 +15,19 @@ use crate::segment::search::SegmentSearch;
 use crate::time_index::{self, TimeEntry};
 use milena_wire::model::{Offset, Timestamp};
 
-use super::damaged::{index_right_batches, walk_over_damage};
+use super::context::RecoveryContext;
+use super::damaged_segment::{index_valid_batches, walk_over_damage};
 use super::existing_indexes::ExistingIndexes;
 use super::index_builder::{IndexBuilder, later, no_timestamp};
-use super::inventory::{Found, Inventory, set_aside};
-use super::recovered::{ActiveFacts, RecoveryInput, RecoveryReport};
-use super::site::Site;
+use super::inventory::{Inventory, SegmentFiles, set_aside};
+use super::recovered::{ActiveSegmentState, RecoveryInput, RecoveryReport};
 
 /// The number of scanned bytes between two progress reports.
-const TOLD_EVERY_BYTES: u64 = 8 << 20;
+const PROGRESS_INTERVAL_BYTES: u64 = 8 << 20;
 
 /// Loads the segments of one log.
 pub(super) struct Loader<'a> {
-    pub(super) site: &'a Site<'a>,
+    pub(super) context: &'a RecoveryContext<'a>,
     pub(super) input: &'a RecoveryInput,
     pub(super) epochs: LeaderEpochs,
     pub(super) report: &'a mut RecoveryReport,
@@ -37,25 +37,25 @@ pub(super) struct Loader<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Loaded {
     pub(super) segments: Vec<SegmentInfo>,
-    pub(super) active: Option<ActiveFacts>,
+    pub(super) active: Option<ActiveSegmentState>,
     pub(super) log_end_offset: Offset,
     /// The base offset of the segment that `active` and `log_end_offset` were read from.
-    looked_into: Option<Offset>,
+    inspected_base: Option<Offset>,
 }
 
 impl Loaded {
-    fn push(&mut self, looked: Looked) {
-        self.log_end_offset = looked.next_offset;
-        self.active = Some(looked.active);
-        self.looked_into = Some(looked.info.base_offset);
-        self.segments.push(looked.info);
+    fn push(&mut self, inspected: Inspected) {
+        self.log_end_offset = inspected.next_offset;
+        self.active = Some(inspected.active);
+        self.inspected_base = Some(inspected.info.base_offset);
+        self.segments.push(inspected.info);
     }
 }
 
 /// A segment whose content has been read.
-struct Looked {
+struct Inspected {
     info: SegmentInfo,
-    active: ActiveFacts,
+    active: ActiveSegmentState,
     next_offset: Offset,
     torn: Option<Torn>,
 }
@@ -63,32 +63,32 @@ struct Looked {
 impl Loader<'_> {
     pub(super) fn load(&mut self, inventory: &Inventory) -> Result<Loaded, StorageError> {
         let mut loaded = Loaded::default();
-        self.site.progress.found(self.bytes_to_scan(inventory));
+        self.context.progress.found(self.bytes_to_scan(inventory));
         let mut rest = inventory.iter().peekable();
         while let Some((base_offset, found)) = rest.next() {
             let next = rest.peek().map(|(next, _)| **next);
-            if self.is_settled(next) {
+            if self.is_trusted(next) {
                 let info = if has_indexes(found) {
                     listed(*base_offset, found)
                 } else {
-                    self.index_again(*base_offset, found)?
+                    self.rebuild_indexes(*base_offset, found)?
                 };
                 loaded.segments.push(info);
                 continue;
             }
-            let looked = self.look_into(*base_offset, found)?;
-            let end = looked.next_offset;
-            let torn = looked.torn.is_some();
-            if self.belongs(&looked) {
-                loaded.push(looked);
+            let inspected = self.inspect(*base_offset, found)?;
+            let end = inspected.next_offset;
+            let torn = inspected.torn.is_some();
+            if self.belongs(&inspected) {
+                loaded.push(inspected);
             } else {
-                set_aside(self.site, *base_offset, self.report)?;
+                set_aside(self.context, *base_offset, self.report)?;
             }
             if next.is_some_and(|next| torn || end > next || self.is_hole(end, next)) {
                 // Segments after a hole or an offset overlap cannot be part of the log. Keep their
                 // files for the operator.
                 for (base_offset, _) in rest {
-                    set_aside(self.site, *base_offset, self.report)?;
+                    set_aside(self.context, *base_offset, self.report)?;
                 }
                 break;
             }
@@ -107,13 +107,13 @@ impl Loader<'_> {
         let Some(last) = loaded.segments.last().map(|last| last.base_offset) else {
             return Ok(());
         };
-        if loaded.looked_into == Some(last) {
+        if loaded.inspected_base == Some(last) {
             return Ok(());
         }
         if let Some(found) = inventory.get(&last) {
-            let looked = self.look_into(last, found)?;
+            let inspected = self.inspect(last, found)?;
             loaded.segments.pop();
-            loaded.push(looked);
+            loaded.push(inspected);
         }
         Ok(())
     }
@@ -121,7 +121,7 @@ impl Loader<'_> {
     /// Returns whether batches were lost between `end` and the next segment. Only unflushed data
     /// can be lost, and gaps are expected in compacted logs.
     fn is_hole(&self, end: Offset, next: Offset) -> bool {
-        end < next && next > self.input.recovery_point && !self.site.config.compacts
+        end < next && next > self.input.recovery_point && !self.context.config.compacts
     }
 
     /// Returns the total size of the segments that will be scanned.
@@ -142,16 +142,20 @@ impl Loader<'_> {
     /// Returns whether the segment followed by `next` can be trusted without reading it. A recovery
     /// point equal to `next` is not enough: it may predate the roll, whose index writes may have
     /// been lost.
-    fn is_settled(&self, next: Option<Offset>) -> bool {
+    fn is_trusted(&self, next: Option<Offset>) -> bool {
         next.is_some_and(|next| self.input.clean_shutdown || next < self.input.recovery_point)
     }
 
-    fn look_into(&mut self, base_offset: Offset, found: &Found) -> Result<Looked, StorageError> {
+    fn inspect(
+        &mut self,
+        base_offset: Offset,
+        found: &SegmentFiles,
+    ) -> Result<Inspected, StorageError> {
         if self.input.clean_shutdown {
             if has_indexes(found)
-                && let Some(looked) = self.read_end(base_offset, found)?
+                && let Some(inspected) = self.read_end(base_offset, found)?
             {
-                return Ok(looked);
+                return Ok(inspected);
             }
             self.note_rebuilt(base_offset);
         }
@@ -165,14 +169,14 @@ impl Loader<'_> {
 
     /// Rebuilds the indexes of a flushed segment without truncating it. A damaged segment is
     /// reported as suspect.
-    fn index_again(
+    fn rebuild_indexes(
         &mut self,
         base_offset: Offset,
-        found: &Found,
+        found: &SegmentFiles,
     ) -> Result<SegmentInfo, StorageError> {
         self.note_rebuilt(base_offset);
-        let (info, is_right) = index_again(self.site, listed(base_offset, found))?;
-        if !is_right {
+        let (info, is_intact) = rebuild_indexes(self.context, listed(base_offset, found))?;
+        if !is_intact {
             self.report.suspects.push(base_offset);
         }
         Ok(info)
@@ -183,8 +187,8 @@ impl Loader<'_> {
     fn read_end(
         &mut self,
         base_offset: Offset,
-        found: &Found,
-    ) -> Result<Option<Looked>, StorageError> {
+        found: &SegmentFiles,
+    ) -> Result<Option<Inspected>, StorageError> {
         let mut info = listed(base_offset, found);
         let log = self.open(base_offset, FileKind::Log)?;
         let index = self.open(base_offset, FileKind::OffsetIndex)?;
@@ -213,9 +217,9 @@ impl Loader<'_> {
             return Ok(None);
         }
         info.max_timestamp = Some(max);
-        Ok(Some(Looked {
+        Ok(Some(Inspected {
             info,
-            active: ActiveFacts {
+            active: ActiveSegmentState {
                 first_timestamp: first.map(|first| first.header.max_timestamp),
                 last_time_entry,
             },
@@ -226,31 +230,35 @@ impl Loader<'_> {
 
     /// Validates every batch above the recovery point, truncates an invalid tail and repairs the
     /// indexes.
-    fn scan(&mut self, base_offset: Offset, found: &Found) -> Result<Looked, StorageError> {
+    fn scan(
+        &mut self,
+        base_offset: Offset,
+        found: &SegmentFiles,
+    ) -> Result<Inspected, StorageError> {
         let log = self.open(base_offset, FileKind::Log)?;
-        let config = self.site.config;
-        let there = ExistingIndexes::read(self.site, base_offset, found)?;
+        let config = self.context.config;
+        let existing = ExistingIndexes::read(self.context, base_offset, found)?;
         let mut scan = BatchScan::new(log.clone(), base_offset, found.length);
         let mut first_timestamp = None;
         let mut next_offset = base_offset;
-        let mut indexes = match self.flushed_part(&log, base_offset, found, &there)? {
+        let mut indexes = match self.flushed_part(&log, base_offset, found, &existing)? {
             Some((first, indexed)) => {
                 first_timestamp = Some(first.header.max_timestamp);
                 next_offset = indexed.header.next_offset();
                 scan = scan.behind(&indexed);
-                IndexBuilder::behind(config, base_offset, there, &indexed)
+                IndexBuilder::behind(config, base_offset, existing, &indexed)
             }
-            None => IndexBuilder::new(config, base_offset, there),
+            None => IndexBuilder::new(config, base_offset, existing),
         };
         let begin = scan.position();
-        let mut told = scan.position();
+        let mut reported = scan.position();
         while let Some((located, _)) = scan.next()? {
             first_timestamp.get_or_insert(located.header.max_timestamp);
             next_offset = located.header.next_offset();
             indexes.add(&located);
-            if located.end() - told >= TOLD_EVERY_BYTES {
-                self.site.progress.scanned(located.end() - told);
-                told = located.end();
+            if located.end() - reported >= PROGRESS_INTERVAL_BYTES {
+                self.context.progress.scanned(located.end() - reported);
+                reported = located.end();
             }
             self.epochs.note_batch(
                 located.header.partition_leader_epoch,
@@ -259,11 +267,11 @@ impl Loader<'_> {
         }
         let size = scan.position();
         let torn = scan.torn().cloned();
-        self.site.progress.scanned(found.length - told);
+        self.context.progress.scanned(found.length - reported);
         if torn.is_some()
-            && let Some(looked) = self.over_damage(&log, base_offset, found, next_offset)?
+            && let Some(inspected) = self.load_damaged(&log, base_offset, found, next_offset)?
         {
-            return Ok(looked);
+            return Ok(inspected);
         }
         if let Some(torn @ Torn::Format(_)) = &torn {
             // This may be valid data in another message format, so do not truncate it.
@@ -287,12 +295,12 @@ impl Loader<'_> {
         let mut last_time_entry = indexes.finish();
         if keeps {
             let sync = self.input.clean_shutdown;
-            (info.offset_entries, info.time_entries) = indexes.write(self.site, sync)?;
+            (info.offset_entries, info.time_entries) = indexes.write(self.context, sync)?;
             last_time_entry = indexes.time_entry_before(info.time_entries);
         }
-        Ok(Looked {
+        Ok(Inspected {
             info,
-            active: ActiveFacts {
+            active: ActiveSegmentState {
                 first_timestamp,
                 last_time_entry,
             },
@@ -304,13 +312,13 @@ impl Loader<'_> {
     /// Loads a segment whose scan stopped at `next_offset`, below the recovery point. That data was
     /// flushed intact and must not be truncated. Returns `None` if the damage is above the recovery
     /// point or no valid batch follows it.
-    fn over_damage(
+    fn load_damaged(
         &mut self,
         log: &Arc<dyn DiskFile>,
         base_offset: Offset,
-        found: &Found,
+        found: &SegmentFiles,
         next_offset: Offset,
-    ) -> Result<Option<Looked>, StorageError> {
+    ) -> Result<Option<Inspected>, StorageError> {
         let flushed = if self.input.clean_shutdown {
             Offset(i64::MAX)
         } else {
@@ -320,7 +328,7 @@ impl Loader<'_> {
             return Ok(None);
         }
         let mut indexes =
-            IndexBuilder::new(self.site.config, base_offset, ExistingIndexes::default());
+            IndexBuilder::new(self.context.config, base_offset, ExistingIndexes::default());
         let file = Arc::clone(log);
         let length = found.length;
         let walked = walk_over_damage(file, base_offset, length, flushed, &mut indexes)?;
@@ -341,7 +349,7 @@ impl Loader<'_> {
             info.size = *size;
         }
         indexes.finish();
-        (info.offset_entries, info.time_entries) = indexes.write(self.site, true)?;
+        (info.offset_entries, info.time_entries) = indexes.write(self.context, true)?;
         for damage in walked.damages {
             log::error!(
                 "{}: {damage}; the file was not modified",
@@ -349,9 +357,9 @@ impl Loader<'_> {
             );
             self.report.damages.push(damage);
         }
-        Ok(Some(Looked {
+        Ok(Some(Inspected {
             info,
-            active: ActiveFacts {
+            active: ActiveSegmentState {
                 first_timestamp: walked.first.map(|first| first.header.max_timestamp),
                 last_time_entry: indexes.time_entry_before(info.time_entries),
             },
@@ -367,14 +375,14 @@ impl Loader<'_> {
         &self,
         log: &Arc<dyn DiskFile>,
         base_offset: Offset,
-        found: &Found,
-        there: &ExistingIndexes,
+        found: &SegmentFiles,
+        existing: &ExistingIndexes,
     ) -> Result<Option<(Located, Located)>, StorageError> {
         let recovery_point = self.input.recovery_point;
-        if self.input.clean_shutdown || recovery_point <= base_offset || there.was_wrong {
+        if self.input.clean_shutdown || recovery_point <= base_offset || existing.was_wrong {
             return Ok(None);
         }
-        let Some(indexed) = there.complete_upto(Offset(recovery_point.0 - 1)) else {
+        let Some(indexed) = existing.complete_upto(Offset(recovery_point.0 - 1)) else {
             return Ok(None);
         };
         let at = |position| {
@@ -407,40 +415,40 @@ impl Loader<'_> {
 
     /// Returns whether the segment belongs to this log. It does not if its first batch is corrupt
     /// or has offsets outside the segment's range.
-    fn belongs(&self, looked: &Looked) -> bool {
+    fn belongs(&self, inspected: &Inspected) -> bool {
         !matches!(
-            looked.torn,
+            inspected.torn,
             Some(Torn::NoBatch(_) | Torn::Checksum(_) | Torn::Offsets(..))
-        ) || looked.info.size > 0
+        ) || inspected.info.size > 0
     }
 
     fn open(&self, base_offset: Offset, kind: FileKind) -> Result<Arc<dyn DiskFile>, StorageError> {
-        let path = self.site.path(base_offset, kind);
-        self.site.disk.open(&path, OpenMode::Write)
+        let path = self.context.path(base_offset, kind);
+        self.context.disk.open(&path, OpenMode::Write)
     }
 }
 
 /// Rebuilds a segment's indexes without truncating it, skipping damaged ranges. The flag is `true`
 /// if all batch headers were valid.
-pub(crate) fn index_again(
-    site: &Site<'_>,
+pub(crate) fn rebuild_indexes(
+    context: &RecoveryContext<'_>,
     mut info: SegmentInfo,
 ) -> Result<(SegmentInfo, bool), StorageError> {
     let base_offset = info.base_offset;
-    let path = site.path(base_offset, FileKind::Log);
-    let mut scan = HeaderScan::new(site.disk.open(&path, OpenMode::Read)?, 0, info.size);
-    let mut indexes = IndexBuilder::new(site.config, base_offset, ExistingIndexes::default());
+    let path = context.path(base_offset, FileKind::Log);
+    let mut scan = HeaderScan::new(context.disk.open(&path, OpenMode::Read)?, 0, info.size);
+    let mut indexes = IndexBuilder::new(context.config, base_offset, ExistingIndexes::default());
     while let Some(Some(located)) = unless_corrupt(scan.next())? {
         indexes.add(&located);
     }
-    let is_right = scan.position() == info.size;
-    if !is_right {
-        indexes = index_right_batches(site, &info)?;
+    let is_intact = scan.position() == info.size;
+    if !is_intact {
+        indexes = index_valid_batches(context, &info)?;
     }
     indexes.finish();
-    (info.offset_entries, info.time_entries) = indexes.write(site, true)?;
+    (info.offset_entries, info.time_entries) = indexes.write(context, true)?;
     info.max_timestamp = Some(indexes.max);
-    Ok((info, is_right))
+    Ok((info, is_intact))
 }
 
 /// Maps a corruption error to `None`.
@@ -478,7 +486,7 @@ fn walk_end(
     }
 }
 
-fn has_indexes(found: &Found) -> bool {
+fn has_indexes(found: &SegmentFiles) -> bool {
     let whole = |length: Option<u64>, entry: usize| {
         length.is_some_and(|length| length.is_multiple_of(entry as u64))
     };
@@ -487,7 +495,7 @@ fn has_indexes(found: &Found) -> bool {
 }
 
 /// Builds a segment's metadata from the directory listing alone.
-fn listed(base_offset: Offset, found: &Found) -> SegmentInfo {
+fn listed(base_offset: Offset, found: &SegmentFiles) -> SegmentInfo {
     let entries = |length: Option<u64>, entry: usize| {
         let entries = length.unwrap_or(0) / entry as u64;
         u32::try_from(entries).unwrap_or(u32::MAX)

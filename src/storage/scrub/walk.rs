@@ -131,7 +131,7 @@ struct Search {
     at: u64,
 }
 
-struct Judged {
+struct Checked {
     header: Option<BatchHeader>,
     fault: Option<Fault>,
 }
@@ -173,9 +173,9 @@ impl Walk {
                 return Ok(Step::Pause);
             }
             if let Some(search) = self.search.take() {
-                self.go_on_searching(search)?;
+                self.continue_search(search)?;
             } else if self.position < self.extent.length {
-                self.look()?;
+                self.check_next()?;
             } else {
                 let held = self.held.take();
                 return Ok(held.map_or(Step::End, |held| Step::Batch(held.located)));
@@ -184,24 +184,24 @@ impl Walk {
     }
 
     /// Validates the batch at the current position.
-    fn look(&mut self) -> Result<(), StorageError> {
+    fn check_next(&mut self) -> Result<(), StorageError> {
         let expected = self.expected_now();
-        let judged = self.judge(self.position, expected)?;
-        let Some(fault) = judged.fault else {
-            if let Some(header) = judged.header {
+        let checked = self.check_at(self.position, expected)?;
+        let Some(fault) = checked.fault else {
+            if let Some(header) = checked.header {
                 self.hold(header, expected);
             }
             return Ok(());
         };
         if let (Fault::Offsets { .. }, Some(header), Some(held)) =
-            (&fault, &judged.header, self.held)
+            (&fault, &checked.header, self.held)
             && self.may_contradict(header, &held)
         {
-            self.blame(held, *header, fault);
+            self.resolve_overlap(held, *header, fault);
             return Ok(());
         }
-        self.let_go();
-        self.begin_search(self.position, expected, fault, judged.header)
+        self.release_held();
+        self.begin_search(self.position, expected, fault, checked.header)
     }
 
     fn expected_now(&self) -> Offset {
@@ -210,7 +210,7 @@ impl Walk {
     }
 
     fn hold(&mut self, header: BatchHeader, expected: Offset) {
-        self.let_go();
+        self.release_held();
         let located = Located {
             header,
             position: self.position,
@@ -220,7 +220,7 @@ impl Walk {
     }
 
     /// Emits the held batch as valid.
-    fn let_go(&mut self) {
+    fn release_held(&mut self) {
         if let Some(held) = self.held.take() {
             self.expected = held.located.header.next_offset();
             self.ready.push_back(Step::Batch(held.located));
@@ -239,7 +239,7 @@ impl Walk {
     /// Resolves an offset overlap between two adjacent batches. If the first would end exactly at
     /// the second had it started at its expected offset, only the first is damaged. Otherwise both
     /// are reported as one gap.
-    fn blame(&mut self, held: Held, second: BatchHeader, fault: Fault) {
+    fn resolve_overlap(&mut self, held: Held, second: BatchHeader, fault: Fault) {
         self.held = None;
         let first = held.located.header;
         let fits = held.expected + (first.next_offset() - first.base_offset) == second.base_offset;
@@ -289,7 +289,7 @@ impl Walk {
         let mut at = position + 1;
         if let Some((end, next_offset)) = framed.filter(|(end, _)| *end <= self.extent.length) {
             let ends_with = end == self.extent.length && self.extent.next == Some(next_offset);
-            let behind = self.judge(end, first_offset)?;
+            let behind = self.check_at(end, first_offset)?;
             let follows = behind.fault.is_none()
                 && behind
                     .header
@@ -303,7 +303,7 @@ impl Walk {
     }
 
     /// Searches the next window for a plausible header and validates that candidate.
-    fn go_on_searching(&mut self, mut search: Search) -> Result<(), StorageError> {
+    fn continue_search(&mut self, mut search: Search) -> Result<(), StorageError> {
         let end = self.extent.length;
         if end.saturating_sub(search.at) < HEADER_SIZE as u64 || self.searched > SEARCHED_BYTES_MAX
         {
@@ -331,8 +331,8 @@ impl Walk {
             return Ok(());
         };
         search.at += skipped as u64;
-        let judged = self.judge(search.at, first)?;
-        match (judged.fault, judged.header) {
+        let checked = self.check_at(search.at, first)?;
+        match (checked.fault, checked.header) {
             (None, Some(header)) => self.end_gap(search.gap, search.at, header.base_offset),
             (_, header) => {
                 self.searched += header.map_or(1, |header| header.size() as u64);
@@ -353,14 +353,14 @@ impl Walk {
     }
 
     /// Parses and validates the batch at `position`.
-    fn judge(&mut self, position: u64, expected: Offset) -> Result<Judged, StorageError> {
+    fn check_at(&mut self, position: u64, expected: Offset) -> Result<Checked, StorageError> {
         let left = self.extent.length.saturating_sub(position);
         let head = self.window.get(position, HEADER_SIZE)?;
         let header = match BatchHeader::parse(head) {
             Ok(header) => header,
             Err(error) => {
-                let fault = self.trouble_or(Fault::Frame(error));
-                return Ok(Judged {
+                let fault = self.read_error_or(Fault::Frame(error));
+                return Ok(Checked {
                     header: None,
                     fault: Some(fault),
                 });
@@ -368,25 +368,31 @@ impl Walk {
         };
         let size = header.size() as u64;
         let fault = if size > left {
-            Some(self.trouble_or(Fault::Partial { size, left }))
-        } else if !self.checksum_fits(position, &header)? {
-            Some(self.trouble_or(Fault::Checksum(header.base_offset)))
+            Some(self.read_error_or(Fault::Partial { size, left }))
+        } else if !self.checksum_matches(position, &header)? {
+            Some(self.read_error_or(Fault::Checksum(header.base_offset)))
         } else {
             self.offsets_fault(&header, expected)
                 .or_else(|| self.epoch_fault(&header))
         };
-        Ok(Judged {
+        Ok(Checked {
             // A length beyond the end of the file cannot be used to find the next batch.
             header: Some(header).filter(|_| size <= left),
             fault,
         })
     }
 
-    fn trouble_or(&mut self, fault: Fault) -> Fault {
-        self.window.take_trouble().map_or(fault, Fault::Unreadable)
+    fn read_error_or(&mut self, fault: Fault) -> Fault {
+        self.window
+            .take_read_error()
+            .map_or(fault, Fault::Unreadable)
     }
 
-    fn checksum_fits(&mut self, position: u64, header: &BatchHeader) -> Result<bool, StorageError> {
+    fn checksum_matches(
+        &mut self,
+        position: u64,
+        header: &BatchHeader,
+    ) -> Result<bool, StorageError> {
         let mut checksum = BatchChecksum::new();
         let mut at = position + BatchChecksum::COVERS_FROM as u64;
         let end = position + header.size() as u64;

@@ -47,16 +47,16 @@ fn walked_file(file: Arc<dyn DiskFile>, next: i64) -> String {
         epochs,
     };
     let mut walk = Walk::new(file, extent);
-    let mut said = Vec::new();
+    let mut steps = Vec::new();
     loop {
         match walk.next().unwrap() {
-            Step::Batch(located) => said.push(located.header.base_offset.to_string()),
-            Step::Gap(gap) => said.push(format!(
+            Step::Batch(located) => steps.push(located.header.base_offset.to_string()),
+            Step::Gap(gap) => steps.push(format!(
                 "[{}..{}: {}..{}]",
                 gap.position, gap.end, gap.first_offset, gap.next_offset
             )),
             Step::Pause => {}
-            Step::End => return said.join(" "),
+            Step::End => return steps.join(" "),
         }
     }
 }
@@ -128,8 +128,8 @@ fn batches_larger_than_the_window_are_validated_and_found_after_damage() {
 #[test]
 fn garbage_file_is_one_gap_and_empty_file_has_none() {
     assert_eq!(walked(&disk_with(&[]), 7), "");
-    let nonsense = vec![2; 300_000];
-    assert_eq!(walked(&disk_with(&nonsense), 7), "[0..300000: 0..7]");
+    let garbage = vec![2; 300_000];
+    assert_eq!(walked(&disk_with(&garbage), 7), "[0..300000: 0..7]");
 }
 
 #[test]
@@ -184,12 +184,12 @@ proptest! {
     #[test]
     fn every_byte_is_reported_once_after_any_overwrite(
         position in 0..2000usize,
-        nonsense in proptest::collection::vec(any::<u8>(), 1..300),
+        garbage in proptest::collection::vec(any::<u8>(), 1..300),
     ) {
         let batches: Vec<Vec<u8>> = (0..20).map(|n| batch(n, 1, &[n as u8; 40])).collect();
         let mut bytes = joined(&batches);
-        let end = (position + nonsense.len()).min(bytes.len());
-        bytes[position.min(end)..end].copy_from_slice(&nonsense[..end - position.min(end)]);
+        let end = (position + garbage.len()).min(bytes.len());
+        bytes[position.min(end)..end].copy_from_slice(&garbage[..end - position.min(end)]);
         let disk = disk_with(&bytes);
         let file = disk.open(&path(), OpenMode::Read).unwrap();
         let extent = Extent {

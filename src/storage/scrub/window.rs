@@ -21,7 +21,7 @@ pub(crate) struct Window {
     position: u64,
     /// The total number of bytes read.
     read: u64,
-    trouble: Option<String>,
+    read_error: Option<String>,
 }
 
 impl Window {
@@ -33,7 +33,7 @@ impl Window {
             buffer: Vec::new(),
             position: 0,
             read: 0,
-            trouble: None,
+            read_error: None,
         }
     }
 
@@ -46,8 +46,8 @@ impl Window {
     }
 
     /// Returns and clears the last read error.
-    pub(crate) fn take_trouble(&mut self) -> Option<String> {
-        self.trouble.take()
+    pub(crate) fn take_read_error(&mut self) -> Option<String> {
+        self.read_error.take()
     }
 
     /// Returns the buffered bytes from `position` on: at least `least`, unless the file ends
@@ -84,23 +84,23 @@ impl Window {
 
     /// Retries a failed read sector by sector, filling unreadable sectors with zeroes.
     fn load_sectors(&mut self, error: StorageError) -> Result<usize, StorageError> {
-        let mut given = 0;
+        let mut readable = 0;
         for (at, sector) in self.buffer.chunks_mut(SECTOR_BYTES).enumerate() {
             let position = self.position + (at * SECTOR_BYTES) as u64;
             match self.file.read_at(sector, position) {
                 Ok(read) => {
-                    given += read;
+                    readable += read;
                     sector[read..].fill(0);
                 }
                 Err(StorageError::Failed { .. }) => sector.fill(0),
                 Err(error) => return Err(error),
             }
         }
-        if given == 0 && self.read == 0 {
+        if readable == 0 && self.read == 0 {
             // The whole file is unreadable, not just a few sectors.
             return Err(error);
         }
-        self.trouble = Some(error.to_string());
+        self.read_error = Some(error.to_string());
         Ok(self.buffer.len())
     }
 }

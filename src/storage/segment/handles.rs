@@ -11,7 +11,7 @@ use crate::StorageError;
 use crate::disk::{Disk, DiskFile, OpenMode};
 use milena_wire::model::Offset;
 
-use super::held::{Held, Open};
+use super::cache::{FileCache, OpenFile};
 use super::names::{FileKind, FileName};
 use super::open_files::OpenFiles;
 
@@ -21,7 +21,7 @@ const OPEN_MAX: usize = 6;
 /// The file handles of one log.
 #[derive(Debug, Default)]
 pub(crate) struct Handles {
-    held: Arc<Held>,
+    cache: Arc<FileCache>,
     limit: OnceLock<Arc<OpenFiles>>,
 }
 
@@ -34,7 +34,7 @@ impl Handles {
 
     /// Marks the log as recently used. Called by a writer that bypasses [`Self::get`].
     pub(crate) fn mark_used(&self) {
-        self.held.mark_used();
+        self.cache.mark_used();
     }
 
     /// Returns the handle of a segment file, opening it if necessary.
@@ -46,9 +46,10 @@ impl Handles {
         kind: FileKind,
     ) -> Result<Arc<dyn DiskFile>, StorageError> {
         self.mark_used();
-        let known = self.held.with(|held| {
-            held.lent(offset, kind)
-                .or_else(|| find(&mut held.open, offset, kind))
+        let known = self.cache.with(|cache| {
+            cache
+                .pinned(offset, kind)
+                .or_else(|| find(&mut cache.open, offset, kind))
         });
         if let Some(file) = known {
             return Ok(file);
@@ -62,55 +63,57 @@ impl Handles {
     /// Adds an open file to the cache, evicting others if a limit is exceeded.
     pub(crate) fn insert(&self, offset: Offset, kind: FileKind, file: Arc<dyn DiskFile>) {
         self.mark_used();
-        let (closed, enters) = self.held.with(|held| {
-            let before = held.open.len();
-            held.open
-                .retain(|held| (held.offset, held.kind) != (offset, kind));
-            if held.open.len() >= OPEN_MAX {
-                let at = least_wanted(&held.open);
-                held.open.remove(at);
+        let (closed, enqueue) = self.cache.with(|cache| {
+            let before = cache.open.len();
+            cache
+                .open
+                .retain(|entry| (entry.offset, entry.kind) != (offset, kind));
+            if cache.open.len() >= OPEN_MAX {
+                let at = eviction_candidate(&cache.open);
+                cache.open.remove(at);
             }
-            let closed = before - held.open.len();
-            held.open.push(Open { offset, kind, file });
+            let closed = before - cache.open.len();
+            cache.open.push(OpenFile { offset, kind, file });
             let bounded = self.limit.get().is_some();
             (
                 closed,
-                bounded && !std::mem::replace(&mut held.entered, bounded),
+                bounded && !std::mem::replace(&mut cache.queued, bounded),
             )
         });
         if let Some(limit) = self.limit.get() {
             limit.note_opened(1);
             limit.note_closed(closed);
-            if enters {
-                limit.enter(&self.held);
+            if enqueue {
+                limit.enqueue(&self.cache);
             }
-            limit.make_room();
+            limit.enforce_limit();
         }
     }
 
     /// Pins the handles of a segment, so that it stays readable while its files are renamed.
-    pub(crate) fn lend(&self, offset: Offset, files: Vec<(FileKind, Arc<dyn DiskFile>)>) {
-        let lent = files
+    pub(crate) fn pin(&self, offset: Offset, files: Vec<(FileKind, Arc<dyn DiskFile>)>) {
+        let pinned = files
             .into_iter()
-            .map(|(kind, file)| Open { offset, kind, file });
-        self.held.with(|held| held.lent = lent.collect());
+            .map(|(kind, file)| OpenFile { offset, kind, file });
+        self.cache.with(|cache| cache.pinned = pinned.collect());
     }
 
     /// Returns a pinned handle.
-    pub(crate) fn lent(&self, offset: Offset, kind: FileKind) -> Option<Arc<dyn DiskFile>> {
-        self.held.with(|held| held.lent(offset, kind))
+    pub(crate) fn pinned(&self, offset: Offset, kind: FileKind) -> Option<Arc<dyn DiskFile>> {
+        self.cache.with(|cache| cache.pinned(offset, kind))
     }
 
     /// Drops the pinned handles. Files are opened by name again.
-    pub(crate) fn end_lending(&self) {
-        self.held.with(|held| held.lent = Vec::new());
+    pub(crate) fn unpin(&self) {
+        self.cache.with(|cache| cache.pinned = Vec::new());
     }
 
     /// Closes the files of a segment that is being deleted or is no longer written.
     pub(crate) fn forget(&self, offset: Offset) {
-        let closed: Vec<Open> = self.held.with(|held| {
-            held.open
-                .extract_if(.., |held| held.offset == offset)
+        let closed: Vec<OpenFile> = self.cache.with(|cache| {
+            cache
+                .open
+                .extract_if(.., |entry| entry.offset == offset)
                 .collect()
         });
         self.note_closed(closed.len());
@@ -118,7 +121,7 @@ impl Handles {
 
     /// Closes all files and frees the cache's memory.
     pub(crate) fn clear(&self) {
-        let closed = self.held.with(|held| std::mem::take(&mut held.open));
+        let closed = self.cache.with(|cache| std::mem::take(&mut cache.open));
         self.note_closed(closed.len());
     }
 
@@ -130,7 +133,7 @@ impl Handles {
 
     /// Returns the number of open files.
     pub(crate) fn count(&self) -> usize {
-        self.held.with(|held| held.open.len())
+        self.cache.with(|cache| cache.open.len())
     }
 }
 
@@ -141,20 +144,20 @@ impl Drop for Handles {
     }
 }
 
-fn find(open: &mut [Open], offset: Offset, kind: FileKind) -> Option<Arc<dyn DiskFile>> {
+fn find(open: &mut [OpenFile], offset: Offset, kind: FileKind) -> Option<Arc<dyn DiskFile>> {
     let at = open
         .iter()
-        .rposition(|held| (held.offset, held.kind) == (offset, kind))?;
+        .rposition(|entry| (entry.offset, entry.kind) == (offset, kind))?;
     open[at..].rotate_left(1);
-    open.last().map(|held| Arc::clone(&held.file))
+    open.last().map(|entry| Arc::clone(&entry.file))
 }
 
 /// Returns the index of the least recently used file. The active segment's log file is exempt,
 /// because the writer uses it without going through the cache.
-fn least_wanted(open: &[Open]) -> usize {
-    let newest = open.iter().map(|held| held.offset).max();
+fn eviction_candidate(open: &[OpenFile]) -> usize {
+    let newest = open.iter().map(|entry| entry.offset).max();
     open.iter()
-        .position(|held| held.kind != FileKind::Log || Some(held.offset) != newest)
+        .position(|entry| entry.kind != FileKind::Log || Some(entry.offset) != newest)
         .unwrap_or(0)
 }
 

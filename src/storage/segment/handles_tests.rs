@@ -117,6 +117,6 @@ fn active_log_file_is_not_evicted_by_reads() {
 
 fn find_log(handles: &Handles, base: i64) -> Option<Arc<dyn DiskFile>> {
     handles
-        .held
-        .with(|held| find(&mut held.open, Offset(base), FileKind::Log))
+        .cache
+        .with(|cache| find(&mut cache.open, Offset(base), FileKind::Log))
 }

@@ -14,12 +14,12 @@ use milena_wire::model::{Offset, Timestamp};
 #[derive(Debug, Default)]
 pub(crate) struct SegmentList {
     segments: Vec<SegmentInfo>,
-    closed: Closed,
+    aggregates: Aggregates,
 }
 
 /// Aggregates over a prefix of the segments. They never include the active segment.
 #[derive(Debug, Default)]
-struct Closed {
+struct Aggregates {
     /// The running maximum of the segments' largest timestamps.
     maxima: Vec<Timestamp>,
     /// The positions of those among the first `aborted_upto` segments with a transaction index.
@@ -32,7 +32,7 @@ struct Closed {
 
 /// The result of a timestamp lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reaching {
+pub(crate) enum TimestampLookup {
     Segment(SegmentInfo),
     /// The result depends on this segment, whose largest timestamp has not been loaded yet.
     Unknown(SegmentInfo),
@@ -43,7 +43,7 @@ impl From<Vec<SegmentInfo>> for SegmentList {
     fn from(segments: Vec<SegmentInfo>) -> SegmentList {
         SegmentList {
             segments,
-            closed: Closed::default(),
+            aggregates: Aggregates::default(),
         }
     }
 }
@@ -69,7 +69,7 @@ impl SegmentList {
 
     /// Applies an arbitrary change and resets the aggregates. The caller must preserve the order.
     pub(crate) fn change<T>(&mut self, change: impl FnOnce(&mut Vec<SegmentInfo>) -> T) -> T {
-        self.closed = Closed::default();
+        self.aggregates = Aggregates::default();
         change(&mut self.segments)
     }
 
@@ -81,7 +81,7 @@ impl SegmentList {
     }
 
     /// Removes the segment with this base offset.
-    pub(crate) fn take_out(&mut self, base_offset: Offset) {
+    pub(crate) fn remove_segment(&mut self, base_offset: Offset) {
         if let Some(at) = self.position_of(base_offset) {
             self.change(|segments| segments.remove(at));
         }
@@ -100,15 +100,15 @@ impl SegmentList {
         let Some((last, older)) = self.segments.split_last() else {
             return 0;
         };
-        let new = older.get(self.closed.bytes_upto..).unwrap_or_default();
-        self.closed.bytes += new.iter().map(|segment| segment.size).sum::<u64>();
-        self.closed.bytes_upto = older.len();
-        self.closed.bytes + last.size
+        let new = older.get(self.aggregates.bytes_upto..).unwrap_or_default();
+        self.aggregates.bytes += new.iter().map(|segment| segment.size).sum::<u64>();
+        self.aggregates.bytes_upto = older.len();
+        self.aggregates.bytes + last.size
     }
 
     /// Finds the first segment at or after position `from` with a timestamp of at least `target`.
-    pub(crate) fn first_reaching(&mut self, from: usize, target: Timestamp) -> Reaching {
-        let maxima = &mut self.closed.maxima;
+    pub(crate) fn first_reaching(&mut self, from: usize, target: Timestamp) -> TimestampLookup {
+        let maxima = &mut self.aggregates.maxima;
         let older = self.segments.len().saturating_sub(1);
         let mut at = maxima.partition_point(|maximum| *maximum < target);
         while at == maxima.len() && at < older {
@@ -125,22 +125,22 @@ impl SegmentList {
         let rest = self.segments.iter().skip(at.max(from));
         for segment in rest {
             match segment.max_timestamp {
-                None => return Reaching::Unknown(*segment),
-                Some(own) if own.timestamp >= target => return Reaching::Segment(*segment),
+                None => return TimestampLookup::Unknown(*segment),
+                Some(own) if own.timestamp >= target => return TimestampLookup::Segment(*segment),
                 Some(_) => {}
             }
         }
-        Reaching::None
+        TimestampLookup::None
     }
 
     /// Finds the first segment that contains the log's largest timestamp.
-    pub(crate) fn with_largest(&mut self) -> Reaching {
+    pub(crate) fn with_largest(&mut self) -> TimestampLookup {
         // Searching for the maximum value extends the aggregates over all closed segments.
         let unknown = self.first_reaching(0, Timestamp(i64::MAX));
-        if let Reaching::Unknown(_) | Reaching::Segment(_) = unknown {
+        if let TimestampLookup::Unknown(_) | TimestampLookup::Segment(_) = unknown {
             return unknown;
         }
-        let older = self.closed.maxima.last().copied();
+        let older = self.aggregates.maxima.last().copied();
         let last = self
             .segments
             .last()
@@ -148,22 +148,22 @@ impl SegmentList {
             .map(|entry| entry.timestamp);
         match older.max(last) {
             Some(largest) => self.first_reaching(0, largest),
-            None => Reaching::None,
+            None => TimestampLookup::None,
         }
     }
 
     /// Finds the first segment at or after position `from` that has a transaction index.
     pub(crate) fn next_with_aborted(&mut self, from: usize) -> Option<(usize, SegmentInfo)> {
         let older = self.segments.len().checked_sub(1)?;
-        let closed = &mut self.closed;
-        let new = closed.aborted_upto..older;
-        closed
+        let aggregates = &mut self.aggregates;
+        let new = aggregates.aborted_upto..older;
+        aggregates
             .with_aborted
             .extend(new.filter(|at| self.segments[*at].has_aborted));
-        closed.aborted_upto = older;
-        let next = closed.with_aborted.partition_point(|at| *at < from);
+        aggregates.aborted_upto = older;
+        let next = aggregates.with_aborted.partition_point(|at| *at < from);
         let last = || (from <= older && self.segments[older].has_aborted).then_some(older);
-        let at = closed.with_aborted.get(next).copied().or_else(last)?;
+        let at = aggregates.with_aborted.get(next).copied().or_else(last)?;
         Some((at, self.segments[at]))
     }
 }

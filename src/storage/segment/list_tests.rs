@@ -27,16 +27,16 @@ fn walk(list: &SegmentList, from: usize, target: i64) -> Option<Offset> {
 }
 
 /// Repeats a lookup, supplying unknown timestamps, until it has a result.
-fn ask(
+fn resolve(
     list: &mut SegmentList,
     truth: &[i64],
-    mut question: impl FnMut(&mut SegmentList) -> Reaching,
+    mut lookup: impl FnMut(&mut SegmentList) -> TimestampLookup,
 ) -> Option<Offset> {
     loop {
-        match question(list) {
-            Reaching::Segment(found) => return Some(found.base_offset),
-            Reaching::None => return None,
-            Reaching::Unknown(segment) => {
+        match lookup(list) {
+            TimestampLookup::Segment(found) => return Some(found.base_offset),
+            TimestampLookup::None => return None,
+            TimestampLookup::Unknown(segment) => {
                 let timestamp = Timestamp(truth[segment.base_offset.0 as usize / 10]);
                 let offset = segment.base_offset;
                 list.note_maximum(offset, TimeEntry { timestamp, offset });
@@ -51,33 +51,33 @@ proptest! {
     #[test]
     fn queries_match_a_linear_scan_after_any_change(
         all in prop::collection::vec((-1i64..20, any::<bool>(), 0u64..100, any::<bool>()), 1..30),
-        questions in prop::collection::vec((0usize..30, -1i64..22, 0u8..6), 1..30),
+        lookups in prop::collection::vec((0usize..30, -1i64..22, 0u8..6), 1..30),
     ) {
         let truth: Vec<i64> = all.iter().map(|(timestamp, ..)| *timestamp).collect();
         let mut known = SegmentList::default();
         let mut list = SegmentList::default();
         let mut rest = all.iter().enumerate();
-        for (from, target, change) in questions {
+        for (from, target, change) in lookups {
             match change {
                 0 if !list.is_empty() => {
                     let first = list[0].base_offset;
-                    list.take_out(first);
-                    known.take_out(first);
+                    list.remove_segment(first);
+                    known.remove_segment(first);
                 }
                 1..4 => {
                     if let Some((at, (timestamp, unknown, size, aborted))) = rest.next() {
-                        let told = (!unknown).then_some(*timestamp);
-                        list.push(segment(at, told, *size, *aborted));
+                        let listed = (!unknown).then_some(*timestamp);
+                        list.push(segment(at, listed, *size, *aborted));
                         known.push(segment(at, Some(*timestamp), *size, *aborted));
                     }
                 }
                 _ => {}
             }
             let target_timestamp = Timestamp(target);
-            let found = ask(&mut list, &truth, |list| list.first_reaching(from, target_timestamp));
+            let found = resolve(&mut list, &truth, |list| list.first_reaching(from, target_timestamp));
             prop_assert_eq!(found, walk(&known, from, target));
             let largest = known.iter().filter_map(|s| s.max_timestamp).map(|t| t.timestamp.0).max();
-            let found = ask(&mut list, &truth, SegmentList::with_largest);
+            let found = resolve(&mut list, &truth, SegmentList::with_largest);
             prop_assert_eq!(found, largest.and_then(|largest| walk(&known, 0, largest)));
             let sizes: u64 = known.iter().map(|s| s.size).sum();
             prop_assert_eq!(list.bytes(), sizes);

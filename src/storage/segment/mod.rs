@@ -2,8 +2,8 @@
 //!
 //! This module provides the mechanisms. `storage::log` and recovery decide when to use them.
 
+mod cache;
 pub(crate) mod handles;
-mod held;
 pub(crate) mod list;
 pub(crate) mod names;
 pub(crate) mod open_files;

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use super::held::{Given, Held};
+use super::cache::{Eviction, FileCache};
 
 /// The limit on open files shared by all logs of a broker.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub struct OpenFiles {
     max: usize,
     count: AtomicUsize,
     /// The eviction queue: logs with open files, least recently seen in use first.
-    logs: Mutex<VecDeque<Weak<Held>>>,
+    logs: Mutex<VecDeque<Weak<FileCache>>>,
 }
 
 impl OpenFiles {
@@ -42,7 +42,7 @@ impl OpenFiles {
     pub fn close_unused(&self) {
         let turns = self.logs().len();
         for _ in 0..turns {
-            if !self.next_in_turn() {
+            if !self.sweep_next() {
                 break;
             }
         }
@@ -57,16 +57,16 @@ impl OpenFiles {
     }
 
     /// Adds a log to the eviction queue when it opens its first file.
-    pub(super) fn enter(&self, log: &Arc<Held>) {
+    pub(super) fn enqueue(&self, log: &Arc<FileCache>) {
         self.logs().push_back(Arc::downgrade(log));
     }
 
     /// Closes files until the count is within the limit.
-    pub(super) fn make_room(&self) {
+    pub(super) fn enforce_limit(&self) {
         // The first pass skips recently used logs and clears their bit. The second can evict them.
         let turns = 2 * self.logs().len();
         for _ in 0..turns {
-            if self.count() <= self.max || !self.next_in_turn() {
+            if self.count() <= self.max || !self.sweep_next() {
                 break;
             }
         }
@@ -74,21 +74,21 @@ impl OpenFiles {
 
     /// Takes the next log from the queue and requeues it if it was used, or else closes its files.
     /// Returns `false` if the queue is empty.
-    fn next_in_turn(&self) -> bool {
+    fn sweep_next(&self) -> bool {
         let Some(next) = self.logs().pop_front() else {
             return false;
         };
         if let Some(log) = next.upgrade() {
-            match log.give_unless_used() {
-                Given::Used => self.logs().push_back(next),
+            match log.evict_unless_used() {
+                Eviction::Used => self.logs().push_back(next),
                 // Dropping `files` closes them, with no lock held.
-                Given::Files(files) => self.note_closed(files.len()),
+                Eviction::Files(files) => self.note_closed(files.len()),
             }
         }
         true
     }
 
-    fn logs(&self) -> MutexGuard<'_, VecDeque<Weak<Held>>> {
+    fn logs(&self) -> MutexGuard<'_, VecDeque<Weak<FileCache>>> {
         // The queue stays valid after a panic.
         self.logs.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -54,7 +54,7 @@ impl HeaderScan {
     }
 
     /// Rewinds the scan to a batch that it has already returned.
-    pub(crate) fn go_back_to(&mut self, batch: &Located) {
+    pub(crate) fn rewind_to(&mut self, batch: &Located) {
         self.position = batch.position;
     }
 
@@ -208,7 +208,7 @@ impl BatchScan {
         }
         match BatchHeader::parse(&self.buffer[self.used..]) {
             Ok(header) => Ok(self.fill(header.size())?.then_some(header.size())),
-            Err(BatchError::Magic(magic)) if self.is_like_a_batch() => {
+            Err(BatchError::Magic(magic)) if self.looks_like_batch() => {
                 self.torn = Some(Torn::Format(magic));
                 Ok(None)
             }
@@ -224,7 +224,7 @@ impl BatchScan {
     ///
     /// A power loss can leave zeroes that start right after the length. They are not mistaken for
     /// format 0.
-    fn is_like_a_batch(&self) -> bool {
+    fn looks_like_batch(&self) -> bool {
         let from_format = &self.buffer[self.used..][MAGIC_POSITION..HEADER_SIZE];
         if from_format.iter().all(|byte| *byte == 0) {
             return false;

@@ -58,7 +58,7 @@ impl SegmentSearch {
             if let Some(scan) = self.scan_at(&entry)? {
                 return last_boundary(scan, from, limit);
             }
-            self.distrust(&entry);
+            self.report_bad_entry(&entry);
         }
         last_boundary(self.scan(from.position), from, limit)
     }
@@ -86,7 +86,7 @@ impl SegmentSearch {
         let mut scan = self.scan(entry.position.into());
         match scan.next() {
             Ok(Some(first)) if first.header.last_offset() == entry.offset => {
-                scan.go_back_to(&first);
+                scan.rewind_to(&first);
                 Ok(Some(scan))
             }
             Ok(_) | Err(StorageError::Corrupt { .. }) => Ok(None),
@@ -108,12 +108,12 @@ impl SegmentSearch {
             if let Some(scan) = self.scan_at(&entry)? {
                 return find(scan, &mut wanted);
             }
-            self.distrust(&entry);
+            self.report_bad_entry(&entry);
         }
         find(self.scan(self.begins_at), &mut wanted)
     }
 
-    fn distrust(&self, entry: &OffsetEntry) {
+    fn report_bad_entry(&self, entry: &OffsetEntry) {
         self.suspect(&format!(
             "the offset index points at byte {} for offset {}, but no such batch starts there",
             entry.position, entry.offset,
@@ -130,7 +130,7 @@ impl SegmentSearch {
         let below = self.pending.partition_point(|entry| entry.offset <= offset);
         if let Some(at) = below.checked_sub(1) {
             let entry = self.pending.get(at).copied();
-            return entry.filter(|entry| self.is_in_sight(entry));
+            return entry.filter(|entry| self.is_in_range(entry));
         }
         self.in_file(|file| {
             let SegmentInfo {
@@ -148,7 +148,7 @@ impl SegmentSearch {
             .partition_point(|entry| u64::from(entry.position) <= limit);
         if let Some(at) = below.checked_sub(1) {
             let entry = self.pending.get(at).copied();
-            return entry.filter(|entry| self.is_in_sight(entry));
+            return entry.filter(|entry| self.is_in_range(entry));
         }
         self.in_file(|file| {
             let SegmentInfo {
@@ -160,7 +160,7 @@ impl SegmentSearch {
         })
     }
 
-    fn is_in_sight(&self, entry: &OffsetEntry) -> bool {
+    fn is_in_range(&self, entry: &OffsetEntry) -> bool {
         (self.begins_at..self.info.size).contains(&u64::from(entry.position))
     }
 
@@ -171,7 +171,7 @@ impl SegmentSearch {
     ) -> Option<OffsetEntry> {
         let file = self.index.as_deref()?;
         match search(file) {
-            Ok(entry) => entry.filter(|entry| self.is_in_sight(entry)),
+            Ok(entry) => entry.filter(|entry| self.is_in_range(entry)),
             Err(error) => {
                 self.suspect(&error.to_string());
                 None

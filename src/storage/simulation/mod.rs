@@ -16,29 +16,29 @@
 //! failing script is shrunk and printed as a regression test.
 
 mod checks;
-#[cfg(test)]
-mod kept_tests;
-mod mirror;
-mod place;
+mod model;
+mod partition;
 #[cfg(test)]
 mod quorum_tests;
+#[cfg(test)]
+mod regression_tests;
 mod script;
-mod shorten;
+mod shrink;
 #[cfg(test)]
 mod tests;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use mirror::Fault;
+use model::Fault;
 use script::Script;
-use world::{Broken, World};
+use world::{InjectedBug, World};
 
 /// Runs a script. On failure, returns the index of the step and the failed check.
-fn run(script: &Script, broken: Broken) -> Result<(), (usize, Fault)> {
+fn run(script: &Script, bug: InjectedBug) -> Result<(), (usize, Fault)> {
     let mut at = 0;
     let ran = catch_unwind(AssertUnwindSafe(|| {
-        let mut world = World::new(script.disk, &script.rules, broken)?;
+        let mut world = World::new(script.disk, &script.settings, bug)?;
         for step in &script.steps {
             world.step(step)?;
             at += 1;

@@ -1,27 +1,28 @@
-//! The quorum's own log on the same disk: what a method has answered survives everything, what was
-//! under way happened whole or not at all, and it opens after whatever a crash left.
+//! Simulates the quorum log on the seeded disk. Acknowledged writes must survive every fault, an
+//! interrupted write must be atomic, and the log must open after any crash.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::mirror::Fault;
+use super::model::Fault;
 use super::tests::number;
 use crate::StorageError;
-use crate::disk::seeded::{self, Random, SeededDisk};
+use crate::disk::seeded::{self, SeededDisk};
 use crate::disk::{Call, Disk};
 use crate::quorum_log::QuorumLog;
+use milena_wire::random::SplitMix64;
 
-/// Seeds that every `cargo test` runs.
+/// The number of seeds that `cargo test` runs by default.
 const SEEDS: u64 = 200;
 
-/// All that can be asked of the log.
+/// The observable state of the log.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Content {
     first: u64,
     entries: Vec<Vec<u8>>,
     vote: Option<Vec<u8>>,
     snapshot: Option<Vec<u8>>,
-    /// What a snapshot has is committed: it is never taken back.
+    /// The index below which a snapshot covers the entries. They are never truncated.
     committed: u64,
 }
 
@@ -45,18 +46,18 @@ struct Fixture {
     disk: SeededDisk,
     log: QuorumLog,
     content: Content,
-    /// What it may be instead, because nobody knows whether the last thing happened.
+    /// The alternative state if the last, interrupted operation took effect.
     instead: Option<Content>,
-    random: Random,
+    random: SplitMix64,
 }
 
-/// Whether it is what it should be.
-fn is(found: &Content, due: &Content) -> bool {
+/// Compares two states, ignoring `committed`.
+fn same_content(found: &Content, want: &Content) -> bool {
     let found = Content {
-        committed: due.committed,
+        committed: want.committed,
         ..found.clone()
     };
-    found == *due
+    found == *want
 }
 
 fn open(disk: &SeededDisk) -> Result<QuorumLog, StorageError> {
@@ -75,19 +76,20 @@ impl Fixture {
             log,
             content: Content::default(),
             instead: None,
-            random: Random::new(!seed),
+            random: SplitMix64::new(!seed),
         })
     }
 
     fn bytes(&mut self) -> Vec<u8> {
         let length = self.random.pick(&[0, 1, 30, 90]);
-        (0..length).map(|_| self.random.next() as u8).collect()
+        (0..length).map(|_| self.random.next_u64() as u8).collect()
     }
 
-    /// Does one thing to the log; what it holds when that has happened, and whether it has.
+    /// Applies a random operation. Returns the state after its success, and its result.
     fn change(&mut self) -> (Content, Result<(), StorageError>) {
         let mut then = self.content.clone();
-        let (first, next) = (then.first, then.next());
+        let first = then.first;
+        let next = then.next();
         let somewhere = first + self.random.below(next - first + 1);
         let done = match self.random.below(10) {
             0..6 => {
@@ -144,7 +146,7 @@ impl Fixture {
         let (then, done) = self.change();
         match done {
             Ok(()) if !self.disk.has_ended() => self.content = then,
-            // It is as it was, and takes the next thing.
+            // A transient error leaves the log unchanged and usable.
             Err(error) if error.is_passing() && !self.disk.has_ended() => {}
             Err(StorageError::Poisoned { .. }) => return self.restart(),
             _ => {
@@ -152,16 +154,17 @@ impl Fixture {
                 return self.restart();
             }
         }
-        self.look("it goes on")
+        self.check("after an operation")
     }
 
-    /// A new life, by a kill or a loss of power, until it gets through its start.
+    /// Crashes by a kill or a power loss and restarts, repeating until a startup completes.
     fn restart(&mut self) -> Result<(), Fault> {
         self.disk.repair();
         for _ in 0..20 {
-            match self.disk.failed_to_flush() || self.random.percent(60) {
-                true => self.disk.lose_power(),
-                false => self.disk.end_process(),
+            if self.disk.failed_to_flush() || self.random.percent(60) {
+                self.disk.lose_power();
+            } else {
+                self.disk.end_process();
             }
             if self.random.percent(25) {
                 self.disk.end_after(self.random.below(10));
@@ -172,29 +175,30 @@ impl Fixture {
             }
             self.disk.end_after(u64::MAX);
             self.log = opened.map_err(|error| format!("it does not open: {error}"))?;
-            return self.look("after a start");
+            return self.check("after a start");
         }
         Ok(())
     }
 
-    fn look(&mut self, when: &str) -> Result<(), Fault> {
-        let found = super::checks::quietly(&self.disk, || Content::of(&self.log));
-        let found = found.map_err(|error| format!("{when}: {error}"))?;
+    fn check(&mut self, when: &str) -> Result<(), Fault> {
+        let found = super::checks::without_faults(&self.disk, || Content::of(&self.log))
+            .map_err(|error| format!("{when}: {error}"))?;
         if let Some(instead) = self.instead.take()
-            && is(&found, &instead)
+            && same_content(&found, &instead)
         {
             self.content = instead;
         }
-        match is(&found, &self.content) {
-            true => Ok(()),
-            false => Err(format!("{when}: {found:?}, not {:?}", self.content)),
+        if same_content(&found, &self.content) {
+            Ok(())
+        } else {
+            Err(format!("{when}: {found:?}, not {:?}", self.content))
         }
     }
 }
 
-fn run(seed: u64, lies: bool) -> Result<(), Fault> {
+fn run(seed: u64, skips_flushes: bool) -> Result<(), Fault> {
     let mut fixture = Fixture::new(seed).map_err(|error| error.to_string())?;
-    fixture.disk.lie(lies, false);
+    fixture.disk.lie(skips_flushes, false);
     for step in 0..60 {
         let done = fixture.step();
         done.map_err(|fault| format!("step {step}: {fault}"))?;
@@ -202,15 +206,15 @@ fn run(seed: u64, lies: bool) -> Result<(), Fault> {
     fixture.restart()
 }
 
-/// The newer one's name was found in memory after a kill; the older one was removed, and a loss of
-/// power undid the name.
+/// Regression: after a kill, startup saw the newer snapshot's unflushed name and deleted the older
+/// snapshot. A power loss then lost the newer one too.
 #[test]
-fn a_snapshot_that_was_promised_is_not_removed_for_one_that_may_be_lost() {
+fn old_snapshot_is_kept_until_the_new_one_is_durable() {
     assert_eq!(run(1189, false), Ok(()));
 }
 
 #[test]
-fn whatever_happens_the_quorum_keeps_what_it_promised() {
+fn quorum_log_keeps_acknowledged_writes_under_random_faults() {
     let from = number("MILENA_SEED_FROM", 0);
     for seed in from..from + number("MILENA_SEEDS", SEEDS) {
         if let Err(fault) = run(seed, false) {
@@ -220,6 +224,6 @@ fn whatever_happens_the_quorum_keeps_what_it_promised() {
 }
 
 #[test]
-fn a_disk_that_does_not_flush_is_noticed_by_the_quorum() {
+fn quorum_simulation_detects_skipped_flushes() {
     assert!((0..20).any(|seed| run(seed, true).is_err()));
 }

@@ -1,22 +1,23 @@
-//! What happens in one run: numbers only, so that it can be printed, pasted, and made shorter.
+//! The script of one run. It is plain data, so that it can be printed, pasted and shrunk.
 //!
-//! Every step makes sense whatever came before it: places in a log are told as shares of it.
+//! Positions in a log are given as percentages, so every step is valid after any other.
 
 use crate::disk::Call;
-use crate::disk::seeded::{Fault, Random};
+use crate::disk::seeded::Fault;
+use milena_wire::random::SplitMix64;
 
-/// One run.
+/// The seed, settings and steps of one run.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Script {
-    /// What the disk's luck follows from.
+    /// The seed of the disk's faults.
     pub(super) disk: u64,
-    pub(super) rules: Rules,
+    pub(super) settings: LogSettings,
     pub(super) steps: Vec<Step>,
 }
 
 /// Settings of all logs of a run.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Rules {
+pub(super) struct LogSettings {
     pub(super) logs: usize,
     pub(super) segment_bytes: u64,
     pub(super) segment_ms: i64,
@@ -26,28 +27,28 @@ pub(super) struct Rules {
     pub(super) retention_bytes: Option<u64>,
 }
 
-/// What is not in order with a batch.
+/// The idempotence case that a batch exercises.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Flaw {
-    Sound,
-    /// It was sent before, so many batches ago.
-    Again(usize),
-    /// A batch is missing in front of it.
+    Valid,
+    /// A retry of the batch sent this many batches ago.
+    Retry(usize),
+    /// A gap in the sequence numbers.
     Gap,
-    /// Its producer was fenced.
+    /// A fenced producer epoch.
     OldEpoch,
-    /// Its producer began anew.
+    /// A bumped producer epoch.
     NewEpoch,
 }
 
-/// How a life ends.
+/// The way in which the broker crashes.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum End {
+pub(super) enum CrashKind {
     PowerLoss,
     Kill,
 }
 
-/// One thing that happens.
+/// One operation or fault.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Step {
     /// A producer's batch: producer 0 is not idempotent, 4 and above write transactions.
@@ -73,7 +74,7 @@ pub(super) enum Step {
         commit: bool,
         bumps: bool,
     },
-    /// Batches as a leader sends them.
+    /// A follower append.
     Follow {
         log: usize,
         batches: usize,
@@ -91,12 +92,12 @@ pub(super) enum Step {
     CloseIdle {
         log: usize,
     },
-    /// The log is cut back by this share of a hundred of what it has.
-    CutBack {
+    /// Truncates the last `share` percent of the log.
+    Truncate {
         log: usize,
         share: i64,
     },
-    /// The log is emptied and goes on so much further.
+    /// Empties the log and restarts it `ahead` offsets after its end.
     TruncateFully {
         log: usize,
         ahead: i64,
@@ -109,11 +110,10 @@ pub(super) enum Step {
         log: usize,
         share: i64,
     },
-    /// Retention's round.
     ApplyRetention {
         log: usize,
     },
-    /// Files of deleted segments go.
+    /// Unlinks the files of deleted segments.
     Unlink {
         log: usize,
     },
@@ -129,24 +129,24 @@ pub(super) enum Step {
         share: i64,
         bytes: usize,
     },
-    /// A reader takes a plan, and reads later.
+    /// Plans a read that a later step executes.
     Hold {
         log: usize,
         share: i64,
         bytes: usize,
     },
-    /// State and answers are compared with those of a log made anew from the batches.
+    /// Compares the log with one recovered from its batches alone.
     Replay {
         log: usize,
     },
     CleanStop {
         together: bool,
     },
-    Crash(End),
-    /// The life ends in the middle of the call behind so many others.
+    Crash(CrashKind),
+    /// Crashes during the disk call that follows `calls` more.
     CrashAfter {
         calls: u64,
-        end: End,
+        end: CrashKind,
     },
     Fail(Fault),
     LimitSpace {
@@ -155,8 +155,8 @@ pub(super) enum Step {
     Repair,
 }
 
-/// How often each kind of step comes, and what may come at all.
-struct Mood {
+/// The kinds of step enabled in a run, and the crash rate.
+struct Profile {
     transactions: bool,
     truncations: bool,
     retention: bool,
@@ -166,11 +166,11 @@ struct Mood {
     follows: bool,
 }
 
-/// The run that follows from a seed.
+/// Generates the script for a seed.
 pub(super) fn script(seed: u64) -> Script {
-    let mut random = Random::new(seed);
-    let rules = rules(&mut random);
-    let mood = Mood {
+    let mut random = SplitMix64::new(seed);
+    let settings = settings(&mut random);
+    let profile = Profile {
         transactions: random.percent(60),
         truncations: random.percent(35),
         retention: random.percent(50),
@@ -180,16 +180,16 @@ pub(super) fn script(seed: u64) -> Script {
         follows: random.percent(20),
     };
     let count = 20 + random.index(100);
-    let steps = (0..count).map(|_| step(&mut random, &mood, rules.logs));
+    let steps = (0..count).map(|_| step(&mut random, &profile, settings.logs));
     Script {
         disk: seed ^ 0x5eed,
-        rules,
+        settings,
         steps: steps.collect(),
     }
 }
 
-fn rules(random: &mut Random) -> Rules {
-    Rules {
+fn settings(random: &mut SplitMix64) -> LogSettings {
+    LogSettings {
         logs: random.pick(&[1, 1, 2, 3]),
         segment_bytes: random.pick(&[600, 1_500, 4_000, 20_000]),
         segment_ms: random.pick(&[2_000, 100_000_000]),
@@ -200,25 +200,25 @@ fn rules(random: &mut Random) -> Rules {
     }
 }
 
-fn step(random: &mut Random, mood: &Mood, logs: usize) -> Step {
+fn step(random: &mut SplitMix64, profile: &Profile, logs: usize) -> Step {
     let log = random.index(logs);
     let share = i64::try_from(random.below(101)).unwrap_or(0);
     let bytes = random.pick(&[0, 10, 60, 200, 700]);
     match random.below(100) {
-        0..30 => append(random, mood, log),
+        0..30 => append(random, profile, log),
         30..36 => Step::Run {
             log,
             producer: random.pick(&[0, 1, 2]),
             batches: 2 + random.index(5),
             bytes,
         },
-        36..44 if mood.transactions => Step::EndTransaction {
+        36..44 if profile.transactions => Step::EndTransaction {
             log,
             producer: random.pick(&[4, 5]),
             commit: random.percent(50),
             bumps: random.percent(30),
         },
-        44..48 if mood.follows => Step::Follow {
+        44..48 if profile.follows => Step::Follow {
             log,
             batches: 1 + random.index(3),
             bytes,
@@ -227,21 +227,21 @@ fn step(random: &mut Random, mood: &Mood, logs: usize) -> Step {
         52..58 => Step::BeginFlush { log },
         58..64 => Step::EndFlush { log },
         64..66 => Step::CloseIdle { log },
-        66..68 if mood.truncations => Step::CutBack {
+        66..68 if profile.truncations => Step::Truncate {
             log,
             share: random.pick(&[share, share / 10]),
         },
-        68 if mood.truncations => Step::TruncateFully {
+        68 if profile.truncations => Step::TruncateFully {
             log,
             ahead: random.pick(&[-20, 0, 7]),
         },
-        69..71 if mood.retention => Step::DeleteRecords { log, share },
+        69..71 if profile.retention => Step::DeleteRecords { log, share },
         71..75 => Step::HighWatermark {
             log,
             share: random.pick(&[100, 100, share]),
         },
-        75..78 if mood.retention => Step::ApplyRetention { log },
-        78 if mood.retention => Step::Unlink { log },
+        75..78 if profile.retention => Step::ApplyRetention { log },
+        78 if profile.retention => Step::Unlink { log },
         79 => Step::NextEpoch { log },
         80..83 => Step::Checkpoint,
         83..85 => Step::Wait {
@@ -253,26 +253,27 @@ fn step(random: &mut Random, mood: &Mood, logs: usize) -> Step {
         89 => Step::CleanStop {
             together: random.percent(50),
         },
-        90..94 if mood.faults => fault(random),
-        94 if mood.full => Step::LimitSpace {
+        90..94 if profile.faults => fault(random),
+        94 if profile.full => Step::LimitSpace {
             bytes: random.pick(&[0, 30, 100, 500, 2_000]),
         },
-        95 if mood.full || mood.faults => Step::Repair,
-        96..100 if random.percent(mood.crashes * 10) => crash(random),
-        _ => append(random, mood, log),
+        95 if profile.full || profile.faults => Step::Repair,
+        96..100 if random.percent(profile.crashes * 10) => crash(random),
+        _ => append(random, profile, log),
     }
 }
 
-fn append(random: &mut Random, mood: &Mood, log: usize) -> Step {
-    let producer = match mood.transactions {
-        true => random.pick(&[0, 1, 2, 4, 4, 5]),
-        false => random.pick(&[0, 0, 1, 2]),
+fn append(random: &mut SplitMix64, profile: &Profile, log: usize) -> Step {
+    let producer = if profile.transactions {
+        random.pick(&[0, 1, 2, 4, 4, 5])
+    } else {
+        random.pick(&[0, 0, 1, 2])
     };
     let flaw = match random.below(20) {
-        0 | 1 => Flaw::Again(random.index(6)),
+        0 | 1 => Flaw::Retry(random.index(6)),
         2 => random.pick(&[Flaw::Gap, Flaw::OldEpoch]),
         3 => Flaw::NewEpoch,
-        _ => Flaw::Sound,
+        _ => Flaw::Valid,
     };
     Step::Append {
         log,
@@ -284,21 +285,22 @@ fn append(random: &mut Random, mood: &Mood, log: usize) -> Step {
     }
 }
 
-fn end(random: &mut Random) -> End {
-    random.pick(&[End::PowerLoss, End::PowerLoss, End::Kill])
+fn end(random: &mut SplitMix64) -> CrashKind {
+    random.pick(&[CrashKind::PowerLoss, CrashKind::PowerLoss, CrashKind::Kill])
 }
 
-fn crash(random: &mut Random) -> Step {
-    match random.percent(30) {
-        true => Step::Crash(end(random)),
-        false => Step::CrashAfter {
+fn crash(random: &mut SplitMix64) -> Step {
+    if random.percent(30) {
+        Step::Crash(end(random))
+    } else {
+        Step::CrashAfter {
             calls: random.pick(&[3, 10, 40]) * random.below(10) / 4,
             end: end(random),
-        },
+        }
     }
 }
 
-fn fault(random: &mut Random) -> Step {
+fn fault(random: &mut SplitMix64) -> Step {
     use Call::{Name, Read, Sync, Truncate, Write};
     Step::Fail(Fault {
         call: random.pick(&[Write, Sync, Sync, Name, Truncate, Read]),

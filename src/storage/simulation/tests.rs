@@ -1,5 +1,5 @@
 use super::script::script;
-use super::shorten::{as_test, shorten};
+use super::shrink::{as_test, shrink};
 use super::*;
 
 /// The number of seeds that `cargo test` runs by default.
@@ -13,8 +13,8 @@ pub(super) fn number(variable: &str, otherwise: u64) -> u64 {
 
 /// Shrinks a failing script and formats the failure.
 fn report(seed: u64, found: &Script) -> String {
-    let short = shorten(found, &|script| run(script, Broken::Nothing).is_err());
-    let (at, fault) = run(&short, Broken::Nothing).expect_err("it still fails");
+    let short = shrink(found, &|script| run(script, InjectedBug::Nothing).is_err());
+    let (at, fault) = run(&short, InjectedBug::Nothing).expect_err("it still fails");
     format!("seed {seed}: at step {at}: {fault}\n{}", as_test(&short))
 }
 
@@ -24,7 +24,7 @@ fn log_invariants_hold_under_random_faults() {
     let mut failures = Vec::new();
     for seed in from..from + number("MILENA_SEEDS", SEEDS) {
         let script = script(seed);
-        if run(&script, Broken::Nothing).is_err() {
+        if run(&script, InjectedBug::Nothing).is_err() {
             failures.push(report(seed, &script));
         }
         if failures.len() >= FAILURES_MAX {
@@ -35,26 +35,26 @@ fn log_invariants_hold_under_random_faults() {
 }
 
 /// Returns whether any of the first `seeds` seeds detects an injected bug.
-fn is_noticed(broken: Broken, seeds: u64) -> bool {
-    (0..seeds).any(|seed| run(&script(seed), broken).is_err())
+fn is_detected(bug: InjectedBug, seeds: u64) -> bool {
+    (0..seeds).any(|seed| run(&script(seed), bug).is_err())
 }
 
 #[test]
 fn skipped_file_flushes_are_detected() {
-    assert!(is_noticed(Broken::FileFlushes, 40));
+    assert!(is_detected(InjectedBug::FileFlushes, 40));
 }
 
 #[test]
 fn skipped_directory_flushes_are_detected() {
-    assert!(is_noticed(Broken::DirectoryFlushes, 40));
+    assert!(is_detected(InjectedBug::DirectoryFlushes, 40));
 }
 
 #[test]
 fn acknowledgement_before_the_flush_is_detected() {
-    assert!(is_noticed(Broken::EarlyAnswers, 200));
+    assert!(is_detected(InjectedBug::EarlyFlushAck, 200));
 }
 
 #[test]
 fn unclean_start_without_a_new_epoch_is_detected() {
-    assert!(is_noticed(Broken::NoNewEpoch, 200));
+    assert!(is_detected(InjectedBug::NoNewEpoch, 200));
 }

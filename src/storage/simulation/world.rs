@@ -1,119 +1,123 @@
-//! A log directory with its logs on one disk, through lives that end well or badly.
+//! A simulated log directory, driven through clean shutdowns, crashes and restarts.
 //!
-//! It does to them what a broker does: checkpoints as `LogDir` writes them, a new epoch after every
-//! unclean start, a clean stop in its order. Invariant: what is judged after a start is what the
-//! mirrors allowed before it.
+//! It follows the broker's protocol: checkpoints as `LogDir` writes them, a new leader epoch after
+//! every unclean startup, and the same shutdown order. After a restart, each log must be in a state
+//! that its model allowed beforehand.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::checks::{self, demand, quietly};
-use super::mirror::{Fault, Kept, Mirror};
-use super::place::{Place, Wanted, name};
-use super::script::{End, Flaw, Rules, Step};
+use super::checks::{self, ensure, without_faults};
+use super::model::{Fault, Model, StoredBatch};
+use super::partition::{BatchSpec, TestLog, name};
+use super::script::{CrashKind, Flaw, LogSettings, Step};
 use crate::closed_logs::{ClosedLogs, read_closed_logs, write_closed_logs};
-use crate::disk::seeded::{Random, SeededDisk};
+use crate::disk::seeded::SeededDisk;
 use crate::disk::{Disk, OpenMode};
 use crate::log_dir::{
     CleanShutdown, current_directory_name, take_clean_shutdown, write_clean_shutdown,
 };
 use crate::{Checkpoints, Log, LogConfig, RecoveryInput, StorageError};
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
+use milena_wire::random::SplitMix64;
 
-/// What is broken on purpose, to see that it is noticed.
+/// A bug injected on purpose, to test that the checks detect it.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum Broken {
+pub(super) enum InjectedBug {
     Nothing,
-    /// The disk answers flushes of files without doing them.
+    /// The disk skips file flushes.
     FileFlushes,
-    /// The same of directories.
+    /// The disk skips directory flushes.
     DirectoryFlushes,
-    /// An unclean start gives no new epoch.
+    /// An unclean startup does not bump the leader epoch.
     NoNewEpoch,
-    /// A flush counts when it begins.
-    EarlyAnswers,
+    /// A flush is acknowledged when it starts.
+    EarlyFlushAck,
 }
 
-/// See the module.
+/// The disk, logs and checkpoints of one run.
 #[derive(Debug)]
 pub(super) struct World {
     disk: SeededDisk,
-    /// For what is looked at, never for what is done.
-    random: Random,
+    /// Drives checks and restarts. The operations themselves come from the script.
+    random: SplitMix64,
     now: i64,
     config: Arc<LogConfig>,
-    pub(super) places: Vec<Place>,
-    /// What the checkpoint files say.
+    pub(super) partitions: Vec<TestLog>,
+    /// The content of the checkpoint files.
     written: Checkpoints,
-    /// What they said of logs that could not be opened.
+    /// The checkpoint entries kept for logs that could not be opened.
     carried: Checkpoints,
-    end: End,
+    end: CrashKind,
     unclean: bool,
-    broken: Broken,
+    bug: InjectedBug,
 }
 
 const DIRECTORY: &str = "/data";
-/// Starts that are tried when one is cut off by the next crash.
+/// The maximum number of startup attempts when further crashes interrupt them.
 const STARTS_MAX: usize = 20;
 
 impl World {
-    pub(super) fn new(seed: u64, rules: &Rules, broken: Broken) -> Result<World, Fault> {
+    pub(super) fn new(seed: u64, settings: &LogSettings, bug: InjectedBug) -> Result<World, Fault> {
         let disk = SeededDisk::new(seed);
         disk.lie(
-            broken == Broken::FileFlushes,
-            broken == Broken::DirectoryFlushes,
+            bug == InjectedBug::FileFlushes,
+            bug == InjectedBug::DirectoryFlushes,
         );
-        let places = (0..rules.logs).map(|at| {
+        let partitions = (0..settings.logs).map(|at| {
             let name = name(at);
             let path = Path::new(DIRECTORY).join(current_directory_name(&name));
-            Place::new(name, path)
+            TestLog::new(name, path)
         });
         let mut world = World {
             disk,
-            random: Random::new(!seed),
+            random: SplitMix64::new(!seed),
             now: 1_000_000,
-            config: Arc::new(config(rules)),
-            places: places.collect(),
+            config: Arc::new(config(settings)),
+            partitions: partitions.collect(),
             written: Checkpoints::default(),
             carried: Checkpoints::default(),
-            end: End::Kill,
+            end: CrashKind::Kill,
             unclean: false,
-            broken,
+            bug,
         };
-        let made = world.disk.create_dir_all(Path::new(DIRECTORY));
-        made.and_then(|()| world.disk.sync_dir(Path::new("/")))
+        world
+            .disk
+            .create_dir_all(Path::new(DIRECTORY))
+            .and_then(|()| world.disk.sync_dir(Path::new("/")))
             .map_err(|error| error.to_string())?;
         world.start()?;
         Ok(world)
     }
 
-    /// Does a step and checks everything.
+    /// Runs one step and checks the invariants.
     pub(super) fn step(&mut self, step: &Step) -> Result<(), Fault> {
         self.now += 10;
         self.act(step)?;
         if self.disk.has_ended() {
             return self.crash(self.end);
         }
-        for place in &self.places {
-            checks::always(place)?;
+        for partition in &self.partitions {
+            checks::offsets_match(partition)?;
         }
         if self.random.percent(15) {
             let random = &mut self.random;
-            if let Some(place) = self.places.get(random.index(self.places.len())) {
-                quietly(&self.disk, || {
-                    checks::content(place, random)?;
-                    checks::answers(place, random)
+            if let Some(partition) = self.partitions.get(random.index(self.partitions.len())) {
+                without_faults(&self.disk, || {
+                    checks::content(partition, random)?;
+                    checks::lookups(partition, random)
                 })?;
             }
         }
         Ok(())
     }
 
-    /// The end of a run: everything is repaired, stopped and looked at.
+    /// Ends a run: clears all faults, then checks every log after a shutdown and after each kind of
+    /// crash.
     pub(super) fn finish(&mut self) -> Result<(), Fault> {
         self.disk.repair();
         self.step(&Step::CleanStop { together: false })?;
-        for end in [End::PowerLoss, End::Kill] {
+        for end in [CrashKind::PowerLoss, CrashKind::Kill] {
             self.check_all()?;
             self.step(&Step::Crash(end))?;
         }
@@ -121,11 +125,11 @@ impl World {
     }
 
     fn check_all(&mut self) -> Result<(), Fault> {
-        for at in 0..self.places.len() {
+        for at in 0..self.partitions.len() {
             self.replay(at)?;
-            let place = &self.places[at];
-            checks::content(place, &mut self.random)?;
-            checks::answers(place, &mut self.random)?;
+            let partition = &self.partitions[at];
+            checks::content(partition, &mut self.random)?;
+            checks::lookups(partition, &mut self.random)?;
         }
         Ok(())
     }
@@ -135,7 +139,7 @@ impl World {
             Step::Append { log, .. }
             | Step::Run { log, .. }
             | Step::EndTransaction { log, .. }
-            | Step::Follow { log, .. } => self.write(log % self.places.len(), step),
+            | Step::Follow { log, .. } => self.write(log % self.partitions.len(), step),
             Step::Checkpoint => {
                 self.write_checkpoints(false);
                 Ok(())
@@ -163,19 +167,20 @@ impl World {
                 self.disk.repair();
                 Ok(())
             }
-            _ => self.tend(step),
+            _ => self.maintain(step),
         }
     }
 
     fn write(&mut self, log: usize, step: &Step) -> Result<(), Fault> {
-        let (now, disk) = (self.now, &self.disk);
-        let place = &mut self.places[log];
-        let plain = Wanted {
+        let now = self.now;
+        let disk = &self.disk;
+        let partition = &mut self.partitions[log];
+        let plain = BatchSpec {
             producer: 0,
             records: 1,
             bytes: 0,
             codec: usize::MAX,
-            flaw: Flaw::Sound,
+            flaw: Flaw::Valid,
         };
         match *step {
             Step::Append {
@@ -186,14 +191,14 @@ impl World {
                 flaw,
                 ..
             } => {
-                let wanted = Wanted {
+                let spec = BatchSpec {
                     producer,
                     records,
                     bytes,
                     codec,
                     flaw,
                 };
-                place.append(&wanted, now, disk)
+                partition.append(&spec, now, disk)
             }
             Step::Run {
                 producer,
@@ -201,140 +206,156 @@ impl World {
                 bytes,
                 ..
             } => {
-                let wanted = Wanted {
+                let spec = BatchSpec {
                     producer,
                     bytes,
                     ..plain
                 };
-                place.run(&wanted, batches, now, disk)
+                partition.run(&spec, batches, now, disk)
             }
             Step::EndTransaction {
                 producer,
                 commit,
                 bumps,
                 ..
-            } => place.end_transaction((producer, commit, bumps), now, disk),
+            } => partition.end_transaction((producer, commit, bumps), now, disk),
             Step::Follow { batches, bytes, .. } => {
-                let wanted = Wanted { bytes, ..plain };
-                place.follow(&wanted, batches, now, disk)
+                let spec = BatchSpec { bytes, ..plain };
+                partition.follow(&spec, batches, now, disk)
             }
             _ => Ok(()),
         }
     }
 
-    fn tend(&mut self, step: &Step) -> Result<(), Fault> {
-        let (now, disk, count) = (self.now, &self.disk, self.places.len());
-        let place = |log: usize| log % count;
+    fn maintain(&mut self, step: &Step) -> Result<(), Fault> {
+        let now = self.now;
+        let disk = &self.disk;
+        let count = self.partitions.len();
+        let index = |log: usize| log % count;
         match *step {
-            Step::Roll { log } => self.places[place(log)].roll(now),
+            Step::Roll { log } => self.partitions[index(log)].roll(now),
             Step::BeginFlush { log } => {
-                let place = &mut self.places[place(log)];
-                place.begin_flush();
-                if self.broken == Broken::EarlyAnswers && place.flushing.is_some() {
-                    place.mirror.flushed = place.mirror.end;
+                let partition = &mut self.partitions[index(log)];
+                partition.begin_flush();
+                if self.bug == InjectedBug::EarlyFlushAck && partition.flushing.is_some() {
+                    partition.model.flushed = partition.model.end;
                 }
             }
-            Step::EndFlush { log } => self.places[place(log)].end_flush(disk)?,
+            Step::EndFlush { log } => self.partitions[index(log)].end_flush(disk)?,
             Step::CloseIdle { log } => {
-                if let Some(log) = &mut self.places[place(log)].log {
-                    // What it may not do shows in the checks behind every step.
+                if let Some(log) = &mut self.partitions[index(log)].log {
+                    // The checks after each step catch any wrong effect.
                     let _ = log.close_idle();
                 }
             }
-            Step::CutBack { log, share } => {
-                let place = &mut self.places[place(log)];
-                let offset = place.mirror.end - place.mirror.at_share(share, place.mirror.end)
-                    + place.mirror.start;
-                place.truncate(offset, now, disk)?;
+            Step::Truncate { log, share } => {
+                let partition = &mut self.partitions[index(log)];
+                let offset = partition.model.end
+                    - partition.model.at_share(share, partition.model.end)
+                    + partition.model.start;
+                partition.truncate(offset, now, disk)?;
                 self.checkpoint_cut(log);
             }
             Step::TruncateFully { log, ahead } => {
-                let place = &mut self.places[place(log)];
-                let offset = (place.mirror.end + ahead).max(place.mirror.start);
-                place.truncate_fully(offset, disk);
+                let partition = &mut self.partitions[index(log)];
+                let offset = (partition.model.end + ahead).max(partition.model.start);
+                partition.truncate_fully(offset, disk);
                 self.checkpoint_cut(log);
             }
             Step::DeleteRecords { log, share } => {
-                let place = &mut self.places[place(log)];
-                let before = place.mirror.at_share(share, place.mirror.high_watermark);
-                place.delete_records(before)?;
+                let partition = &mut self.partitions[index(log)];
+                let before = partition
+                    .model
+                    .at_share(share, partition.model.high_watermark);
+                partition.delete_records(before)?;
             }
             Step::HighWatermark { log, share } => {
-                let place = &mut self.places[place(log)];
-                place.raise_high_watermark(place.mirror.at_share(share, place.mirror.end));
+                let partition = &mut self.partitions[index(log)];
+                partition
+                    .raise_high_watermark(partition.model.at_share(share, partition.model.end));
             }
-            Step::ApplyRetention { log } => self.places[place(log)].apply_retention(now, disk)?,
-            Step::Unlink { log } => self.places[place(log)].unlink(disk),
-            Step::NextEpoch { log } => self.places[place(log)].next_epoch(),
-            Step::ReadAt { log, share, bytes } => self.read(place(log), share, bytes)?,
-            Step::Hold { log, share, bytes } => self.hold(place(log), share, bytes)?,
-            Step::Replay { log } => self.replay(place(log))?,
+            Step::ApplyRetention { log } => {
+                self.partitions[index(log)].apply_retention(now, disk)?
+            }
+            Step::Unlink { log } => self.partitions[index(log)].unlink(disk),
+            Step::NextEpoch { log } => self.partitions[index(log)].next_epoch(),
+            Step::ReadAt { log, share, bytes } => self.read(index(log), share, bytes)?,
+            Step::Hold { log, share, bytes } => self.hold(index(log), share, bytes)?,
+            Step::Replay { log } => self.replay(index(log))?,
             _ => {}
         }
         Ok(())
     }
 
-    /// Whoever cuts a log back notes it before anything is appended behind: an old recovery point
-    /// would vouch for bytes that are not those that were flushed.
+    /// Writes the checkpoints after a truncation, before any further append. A stale recovery point
+    /// would cover new, unflushed bytes.
     fn checkpoint_cut(&mut self, log: usize) {
         if !self.write_checkpoints(true) {
-            let count = self.places.len();
-            self.places[log % count].log = None;
+            let count = self.partitions.len();
+            self.partitions[log % count].log = None;
         }
     }
 
     fn read(&mut self, at: usize, share: i64, bytes: usize) -> Result<(), Fault> {
-        let place = &self.places[at];
-        let from = place.mirror.at_share(share, place.mirror.end);
-        quietly(&self.disk, || checks::read(place, from, bytes))?;
-        for (plan, due) in self.places[at].held.drain(..) {
+        let partition = &self.partitions[at];
+        let from = partition.model.at_share(share, partition.model.end);
+        without_faults(&self.disk, || checks::read(partition, from, bytes))?;
+        for (plan, want) in self.partitions[at].held.drain(..) {
             let mut bytes = bytes::BytesMut::new();
-            let read = quietly(&self.disk, || plan.read(&mut bytes));
-            let fine = read.is_ok() && bytes == due;
-            demand!(fine, "a reader in the middle gets other bytes: {read:?}");
+            let read = without_faults(&self.disk, || plan.read(&mut bytes));
+            let fine = read.is_ok() && bytes == want;
+            ensure!(fine, "a delayed read returned different bytes: {read:?}");
         }
         Ok(())
     }
 
     fn hold(&mut self, at: usize, share: i64, bytes: usize) -> Result<(), Fault> {
-        let place = &mut self.places[at];
-        let Some(log) = &place.log else {
+        let partition = &mut self.partitions[at];
+        let Some(log) = &partition.log else {
             return Ok(());
         };
-        let from = place.mirror.at_share(share, place.mirror.end);
-        let (reader, mut due) = (log.reader(), bytes::BytesMut::new());
-        let plan = quietly(&self.disk, || {
-            let plan = reader.plan(Offset(from), bytes, Offset(i64::MAX), true);
-            let plan = plan.map_err(|error| error.to_string())?;
-            plan.read(&mut due).map_err(|error| error.to_string())?;
+        let from = partition.model.at_share(share, partition.model.end);
+        let reader = log.reader();
+        let mut want = bytes::BytesMut::new();
+        let plan = without_faults(&self.disk, || {
+            let plan = reader
+                .plan(Offset(from), bytes, Offset(i64::MAX), true)
+                .map_err(|error| error.to_string())?;
+            plan.read(&mut want).map_err(|error| error.to_string())?;
             Ok::<_, Fault>(plan)
         })?;
-        place.held.push((plan, due.to_vec()));
+        partition.held.push((plan, want.to_vec()));
         Ok(())
     }
 
     fn replay(&mut self, at: usize) -> Result<(), Fault> {
-        let place = &self.places[at];
-        let online = place.log.as_ref().is_some_and(|log| !log.is_poisoned());
+        let partition = &self.partitions[at];
+        let online = partition.log.as_ref().is_some_and(|log| !log.is_poisoned());
         if !online {
             return Ok(());
         }
-        checks::replay(place, &self.disk, &self.config, self.now, &mut self.random)
+        checks::replay(
+            partition,
+            &self.disk,
+            &self.config,
+            self.now,
+            &mut self.random,
+        )
     }
 
-    /// What the checkpoints should say now, as `LogDir` puts them together.
+    /// Computes the current checkpoints as `LogDir` does.
     fn checkpoints(&self) -> Checkpoints {
         let mut checkpoints = self.carried.clone();
-        for place in &self.places {
-            let Some(log) = &place.log else { continue };
+        for partition in &self.partitions {
+            let Some(log) = &partition.log else { continue };
             if log.log_end_offset() == Offset::ZERO {
                 continue;
             }
-            let name = || place.name.clone();
+            let name = || partition.name.clone();
             checkpoints
                 .recovery_points
                 .insert(name(), log.recovery_point());
-            let high_watermark = Offset(place.mirror.high_watermark);
+            let high_watermark = Offset(partition.model.high_watermark);
             checkpoints.high_watermarks.insert(name(), high_watermark);
             if log.log_start_offset() > Offset::ZERO {
                 checkpoints
@@ -345,17 +366,17 @@ impl World {
         checkpoints
     }
 
-    /// Whether they were written.
+    /// Writes the checkpoints and returns whether that succeeded.
     fn write_checkpoints(&mut self, force: bool) -> bool {
         let current = self.checkpoints();
         let before = (!force).then_some(&self.written);
         let written = current.write(before, &self.disk, Path::new(DIRECTORY));
-        for place in &mut self.places {
-            let start = current.log_starts.get(&place.name).copied();
+        for partition in &mut self.partitions {
+            let start = current.log_starts.get(&partition.name).copied();
             let start = start.unwrap_or_default().0;
-            place.mirror.start_max = place.mirror.start_max.max(start);
+            partition.model.start_max = partition.model.start_max.max(start);
             if written.is_ok() && !self.disk.has_ended() {
-                place.mirror.floor = start;
+                partition.model.floor = start;
             }
         }
         if written.is_ok() {
@@ -364,33 +385,38 @@ impl World {
         written.is_ok()
     }
 
-    /// A clean stop in the broker's order, and the next start.
+    /// Shuts down in the broker's order and restarts.
     fn stop(&mut self, together: bool) -> Result<(), Fault> {
-        if let Err(error) = self.leave(together) {
-            log::debug!("the stop is not a clean one: {error}");
+        if let Err(error) = self.shut_down(together) {
+            log::debug!("the shutdown was unclean: {error}");
         }
         if self.disk.has_ended() {
             return Ok(());
         }
-        // A flush that was under way may end after everything else.
-        for place in &self.places {
-            if let Some(flushing) = place.flushing.as_ref().filter(|_| self.random.percent(30)) {
+        // A flush in flight may complete after the shutdown.
+        for partition in &self.partitions {
+            if let Some(flushing) = partition
+                .flushing
+                .as_ref()
+                .filter(|_| self.random.percent(30))
+            {
                 let _ = flushing.job.run();
             }
         }
         if self.disk.has_ended() {
             return Ok(());
         }
-        self.crash(End::Kill)
+        self.crash(CrashKind::Kill)
     }
 
-    fn leave(&mut self, together: bool) -> Result<(), StorageError> {
+    fn shut_down(&mut self, together: bool) -> Result<(), StorageError> {
         let directory = Path::new(DIRECTORY);
-        let (mut closed, mut failed) = (ClosedLogs::new(), None);
-        for place in &mut self.places {
-            match place.close(together, &self.disk) {
+        let mut closed = ClosedLogs::new();
+        let mut failed = None;
+        for partition in &mut self.partitions {
+            match partition.close(together, &self.disk) {
                 Ok(Some(log)) => {
-                    closed.insert(place.name.clone(), log);
+                    closed.insert(partition.name.clone(), log);
                 }
                 Ok(None) => {}
                 Err(error) => failed = Some(error),
@@ -399,22 +425,29 @@ impl World {
         if together {
             let lock = self.disk.open(&directory.join(".lock"), OpenMode::Create)?;
             self.disk.sync_all(lock.as_ref())?;
-            let online = self.places.iter_mut().filter(|place| place.log.is_some());
-            for place in online.filter(|place| place.mirror.visible().next().is_some()) {
-                place.mirror.flushed = place.mirror.end;
+            let online = self
+                .partitions
+                .iter_mut()
+                .filter(|partition| partition.log.is_some());
+            for partition in online.filter(|partition| partition.model.visible().next().is_some()) {
+                partition.model.flushed = partition.model.end;
             }
         }
         let mut checkpoints = self.checkpoints();
-        for place in self.places.iter().filter(|_| together && failed.is_none()) {
+        for partition in self
+            .partitions
+            .iter()
+            .filter(|_| together && failed.is_none())
+        {
             let points = &mut checkpoints.recovery_points;
-            if let (Some(point), Some(log)) = (points.get_mut(&place.name), &place.log) {
+            if let (Some(point), Some(log)) = (points.get_mut(&partition.name), &partition.log) {
                 *point = log.log_end_offset();
             }
         }
         checkpoints.write(None, &self.disk, directory)?;
-        for place in &mut self.places {
-            let start = checkpoints.log_starts.get(&place.name).copied();
-            place.mirror.floor = start.unwrap_or_default().0;
+        for partition in &mut self.partitions {
+            let start = checkpoints.log_starts.get(&partition.name).copied();
+            partition.model.floor = start.unwrap_or_default().0;
         }
         let digest = write_closed_logs(&self.disk, directory, closed)?;
         match failed {
@@ -424,37 +457,38 @@ impl World {
         }
     }
 
-    fn crash(&mut self, end: End) -> Result<(), Fault> {
-        self.end_life(end);
+    fn crash(&mut self, end: CrashKind) -> Result<(), Fault> {
+        self.kill_broker(end);
         self.begin()
     }
 
-    /// After a flush that failed, what is in memory is not what the device has, and later flushes
-    /// do not make it so: the machine is started anew, not the process alone.
-    fn end_life(&mut self, end: End) {
-        let end = match self.disk.failed_to_flush() {
-            true => End::PowerLoss,
-            false => end,
+    /// Crashes the broker. After a failed flush the page cache permanently differs from the device,
+    /// so the machine is rebooted instead.
+    fn kill_broker(&mut self, end: CrashKind) {
+        let end = if self.disk.failed_to_flush() {
+            CrashKind::PowerLoss
+        } else {
+            end
         };
         match end {
-            End::PowerLoss => self.disk.lose_power(),
-            End::Kill => self.disk.end_process(),
+            CrashKind::PowerLoss => self.disk.lose_power(),
+            CrashKind::Kill => self.disk.end_process(),
         }
-        for place in &mut self.places {
-            place.log = None;
-            if end == End::PowerLoss {
-                place.ended = End::PowerLoss;
+        for partition in &mut self.partitions {
+            partition.log = None;
+            if end == CrashKind::PowerLoss {
+                partition.ended = CrashKind::PowerLoss;
             }
         }
     }
 
-    /// The next start, until one gets through its start.
+    /// Restarts the broker, repeating if a crash interrupts the startup.
     fn begin(&mut self) -> Result<(), Fault> {
-        for place in &mut self.places {
-            place.log = None;
-            place.flushing = None;
-            place.deleted.clear();
-            place.held.clear();
+        for partition in &mut self.partitions {
+            partition.log = None;
+            partition.flushing = None;
+            partition.deleted.clear();
+            partition.held.clear();
         }
         for _ in 0..STARTS_MAX {
             if self.random.percent(25) {
@@ -462,26 +496,27 @@ impl World {
             }
             self.start()?;
             if !self.disk.has_ended() {
-                // Nothing of it is left for later.
+                // Cancel a scheduled crash that the startup did not reach.
                 self.disk.end_after(u64::MAX);
-                return self.settle();
+                return self.reconcile();
             }
-            let end = match self.random.percent(50) {
-                true => End::PowerLoss,
-                false => End::Kill,
+            let end = if self.random.percent(50) {
+                CrashKind::PowerLoss
+            } else {
+                CrashKind::Kill
             };
-            self.end_life(end);
+            self.kill_broker(end);
         }
         Err("it never starts".to_owned())
     }
 
-    /// Takes the directory into use and opens all logs; those that cannot be are offline.
+    /// Opens the directory and all logs. A log that fails to open stays offline.
     fn start(&mut self) -> Result<(), Fault> {
         let taken = self.take().or_else(|error| {
             if self.disk.has_ended() {
                 return Ok(None);
             }
-            // A broker that cannot read its directory does not start. Somebody repairs it.
+            // A broker that cannot read its directory does not start, so simulate a repair.
             self.disk.repair();
             match self.take() {
                 Ok(taken) => Ok(taken.map(|(_, checkpoints)| (None, checkpoints))),
@@ -498,35 +533,35 @@ impl World {
             read_closed_logs(&self.disk, Path::new(DIRECTORY), digest)
         });
         self.carried = checkpoints.clone();
-        for at in 0..self.places.len() {
-            let closed = closed.remove(&self.places[at].name);
+        for at in 0..self.partitions.len() {
+            let closed = closed.remove(&self.partitions[at].name);
             let opened = self.open(at, clean.is_some(), &checkpoints, closed);
             if self.disk.has_ended() {
                 return Ok(());
             }
-            let place = &mut self.places[at];
+            let partition = &mut self.partitions[at];
             match opened {
                 Ok((mut log, was_there)) => {
                     if !was_there {
-                        // Checkpoints may be of an earlier topic of the name.
-                        place.mirror.floor = 0;
+                        // The checkpoints may belong to an earlier topic with the same name.
+                        partition.model.floor = 0;
                     }
-                    if clean.is_none() && self.broken != Broken::NoNewEpoch {
-                        place.epoch += 1;
+                    if clean.is_none() && self.bug != InjectedBug::NoNewEpoch {
+                        partition.epoch += 1;
                     }
-                    log.assign_epoch(LeaderEpoch(place.epoch));
-                    place.log = Some(log);
-                    self.carried.recovery_points.remove(&place.name);
-                    self.carried.log_starts.remove(&place.name);
-                    self.carried.high_watermarks.remove(&place.name);
+                    log.assign_epoch(LeaderEpoch(partition.epoch));
+                    partition.log = Some(log);
+                    self.carried.recovery_points.remove(&partition.name);
+                    self.carried.log_starts.remove(&partition.name);
+                    self.carried.high_watermarks.remove(&partition.name);
                 }
                 Err(error) if matches!(error, StorageError::Corrupt { .. }) => {
-                    return Err(format!("{} does not open: {error}", place.name));
+                    return Err(format!("{} does not open: {error}", partition.name));
                 }
                 Err(_) => {
                     self.unclean = true;
-                    // It takes no part in this run, but what it is in is still its epoch.
-                    place.epoch += 1;
+                    // The log stays offline in this run, but its leader epoch still advances.
+                    partition.epoch += 1;
                 }
             }
         }
@@ -535,21 +570,21 @@ impl World {
         Ok(())
     }
 
-    /// A log that ends before the recovery point that was noted is not appended to before that is
-    /// corrected: the next recovery would believe what comes there without looking at it.
+    /// Lowers any checkpointed recovery point beyond its log's end before appends resume. Otherwise
+    /// the next recovery would trust the new data without scanning it.
     fn check_recovery_points(&mut self) {
         let written = &self.written.recovery_points;
-        let ends_before = |place: &Place| {
-            let end = place.log.as_ref().map(Log::log_end_offset);
-            let point = written.get(&place.name);
+        let ends_before = |partition: &TestLog| {
+            let end = partition.log.as_ref().map(Log::log_end_offset);
+            let point = written.get(&partition.name);
             end.zip(point).is_some_and(|(end, point)| end < *point)
         };
-        let wrong: Vec<usize> = (0..self.places.len())
-            .filter(|at| ends_before(&self.places[*at]))
+        let wrong: Vec<usize> = (0..self.partitions.len())
+            .filter(|at| ends_before(&self.partitions[*at]))
             .collect();
         if !wrong.is_empty() && !self.write_checkpoints(false) {
             for at in wrong {
-                self.places[at].log = None;
+                self.partitions[at].log = None;
                 self.unclean = true;
             }
         }
@@ -569,22 +604,21 @@ impl World {
         checkpoints: &Checkpoints,
         closed: Option<crate::ClosedLog>,
     ) -> Result<(Log, bool), StorageError> {
-        let place = &self.places[at];
+        let partition = &self.partitions[at];
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
         let now = Timestamp(self.now);
-        let path: &PathBuf = &place.path;
+        let path: &PathBuf = &partition.path;
         let was_there = disk.exists(path)?;
-        let input = match was_there {
-            false => RecoveryInput::unknown(),
-            true => {
-                let told = |offset: Option<&Offset>| offset.copied().unwrap_or(Offset::ZERO);
-                RecoveryInput {
-                    recovery_point: told(checkpoints.recovery_points.get(&place.name)),
-                    log_start_offset: told(checkpoints.log_starts.get(&place.name)),
-                    clean_shutdown,
-                    ..RecoveryInput::unknown()
-                }
+        let input = if was_there {
+            let or_zero = |offset: Option<&Offset>| offset.copied().unwrap_or(Offset::ZERO);
+            RecoveryInput {
+                recovery_point: or_zero(checkpoints.recovery_points.get(&partition.name)),
+                log_start_offset: or_zero(checkpoints.log_starts.get(&partition.name)),
+                clean_shutdown,
+                ..RecoveryInput::unknown()
             }
+        } else {
+            RecoveryInput::unknown()
         };
         let config = || Arc::clone(&self.config);
         if let Some(closed) = closed
@@ -599,51 +633,55 @@ impl World {
         {
             return Ok((log, was_there));
         }
-        let opened = Log::open(disk, path.clone(), config(), &input, now);
-        opened.map(|(log, _)| (log, was_there))
+        Log::open(disk, path.clone(), config(), &input, now).map(|(log, _)| (log, was_there))
     }
 
-    /// Judges what there is after a start by what the mirrors allow, and goes on from there.
-    fn settle(&mut self) -> Result<(), Fault> {
-        for place in &mut self.places {
-            let Some(log) = &mut place.log else { continue };
+    /// Checks each recovered log against its model, then updates the model to match.
+    fn reconcile(&mut self) -> Result<(), Fault> {
+        for partition in &mut self.partitions {
+            let Some(log) = &mut partition.log else {
+                continue;
+            };
             let reader = log.reader();
-            let end = std::mem::replace(&mut place.ended, End::Kill);
+            let end = std::mem::replace(&mut partition.ended, CrashKind::Kill);
             let random = &mut self.random;
-            let found = quietly(&self.disk, || checks::read_all(&reader, random))?;
+            let found = without_faults(&self.disk, || checks::read_all(&reader, random))?;
             let offsets = (log.log_start_offset().0, log.log_end_offset().0);
-            settle(&mut place.mirror, found, offsets, end)
-                .map_err(|fault| format!("{} after {end:?}: {fault}", place.name))?;
-            log.advance_high_watermark(Offset(place.mirror.high_watermark));
+            reconcile(&mut partition.model, found, offsets, end)
+                .map_err(|fault| format!("{} after {end:?}: {fault}", partition.name))?;
+            log.advance_high_watermark(Offset(partition.model.high_watermark));
         }
-        for at in 0..self.places.len() {
-            let place = &self.places[at];
-            checks::always(place)?;
+        for at in 0..self.partitions.len() {
+            let partition = &self.partitions[at];
+            checks::offsets_match(partition)?;
             let random = &mut self.random;
-            quietly(&self.disk, || checks::answers(place, random))?;
+            without_faults(&self.disk, || checks::lookups(partition, random))?;
             self.replay(at)?;
         }
         Ok(())
     }
 }
 
-/// See [`World::settle`].
-fn settle(
-    mirror: &mut Mirror,
-    found: Vec<Kept>,
+/// Checks that the recovered batches and offsets are a possible outcome, and adopts them.
+fn reconcile(
+    model: &mut Model,
+    found: Vec<StoredBatch>,
     (start, end): (i64, i64),
-    how: End,
+    how: CrashKind,
 ) -> Result<(), Fault> {
     let known = |offset: i64| {
-        let mut all = mirror.batches.iter().chain(&mirror.maybe);
-        all.find(|kept| kept.base() == offset)
+        model
+            .batches
+            .iter()
+            .chain(&model.maybe)
+            .find(|kept| kept.base() == offset)
     };
     let mut settled = Vec::new();
     for batch in &found {
         let Some(kept) = known(batch.base()) else {
-            return Err(format!("nobody appended {:?}", batch.header));
+            return Err(format!("{:?} was never appended", batch.header));
         };
-        demand!(
+        ensure!(
             kept.bytes == batch.bytes,
             "{:?} became {:?}",
             kept.header,
@@ -651,60 +689,57 @@ fn settle(
         );
         settled.push(kept.clone());
     }
-    demand!(
-        start >= mirror.floor,
+    ensure!(
+        start >= model.floor,
         "the start {start} is below the checkpoint's {}",
-        mirror.floor
+        model.floor
     );
-    let nothing_kept = how == End::PowerLoss && mirror.flushed <= mirror.start;
-    let start_max = mirror.start_max.max(mirror.start);
-    demand!(
+    let nothing_kept = how == CrashKind::PowerLoss && model.flushed <= model.start;
+    let start_max = model.start_max.max(model.start);
+    ensure!(
         start <= start_max || nothing_kept,
         "the start {start} is beyond {start_max}"
     );
-    let mut due = match how {
-        End::PowerLoss => mirror.flushed,
-        End::Kill if mirror.visible().next().is_none() => mirror.floor,
-        End::Kill => mirror.end,
+    let mut want = match how {
+        CrashKind::PowerLoss => model.flushed,
+        CrashKind::Kill if model.visible().next().is_none() => model.floor,
+        CrashKind::Kill => model.end,
     };
-    if let Some(cut) = mirror.cut {
-        due = due.min(mirror.boundary(cut));
+    if let Some(cut) = model.cut {
+        want = want.min(model.boundary(cut));
     }
-    demand!(
-        end >= due,
-        "it ends at {end}, and was to have what is below {due}"
-    );
-    let from = settled.iter().filter(|kept| kept.next() > mirror.start);
+    ensure!(end >= want, "it ends at {end}, but must reach {want}");
+    let from = settled.iter().filter(|kept| kept.next() > model.start);
     let mut expected = None;
     for kept in from {
         let gap = expected.is_some_and(|expected| expected != kept.base());
-        demand!(!gap, "a hole before {} of {start} to {end}", kept.base());
+        ensure!(!gap, "a hole before {} of {start} to {end}", kept.base());
         expected = Some(kept.next());
     }
-    let last = settled.last().map_or(start, Kept::next);
-    demand!(last == end, "it ends at {end}, its batches at {last}");
-    mirror.batches.retain(|kept| kept.next() <= start);
+    let last = settled.last().map_or(start, StoredBatch::next);
+    ensure!(last == end, "it ends at {end}, its batches at {last}");
+    model.batches.retain(|kept| kept.next() <= start);
     for kept in settled {
-        mirror.note_written(&kept)?;
-        mirror.batches.push(kept);
+        model.note_written(&kept)?;
+        model.batches.push(kept);
     }
-    mirror.maybe.clear();
-    mirror.cut = None;
-    (mirror.start, mirror.end) = (start, end);
-    mirror.start_max = start;
-    mirror.flushed = mirror.flushed.min(end);
-    mirror.high_watermark = mirror.high_watermark.clamp(start, end);
+    model.maybe.clear();
+    model.cut = None;
+    (model.start, model.end) = (start, end);
+    model.start_max = start;
+    model.flushed = model.flushed.min(end);
+    model.high_watermark = model.high_watermark.clamp(start, end);
     Ok(())
 }
 
-fn config(rules: &Rules) -> LogConfig {
+fn config(settings: &LogSettings) -> LogConfig {
     LogConfig {
-        segment_bytes: rules.segment_bytes,
-        segment_ms: rules.segment_ms,
-        index_interval_bytes: rules.index_interval_bytes,
-        index_bytes_max: rules.index_bytes_max,
-        retention_ms: rules.retention_ms,
-        retention_bytes: rules.retention_bytes,
+        segment_bytes: settings.segment_bytes,
+        segment_ms: settings.segment_ms,
+        index_interval_bytes: settings.index_interval_bytes,
+        index_bytes_max: settings.index_bytes_max,
+        retention_ms: settings.retention_ms,
+        retention_bytes: settings.retention_bytes,
         producer_id_expiration_ms: i64::MAX,
         hanging_transaction_ms: i64::MAX,
         ..LogConfig::default()

@@ -18,7 +18,7 @@ const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 
 /// The fields of a batch that index entries are checked against.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Indexed {
+pub(super) struct BatchSummary {
     pub(super) first_offset: Offset,
     pub(super) last_offset: Offset,
     pub(super) max_timestamp: Timestamp,
@@ -30,7 +30,7 @@ pub(super) struct Indexed {
 #[derive(Debug, Default)]
 pub(super) struct Batches {
     /// The batches that index entries refer to, by position.
-    pub(super) by_position: BTreeMap<u64, Indexed>,
+    pub(super) by_position: BTreeMap<u64, BatchSummary>,
     /// The lowest offset at which the next segment may start.
     pub(super) next_offset: Option<Offset>,
     pub(super) records: u64,
@@ -39,7 +39,7 @@ pub(super) struct Batches {
 }
 
 /// The positions and offsets that index entries refer to. Only those batches are kept in memory.
-pub(super) struct Wanted<'a> {
+pub(super) struct IndexTargets<'a> {
     pub(super) positions: &'a [u64],
     pub(super) offsets: &'a [Offset],
 }
@@ -49,9 +49,9 @@ pub(super) fn check_batches(
     disk: &Arc<dyn Disk>,
     path: &Path,
     extent: Extent,
-    wanted: &Wanted<'_>,
+    targets: &IndexTargets<'_>,
     scratch: &mut Scratch,
-    tell: Tell<'_>,
+    report: Tell<'_>,
 ) -> Result<Batches, StorageError> {
     let file = disk.open(path, OpenMode::Read)?;
     let mut walk = Walk::new(file, extent);
@@ -65,10 +65,10 @@ pub(super) fn check_batches(
                 max_so_far = max_so_far.max(header.max_timestamp);
                 found.next_offset = Some(header.next_offset());
                 found.records += u64::try_from(header.records_count).unwrap_or(0);
-                if wanted.has(&located) {
+                if targets.has(&located) {
                     found.by_position.insert(
                         located.position,
-                        Indexed {
+                        BatchSummary {
                             first_offset: header.base_offset,
                             last_offset: header.last_offset(),
                             max_timestamp: header.max_timestamp,
@@ -79,7 +79,7 @@ pub(super) fn check_batches(
                 bytes.resize(header.size(), 0);
                 walk.file().read_exact_at(&mut bytes, located.position)?;
                 if let Err(what) = check_records(&located, &bytes, scratch) {
-                    tell(
+                    report(
                         Finding::damage(path, what)
                             .at(located.position, located.end())
                             .of_offsets(header.base_offset, header.next_offset()),
@@ -89,7 +89,7 @@ pub(super) fn check_batches(
             Step::Gap(gap) => {
                 found.gaps.push((gap.position, gap.end));
                 found.next_offset = found.next_offset.max(Some(gap.next_offset));
-                tell(
+                report(
                     Finding::damage(path, gap.fault.to_string())
                         .at(gap.position, gap.end)
                         .of_offsets(gap.first_offset, gap.next_offset),
@@ -101,7 +101,7 @@ pub(super) fn check_batches(
     }
 }
 
-impl Wanted<'_> {
+impl IndexTargets<'_> {
     fn has(&self, located: &Located) -> bool {
         let header = &located.header;
         let pointed_at = self.positions.binary_search(&located.position).is_ok();

@@ -38,14 +38,14 @@ pub type Ends = BTreeMap<TopicPartition, Checked>;
 pub fn list_directory(
     disk: &dyn Disk,
     directory: &Path,
-    tell: Tell<'_>,
+    report: Tell<'_>,
 ) -> Result<Contents, StorageError> {
     let mut contents = Contents::default();
     for entry in disk.list(directory)? {
         let path = directory.join(&entry.name);
         if !entry.is_directory {
             if !entry.is_file || !log_dir::is_own_file(&entry.name) {
-                tell(Finding::note(
+                report(Finding::note(
                     &path,
                     "not recognised; the broker ignores it",
                 ));
@@ -54,22 +54,22 @@ pub fn list_directory(
         }
         let parsed = PartitionDirectory::parse(&entry.name);
         match (entry.name.as_str(), parsed) {
-            (QUORUM_DIRECTORY, _) => check_quorum(disk, &path, tell)?,
+            (QUORUM_DIRECTORY, _) => check_quorum(disk, &path, report)?,
             // Its snapshots have their own naming scheme, and its batches do not belong to a topic.
             (KRAFT_DIRECTORY, _) => {
-                tell(Finding::note(&path, "Kafka's metadata log; not verified"))
+                report(Finding::note(&path, "Kafka's metadata log; not verified"))
             }
-            (_, None) => tell(Finding::note(
+            (_, None) => report(Finding::note(
                 &path,
                 "not recognised; the broker ignores it",
             )),
             (_, Some(parsed)) => match parsed.role {
-                DirectoryRole::Deleted => tell(Finding::note(
+                DirectoryRole::Deleted => report(Finding::note(
                     &path,
                     "belongs to a deleted partition; the broker removes it when it starts",
                 )),
                 DirectoryRole::Stray => {
-                    tell(Finding::note(
+                    report(Finding::note(
                         &path,
                         "a stray log; the broker does not serve it",
                     ));
@@ -79,38 +79,38 @@ pub fn list_directory(
             },
         }
     }
-    check_small_files(disk, directory, tell)?;
+    check_small_files(disk, directory, report)?;
     Ok(contents)
 }
 
 fn check_small_files(
     disk: &dyn Disk,
     directory: &Path,
-    tell: Tell<'_>,
+    report: Tell<'_>,
 ) -> Result<(), StorageError> {
     let properties = log_dir::read_meta_properties(disk, directory);
-    if let Some(None) = unless_corrupt(properties, tell)? {
+    if let Some(None) = unless_corrupt(properties, report)? {
         let path = directory.join(META_PROPERTIES);
-        tell(Finding::note(
+        report(Finding::note(
             &path,
             "the file is missing, so the directory's cluster and node are unknown",
         ));
     }
-    unless_corrupt(read_damaged_ranges(disk, directory), tell)?;
+    unless_corrupt(read_damaged_ranges(disk, directory), report)?;
     Ok(())
 }
 
-fn check_quorum(disk: &dyn Disk, directory: &Path, tell: Tell<'_>) -> Result<(), StorageError> {
+fn check_quorum(disk: &dyn Disk, directory: &Path, report: Tell<'_>) -> Result<(), StorageError> {
     for entry in disk.list(directory)? {
         let path = directory.join(&entry.name);
         if !entry.is_file || entry.name.ends_with(".tmp") {
             continue;
         }
-        let bytes = unless_corrupt(disk.read_file(&path, QUORUM_FILE_LENGTH_MAX), tell)?;
+        let bytes = unless_corrupt(disk.read_file(&path, QUORUM_FILE_LENGTH_MAX), report)?;
         for fault in verify_file(&entry.name, &bytes.unwrap_or_default()) {
             let from = fault.position as u64;
             let to = fault.end as u64;
-            tell(Finding::damage(&path, fault.what).at(from, to));
+            report(Finding::damage(&path, fault.what).at(from, to));
         }
     }
     Ok(())
@@ -124,7 +124,7 @@ pub fn check_checkpoints(
     disk: &dyn Disk,
     directory: &Path,
     ends: &Ends,
-    tell: Tell<'_>,
+    report: Tell<'_>,
 ) -> Result<(), StorageError> {
     let names = [
         RECOVERY_POINT_CHECKPOINT,
@@ -134,14 +134,14 @@ pub fn check_checkpoints(
     ];
     for name in names {
         let path = directory.join(name);
-        let Some(offsets) = unless_corrupt(read_offsets(disk, &path), tell)? else {
+        let Some(offsets) = unless_corrupt(read_offsets(disk, &path), report)? else {
             continue;
         };
         for (partition, offset) in offsets {
             let Some(checked) = ends.get(&partition) else {
                 if offset > Offset::ZERO {
                     let what = format!("it names {partition}, which is not in this directory");
-                    tell(Finding::note(&path, what));
+                    report(Finding::note(&path, what));
                 }
                 continue;
             };
@@ -149,7 +149,7 @@ pub fn check_checkpoints(
             if offset > end && checked.end_offset.is_some() {
                 let what =
                     format!("it has offset {offset} for {partition}, whose log ends at {end}");
-                tell(Finding::damage(&path, what).of_offsets(end, offset));
+                report(Finding::damage(&path, what).of_offsets(end, offset));
             }
         }
     }

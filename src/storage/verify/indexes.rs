@@ -13,7 +13,7 @@ use crate::time_index::{self, TimeEntry};
 use crate::transaction_index::TransactionIndex;
 use milena_wire::model::{Offset, Timestamp};
 
-use super::batches::{Batches, Indexed};
+use super::batches::{BatchSummary, Batches};
 use super::{Finding, Tell, unless_corrupt};
 
 /// Maximum size of an index file, far above any real one.
@@ -31,32 +31,32 @@ pub(super) fn read_offset_index(
     disk: &Arc<dyn Disk>,
     path: &Path,
     base_offset: Offset,
-    tell: Tell<'_>,
+    report: Tell<'_>,
 ) -> Result<Vec<OffsetEntry>, StorageError> {
-    let Some(bytes) = read(disk, path, tell)? else {
+    let Some(bytes) = read(disk, path, report)? else {
         return Ok(Vec::new());
     };
     let (entries, rest) = bytes.as_chunks::<{ offset_index::ENTRY_SIZE }>();
-    tell_rest(path, bytes.len(), rest.len(), tell);
+    report_partial_entry(path, bytes.len(), rest.len(), report);
     let mut found: Vec<OffsetEntry> = Vec::new();
     for (at, entry) in entries.iter().enumerate() {
         if entry.iter().all(|byte| *byte == 0) {
             // The first batch is never indexed, so preallocated space starts here.
-            tell_behind_room(path, entries, at, tell);
+            report_entries_after_zeroes(path, entries, at, report);
             break;
         }
         let entry = OffsetEntry::decode(entry, base_offset);
         let before = found.last();
-        let rises = entry.offset >= base_offset
+        let ascends = entry.offset >= base_offset
             && before.is_none_or(|b| b.offset < entry.offset && b.position < entry.position);
-        if rises {
+        if ascends {
             found.push(entry);
         } else {
             let what = format!(
                 "the entry for offset {} at byte {} of the segment is out of order",
                 entry.offset, entry.position
             );
-            tell(place(
+            report(place(
                 Finding::damage(path, what),
                 at,
                 offset_index::ENTRY_SIZE,
@@ -71,31 +71,31 @@ pub(super) fn read_time_index(
     disk: &Arc<dyn Disk>,
     path: &Path,
     base_offset: Offset,
-    tell: Tell<'_>,
+    report: Tell<'_>,
 ) -> Result<Vec<TimeEntry>, StorageError> {
-    let Some(bytes) = read(disk, path, tell)? else {
+    let Some(bytes) = read(disk, path, report)? else {
         return Ok(Vec::new());
     };
     let (entries, rest) = bytes.as_chunks::<{ time_index::ENTRY_SIZE }>();
-    tell_rest(path, bytes.len(), rest.len(), tell);
+    report_partial_entry(path, bytes.len(), rest.len(), report);
     let mut found: Vec<TimeEntry> = Vec::new();
     for (at, entry) in entries.iter().enumerate() {
         if entry.iter().all(|byte| *byte == 0) {
-            tell_behind_room(path, entries, at, tell);
+            report_entries_after_zeroes(path, entries, at, report);
             break;
         }
         let entry = TimeEntry::decode(entry, base_offset);
         let before = found.last();
-        let rises = entry.offset >= base_offset
+        let ascends = entry.offset >= base_offset
             && before.is_none_or(|b| b.timestamp < entry.timestamp && b.offset <= entry.offset);
-        if rises {
+        if ascends {
             found.push(entry);
         } else {
             let what = format!(
                 "the entry for timestamp {} and offset {} is out of order",
                 entry.timestamp.0, entry.offset
             );
-            tell(place(
+            report(place(
                 Finding::damage(path, what),
                 at,
                 time_index::ENTRY_SIZE,
@@ -108,35 +108,40 @@ pub(super) fn read_time_index(
 fn read(
     disk: &Arc<dyn Disk>,
     path: &Path,
-    tell: Tell<'_>,
+    report: Tell<'_>,
 ) -> Result<Option<Vec<u8>>, StorageError> {
     match disk.read_file(path, LENGTH_MAX) {
         Err(error) if error.is_not_found() => {
-            tell(Finding::damage(
+            report(Finding::damage(
                 path,
                 "the index is missing; the broker rebuilds it when it starts",
             ));
             Ok(None)
         }
-        read => unless_corrupt(read, tell),
+        read => unless_corrupt(read, report),
     }
 }
 
-fn tell_rest(path: &Path, length: usize, rest: usize, tell: Tell<'_>) {
+fn report_partial_entry(path: &Path, length: usize, rest: usize, report: Tell<'_>) {
     if rest > 0 {
         let from = (length - rest) as u64;
         let to = length as u64;
-        tell(Finding::damage(path, "it ends within an entry").at(from, to));
+        report(Finding::damage(path, "it ends within an entry").at(from, to));
     }
 }
 
 /// Reports zeroed entries that are followed by real ones.
-fn tell_behind_room<const N: usize>(path: &Path, entries: &[[u8; N]], at: usize, tell: Tell<'_>) {
+fn report_entries_after_zeroes<const N: usize>(
+    path: &Path,
+    entries: &[[u8; N]],
+    at: usize,
+    report: Tell<'_>,
+) {
     let behind = entries[at..].iter().position(|entry| *entry != [0; N]);
     if let Some(behind) = behind {
         let from = (at * N) as u64;
         let to = ((at + behind) * N) as u64;
-        tell(Finding::damage(path, "zeroed entries are followed by others").at(from, to));
+        report(Finding::damage(path, "zeroed entries are followed by others").at(from, to));
     }
 }
 
@@ -150,7 +155,7 @@ pub(super) fn compare_offsets(
     path: &Path,
     entries: &[OffsetEntry],
     batches: &Batches,
-    tell: Tell<'_>,
+    report: Tell<'_>,
 ) {
     for (at, entry) in entries.iter().enumerate() {
         let position = u64::from(entry.position);
@@ -170,7 +175,7 @@ pub(super) fn compare_offsets(
                 entry.offset
             ),
         };
-        tell(place(
+        report(place(
             Finding::damage(path, what),
             at,
             offset_index::ENTRY_SIZE,
@@ -179,19 +184,24 @@ pub(super) fn compare_offsets(
 }
 
 /// Compares the time index with the batches.
-pub(super) fn compare_times(path: &Path, entries: &[TimeEntry], batches: &Batches, tell: Tell<'_>) {
+pub(super) fn compare_times(
+    path: &Path,
+    entries: &[TimeEntry],
+    batches: &Batches,
+    report: Tell<'_>,
+) {
     if !batches.gaps.is_empty() {
         // The running maximum is unknown if earlier batches are damaged.
         return;
     }
-    let named: Vec<&Indexed> = batches.by_position.values().collect();
+    let named: Vec<&BatchSummary> = batches.by_position.values().collect();
     for (at, entry) in entries.iter().enumerate() {
         let below = named.partition_point(|batch| batch.last_offset < entry.offset);
         let batch = named
             .get(below)
             .filter(|batch| batch.first_offset <= entry.offset);
         let what = match batch {
-            Some(batch) if is_so(batch, entry.timestamp) => continue,
+            Some(batch) if has_max_timestamp(batch, entry.timestamp) => continue,
             Some(batch) => format!(
                 "an entry has {} as the largest timestamp up to offset {}, but the log has {}",
                 entry.timestamp.0, entry.offset, batch.max_so_far.0
@@ -201,7 +211,7 @@ pub(super) fn compare_times(path: &Path, entries: &[TimeEntry], batches: &Batche
                 entry.offset, entry.timestamp.0
             ),
         };
-        tell(place(
+        report(place(
             Finding::damage(path, what),
             at,
             time_index::ENTRY_SIZE,
@@ -209,7 +219,7 @@ pub(super) fn compare_times(path: &Path, entries: &[TimeEntry], batches: &Batche
     }
 }
 
-fn is_so(batch: &Indexed, timestamp: Timestamp) -> bool {
+fn has_max_timestamp(batch: &BatchSummary, timestamp: Timestamp) -> bool {
     batch.max_timestamp == timestamp && batch.max_so_far == timestamp
 }
 
@@ -219,14 +229,14 @@ pub(super) fn check_transaction_index(
     path: &Path,
     base_offset: Offset,
     log_end: Option<Offset>,
-    tell: Tell<'_>,
+    report: Tell<'_>,
 ) -> Result<(), StorageError> {
     let index = TransactionIndex::read(&**disk, path, base_offset);
-    let index = unless_corrupt(index, tell)?.flatten();
+    let index = unless_corrupt(index, report)?.flatten();
     for entry in index.unwrap_or_default() {
         let inside = log_end.is_none_or(|end| entry.last_offset < end);
         if entry.first_offset > entry.last_offset || !inside {
-            tell(
+            report(
                 Finding::damage(path, "an aborted transaction that the log does not have")
                     .of_offsets(entry.first_offset, entry.last_offset + 1),
             );

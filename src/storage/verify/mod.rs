@@ -97,12 +97,12 @@ impl fmt::Display for Finding {
 /// Reports a corrupt or unsupported file as a finding and returns `None`. Other errors propagate.
 fn unless_corrupt<T>(
     read: Result<T, StorageError>,
-    tell: Tell<'_>,
+    report: Tell<'_>,
 ) -> Result<Option<T>, StorageError> {
     match read {
         Err(error) => {
             let (path, detail) = error.wrong_file()?;
-            tell(Finding::damage(&path, detail));
+            report(Finding::damage(&path, detail));
             Ok(None)
         }
         read => read.map(Some),

@@ -15,7 +15,7 @@ use crate::segment_times::SEGMENT_TIMES_FILE;
 use milena_wire::model::{Offset, Timestamp};
 use milena_wire::record::Scratch;
 
-use super::batches::{Batches, Wanted, check_batches};
+use super::batches::{Batches, IndexTargets, check_batches};
 use super::indexes::{self, Entries};
 use super::{Finding, Tell, unless_corrupt};
 
@@ -47,11 +47,11 @@ type Files = BTreeMap<(FileKind, Offset), u64>;
 pub fn verify_partition(
     disk: &Arc<dyn Disk>,
     directory: &Path,
-    tell: Tell<'_>,
+    report: Tell<'_>,
 ) -> Result<Checked, StorageError> {
-    let files = list(disk, directory, tell)?;
-    let epochs = read_epochs(disk, directory, tell)?;
-    check_metadata(disk, directory, tell)?;
+    let files = list(disk, directory, report)?;
+    let epochs = read_epochs(disk, directory, report)?;
+    check_metadata(disk, directory, report)?;
     let segments: Vec<(Offset, u64)> = files
         .iter()
         .filter(|((kind, _), _)| *kind == FileKind::Log)
@@ -75,19 +75,19 @@ pub fn verify_partition(
                 epochs: epochs.clone(),
             },
         };
-        let batches = segment.check(&mut scratch, tell)?;
+        let batches = segment.check(&mut scratch, report)?;
         checked.segments += 1;
         checked.bytes += length;
         checked.records += batches.records;
         checked.end_offset = next.or(batches.next_offset).or(Some(*base_offset));
     }
-    check_epochs(directory, &epochs, checked.end_offset, tell);
-    check_snapshots(disk, directory, &files, checked.end_offset, tell)?;
+    check_epochs(directory, &epochs, checked.end_offset, report);
+    check_snapshots(disk, directory, &files, checked.end_offset, report)?;
     Ok(checked)
 }
 
 /// Lists the segment files and reports unrecognised, leftover and orphaned ones.
-fn list(disk: &Arc<dyn Disk>, directory: &Path, tell: Tell<'_>) -> Result<Files, StorageError> {
+fn list(disk: &Arc<dyn Disk>, directory: &Path, report: Tell<'_>) -> Result<Files, StorageError> {
     let mut files = Files::new();
     let mut unfinished = Vec::new();
     for entry in disk.list(directory)? {
@@ -104,7 +104,7 @@ fn list(disk: &Arc<dyn Disk>, directory: &Path, tell: Tell<'_>) -> Result<Files,
             }
             Some(_) if entry.is_file => unfinished.push(path),
             None if known && entry.is_file => {}
-            _ => tell(Finding::note(
+            _ => report(Finding::note(
                 &path,
                 "not recognised; the broker ignores it",
             )),
@@ -118,13 +118,13 @@ fn list(disk: &Arc<dyn Disk>, directory: &Path, tell: Tell<'_>) -> Result<Files,
         let what = format!(
             "left over from a deletion or a cleaning{more}; the broker resolves it when it starts"
         );
-        tell(Finding::note(first, what));
+        report(Finding::note(first, what));
     }
     for (kind, offset) in files.keys() {
         let belongs = *kind == FileKind::Snapshot || files.contains_key(&(FileKind::Log, *offset));
         if !belongs {
             let path = directory.join(FileName::live(*offset, *kind).to_string());
-            tell(Finding::note(&path, "an index without its segment"));
+            report(Finding::note(&path, "an index without its segment"));
         }
     }
     Ok(files)
@@ -133,13 +133,13 @@ fn list(disk: &Arc<dyn Disk>, directory: &Path, tell: Tell<'_>) -> Result<Files,
 fn read_epochs(
     disk: &Arc<dyn Disk>,
     directory: &Path,
-    tell: Tell<'_>,
+    report: Tell<'_>,
 ) -> Result<LeaderEpochs, StorageError> {
-    let epochs = unless_corrupt(LeaderEpochs::read(&**disk, directory), tell)?;
+    let epochs = unless_corrupt(LeaderEpochs::read(&**disk, directory), report)?;
     Ok(epochs.unwrap_or_default())
 }
 
-fn check_epochs(directory: &Path, epochs: &LeaderEpochs, end: Option<Offset>, tell: Tell<'_>) {
+fn check_epochs(directory: &Path, epochs: &LeaderEpochs, end: Option<Offset>, report: Tell<'_>) {
     let Some((latest, end)) = epochs.latest().zip(end) else {
         return;
     };
@@ -148,7 +148,7 @@ fn check_epochs(directory: &Path, epochs: &LeaderEpochs, end: Option<Offset>, te
             "leader epoch {} begins at offset {}, where the log ends at {end}",
             latest.epoch.0, latest.start_offset
         );
-        tell(Finding::damage(
+        report(Finding::damage(
             &directory.join(LEADER_EPOCH_CHECKPOINT),
             what,
         ));
@@ -158,13 +158,13 @@ fn check_epochs(directory: &Path, epochs: &LeaderEpochs, end: Option<Offset>, te
 fn check_metadata(
     disk: &Arc<dyn Disk>,
     directory: &Path,
-    tell: Tell<'_>,
+    report: Tell<'_>,
 ) -> Result<(), StorageError> {
     let path = directory.join(PARTITION_METADATA);
-    let read = unless_corrupt(read_partition_metadata(&**disk, directory), tell)?;
+    let read = unless_corrupt(read_partition_metadata(&**disk, directory), report)?;
     if let Some(None) = read {
         let what = "the file is missing, so only the directory name identifies the topic";
-        tell(Finding::note(&path, what));
+        report(Finding::note(&path, what));
     }
     Ok(())
 }
@@ -174,22 +174,22 @@ fn check_snapshots(
     directory: &Path,
     files: &Files,
     end: Option<Offset>,
-    tell: Tell<'_>,
+    report: Tell<'_>,
 ) -> Result<(), StorageError> {
     let snapshots = files.keys().filter(|(kind, _)| *kind == FileKind::Snapshot);
     for (kind, offset) in snapshots {
         let path = directory.join(FileName::live(*offset, *kind).to_string());
         let bytes = disk.read_file(&path, SNAPSHOT_LENGTH_MAX);
-        let Some(bytes) = unless_corrupt(bytes, tell)? else {
+        let Some(bytes) = unless_corrupt(bytes, report)? else {
             continue;
         };
         // Disable expiration, since this only checks that the snapshot decodes.
         let read = ProducerStates::from_snapshot(&bytes, *offset, i64::MAX, Timestamp(0));
         if let Err(invalid) = read {
-            tell(Finding::damage(&path, invalid.to_string()));
+            report(Finding::damage(&path, invalid.to_string()));
         }
         if end.is_some_and(|end| *offset > end) {
-            tell(Finding::damage(
+            report(Finding::damage(
                 &path,
                 "its offset is beyond the end of the log",
             ));
@@ -212,13 +212,13 @@ impl Segment<'_> {
         self.directory.join(name.to_string())
     }
 
-    fn check(&self, scratch: &mut Scratch, tell: Tell<'_>) -> Result<Batches, StorageError> {
+    fn check(&self, scratch: &mut Scratch, report: Tell<'_>) -> Result<Batches, StorageError> {
         let base = self.extent.base_offset;
         let index = self.path(FileKind::OffsetIndex);
         let times = self.path(FileKind::TimeIndex);
         let entries = Entries {
-            offsets: indexes::read_offset_index(self.disk, &index, base, tell)?,
-            times: indexes::read_time_index(self.disk, &times, base, tell)?,
+            offsets: indexes::read_offset_index(self.disk, &index, base, report)?,
+            times: indexes::read_time_index(self.disk, &times, base, report)?,
         };
         let positions: Vec<u64> = entries
             .offsets
@@ -226,19 +226,19 @@ impl Segment<'_> {
             .map(|entry| entry.position.into())
             .collect();
         let offsets: Vec<Offset> = entries.times.iter().map(|entry| entry.offset).collect();
-        let wanted = Wanted {
+        let targets = IndexTargets {
             positions: &positions,
             offsets: &offsets,
         };
         let path = self.path(FileKind::Log);
         let extent = self.extent.clone();
-        let batches = check_batches(self.disk, &path, extent, &wanted, scratch, tell)?;
-        indexes::compare_offsets(&index, &entries.offsets, &batches, tell);
-        indexes::compare_times(&times, &entries.times, &batches, tell);
+        let batches = check_batches(self.disk, &path, extent, &targets, scratch, report)?;
+        indexes::compare_offsets(&index, &entries.offsets, &batches, report);
+        indexes::compare_times(&times, &entries.times, &batches, report);
         if self.files.contains_key(&(FileKind::TransactionIndex, base)) {
             let path = self.path(FileKind::TransactionIndex);
             let end = self.extent.next.or(batches.next_offset);
-            indexes::check_transaction_index(self.disk, &path, base, end, tell)?;
+            indexes::check_transaction_index(self.disk, &path, base, end, report)?;
         }
         Ok(batches)
     }

@@ -127,7 +127,7 @@ fn checkpoints_are_compared_with_the_logs() {
         ..Checked::default()
     };
     let ends: Ends = [(milena_wire::model::TopicPartition::new("t", 0), end)].into();
-    let look = |text: &str| {
+    let check = |text: &str| {
         let path = root.join("recovery-point-offset-checkpoint");
         disk.write_file_atomically(&path, text.as_bytes()).unwrap();
         let mut found = Vec::new();
@@ -138,20 +138,20 @@ fn checkpoints_are_compared_with_the_logs() {
             .collect::<Vec<_>>()
             .join("\n")
     };
-    assert_eq!(look("0\n1\nt 0 40\n"), "");
+    assert_eq!(check("0\n1\nt 0 40\n"), "");
     let path = "/data/recovery-point-offset-checkpoint";
     assert_eq!(
-        look("0\n1\nt 0 41\n"),
+        check("0\n1\nt 0 41\n"),
         format!(
             "damaged: {path}, offsets 40 to 41: it has offset 41 for t-0, whose log ends at 40"
         )
     );
     assert_eq!(
-        look("0\n1\nu 0 4\n"),
+        check("0\n1\nu 0 4\n"),
         format!("note: {path}: it names u-0, which is not in this directory")
     );
     assert_eq!(
-        look("0\n1\nt 0 four\n"),
+        check("0\n1\nt 0 four\n"),
         format!("damaged: {path}: malformed line 3: `t 0 four`")
     );
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 /// The maximum size of a merged piece. It is large enough to make the overhead per piece
 /// negligible, and small enough that a typical batch is never copied.
-const JOINED_BYTES_MAX: usize = 16 << 10;
+const MERGED_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Debug, Clone)]
 struct Piece {
@@ -59,8 +59,8 @@ impl Content {
     /// Returns up to `length` bytes at `position` without copying, stopping at the end of the
     /// piece. The result is empty at the end of the content.
     pub(super) fn piece_at(&self, position: usize, length: usize) -> Bytes {
-        let behind = self.pieces.partition_point(|piece| piece.start <= position);
-        let Some(piece) = behind.checked_sub(1).and_then(|at| self.pieces.get(at)) else {
+        let tail = self.pieces.partition_point(|piece| piece.start <= position);
+        let Some(piece) = tail.checked_sub(1).and_then(|at| self.pieces.get(at)) else {
             return Bytes::new();
         };
         let from = (position - piece.start).min(piece.bytes.len());
@@ -69,7 +69,7 @@ impl Content {
     }
 
     /// Appends up to `length` bytes of `other`, starting at `position`.
-    pub(super) fn take_from(&mut self, other: &Content, mut position: usize, length: usize) {
+    pub(super) fn append_from(&mut self, other: &Content, mut position: usize, length: usize) {
         let end = position.saturating_add(length).min(other.length);
         while position < end {
             let piece = other.piece_at(position, end - position);
@@ -85,12 +85,12 @@ impl Content {
             }
             return self.push(bytes);
         }
-        let mut behind = Content::default();
+        let mut tail = Content::default();
         let end = position.saturating_add(bytes.len());
-        behind.take_from(self, end, self.length.saturating_sub(end));
+        tail.append_from(self, end, self.length.saturating_sub(end));
         self.resize(position);
         self.push(bytes);
-        self.take_from(&behind, 0, behind.length);
+        self.append_from(&tail, 0, tail.length);
     }
 
     /// Appends a piece and merges it with small predecessors. A merge grows a piece by at least
@@ -101,20 +101,20 @@ impl Content {
         }
         self.length += bytes.len();
         let mut from = self.pieces.len();
-        let mut joined = bytes.len();
+        let mut merged = bytes.len();
         while let Some(before) = from.checked_sub(1).and_then(|at| self.pieces.get(at)) {
             let length = before.bytes.len();
-            if joined + length > JOINED_BYTES_MAX || length > joined.saturating_mul(2) {
+            if merged + length > MERGED_BYTES_MAX || length > merged.saturating_mul(2) {
                 break;
             }
-            joined += length;
+            merged += length;
             from -= 1;
         }
-        let start = self.length - joined;
+        let start = self.length - merged;
         let bytes = if from == self.pieces.len() {
             bytes
         } else {
-            let mut together = Vec::with_capacity(joined);
+            let mut together = Vec::with_capacity(merged);
             for piece in self.pieces.drain(from..) {
                 together.extend_from_slice(&piece.bytes);
             }
@@ -190,12 +190,12 @@ mod tests {
             content.write(&[IoSlice::new(&[7; 100])], content.length());
         }
         let pieces = content.pieces.len();
-        assert!(pieces < 10_000_000 / JOINED_BYTES_MAX * 4, "{pieces}");
+        assert!(pieces < 10_000_000 / MERGED_BYTES_MAX * 4, "{pieces}");
         let mut content = Content::default();
-        content.write(&[IoSlice::new(&[1; JOINED_BYTES_MAX])], 0);
-        let kept = content.piece_at(0, JOINED_BYTES_MAX);
-        content.write(&[IoSlice::new(&[2; 10])], JOINED_BYTES_MAX);
-        let again = content.piece_at(0, JOINED_BYTES_MAX);
+        content.write(&[IoSlice::new(&[1; MERGED_BYTES_MAX])], 0);
+        let kept = content.piece_at(0, MERGED_BYTES_MAX);
+        content.write(&[IoSlice::new(&[2; 10])], MERGED_BYTES_MAX);
+        let again = content.piece_at(0, MERGED_BYTES_MAX);
         assert_eq!(kept.as_ptr(), again.as_ptr(), "shared, not copied");
     }
 }

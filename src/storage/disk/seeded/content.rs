@@ -1,36 +1,35 @@
-//! The bytes of one file: as programs see them, as the device has them, and what was done since they
-//! were the same.
+//! The content of a simulated file: the visible bytes, the durable bytes and the unflushed changes.
 //!
-//! Invariant: the device's bytes with everything pending applied in order are those seen, unless a
-//! flush failed or lied.
+//! Applying the pending changes to the durable bytes yields the visible bytes, unless a flush
+//! failed or was skipped.
 
-use super::random::Random;
+use milena_wire::random::SplitMix64;
 
-/// Devices write sectors of this size whole or not at all.
+/// The size of a sector, which a device writes atomically.
 const SECTOR: usize = 512;
 
-/// A change that was not flushed.
+/// An unflushed change.
 #[derive(Debug, Clone)]
 enum Change {
     Write { position: usize, bytes: Vec<u8> },
     Resize(usize),
 }
 
-/// How much of what was not flushed is on the device all the same.
+/// The probabilities with which unflushed changes survive a power loss.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Luck {
-    /// Chances in a hundred that a change is there whole.
+pub(super) struct SurvivalOdds {
+    /// The chance in percent that a change survives completely.
     pub(super) whole: u64,
-    /// Chances in a hundred that a part of a write is there that is not there whole.
+    /// Otherwise, the chance in percent that a write survives in part.
     pub(super) part: u64,
-    /// Chances in a hundred that the file has the length it had, zeroes where nothing arrived.
+    /// The chance in percent that the file grows without its data, leaving zeroes.
     pub(super) length: u64,
 }
 
-impl Luck {
-    /// A different one each time: from nothing to nearly everything.
-    pub(super) fn draw(random: &mut Random) -> Luck {
-        Luck {
+impl SurvivalOdds {
+    /// Draws random probabilities, ranging from losing everything to losing almost nothing.
+    pub(super) fn draw(random: &mut SplitMix64) -> SurvivalOdds {
+        SurvivalOdds {
             whole: random.pick(&[0, 20, 50, 80, 95]),
             part: random.pick(&[0, 30, 70]),
             length: random.pick(&[0, 10, 50]),
@@ -38,10 +37,9 @@ impl Luck {
     }
 }
 
-/// See the module.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Content {
-    pub(super) seen: Vec<u8>,
+    pub(super) visible: Vec<u8>,
     durable: Vec<u8>,
     pending: Vec<Change>,
 }
@@ -58,17 +56,17 @@ fn write(image: &mut Vec<u8>, position: usize, bytes: &[u8]) {
 }
 
 impl Content {
-    /// A file of a copy: all of it is on the device.
+    /// Creates content that is fully durable.
     pub(super) fn settled(bytes: Vec<u8>) -> Content {
         Content {
             durable: bytes.clone(),
-            seen: bytes,
+            visible: bytes,
             pending: Vec::new(),
         }
     }
 
     pub(super) fn write(&mut self, position: usize, bytes: &[u8]) {
-        write(&mut self.seen, position, bytes);
+        write(&mut self.visible, position, bytes);
         if !bytes.is_empty() {
             self.pending.push(Change::Write {
                 position,
@@ -78,13 +76,13 @@ impl Content {
     }
 
     pub(super) fn resize(&mut self, length: usize) {
-        if length != self.seen.len() {
-            self.seen.resize(length, 0);
+        if length != self.visible.len() {
+            self.visible.resize(length, 0);
             self.pending.push(Change::Resize(length));
         }
     }
 
-    /// Everything reaches the device.
+    /// Makes all pending changes durable.
     pub(super) fn flush(&mut self) {
         for change in std::mem::take(&mut self.pending) {
             self.apply(&change);
@@ -98,38 +96,39 @@ impl Content {
         }
     }
 
-    /// A flush failed: some of it arrived, and of the rest the system believes that it did.
-    pub(super) fn flush_badly(&mut self, random: &mut Random) {
-        let luck = Luck::draw(random);
-        self.settle(luck, random);
+    /// Simulates a failed flush: some changes become durable, and the rest are marked clean and
+    /// lost.
+    pub(super) fn fail_flush(&mut self, random: &mut SplitMix64) {
+        let odds = SurvivalOdds::draw(random);
+        self.settle(odds, random);
     }
 
-    /// The power goes: of each change that was not flushed the whole, a part or nothing is there,
-    /// whatever became of those before it.
-    pub(super) fn lose_power(&mut self, luck: Luck, random: &mut Random) {
-        let length = self.seen.len();
-        self.settle(luck, random);
-        if self.durable.len() < length && random.percent(luck.length) {
+    /// Simulates a power loss. Each unflushed change independently survives in full, in part or not
+    /// at all.
+    pub(super) fn lose_power(&mut self, odds: SurvivalOdds, random: &mut SplitMix64) {
+        let length = self.visible.len();
+        self.settle(odds, random);
+        if self.durable.len() < length && random.percent(odds.length) {
             let length = self.durable.len() + 1 + random.index(length - self.durable.len());
             self.durable.resize(length, 0);
         }
-        self.seen = self.durable.clone();
+        self.visible = self.durable.clone();
     }
 
-    fn settle(&mut self, luck: Luck, random: &mut Random) {
+    fn settle(&mut self, odds: SurvivalOdds, random: &mut SplitMix64) {
         for change in std::mem::take(&mut self.pending) {
-            if random.percent(luck.whole) {
+            if random.percent(odds.whole) {
                 self.apply(&change);
             } else if let Change::Write { position, bytes } = &change
-                && random.percent(luck.part)
+                && random.percent(odds.part)
             {
                 self.tear(*position, bytes, random);
             }
         }
     }
 
-    /// A part of a write arrives: up to a byte, or some of its sectors.
-    fn tear(&mut self, position: usize, bytes: &[u8], random: &mut Random) {
+    /// Persists part of a write: either a prefix or a random subset of its sectors.
+    fn tear(&mut self, position: usize, bytes: &[u8], random: &mut SplitMix64) {
         if random.percent(50) {
             let kept = random.index(bytes.len() + 1);
             return write(&mut self.durable, position, &bytes[..kept]);
@@ -145,9 +144,9 @@ impl Content {
         }
     }
 
-    /// A failing medium: what programs see and what the device has, changed alike.
+    /// Flips a bit in both the visible and the durable bytes, like media corruption.
     pub(super) fn flip_bit(&mut self, position: usize, bit: u8) {
-        for image in [&mut self.seen, &mut self.durable] {
+        for image in [&mut self.visible, &mut self.durable] {
             if let Some(byte) = image.get_mut(position) {
                 *byte ^= 1 << (bit & 7);
             }

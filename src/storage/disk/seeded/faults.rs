@@ -1,50 +1,51 @@
-//! Which calls fail, and how.
+//! Decides which calls to the simulated disk fail.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use super::super::Call;
-use super::random::Random;
 use crate::StorageError;
+use milena_wire::random::SplitMix64;
 
-/// Calls that are to fail with EIO.
+/// A rule that fails matching calls with EIO.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fault {
-    /// Their kind.
+    /// The kind of call to fail.
     pub call: Call,
-    /// How the paths end that they are about; nothing for any.
+    /// The path suffix to match. An empty suffix matches every path.
     pub suffix: &'static str,
-    /// How many succeed before.
+    /// The number of matching calls that succeed first.
     pub after: u64,
-    /// Whether all of them fail from then on, and not only one.
+    /// Whether all later matching calls fail too.
     pub lasting: bool,
 }
 
-/// What becomes of a call.
+/// The outcome of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
-    /// It is done.
-    Goes,
-    /// It fails; it may happen all the same, or some of it.
-    Fails { happens: bool },
+pub(super) enum Outcome {
+    Succeeds,
+    /// The call returns an error, but may still take effect in full or in part.
+    Fails {
+        takes_effect: bool,
+    },
 }
 
-/// See the module.
+/// The fault injection state of a disk.
 #[derive(Debug, Default)]
 pub(super) struct Faults {
     armed: Vec<Fault>,
-    /// A directory that cannot be used, with all below it.
-    pub(super) gone: Option<PathBuf>,
+    /// A directory whose whole subtree fails.
+    pub(super) failed_directory: Option<PathBuf>,
     failed: u64,
-    /// Calls until the process ends.
+    /// The number of calls until the process crashes.
     ends_in: Option<u64>,
     ended: bool,
     pub(super) paused: bool,
     pub(super) failed_to_flush: bool,
     /// Bytes by which files may still grow.
     pub(super) space_left: Option<u64>,
-    pub(super) lies_of_files: bool,
-    pub(super) lies_of_directories: bool,
+    pub(super) skips_file_syncs: bool,
+    pub(super) skips_directory_syncs: bool,
 }
 
 pub(super) fn failure(path: &Path) -> StorageError {
@@ -71,39 +72,48 @@ impl Faults {
 
     pub(super) fn repair(&mut self) {
         self.armed.clear();
-        self.gone = None;
+        self.failed_directory = None;
         self.space_left = None;
     }
 
-    pub(super) fn begin_life(&mut self) {
+    pub(super) fn restart_process(&mut self) {
         self.ended = false;
         self.ends_in = None;
     }
 
-    pub(super) fn judge(&mut self, call: Call, path: &Path, random: &mut Random) -> Verdict {
+    pub(super) fn check_call(
+        &mut self,
+        call: Call,
+        path: &Path,
+        random: &mut SplitMix64,
+    ) -> Outcome {
         if self.paused {
-            return Verdict::Goes;
+            return Outcome::Succeeds;
         }
         if self.ended {
-            return Verdict::Fails { happens: false };
+            return Outcome::Fails {
+                takes_effect: false,
+            };
         }
         if let Some(left) = &mut self.ends_in {
             match left.checked_sub(1) {
                 Some(fewer) => *left = fewer,
                 None => {
                     self.ended = true;
-                    let happens = random.percent(50);
-                    return Verdict::Fails { happens };
+                    let takes_effect = random.percent(50);
+                    return Outcome::Fails { takes_effect };
                 }
             }
         }
         if self
-            .gone
+            .failed_directory
             .as_ref()
-            .is_some_and(|gone| path.starts_with(gone))
+            .is_some_and(|failed_directory| path.starts_with(failed_directory))
         {
             self.failed += 1;
-            return Verdict::Fails { happens: false };
+            return Outcome::Fails {
+                takes_effect: false,
+            };
         }
         let name = path.as_os_str().to_string_lossy();
         let hit = self.armed.iter_mut().position(|fault| {
@@ -119,18 +129,18 @@ impl Faults {
             }
         });
         let Some(at) = hit else {
-            return Verdict::Goes;
+            return Outcome::Succeeds;
         };
         if !self.armed[at].lasting {
             self.armed.remove(at);
         }
         self.failed += 1;
         self.failed_to_flush |= call == Call::Sync;
-        let happens = random.percent(25);
-        Verdict::Fails { happens }
+        let takes_effect = random.percent(25);
+        Outcome::Fails { takes_effect }
     }
 
-    /// How many of the bytes by which a file is to grow there is space for.
+    /// Consumes space for up to `growth` bytes and returns how many fit.
     pub(super) fn take_space(&mut self, growth: usize) -> usize {
         let Some(left) = &mut self.space_left else {
             return growth;
@@ -140,8 +150,8 @@ impl Faults {
         taken
     }
 
-    /// What was cut off or removed can be written again.
-    pub(super) fn give_back(&mut self, bytes: usize) {
+    /// Makes truncated or deleted bytes available again.
+    pub(super) fn release_space(&mut self, bytes: usize) {
         if let Some(left) = &mut self.space_left {
             *left = left.saturating_add(bytes as u64);
         }

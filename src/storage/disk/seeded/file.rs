@@ -5,9 +5,9 @@ use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use super::faults::{Verdict, failure};
+use super::faults::{Outcome, failure};
 use super::names::{Inode, lock};
-use super::state::{State, refused};
+use super::state::{State, io_error};
 use crate::StorageError;
 use crate::disk::{Call, DiskFile};
 
@@ -37,14 +37,16 @@ impl SeededFile {
         usize::try_from(position)
             .ok()
             .filter(|position| *position <= LENGTH_MAX)
-            .ok_or_else(|| refused("seek in", &self.path, io::ErrorKind::InvalidInput))
+            .ok_or_else(|| io_error("seek in", &self.path, io::ErrorKind::InvalidInput))
     }
 
-    fn judge(&self, state: &mut State, call: Call) -> Verdict {
+    fn check_call(&self, state: &mut State, call: Call) -> Outcome {
         if state.run == self.run {
-            state.judge(call, &self.path)
+            state.check_call(call, &self.path)
         } else {
-            Verdict::Fails { happens: false }
+            Outcome::Fails {
+                takes_effect: false,
+            }
         }
     }
 
@@ -55,17 +57,17 @@ impl SeededFile {
 
 impl DiskFile for SeededFile {
     fn length(&self) -> Result<u64, StorageError> {
-        Ok(lock(&self.inode).seen.len() as u64)
+        Ok(lock(&self.inode).visible.len() as u64)
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> Result<usize, StorageError> {
         let start = self.position(position)?;
         let mut state = lock(&self.disk);
-        if self.judge(&mut state, Call::Read) != Verdict::Goes {
+        if self.check_call(&mut state, Call::Read) != Outcome::Succeeds {
             return self.failed();
         }
         let content = lock(&self.inode);
-        let rest = content.seen.get(start..).unwrap_or_default();
+        let rest = content.visible.get(start..).unwrap_or_default();
         let length = rest.len().min(buffer.len());
         buffer[..length].copy_from_slice(&rest[..length]);
         Ok(length)
@@ -79,40 +81,46 @@ impl DiskFile for SeededFile {
             .collect::<Vec<_>>()
             .concat();
         let mut state = lock(&self.disk);
-        let verdict = self.judge(&mut state, Call::Write);
+        let outcome = self.check_call(&mut state, Call::Write);
         let mut content = lock(&self.inode);
-        let wanted = match verdict {
-            Verdict::Goes => bytes.len(),
+        let wanted = match outcome {
+            Outcome::Succeeds => bytes.len(),
             // A failed write may have written a prefix.
-            Verdict::Fails { happens: true } => state.random.index(bytes.len() + 1),
-            Verdict::Fails { happens: false } => 0,
+            Outcome::Fails { takes_effect: true } => state.random.index(bytes.len() + 1),
+            Outcome::Fails {
+                takes_effect: false,
+            } => 0,
         };
-        let growth = (start + wanted).saturating_sub(content.seen.len());
+        let growth = (start + wanted).saturating_sub(content.visible.len());
         let taken = state.faults.take_space(growth.min(wanted));
         let written = wanted - (growth.min(wanted) - taken);
         content.write(start, &bytes[..written]);
-        match verdict {
-            Verdict::Fails { .. } => self.failed(),
-            Verdict::Goes if written < bytes.len() => Err(StorageError::OutOfSpace {
+        match outcome {
+            Outcome::Fails { .. } => self.failed(),
+            Outcome::Succeeds if written < bytes.len() => Err(StorageError::OutOfSpace {
                 path: self.path.clone(),
             }),
-            Verdict::Goes => Ok(()),
+            Outcome::Succeeds => Ok(()),
         }
     }
 
     fn truncate(&self, length: u64) -> Result<(), StorageError> {
         let length = self.position(length)?;
         let mut state = lock(&self.disk);
-        let verdict = self.judge(&mut state, Call::Truncate);
-        if verdict != (Verdict::Fails { happens: false }) {
+        let outcome = self.check_call(&mut state, Call::Truncate);
+        if outcome
+            != (Outcome::Fails {
+                takes_effect: false,
+            })
+        {
             let mut content = lock(&self.inode);
-            let shorter = content.seen.len().saturating_sub(length);
-            state.faults.give_back(shorter);
+            let shorter = content.visible.len().saturating_sub(length);
+            state.faults.release_space(shorter);
             content.resize(length);
         }
-        match verdict {
-            Verdict::Goes => Ok(()),
-            Verdict::Fails { .. } => self.failed(),
+        match outcome {
+            Outcome::Succeeds => Ok(()),
+            Outcome::Fails { .. } => self.failed(),
         }
     }
 
@@ -122,23 +130,23 @@ impl DiskFile for SeededFile {
 
     fn sync_data(&self) -> Result<(), StorageError> {
         let mut state = lock(&self.disk);
-        let verdict = self.judge(&mut state, Call::Sync);
+        let outcome = self.check_call(&mut state, Call::Sync);
         let mut content = lock(&self.inode);
-        match verdict {
-            Verdict::Goes => {
-                if !state.faults.lies_of_files {
+        match outcome {
+            Outcome::Succeeds => {
+                if !state.faults.skips_file_syncs {
                     content.flush();
                 }
                 Ok(())
             }
-            Verdict::Fails { happens } => {
+            Outcome::Fails { takes_effect } => {
                 if state.faults.has_ended() {
                     // The process crashed during the flush. The device itself did not fail.
-                    if happens && !state.faults.lies_of_files {
+                    if takes_effect && !state.faults.skips_file_syncs {
                         content.flush();
                     }
                 } else if state.run == self.run {
-                    content.flush_badly(&mut state.random);
+                    content.fail_flush(&mut state.random);
                 }
                 self.failed()
             }

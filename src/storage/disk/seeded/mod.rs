@@ -24,11 +24,11 @@ pub use faults::Fault;
 
 use super::{Call, DirectoryEntry, Disk, DiskFile, OpenMode, Space};
 use crate::StorageError;
-use content::{Content, Luck};
-use faults::Verdict;
+use content::{Content, SurvivalOdds};
+use faults::Outcome;
 use file::SeededFile;
-use names::{Names, Node, lock};
-use state::{State, not_found, refused};
+use names::{Namespace, Node, lock};
+use state::{State, io_error, not_found};
 
 /// A simulated disk driven by a seed. Clones share the same state.
 #[derive(Debug, Clone)]
@@ -45,18 +45,18 @@ impl SeededDisk {
         let mut state = lock(&self.0);
         let State { names, random, .. } = &mut *state;
         names.lose_power(random);
-        let luck = Luck::draw(random);
+        let odds = SurvivalOdds::draw(random);
         for file in names.files() {
-            lock(&file).lose_power(luck, random);
+            lock(&file).lose_power(odds, random);
         }
         state.faults.failed_to_flush = false;
         state.boots += 1;
-        state.begin_life();
+        state.restart_process();
     }
 
     /// Simulates `kill -9` and a restart. All writes survive.
     pub fn end_process(&self) {
-        lock(&self.0).begin_life();
+        lock(&self.0).restart_process();
     }
 
     /// Crashes the process during the call that follows `calls` more. Every call then fails until
@@ -82,7 +82,7 @@ impl SeededDisk {
 
     /// Fails all calls on `directory` and its descendants.
     pub fn fail_below(&self, directory: PathBuf) {
-        lock(&self.0).faults.gone = Some(directory);
+        lock(&self.0).faults.failed_directory = Some(directory);
     }
 
     /// Returns the number of calls that have failed with an injected EIO.
@@ -108,7 +108,7 @@ impl SeededDisk {
     /// Makes flushes of files or of directories report success without persisting anything.
     pub fn lie(&self, of_files: bool, of_directories: bool) {
         let faults = &mut lock(&self.0).faults;
-        (faults.lies_of_files, faults.lies_of_directories) = (of_files, of_directories);
+        (faults.skips_file_syncs, faults.skips_directory_syncs) = (of_files, of_directories);
     }
 
     /// Flips one bit of a file. Returns `false` if the file does not exist.
@@ -147,10 +147,10 @@ impl SeededDisk {
         act: impl FnOnce(&mut State) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
         let mut state = lock(&self.0);
-        match state.judge(call, path) {
-            Verdict::Goes => act(&mut state),
-            Verdict::Fails { happens } => {
-                if happens {
+        match state.check_call(call, path) {
+            Outcome::Succeeds => act(&mut state),
+            Outcome::Fails { takes_effect } => {
+                if takes_effect {
                     // The call takes effect although it reports an error.
                     let _ = act(&mut state);
                 }
@@ -160,14 +160,14 @@ impl SeededDisk {
     }
 }
 
-fn copy_below(from: &Names, path: &Path, wanted: &dyn Fn(&Path) -> bool, to: &mut Names) {
+fn copy_below(from: &Namespace, path: &Path, wanted: &dyn Fn(&Path) -> bool, to: &mut Namespace) {
     to.create_dir_all(path);
     for (name, node) in from.list(path).unwrap_or_default() {
         let path = path.join(name);
         match node {
             Node::Directory(_) => copy_below(from, &path, wanted, to),
             Node::File(inode) if wanted(&path) => {
-                let content = Content::settled(lock(&inode).seen.clone());
+                let content = Content::settled(lock(&inode).visible.clone());
                 to.link(&path, Node::File(Arc::new(Mutex::new(content))));
             }
             Node::File(_) => {}
@@ -175,13 +175,13 @@ fn copy_below(from: &Names, path: &Path, wanted: &dyn Fn(&Path) -> bool, to: &mu
     }
 }
 
-fn list_below(names: &Names, path: &Path, files: &mut BTreeMap<PathBuf, Vec<u8>>) {
+fn list_below(names: &Namespace, path: &Path, files: &mut BTreeMap<PathBuf, Vec<u8>>) {
     for (name, node) in names.list(path).unwrap_or_default() {
         let path = path.join(name);
         match node {
             Node::Directory(_) => list_below(names, &path, files),
             Node::File(inode) => {
-                files.insert(path, lock(&inode).seen.clone());
+                files.insert(path, lock(&inode).visible.clone());
             }
         }
     }
@@ -194,7 +194,7 @@ impl Disk for SeededDisk {
                 Ok(())
             } else {
                 let kind = io::ErrorKind::AlreadyExists;
-                Err(refused("make directory", path, kind))
+                Err(io_error("make directory", path, kind))
             }
         })
     }
@@ -210,7 +210,7 @@ impl Disk for SeededDisk {
                     is_file: matches!(node, Node::File(_)),
                     length: match node {
                         Node::Directory(_) => 0,
-                        Node::File(inode) => lock(&inode).seen.len() as u64,
+                        Node::File(inode) => lock(&inode).visible.len() as u64,
                     },
                     modified: None,
                 })
@@ -277,7 +277,7 @@ impl Disk for SeededDisk {
 
     fn sync_dir(&self, path: &Path) -> Result<(), StorageError> {
         self.call(Call::Sync, path, |state| {
-            let known = state.faults.lies_of_directories || state.names.flush(path);
+            let known = state.faults.skips_directory_syncs || state.names.flush(path);
             known.then_some(()).ok_or_else(|| not_found(path))
         })
     }
@@ -292,7 +292,7 @@ impl Disk for SeededDisk {
 
     fn sync_all(&self, open: &dyn DiskFile) -> Result<(), StorageError> {
         self.call(Call::Sync, open.path(), |state| {
-            if !state.faults.lies_of_files {
+            if !state.faults.skips_file_syncs {
                 state.names.flush_all();
             }
             Ok(())

@@ -1,21 +1,21 @@
-//! The directories of the disk: names as programs see them, as the device has them, and the changes
-//! in between, in the order of all directories together.
+//! The directory tree of the simulated disk: visible entries, durable entries, and the unflushed
+//! changes, which are numbered across all directories.
 //!
-//! A rename within a directory happens whole or not at all; nothing here renames across them.
-//! Invariant: the device's names with everything pending applied in order are those seen.
+//! A rename is atomic and stays within one directory. Applying the pending changes to the durable
+//! entries yields the visible ones.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::content::Content;
-use super::random::Random;
+use milena_wire::random::SplitMix64;
 
-/// A file's bytes, shared by its name and its open handles, as an inode is.
+/// A file's content, shared by its directory entry and its open handles.
 pub(super) type Inode = Arc<Mutex<Content>>;
 type Directory = Arc<Mutex<Entries>>;
 
-/// What a name stands for.
+/// The target of a directory entry.
 #[derive(Debug, Clone)]
 pub(super) enum Node {
     File(Inode),
@@ -29,16 +29,16 @@ enum Change {
     Rename(String, String, Node),
 }
 
-/// The names in one directory.
+/// The entries of one directory.
 #[derive(Debug, Default)]
 pub(super) struct Entries {
-    pub(super) seen: BTreeMap<String, Node>,
+    pub(super) visible: BTreeMap<String, Node>,
     durable: BTreeMap<String, Node>,
-    /// With their places in the order of all changes.
+    /// Unflushed changes with their global sequence numbers.
     pending: Vec<(u64, Change)>,
 }
 
-/// A panic of another holder leaves bytes and names, not broken invariants: go on.
+/// Locks `mutex`, ignoring poisoning: a panic cannot leave the data inconsistent.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -66,30 +66,30 @@ impl Entries {
     }
 }
 
-/// Which of the changes of names that were not flushed are on the device all the same.
+/// Selects the unflushed directory changes that survive a power loss.
 #[derive(Debug, Clone, Copy)]
 enum Survivors {
-    /// All up to some moment, as a file system with a journal has it.
+    /// All changes up to a sequence number, as on a journaling file system.
     UpTo(u64),
-    /// Each with so many chances in a hundred, as is allowed without one.
+    /// Each change independently with this chance in percent, as is possible without a journal.
     Any(u64),
 }
 
-/// All names.
+/// The whole directory tree.
 #[derive(Debug, Default)]
-pub(super) struct Names {
+pub(super) struct Namespace {
     root: Directory,
     changes: u64,
 }
 
-impl Names {
+impl Namespace {
     fn directory(&self, path: &Path) -> Option<Directory> {
         let mut directory = Arc::clone(&self.root);
         for part in path.components() {
             let Component::Normal(name) = part else {
                 continue;
             };
-            let next = match lock(&directory).seen.get(name.to_str()?) {
+            let next = match lock(&directory).visible.get(name.to_str()?) {
                 Some(Node::Directory(next)) => Arc::clone(next),
                 _ => return None,
             };
@@ -106,7 +106,7 @@ impl Names {
 
     pub(super) fn get(&self, path: &Path) -> Option<Node> {
         match self.place(path) {
-            Some((directory, name)) => lock(&directory).seen.get(&name).cloned(),
+            Some((directory, name)) => lock(&directory).visible.get(&name).cloned(),
             None => Some(Node::Directory(self.directory(path)?)),
         }
     }
@@ -118,11 +118,11 @@ impl Names {
         }
     }
 
-    /// The names in a directory, in their order.
+    /// Lists a directory, sorted by name.
     pub(super) fn list(&self, path: &Path) -> Option<Vec<(String, Node)>> {
         let directory = self.directory(path)?;
         let entries = lock(&directory);
-        let listed = entries.seen.iter();
+        let listed = entries.visible.iter();
         Some(listed.map(|(name, n)| (name.clone(), n.clone())).collect())
     }
 
@@ -131,13 +131,13 @@ impl Names {
         entries.pending.push((self.changes, change));
     }
 
-    /// Gives a name in a directory that is there; false when it is not.
+    /// Adds a directory entry. Returns `false` if the parent directory does not exist.
     pub(super) fn link(&mut self, path: &Path, node: Node) -> bool {
         let Some((directory, name)) = self.place(path) else {
             return false;
         };
         let mut entries = lock(&directory);
-        entries.seen.insert(name.clone(), node.clone());
+        entries.visible.insert(name.clone(), node.clone());
         self.note(&mut entries, Change::Link(name, node));
         true
     }
@@ -148,7 +148,7 @@ impl Names {
             .then_some(inode)
     }
 
-    /// Makes a directory and those above it; false where a file is in the way.
+    /// Creates a directory and its parents. Returns `false` if a file is in the way.
     pub(super) fn create_dir_all(&mut self, path: &Path) -> bool {
         let mut ancestors: Vec<&Path> = path.ancestors().collect();
         ancestors.reverse();
@@ -164,16 +164,16 @@ impl Names {
         true
     }
 
-    /// What the name stood for.
+    /// Removes a directory entry and returns its target.
     pub(super) fn unlink(&mut self, path: &Path) -> Option<Node> {
         let (directory, name) = self.place(path)?;
         let mut entries = lock(&directory);
-        let node = entries.seen.remove(&name)?;
+        let node = entries.visible.remove(&name)?;
         self.note(&mut entries, Change::Unlink(name));
         Some(node)
     }
 
-    /// False when there is no such name, or the new one is in another directory.
+    /// Renames an entry. Returns `false` if `from` does not exist or `to` is in another directory.
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> bool {
         let (Some((directory, old)), Some((target, new))) = (self.place(from), self.place(to))
         else {
@@ -183,15 +183,15 @@ impl Names {
             return false;
         }
         let mut entries = lock(&directory);
-        let Some(node) = entries.seen.remove(&old) else {
+        let Some(node) = entries.visible.remove(&old) else {
             return false;
         };
-        entries.seen.insert(new.clone(), node.clone());
+        entries.visible.insert(new.clone(), node.clone());
         self.note(&mut entries, Change::Rename(old, new, node));
         true
     }
 
-    /// The names in a directory reach the device; false when there is no such directory.
+    /// Makes a directory's entries durable. Returns `false` if it does not exist.
     pub(super) fn flush(&self, path: &Path) -> bool {
         let directory = self.directory(path);
         directory
@@ -199,11 +199,12 @@ impl Names {
             .is_some()
     }
 
-    /// The power goes: pending changes are there or not, then what is on the device is all there is.
-    pub(super) fn lose_power(&mut self, random: &mut Random) {
-        let survivors = match random.percent(60) {
-            true => Survivors::UpTo(self.oldest_pending() + random.below(1 + self.span())),
-            false => Survivors::Any(random.pick(&[0, 30, 60, 90])),
+    /// Applies a random subset of the pending changes, then reverts to the durable entries.
+    pub(super) fn lose_power(&mut self, random: &mut SplitMix64) {
+        let survivors = if random.percent(60) {
+            Survivors::UpTo(self.oldest_pending() + random.below(1 + self.span()))
+        } else {
+            Survivors::Any(random.pick(&[0, 30, 60, 90]))
         };
         lose(&self.root, survivors, random);
     }
@@ -221,11 +222,11 @@ impl Names {
         self.changes - self.oldest_pending()
     }
 
-    /// Everything reaches the device, the bytes of all files included.
+    /// Makes all directories and file contents durable.
     pub(super) fn flush_all(&self) {
         visit(&self.root, &mut |entries| {
             entries.flush();
-            for node in entries.seen.values() {
+            for node in entries.visible.values() {
                 if let Node::File(inode) = node {
                     lock(inode).flush();
                 }
@@ -233,11 +234,11 @@ impl Names {
         });
     }
 
-    /// All files there are now.
+    /// Returns all visible files.
     pub(super) fn files(&self) -> Vec<Inode> {
         let mut files = Vec::new();
         visit(&self.root, &mut |entries| {
-            files.extend(entries.seen.values().filter_map(|node| match node {
+            files.extend(entries.visible.values().filter_map(|node| match node {
                 Node::File(inode) => Some(Arc::clone(inode)),
                 Node::Directory(_) => None,
             }));
@@ -249,14 +250,14 @@ impl Names {
 fn visit(directory: &Directory, look: &mut dyn FnMut(&mut Entries)) {
     let mut entries = lock(directory);
     look(&mut entries);
-    for node in entries.seen.values() {
+    for node in entries.visible.values() {
         if let Node::Directory(below) = node {
             visit(below, look);
         }
     }
 }
 
-fn lose(directory: &Directory, survivors: Survivors, random: &mut Random) {
+fn lose(directory: &Directory, survivors: Survivors, random: &mut SplitMix64) {
     let mut entries = lock(directory);
     for (at, change) in std::mem::take(&mut entries.pending) {
         let survives = match survivors {
@@ -267,8 +268,8 @@ fn lose(directory: &Directory, survivors: Survivors, random: &mut Random) {
             entries.apply(change);
         }
     }
-    entries.seen = entries.durable.clone();
-    for node in entries.seen.values() {
+    entries.visible = entries.durable.clone();
+    for node in entries.visible.values() {
         if let Node::Directory(below) = node {
             lose(below, survivors, random);
         }

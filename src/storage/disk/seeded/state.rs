@@ -1,59 +1,57 @@
-//! What all clones of the disk and its open files share, and how a call changes it.
+//! The state shared by all clones of a simulated disk and its open files.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Weak;
 
-use super::faults::{Faults, Verdict};
-use super::names::{Inode, Names, Node, lock};
-use super::random::Random;
+use super::faults::{Faults, Outcome};
+use super::names::{Inode, Namespace, Node, lock};
 use crate::StorageError;
 use crate::disk::{Call, DiskFile, OpenMode};
+use milena_wire::random::SplitMix64;
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct State {
-    pub(super) names: Names,
+    pub(super) names: Namespace,
     pub(super) faults: Faults,
-    pub(super) random: Random,
+    pub(super) random: SplitMix64,
     pub(super) run: u64,
-    /// How often the power was lost.
+    /// The number of power losses so far.
     pub(super) boots: u64,
     pub(super) locks: BTreeMap<PathBuf, Weak<dyn DiskFile>>,
 }
 
 impl State {
-    /// An empty disk that works until told otherwise.
     pub(super) fn new(seed: u64) -> State {
         State {
-            names: Names::default(),
+            names: Namespace::default(),
             faults: Faults::default(),
-            random: Random::new(seed),
+            random: SplitMix64::new(seed),
             run: 0,
             boots: 0,
             locks: BTreeMap::new(),
         }
     }
 
-    pub(super) fn begin_life(&mut self) {
+    pub(super) fn restart_process(&mut self) {
         self.run += 1;
-        self.faults.begin_life();
+        self.faults.restart_process();
         self.locks.clear();
     }
 
-    pub(super) fn judge(&mut self, call: Call, path: &Path) -> Verdict {
-        self.faults.judge(call, path, &mut self.random)
+    pub(super) fn check_call(&mut self, call: Call, path: &Path) -> Outcome {
+        self.faults.check_call(call, path, &mut self.random)
     }
 
     pub(super) fn open(&mut self, path: &Path, mode: OpenMode) -> Result<Inode, StorageError> {
         match (self.names.get(path), mode) {
             (Some(Node::Directory(_)), _) => {
-                Err(refused("open", path, io::ErrorKind::IsADirectory))
+                Err(io_error("open", path, io::ErrorKind::IsADirectory))
             }
             (Some(Node::File(inode)), OpenMode::Truncate) => {
                 let mut content = lock(&inode);
-                self.faults.give_back(content.seen.len());
+                self.faults.release_space(content.visible.len());
                 content.resize(0);
                 drop(content);
                 Ok(inode)
@@ -61,7 +59,7 @@ impl State {
             (Some(Node::File(inode)), _) => Ok(inode),
             (None, OpenMode::Read | OpenMode::Write) => Err(not_found(path)),
             (None, OpenMode::Create | OpenMode::Truncate) => {
-                // A name may need a block of its own, or find room in one.
+                // A new directory entry may or may not need a new block.
                 if self.faults.space_left == Some(0) && self.random.percent(50) {
                     let path = path.to_owned();
                     return Err(StorageError::OutOfSpace { path });
@@ -73,7 +71,7 @@ impl State {
 
     pub(super) fn forget(&mut self, node: &Node) {
         if let Node::File(inode) = node {
-            self.faults.give_back(lock(inode).seen.len());
+            self.faults.release_space(lock(inode).visible.len());
         }
     }
 }
@@ -84,6 +82,6 @@ pub(super) fn not_found(path: &Path) -> StorageError {
     }
 }
 
-pub(super) fn refused(operation: &'static str, path: &Path, kind: io::ErrorKind) -> StorageError {
+pub(super) fn io_error(operation: &'static str, path: &Path, kind: io::ErrorKind) -> StorageError {
     StorageError::from_io(operation, path, kind.into())
 }

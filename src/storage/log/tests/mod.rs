@@ -1,20 +1,20 @@
 //! Tests of [`Log`], mostly on an in-memory disk that can simulate a power loss.
 
-mod closing;
-mod compacting;
-mod counting;
-mod damaged;
-mod failing;
-mod in_place;
+mod append;
+mod append_run;
+mod call_counts;
+mod clean_shutdown;
+mod compaction;
+mod damage;
+mod disk_faults;
 mod indexes;
-mod moving;
+mod log_copy;
 mod properties;
-mod reading;
-mod recovering;
-mod replicating;
-mod retaining;
-mod running;
-mod writing;
+mod read;
+mod recovery;
+mod replication;
+mod retention;
+mod unlink_check;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,0 +1,269 @@
+//! Inspects a segment for damage and records the damaged ranges.
+//!
+//! Code that encounters an invalid batch requests an inspection with [`LogReader::suspect`], and
+//! the scrubber inspects all closed segments in turn. An inspection never modifies the file, so an
+//! operator can examine or restore it.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::StorageError;
+use crate::disk::OpenMode;
+use crate::scrub::damage::Damage;
+use crate::scrub::walk::{Extent, Gap, Step, Walk};
+use crate::segment::SegmentInfo;
+use crate::segment::names::{FileKind, FileName};
+use milena_wire::model::Offset;
+use milena_wire::record::{batches, verify_crc};
+
+use super::shared::{DamageWatch, Suspect};
+use super::{Log, LogReader};
+
+/// The maximum number of ranges per segment. Further damage is merged into the last range.
+const RANGES_MAX: usize = 256;
+
+impl Suspect {
+    /// Returns the log's reader and the segment's base offset, or `None` if the log was dropped.
+    pub fn upgrade(&self) -> Option<(LogReader, Offset)> {
+        let shared = self.log.upgrade()?;
+        Some((LogReader { shared }, self.segment))
+    }
+
+    /// Returns whether both refer to the same segment of the same log.
+    pub fn is(&self, other: &Suspect) -> bool {
+        self.segment == other.segment && self.log.ptr_eq(&other.log)
+    }
+}
+
+/// The result of an inspection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    /// The segment's known damage is unchanged.
+    AsKnown,
+    /// New damage was found, or known damage is gone.
+    Changed,
+    /// The segment was replaced, truncated or deleted during the inspection.
+    Outdated,
+}
+
+/// An incremental inspection of one segment. It has its own file handle and runs concurrently with
+/// appends.
+#[derive(Debug)]
+pub struct Inspection {
+    reader: LogReader,
+    info: SegmentInfo,
+    is_active: bool,
+    inspection_generation: u32,
+    walk: Walk,
+    found: Vec<Damage>,
+}
+
+impl Inspection {
+    /// Checks about a megabyte and returns whether the inspection is finished. Call this on a disk
+    /// thread.
+    ///
+    /// # Errors
+    /// Fails if the file is completely unreadable.
+    pub fn step(&mut self) -> Result<bool, StorageError> {
+        loop {
+            match self.walk.next()? {
+                Step::Batch(_) => {}
+                Step::Gap(gap) => self.note(&gap),
+                Step::Pause => return Ok(false),
+                Step::End => return Ok(true),
+            }
+        }
+    }
+
+    fn note(&mut self, gap: &Gap) {
+        let damage = Damage::of(self.info.base_offset, gap);
+        let is_full = self.found.len() == RANGES_MAX;
+        match self.found.last_mut() {
+            Some(last) if is_full => {
+                last.end = damage.end;
+                last.next_offset = damage.next_offset;
+            }
+            _ => self.found.push(damage),
+        }
+    }
+
+    /// Returns the number of bytes read so far.
+    pub fn bytes_read(&self) -> u64 {
+        self.walk.bytes_read()
+    }
+
+    /// Publishes and logs the findings of a finished inspection. Does no disk I/O.
+    pub fn conclude(self) -> Verdict {
+        let base = self.info.base_offset;
+        let path = self.walk.file().path().to_owned();
+        let mut view = self.reader.shared.view();
+        let now = view.segments.iter().find(|info| info.base_offset == base);
+        let same = now.is_some_and(|now| {
+            if self.is_active {
+                now.size >= self.info.size
+            } else {
+                now.size == self.info.size
+            }
+        });
+        if !same || view.inspection_generation != self.inspection_generation {
+            return Verdict::Outdated;
+        }
+        let known = view.damages.of(base).to_vec();
+        if known == self.found {
+            return Verdict::AsKnown;
+        }
+        view.damages.replace(base, self.found.clone());
+        drop(view);
+        log_changes(&path, &known, &self.found);
+        Verdict::Changed
+    }
+}
+
+fn log_changes(path: &std::path::Path, known: &[Damage], found: &[Damage]) {
+    for damage in found.iter().filter(|damage| !known.contains(damage)) {
+        log::error!(
+            "{}: bytes {} to {} are damaged: {}; fetches of offsets from {} up to {} fail with CORRUPT_MESSAGE until the file is restored",
+            path.display(),
+            damage.position,
+            damage.end,
+            damage.why,
+            damage.first_offset,
+            damage.next_offset
+        );
+    }
+    if found.is_empty() {
+        log::info!("{}: the segment is no longer damaged", path.display());
+    }
+}
+
+impl LogReader {
+    /// Returns the known damaged ranges, in log order.
+    pub fn damages(&self) -> Vec<Damage> {
+        self.shared.view().damages.ranges.clone()
+    }
+
+    /// Returns the number of known damaged ranges.
+    pub fn damages_count(&self) -> usize {
+        self.shared.view().damages.ranges.len()
+    }
+
+    /// Requests an inspection of the segment that covers `offset`. Can be called from any thread,
+    /// and repeatedly.
+    pub fn suspect(&self, offset: Offset) {
+        self.shared.suspect(offset);
+    }
+
+    /// Verifies the CRCs of up to `bytes_max` bytes from `from`, and requests an inspection if one
+    /// fails. Call this on a disk thread.
+    pub fn check(&self, from: Offset, bytes_max: usize) {
+        let chunk = self.chunk(from, bytes_max);
+        let damaged = chunk.is_ok_and(|chunk| {
+            batches(&chunk.bytes).any(|batch| !batch.is_ok_and(|(_, bytes)| verify_crc(bytes)))
+        });
+        if damaged {
+            self.suspect(from);
+        }
+    }
+
+    /// Returns the base offset of the first closed segment after `behind`. Used by the scrubber.
+    pub fn rolled_segment_behind(&self, behind: Option<Offset>) -> Option<Offset> {
+        let view = self.shared.view();
+        let from = view
+            .segments
+            .partition_point(|info| behind.is_some_and(|behind| info.base_offset <= behind));
+        let rolled = &view.segments[..view.segments.len().saturating_sub(1)];
+        rolled.get(from).map(|info| info.base_offset)
+    }
+
+    /// Starts an inspection of a segment. Returns `None` if the segment no longer exists.
+    ///
+    /// # Errors
+    /// Fails if the segment's file cannot be opened.
+    pub fn inspect(&self, segment: Offset) -> Result<Option<Inspection>, StorageError> {
+        let (info, extent, is_active, inspection_generation) = {
+            let view = self.shared.view();
+            let found = view
+                .segments
+                .binary_search_by_key(&segment, |info| info.base_offset);
+            let Some((at, info)) = found.ok().and_then(|at| Some((at, view.segments.get(at)?)))
+            else {
+                return Ok(None);
+            };
+            let next = view.segments.get(at + 1).map(|next| next.base_offset);
+            let extent = Extent {
+                base_offset: segment,
+                length: info.size,
+                next: Some(next.unwrap_or(view.log_end_offset)),
+                epochs: view.epochs.clone(),
+            };
+            (*info, extent, next.is_none(), view.inspection_generation)
+        };
+        let name = FileName::live(segment, FileKind::Log).to_string();
+        let path = self.shared.directory.join(name);
+        // During a compaction swap, the path may still refer to the old segment.
+        let pinned = self.shared.handles.pinned(segment, FileKind::Log);
+        let opened = pinned.map_or_else(|| self.shared.disk.open(&path, OpenMode::Read), Ok);
+        let file = match opened {
+            Err(error) if error.is_not_found() => return Ok(None),
+            file => file?,
+        };
+        Ok(Some(Inspection {
+            reader: self.clone(),
+            info,
+            is_active,
+            inspection_generation,
+            walk: Walk::new(file, extent),
+            found: Vec::new(),
+        }))
+    }
+
+    /// Restores the damaged ranges recorded by an earlier run and requests a new inspection of
+    /// each.
+    pub fn expect_damages(&self, ranges: &[Damage]) {
+        let mut segments = Vec::new();
+        {
+            let mut view = self.shared.view();
+            for range in ranges {
+                let info = view
+                    .segments
+                    .iter()
+                    .find(|info| info.base_offset == range.segment);
+                let inside = info.is_some_and(|info| range.end <= info.size);
+                if !inside || range.next_offset > view.log_end_offset {
+                    continue;
+                }
+                log::error!(
+                    "{}/{range}; recorded before this startup, inspecting it again",
+                    self.shared.directory.display()
+                );
+                let mut known = view.damages.of(range.segment).to_vec();
+                if !known.iter().any(|known| known.position == range.position) {
+                    known.push(range.clone());
+                    view.damages.replace(range.segment, known);
+                }
+                segments.push(range.segment);
+            }
+        }
+        segments.dedup();
+        for segment in segments {
+            self.suspect(segment);
+        }
+    }
+
+    /// Returns the log's directory, which identifies it.
+    pub fn directory(&self) -> &PathBuf {
+        &self.shared.directory
+    }
+}
+
+impl Log {
+    /// Registers `watch` to receive suspect segments, starting with those reported so far.
+    pub fn watch_damage(&self, watch: Arc<dyn DamageWatch>) {
+        // Set once, when the log is opened.
+        let _ = self.shared.watch.set(watch);
+        let suspected = std::mem::take(&mut self.shared.view().damages.suspected);
+        for segment in suspected {
+            self.shared.suspect(segment);
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Repairs a damaged range with the identical bytes fetched from another replica.
+//!
+//! Called on a disk thread. Only known damaged ranges are overwritten, and only with valid batches
+//! that fill the range exactly. A range that recovery skipped is not repaired, because producer and
+//! transaction state was built without it.
+
+use std::io::IoSlice;
+
+use crate::StorageError;
+use crate::disk::OpenMode;
+use crate::scrub::damage::Damage;
+use crate::segment::names::{FileKind, FileName};
+use milena_wire::record::{BatchHeader, batches, verify_crc};
+
+use super::{Log, LogReader, Suspect};
+
+impl Log {
+    /// Overwrites a damaged range with `batches` and flushes it. Returns `false` if the range
+    /// cannot be repaired or the batches do not fit. Reads resume after the segment's next
+    /// inspection.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be written. The range then remains damaged.
+    pub fn repair(&self, damage: &Damage, batches: &[u8]) -> Result<bool, StorageError> {
+        let may_be = self.shared.view().damages.may_be_repaired(damage);
+        if !may_be || !fits(damage, batches) {
+            return Ok(false);
+        }
+        let name = FileName::live(damage.segment, FileKind::Log).to_string();
+        let path = self.directory().join(name);
+        let file = self.shared.disk.open(&path, OpenMode::Write)?;
+        file.write_at(&[IoSlice::new(batches)], damage.position)?;
+        file.sync_data()?;
+        Ok(true)
+    }
+}
+
+impl LogReader {
+    /// Returns the inspection request for the segment that contains `damage`.
+    pub fn suspect_of(&self, damage: &Damage) -> Suspect {
+        Suspect {
+            log: std::sync::Arc::downgrade(&self.pinned().shared),
+            segment: damage.segment,
+        }
+    }
+}
+
+/// Returns whether `bytes` are valid, ordered batches that match the range's size and offsets.
+fn fits(damage: &Damage, bytes: &[u8]) -> bool {
+    if u64::try_from(bytes.len()).ok() != damage.end.checked_sub(damage.position) {
+        return false;
+    }
+    let mut next = damage.first_offset;
+    let mut follows = |(header, batch): (BatchHeader, &[u8])| {
+        let is_next = header.base_offset >= next && verify_crc(batch);
+        next = header.next_offset();
+        is_next
+    };
+    let mut found = batches(bytes);
+    let are_valid = found.all(|batch| batch.is_ok_and(&mut follows));
+    are_valid && found.rest().is_empty() && next <= damage.next_offset
+}

@@ -1,0 +1,62 @@
+//! The context in which a log is recovered, and the progress callback.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::LogConfig;
+use crate::disk::Disk;
+use crate::segment::names::{FileKind, FileName};
+use milena_wire::model::Offset;
+
+use super::closed_log::ClosedLog;
+
+/// The location and settings of the log being recovered.
+#[derive(Clone, Copy)]
+pub(crate) struct RecoveryContext<'a> {
+    pub(crate) disk: &'a Arc<dyn Disk>,
+    pub(crate) directory: &'a Path,
+    pub(crate) config: &'a LogConfig,
+    pub(crate) progress: &'a dyn Progress,
+    /// The log's summary from the last clean shutdown, if there is one.
+    pub(crate) closed: Option<&'a ClosedLog>,
+}
+
+/// Receives recovery progress. Called on the recovering thread.
+pub trait Progress: Sync {
+    /// Adds `bytes` to the total to scan: the size of a log's segments from its recovery point on.
+    fn found(&self, bytes: u64);
+
+    /// Reports that `bytes` more have been scanned or skipped.
+    fn scanned(&self, bytes: u64);
+}
+
+/// Discards progress reports.
+struct NoProgress;
+
+impl Progress for NoProgress {
+    fn found(&self, _: u64) {}
+
+    fn scanned(&self, _: u64) {}
+}
+
+impl<'a> RecoveryContext<'a> {
+    /// Creates a context without progress reporting or a clean shutdown summary.
+    pub(crate) fn of(
+        disk: &'a Arc<dyn Disk>,
+        directory: &'a Path,
+        config: &'a LogConfig,
+    ) -> RecoveryContext<'a> {
+        RecoveryContext {
+            disk,
+            directory,
+            config,
+            progress: &NoProgress,
+            closed: None,
+        }
+    }
+
+    pub(crate) fn path(&self, offset: Offset, kind: FileKind) -> PathBuf {
+        self.directory
+            .join(FileName::live(offset, kind).to_string())
+    }
+}

@@ -1,0 +1,175 @@
+//! Regression tests: shrunk scripts that once failed.
+
+use super::run;
+use super::script::Flaw::Valid;
+use super::script::{CrashKind::*, LogSettings, Script, Step, Step::*};
+use super::world::InjectedBug;
+use crate::disk::Call;
+use crate::disk::seeded::Fault;
+
+const SETTINGS: LogSettings = LogSettings {
+    logs: 1,
+    segment_bytes: 1_500,
+    segment_ms: 100_000_000,
+    index_interval_bytes: 100,
+    index_bytes_max: 10_000,
+    retention_ms: None,
+    retention_bytes: None,
+};
+
+fn assert_passes(disk: u64, settings: LogSettings, steps: &[Step]) {
+    let steps = steps.to_vec();
+    let script = Script {
+        disk,
+        settings,
+        steps,
+    };
+    if let Err((at, fault)) = run(&script, InjectedBug::Nothing) {
+        panic!("at step {at}: {fault}");
+    }
+}
+
+fn append(log: usize, producer: i64, records: usize) -> Step {
+    Append {
+        log,
+        producer,
+        records,
+        bytes: 40,
+        codec: 7,
+        flaw: Valid,
+    }
+}
+
+fn end(producer: i64, commit: bool) -> Step {
+    EndTransaction {
+        log: 0,
+        producer,
+        commit,
+        bumps: false,
+    }
+}
+
+#[test]
+fn close_repeats_the_work_of_a_flush_in_flight() {
+    for disk in 0..40 {
+        let steps = [append(0, 2, 3), Roll { log: 0 }, BeginFlush { log: 0 }];
+        assert_passes(disk, SETTINGS, &steps);
+    }
+}
+
+#[test]
+fn reverted_log_start_offset_restores_its_leader_epoch() {
+    let moved = [
+        HighWatermark { log: 0, share: 100 },
+        DeleteRecords { log: 0, share: 50 },
+    ];
+    let steps = [
+        &[append(0, 1, 3)],
+        &moved[..],
+        &[append(0, 0, 1), Crash(Kill)],
+    ];
+    assert_passes(1, SETTINGS, &steps.concat());
+}
+
+#[test]
+fn aborted_transaction_is_indexed_after_a_full_disk() {
+    for bytes in 0..200 {
+        let full = LimitSpace { bytes };
+        let steps = [
+            append(0, 5, 4),
+            full,
+            end(5, false),
+            Repair,
+            end(5, false),
+            append(0, 5, 1),
+        ];
+        assert_passes(bytes, SETTINGS, &steps);
+    }
+}
+
+#[test]
+fn truncation_removes_later_aborted_transactions() {
+    let steps = [
+        append(0, 4, 4),
+        end(4, false),
+        append(0, 1, 3),
+        Truncate { log: 0, share: 94 },
+    ];
+    assert_passes(1, SETTINGS, &[&steps[..], &[append(0, 2, 2)]].concat());
+}
+
+#[test]
+fn flush_after_a_failed_flush_does_not_advance_the_recovery_point() {
+    for disk in 0..40 {
+        let fault = Fail(Fault {
+            call: Call::Sync,
+            suffix: "",
+            after: disk % 8,
+            lasting: false,
+        });
+        let flush = [BeginFlush { log: 0 }, EndFlush { log: 0 }].repeat(2);
+        let steps = [
+            &[append(0, 0, 3), Roll { log: 0 }, fault, append(0, 1, 2)],
+            &flush[..],
+        ];
+        assert_passes(disk, SETTINGS, &steps.concat());
+    }
+}
+
+#[test]
+fn close_is_unclean_if_files_cannot_be_opened() {
+    for disk in 0..60 {
+        let fault = Fail(Fault {
+            call: Call::Read,
+            suffix: "index",
+            after: disk % 6,
+            lasting: false,
+        });
+        let steps = [
+            append(0, 5, 3),
+            Roll { log: 0 },
+            append(0, 1, 2),
+            Roll { log: 0 },
+        ];
+        let stop = CleanStop { together: false };
+        assert_passes(
+            disk,
+            SETTINGS,
+            &[&steps[..], &[append(0, 2, 1), fault, stop]].concat(),
+        );
+    }
+}
+
+#[test]
+fn roll_on_a_full_disk_leaves_no_unflushed_index() {
+    for disk in 0..60 {
+        let steps = [
+            append(0, 1, 2),
+            CleanStop { together: false },
+            append(0, 1, 2),
+            LimitSpace { bytes: disk % 4 },
+            Roll { log: 0 },
+            Crash(PowerLoss),
+        ];
+        assert_passes(disk, SETTINGS, &steps);
+    }
+}
+
+#[test]
+fn log_truncated_below_its_recovery_point_is_rescanned() {
+    for disk in 0..60 {
+        let steps = [
+            append(0, 5, 4),
+            CleanStop { together: true },
+            CrashAfter {
+                calls: disk,
+                end: PowerLoss,
+            },
+            Truncate { log: 0, share: 89 },
+            append(0, 1, 2),
+            append(0, 1, 2),
+            Crash(PowerLoss),
+        ];
+        assert_passes(disk, SETTINGS, &steps);
+    }
+}
