@@ -73,7 +73,8 @@ impl Authorization {
         matches!(self.backend, Backend::Acls(..))
     }
 
-    /// A number that changes whenever the ACLs may have changed. `None` for the authorizer of a host program.
+    /// A number that changes whenever the ACLs may have changed. `None` for the authorizer of a
+    /// host program.
     pub(super) fn version(&self) -> Option<u64> {
         match &self.backend {
             Backend::Acls(_, image) => Some(image.load().version),

@@ -217,13 +217,13 @@ impl TransactionClient for FakeTransactions {
         }
         let reply = loop {
             match machine.decide(&call.request, now, call.fresh) {
-                transaction::Decision::Answer(reply) => break reply,
+                transaction::Decision::Reply(reply) => break reply,
                 transaction::Decision::Store(value, reply) => {
                     machine.replay(Some(*value));
                     break reply;
                 }
-                transaction::Decision::StoreAndAskAgain(value) => machine.replay(Some(*value)),
-                transaction::Decision::AskWhenEnded => machine.replay(machine.complete(now)),
+                transaction::Decision::StoreAndRetry(value) => machine.replay(Some(*value)),
+                transaction::Decision::RetryWhenComplete => machine.replay(machine.complete(now)),
                 transaction::Decision::NeedsProducerId => {
                     break transaction_messages::Reply::NeedsProducerId;
                 }

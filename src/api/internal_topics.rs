@@ -61,8 +61,9 @@ pub(super) fn definition(topic: &str, gateway: &Gateway) -> NewTopic {
     }
 }
 
-/// Returns the configured value of a key. A node that names only itself as a voter has none by default,
-/// although other brokers may have joined it, so `fallback` must depend on the size of the cluster.
+/// Returns the configured value of a key. A node that names only itself as a voter has none by
+/// default, although other brokers may have joined it, so `fallback` must depend on the size of the
+/// cluster.
 fn configured_or(static_config: &StaticConfig, key: &str, fallback: i16) -> i16 {
     let file = static_config.tables.static_broker.load();
     file.get(key)

@@ -29,8 +29,8 @@ const SHARES_MIN: usize = 1_000;
 pub struct QuotaWindows {
     /// `quota.window.size.seconds`.
     pub sample: Duration,
-    /// `quota.window.num` samples, less one. A client may use this much of its quota in one burst, as in
-    /// Kafka's `Rate`. It also bounds the size of one fetch response.
+    /// `quota.window.num` samples, less one. A client may use this much of its quota in one burst,
+    /// as in Kafka's `Rate`. It also bounds the size of one fetch response.
     pub all: Duration,
     /// `controller.quota.window.size.seconds` times `controller.quota.window.num`: the burst window
     /// of the controller mutation quota.
@@ -282,8 +282,8 @@ impl Work {
 
 #[cfg(test)]
 mod tests {
-    use super::fixture_tests::Fixture;
     use super::*;
+    use crate::fixture_tests::Fixture;
 
     #[test]
     fn a_used_burst_is_remembered_when_idle_clients_are_forgotten() {

@@ -29,8 +29,8 @@ pub struct ClientSoftware {
     pub version: StrBytes,
 }
 
-/// The listener name and the client host of in-process clients. It cannot clash with a configured listener,
-/// because those names are upper case.
+/// The listener name and the client host of in-process clients. It cannot clash with a configured
+/// listener, because those names are upper case.
 pub const IN_PROCESS: &str = "in-process";
 
 /// The node that sends requests on behalf of one of its in-process clients.
@@ -78,8 +78,8 @@ impl Connection {
         }
     }
 
-    /// The connection of an in-process client of another node, relayed over that node's connection. It has
-    /// the same listener and host as on the client's own broker.
+    /// The connection of an in-process client of another node, relayed over that node's connection.
+    /// It has the same listener and host as on the client's own broker.
     pub(super) fn impersonated(principal: Principal, node: &Connection) -> Connection {
         Connection {
             principal: RefCell::new(principal),
@@ -323,8 +323,8 @@ pub fn authorize_for_any(
     context.connection.is_allowed(&action, allows)
 }
 
-/// The Describe permissions of this connection, for a group to check after the request has ended. `None`
-/// without an authorizer.
+/// The Describe permissions of this connection, for a group to check after the request has ended.
+/// `None` without an authorizer.
 pub(super) fn topic_access(context: &RequestContext) -> Option<TopicAccess> {
     let authorization = Arc::clone(context.authorization.as_ref()?);
     let connection = &context.connection;

@@ -62,8 +62,9 @@ impl RequestContext {
         most.map_or(usize::MAX, |most| most as usize)
     }
 
-    /// Charges created or deleted partitions to the controller mutation quota. If `supports_quota_error`
-    /// is set, a client in debt gets THROTTLING_QUOTA_EXCEEDED. Older clients are only throttled.
+    /// Charges created or deleted partitions to the controller mutation quota. If
+    /// `supports_quota_error` is set, a client in debt gets THROTTLING_QUOTA_EXCEEDED. Older
+    /// clients are only throttled.
     pub(super) fn charge_mutations(
         &self,
         partitions: usize,

@@ -1,7 +1,8 @@
 //! Requests and caches the access token with which a client or node logs in by OAUTHBEARER.
 //!
-//! A token is requested when a connection needs one, and is reused for most of its lifetime. Invariants: at most one
-//! request is in flight, and an unavailable issuer fails no login while the cached token is valid.
+//! A token is requested when a connection needs one, and is reused for most of its lifetime.
+//! Invariants: at most one request is in flight, and an unavailable issuer fails no login while the
+//! cached token is valid.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +19,8 @@ use milena_security::sasl::{AccessToken, ClientCredentials, token_error_code};
 
 /// The fraction of its lifetime after which a token is replaced; Kafka's default.
 const REFRESH_FACTOR: f64 = 0.8;
-/// The time between attempts to replace a token that is still valid. It exceeds the deadline of a request.
+/// The time between attempts to replace a token that is still valid. It exceeds the deadline of a
+/// request.
 const REFRESH_RETRY: Duration = Duration::from_secs(15);
 /// How long the error of a failed request is returned without a new request.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(1);
@@ -108,8 +110,9 @@ impl TokenCache {
         })
     }
 
-    /// Returns the last error during its backoff. Otherwise postpones the next refresh, so that other logins use the
-    /// old token while the request is in flight, and also if the request is cancelled.
+    /// Returns the last error during its backoff. Otherwise postpones the next refresh, so that
+    /// other logins use the old token while the request is in flight, and also if the request is
+    /// cancelled.
     fn begin_request(&self, now: Instant) -> io::Result<()> {
         let mut state = self.state();
         if let Some((kind, message, until)) = &state.failure

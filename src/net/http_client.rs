@@ -1,7 +1,8 @@
 //! An HTTP/1.1 client for the small documents of an OAuth issuer: its keys and its tokens.
 //!
-//! Each request uses a new hyper connection over the given [`Network`]. Invariants: a response has a size limit and
-//! a deadline; credentials go only to the origin that they were configured for; errors never contain the URL.
+//! Each request uses a new hyper connection over the given [`Network`]. Invariants: a response has
+//! a size limit and a deadline; credentials go only to the origin that they were configured for;
+//! errors never contain the URL.
 
 use std::future::poll_fn;
 use std::io;

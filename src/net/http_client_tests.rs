@@ -46,7 +46,8 @@ impl Network for ScriptedServer {
         let requests = Arc::clone(&self.requests);
         let mut request = format!("{host}:{port} ").into_bytes();
         tokio::spawn(async move {
-            // The tests run in paused time, so this timeout expires only when the client has sent everything.
+            // The tests run in paused time, so this timeout expires only when the client has sent
+            // everything.
             let reading = theirs.read_to_end(&mut request);
             let _ = tokio::time::timeout(Duration::from_millis(1), reading).await;
             requests

@@ -133,12 +133,14 @@ impl Network for SaslNetwork {
             let mut transport = connecting.await?;
             let lifetime = log_in(&mut transport, &login, begun).await;
             let lifetime = lifetime.map_err(|error| {
-                // After a network failure the token is still good, and the issuer may be unavailable.
+                // After a network failure the token is still good, and the issuer may be
+                // unavailable.
                 if matches!(error, LoginError::Rejected(_)) {
                     tokens.discard();
                 }
                 match error {
-                    // A cached token may have expired, so the next attempt can succeed with a new one.
+                    // A cached token may have expired, so the next attempt can succeed with a new
+                    // one.
                     LoginError::Rejected(reason) if !is_cached_token => {
                         let message = format!("authentication failed for {login:?}: {reason}");
                         rejections().insert(peer.clone(), message.clone());

@@ -227,8 +227,9 @@ async fn submit(
     }
 }
 
-/// The result for a client that may not delete the topic. With Describe permission it learns that the topic
-/// does not exist, or the name that belongs to an id (Kafka's `ControllerApis.deleteTopics`).
+/// The result for a client that may not delete the topic. With Describe permission it learns that
+/// the topic does not exist, or the name that belongs to an id (Kafka's
+/// `ControllerApis.deleteTopics`).
 fn denied(
     mut topic: RequestedTopic,
     image: &Image,

@@ -109,8 +109,9 @@ pub(crate) async fn handle(
     response
 }
 
-/// Removes this broker, which has lost the controller, from a response in which it leads nothing and a leader is
-/// missing. Clients prefer a connected broker for their next Metadata request, and would never learn the new leader.
+/// Removes this broker, which has lost the controller, from a response in which it leads nothing
+/// and a leader is missing. Clients prefer a connected broker for their next Metadata request, and
+/// would never learn the new leader.
 fn omit_if_useless(response: &mut MetadataResponse, own: BrokerId) {
     let has_leader = |id: BrokerId| {
         response

@@ -1,7 +1,7 @@
 //! Looks up partitions and sends messages to many of them at once.
 //!
-//! Produce and Fetch use [`send`]. [`query`] also awaits the replies with a timeout, for ListOffsets,
-//! OffsetForLeaderEpoch, DeleteRecords and DescribeProducers.
+//! Produce and Fetch use [`send`]. [`query`] also awaits the replies with a timeout, for
+//! ListOffsets, OffsetForLeaderEpoch, DeleteRecords and DescribeProducers.
 
 use std::sync::Arc;
 
@@ -79,7 +79,7 @@ where
     let (slots, gathered) = gather(count);
     let messages = queries
         .zip(slots)
-        .map(|((key, queries), slot)| (key, message(queries, slot)));
+        .map(|((key, params), slot)| (key, message(params, slot)));
     gateway.data.router.send(messages.collect());
     gathered
 }
@@ -99,8 +99,9 @@ where
     <PartitionActor as Actor>::Context: ToEnvelope<PartitionActor, M>,
 {
     let there = || {
-        let queries = queries.iter();
-        queries.filter_map(|(target, queries)| Some((target.ok()?, *queries)))
+        queries
+            .iter()
+            .filter_map(|(target, params)| Some((target.ok()?, *params)))
     };
     let gathered = send(gateway, there().count(), there(), message);
     let replies = tokio::time::timeout(gateway.data.limits.query_timeout, gathered.all()).await;
@@ -117,8 +118,7 @@ where
     };
     queries
         .iter()
-        .map(|(target, _)| target)
-        .map(|target| target.and_then(&mut next_result))
+        .map(|(target, _)| target.and_then(&mut next_result))
         .collect()
 }
 

@@ -378,7 +378,7 @@ impl BrokerProcess {
             limits,
             Arc::clone(settings),
             FetchSessions::new(10, 10_000, Default::default()),
-            Box::new(move || random.lock().unwrap().next() as u32),
+            Box::new(move || random.lock().unwrap().next_u64() as u32),
         );
         let static_config = StaticConfig {
             broker_id: self.id,

@@ -107,7 +107,8 @@ impl Users for ControllerUsers {
         let Some(keys) = &self.bearers else {
             return NoUsers.judge_token(token);
         };
-        // The session outlives the token, because the controller fences a broker whose connection closes.
+        // The session outlives the token, because the controller fences a broker whose connection
+        // closes.
         Ok(Login {
             expires_ms: None,
             ..keys.validate(token, self.clock.wall().0)?

@@ -1,4 +1,5 @@
-//! DescribeClientQuotas and AlterClientQuotas (KIP-546; `ClientQuotasImage`, `ClientQuotaControlManager`).
+//! DescribeClientQuotas and AlterClientQuotas (KIP-546; `ClientQuotasImage`,
+//! `ClientQuotaControlManager`).
 
 use std::collections::HashSet;
 use std::net::IpAddr;

@@ -329,7 +329,8 @@ fn describe_token(
     hmac: Vec<u8>,
     version: i16,
 ) -> DescribedDelegationToken {
-    let ((kind, name), requester) = (parts(&token.owner), parts(&token.requester));
+    let (kind, name) = parts(&token.owner);
+    let requester = parts(&token.requester);
     let renewers = token.renewers.iter().map(|renewer| {
         let (kind, name) = parts(renewer);
         message!(DescribedDelegationTokenRenewer {

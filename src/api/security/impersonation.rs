@@ -1,11 +1,13 @@
-//! Lets a node run a connection to another broker under the principal of one of its in-process clients.
+//! Lets a node run a connection to another broker under the principal of one of its in-process
+//! clients.
 //!
-//! `BrokerHandle::client_as` sends this request first on every connection to another broker. It needs
-//! ClusterAction on the cluster, like Kafka's Envelope request. The request is a version of [`NODE_REQUEST`],
-//! so a broker that does not know it returns UNSUPPORTED_VERSION. Its body is the principal's type and name.
+//! `BrokerHandle::client_as` sends this request first on every connection to another broker. It
+//! needs ClusterAction on the cluster, like Kafka's Envelope request. The request is a version of
+//! [`NODE_REQUEST`], so a broker that does not know it returns UNSUPPORTED_VERSION. Its body is the
+//! principal's type and name.
 //!
-//! Invariant: impersonation never adds a permission. Each later request must be authorized for both the
-//! impersonated principal and the node, and the connection cannot switch principals again.
+//! Invariant: impersonation never adds a permission. Each later request must be authorized for both
+//! the impersonated principal and the node, and the connection cannot switch principals again.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -16,13 +18,15 @@ use milena_security::Principal;
 use milena_wire::model::ErrorCode;
 use milena_wire::protocol::encode_request_head;
 
-/// The version of [`NODE_REQUEST`] that means impersonation. Far above those of the controller listener.
+/// The version of [`NODE_REQUEST`] that means impersonation. Far above those of the controller
+/// listener.
 const VERSION: i16 = 1000;
 
 /// Why a broker did not switch the connection to the principal.
 #[derive(Debug, thiserror::Error)]
 pub enum ImpersonationError {
-    /// The broker does not know the request. The connection is still open, under the node's principal.
+    /// The broker does not know the request. The connection is still open, under the node's
+    /// principal.
     #[error("the broker cannot apply another principal's permissions; upgrade it")]
     Unsupported,
     /// The broker rejected the request, or the connection failed.
@@ -30,8 +34,8 @@ pub enum ImpersonationError {
     Failed(String),
 }
 
-/// Asks the broker to treat all further requests on this connection as those of `principal`. The caller sets
-/// the deadline.
+/// Requests that the broker treat all further requests on this connection as those of `principal`. The
+/// caller sets the deadline.
 pub async fn impersonate(
     transport: &mut Transport,
     principal: &Principal,

@@ -18,8 +18,8 @@ use milena_wire::protocol::messages::{
 };
 use milena_wire::protocol::{decode_response, encode_request};
 
-/// A broker with the topics `a` and `b`. `root` is a super user, alice may describe `a`, and `relay` has
-/// ClusterAction and may describe `b`.
+/// A broker with the topics `a` and `b`. `root` is a super user, alice may describe `a`, and
+/// `relay` has ClusterAction and may describe `b`.
 fn broker() -> Fixture {
     let fixture = Fixture::with_file(&[("delegation.token.secret.key", "secret")]);
     fixture.register(1, &[("PLAINTEXT", 9092), ("in-process", 9092)]);

@@ -55,7 +55,8 @@ pub(super) struct PeerConnection {
     /// When to stop sending new requests because the SASL session is about to expire.
     retires: Option<Instant>,
     check: Option<PeerCheck>,
-    /// A response came from the wrong node. Requests in flight still get their responses, so that their outcome is known.
+    /// A response came from the wrong node. Requests in flight still get their responses, so that
+    /// their outcome is known.
     is_misdirected: bool,
 }
 
@@ -92,7 +93,8 @@ impl PeerConnection {
         self.writer.written()
     }
 
-    /// Whether the expected peer responded on this connection, so that the next one needs no backoff.
+    /// Whether the expected peer responded on this connection, so that the next one needs no
+    /// backoff.
     pub(super) fn was_useful(&self) -> bool {
         self.has_responded && !self.is_misdirected
     }

@@ -20,10 +20,10 @@
 //! # }
 //! ```
 //!
-//! [`calls`] tracks the requests, [`connection`] does the I/O of one connection, [`versions`] negotiates
-//! API versions, [`backoff`] delays reconnects, and [`task`] drives them all. Invariants: every
-//! call completes by its deadline, and queued and in-flight requests are bounded by
-//! [`ConnectorOptions`].
+//! [`calls`] tracks the requests, [`connection`] does the I/O of one connection, [`versions`]
+//! negotiates API versions, [`backoff`] delays reconnects, and [`task`] drives them all.
+//! Invariants: every call completes by its deadline, and queued and in-flight requests are bounded
+//! by [`ConnectorOptions`].
 
 mod backoff;
 mod calls;
@@ -165,8 +165,8 @@ impl Connector {
         Connector::spawn(network, (host, port), None, options, random)
     }
 
-    /// Like [`start`](Connector::start), for connections between nodes: a connection that reaches another node than the
-    /// expected one is closed, and the name is resolved again.
+    /// Like [`start`](Connector::start), for connections between nodes: a connection that reaches
+    /// another node than the expected one is closed, and the name is resolved again.
     pub fn start_checked(
         network: Arc<dyn Network>,
         address: (&str, u16),

@@ -1,23 +1,23 @@
 //! Verifies that a connection has reached the node that it is meant for.
 //!
-//! A stale name can resolve to another node of the cluster, or to a node of another cluster. The connector closes such
-//! a connection and, after its backoff, resolves the name again.
+//! A stale name can resolve to another node of the cluster, or to a node of another cluster. The
+//! connector closes such a connection and, after its backoff, resolves the name again.
 
 use milena_wire::model::{BrokerId, ClusterId};
 
 /// How a [`Connector`](super::Connector) recognizes a connection to the wrong node.
 #[derive(Debug, Clone)]
 pub enum PeerCheck {
-    /// The ApiVersions request that opens the connection names the expected broker, and any other broker rejects it
-    /// (KIP-1242). No further request reaches the wrong broker.
+    /// The ApiVersions request that opens the connection names the expected broker, and any other
+    /// broker rejects it (KIP-1242). No further request reaches the wrong broker.
     Broker {
         /// The expected cluster.
         cluster_id: ClusterId,
         /// The expected `node.id`.
         node_id: BrokerId,
     },
-    /// Every request names its recipient. The function returns whether a response, given from behind its correlation
-    /// id, is the rejection by another node.
+    /// Every request names its recipient. The function returns whether a response, given from
+    /// behind its correlation id, is the rejection by another node.
     Responses(fn(&[u8]) -> bool),
 }
 

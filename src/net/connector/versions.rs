@@ -65,8 +65,9 @@ pub(super) enum ConnectError {
     Failed(String),
 }
 
-/// Sends ApiVersions on a new connection: in our newest version first, and once more in the peer's if it does not
-/// know that one. `expected` is the cluster id and the node id that the peer must have.
+/// Sends ApiVersions on a new connection: in our newest version first, and once more in the peer's
+/// if it does not know that one. `expected` is the cluster id and the node id that the peer must
+/// have.
 pub(super) async fn negotiate(
     transport: &mut Transport,
     client_id: &str,

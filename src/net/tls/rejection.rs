@@ -1,7 +1,7 @@
 //! Explains why a certificate was rejected or a handshake failed, and what to do about it.
 //!
-//! The errors of rustls and `webpki` print as Rust identifiers, and often name a symptom: a CA with a short key is
-//! reported as a bad signature. Nothing here influences whether a peer is accepted.
+//! The errors of rustls and `webpki` print as Rust identifiers, and often name a symptom: a CA with
+//! a short key is reported as a bad signature. Nothing here influences whether a peer is accepted.
 
 use std::sync::Arc;
 
@@ -42,7 +42,8 @@ pub(super) fn unsupported_key(certificate: &Certificate<'_>) -> Option<String> {
     })
 }
 
-/// Converts a path validation error. Standard variants are kept where they select a specific TLS alert.
+/// Converts a path validation error. Standard variants are kept where they select a specific TLS
+/// alert.
 pub(super) fn explain(
     error: webpki::Error,
     leaf: &Certificate<'_>,
@@ -95,7 +96,8 @@ fn explain_other(error: webpki::Error) -> Error {
     }
 }
 
-/// Follows the issuer names from `certificate` and returns the first thing that is refused on purpose.
+/// Follows the issuer names from `certificate` and returns the first thing that is refused on
+/// purpose.
 fn chain_problem<'a>(
     mut certificate: Certificate<'a>,
     intermediates: &'a [CertificateDer<'_>],

@@ -1,8 +1,8 @@
 //! Decides whether a peer's certificate chain is trusted, for clients and servers alike.
 //!
-//! As in Java, a truststore entry has two roles. A peer that presents exactly that certificate is trusted. If the
-//! entry is a CA certificate, it is also a trust anchor. Invariant: an entry that is not a CA certificate never
-//! validates another certificate.
+//! As in Java, a truststore entry has two roles. A peer that presents exactly that certificate is
+//! trusted. If the entry is a CA certificate, it is also a trust anchor. Invariant: an entry that
+//! is not a CA certificate never validates another certificate.
 
 use std::sync::Arc;
 
@@ -133,7 +133,8 @@ impl TrustStore {
         }
     }
 
-    /// Checks the intermediates and also the anchor, which may be an intermediate CA that its root has revoked.
+    /// Checks the intermediates and also the anchor, which may be an intermediate CA that its root
+    /// has revoked.
     fn has_revoked_issuer(&self, path: &VerifiedPath<'_>) -> bool {
         let is_revoked = |der: &[u8]| {
             Certificate::read(der).map_or(true, |issuer| self.revoked.contains(&issuer))

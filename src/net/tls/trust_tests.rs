@@ -1,4 +1,5 @@
-//! Which certificates are trusted. Each case runs a handshake in both directions and in both TLS versions.
+//! Which certificates are trusted. Each case runs a handshake in both directions and in both TLS
+//! versions.
 
 use std::sync::Mutex;
 
@@ -49,7 +50,8 @@ async fn handshake(
     (accepted.map(drop), connected)
 }
 
-/// Presents `peer` as a client and as a server to a side that trusts `trusted`. `None` expects acceptance.
+/// Presents `peer` as a client and as a server to a side that trusts `trusted`. `None` expects
+/// acceptance.
 async fn check(peer: &Identity, trusted: &str, more: &[(&str, &str)], rejection: Option<&str>) {
     let authority = Authority::new();
     let own = authority.sign("verifier", |_| {});

@@ -1,6 +1,8 @@
-//! The certificate verifiers that rustls calls. [`TrustStore`] validates the chain; host names are checked here.
+//! The certificate verifiers that rustls calls. [`TrustStore`] validates the chain; host names are
+//! checked here.
 //!
-//! As in Java, the subject's common name counts as the host name of a certificate without alternative names.
+//! As in Java, the subject's common name counts as the host name of a certificate without
+//! alternative names.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{

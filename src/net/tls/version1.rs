@@ -1,9 +1,9 @@
 //! Lets `webpki` validate a leaf certificate of X.509 version 1, which it refuses to parse.
 //!
-//! `openssl x509 -req` before OpenSSL 3.2 writes version 1 unless it is given extensions. Such a certificate means
-//! the same as one of version 3 without extensions, so `webpki` is given that equivalent, and its signature is
-//! checked against the original bytes. Every other check stays with `webpki`. The equivalent has no basic
-//! constraints, so it can never act as an issuer.
+//! `openssl x509 -req` before OpenSSL 3.2 writes version 1 unless it is given extensions. Such a
+//! certificate means the same as one of version 3 without extensions, so `webpki` is given that
+//! equivalent, and its signature is checked against the original bytes. Every other check stays
+//! with `webpki`. The equivalent has no basic constraints, so it can never act as an issuer.
 
 use rustls::pki_types::{
     AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm,
@@ -46,7 +46,8 @@ impl<'a> Version1Leaf<'a> {
         &self.der
     }
 
-    /// Calls `verify` with algorithms under which the issuer's signature is valid for the equivalent.
+    /// Calls `verify` with algorithms under which the issuer's signature is valid for the
+    /// equivalent.
     pub(super) fn with_algorithms<T>(
         &self,
         algorithms: &[&dyn SignatureVerificationAlgorithm],

@@ -178,8 +178,8 @@ fn describe_broker(
     Ok(entries)
 }
 
-/// Describes a key with a listener prefix. It has the type of the key `general` that it overrides, and that
-/// key's values follow its own as synonyms. Kafka marks all such names as read-only.
+/// Describes a key with a listener prefix. It has the type of the key `general` that it overrides,
+/// and that key's values follow its own as synonyms. Kafka marks all such names as read-only.
 fn for_listener(name: &str, layers: &ConfigLayers<'_>, general: Described) -> Described {
     let own = layers.values_named(name);
     let (value, source) = own.first().cloned().unzip();

@@ -10,6 +10,7 @@ use bytes::BytesMut;
 use prometheus_client::metrics::counter::Counter;
 
 use super::reader::{FetchReader, PartitionRead};
+use crate::data::leader_hints::endpoints;
 use crate::errors::read_storage_code;
 use crate::fetch_session::{FetchContext, PartitionOutcome};
 use crate::gateway::Gateway;
@@ -102,23 +103,8 @@ pub(super) async fn encode(
     let leaders = included
         .iter()
         .filter_map(|(_, _, found)| found.current_leader);
-    let endpoints = crate::data::leader_hints::endpoints(
-        reader.gateway,
-        &reader.context.connection.listener,
-        leaders,
-    );
-    let throttle_time_ms = match reader.replica {
-        // Client quotas do not apply to followers, which have replication throttles.
-        Some(_) => {
-            reader.context.forget_work();
-            0
-        }
-        None => {
-            let bytes = included.iter().map(|(_, _, found)| found.bytes()).sum();
-            reader.context.charge_fetched(bytes, data.clock);
-            reader.context.throttle_time_ms(data.clock)
-        }
-    };
+    let endpoints = endpoints(reader.gateway, &reader.context.connection.listener, leaders);
+    let throttle_time_ms = charge_quotas(reader, &included);
     let topics = runs(&included);
     let mut scratch = data.scratch.borrow_mut();
     let mut encoder = FetchEncoder::new(
@@ -137,6 +123,19 @@ pub(super) async fn encode(
         }
     }
     Ok(Reply::Respond(encoder.finish(&endpoints)?))
+}
+
+/// Charges the response to the client's quotas and returns its throttle time.
+fn charge_quotas(reader: &FetchReader<'_>, included: &[(&TopicKey, i32, &PartitionRead)]) -> i32 {
+    // Client quotas do not apply to followers, which have replication throttles.
+    if reader.replica.is_some() {
+        reader.context.forget_work();
+        return 0;
+    }
+    let clock = reader.gateway.data.clock;
+    let bytes = included.iter().map(|(_, _, found)| found.bytes()).sum();
+    reader.context.charge_fetched(bytes, clock);
+    reader.context.throttle_time_ms(clock)
 }
 
 /// Loads ranges that may be cold into the page cache, on the disk threads of their log directories.
