@@ -1,0 +1,8 @@
+//! The compatibility check of the public API. Each `api_` module is generated from one release and
+//! uses every item that the release promised, so an incompatible change is a compile error.
+
+#![allow(deprecated, clippy::unwrap_used)]
+
+#[rustfmt::skip]
+mod api_71b5cd2;
+mod program_71b5cd2;
