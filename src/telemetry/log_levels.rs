@@ -28,9 +28,17 @@ const MODULES: &[&str] = &[
     "openraft",
 ];
 
+/// The parts of the broker that have a module beside `broker`, and log below `milena::broker`.
+const BROKER_PARTS: &[&str] = &["cluster", "embedding", "import", "monitoring"];
+
 /// Converts a log target, which starts with the name of a crate, to the logger name that users see
 /// and configure: `milena_net::tls` becomes `milena::net::tls`.
 pub(crate) fn logger_name(target: &str) -> Cow<'_, str> {
+    if let Some(path) = target.strip_prefix("milena::")
+        && BROKER_PARTS.iter().any(|part| path.starts_with(part))
+    {
+        return Cow::Owned(format!("milena::broker::{path}"));
+    }
     let path = target
         .strip_prefix("milena_wire::")
         .or_else(|| target.strip_prefix("milena_"));
@@ -199,6 +207,8 @@ mod tests {
         assert_eq!(levels.level("milena_api::fetch"), LevelFilter::Info);
         assert_eq!(levels.level("milena_wire::record"), LevelFilter::Off);
         assert_eq!(levels.level("openraft"), LevelFilter::Warn);
+        levels.set("milena::broker", LevelFilter::Trace);
+        assert_eq!(levels.level("milena::cluster::node"), LevelFilter::Trace);
     }
 
     #[test]
