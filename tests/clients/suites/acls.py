@@ -3,7 +3,7 @@
 Everybody is User:ANONYMOUS here and has all rights on the cluster; what he may do to a topic or a group depends on the ACLs that it has."""
 import time
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
 from confluent_kafka.admin import (AclBinding, AclBindingFilter, AclOperation, AclPermissionType, AdminClient, NewTopic,
                                    ResourcePatternType, ResourceType)
 

@@ -111,7 +111,7 @@ def transcript(script):
 
 def stored(name):
     """The recorded answers in the order of the requests."""
-    found, request = [], None
+    found = []
     for line in (EXPECTED / f"{name}.txt").read_text().splitlines():
         if line.startswith("> "):
             found.append([line[2:], []])
