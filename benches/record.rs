@@ -12,6 +12,7 @@ use milena::record::{
     BatchBuilder, BatchHeader, Codec, ProduceRules, Scratch, TimestampType, TopicCompression,
     records, validate_produce, verify_crc,
 };
+use milena_wire::random::SplitMix64;
 
 const BYTES_MAX: usize = 100 << 20;
 const SHAPES: [(&str, usize, usize); 4] = [
@@ -38,15 +39,14 @@ fn rules() -> ProduceRules {
 /// Text-like values: about half of the bytes repeat.
 fn batch(codec: Codec, batch_bytes: usize, record_bytes: usize) -> Bytes {
     let mut builder = BatchBuilder::new().codec(codec);
-    let mut seed = 1u64;
+    let mut random = SplitMix64::new(1);
     while builder.size() + record_bytes <= batch_bytes {
         let value: Vec<u8> = (0..record_bytes)
             .map(|at| {
-                seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
                 if at % 16 < 8 {
                     b'x'
                 } else {
-                    (seed >> 58) as u8
+                    random.below(64) as u8
                 }
             })
             .collect();

@@ -13,6 +13,7 @@ use milena::protocol::fetch::FetchRequest;
 use milena::protocol::messages::{self, Request};
 use milena::protocol::produce::ProduceRequest;
 use milena::protocol::{decode_body, encode_request, parse_request, supported_versions};
+use milena_wire::random::SplitMix64;
 
 /// The number of corrupted bodies per request type, over all its versions.
 const ROUNDS: usize = 4000;
@@ -48,57 +49,41 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// A small generator (splitmix64), the same in every run.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    fn below(&mut self, bound: usize) -> usize {
-        (self.next() % bound.max(1) as u64) as usize
-    }
-
-    fn damage(&mut self, bytes: &[u8]) -> Bytes {
-        let mut bytes = bytes.to_vec();
-        for _ in 0..=self.below(4) {
-            let at = self.below(bytes.len());
-            match self.below(7) {
-                0 => bytes.truncate(at),
-                1 => {
-                    let length = self.below(40);
-                    let more: Vec<u8> = (0..length).map(|_| self.next() as u8).collect();
-                    bytes.splice(at..at, more);
-                }
-                2 => {
-                    // Lengths and counts at their extremes.
-                    let extreme: &[u8] = match self.below(5) {
-                        0 => &[0x7f, 0xff, 0xff, 0xff],
-                        1 => &[0xff, 0xff, 0xff, 0xff, 0x0f],
-                        2 => &[0x80, 0, 0, 0],
-                        3 => &[0, 0x0f, 0x42, 0x40],
-                        _ => &[0xc1, 0x84, 0x3d],
-                    };
-                    let end = (at + extreme.len()).min(bytes.len());
-                    bytes.splice(at..end, extreme.iter().copied());
-                }
-                3 => {
-                    let zeros = vec![0; self.below(2000)];
-                    bytes.splice(at..at, zeros);
-                }
-                4 => bytes.insert(at, 2),
-                _ if !bytes.is_empty() => bytes[at] ^= 1 << self.below(8),
-                _ => {}
+/// Returns a copy of the input with a few random mutations.
+fn mutate(random: &mut SplitMix64, bytes: &[u8]) -> Bytes {
+    let mut bytes = bytes.to_vec();
+    for _ in 0..=random.index(4) {
+        let at = random.index(bytes.len());
+        match random.index(7) {
+            0 => bytes.truncate(at),
+            1 => {
+                let length = random.index(40);
+                let more: Vec<u8> = (0..length).map(|_| random.next_u64() as u8).collect();
+                bytes.splice(at..at, more);
             }
+            2 => {
+                // Lengths and counts at their extremes.
+                let extreme: &[u8] = match random.index(5) {
+                    0 => &[0x7f, 0xff, 0xff, 0xff],
+                    1 => &[0xff, 0xff, 0xff, 0xff, 0x0f],
+                    2 => &[0x80, 0, 0, 0],
+                    3 => &[0, 0x0f, 0x42, 0x40],
+                    _ => &[0xc1, 0x84, 0x3d],
+                };
+                let end = (at + extreme.len()).min(bytes.len());
+                bytes.splice(at..end, extreme.iter().copied());
+            }
+            3 => {
+                let zeros = vec![0; random.index(2000)];
+                bytes.splice(at..at, zeros);
+            }
+            4 => bytes.insert(at, 2),
+            _ if !bytes.is_empty() => bytes[at] ^= 1 << random.index(8),
+            _ => {}
         }
-        bytes.truncate(60_000);
-        bytes.into()
     }
+    bytes.truncate(60_000);
+    bytes.into()
 }
 
 /// Runs `decode` on mutations of `start` and on mutations of the inputs that it accepted.
@@ -109,11 +94,11 @@ fn fuzz_decoder(
     start: Bytes,
     decode: impl Fn(Bytes) -> bool,
 ) {
-    let mut random = Random(seed);
+    let mut random = SplitMix64::new(seed);
     let mut kept = vec![start];
     for _ in 0..rounds {
-        let from = random.below(kept.len());
-        let frame = random.damage(&kept[from]);
+        let from = random.index(kept.len());
+        let frame = mutate(&mut random, &kept[from]);
         LARGEST.with(|largest| largest.set(0));
         let outcome = catch_unwind(AssertUnwindSafe(|| decode(frame.clone())));
         let largest = LARGEST.with(Cell::get);

@@ -62,7 +62,7 @@ impl Stream {
 fn produce(shared: &Shared, number: usize) -> Result<u64, Failure> {
     let topic = name(number);
     let mut connection = Connection::open(shared.address, 1 << 16)?;
-    let (mut seed, mut in_flight, mut next) = (Seed(number as u64), VecDeque::new(), 0u64);
+    let (mut seed, mut in_flight, mut next) = (Seed::new(number as u64), VecDeque::new(), 0u64);
     let (begun, mut sent) = (now_ns(), 0u64);
     while !shared.is_stopped() || !in_flight.is_empty() {
         if shared.is_stopped() || in_flight.len() >= IN_FLIGHT_MAX {

@@ -61,7 +61,7 @@ fn lock(table: &Mutex<Table>) -> std::sync::MutexGuard<'_, Table> {
 
 fn write(shared: &Shared, written: &Mutex<Table>) -> Result<u64, Failure> {
     let mut connection = Connection::open(shared.address, 1 << 16)?;
-    let (mut seed, mut next, begun) = (Seed(99), 0i64, now_ns());
+    let (mut seed, mut next, begun) = (Seed::new(99), 0i64, now_ns());
     while !shared.is_stopped() {
         let due = begun + ((next as u64 / RECORDS_PER_BATCH) as f64 * 1e9 / shared.rate) as u64;
         std::thread::sleep(std::time::Duration::from_nanos(
@@ -104,7 +104,7 @@ struct Pass {
 
 fn read_again_and_again(shared: &Shared, written: &Mutex<Table>) -> Result<u32, Failure> {
     let mut connection = Connection::open(shared.address, 1 << 20)?;
-    let (mut passes, mut seed) = (0, Seed(5));
+    let (mut passes, mut seed) = (0, Seed::new(5));
     while !shared.is_stopped() {
         let before = lock(written).clone();
         // With any limits.

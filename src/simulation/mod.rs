@@ -73,8 +73,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use milena_actors::runtime::clock::Clock;
-use milena_storage::disk::seeded::Random;
 use milena_wire::model::Timestamp;
+use milena_wire::random::SplitMix64;
 
 use self::network::SimulatedNetwork;
 pub use self::node::Node;
@@ -86,7 +86,7 @@ const EPOCH: Timestamp = Timestamp(1_767_225_600_000);
 /// A handle to a running simulation. Clones refer to the same run.
 #[derive(Clone)]
 pub struct Simulation {
-    random: Rc<RefCell<Random>>,
+    random: Rc<RefCell<SplitMix64>>,
     network: SimulatedNetwork,
     clock: Clock,
 }
@@ -109,9 +109,9 @@ impl Simulation {
         };
         let system = actix_rt::System::with_tokio_rt(runtime);
         system.block_on(WakeFilter::new(async {
-            let mut random = Random::new(seed);
+            let mut random = SplitMix64::new(seed);
             scenario(Simulation {
-                network: SimulatedNetwork::new(random.next()),
+                network: SimulatedNetwork::new(random.next_u64()),
                 random: Rc::new(RefCell::new(random)),
                 clock: Clock::simulated(EPOCH),
             })
@@ -131,7 +131,7 @@ impl Simulation {
 
     /// Returns the next pseudo-random number derived from the seed.
     pub fn number(&self) -> u64 {
-        self.random.borrow_mut().next()
+        self.random.borrow_mut().next_u64()
     }
 
     /// Returns a pseudo-random number in `0..bound` derived from the seed, or 0 if `bound` is 0.

@@ -19,9 +19,10 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, UNIX_EPOCH};
 
+use milena_wire::random::SplitMix64;
 use rustix::process::Signal;
 
-use self::client::{Client, Target, below};
+use self::client::{Client, Target};
 use self::load::{Load, read_replica};
 use self::nodes::{NODES, Nodes};
 use self::relay::Node;
@@ -57,10 +58,9 @@ enum Fault {
 const DEFAULT_FAULTS: [Fault; 3] = [Fault::Pause(0), Fault::Isolate(1), Fault::Kill(2)];
 
 impl Fault {
-    fn draw(random: &mut u64) -> Fault {
-        let mut below = |bound| below(random, bound);
-        let one = below(NODES);
-        match below(16) {
+    fn draw(random: &mut SplitMix64) -> Fault {
+        let one = random.index(NODES);
+        match random.below(16) {
             0..=2 => Fault::Kill(one),
             3 => Fault::Stop(one),
             4..=6 => Fault::Pause(one),
@@ -155,7 +155,7 @@ fn faults() -> Vec<Fault> {
         let text = std::env::var(name).ok();
         text.map(|text| text.parse::<u64>().expect("a number"))
     };
-    let mut random = number("MILENA_SEED_FROM").unwrap_or(1);
+    let mut random = SplitMix64::new(number("MILENA_SEED_FROM").unwrap_or(1));
     match number("MILENA_FAULTS") {
         None => DEFAULT_FAULTS.to_vec(),
         Some(count) => (0..count).map(|_| Fault::draw(&mut random)).collect(),

@@ -12,6 +12,7 @@ use milena::protocol::messages as ours;
 use milena::protocol::{
     decode_body, decode_response, encode_request, encode_response, parse_request,
 };
+use milena_wire::random::SplitMix64;
 
 /// The number of mutated bodies per message and version.
 const ROUNDS: usize = 250;
@@ -31,48 +32,32 @@ const NOT_IN_THE_OTHER: &[(&str, i16)] = &[
     ("WriteTxnMarkersRequest", 2),
 ];
 
-/// A small generator (splitmix64), the same in every run.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    fn below(&mut self, bound: usize) -> usize {
-        (self.next() % bound.max(1) as u64) as usize
-    }
-
-    fn damage(&mut self, body: &[u8]) -> Bytes {
-        let mut body = body.to_vec();
-        for _ in 0..=self.below(3) {
-            let at = self.below(body.len());
-            match self.below(6) {
-                0 => body.insert(at, self.below(6) as u8),
-                1 => {
-                    let more: Vec<u8> = (0..self.below(24))
-                        .map(|_| b'a' + self.below(3) as u8)
-                        .collect();
-                    body.splice(at..at, more);
-                }
-                2 => {
-                    let zeros = vec![0; self.below(30)];
-                    body.splice(at..at, zeros);
-                }
-                3 if !body.is_empty() => {
-                    body.remove(at);
-                }
-                4 if !body.is_empty() => body[at] = self.below(6) as u8,
-                _ if !body.is_empty() => body[at] ^= 1 << self.below(8),
-                _ => {}
+/// Returns a copy of the input with a few random mutations.
+fn mutate(random: &mut SplitMix64, body: &[u8]) -> Bytes {
+    let mut body = body.to_vec();
+    for _ in 0..=random.index(3) {
+        let at = random.index(body.len());
+        match random.index(6) {
+            0 => body.insert(at, random.index(6) as u8),
+            1 => {
+                let more: Vec<u8> = (0..random.index(24))
+                    .map(|_| b'a' + random.index(3) as u8)
+                    .collect();
+                body.splice(at..at, more);
             }
+            2 => {
+                let zeros = vec![0; random.index(30)];
+                body.splice(at..at, zeros);
+            }
+            3 if !body.is_empty() => {
+                body.remove(at);
+            }
+            4 if !body.is_empty() => body[at] = random.index(6) as u8,
+            _ if !body.is_empty() => body[at] ^= 1 << random.index(8),
+            _ => {}
         }
-        body.into()
     }
+    body.into()
 }
 
 /// Compares the codecs on mutations of `start` and returns the number of comparisons. `ours`
@@ -83,12 +68,12 @@ fn compare<T: Decodable + Encodable + Debug>(
     start: Bytes,
     ours: impl Fn(Bytes) -> Option<Bytes>,
 ) -> usize {
-    let mut random = Random(version as u64);
+    let mut random = SplitMix64::new(version as u64);
     let mut kept = vec![start];
     let mut compared = 0;
     for _ in 0..ROUNDS {
-        let from = random.below(kept.len());
-        let body = random.damage(&kept[from]);
+        let from = random.index(kept.len());
+        let body = mutate(&mut random, &kept[from]);
         let Some(written) = ours(body.clone()) else {
             continue;
         };

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 
+use milena_wire::random::SplitMix64;
 use tempfile::tempdir;
 
 use crate::binary::{Client, Server, array, request, text, wait_until};
@@ -18,22 +19,9 @@ fn assert_serving(server: &Server) {
     assert_eq!(response[..2], [0, 0]);
 }
 
-/// A small generator (splitmix64), the same in every run.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    fn bytes(&mut self, most: u64) -> Vec<u8> {
-        let length = self.next() % (most + 1);
-        (0..length).map(|_| self.next() as u8).collect()
-    }
+fn random_bytes(random: &mut SplitMix64, max_length: u64) -> Vec<u8> {
+    let length = random.below(max_length + 1);
+    (0..length).map(|_| random.next_u64() as u8).collect()
 }
 
 #[test]
@@ -78,13 +66,13 @@ fn an_unknown_version_of_api_versions_gets_a_response() {
 fn random_requests_do_no_harm_and_their_warnings_are_rate_limited() {
     let dir = tempdir().unwrap();
     let server = Server::start(dir.path(), &["auto.create.topics.enable=false"]);
-    let mut random = Random(3);
+    let mut random = SplitMix64::new(3);
     for _ in 0..1500 {
-        let key = (random.next() % 95) as i16;
-        let version = (random.next() % 14) as i16;
-        let frame = request(key, version, &random.bytes(120));
+        let key = random.below(95) as i16;
+        let version = random.below(14) as i16;
+        let frame = request(key, version, &random_bytes(&mut random, 120));
         // Truncate half of the frames.
-        let cut = random.next() as usize % (2 * frame.len());
+        let cut = random.index(2 * frame.len());
         let mut client = server.connect();
         let _ = client.0.write_all(&frame[..cut.min(frame.len())]);
     }

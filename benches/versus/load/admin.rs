@@ -202,7 +202,7 @@ pub(crate) fn fill(args: &Args) -> Result<(), Failure> {
         records_max: 1,
         ..Shape::of(args)?
     };
-    let (batch, _) = shape.build(&mut Seed(1))?;
+    let (batch, _) = shape.build(&mut Seed::new(1))?;
     let mut connection = Connection::open(args.address()?, 1 << 16)?;
     let begun = now_ns();
     for topic in &names {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use milena::model::Timestamp;
 use milena::record::{BatchBuilder, Codec, Scratch, records};
+use milena_wire::random::SplitMix64;
 
 use crate::Failure;
 use crate::args::Args;
@@ -90,15 +91,15 @@ pub(crate) fn wall_clock() -> Result<Timestamp, Failure> {
 }
 
 /// Randomness that is the same in every run.
-pub(crate) struct Seed(pub(crate) u64);
+pub(crate) struct Seed(SplitMix64);
 
 impl Seed {
+    pub(crate) fn new(seed: u64) -> Seed {
+        Seed(SplitMix64::new(seed))
+    }
+
     pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        self.0.next_u64()
     }
 
     fn below(&mut self, bound: u64) -> u64 {
@@ -153,7 +154,7 @@ pub(crate) struct Stamper {
 impl Stamper {
     /// An uncompressed batch of so many records whose values begin with a stamp.
     pub(crate) fn batch(count: usize, record_bytes: usize, keyed: bool) -> Result<Bytes, Failure> {
-        let (mut builder, mut seed, mut value) = (BatchBuilder::new(), Seed(7), Vec::new());
+        let (mut builder, mut seed, mut value) = (BatchBuilder::new(), Seed::new(7), Vec::new());
         let now = wall_clock()?;
         for _ in 0..count {
             value.clear();

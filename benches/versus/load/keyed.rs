@@ -16,7 +16,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let (topic, partitions) = (args.text("topic")?, args.number("partitions", 10)?);
     let requests = args.number("requests", 10_000u64)?;
     let shape = Shape::of(args)?;
-    let (mut frames, mut seed) = (Vec::new(), Seed(3));
+    let (mut frames, mut seed) = (Vec::new(), Seed::new(3));
     for number in 0..8 * partitions {
         let (batch, _) = shape.build(&mut seed)?;
         frames.push(wire::produce_frame(topic, &[(number % partitions, &batch)]));

@@ -51,7 +51,7 @@ impl Load {
     pub(crate) fn of(args: &Args) -> Result<Load, Failure> {
         let (topic, partitions) = (args.text("topic")?, args.number("partitions", 1)?);
         let shape = Shape::of(args)?;
-        let (mut ring, mut bytes, mut seed) = (Vec::<Prepared>::new(), 0, Seed(1));
+        let (mut ring, mut bytes, mut seed) = (Vec::<Prepared>::new(), 0, Seed::new(1));
         let ring_mib = args.number("ring_mib", RING_MIB)?;
         let ring_max = RING_MAX * ring_mib.div_ceil(RING_MIB);
         while ring.is_empty() || (bytes < ring_mib << 20 && ring.len() < ring_max) {

@@ -29,7 +29,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
         records_max: 1,
         ..Shape::of(args)?
     };
-    let (batch, _) = shape.build(&mut Seed(1))?;
+    let (batch, _) = shape.build(&mut Seed::new(1))?;
     let (mut producing, mut fetching) = (Vec::new(), Vec::new());
     for topic in admin::names(args)? {
         for first in (0..partitions).step_by(AT_ONCE as usize) {

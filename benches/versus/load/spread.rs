@@ -43,7 +43,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
 /// A finished request for each so many partitions, with how many records it has.
 fn frames(args: &Args) -> Result<Vec<(Vec<u8>, u64)>, Failure> {
     let (shape, partitions) = (Shape::of(args)?, args.number("partitions", 1)?);
-    let (mut frames, mut seed) = (Vec::new(), Seed(1));
+    let (mut frames, mut seed) = (Vec::new(), Seed::new(1));
     for topic in admin::names(args)? {
         for first in (0..partitions).step_by(AT_ONCE as usize) {
             let batches: Result<Vec<_>, Failure> = (first..partitions.min(first + AT_ONCE))

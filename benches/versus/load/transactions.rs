@@ -40,7 +40,7 @@ pub(crate) fn commits(args: &Args) -> Result<(), Failure> {
     let mut any = Connection::open(args.address()?, 1 << 16)?;
     let mut coordinator = Connection::open(find_coordinator(&mut any, &id)?, 1 << 12)?;
     let mut producer = Producer::begin(&mut coordinator, Some(&id))?;
-    let batch = Shape::of(args)?.build(&mut Seed(5))?.0;
+    let batch = Shape::of(args)?.build(&mut Seed::new(5))?.0;
     let mut leaders = Vec::new();
     for (address, led) in leaders_of(&mut any, topic, partitions)? {
         let batches: Vec<(i32, &[u8])> = led.iter().map(|part| (*part, &batch[..])).collect();
@@ -146,7 +146,7 @@ impl Small {
 pub(crate) fn small(args: &Args) -> Result<(), Failure> {
     let (topic, partitions) = (args.text("topic")?, args.number("partitions", 10)?);
     let (address, total) = (args.address()?, args.number("transactions", 10_000usize)?);
-    let batch = Shape::of(args)?.build(&mut Seed(5))?.0;
+    let batch = Shape::of(args)?.build(&mut Seed::new(5))?.0;
     let mut any = Connection::open(address, 1 << 12)?;
     let mut producers = Vec::new();
     for number in 0..args.number("producers", 50i32)? {
@@ -219,7 +219,7 @@ pub(crate) fn written(args: &Args) -> Result<(), Failure> {
         "plain" => None,
         _ => Some(Producer::begin(&mut connection, id.as_deref())?),
     };
-    let (shape, mut ring, mut seed) = (Shape::of(args)?, Vec::new(), Seed(1));
+    let (shape, mut ring, mut seed) = (Shape::of(args)?, Vec::new(), Seed::new(1));
     for _ in 0..(RING_MIB << 20).div_ceil(shape.batch_bytes).min(512) {
         let (batch, _) = shape.build(&mut seed)?;
         ring.push(SignedFrame::new(id.as_deref(), topic, &[(0, &batch[..])]));

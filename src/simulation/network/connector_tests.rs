@@ -14,13 +14,13 @@ use milena_net::{
     ConnectionContext, ConnectionLimits, Credits, LocalBoxFuture, Reply, Service, Shutdown,
     WaitingBytes, serve,
 };
-use milena_storage::disk::seeded::Random;
 use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::message;
 use milena_wire::protocol::messages::{
     ApiVersionsResponse, HeartbeatRequest, HeartbeatResponse, api_versions_response,
 };
 use milena_wire::protocol::{api_key, decode_body, encode_response, parse_request};
+use milena_wire::random::SplitMix64;
 
 const CALLS: i32 = 150;
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -96,7 +96,7 @@ fn start(host: &SimulatedHost) -> EchoService {
 
 /// Sends `CALLS` requests to host `to` at random intervals and returns their outcomes.
 fn call(from: &SimulatedHost, to: &str, seed: u64) -> JoinHandle<Outcomes> {
-    let mut random = Random::new(seed);
+    let mut random = SplitMix64::new(seed);
     let options = ConnectorOptions {
         connect_timeout: Duration::from_secs(1),
         stall: Duration::from_millis(500),
@@ -142,7 +142,7 @@ async fn send_heartbeat(connector: Connector, number: i32) -> &'static str {
 }
 
 /// Injects a random fault or heals the network.
-fn inject_fault(network: &SimulatedNetwork, random: &mut Random) {
+fn inject_fault(network: &SimulatedNetwork, random: &mut SplitMix64) {
     match random.below(8) {
         0 => network.cut("a", "b"),
         1 => network.cut_one_way("a", "b"),
@@ -156,13 +156,13 @@ fn inject_fault(network: &SimulatedNetwork, random: &mut Random) {
 /// Runs calls in both directions under faults. Returns both hosts' outcomes and the fingerprint.
 async fn run_with_faults(seed: u64) -> (Outcomes, Outcomes, u64) {
     let network = SimulatedNetwork::new(seed);
-    let mut random = Random::new(seed);
+    let mut random = SplitMix64::new(seed);
     let a = network.host("a");
     let b = network.host("b");
     let received_by_a = start(&a);
     let received_by_b = start(&b);
-    let from_a = call(&a, "b", random.next());
-    let from_b = call(&b, "a", random.next());
+    let from_a = call(&a, "b", random.next_u64());
+    let from_b = call(&b, "a", random.next_u64());
     for _ in 0..40 {
         tokio::time::sleep(Duration::from_millis(random.below(300))).await;
         inject_fault(&network, &mut random);

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::delivery::Deliveries;
 use super::flow::{Content, End, Flow, Progress};
 use milena_net::Stream;
-use milena_storage::disk::seeded::Random;
+use milena_wire::random::SplitMix64;
 
 /// The start of the ephemeral port range.
 const EPHEMERAL_PORTS_START: u16 = 49_152;
@@ -44,7 +44,7 @@ struct Link {
 }
 
 pub(super) struct State {
-    random: Random,
+    random: SplitMix64,
     hosts: Vec<Host>,
     /// Stale name records: the host that a name resolves to instead of its owner.
     stale_names: BTreeMap<String, HostId>,
@@ -63,7 +63,7 @@ pub(super) struct State {
 impl State {
     pub(super) fn new(seed: u64) -> State {
         State {
-            random: Random::new(seed),
+            random: SplitMix64::new(seed),
             hosts: Vec::new(),
             stale_names: BTreeMap::new(),
             ports: BTreeMap::new(),

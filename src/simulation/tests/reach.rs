@@ -14,7 +14,7 @@ use super::faults::Fault;
 use crate::simulation::Simulation;
 use crate::simulation::node::CURRENT_NODE;
 use milena_actors::runtime::probe::{self, Event, Point};
-use milena_storage::disk::seeded::Random;
+use milena_wire::random::SplitMix64;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct PointCounts {
@@ -101,7 +101,7 @@ impl Reach {
         reach
     }
 
-    fn record(&self, node: usize, point: Point, random: &mut Random) {
+    fn record(&self, node: usize, point: Point, random: &mut SplitMix64) {
         let mut report = self.report.borrow_mut();
         let counts = report.points.entry(point).or_default();
         counts.trials = 1;

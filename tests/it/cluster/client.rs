@@ -15,6 +15,7 @@ use milena::protocol::messages::{
     MetadataResponse, Request, Uuid,
 };
 use milena::protocol::{decode_response, encode_request};
+use milena_wire::random::SplitMix64;
 
 use super::nodes::NODES;
 use super::relay::Node;
@@ -48,14 +49,7 @@ pub(super) struct Client {
     epochs: HashMap<Target, i32>,
     /// The broker for the next lookup. It is random, so that an isolated one is not always chosen.
     next: Node,
-    random: u64,
-}
-
-/// A number below a bound, by Knuth's MMIX generator.
-pub(super) fn below(random: &mut u64, bound: usize) -> usize {
-    *random = random.wrapping_mul(6_364_136_223_846_793_005);
-    *random = random.wrapping_add(1_442_695_040_888_963_407);
-    usize::try_from(*random >> 33).expect("31 bits") % bound
+    random: SplitMix64,
 }
 
 fn refused(error: i16) -> io::Error {
@@ -70,7 +64,7 @@ impl Client {
             leaders: HashMap::new(),
             epochs: HashMap::new(),
             next: 0,
-            random: 1,
+            random: SplitMix64::new(1),
         }
     }
 
@@ -121,7 +115,7 @@ impl Client {
     /// Sends a request to any broker.
     fn send_any<R: Request, A: Answer>(&mut self, version: i16, request: &R) -> io::Result<A> {
         let node = self.next;
-        self.next = below(&mut self.random, NODES);
+        self.next = self.random.index(NODES);
         let frame = encode_request(7, version, Some("test"), request).expect("a request");
         let response = self.exchange(node, &frame, LOOKUP_TIMEOUT);
         self.read(node, version, response)
