@@ -20,18 +20,16 @@ const FIND_COORDINATOR: i16 = 10;
 #[tokio::test]
 async fn a_topic_is_described_altered_and_deleted() {
     let broker = start(&[("log.retention.ms", "7000")]).await;
+    let configs = [("segment.ms", "5000")];
     for name in ["letters", "diaries"] {
         broker
-            .create_topic(name, 2, &[("segment.ms", "5000")])
+            .create_topic(name, 2, &configs)
             .await
             .expect("create the topic");
     }
     assert_eq!(broker.list_topics(), ["diaries", "letters"]);
-    broker
-        .partition("letters", 1)
-        .send("a")
-        .await
-        .expect("stored");
+    let partition = broker.partition("letters", 1);
+    partition.send("a").await.expect("stored");
 
     let letters = broker
         .describe_topic("letters")
@@ -81,11 +79,8 @@ async fn a_topic_is_described_altered_and_deleted() {
     assert_eq!(letters.config("segment.ms"), Some("604800000"));
     assert_eq!(letters.config("retention.ms"), Some("9000"));
     assert_eq!(letters.partitions.len(), 3);
-    broker
-        .partition("letters", 2)
-        .send("b")
-        .await
-        .expect("write to the new partition");
+    let partition = broker.partition("letters", 2);
+    partition.send("b").await.expect("stored");
 
     broker
         .delete_topic("letters")
