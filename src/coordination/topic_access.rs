@@ -1,4 +1,5 @@
-//! The permissions of a group member, as the group sees them. `api` implements this with the authorizer.
+//! The permissions of a group member, as the group sees them. `api` implements this with the
+//! authorizer.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -8,8 +9,8 @@ pub trait TopicAuthorizer: Debug + Send + Sync {
     /// Whether the member may describe this topic now.
     fn may_describe(&self, topic: &str) -> bool;
 
-    /// A number that changes whenever a result of `may_describe` may have changed. `None` if results can
-    /// change at any time.
+    /// A number that changes whenever a result of `may_describe` may have changed. `None` if
+    /// results can change at any time.
     fn version(&self) -> Option<u64>;
 }
 

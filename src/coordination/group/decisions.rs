@@ -167,7 +167,8 @@ pub(super) enum Decision {
     RequestedRebalance(MemberLabel, Option<Arc<str>>),
     /// Subscribed topics were created, deleted or expanded.
     TopicsChanged,
-    /// A member that subscribes by a pattern gained or lost Describe permission on a matching topic.
+    /// A member that subscribes by a pattern gained or lost Describe permission on a matching
+    /// topic.
     PermissionsChanged(MemberLabel),
     /// A join phase completed and started this generation.
     Generation(i32, MemberList),

@@ -12,7 +12,8 @@ use milena_wire::protocol::transaction_state::TransactionState;
 
 /// The size limit of a compiled pattern and of its DFA cache, in bytes.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
-/// The longest pattern, in bytes. The parser needs hundreds of bytes for each one before the limit above applies.
+/// The longest pattern, in bytes. The parser needs hundreds of bytes for each one before the limit
+/// above applies.
 const PATTERN_LENGTH_MAX: usize = 32_767;
 
 /// A transactional id is listed if it satisfies every condition that is set.
@@ -41,7 +42,8 @@ impl Filter {
             let reason = format!("the pattern is longer than {PATTERN_LENGTH_MAX} bytes");
             return Err(regex::Error::Syntax(reason));
         }
-        // Without the translation, `\w`, `\d` and `(?i)` need Unicode tables that are not compiled in.
+        // Without the translation, `\w`, `\d` and `(?i)` need Unicode tables that are not compiled
+        // in.
         let translated = milena_wire::model::java_regex::translate(text);
         let whole = format!("^(?:{})$", translated.as_deref().unwrap_or(text));
         let mut builder = RegexBuilder::new(&whole);

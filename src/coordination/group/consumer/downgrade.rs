@@ -11,28 +11,14 @@ use bytes::Bytes;
 
 use super::classic_members::{CONSUMER, write_assignment};
 use super::heartbeat::Progress;
-use super::plan::Plan;
+use super::plan::{Downgrade, Plan};
 use super::state::Member;
 use super::target::Target;
-use crate::Now;
 use crate::messages::GroupError;
 use milena_wire::model::TopicId;
 use milena_wire::protocol::consumer_offsets::{
     Assignment, ClassicGroupValue, ClassicMemberValue, Record,
 };
-
-/// A member's protocol names and metadata.
-pub type Protocols = Vec<(Arc<str>, Bytes)>;
-
-/// The soft state to give the classic group once its record is replayed.
-#[derive(Debug)]
-pub struct Downgrade {
-    /// When the downgrade was planned.
-    pub now: Now,
-    /// The full protocol list of each member. The record contains only the selected protocol.
-    pub protocols: Vec<(Arc<str>, Protocols)>,
-    pub must_rebalance: bool,
-}
 
 /// A member of the future classic group.
 struct Remaining<'a> {

@@ -14,6 +14,7 @@ mod explain;
 mod fencing;
 mod heartbeat;
 mod owned;
+mod permission_check;
 mod permissions;
 mod plan;
 mod reconcile;
@@ -31,7 +32,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use self::downgrade::{Downgrade, Protocols};
+pub use self::plan::{Downgrade, Protocols};
 pub use self::upgrade::CannotUpgrade;
 
 use self::heartbeat::{LEAVING, LEAVING_STATIC, Outcome};
@@ -170,7 +171,7 @@ impl ConsumerGroup {
         let outcome = plan.heartbeat(request, is_stale)?;
         let records = std::mem::take(&mut plan.records);
         let replaced = plan.replaced.take();
-        let regexes = plan.regex_deadline(&outcome);
+        let regexes = plan.regex_deadline(&outcome.member);
         let decisions = std::mem::take(&mut plan.decisions);
         self.decisions.extend(decisions);
         self.metadata_is_stale = false;

@@ -1,16 +1,13 @@
 //! Tracks the topics that match a member's regex but that the member may not describe.
 //!
-//! Such hidden topics are left out of the member's subscription, so their partitions go to members that may
-//! describe them. A heartbeat that finds a change raises the group epoch. This is soft state: a new coordinator
-//! learns each member's permissions from its next heartbeat.
+//! Such hidden topics are left out of the member's subscription, so their partitions go to members
+//! that may describe them. A heartbeat that finds a change raises the group epoch. This is soft
+//! state: a new coordinator learns each member's permissions from its next heartbeat.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use super::explain::label;
-use super::plan::Plan;
-use super::state::{Member, ResolvedRegexes, regex_of};
-use crate::group::decisions::Decision;
+use super::state::{ResolvedRegexes, regex_of};
 use crate::topic_access::TopicAccess;
 use milena_wire::model::Timestamp;
 use milena_wire::protocol::consumer_offsets::MemberValue;
@@ -76,8 +73,9 @@ impl Permissions {
         self.members.get(id)?.hidden.as_ref()
     }
 
-    /// Checks the member's permissions again if necessary, and returns its hidden topics. A member that has
-    /// not sent a heartbeat to this coordinator yet is assumed to have the permissions of another member.
+    /// Checks the member's permissions again if necessary, and returns its hidden topics. A member
+    /// that has not sent a heartbeat to this coordinator yet is assumed to have the permissions of
+    /// another member.
     pub(super) fn refresh(
         &mut self,
         id: &Arc<str>,
@@ -116,73 +114,23 @@ impl Permissions {
         hidden
     }
 
-    pub(super) fn forget(&mut self, id: &str) {
-        self.members.remove(id);
+    /// Sets the permissions with which the member's hidden topics are checked next.
+    pub(super) fn insert(&mut self, id: &Arc<str>, access: &TopicAccess) {
+        let unchecked = Checked {
+            access: access.clone(),
+            inputs: None,
+            hidden: None,
+        };
+        self.members.insert(Arc::clone(id), unchecked);
+    }
+
+    /// Removes a member. Returns its hidden topics if its permissions were known.
+    pub(super) fn forget(&mut self, id: &str) -> Option<Option<Hidden>> {
+        self.members.remove(id).map(|checked| checked.hidden)
     }
 }
 
 /// Whether a topic is in a list of hidden topics.
 pub(super) fn is_hidden(hidden: Option<&Hidden>, topic: &Arc<str>) -> bool {
     hidden.is_some_and(|hidden| hidden.binary_search(topic).is_ok())
-}
-
-impl Plan<'_> {
-    /// Checks the permissions that came with a heartbeat, and raises the group epoch if the target assignment
-    /// does not reflect them. Returns whether the member's subscription changed.
-    pub(super) fn check_permissions(
-        &mut self,
-        id: &Arc<str>,
-        member: &Member,
-        access: Option<&TopicAccess>,
-    ) -> bool {
-        let state = self.context.state;
-        let permissions = &mut *self.context.permissions;
-        let before = permissions.members.remove(id).map(|checked| checked.hidden);
-        let (Some(access), Some(_)) = (access, regex_of(&member.value)) else {
-            return false;
-        };
-        let unchecked = Checked {
-            access: access.clone(),
-            inputs: None,
-            hidden: None,
-        };
-        permissions.members.insert(Arc::clone(id), unchecked);
-        let resolved = self.regexes.as_ref().unwrap_or(&state.regexes);
-        let hidden = permissions.refresh(id, &member.value, resolved);
-        let changed = match before {
-            Some(before) => before != hidden,
-            None => self.contradicts_assignment(id, member, hidden.as_ref()),
-        };
-        // A target assignment that is still to be computed checks every member anyway.
-        if changed && self.epoch <= state.target_epoch {
-            self.bump_epoch(state.metadata_hash);
-            self.decisions
-                .push(Decision::PermissionsChanged(label(id, &member.value)));
-        }
-        changed
-    }
-
-    /// For a member whose earlier permissions are unknown: whether its target has a hidden topic, or a topic
-    /// that it may describe has no owner.
-    fn contradicts_assignment(
-        &mut self,
-        id: &str,
-        member: &Member,
-        hidden: Option<&Hidden>,
-    ) -> bool {
-        let state = self.context.state;
-        let target = state.targets.get(id);
-        let resolved = regex_of(&member.value).and_then(|e| self.regexes().get(e).cloned());
-        let context = &mut self.context;
-        resolved.iter().flat_map(|it| &it.topics).any(|name| {
-            let Some(topic) = context.known.by_name(context.topics, name) else {
-                return false;
-            };
-            if is_hidden(hidden, name) {
-                target.is_some_and(|target| target.contains_key(&topic.id))
-            } else {
-                state.owner(&topic.id, 0).is_none()
-            }
-        })
-    }
 }

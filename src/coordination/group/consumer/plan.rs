@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::downgrade::Downgrade;
+use bytes::Bytes;
+
 use super::permissions::{Permissions, is_hidden};
 use super::regexes::{self, REGEXES_MAX, RESOLUTION_INTERVAL_MS_MIN};
 use super::state::{Counts, Member, ResolvedRegexes, State, count, discount, regex_of};
@@ -21,6 +22,19 @@ use milena_wire::model::{Moment, Timestamp, TopicId};
 use milena_wire::protocol::consumer_offsets::{
     ConsumerGroupValue, MemberValue, Record, RegularExpressionValue,
 };
+
+/// A member's protocol names and metadata.
+pub type Protocols = Vec<(Arc<str>, Bytes)>;
+
+/// The soft state to give the classic group once its record is replayed.
+#[derive(Debug)]
+pub struct Downgrade {
+    /// When the downgrade was planned.
+    pub now: Now,
+    /// The full protocol list of each member. The record contains only the selected protocol.
+    pub protocols: Vec<(Arc<str>, Protocols)>,
+    pub must_rebalance: bool,
+}
 
 /// The inputs of a step.
 pub(super) struct Context<'a> {
@@ -247,13 +261,11 @@ impl<'a> Plan<'a> {
         }
         subscribed
     }
-}
 
-impl Plan<'_> {
     /// Returns the regex timer's new deadline after a member's step, or `None` to leave it
     /// unchanged.
-    pub(super) fn regex_deadline(&self, outcome: &super::heartbeat::Outcome) -> Option<Moment> {
-        let expression = regex_of(&outcome.member.value)?;
+    pub(super) fn regex_deadline(&self, member: &Member) -> Option<Moment> {
+        let expression = regex_of(&member.value)?;
         let now = self.context.now;
         let config = self.context.config;
         if self.is_resolved {

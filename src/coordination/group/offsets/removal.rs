@@ -150,7 +150,8 @@ impl CommittedOffsets {
     }
 
     /// Returns the topics with offsets from before a deletion. `id_now` returns the current id of a
-    /// topic. A topic that exists is skipped if any offset lacks an id, because that one may be valid.
+    /// topic. A topic that exists is skipped if any offset lacks an id, because that one may be
+    /// valid.
     pub fn deleted_topics(&self, id_now: &dyn Fn(&str) -> Option<TopicId>) -> Vec<Arc<str>> {
         let mut ids = BTreeMap::<&Arc<str>, BTreeSet<TopicId>>::new();
         for (topic, offsets) in &self.topics {

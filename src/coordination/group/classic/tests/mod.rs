@@ -1,5 +1,5 @@
-//! The harness for the classic group tests. [`Harness`] provides the actor, the log and the clock, and
-//! checks the invariants after every step.
+//! The harness for the classic group tests. [`Harness`] provides the actor, the log and the clock,
+//! and checks the invariants after every step.
 
 mod join;
 mod leave;
