@@ -8,15 +8,11 @@
 
 use bytes::BytesMut;
 
-use crate::partition::host::PartitionRouter;
-use crate::partition::messages::{GetView, HighWatermarkMoved, Listen, View};
+use crate::partition::messages::View;
 use crate::runtime::disk_threads::DiskThreadsEnded;
-use crate::runtime::gather::gather;
 use milena_storage::{LogReader, ReadError, StorageError};
-use milena_wire::model::Offset;
-use milena_wire::record::{BatchHeader, batches, verify_crc};
-
-use super::shards::Leadership;
+use milena_wire::model::{Offset, ProducerId};
+use milena_wire::record::{BatchHeader, Scratch, batches, records, verify_crc};
 
 /// The reason why a shard could not be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -37,80 +33,79 @@ pub(crate) enum LoadError {
     Threads(#[from] DiskThreadsEnded),
 }
 
-/// Builds a shard's state from the batches of its log.
+/// A record from a shard's log.
+pub(crate) struct LogRecord<'a> {
+    pub(crate) offset: Offset,
+    /// The producer whose transaction the record belongs to.
+    pub(crate) transaction: Option<ProducerId>,
+    /// Empty if the record has no key.
+    pub(crate) key: &'a [u8],
+    pub(crate) value: Option<&'a [u8]>,
+}
+
+/// Builds a shard's state from its log.
 pub(crate) trait Replay: Send + 'static {
-    /// Replays a batch whose CRC is valid. `from` is the first offset of its chunk.
+    /// Applies a record.
     ///
     /// # Errors
-    /// Returns the reason if the batch is corrupt nevertheless.
-    fn batch(&mut self, header: &BatchHeader, bytes: &[u8], from: Offset) -> Result<(), String>;
+    /// Returns the reason if the record must fail the load, as a corrupt batch does.
+    fn record(&mut self, record: LogRecord<'_>) -> Result<(), String>;
+
+    /// Applies a control batch, such as a transaction marker.
+    fn control_batch(&mut self, _header: &BatchHeader, _bytes: &[u8]) {}
 }
 
-/// Waits for the partition to open, subscribes `listener` to its high watermark, and returns a view
-/// of it.
-pub(crate) async fn view(
-    partitions: PartitionRouter,
-    led: Leadership,
-    listener: actix::Recipient<HighWatermarkMoved>,
-) -> Result<View, LoadError> {
-    let (mut slots, views) = gather(1);
-    let look = slots.pop().map(|slot| {
-        let look = GetView {
-            current_epoch: Some(led.epoch),
-            any_replica: false,
-            slot,
-        };
-        (led.key, look)
-    });
-    partitions.opened(led.key).await;
-    partitions.send(vec![(led.key, Listen { listener })]);
-    partitions.send(look.into_iter().collect());
-    match views.all().await.pop().flatten() {
-        Some(Ok(view)) => Ok(view),
-        Some(Err(_)) | None => Err(LoadError::Absent),
-    }
+/// The memory limits of a load.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ReplayLimits {
+    /// The bytes read per disk job.
+    pub(crate) chunk_bytes: usize,
+    /// `milena.decompressed.bytes.max`.
+    pub(crate) decompressed_bytes_max: usize,
 }
 
-/// Replays the log up to its current end in chunks of `bytes_max`, and returns the state and that
-/// end offset. An empty log needs no disk job.
-pub(crate) async fn read<R: Replay>(
+/// Replays the log up to its current end, and returns the state and that end offset. An empty log
+/// needs no disk job.
+pub(super) async fn replay_log<R: Replay>(
     view: View,
-    bytes_max: usize,
+    limits: ReplayLimits,
     replay: R,
 ) -> Result<(R, Offset), LoadError> {
     let end = view.log.log_end_offset();
-    let mut reading = Reading {
+    let mut reader = ChunkReader {
         next: view.log.log_start_offset(),
         end,
-        bytes_max,
+        limits,
         buffer: BytesMut::new(),
+        scratch: Scratch::new(),
         replay,
     };
-    while reading.next < end {
+    while reader.next < end {
         let log = view.log.clone();
         let chunk = view.threads.run(move || {
-            let read = reading.read_chunk(&log);
+            let read = reader.read_chunk(&log);
             if let Err(LoadError::Damaged { from, .. }) = &read {
                 log.suspect(*from);
             }
-            read.map(|()| reading)
+            read.map(|()| reader)
         });
-        reading = chunk.await??;
+        reader = chunk.await??;
     }
-    Ok((reading.replay, end))
+    Ok((reader.replay, end))
 }
 
-struct Reading<R> {
+struct ChunkReader<R> {
     next: Offset,
     end: Offset,
-    bytes_max: usize,
+    limits: ReplayLimits,
     buffer: BytesMut,
+    scratch: Scratch,
     replay: R,
 }
 
-impl<R: Replay> Reading<R> {
+impl<R: Replay> ChunkReader<R> {
     fn read_chunk(&mut self, log: &LogReader) -> Result<(), LoadError> {
-        let plan = match log.plan(self.next, self.bytes_max, self.end, true) {
+        let plan = match log.plan(self.next, self.limits.chunk_bytes, self.end, true) {
             // The log start offset advanced during the load.
             Err(ReadError::OffsetOutOfRange {
                 log_start_offset, ..
@@ -129,11 +124,7 @@ impl<R: Replay> Reading<R> {
         let buffer = std::mem::take(&mut self.buffer);
         for batch in batches(&buffer) {
             let (header, bytes) = batch.map_err(|error| self.damaged(&error))?;
-            if !verify_crc(bytes) {
-                return Err(self.damaged(&"CRC mismatch"));
-            }
-            self.replay
-                .batch(&header, bytes, self.next)
+            self.replay_batch(&header, bytes)
                 .map_err(|why| self.damaged(&why))?;
         }
         self.buffer = buffer;
@@ -142,6 +133,30 @@ impl<R: Replay> Reading<R> {
             // Nothing more can be read.
             _ => self.end,
         };
+        Ok(())
+    }
+
+    fn replay_batch(&mut self, header: &BatchHeader, bytes: &[u8]) -> Result<(), String> {
+        if !verify_crc(bytes) {
+            return Err("CRC mismatch".to_owned());
+        }
+        if header.is_control() {
+            self.replay.control_batch(header, bytes);
+            return Ok(());
+        }
+        let bytes_max = self.limits.decompressed_bytes_max;
+        let mut reader = records(header, bytes, bytes_max, &mut self.scratch)
+            .map_err(|fault| fault.to_string())?;
+        let transaction = header.is_transactional().then_some(header.producer_id);
+        while let Some(record) = reader.next().map_err(|fault| fault.to_string())? {
+            self.replay.record(LogRecord {
+                offset: header.base_offset + i64::from(record.offset_delta),
+                transaction,
+                key: record.key.unwrap_or_default(),
+                value: record.value,
+            })?;
+        }
+        self.scratch.trim();
         Ok(())
     }
 

@@ -1,13 +1,27 @@
 //! The runtime that the group coordinator and the transaction coordinator share.
 //!
 //! A coordinator's state is sharded by the partitions of an internal topic. A *shard* is the actor
-//! for one partition that this broker leads, for one leader epoch. [`shards`] starts and stops
-//! shards as the metadata changes, [`router`] routes requests to them, [`log_replay`] loads their
-//! logs, and [`quota`] limits the number of entries across all shards.
+//! for one partition that this broker leads, for one leader epoch.
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | `shards` | starts and stops shards as partition leadership changes |
+//! | [`router`] | routes requests to shards |
+//! | `shard_log` | a shard's life cycle and its access to the partition |
+//! | `log_replay` | reads the log when a shard loads |
+//! | `append_queue` | batches a shard's records |
+//! | [`peers`] | connections to other brokers |
+//! | [`quota`] | limits the number of entries across all shards |
+//!
+//! A coordinator adds its state machine, a `Replay` implementation that rebuilds it, and a shard
+//! actor that owns a `ShardLog` and an `AppendQueue`.
 //!
 //! Invariant: a shard decides and appends only in the leader epoch in which it read the log.
 
+pub(crate) mod append_queue;
 pub(crate) mod log_replay;
+pub mod peers;
 pub mod quota;
 pub mod router;
+pub(crate) mod shard_log;
 pub(crate) mod shards;

@@ -43,34 +43,13 @@ pub(crate) struct Leadership {
 
 /// The arguments for starting a shard.
 pub(crate) struct ShardArgs {
-    pub(crate) led: Leadership,
+    pub(crate) leadership: Leadership,
     /// Completes when the previous epoch's shard has stopped. Loading must wait for it.
-    pub(crate) before: Option<Finished>,
+    pub(crate) predecessor: Option<Finished>,
     /// Dropped when the first load attempt has finished.
     pub(crate) first_load: Unfinished,
     /// Dropped when this shard and all its predecessors have stopped.
     pub(crate) alive: Unfinished,
-}
-
-/// Waits for the shard's predecessors to stop. The wait outlives this shard, because its successor
-/// must wait for all of them.
-pub(crate) fn after(
-    before: Option<Finished>,
-    alive: &Unfinished,
-) -> impl Future<Output = ()> + use<> {
-    let waiting = before.map(|before| {
-        let alive = alive.clone();
-        actix_rt::spawn(async move {
-            before.wait().await;
-            drop(alive);
-        })
-    });
-    async {
-        if let Some(waiting) = waiting {
-            // The task cannot panic and is never aborted.
-            let _ = waiting.await;
-        }
-    }
 }
 
 /// A running shard.
@@ -166,8 +145,8 @@ where
             probe::reach(Point::CoordinatorLoading);
             let (alive, ended) = unfinished();
             let actor = start(ShardArgs {
-                led,
-                before: self.ending.remove(&index),
+                leadership: led,
+                predecessor: self.ending.remove(&index),
                 first_load: first_loads.clone(),
                 alive,
             });

@@ -19,8 +19,8 @@ use super::messages::{
     AppendRecords, Appended, Committed, Configure, Expire, ForwardedRequest, FromGroup, GroupEvent,
     StepError, StopGroup, TopicsChanged, TransactionEnded,
 };
-use super::router::partition_of;
 use crate::coordinator::quota::QuotaPermit;
+use crate::coordinator::router::partition_of;
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
 use milena_coordination::group::Group;

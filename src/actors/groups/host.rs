@@ -8,7 +8,7 @@ use actix::prelude::*;
 use super::context::{CoordinatorSettings, GroupContext};
 use super::messages::TopicsChanged;
 use super::router::GroupRouter;
-use super::shard::{ConfigsChanged, GroupShardActor, ShardParts};
+use super::shard::{ConfigsChanged, GroupShardActor};
 use crate::coordinator::shards::{RESTART_CHECK_INTERVAL, Shards, Started};
 use crate::partition::host::{PartitionRouter, Share};
 use crate::quorum::metadata::MetadataChanged;
@@ -37,6 +37,12 @@ impl GroupHost {
             shards: Shards::new(share, CONSUMER_OFFSETS, broker, router),
         }
     }
+
+    fn reconcile(&mut self, image: &Image) -> Started {
+        self.shards.reconcile(image, |args| {
+            GroupShardActor::new(args, Rc::clone(&self.context)).start()
+        })
+    }
 }
 
 /// Returns the notification for groups if topics were created, expanded or deleted.
@@ -62,21 +68,6 @@ fn configs_changed(delta: &Delta) -> Option<Arc<[Arc<str>]>> {
     changed.peek()?;
     let groups = changed.filter(|resource| resource.kind == ResourceKind::Group);
     Some(groups.map(|group| Arc::from(group.name.as_str())).collect())
-}
-
-impl GroupHost {
-    fn reconcile(&mut self, image: &Image) -> Started {
-        self.shards.reconcile(image, |args| {
-            let parts = ShardParts {
-                led: args.led,
-                context: Rc::clone(&self.context),
-                before: args.before,
-                first_load: args.first_load,
-                alive: args.alive,
-            };
-            GroupShardActor::new(parts).start()
-        })
-    }
 }
 
 impl Actor for GroupHost {

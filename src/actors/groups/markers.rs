@@ -4,77 +4,19 @@
 //! records and notifies the affected groups. Invariant: a marker is acknowledged only once it is
 //! committed in the shard's leader epoch.
 
-use std::collections::VecDeque;
-
 use actix::prelude::*;
 
 use super::messages::{AppendRecords, TransactionEnded};
 use super::shard::GroupShardActor;
-use crate::partition::messages::PartitionRequest;
-use crate::partition::messages::{
-    AppendInfo, AppendReply, WriteError, WriteForwardedMarker, WriteMarker,
-};
-use crate::runtime::gather::{Slot, gather};
-use milena_replication::WriteOutcome;
-use milena_wire::model::{Moment, Offset};
-
-/// An appended marker that waits for the high watermark.
-struct Uncommitted {
-    /// The offset after the marker.
-    end: Offset,
-    deadline: Moment,
-    slot: Slot<AppendReply>,
-    answer: AppendInfo,
-}
-
-/// Appended markers that are not committed yet, oldest first.
-#[derive(Default)]
-pub(super) struct UncommittedMarkers {
-    waiting: VecDeque<Uncommitted>,
-    has_timer: bool,
-}
-
-impl UncommittedMarkers {
-    /// Acknowledges the markers below the high watermark.
-    pub(super) fn commit(&mut self, high_watermark: Offset) {
-        for marker in self.take_while(|marker| marker.end <= high_watermark) {
-            marker.slot.reply(Ok(marker.answer));
-        }
-    }
-
-    /// Fails all markers because the leader epoch has ended and their outcome is unknown.
-    pub(super) fn leave(&mut self) {
-        for marker in self.waiting.drain(..) {
-            let outcome = WriteError::Ended(WriteOutcome::LeaderChanged);
-            marker.slot.reply(Err(outcome));
-        }
-    }
-
-    fn take_while(
-        &mut self,
-        is_due: impl Fn(&Uncommitted) -> bool,
-    ) -> impl Iterator<Item = Uncommitted> {
-        let due = self
-            .waiting
-            .iter()
-            .take_while(|marker| is_due(marker))
-            .count();
-        self.waiting.drain(..due)
-    }
-
-    fn give_up(&mut self, now: Moment) {
-        for marker in self.take_while(|marker| marker.deadline <= now) {
-            let outcome = WriteError::Ended(WriteOutcome::TimedOut);
-            marker.slot.reply(Err(outcome));
-        }
-    }
-}
+use super::uncommitted_markers::UncommittedMarker;
+use crate::partition::messages::{AppendInfo, PartitionRequest, WriteForwardedMarker, WriteMarker};
+use crate::runtime::gather::gather;
 
 impl Handler<WriteMarker> for GroupShardActor {
     type Result = ();
 
     fn handle(&mut self, marker: WriteMarker, ctx: &mut Context<Self>) {
-        if !self.is_serving() {
+        if !self.log.is_serving() {
             return marker.refuse();
         }
         self.end_verification(&marker.marker, ctx);
@@ -93,20 +35,21 @@ impl GroupShardActor {
     }
 
     pub(super) fn append_marker(&mut self, write: WriteMarker, ctx: &mut Context<Self>) {
+        let leadership = self.log.leadership();
         let (slots, written) = gather(1);
-        let handed = slots.into_iter().map(|slot| {
-            let handed = WriteForwardedMarker {
+        let forwarded = slots.into_iter().map(|slot| {
+            let forwarded = WriteForwardedMarker {
                 marker: write.marker,
-                current_epoch: self.epoch,
+                current_epoch: leadership.epoch,
                 deadline: write.deadline,
                 slot,
             };
-            (self.key, handed)
+            (leadership.key, forwarded)
         });
-        self.context.partitions.send(handed.collect());
+        self.context.partitions.send(forwarded.collect());
         let written = written.all().into_actor(self);
         ctx.spawn(written.map(move |mut replies, shard, ctx| {
-            shard.appends.marker_settled();
+            shard.appends.marker_finished();
             match replies.pop().flatten() {
                 Some(Ok(stored)) => shard.end_transaction(write, stored, ctx),
                 Some(Err(error)) => write.slot.reply(Err(error)),
@@ -118,42 +61,42 @@ impl GroupShardActor {
     }
 
     /// Applies an appended marker to the groups, and acknowledges it once it is committed.
-    fn end_transaction(&mut self, write: WriteMarker, answer: AppendInfo, ctx: &mut Context<Self>) {
+    fn end_transaction(&mut self, write: WriteMarker, reply: AppendInfo, ctx: &mut Context<Self>) {
         let ended = TransactionEnded {
             producer: write.marker.producer_id,
-            at: answer.base_offset,
+            at: reply.base_offset,
             committed: write.marker.committed,
-            high_watermark: self.high_watermark,
+            high_watermark: self.log.high_watermark(),
         };
-        let end = answer.base_offset + 1;
+        let end = reply.base_offset + 1;
         let groups = self.transactions.remove(&ended.producer);
         for id in groups.into_iter().flatten() {
             if let Some(group) = self.group(&id).cloned() {
                 group.do_send(ended);
-                if end > self.high_watermark {
+                if end > self.log.high_watermark() {
                     self.waiting.push_back((end, group.recipient()));
                 }
             }
         }
-        self.markers.waiting.push_back(Uncommitted {
+        self.markers.push(UncommittedMarker {
             end,
             deadline: write.deadline,
             slot: write.slot,
-            answer,
+            reply,
         });
-        self.markers.commit(self.high_watermark);
+        self.markers.commit(self.log.high_watermark());
         self.arm_marker_timer(ctx);
     }
 
     fn arm_marker_timer(&mut self, ctx: &mut Context<Self>) {
-        let Some(oldest) = self.markers.waiting.front() else {
+        let Some(deadline) = self.markers.next_deadline() else {
             return;
         };
         if !std::mem::replace(&mut self.markers.has_timer, true) {
-            let wait = self.context.clock.until(oldest.deadline);
+            let wait = self.context.clock.until(deadline);
             ctx.run_later(wait, |shard, ctx| {
                 shard.markers.has_timer = false;
-                shard.markers.give_up(shard.context.clock.now());
+                shard.markers.expire(shard.context.clock.now());
                 shard.arm_marker_timer(ctx);
             });
         }

@@ -20,6 +20,7 @@ pub mod settings;
 pub mod shard;
 pub mod topics;
 mod txn_verification;
+mod uncommitted_markers;
 
 #[cfg(test)]
 mod tests;

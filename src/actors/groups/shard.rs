@@ -16,65 +16,32 @@ use std::time::Duration;
 
 use actix::prelude::*;
 
-use super::appends::{Appends, Next};
 use super::context::GroupContext;
 use super::group::{GroupActor, GroupParts};
-use super::loader::{LoadError, Loaded, OpenTransactions, load};
-use super::markers::UncommittedMarkers;
+use super::loader::{GroupLoader, OpenTransactions};
 use super::messages::{
-    Committed, Configure, Expire, ForwardedRequest, FromGroup, GroupCall, GroupEvent, ListGroups,
-    StepError, StopGroup, TopicsChanged,
+    AppendRecords, Committed, Configure, Expire, ForwardedRequest, FromGroup, GroupCall,
+    GroupEvent, ListGroups, StopGroup, TopicsChanged,
 };
+use super::uncommitted_markers::UncommittedMarkers;
+use crate::coordinator::append_queue::AppendQueue;
+use crate::coordinator::log_replay::ReplayLimits;
 use crate::coordinator::quota::QuotaPermit;
-use crate::coordinator::shards::{Leadership, Resign};
-use crate::partition::messages::{
-    Append, AppendReply, ForwardMarkersTo, GetView, HighWatermarkMoved, Listen, PartitionKey,
-    WriteError,
-};
+use crate::coordinator::shard_log::{Loaded, ShardLog, ShardState};
+use crate::coordinator::shards::{Resign, ShardArgs};
+use crate::partition::messages::{HighWatermarkMoved, PartitionRequest, WriteMarker};
 use crate::runtime::gather::{Slot, gather};
 use crate::runtime::panic_watch::PanicWatch;
-use crate::runtime::unfinished::{Finished, Unfinished};
 use milena_coordination::Ticket;
 use milena_coordination::group::Group;
 use milena_coordination::messages::{GroupError, Reply, Request, Summary};
-use milena_replication::Acks;
 use milena_replication::txn_verification::TxnVerification;
-use milena_storage::AppendError;
-use milena_storage::producer_state::SequenceError;
-use milena_wire::model::{CONSUMER_OFFSETS, LeaderEpoch, Offset, shown};
-use milena_wire::record::ValidBatch;
+use milena_wire::model::{CONSUMER_OFFSETS, Offset, shown};
 
-/// How long a shard whose partition is offline waits before it looks again.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
-/// The same of one whose log is damaged, which it reads up to there each time.
-const LOOK_AGAIN_AT_DAMAGE: Duration = Duration::from_secs(60);
 /// The longest group id that a record key can encode.
 const GROUP_ID_BYTES_MAX: usize = i16::MAX as usize;
 /// How long ListGroups waits for a group that is blocked on an append.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
-
-enum State {
-    Loading,
-    Serving,
-    /// Its log cannot be read.
-    Unavailable,
-    /// Its epoch is over. It ends when the log has answered: the next shard must read what is still on
-    /// its way there.
-    Resigned,
-}
-
-/// What a shard is made of.
-pub(super) struct ShardParts {
-    /// Its partition, and the epoch in which this broker leads it.
-    pub(super) led: Leadership,
-    pub(super) context: Rc<GroupContext>,
-    /// The end of the shard of an earlier epoch, before which nothing is loaded.
-    pub(super) before: Option<Finished>,
-    /// Dropped when the first load has ended.
-    pub(super) first_load: Unfinished,
-    /// Dropped when the shard has ended, and all before it.
-    pub(super) alive: Unfinished,
-}
 
 /// A group's actor, and the number of requests forwarded to it.
 struct HostedGroup {
@@ -84,151 +51,97 @@ struct HostedGroup {
 
 /// The coordinator for the groups of one partition.
 pub struct GroupShardActor {
-    pub(super) key: PartitionKey,
-    pub(super) epoch: LeaderEpoch,
-    before: Option<Finished>,
     pub(super) context: Rc<GroupContext>,
-    state: State,
     groups: HashMap<Arc<str>, HostedGroup>,
-    pub(super) appends: Appends,
+    pub(super) appends: AppendQueue<AppendRecords, WriteMarker>,
     /// The groups that may have pending offsets, by producer.
     pub(super) transactions: OpenTransactions,
     /// Transactional offset commits that wait for verification.
     pub(super) gate: TxnVerification<GroupCall>,
     pub(super) markers: UncommittedMarkers,
-    pub(super) high_watermark: Offset,
     /// The log end offset at the time of loading.
     loaded_end: Offset,
     /// Reload as soon as the append in flight has finished.
     reload_wanted: bool,
     /// The load generation, incremented by every reload.
     loads: u32,
-    /// Dropped when the first load has ended.
-    first_load: Option<Unfinished>,
     /// Groups to notify when the high watermark reaches an offset, ordered by offset.
     pub(super) waiting: VecDeque<(Offset, Recipient<Committed>)>,
-    alive: Unfinished,
+    pub(super) log: ShardLog,
     _watch: PanicWatch,
 }
 
 impl GroupShardActor {
-    pub(super) fn new(parts: ShardParts) -> GroupShardActor {
-        let (context, Leadership { key, epoch }) = (parts.context, parts.led);
+    pub(super) fn new(args: ShardArgs, context: Rc<GroupContext>) -> GroupShardActor {
+        let log = ShardLog::new(
+            CONSUMER_OFFSETS,
+            module_path!(),
+            args,
+            context.partitions.clone(),
+        );
         let settings = &context.settings;
-        let name = format!("shard of {CONSUMER_OFFSETS}-{}", key.1);
+        let name = format!("shard of {}", log.name());
         GroupShardActor {
-            key,
-            epoch,
-            before: parts.before,
-            state: State::Loading,
             groups: HashMap::new(),
-            appends: Appends::new(settings.codec, bytes_max(&context)),
+            appends: AppendQueue::new(settings.codec, bytes_max(&context)),
             transactions: OpenTransactions::new(),
             gate: TxnVerification::default(),
             markers: UncommittedMarkers::default(),
-            high_watermark: Offset::ZERO,
             loaded_end: Offset::ZERO,
             reload_wanted: false,
             loads: 0,
-            first_load: Some(parts.first_load),
             waiting: VecDeque::new(),
-            alive: parts.alive,
+            log,
             _watch: PanicWatch::new(name, Arc::clone(&settings.on_panic)),
             context,
         }
     }
 
     fn load(&mut self, ctx: &mut Context<Self>) {
-        let (mut slots, views) = gather(1);
-        let looks = slots.pop().map(|slot| {
-            let look = GetView {
-                current_epoch: Some(self.epoch),
-                any_replica: false,
-                slot,
-            };
-            (self.key, look)
-        });
-        let listener = ctx.address().recipient();
-        let listen = vec![(self.key, Listen { listener })];
-        let markers = vec![(self.key, ForwardMarkersTo(ctx.address().recipient()))];
-        let (partitions, key) = (self.context.partitions.clone(), self.key);
-        let (settings, image) = (self.context.settings.clone(), self.context.image());
-        let before = self.before.take().map(|before| {
-            let alive = self.alive.clone();
-            // Goes on when this shard has ended: the next one waits for both.
-            actix_rt::spawn(async move {
-                before.wait().await;
-                drop(alive);
-            })
-        });
-        let work = async move {
-            if let Some(before) = before {
-                // It cannot panic, and nobody stops it.
-                let _ = before.await;
-            }
-            partitions.opened(key).await;
-            partitions.send(listen);
-            partitions.send(markers);
-            partitions.send(looks.into_iter().collect());
-            match views.all().await.pop().flatten() {
-                Some(Ok(view)) => {
-                    let high_watermark = view.high_watermark;
-                    let loaded = load(view, settings, image).await?;
-                    Ok((loaded, high_watermark))
-                }
-                Some(Err(_)) | None => Err(LoadError::Absent),
-            }
+        let settings = &self.context.settings;
+        let limits = ReplayLimits {
+            chunk_bytes: settings.load_bytes,
+            decompressed_bytes_max: settings.decompressed_bytes_max,
         };
+        let loader = GroupLoader::new(settings.clone(), self.context.image());
+        let markers = Some(ctx.address().recipient());
+        let load = self
+            .log
+            .load(loader, limits, ctx.address().recipient(), markers);
         ctx.spawn(
-            work.into_actor(self)
-                .map(|outcome, shard, ctx| match outcome {
-                    _ if matches!(shard.state, State::Resigned) => {}
-                    Ok((loaded, high_watermark)) => shard.serve(loaded, high_watermark, ctx),
-                    Err(error) => shard.look_again(&error, ctx),
+            load.into_actor(self)
+                .map(|result, shard, ctx| match result {
+                    _ if shard.log.is_resigned() => {}
+                    Ok(loaded) => shard.serve(loaded, ctx),
+                    Err(error) => {
+                        ctx.run_later(shard.log.load_failed(&error), GroupShardActor::load);
+                    }
                 }),
         );
     }
 
-    fn serve(&mut self, loaded: Loaded, high_watermark: Offset, ctx: &mut Context<Self>) {
-        if loaded.records > 0 {
+    fn serve(&mut self, loaded: Loaded<GroupLoader>, ctx: &mut Context<Self>) {
+        self.log.start_serving(&loaded);
+        let GroupLoader {
+            mut groups,
+            transactions,
+            records,
+            ..
+        } = loaded.state;
+        groups.retain(|_, group| !group.is_gone());
+        if records > 0 {
             log::info!(
-                "{CONSUMER_OFFSETS}-{}: loaded {} groups from {} records",
-                self.key.1,
-                loaded.groups.len(),
-                loaded.records
+                "{}: loaded {} groups from {records} records",
+                self.log.name(),
+                groups.len()
             );
         }
-        self.high_watermark = self.high_watermark.max(high_watermark);
         self.loaded_end = loaded.end;
-        self.state = State::Serving;
-        self.first_load = None;
-        self.transactions = loaded.transactions;
-        for (id, group) in in_order(loaded.groups.into_iter()) {
+        self.transactions = transactions;
+        for (id, group) in in_order(groups.into_iter()) {
             let permit = self.context.settings.quota.acquire_loaded();
             self.start_group(id, group, permit, ctx);
         }
-    }
-
-    fn look_again(&mut self, error: &LoadError, ctx: &mut Context<Self>) {
-        if matches!(self.state, State::Loading) {
-            // That its partition is offline was said where that was found.
-            let level = match error {
-                LoadError::Absent => log::Level::Debug,
-                _ => log::Level::Error,
-            };
-            log::log!(
-                level,
-                "{CONSUMER_OFFSETS}-{}: its groups cannot be loaded: {error}",
-                self.key.1
-            );
-        }
-        self.state = State::Unavailable;
-        self.first_load = None;
-        let wait = match error {
-            LoadError::Damaged { .. } => LOOK_AGAIN_AT_DAMAGE,
-            LoadError::Absent | LoadError::Read(_) | LoadError::Threads(_) => LOOK_AGAIN,
-        };
-        ctx.run_later(wait, GroupShardActor::load);
     }
 
     fn start_group(
@@ -245,11 +158,11 @@ impl GroupShardActor {
             shard: ctx.address().recipient(),
             load: self.loads,
             appended: self.loaded_end,
-            committed: self.high_watermark,
+            committed: self.log.high_watermark(),
             permit,
         });
         let actor = actor.start();
-        if self.high_watermark < self.loaded_end {
+        if self.log.high_watermark() < self.loaded_end {
             self.waiting
                 .push_front((self.loaded_end, actor.clone().recipient()));
         }
@@ -291,17 +204,17 @@ impl GroupShardActor {
     /// and their clients retry.
     fn reload(&mut self, id: &str, ctx: &mut Context<Self>) {
         log::error!(
-            "{CONSUMER_OFFSETS}-{}: reloading all groups because the actor of group {} stopped unexpectedly",
-            self.key.1,
+            "{}: reloading all groups because the actor of group {} stopped unexpectedly",
+            self.log.name(),
             shown(id)
         );
-        self.state = State::Loading;
+        self.log.unload();
         self.loads = self.loads.wrapping_add(1);
         self.broadcast(&StopGroup);
         self.groups.clear();
         self.waiting.clear();
-        self.appends.forget_waiting();
-        self.reload_wanted = self.appends.is_under_way();
+        self.appends.clear(|marker| marker.refuse());
+        self.reload_wanted = self.appends.is_in_flight();
         if !self.reload_wanted {
             self.load(ctx);
         }
@@ -321,71 +234,15 @@ impl GroupShardActor {
         }
     }
 
-    pub(super) fn append_next(&mut self, ctx: &mut Context<Self>) {
-        match self.appends.next() {
-            Some(Next::Batch(batch)) => self.append(&batch, ctx),
-            Some(Next::Marker(marker)) => self.append_marker(marker, ctx),
-            None => {}
-        }
-    }
-
-    fn append(&mut self, batch: &ValidBatch, ctx: &mut Context<Self>) {
-        let (slots, appended) = gather(1);
-        let deadline = self.context.clock.now() + self.context.settings.commit_timeout;
-        let epoch = self.epoch;
-        let append = slots.into_iter().map(|slot| {
-            let append = Append {
-                batch: batch.clone(),
-                transaction: None,
-                acks: Acks::Appended,
-                current_epoch: Some(epoch),
-                deadline,
-                slot,
-            };
-            (self.key, append)
-        });
-        self.context.partitions.send(append.collect());
-        let appended = appended.all().into_actor(self);
-        ctx.spawn(appended.map(|mut replies, shard, ctx| {
-            shard.settle(replies.pop().flatten());
-            shard.after_append(ctx);
-        }));
-    }
-
     /// Continues after the append in flight has finished, successfully or not.
     pub(super) fn after_append(&mut self, ctx: &mut Context<Self>) {
-        if matches!(self.state, State::Resigned) {
+        if self.log.is_resigned() {
             return ctx.stop();
         }
         if std::mem::take(&mut self.reload_wanted) {
             self.load(ctx);
         }
         self.append_next(ctx);
-    }
-
-    fn settle(&mut self, reply: Option<AppendReply>) {
-        match reply {
-            Some(Ok(stored)) => {
-                let waiting = self.appends.stored(stored.base_offset, self.high_watermark);
-                self.waiting.extend(waiting);
-            }
-            Some(Err(
-                WriteError::Refused(_) | WriteError::Ended(_) | WriteError::NotInTransaction(_),
-            )) => {
-                self.appends.failed(StepError::NotLeader);
-            }
-            Some(Err(WriteError::Log(AppendError::Sequence(SequenceError::StaleEpoch {
-                ..
-            })))) => self.appends.failed(StepError::Fenced),
-            Some(Err(error @ WriteError::Log(_))) => {
-                log::warn!(
-                    "{CONSUMER_OFFSETS}-{}: what groups decided cannot be stored: {error}",
-                    self.key.1
-                );
-                self.appends.failed(StepError::Failed);
-            }
-            None => self.appends.failed(StepError::Failed),
-        }
     }
 
     pub(super) fn group(&self, id: &str) -> Option<&Addr<GroupActor>> {
@@ -397,10 +254,6 @@ impl GroupShardActor {
         in_order(self.groups.iter())
             .map(|(_, hosted)| hosted.actor.clone())
             .collect()
-    }
-
-    pub(super) fn is_serving(&self) -> bool {
-        matches!(self.state, State::Serving)
     }
 
     /// Removes a group that has no state left, unless another request was forwarded to it
@@ -497,12 +350,12 @@ impl Handler<GroupCall> for GroupShardActor {
     type Result = ();
 
     fn handle(&mut self, call: GroupCall, ctx: &mut Context<Self>) {
-        let refusal = match self.state {
-            State::Serving => return self.verify(call, ctx),
+        let refusal = match self.log.state() {
+            ShardState::Serving => return self.verify(call, ctx),
             // Drop the reply slot: this broker may no longer be the coordinator.
-            State::Resigned => return,
-            State::Loading => GroupError::LoadInProgress,
-            State::Unavailable => GroupError::CoordinatorNotAvailable,
+            ShardState::Resigned => return,
+            ShardState::Loading => GroupError::LoadInProgress,
+            ShardState::Unavailable => GroupError::CoordinatorNotAvailable,
         };
         call.slot.reply(Reply::Failed(refusal));
     }
@@ -512,11 +365,11 @@ impl Handler<ListGroups> for GroupShardActor {
     type Result = ();
 
     fn handle(&mut self, ListGroups { slot }: ListGroups, ctx: &mut Context<Self>) {
-        match self.state {
-            State::Serving => self.list(slot, ctx),
-            State::Resigned => {}
-            State::Loading => slot.reply(Err(GroupError::LoadInProgress)),
-            State::Unavailable => slot.reply(Err(GroupError::CoordinatorNotAvailable)),
+        match self.log.state() {
+            ShardState::Serving => self.list(slot, ctx),
+            ShardState::Resigned => {}
+            ShardState::Loading => slot.reply(Err(GroupError::LoadInProgress)),
+            ShardState::Unavailable => slot.reply(Err(GroupError::CoordinatorNotAvailable)),
         }
     }
 }
@@ -525,17 +378,11 @@ impl Handler<FromGroup> for GroupShardActor {
     type Result = ();
 
     fn handle(&mut self, message: FromGroup, ctx: &mut Context<Self>) {
-        if message.load != self.loads || matches!(self.state, State::Resigned) {
+        if message.load != self.loads || self.log.is_resigned() {
             return;
         }
         match message.event {
-            GroupEvent::Append(step) => {
-                if let Some(step) = self.admit(step) {
-                    self.track_transaction(&step);
-                    self.appends.push(step, self.context.clock.wall());
-                    self.append_next(ctx);
-                }
-            }
+            GroupEvent::Append(step) => self.queue_step(step, ctx),
             GroupEvent::Gone { group, handled } => self.forget(&group, handled),
         }
     }
@@ -545,8 +392,8 @@ impl Handler<HighWatermarkMoved> for GroupShardActor {
     type Result = ();
 
     fn handle(&mut self, moved: HighWatermarkMoved, _: &mut Context<Self>) {
-        self.high_watermark = self.high_watermark.max(moved.0);
-        let committed = self.high_watermark;
+        self.log.advance_high_watermark(moved.0);
+        let committed = self.log.high_watermark();
         let due = self
             .waiting
             .iter()
@@ -595,16 +442,15 @@ impl Handler<Resign> for GroupShardActor {
     type Result = ();
 
     fn handle(&mut self, _: Resign, ctx: &mut Context<Self>) {
-        self.state = State::Resigned;
-        self.first_load = None;
+        self.log.resign();
         self.broadcast(&StopGroup);
         self.groups.clear();
         self.waiting.clear();
-        self.markers.leave();
+        self.markers.fail_all();
         // Drop the reply slots: this broker may no longer be the coordinator.
         self.gate.clear();
-        self.appends.forget_waiting();
-        if !self.appends.is_under_way() {
+        self.appends.clear(|marker| marker.refuse());
+        if !self.appends.is_in_flight() {
             ctx.stop();
         }
     }

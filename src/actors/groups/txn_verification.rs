@@ -8,28 +8,16 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 
-use super::messages::{AppendRecords, GroupCall, StepError};
+use super::messages::GroupCall;
 use super::shard::GroupShardActor;
-use crate::partition::messages::Marker;
-use crate::partition::messages::Transaction;
-use crate::partition::txn_verification::Verify;
-use crate::runtime::gather::Slot;
+use crate::partition::messages::{Marker, Transaction};
+use crate::partition::txn_verification::{Verified, Verify};
 use milena_coordination::messages::{GroupError, Reply, Request, TransactionalProducer};
-use milena_coordination::transaction::messages::TransactionError;
 use milena_replication::txn_verification::Admission;
-use milena_wire::model::{CONSUMER_OFFSETS, ProducerEpoch, ProducerId, TopicPartition};
+use milena_wire::model::{CONSUMER_OFFSETS, TopicPartition};
 
 /// The first version of TxnOffsetCommit that adds the group to the transaction (KIP-890).
 const IMPLICIT_ADD_SINCE: i16 = 5;
-
-/// The coordinator of a transaction has answered.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub(super) struct Verified {
-    producer: (ProducerId, ProducerEpoch),
-    call: u64,
-    answer: Result<(), TransactionError>,
-}
 
 /// Returns the transaction of a request that needs verification.
 fn transaction_of(request: &Request) -> Option<(TransactionalProducer, Transaction)> {
@@ -44,9 +32,9 @@ fn transaction_of(request: &Request) -> Option<(TransactionalProducer, Transacti
 impl GroupShardActor {
     /// Forwards a request to its group, after verifying its transaction if it has one.
     pub(super) fn verify(&mut self, call: GroupCall, ctx: &mut Context<Self>) {
-        let asked = transaction_of(&call.request);
+        let transaction = transaction_of(&call.request);
         let Some((verifier, (producer, transaction))) =
-            self.context.settings.verifier.as_ref().zip(asked)
+            self.context.settings.verifier.as_ref().zip(transaction)
         else {
             return self.forward(call, ctx);
         };
@@ -54,25 +42,18 @@ impl GroupShardActor {
         match self.gate.enter(key, call) {
             Admission::Admitted(call) => self.forward(call, ctx),
             Admission::Queued => {}
-            Admission::Verify(call) => {
-                let shard = ctx.address();
-                verifier.do_send(Verify {
-                    transaction: Arc::new(transaction),
-                    producer_id: producer.id,
-                    producer_epoch: producer.epoch,
-                    partition: TopicPartition {
-                        topic: Arc::from(CONSUMER_OFFSETS),
-                        partition: self.key.1,
-                    },
-                    slot: Slot::calling(move |answer| {
-                        shard.do_send(Verified {
-                            producer: key,
-                            call,
-                            answer: answer
-                                .unwrap_or(Err(TransactionError::CoordinatorNotAvailable)),
-                        });
-                    }),
-                });
+            Admission::Verify(verification) => {
+                let partition = TopicPartition {
+                    topic: Arc::from(CONSUMER_OFFSETS),
+                    partition: self.log.partition(),
+                };
+                verifier.do_send(Verify::new(
+                    Arc::new(transaction),
+                    key,
+                    partition,
+                    verification,
+                    ctx.address().recipient(),
+                ));
             }
         }
     }
@@ -80,25 +61,16 @@ impl GroupShardActor {
     /// Called when a marker is queued, which precedes all later commits in the log. Waiting commits
     /// are verified again.
     pub(super) fn end_verification(&mut self, marker: &Marker, ctx: &mut Context<Self>) {
-        let (producer, epoch) = (marker.producer_id, marker.producer_epoch);
-        for late in self.gate.handle_marker(producer, epoch, marker.is_raised()) {
-            ctx.notify(late);
+        let producer = marker.producer_id;
+        let epoch = marker.producer_epoch;
+        for call in self.gate.handle_marker(producer, epoch, marker.is_raised()) {
+            ctx.notify(call);
         }
     }
 
-    /// Rejects a step whose transaction's marker is already queued ahead of it. Returns the step
-    /// otherwise.
-    pub(super) fn admit(&self, step: AppendRecords) -> Option<AppendRecords> {
-        let is_open = step.transaction.is_none_or(|producer| {
-            self.context.settings.verifier.is_none()
-                || self.gate.is_open(producer.id, producer.epoch)
-        });
-        if is_open {
-            return Some(step);
-        }
-        // If the group's actor has stopped, it has already dropped its callers.
-        let _ = step.done.send(Err(StepError::TransactionEnded));
-        None
+    /// Whether the producer may still append, that is, no marker for its transaction is queued.
+    pub(super) fn is_transaction_open(&self, producer: TransactionalProducer) -> bool {
+        self.context.settings.verifier.is_none() || self.gate.is_open(producer.id, producer.epoch)
     }
 }
 
@@ -108,21 +80,20 @@ impl Handler<Verified> for GroupShardActor {
     fn handle(&mut self, verified: Verified, ctx: &mut Context<Self>) {
         let Verified {
             producer,
-            call,
-            answer,
+            verification,
+            response,
         } = verified;
-        let waited = self.gate.handle_response(producer, call, answer.is_ok());
-        for waited in waited {
-            match answer {
+        for call in self
+            .gate
+            .handle_response(producer, verification, response.is_ok())
+        {
+            match response {
                 // Start over, because the shard may have been reloaded.
-                Ok(()) => ctx.notify(waited),
-                Err(error) => refuse(waited, error),
+                Ok(()) => ctx.notify(call),
+                Err(error) => call
+                    .slot
+                    .reply(Reply::Failed(GroupError::NotInTransaction(error))),
             }
         }
     }
-}
-
-pub(super) fn refuse(call: GroupCall, error: TransactionError) {
-    let refusal = GroupError::NotInTransaction(error);
-    call.slot.reply(Reply::Failed(refusal));
 }

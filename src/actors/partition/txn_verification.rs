@@ -29,13 +29,39 @@ pub struct Verify {
     pub slot: Slot<Result<(), TransactionError>>,
 }
 
+impl Verify {
+    /// Builds a request whose response is sent to `reply_to`. `verification` is the number from
+    /// [`Admission::Verify`].
+    pub(crate) fn new(
+        transaction: Arc<Transaction>,
+        producer: (ProducerId, ProducerEpoch),
+        partition: TopicPartition,
+        verification: u64,
+        reply_to: Recipient<Verified>,
+    ) -> Verify {
+        Verify {
+            transaction,
+            producer_id: producer.0,
+            producer_epoch: producer.1,
+            partition,
+            slot: Slot::calling(move |response| {
+                reply_to.do_send(Verified {
+                    producer,
+                    verification,
+                    response: response.unwrap_or(Err(TransactionError::CoordinatorNotAvailable)),
+                });
+            }),
+        }
+    }
+}
+
 /// The coordinator's response to a [`Verify`].
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(super) struct Verified {
-    producer: (ProducerId, ProducerEpoch),
-    verification: u64,
-    response: Result<(), TransactionError>,
+pub(crate) struct Verified {
+    pub(crate) producer: (ProducerId, ProducerEpoch),
+    pub(crate) verification: u64,
+    pub(crate) response: Result<(), TransactionError>,
 }
 
 /// The verification state of one partition.
@@ -93,7 +119,7 @@ impl PartitionActor {
         ctx: &mut Context<Self>,
     ) {
         let header = &append.batch.header;
-        let producer @ (producer_id, producer_epoch) = (header.producer_id, header.producer_epoch);
+        let producer = (header.producer_id, header.producer_epoch);
         if !transaction.adds {
             let sequences = &mut self.verifying.first_sequences;
             sequences.note(producer, header.base_sequence, self.clock.now());
@@ -109,21 +135,13 @@ impl PartitionActor {
             Admission::Queued => {}
             Admission::Verify(verification) => {
                 probe::reach(Point::TransactionVerifying);
-                let partition = ctx.address();
-                verifier.do_send(Verify {
+                verifier.do_send(Verify::new(
                     transaction,
-                    producer_id,
-                    producer_epoch,
-                    partition: self.name.clone(),
-                    slot: Slot::calling(move |response| {
-                        partition.do_send(Verified {
-                            producer,
-                            verification,
-                            response: response
-                                .unwrap_or(Err(TransactionError::CoordinatorNotAvailable)),
-                        });
-                    }),
-                });
+                    producer,
+                    self.name.clone(),
+                    verification,
+                    ctx.address().recipient(),
+                ));
             }
         }
     }

@@ -6,12 +6,10 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::markers::{MarkerParts, Partition};
 use crate::partition::messages::Marker;
-use milena_metadata::Image;
-use milena_net::connector::{Connector, ConnectorOptions, PeerCheck};
+use milena_net::connector::Connector;
 use milena_wire::message;
-use milena_wire::model::{BrokerId, ErrorCode, ProducerId};
+use milena_wire::model::{ErrorCode, ProducerId};
 use milena_wire::protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
@@ -21,81 +19,22 @@ use milena_wire::protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersRes
 const MARKERS_MAX: usize = 1_000;
 const PARTITIONS_MAX: usize = 50_000;
 
-/// A broker's inter-broker endpoint.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct LeaderAddress {
-    host: String,
-    port: u16,
-}
-
-impl LeaderAddress {
-    pub(super) fn find(image: &Image, broker: BrokerId, listener: &str) -> Option<LeaderAddress> {
-        let endpoints = &image.brokers.get(&broker)?.endpoints;
-        let endpoint = endpoints.iter().find(|it| it.listener == listener)?;
-        Some(LeaderAddress {
-            host: endpoint.host.clone(),
-            port: endpoint.port,
-        })
-    }
-}
+/// A topic name and a partition index.
+pub(super) type Partition = (Arc<str>, i32);
 
 /// The markers of one transaction for one broker.
-struct Entry {
-    marker: Marker,
-    partitions: Vec<Partition>,
+pub(super) struct QueuedMarkers {
+    pub(super) marker: Marker,
+    pub(super) partitions: Vec<Partition>,
     /// Receives the partitions whose marker was not acknowledged.
-    left: oneshot::Sender<Vec<Partition>>,
+    pub(super) left: oneshot::Sender<Vec<Partition>>,
 }
 
-/// The connection to another broker, closed on drop.
-pub(super) struct Leader {
-    address: LeaderAddress,
-    entries: mpsc::UnboundedSender<Entry>,
-}
-
-impl Leader {
-    pub(super) fn start(parts: &MarkerParts, broker: BrokerId, address: LeaderAddress) -> Leader {
-        let (entries, queue) = mpsc::unbounded_channel();
-        let options = ConnectorOptions {
-            client_id: format!("transactions-{}", parts.broker),
-            request_timeout: parts.timeout,
-            ..ConnectorOptions::default()
-        };
-        let (network, random) = (Arc::clone(&parts.network), Arc::clone(&parts.random));
-        let check = PeerCheck::broker(&parts.cluster_id, broker);
-        let connector = Connector::start_checked(
-            network,
-            (&address.host, address.port),
-            check,
-            options,
-            random,
-        );
-        actix_rt::spawn(send_requests(connector, queue));
-        Leader { address, entries }
-    }
-
-    pub(super) fn is_at(&self, address: &LeaderAddress) -> bool {
-        self.address == *address
-    }
-
-    /// Queues markers. The receiver yields the partitions whose marker was not acknowledged.
-    pub(super) fn write(
-        &self,
-        marker: Marker,
-        partitions: Vec<Partition>,
-    ) -> oneshot::Receiver<Vec<Partition>> {
-        let (left, answer) = oneshot::channel();
-        // If the sender task has stopped, the entry is dropped and the receiver fails.
-        let _ = self.entries.send(Entry {
-            marker,
-            partitions,
-            left,
-        });
-        answer
-    }
-}
-
-async fn send_requests(connector: Connector, mut queue: mpsc::UnboundedReceiver<Entry>) {
+/// Serves the queue of one broker until it is closed.
+pub(super) async fn send_requests(
+    connector: Connector,
+    mut queue: mpsc::UnboundedReceiver<QueuedMarkers>,
+) {
     while let Some(first) = queue.recv().await {
         let mut partitions = first.partitions.len();
         let mut entries = vec![first];
@@ -108,8 +47,8 @@ async fn send_requests(connector: Connector, mut queue: mpsc::UnboundedReceiver<
         }
         let markers = entries.iter().map(marker).collect();
         let request = message!(WriteTxnMarkersRequest { markers: markers });
-        let answer = connector.send(request).await;
-        let settled = match &answer {
+        let result = connector.send(request).await;
+        let settled = match &result {
             Ok(response) => settled(response),
             Err(error) => {
                 log::debug!("WriteTxnMarkers request failed: {error}");
@@ -126,7 +65,7 @@ async fn send_requests(connector: Connector, mut queue: mpsc::UnboundedReceiver<
     }
 }
 
-fn marker(entry: &Entry) -> WritableTxnMarker {
+fn marker(entry: &QueuedMarkers) -> WritableTxnMarker {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for (topic, index) in &entry.partitions {
         topics.entry(topic).or_default().push(*index);

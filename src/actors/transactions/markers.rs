@@ -15,9 +15,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use tokio::sync::oneshot;
 
-use super::marker_requests::{Leader, LeaderAddress};
+use super::marker_requests::{Partition, QueuedMarkers, send_requests};
 use super::messages::MarkersWritten;
+use crate::coordinator::peers::{PeerSettings, Peers};
 use crate::partition::host::PartitionRouter;
 use crate::partition::messages::{AppendReply, Marker, WriteError, WriteMarker};
 use crate::runtime::clock::Clock;
@@ -25,35 +27,23 @@ use crate::runtime::gather::gather;
 use crate::runtime::probe::{self, Point};
 use milena_coordination::transaction::{MissingMarker, PendingMarkers};
 use milena_metadata::Image;
-use milena_net::Network;
-use milena_net::connector::Random;
 use milena_storage::AppendError;
 use milena_storage::producer_state::SequenceError;
 use milena_telemetry::warnings::RateLimitedWarnings;
-use milena_wire::model::{BrokerId, ClusterId, LeaderEpoch, shown};
+use milena_wire::model::{BrokerId, LeaderEpoch, shown};
 
 /// The initial retry backoff. It doubles up to [`RETRY_BACKOFF_MAX`].
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// A topic name and a partition index.
-pub(super) type Partition = (Arc<str>, i32);
-
 /// The dependencies of the marker writer.
 #[derive(Clone)]
 pub struct MarkerParts {
     pub broker: BrokerId,
-    /// The cluster that other brokers must belong to.
-    pub cluster_id: ClusterId,
     pub partitions: PartitionRouter,
     pub clock: Clock,
-    pub network: Arc<dyn Network>,
-    /// Jitter for the reconnect backoff.
-    pub random: Random,
-    /// The name of the inter-broker listener.
-    pub listener: Arc<str>,
-    /// `request.timeout.ms`: the timeout for writing a marker.
-    pub timeout: Duration,
+    /// Its timeout also applies to markers for local partitions.
+    pub peers: PeerSettings,
     /// Rate-limits the warnings about retried markers.
     pub warnings: Arc<RateLimitedWarnings>,
 }
@@ -101,17 +91,21 @@ pub(super) struct Markers(Rc<Inner>);
 struct Inner {
     parts: MarkerParts,
     image: RefCell<Arc<Image>>,
-    leaders: RefCell<BTreeMap<BrokerId, Leader>>,
+    leaders: Peers<QueuedMarkers>,
     /// The partitions that failed in the last attempt, by transactional id.
     missing: RefCell<BTreeMap<Arc<str>, Vec<Partition>>>,
 }
 
 impl Markers {
     pub(super) fn new(parts: MarkerParts) -> Markers {
+        let leaders = Peers::new(
+            parts.peers.clone(),
+            format!("transactions-{}", parts.broker),
+        );
         Markers(Rc::new(Inner {
             parts,
             image: RefCell::default(),
-            leaders: RefCell::default(),
+            leaders,
             missing: RefCell::default(),
         }))
     }
@@ -119,8 +113,7 @@ impl Markers {
     /// Updates the metadata and closes the connections to unregistered brokers.
     pub(super) fn set_image(&self, image: &Arc<Image>) {
         self.0.image.replace(Arc::clone(image));
-        let mut leaders = self.0.leaders.borrow_mut();
-        leaders.retain(|broker, _| image.brokers.contains_key(broker));
+        self.0.leaders.retain_registered(image);
     }
 
     /// Spawns a task that retries the job until all markers are written or its shard stops.
@@ -225,7 +218,7 @@ impl Markers {
         partitions: Vec<((milena_wire::model::TopicId, i32), Partition)>,
     ) -> Vec<Partition> {
         let (slots, answers) = gather(partitions.len());
-        let deadline = self.0.parts.clock.now() + self.0.parts.timeout;
+        let deadline = self.0.parts.clock.now() + self.0.parts.peers.timeout;
         let writes = partitions.iter().zip(slots).map(|((key, _), slot)| {
             let write = WriteMarker {
                 marker,
@@ -252,26 +245,15 @@ impl Markers {
         marker: Marker,
         partitions: Vec<Partition>,
     ) -> impl Future<Output = Vec<Partition>> + use<> {
-        let parts = &self.0.parts;
-        let address = LeaderAddress::find(image, leader, &parts.listener);
-        let asked = address.map(|address| {
-            let mut leaders = self.0.leaders.borrow_mut();
-            let known = leaders.get(&leader).filter(|known| known.is_at(&address));
-            if known.is_none() {
-                leaders.insert(leader, Leader::start(parts, leader, address));
-            }
-            match leaders.get(&leader) {
-                Some(leader) => leader.write(marker, partitions.clone()),
-                None => tokio::sync::oneshot::channel().1,
-            }
-        });
-        async move {
-            match asked {
-                // Without a response, the markers may or may not have been written.
-                Some(left) => left.await.unwrap_or(partitions),
-                None => partitions,
-            }
-        }
+        let (left, response) = oneshot::channel();
+        let markers = QueuedMarkers {
+            marker,
+            partitions: partitions.clone(),
+            left,
+        };
+        self.0.leaders.send(image, leader, markers, send_requests);
+        // Without a response, the markers may or may not have been written.
+        async move { response.await.unwrap_or(partitions) }
     }
 }
 

@@ -8,7 +8,6 @@
 //! Invariant: replies and markers reflect only committed records, so the next coordinator can
 //! continue from the log.
 
-mod appends;
 pub mod context;
 pub mod host;
 mod loader;

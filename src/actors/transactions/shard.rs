@@ -17,17 +17,17 @@ use std::time::Duration;
 use actix::prelude::*;
 
 use self::entry::{Next, Step, Then, TransactionEntry};
-use super::appends::{Appends, append};
 use super::context::TransactionContext;
-use super::loader::{Loaded, load};
+use super::loader::TransactionLoader;
 use super::markers::Job;
 use super::messages::{ListTransactions, MarkersWritten, TransactionCall};
-use crate::coordinator::log_replay::{LoadError, view};
-use crate::coordinator::shards::{Leadership, Resign, ShardArgs, after};
-use crate::partition::messages::{AppendReply, HighWatermarkMoved, WriteError};
+use crate::coordinator::append_queue::{AppendQueue, NextAppend};
+use crate::coordinator::log_replay::ReplayLimits;
+use crate::coordinator::shard_log::{AppendFailure, Loaded, ShardLog, ShardState};
+use crate::coordinator::shards::{Resign, ShardArgs};
+use crate::partition::messages::HighWatermarkMoved;
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
-use crate::runtime::unfinished::{Finished, Unfinished};
 use milena_coordination::transaction::Transaction;
 use milena_coordination::transaction::messages::{Reply, Request, Summary, TransactionError};
 use milena_wire::model::{Moment, Offset, TRANSACTION_STATE, Timestamp, shown};
@@ -36,10 +36,6 @@ use milena_wire::record::Codec;
 
 mod entry;
 
-/// How long a shard whose partition is offline waits before it looks again.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
-/// The same of one whose log is damaged, which it reads up to there each time.
-const LOOK_AGAIN_AT_DAMAGE: Duration = Duration::from_secs(60);
 /// The backoff before retrying the append that completes a transaction.
 const COMPLETE_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The longest transactional id that a record key can encode.
@@ -47,16 +43,6 @@ const ID_BYTES_MAX: usize = i16::MAX as usize;
 /// The space that an open transaction's record must leave in a batch for the fields that its
 /// prepare record adds.
 const ENDING_BYTES: usize = 100;
-
-enum State {
-    Loading,
-    Serving,
-    /// Its log cannot be read.
-    Unavailable,
-    /// Its epoch is over. It ends when the log has answered: the next shard must read what is still on
-    /// its way there.
-    Resigned,
-}
 
 /// An action that waits for records to be committed. Replies have a deadline.
 enum Held {
@@ -72,82 +58,74 @@ enum Held {
 
 /// The coordinator for the transactional ids of one partition.
 pub struct TransactionShardActor {
-    led: Leadership,
-    before: Option<Finished>,
     context: Rc<TransactionContext>,
-    state: State,
     ids: BTreeMap<Arc<str>, TransactionEntry>,
-    appends: Appends<Step>,
-    committed: Offset,
+    appends: AppendQueue<Step>,
     /// The offset after the last appended or loaded record.
     appended: Offset,
     /// Delayed actions, by the offset that the high watermark must reach.
     held: BTreeMap<Offset, Vec<Held>>,
-    first_load: Option<Unfinished>,
-    alive: Unfinished,
+    log: ShardLog,
     _watch: PanicWatch,
 }
 
 impl TransactionShardActor {
     pub(super) fn new(args: ShardArgs, context: Rc<TransactionContext>) -> TransactionShardActor {
-        let name = format!("shard of {TRANSACTION_STATE}-{}", args.led.key.1);
+        let log = ShardLog::new(
+            TRANSACTION_STATE,
+            module_path!(),
+            args,
+            context.partitions.clone(),
+        );
+        let name = format!("shard of {}", log.name());
         TransactionShardActor {
-            led: args.led,
-            before: args.before,
-            state: State::Loading,
             ids: BTreeMap::new(),
-            appends: Appends::new(Codec::None, context.bytes_max()),
-            committed: Offset::ZERO,
+            appends: AppendQueue::new(Codec::None, context.bytes_max()),
             appended: Offset::ZERO,
             held: BTreeMap::new(),
-            first_load: Some(args.first_load),
-            alive: args.alive,
+            log,
             _watch: PanicWatch::new(name, Arc::clone(&context.settings.on_panic)),
             context,
         }
     }
 
     fn load(&mut self, ctx: &mut Context<Self>) {
-        let view = view(
-            self.context.partitions.clone(),
-            self.led,
-            ctx.address().recipient(),
-        );
-        let settings = self.context.settings.clone();
-        let before = after(self.before.take(), &self.alive);
-        let work = async move {
-            before.await;
-            let view = view.await?;
-            let high_watermark = view.high_watermark;
-            let loaded = load(view, &settings).await?;
-            Ok::<_, LoadError>((loaded, high_watermark))
+        let settings = &self.context.settings;
+        let limits = ReplayLimits {
+            chunk_bytes: settings.load_bytes,
+            decompressed_bytes_max: settings.decompressed_bytes_max,
         };
+        let loader = TransactionLoader::default();
+        let load = self
+            .log
+            .load(loader, limits, ctx.address().recipient(), None);
         ctx.spawn(
-            work.into_actor(self)
-                .map(|outcome, shard, ctx| match outcome {
-                    _ if matches!(shard.state, State::Resigned) => {}
-                    Ok((loaded, high_watermark)) => shard.serve(loaded, high_watermark, ctx),
-                    Err(error) => shard.look_again(&error, ctx),
+            load.into_actor(self)
+                .map(|result, shard, ctx| match result {
+                    _ if shard.log.is_resigned() => {}
+                    Ok(loaded) => shard.serve(loaded, ctx),
+                    Err(error) => {
+                        ctx.run_later(shard.log.load_failed(&error), TransactionShardActor::load);
+                    }
                 }),
         );
     }
 
-    fn serve(&mut self, loaded: Loaded, high_watermark: Offset, ctx: &mut Context<Self>) {
-        if !loaded.transactions.is_empty() {
+    fn serve(&mut self, loaded: Loaded<TransactionLoader>, ctx: &mut Context<Self>) {
+        self.log.start_serving(&loaded);
+        let transactions = loaded.state.transactions;
+        if !transactions.is_empty() {
             log::info!(
-                "{TRANSACTION_STATE}-{}: loaded {} transactional ids",
-                self.led.key.1,
-                loaded.transactions.len(),
+                "{}: loaded {} transactional ids",
+                self.log.name(),
+                transactions.len()
             );
         }
-        self.committed = self.committed.max(high_watermark);
         self.appended = loaded.end;
-        self.state = State::Serving;
-        self.first_load = None;
         let wall = self.context.clock.wall();
         let quota = self.context.settings.quota.clone();
         let decisions = quota.decisions().clone();
-        for (id, mut transaction) in loaded.transactions {
+        for (id, mut transaction) in transactions {
             transaction.handle_loaded(wall);
             let is_completing = transaction.pending_markers().is_some();
             let permit = quota.acquire_loaded();
@@ -159,28 +137,6 @@ impl TransactionShardActor {
             }
         }
         self.release(ctx);
-    }
-
-    fn look_again(&mut self, error: &LoadError, ctx: &mut Context<Self>) {
-        if matches!(self.state, State::Loading) {
-            // That its partition is offline was said where that was found.
-            let level = match error {
-                LoadError::Absent => log::Level::Debug,
-                _ => log::Level::Error,
-            };
-            log::log!(
-                level,
-                "{TRANSACTION_STATE}-{}: its transactions cannot be loaded: {error}",
-                self.led.key.1
-            );
-        }
-        self.state = State::Unavailable;
-        self.first_load = None;
-        let wait = match error {
-            LoadError::Damaged { .. } => LOOK_AGAIN_AT_DAMAGE,
-            LoadError::Absent | LoadError::Read(_) | LoadError::Threads(_) => LOOK_AGAIN,
-        };
-        ctx.run_later(wait, TransactionShardActor::load);
     }
 
     /// Queues a request for its transactional id. InitProducerId creates the id if necessary.
@@ -226,8 +182,8 @@ impl TransactionShardActor {
         let missing = self.context.markers.missing(id);
         match entry.transaction.explain(id, wall, &missing, named) {
             Ok(mut explanation) => {
-                if self.committed < entry.appended {
-                    let partition = format!("{TRANSACTION_STATE}-{}", self.led.key.1);
+                if self.log.high_watermark() < entry.appended {
+                    let partition = self.log.name().to_string();
                     explanation.wait_for_replicas_of(&partition);
                 }
                 let partitions = entry.transaction.value().map(|known| &known.partitions);
@@ -294,12 +250,12 @@ impl TransactionShardActor {
             }
         };
         // Fail fast, instead of appending a record that may be committed much later.
-        if !self.context.has_enough_replicas(self.led.key.1) {
+        if !self.context.has_enough_replicas(self.log.partition()) {
             return self.reject(step, TransactionError::CoordinatorNotAvailable, ctx);
         }
         let is_open = |state| state == TransactionState::Ongoing;
         let value = step.record.value.as_ref();
-        let alone = self.appends.bytes_of(&encoded);
+        let alone = self.appends.batch_bytes(&encoded);
         // Records that end a transaction or delete an id are appended regardless of their size.
         if value.is_some_and(|value| is_open(value.state))
             && alone + ENDING_BYTES > self.appends.bytes_max
@@ -307,50 +263,47 @@ impl TransactionShardActor {
             return self.reject(step, TransactionError::TooLarge, ctx);
         }
         let wall = self.context.clock.wall();
-        self.appends.push(step, &encoded, wall);
+        self.appends.push(step, &encoded, None, wall);
         self.append_next(ctx);
     }
 
     fn append_next(&mut self, ctx: &mut Context<Self>) {
-        let (batch, broken) = self.appends.next();
-        for step in broken {
-            self.reject(step, TransactionError::CoordinatorNotAvailable, ctx);
-        }
-        let Some(batch) = batch else {
-            return;
+        let batch = match self.appends.pop() {
+            None => return,
+            Some(NextAppend::Batch(batch)) => batch,
+            Some(NextAppend::Invalid(steps)) => {
+                self.reject_all(steps, ctx);
+                return self.append_next(ctx);
+            }
         };
         let deadline = self.context.clock.now() + self.context.settings.commit_timeout;
-        let appended = append(&self.context.partitions, self.led, batch, deadline);
-        ctx.spawn(appended.into_actor(self).map(|reply, shard, ctx| {
-            if matches!(shard.state, State::Resigned) {
+        let append = self.log.append(batch, deadline);
+        ctx.spawn(append.into_actor(self).map(|result, shard, ctx| {
+            if shard.log.is_resigned() {
                 return ctx.stop();
             }
-            shard.settle(reply, ctx);
+            shard.handle_append_result(result, ctx);
             shard.append_next(ctx);
         }));
     }
 
-    fn settle(&mut self, reply: Option<AppendReply>, ctx: &mut Context<Self>) {
-        match reply {
-            Some(Ok(stored)) => {
-                for (step, end) in self.appends.stored(stored.base_offset) {
-                    self.replay(step, end, ctx);
-                }
-                return;
+    fn handle_append_result(
+        &mut self,
+        result: Result<Offset, AppendFailure>,
+        ctx: &mut Context<Self>,
+    ) {
+        if let Ok(base_offset) = result {
+            for (step, end) in self.appends.appended(base_offset) {
+                self.replay(step, end, ctx);
             }
-            // Dropped, as everybody who asks: another broker coordinates the ids, or soon will.
-            Some(Err(
-                WriteError::Refused(_) | WriteError::Ended(_) | WriteError::NotInTransaction(_),
-            )) => {
-                log::debug!("{TRANSACTION_STATE}-{} is not led here", self.led.key.1);
-            }
-            Some(Err(WriteError::Log(error))) => log::warn!(
-                "{TRANSACTION_STATE}-{}: what was decided cannot be stored: {error}",
-                self.led.key.1
-            ),
-            None => {}
+        } else {
+            let steps = self.appends.failed();
+            self.reject_all(steps, ctx);
         }
-        for step in self.appends.failed() {
+    }
+
+    fn reject_all(&mut self, steps: Vec<Step>, ctx: &mut Context<Self>) {
+        for step in steps {
             self.reject(step, TransactionError::CoordinatorNotAvailable, ctx);
         }
     }
@@ -415,7 +368,7 @@ impl TransactionShardActor {
 
     /// Runs an action once the high watermark reaches `until`, immediately if it already has.
     fn hold(&mut self, until: Offset, held: Held, ctx: &mut Context<Self>) {
-        if until <= self.committed && matches!(self.state, State::Serving) {
+        if until <= self.log.high_watermark() && self.log.is_serving() {
             return self.act(held, ctx);
         }
         self.held.entry(until).or_default().push(held);
@@ -423,7 +376,7 @@ impl TransactionShardActor {
 
     fn release(&mut self, ctx: &mut Context<Self>) {
         while let Some(first) = self.held.first_entry()
-            && *first.key() <= self.committed
+            && *first.key() <= self.log.high_watermark()
         {
             for held in first.remove() {
                 self.act(held, ctx);
@@ -451,7 +404,12 @@ impl TransactionShardActor {
         if ending.partitions.is_empty() {
             return self.complete(id, ctx);
         }
-        let job = Job::new(id, &ending, self.led.epoch, ctx.address().recipient());
+        let job = Job::new(
+            id,
+            &ending,
+            self.log.leadership().epoch,
+            ctx.address().recipient(),
+        );
         self.context.markers.write(job);
     }
 
@@ -473,7 +431,7 @@ impl TransactionShardActor {
         ctx: &mut Context<Self>,
         step: impl Fn(&mut TransactionEntry, &Arc<str>, Timestamp) -> Option<Step>,
     ) {
-        if !matches!(self.state, State::Serving) {
+        if !self.log.is_serving() {
             return;
         }
         let wall = self.context.clock.wall();
@@ -509,10 +467,10 @@ impl TransactionShardActor {
 
     /// Returns the error for new requests while the shard is loading or unavailable.
     fn unavailable_error(&self) -> Option<TransactionError> {
-        match self.state {
-            State::Serving | State::Resigned => None,
-            State::Loading => Some(TransactionError::LoadInProgress),
-            State::Unavailable => Some(TransactionError::CoordinatorNotAvailable),
+        match self.log.state() {
+            ShardState::Serving | ShardState::Resigned => None,
+            ShardState::Loading => Some(TransactionError::LoadInProgress),
+            ShardState::Unavailable => Some(TransactionError::CoordinatorNotAvailable),
         }
     }
 }
@@ -541,7 +499,7 @@ impl Handler<TransactionCall> for TransactionShardActor {
         match self.unavailable_error() {
             Some(error) => call.slot.reply(Reply::Failed(error)),
             // Drop the reply slot: this broker may no longer be the coordinator.
-            None if matches!(self.state, State::Resigned) => {}
+            None if self.log.is_resigned() => {}
             None => self.enqueue(call, ctx),
         }
     }
@@ -554,7 +512,7 @@ impl Handler<ListTransactions> for TransactionShardActor {
         let ListTransactions { filter, slot } = call;
         match self.unavailable_error() {
             Some(error) => slot.reply(Err(error)),
-            None if matches!(self.state, State::Resigned) => {}
+            None if self.log.is_resigned() => {}
             None => {
                 let wall = self.context.clock.wall();
                 let list = self
@@ -573,7 +531,7 @@ impl Handler<MarkersWritten> for TransactionShardActor {
     type Result = ();
 
     fn handle(&mut self, MarkersWritten(id): MarkersWritten, ctx: &mut Context<Self>) {
-        if matches!(self.state, State::Serving) {
+        if self.log.is_serving() {
             self.complete(&id, ctx);
         }
     }
@@ -583,8 +541,8 @@ impl Handler<HighWatermarkMoved> for TransactionShardActor {
     type Result = ();
 
     fn handle(&mut self, moved: HighWatermarkMoved, ctx: &mut Context<Self>) {
-        self.committed = self.committed.max(moved.0);
-        if matches!(self.state, State::Serving) {
+        self.log.advance_high_watermark(moved.0);
+        if self.log.is_serving() {
             self.release(ctx);
         }
     }
@@ -594,12 +552,11 @@ impl Handler<Resign> for TransactionShardActor {
     type Result = ();
 
     fn handle(&mut self, _: Resign, ctx: &mut Context<Self>) {
-        self.state = State::Resigned;
-        self.first_load = None;
+        self.log.resign();
         self.ids.clear();
         self.held.clear();
-        self.appends.forget_waiting();
-        if !self.appends.is_under_way() {
+        self.appends.clear(drop);
+        if !self.appends.is_in_flight() {
             ctx.stop();
         }
     }

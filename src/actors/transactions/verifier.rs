@@ -16,31 +16,22 @@ use arc_swap::ArcSwap;
 
 use self::coordinators::Coordinators;
 use super::router::TransactionRouter;
+use crate::coordinator::peers::PeerSettings;
 use crate::partition::txn_verification::Verify;
 use crate::runtime::clock::Clock;
 use milena_coordination::transaction::messages::{AddPartitions, ClientVersion, TransactionError};
 use milena_metadata::Image;
-use milena_net::Network;
-use milena_net::connector::Random;
-use milena_wire::model::{BrokerId, ClusterId, ProducerEpoch, ProducerId};
+use milena_wire::model::{BrokerId, ProducerEpoch, ProducerId};
 
 /// The dependencies of the verifier.
 pub struct VerifierParts {
     pub broker: BrokerId,
-    /// The cluster that other brokers must belong to.
-    pub cluster_id: ClusterId,
     /// The latest metadata image that was delivered to the hosts.
     pub image: Arc<ArcSwap<Image>>,
     /// The transaction shards on this broker.
     pub router: TransactionRouter,
     pub clock: Clock,
-    pub network: Arc<dyn Network>,
-    /// Jitter for the reconnect backoff.
-    pub random: Random,
-    /// The name of the inter-broker listener.
-    pub listener: Arc<str>,
-    /// The timeout of a request to another broker.
-    pub timeout: Duration,
+    pub peers: PeerSettings,
     /// `transaction.partition.verification.enable`: whether to verify producers that send
     /// AddPartitionsToTxn themselves.
     pub verifies: Arc<dyn Fn() -> bool + Send + Sync>,
@@ -94,15 +85,19 @@ impl Verifier {
                 ClientVersion::V1
             },
         };
-        let answer = self.coordinators.ask(Arc::clone(&id), request);
-        ctx.spawn(answer.into_actor(self).map(move |answers, verifier, ctx| {
-            let mut answers = answers.into_iter();
-            for verify in batch {
-                let missing = Err(TransactionError::CoordinatorNotAvailable);
-                verify.slot.reply(answers.next().unwrap_or(missing));
-            }
-            verifier.send(id, ctx);
-        }));
+        let response = self.coordinators.send(Arc::clone(&id), request);
+        ctx.spawn(
+            response
+                .into_actor(self)
+                .map(move |results, verifier, ctx| {
+                    let mut results = results.into_iter();
+                    for verify in batch {
+                        let missing = Err(TransactionError::CoordinatorNotAvailable);
+                        verify.slot.reply(results.next().unwrap_or(missing));
+                    }
+                    verifier.send(id, ctx);
+                }),
+        );
     }
 }
 

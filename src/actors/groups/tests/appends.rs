@@ -185,7 +185,7 @@ async fn compressed_batches_are_written_and_loaded() {
         let groups = GroupFixture::with(disk.clone(), &[], overrides).await;
         let name = codec.name();
         let long = "x".repeat(2_000);
-        assert_eq!(groups.ask(name, commit_with(5, &long)).await, stored());
+        assert_eq!(groups.call(name, commit_with(5, &long)).await, stored());
         groups.partitions.stop().await;
     }
     let groups = GroupFixture::start(disk, &[]).await;
@@ -210,10 +210,10 @@ async fn a_group_with_more_offsets_than_one_batch_of_tombstones_can_be_deleted()
                 ..one.clone()
             })
             .collect();
-        let stored = groups.ask("g", Request::CommitOffsets(request)).await;
+        let stored = groups.call("g", Request::CommitOffsets(request)).await;
         assert!(matches!(stored, Some(Reply::CommitOffsets(Ok(_)))));
     }
-    let deleted = groups.ask("g", Request::Delete).await;
+    let deleted = groups.call("g", Request::Delete).await;
     assert_eq!(deleted, Some(Reply::Delete(Ok(()))));
     assert_eq!(groups.committed("g").await, -1);
     assert_eq!(groups.quota.held(), 0);
@@ -241,7 +241,7 @@ async fn group_is_not_reported_missing_before_its_deletion_is_committed() {
     groups.partitions.work_all().await;
     assert_eq!(answer(first).await, stored());
     for _ in 0..2 {
-        let reply = groups.ask("g", Request::Delete).await;
+        let reply = groups.call("g", Request::Delete).await;
         assert_eq!(reply, failed(GroupError::CoordinatorNotAvailable));
     }
     groups.partitions.work_all().await;

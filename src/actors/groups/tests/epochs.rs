@@ -73,7 +73,7 @@ async fn append_in_flight_at_an_epoch_change_is_loaded_by_the_next_shard() {
     let changes = groups.send_change(&[led_by(1)]);
     groups.partitions.settle().await;
     let loading = failed(GroupError::LoadInProgress);
-    assert_eq!(groups.ask("g", fetch_all()).await, loading);
+    assert_eq!(groups.call("g", fetch_all()).await, loading);
     groups.partitions.work_all().await;
     changed.wait().await;
     changes.wait().await;

@@ -177,17 +177,17 @@ impl GroupFixture {
 
     /// Sends a request and waits for the reply. `None` means that this broker is not the
     /// coordinator.
-    pub(super) async fn ask(&self, group: &str, request: Request) -> Option<Reply> {
+    pub(super) async fn call(&self, group: &str, request: Request) -> Option<Reply> {
         answer(self.send(group, request).await).await
     }
 
     pub(super) async fn commit(&self, group: &str, offset: i64) -> Option<Reply> {
-        self.ask(group, commit(offset)).await
+        self.call(group, commit(offset)).await
     }
 
     /// Returns the committed offset of partition `t-0`, or -1.
     pub(super) async fn committed(&self, group: &str) -> i64 {
-        match self.ask(group, fetch_all()).await {
+        match self.call(group, fetch_all()).await {
             Some(Reply::FetchOffsets(Ok(offsets))) => {
                 offsets.first().map_or(-1, |found| found.offset.0)
             }

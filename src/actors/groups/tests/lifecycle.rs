@@ -83,7 +83,7 @@ async fn corrupt_batch_makes_the_shard_unavailable_instead_of_serving_stale_offs
     disk.flip_bit(log, position, 0).unwrap();
     let groups = GroupFixture::start(disk, &[]).await;
     let unavailable = failed(GroupError::CoordinatorNotAvailable);
-    assert_eq!(groups.ask("g", fetch_all()).await, unavailable);
+    assert_eq!(groups.call("g", fetch_all()).await, unavailable);
     assert_eq!(groups.commit("g", 6).await, unavailable);
 }
 
@@ -175,7 +175,7 @@ async fn group_limit_rejects_only_new_groups() {
         "a fetch creates no group"
     );
     assert_eq!(
-        groups.ask("g0", Request::Delete).await,
+        groups.call("g0", Request::Delete).await,
         Some(Reply::Delete(Ok(())))
     );
     groups.partitions.settle().await;
@@ -189,7 +189,7 @@ async fn rejected_join_leaves_no_group_behind() {
     let groups = GroupFixture::start(memory(), &[]).await;
     for number in 0..10 {
         // The session timeout is below the minimum.
-        let refused = groups.ask(&format!("g{number}"), join("", 1)).await;
+        let refused = groups.call(&format!("g{number}"), join("", 1)).await;
         assert!(matches!(refused, Some(Reply::Join(Err(_)))), "{refused:?}");
     }
     groups.partitions.settle().await;

@@ -9,12 +9,12 @@ use milena_storage::disk::MemoryDisk;
 
 /// Joins and syncs as the only member, and returns the member id.
 async fn join_and_sync(groups: &GroupFixture, group: &str, session_timeout_ms: i32) -> String {
-    let joined = groups.ask(group, join("", session_timeout_ms)).await;
+    let joined = groups.call(group, join("", session_timeout_ms)).await;
     let Some(Reply::Join(Ok(joined))) = joined else {
         panic!("{joined:?}");
     };
     let member = joined.member_id.to_string();
-    let synced = groups.ask(group, sync(&member, joined.generation)).await;
+    let synced = groups.call(group, sync(&member, joined.generation)).await;
     assert!(matches!(synced, Some(Reply::Sync(Ok(_)))), "{synced:?}");
     member
 }
@@ -27,13 +27,13 @@ async fn member_is_removed_exactly_at_its_session_timeout() {
     let heartbeat = || Request::Heartbeat(identity(&member, 1));
     let alive = Some(Reply::Heartbeat(Ok(())));
     tokio::time::sleep(Duration::from_millis(9_990)).await;
-    assert_eq!(groups.ask("g", heartbeat()).await, alive);
+    assert_eq!(groups.call("g", heartbeat()).await, alive);
     tokio::time::sleep(Duration::from_millis(9_990)).await;
     assert_eq!(groups.list().await.unwrap(), ["g Stable"]);
     tokio::time::sleep(Duration::from_millis(20)).await;
     assert_eq!(groups.list().await.unwrap(), ["g Empty"]);
     let gone = Some(Reply::Heartbeat(Err(GroupError::UnknownMemberId)));
-    assert_eq!(groups.ask("g", heartbeat()).await, gone);
+    assert_eq!(groups.call("g", heartbeat()).await, gone);
 }
 
 #[actix::test]
@@ -48,7 +48,7 @@ async fn sessions_of_loaded_members_start_at_load_time() {
     tokio::time::sleep(Duration::from_millis(9_990)).await;
     let heartbeat = Request::Heartbeat(identity(&member, 1));
     let alive = Some(Reply::Heartbeat(Ok(())));
-    assert_eq!(groups.ask("g", heartbeat).await, alive);
+    assert_eq!(groups.call("g", heartbeat).await, alive);
 }
 
 #[actix::test]
@@ -59,8 +59,8 @@ async fn join_completes_as_soon_as_all_members_have_rejoined() {
     let second = groups.send("g", join("", 10_001)).await;
     let heartbeat = Request::Heartbeat(identity(&member, 1));
     let rebalance = Some(Reply::Heartbeat(Err(GroupError::RebalanceInProgress)));
-    assert_eq!(groups.ask("g", heartbeat).await, rebalance);
-    let first = groups.ask("g", join(&member, 10_000)).await;
+    assert_eq!(groups.call("g", heartbeat).await, rebalance);
+    let first = groups.call("g", join(&member, 10_000)).await;
     let (Some(Reply::Join(Ok(first))), Some(Reply::Join(Ok(second)))) =
         (first, answer(second).await)
     else {
@@ -86,7 +86,7 @@ async fn heartbeats_write_no_records() {
     for _ in 0..1_000 {
         let heartbeat = Request::Heartbeat(identity(&member, 1));
         let alive = Some(Reply::Heartbeat(Ok(())));
-        assert_eq!(groups.ask("g", heartbeat).await, alive);
+        assert_eq!(groups.call("g", heartbeat).await, alive);
     }
     assert_eq!(
         groups.partitions.dir.logs.list()[0]

@@ -63,7 +63,7 @@ async fn stable(groups: &GroupFixture, group: &str) -> Option<i64> {
             partitions: vec![0],
         }]),
     });
-    match groups.ask(group, request).await {
+    match groups.call(group, request).await {
         Some(Reply::FetchOffsets(Ok(offsets))) => {
             (!offsets[0].unstable).then_some(offsets[0].offset.0)
         }
@@ -81,7 +81,7 @@ async fn transactional_offsets_stay_pending_until_the_marker_across_restarts() {
         let epoch = i16::from(committed);
         for group in ["a", "b"] {
             let commit = commit_in(7, epoch, 5);
-            assert_eq!(groups.ask(group, commit).await, stored());
+            assert_eq!(groups.call(group, commit).await, stored());
             assert_eq!(stable(&groups, group).await, None);
         }
         assert_eq!(groups.committed("a").await, 1);
@@ -102,10 +102,10 @@ async fn transactional_offsets_stay_pending_until_the_marker_across_restarts() {
 async fn a_fenced_producer_commits_nothing() {
     tokio::time::pause();
     let groups = GroupFixture::start(memory(), &[]).await;
-    assert_eq!(groups.ask("g", commit_in(7, 0, 5)).await, stored());
+    assert_eq!(groups.call("g", commit_in(7, 0, 5)).await, stored());
     assert!(end(&groups, 7, 1, true).await);
     let fenced = failed(GroupError::InvalidProducerEpoch);
-    assert_eq!(groups.ask("g", commit_in(7, 0, 6)).await, fenced);
+    assert_eq!(groups.call("g", commit_in(7, 0, 6)).await, fenced);
     assert_eq!(stable(&groups, "g").await, Some(5));
     assert_eq!(
         groups.commit("g", 6).await,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use actix::{Actor, Addr};
 
+use crate::coordinator::peers::PeerSettings;
 use crate::coordinator::quota::EntryQuota;
 use crate::coordinator::shards::Resign;
 use crate::partition::host::Share;
@@ -113,14 +114,16 @@ impl TransactionFixture {
             on_panic: Arc::new(|name| panic!("{name} panicked")),
         };
         let markers = MarkerParts {
-            cluster_id: "cluster".to_owned(),
             broker: NODE,
             partitions: partitions.router.clone(),
             clock: partitions.clock,
-            network: Arc::new(SystemNetwork),
-            random: Arc::new(|| [7; 16]),
-            listener: Arc::from("PLAINTEXT"),
-            timeout: Duration::from_secs(30),
+            peers: PeerSettings {
+                cluster_id: "cluster".to_owned(),
+                network: Arc::new(SystemNetwork),
+                random: Arc::new(|| [7; 16]),
+                listener: Arc::from("PLAINTEXT"),
+                timeout: Duration::from_secs(30),
+            },
             warnings: Arc::new(RateLimitedWarnings::new("test", Duration::from_secs(1))),
         };
         let router = TransactionRouter::default();
@@ -201,11 +204,11 @@ impl TransactionFixture {
 
     /// Sends a request and waits for the reply. `None` means that this broker is not the
     /// coordinator.
-    pub(super) async fn ask(&self, id: &str, request: Request) -> Option<Reply> {
-        self.ask_with(id, request, None).await
+    pub(super) async fn call(&self, id: &str, request: Request) -> Option<Reply> {
+        self.call_with(id, request, None).await
     }
 
-    pub(super) async fn ask_with(
+    pub(super) async fn call_with(
         &self,
         id: &str,
         request: Request,
@@ -216,10 +219,10 @@ impl TransactionFixture {
 
     /// Initializes a new producer.
     pub(super) async fn begin(&self, id: &str) -> Producer {
-        let mut reply = self.ask(id, begin()).await;
+        let mut reply = self.call(id, begin()).await;
         if reply == Some(Reply::NeedsProducerId) {
             let fresh = ProducerId(self.next_id.fetch_add(1, Ordering::Relaxed));
-            reply = self.ask_with(id, begin(), Some(fresh)).await;
+            reply = self.call_with(id, begin(), Some(fresh)).await;
         }
         match reply {
             Some(Reply::InitProducerId(id, epoch)) => (id, epoch),
@@ -228,15 +231,15 @@ impl TransactionFixture {
     }
 
     pub(super) async fn add(&self, id: &str, producer: Producer) -> Option<Reply> {
-        self.ask(id, add(producer)).await
+        self.call(id, add(producer)).await
     }
 
     pub(super) async fn end(&self, id: &str, producer: Producer, committed: bool) -> Option<Reply> {
-        self.ask(id, end(producer, committed)).await
+        self.call(id, end(producer, committed)).await
     }
 
     pub(super) async fn state(&self, id: &str) -> TransactionState {
-        match self.ask(id, Request::Describe).await {
+        match self.call(id, Request::Describe).await {
             Some(Reply::Describe(description)) => description.state,
             other => panic!("{other:?}"),
         }

@@ -112,7 +112,7 @@ async fn open_transaction_times_out_and_the_idle_id_expires() {
     assert_eq!(fixture.add("id", producer).await, refused);
     tokio::time::sleep(EXPIRATION + EXPIRY_INTERVAL * 2).await;
     let unknown = TransactionError::TransactionalIdNotFound;
-    let described = fixture.ask("id", Request::Describe).await;
+    let described = fixture.call("id", Request::Describe).await;
     assert_eq!(described, Some(Reply::Failed(unknown)));
     assert_eq!(fixture.quota.held(), 0);
 }
@@ -139,7 +139,7 @@ async fn failed_timeout_append_does_not_complete_a_later_commit() {
     let producer = fixture.begin("id").await;
     let nowhere = add_to(producer, "without-leader");
     assert_eq!(
-        fixture.ask("id", nowhere).await,
+        fixture.call("id", nowhere).await,
         Some(Reply::AddPartitions(vec![Ok(())]))
     );
     disk.limit_space(Some(20));
@@ -158,7 +158,7 @@ async fn request_during_completion_fails_at_its_deadline() {
     let producer = fixture.begin("id").await;
     let nowhere = add_to(producer, "without-leader");
     assert_eq!(
-        fixture.ask("id", nowhere).await,
+        fixture.call("id", nowhere).await,
         Some(Reply::AddPartitions(vec![Ok(())]))
     );
     let ended = fixture.end("id", producer, true).await;
@@ -180,7 +180,7 @@ async fn id_limit_rejects_only_new_ids() {
         fixture.begin(&format!("id-{number}")).await;
     }
     let refused = fixture
-        .ask_with("more", begin(), Some(ProducerId(99)))
+        .call_with("more", begin(), Some(ProducerId(99)))
         .await;
     let too_many = TransactionError::TooManyIds;
     assert_eq!(refused, Some(Reply::Failed(too_many)));

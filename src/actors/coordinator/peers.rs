@@ -1,0 +1,116 @@
+//! Connections from a coordinator to other brokers.
+//!
+//! Each connection has a queue, and a task that turns the queued items into requests. A connection
+//! is opened on first use and replaced when the broker's address changes.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+
+use milena_metadata::Image;
+use milena_net::Network;
+use milena_net::connector::{Connector, ConnectorOptions, PeerCheck, Random};
+use milena_wire::model::{BrokerId, ClusterId};
+
+/// How to connect to other brokers.
+#[derive(Clone)]
+pub struct PeerSettings {
+    /// The cluster that other brokers must belong to.
+    pub cluster_id: ClusterId,
+    pub network: Arc<dyn Network>,
+    /// Jitter for the reconnect backoff.
+    pub random: Random,
+    /// The name of the inter-broker listener.
+    pub listener: Arc<str>,
+    /// `request.timeout.ms`.
+    pub timeout: Duration,
+}
+
+/// Dropping a peer closes its queue, which ends its task and its connection.
+struct Peer<T> {
+    host: String,
+    port: u16,
+    queue: mpsc::UnboundedSender<T>,
+}
+
+/// One queue of `T` per broker.
+pub(crate) struct Peers<T> {
+    settings: PeerSettings,
+    client_id: String,
+    peers: RefCell<BTreeMap<BrokerId, Peer<T>>>,
+}
+
+impl<T> Peers<T> {
+    pub(crate) fn new(settings: PeerSettings, client_id: String) -> Peers<T> {
+        Peers {
+            settings,
+            client_id,
+            peers: RefCell::default(),
+        }
+    }
+
+    /// Queues `item` for a broker. If that needs a new connection, `task` is spawned to serve it.
+    ///
+    /// The item is dropped if the broker has no inter-broker endpoint. Callers detect that through
+    /// the reply channel in the item.
+    pub(crate) fn send<F: Future<Output = ()> + 'static>(
+        &self,
+        image: &Image,
+        broker: BrokerId,
+        item: T,
+        task: impl FnOnce(Connector, mpsc::UnboundedReceiver<T>) -> F,
+    ) {
+        let Some(endpoint) = image.brokers.get(&broker).and_then(|registration| {
+            registration
+                .endpoints
+                .iter()
+                .find(|endpoint| *endpoint.listener == *self.settings.listener)
+        }) else {
+            return;
+        };
+        let mut peers = self.peers.borrow_mut();
+        let is_connected = peers
+            .get(&broker)
+            .is_some_and(|peer| peer.host == endpoint.host && peer.port == endpoint.port);
+        if !is_connected {
+            let connector = self.connect(broker, &endpoint.host, endpoint.port);
+            let (queue, receiver) = mpsc::unbounded_channel();
+            actix_rt::spawn(task(connector, receiver));
+            let peer = Peer {
+                host: endpoint.host.clone(),
+                port: endpoint.port,
+                queue,
+            };
+            peers.insert(broker, peer);
+        }
+        if let Some(peer) = peers.get(&broker) {
+            // If the task has stopped, the item is dropped too.
+            let _ = peer.queue.send(item);
+        }
+    }
+
+    /// Closes the connections to brokers that are no longer registered.
+    pub(crate) fn retain_registered(&self, image: &Image) {
+        self.peers
+            .borrow_mut()
+            .retain(|broker, _| image.brokers.contains_key(broker));
+    }
+
+    fn connect(&self, broker: BrokerId, host: &str, port: u16) -> Connector {
+        let options = ConnectorOptions {
+            client_id: self.client_id.clone(),
+            request_timeout: self.settings.timeout,
+            ..ConnectorOptions::default()
+        };
+        Connector::start_checked(
+            Arc::clone(&self.settings.network),
+            (host, port),
+            PeerCheck::broker(&self.settings.cluster_id, broker),
+            options,
+            Arc::clone(&self.settings.random),
+        )
+    }
+}
