@@ -426,7 +426,7 @@ fn per_listener_tls_settings_are_applied_and_validated() {
         .unwrap_err()
         .to_string();
     assert!(
-        error.starts_with("listener OUT: ssl.enabled.protocols holds SSLv3"),
+        error.starts_with("listener OUT: ssl.enabled.protocols contains SSLv3"),
         "{error}"
     );
 }
