@@ -3,6 +3,7 @@ mod elections;
 mod lost_disks;
 mod members;
 mod network;
+mod storage_suite;
 
 use std::cell::RefCell;
 use std::path::PathBuf;
