@@ -82,7 +82,10 @@ fn explaining_a_resource_requires_describe_permission() {
     let state = send(&root, &partition).unwrap();
     assert_eq!(state.present, "leader 1, ISR [1]; all replicas are in sync");
     let state = send(&root, &transaction).unwrap().present;
-    assert!(state.ends_with("it has 1 partition: letters-0"), "{state}");
+    assert!(
+        state.ends_with("it includes 1 partition: letters-0"),
+        "{state}"
+    );
 }
 
 #[test]
@@ -106,7 +109,7 @@ fn the_partitions_of_a_transaction_are_named_only_with_describe_permission() {
     let state = send(&fixture.with_acls("ada"), &transaction)
         .unwrap()
         .present;
-    assert!(state.ends_with("it has 1 partition"), "{state}");
+    assert!(state.ends_with("it includes 1 partition"), "{state}");
 }
 
 #[test]
