@@ -94,7 +94,6 @@ use milena_actors::partition::isr_changes::{AlterIsr, send_isr_changes};
 use milena_actors::partition::opener::PartitionOpener;
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::quorum::metadata::{MetadataActor, MetadataChanged, TakeDeletedTopics};
-use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
 use milena_actors::runtime::placement::Placement;
 use milena_api::authorization::Authorization;
@@ -219,11 +218,10 @@ impl Broker {
             fatal_tx.clone(),
             &fatal_panic,
         );
-        let components =
-            MetadataListeners::start(&config, &environment, &world, &disks, threads.list());
-        let stages = [vec![services.stage()], components.stages].concat();
-        let run = (components.incarnation, world.clock);
-        let metadata = start_metadata(&image, stages, &fatal_panic, &config, run);
+        let parts = MetadataListeners::start(&config, &environment, &world, &disks, threads.list());
+        let stages = [vec![services.stage()], parts.stages].concat();
+        let incarnation = parts.incarnation;
+        let metadata = start_metadata(&image, stages, &fatal_panic, &config, incarnation, &world);
         let quorum = Quorum::start(
             &config,
             &environment,
@@ -235,23 +233,23 @@ impl Broker {
         )
         .await;
         // The cleaner's timer would keep it alive after a failed start.
-        let quorum = quorum.inspect_err(|_| components.cleaner.do_send(StopCleaning))?;
+        let quorum = quorum.inspect_err(|_| parts.cleaner.do_send(StopCleaning))?;
         quorum.begin_with(&world.first_records).await?;
-        services.connect(&quorum, &components.router);
-        forward_isr_changes(&quorum, &components.opening, components.isr_wanted);
-        let registration = startup::registration(&config, components.incarnation, &disks, &bound);
+        services.connect(&quorum, &parts.router);
+        forward_isr_changes(&quorum, &parts.opening, parts.isr_wanted);
+        let registration = startup::registration(&config, incarnation, &disks, &bound);
         let mut running = Running {
             image,
             authorization,
             shutdown: Shutdown::new(),
-            quota: components.quota,
+            quota: parts.quota,
             is_broker: config.is_broker(),
             registration,
-            router: components.router,
-            groups: components.groups,
-            transactions: components.transactions,
-            cleaner: components.cleaner,
-            fetchers: components.fetchers,
+            router: parts.router,
+            groups: parts.groups,
+            transactions: parts.transactions,
+            cleaner: parts.cleaner,
+            fetchers: parts.fetchers,
             quorum,
             metadata: metadata.clone(),
             directory_services: services,
@@ -264,7 +262,7 @@ impl Broker {
             shutdown_timeout: Duration::from_millis(config.engine.shutdown_timeout_ms),
             core,
         };
-        let settings = only_settings(components.opening);
+        let settings = only_settings(parts.opening);
         running.start_monitoring(&config, &environment, &world);
         let running = running
             .enter(&metadata, fatal.clone(), &config, &environment)
@@ -311,7 +309,8 @@ fn start_metadata(
     stages: Vec<Vec<Recipient<MetadataChanged>>>,
     on_panic: &OnPanic,
     config: &ServerConfig,
-    (incarnation, clock): (Uuid, Clock),
+    incarnation: Uuid,
+    world: &World,
 ) -> Addr<MetadataActor> {
     let watch = PanicWatch::new("metadata", Arc::clone(on_panic));
     let metadata = MetadataActor::new(Arc::clone(image), stages, watch);
@@ -320,7 +319,7 @@ fn start_metadata(
     }
     metadata
         .after_registration(config.node.id, incarnation)
-        .with_partition_history(clock)
+        .with_partition_history(world.clock)
         .start()
 }
 

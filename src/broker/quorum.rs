@@ -111,11 +111,7 @@ impl Quorum {
             disk_thread: disk.waits().then(|| disk_thread.clone()),
             peers: peers(cluster.as_ref()),
             seed: u128::from_le_bytes((environment.random)()) as u64,
-            subscribers: vec![Subscriber {
-                committed: metadata.clone().recipient(),
-                installed: metadata.clone().recipient(),
-                leadership: None,
-            }],
+            subscribers: vec![metadata_subscriber(&metadata)],
             failed: FailureForwarder::start_with(fatal_tx.clone()),
             panic_watch: Some(PanicWatch::new("quorum", Arc::clone(&on_panic))),
         })?
@@ -129,14 +125,7 @@ impl Quorum {
         let mut own =
             controller(config, environment, &quorum, &metadata, watch).with_space_check(space);
         if let Some(cluster) = &cluster {
-            let has_ended = has_ended(&cluster.node);
-            own = own.with_failure_detection(
-                config.node.id,
-                world.clock,
-                sessions.timeout,
-                has_ended,
-            );
-            own = balancing_leaders(own, config);
+            own = with_cluster_duties(own, cluster, config, world, sessions);
         }
         let own = start_controller(own, &quorum);
         let (status, members, controller, heartbeats) = match &cluster {
@@ -364,6 +353,28 @@ fn quorum_config(
         snapshot_bytes: config.quorum.snapshot_bytes,
         kept_entries: KEPT_ENTRIES,
     }
+}
+
+fn metadata_subscriber(metadata: &Addr<MetadataActor>) -> Subscriber {
+    Subscriber {
+        committed: metadata.clone().recipient(),
+        installed: metadata.clone().recipient(),
+        leadership: None,
+    }
+}
+
+/// Adds what a controller does only in a cluster: failure detection and leader rebalancing.
+fn with_cluster_duties(
+    controller: ControllerActor,
+    cluster: &Cluster,
+    config: &ServerConfig,
+    world: &World,
+    sessions: SessionTimes,
+) -> ControllerActor {
+    let has_ended = has_ended(&cluster.node);
+    let controller =
+        controller.with_failure_detection(config.node.id, world.clock, sessions.timeout, has_ended);
+    balancing_leaders(controller, config)
 }
 
 fn has_ended(node: &Arc<QuorumNode>) -> HasEnded {
