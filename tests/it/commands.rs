@@ -318,7 +318,7 @@ fn offsets_are_listed_and_records_deleted() {
             $ milena delete-records --topic letters --partition 1 --offset 9
             Executing records delete operation
             Records delete operation completed:
-            milena: letters-1: the offset lies outside the range of the partition's log (OffsetOutOfRange)
+            milena: letters-1: the offset is outside the range of the partition's log (OffsetOutOfRange)
             [status 1]
         "#]],
     );

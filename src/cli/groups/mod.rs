@@ -53,14 +53,14 @@ pub(in crate::cli) struct GroupsArguments {
     all_topics: bool,
     #[command(flatten)]
     view: View,
-    #[command(flatten)]
-    reset: reset::ResetArguments,
     /// Timeout for each operation, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 30_000)]
     timeout: u64,
     /// List groups of all types, with their type and protocol, like kafka-groups.sh
     #[arg(long, hide = true)]
     every_kind: bool,
+    #[command(flatten)]
+    reset: reset::ResetArguments,
     #[command(flatten)]
     session: SessionArguments,
 }

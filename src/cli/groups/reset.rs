@@ -287,7 +287,7 @@ fn duration(text: &str) -> Result<i64, String> {
     for (unit, length) in units {
         if let Some((number, after)) = rest.split_once(*unit) {
             let number: f64 = number.parse().map_err(|_| invalid())?;
-            seconds = seconds + number * length;
+            seconds += number * length;
             rest = after;
         }
     }

@@ -157,7 +157,7 @@ fn consumed(records: &[ConsumerRecord], is_verbose: bool) -> BTreeMap<TopicParti
         let tp = TopicPartition::new(record.topic.clone(), record.partition);
         let first = (0, record.offset, record.offset);
         let (count, _, last) = partitions.entry(tp).or_insert(first);
-        *count = *count + 1;
+        *count += 1;
         *last = record.offset;
         if is_verbose {
             let text = |bytes: &Option<bytes::Bytes>| {
