@@ -19,6 +19,12 @@ pub mod startup;
 mod strays;
 mod suspects;
 
+/// The released path of the error that `StartError::Directory` contains.
+#[doc(hidden)]
+pub mod opening {
+    pub use super::setup::DirectoryRefused;
+}
+
 use std::sync::Arc;
 
 pub use checkpoints::write_checkpoints;

@@ -15,7 +15,7 @@ use crate::cleaner::settings::CleanerSettings;
 use crate::cleaner::{CleanerActor, CleanerParts};
 use crate::log::device::{DeviceParts, LogDirLimits};
 use crate::log_dir::assignment::LogDirs;
-use crate::log_dir::setup::{ConfiguredDirectories, open_directories};
+use crate::log_dir::setup::{ConfiguredDirectories, OpenedDirectory, open_directories};
 use crate::log_dir::startup::LastRun;
 use crate::log_dir::{LogDir, LogDirActor, LogDirIntervals};
 use crate::partition::delayed_fetch::FetchWaker;
@@ -157,6 +157,18 @@ fn settings(read: Arc<AtomicUsize>) -> SettingsSource {
     })
 }
 
+/// Opens the fixture's log directory, formatting it if it is new.
+fn open_directory(disk: &dyn Disk, random: &dyn Fn() -> [u8; 16]) -> OpenedDirectory {
+    let paths = [PathBuf::from(DIRECTORY)];
+    let configured = ConfiguredDirectories {
+        log_dirs: &paths,
+        metadata: &paths[0],
+    };
+    let cluster = "a-cluster-of-one-node".to_owned();
+    let opened = open_directories(disk, configured, NODE, cluster, random);
+    opened.unwrap().taken.pop().unwrap()
+}
+
 impl Fixture {
     /// Starts a host with these topics, whose disk jobs run inline.
     pub(crate) async fn start(disk: Arc<dyn Disk>, records: &[MetadataRecord]) -> Fixture {
@@ -192,14 +204,7 @@ impl Fixture {
     ) -> Fixture {
         let count = AtomicU8::new(1);
         let random = Arc::new(move || [count.fetch_add(1, Ordering::Relaxed); 16]);
-        let paths = [PathBuf::from(DIRECTORY)];
-        let configured = ConfiguredDirectories {
-            log_dirs: &paths,
-            metadata: &paths[0],
-        };
-        let cluster = "a-cluster-of-one-node".to_owned();
-        let taken = open_directories(disk.as_ref(), configured, NODE, cluster, &*random);
-        let taken = taken.unwrap().taken.pop().unwrap();
+        let taken = open_directory(disk.as_ref(), &*random);
         let found = taken
             .partitions
             .iter()
