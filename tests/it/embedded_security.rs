@@ -77,8 +77,7 @@ async fn acls_apply_to_the_principal_of_client_as() {
     broker.stop().await.expect("stop the broker");
 }
 
-/// User `alice` owns the topics, groups and transactional ids named `alice.*`. Everything else is
-/// denied.
+/// User `alice` owns the topics, groups and transactional ids named `alice.*`. Everything else is denied.
 struct OwnResources;
 
 impl Authorizer for OwnResources {
