@@ -1,7 +1,7 @@
-//! How often the way of records asks for memory, by the number of records in a batch.
+//! Counts allocations on the record path, by the number of records in a batch.
 //!
-//! `cargo bench --bench allocations`. Prints one line for each step and ends with an error when a
-//! step asks more often for a batch of many records than for one of few.
+//! `cargo bench --bench allocations` prints one line per step and fails if a step allocates more
+//! often for a large batch than for a small one.
 
 use std::hint::black_box;
 use std::path::Path;
@@ -19,10 +19,10 @@ mod counting;
 use counting::asked;
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
-/// Runs before the one that is counted: buffers that are used again have their size by then.
+/// Uncounted runs that let reused buffers reach their final size.
 const WARM_UP: usize = 100;
 
-/// How often, and for how many bytes, one run of `step` asks for memory.
+/// Returns the allocation count and the allocated bytes of one run of `step`.
 fn counted(mut step: impl FnMut()) -> (u64, u64) {
     (0..WARM_UP).for_each(|_| step());
     let before = asked();
@@ -60,7 +60,7 @@ fn open(directory: &Path) -> Log {
     log.expect("the directory is fresh").0
 }
 
-/// What each step of the way asks for, with batches of so many records.
+/// Measures the allocations of each step, with `records` records per batch.
 fn steps(records: usize) -> Vec<(&'static str, (u64, u64))> {
     let (bytes, rules, mut scratch) = (batch(records), rules(), Scratch::new());
     let valid = || validate_produce(bytes.clone(), &rules, &mut Scratch::new());

@@ -1,4 +1,4 @@
-//! What an append costs a log on the operating system's files: one vectored write and its notes.
+//! Measures a log append on the real file system: one vectored write and the bookkeeping.
 #![allow(missing_docs, reason = "criterion's macros make public items")]
 
 use std::hint::black_box;

@@ -1,4 +1,4 @@
-//! What a question to 10,000 ACLs costs, however they are spread over resources and users.
+//! Measures authorization against 10,000 ACLs, for several distributions over resources and users.
 #![allow(missing_docs, reason = "criterion's macros make public items")]
 
 use std::hint::black_box;
@@ -10,10 +10,10 @@ use milena::security::{
 };
 
 const ACLS: usize = 10_000;
-/// So many clients ask, again and again, as those of a broker do.
+/// The number of distinct principals that are authorized in rotation.
 const CLIENTS: usize = 500;
 
-/// One ACL for each number: for whom, and for which names.
+/// Builds an index of `ACLS` entries; `acl` returns the principal and pattern of each.
 fn index(acl: impl Fn(usize) -> (String, AclPattern)) -> AclIndex {
     let mut index = AclIndex::default();
     for number in 0..ACLS {

@@ -1,4 +1,4 @@
-//! What it costs to take a request apart: Produce with its records as slices, Fetch with one and many partitions.
+//! Measures decoding of Produce (records stay slices) and of Fetch with one and many partitions.
 #![allow(missing_docs, reason = "criterion's macros make public items")]
 
 use std::hint::black_box;

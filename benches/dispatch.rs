@@ -1,8 +1,7 @@
-//! What a request costs on its way through a whole broker: socket, request handlers, partition,
-//! log, and back.
+//! Measures a request end to end: socket, request handler, partition, log and response.
 //!
-//! Many requests are in flight, so that nobody waits for a thread to wake up: what is left is the
-//! work. `append`, `read`, `record` and `decode` measure parts of it.
+//! Many requests are in flight, which hides thread wake-up latency. The `append`, `read`, `record`
+//! and `decode` benchmarks measure parts of this path.
 #![allow(missing_docs, reason = "criterion's macros make public items")]
 
 use std::error::Error;

@@ -1,9 +1,8 @@
-//! What groups cost: heartbeats and commits through the facade, a rebalance of a large group, and the
-//! load of a million committed offsets.
+//! Measures the group coordinator: heartbeats, offset commits, a rebalance of a large group, and
+//! loading a million committed offsets.
 //!
-//! `cargo bench --bench groups`. Nothing here touches a disk or an actor: it is the deciding, and the
-//! coding of records, that is measured. "commit" includes both, so that it is what a shard does
-//! for each commit beside appending.
+//! `cargo bench --bench groups`. Only the state machine and record encoding are measured, without
+//! disks or actors. "commit" includes both, which is all of a shard's work except the append.
 
 #![expect(clippy::disallowed_methods, reason = "it measures")]
 
@@ -68,7 +67,7 @@ impl Topics for Cluster {
     }
 }
 
-/// A group whose log takes everything.
+/// A group whose writes always succeed.
 struct Driven {
     group: Group,
     cluster: Cluster,
@@ -216,7 +215,7 @@ fn requests(criterion: &mut Criterion) {
     });
 }
 
-/// A consumer group of that many members, all of which have what they are to have.
+/// Builds a stable consumer group, and returns it with the member epochs.
 fn consumer_group(members: usize, cluster: Cluster, config: GroupConfig) -> (Driven, Vec<i32>) {
     let mut group = Driven::new(config, cluster);
     let mut epochs = vec![0; members];
@@ -228,8 +227,8 @@ fn consumer_group(members: usize, cluster: Cluster, config: GroupConfig) -> (Dri
     (group, epochs)
 }
 
-/// One heartbeat of a member, and as many more as it is told something to do, which it does at once.
-/// Tells whether it was.
+/// Sends heartbeats for a member until no response carries a new assignment, acknowledging each one
+/// immediately. Returns whether the member received an assignment.
 fn beat(
     group: &mut Driven,
     epochs: &mut [i32],
@@ -256,7 +255,7 @@ fn beat(
     }
 }
 
-/// Rounds of heartbeats until nobody hears news any more.
+/// Sends rounds of heartbeats until no assignment or epoch changes.
 fn settle(group: &mut Driven, epochs: &mut [i32]) {
     let mut news = true;
     while news {
@@ -282,7 +281,7 @@ fn consumer_requests(criterion: &mut Criterion) {
     });
 }
 
-/// What is measured must have happened: all are at their target, and have as many as they should.
+/// Asserts that the group is stable and every member owns a number of partitions within `each`.
 fn assert_balanced(group: &mut Driven, each: std::ops::RangeInclusive<usize>) {
     let replies = group.ask(Request::DescribeConsumer);
     let [(_, Reply::DescribeConsumer(Ok(description)))] = &replies[..] else {
@@ -295,8 +294,8 @@ fn assert_balanced(group: &mut Driven, each: std::ops::RangeInclusive<usize>) {
     }
 }
 
-/// All the coordinator does when one member more joins: new epoch, new target, and the heartbeats in
-/// which partitions are given up and taken.
+/// Measures a join: the epoch bump, the new target assignment, and the heartbeats that revoke and
+/// assign partitions.
 fn rebalance(criterion: &mut Criterion) {
     const MEMBERS: usize = 1_000;
     let mut bench = criterion.benchmark_group("1,000 members, 10,000 partitions");
@@ -416,7 +415,7 @@ fn loading(criterion: &mut Criterion) {
     bench.finish();
 }
 
-/// What the kernel says; zero where it does not say.
+/// Returns the resident set size, or zero if `/proc` is unavailable.
 fn resident_bytes() -> usize {
     let status = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     let pages = status.split(' ').nth(1).and_then(|it| it.parse().ok());

@@ -1,4 +1,4 @@
-//! What it costs to find the bytes for a fetch, and to read them: at the tail, and further back.
+//! Measures planning and reading a fetch, at the tail and in the middle of the log.
 #![allow(missing_docs, reason = "criterion's macros make public items")]
 
 use std::hint::black_box;

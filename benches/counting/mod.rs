@@ -1,7 +1,6 @@
-//! The system's allocator, counting: for benches that say how often something asks for memory.
+//! A global allocator that counts allocations. Declaring this module installs it.
 //!
-//! Whoever names this module has its allocator. Invariant: what is asked is done by the system's
-//! allocator as it came; only two numbers are added beside it.
+//! Every call is forwarded unchanged to the system allocator.
 
 #![expect(
     unsafe_code,
@@ -19,7 +18,7 @@ static BYTES: AtomicU64 = AtomicU64::new(0);
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// How often memory was asked for so far, and for how many bytes.
+/// Returns the number of allocations and the bytes allocated so far.
 pub(crate) fn asked() -> (u64, u64) {
     (ASKED.load(Ordering::Relaxed), BYTES.load(Ordering::Relaxed))
 }

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Ask a broker in the words of Kafka's schema files: ask.sh HOST:PORT FILE|-   (the language: ask/Ask.java)
+# Sends a script of requests to a broker: ask.sh HOST:PORT FILE|-   (see ask/Ask.java for the syntax)
 set -e
 here=$(cd "$(dirname "$0")" && pwd)
 classpath=$(cd "$here" && python3 -B -c 'import installs; print(installs.java_classes("ask"))')

@@ -1,7 +1,7 @@
 #!/bin/sh
-# What RE2/J, the engine of Kafka's brokers, says of patterns of topic names:
-#   patterns.sh 100000 1 > table; MILENA_PATTERNS=$PWD/table cargo test --lib re2j    generated ones, compared with ours
-#   cut -f1 re2j.txt | tail -n +2 | patterns.sh -                                     given ones, as for the table we keep
+# Evaluates topic name patterns with RE2/J, the regex engine of Kafka's brokers:
+#   patterns.sh 100000 1 > table; MILENA_PATTERNS=$PWD/table cargo test --lib re2j    compare generated patterns with Milena
+#   cut -f1 re2j.txt | tail -n +2 | patterns.sh -                                     evaluate given patterns, as for the stored table
 set -e
 here=$(cd "$(dirname "$0")" && pwd)
 classpath=$(cd "$here" && python3 -B -c 'import installs; print(installs.java_classes("patterns"))')

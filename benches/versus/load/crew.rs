@@ -1,7 +1,7 @@
-//! Many connections that take requests in waves, and streams of finished frames with a window in flight.
+//! A connection pool that sends requests in waves, and pipelined streams of pre-encoded frames.
 //!
-//! A wave sends each connection its requests at once and ends when all are answered; a connection
-//! answers in order, so that a parked JoinGroup holds back only what is behind it.
+//! A wave sends all requests at once and ends with the last response. Responses on a connection are
+//! ordered, so a delayed JoinGroup blocks only the later requests of its own connection.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use crate::epoll::Poll;
 use crate::gate::now_ns;
 use crate::wire::{Connection, TIMEOUT};
 
-/// What a request of a member fits in, with its answer.
+/// Large enough for a group member's request and its response.
 const BUFFER_BYTES: usize = 1024;
 
 /// Connections by number.
@@ -44,7 +44,7 @@ impl Crew {
         self.connections[number].send(frames)
     }
 
-    /// Takes every answer that comes within this time, if any: its connection and its bytes.
+    /// Waits up to `timeout` and passes each response to `take`, with its connection number.
     pub(crate) fn answers(
         &mut self,
         timeout: std::time::Duration,
@@ -58,7 +58,7 @@ impl Crew {
         Ok(())
     }
 
-    /// Sends all of it and gives the answers in the same order.
+    /// Sends all requests and returns the responses in request order.
     pub(crate) fn wave<A: Answer>(
         &mut self,
         version: i16,
@@ -115,7 +115,7 @@ impl Lane {
     }
 }
 
-/// Fails if an answer is not the one that is wished for.
+/// Validates a response.
 pub(crate) type Check = dyn Fn(Bytes) -> Result<(), Failure>;
 
 /// Each connection sends the frames of its lane in turn, `window` in flight, `total` in all.
@@ -145,7 +145,7 @@ impl Stream {
         })
     }
 
-    /// What each request waited, in nanoseconds.
+    /// Sends `total` requests and returns their latencies in nanoseconds.
     pub(crate) fn drive(&mut self, total: usize, check: &Check) -> Result<Vec<u64>, Failure> {
         let (mut sent, mut waits) = (0, Vec::with_capacity(total));
         for number in 0..self.lanes.len() {

@@ -1,4 +1,4 @@
-//! How long a partition takes no records when the broker that leads it ends.
+//! Measures how long a partition is unavailable for writes after its leader stops.
 
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -13,13 +13,13 @@ use crate::gate::{self, now_ns};
 use crate::latency::Stamped;
 use crate::wire::{self, Connection};
 
-/// Who does not answer within this is asked no more, and somebody else is.
+/// The connect, read and write timeout, after which the leader is looked up again.
 const PATIENCE: Duration = Duration::from_millis(250);
-/// Between two attempts while nobody leads.
+/// The retry backoff while there is no leader.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// `topic= brokers=host:port,… seconds=`: one record after the other to whoever leads partition 0. The
-/// caller ends a broker at `begin`; told is the longest time without an acknowledgement from then on.
+/// `topic= brokers=host:port,… seconds=`: produces one record at a time to partition 0. The caller
+/// stops a broker at `begin`. Reports the longest gap between acknowledgements.
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let (topic, seconds) = (args.text("topic")?, args.number("seconds", 5.0)?);
     let brokers = args.text("brokers")?.split(',').map(str::parse);
@@ -49,8 +49,8 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     gate::result(&json!({"records": records, "paused_ms": longest as f64 / 1e6}))
 }
 
-/// `addr= without=NODE partitions=`: until so many partitions have leaders, none of them that
-/// node, which the caller ends at `begin`.
+/// `addr= without=NODE partitions=`: waits until that many partitions have a leader other than
+/// `NODE`, which the caller stops at `begin`.
 pub(crate) fn moved(args: &Args) -> Result<(), Failure> {
     let (broker, count) = (args.address()?, args.number("partitions", 1usize)?);
     let without: i32 = args.number("without", 0)?;

@@ -1,9 +1,9 @@
-//! The load program of `benches/versus`: exact loads over plain sockets, and what they are held against.
+//! The load generator of `benches/versus`: exact loads over plain sockets, and baseline servers.
 //!
-//! `benches/versus/run` builds and calls it; by hand: `versus-load COMMAND key=value…`. Every load is
-//! bounded by a count or a time and ends by itself. With `gate=yes` it prints `begin` and `end` around
-//! what is to be measured and waits for a line after each, so that the caller reads the server's CPU
-//! time exactly there. The last line it prints is one object of JSON.
+//! `benches/versus/run` builds and runs it; the manual usage is `versus-load COMMAND key=value…`.
+//! Every load is bounded by a count or a duration. With `gate=yes` it prints `begin` and `end`
+//! around the measured section and waits for an input line after each, so that the caller can
+//! sample the server's CPU time. The last output line is the result as a JSON object.
 
 mod admin;
 mod args;
@@ -42,7 +42,7 @@ use std::process::ExitCode;
 
 use args::Args;
 
-/// Anything that ends the program is told as one sentence.
+/// A fatal error, printed as one line.
 type Failure = Box<dyn Error + Send + Sync>;
 
 type Command = fn(&Args) -> Result<(), Failure>;

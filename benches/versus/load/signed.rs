@@ -1,4 +1,4 @@
-//! A producer with an id, and finished requests in which it signs each batch: id, epoch and sequence.
+//! An idempotent or transactional producer that writes its id, epoch and sequence into each batch.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -25,8 +25,8 @@ pub(crate) const INIT: i16 = 5;
 pub(crate) const END: i16 = 5;
 /// The previous transaction is ending.
 pub(crate) const CONCURRENT: i16 = 51;
-/// A new topic that is not known everywhere; coordinators that are loading, not there yet, or elsewhere; and
-/// a transaction that is ending.
+/// Retriable errors: a new topic whose metadata has not propagated, a coordinator that is loading,
+/// unavailable or moved, and a transaction that is still completing.
 const PASSING: [i16; 6] = [3, 6, 14, 15, 16, CONCURRENT];
 const PAUSE: Duration = Duration::from_millis(5);
 
@@ -66,7 +66,7 @@ impl SignedFrame {
     }
 }
 
-/// What the broker gave to a producer, and what it has sent since.
+/// A producer's id, epoch and sequence numbers.
 #[derive(Clone)]
 pub(crate) struct Producer {
     pub(crate) transactional_id: Option<String>,
@@ -77,7 +77,7 @@ pub(crate) struct Producer {
 }
 
 impl Producer {
-    /// Asks until it is given an id: the first asking makes the topic of transactions.
+    /// Retries InitProducerId until it succeeds. The first request creates the transaction topic.
     pub(crate) fn begin(
         connection: &mut Connection,
         transactional_id: Option<&str>,
@@ -117,7 +117,7 @@ impl Producer {
         }
     }
 
-    /// What was signed last is not sent: the next is the first of its transaction.
+    /// Resets the sequences after a signed request was discarded.
     pub(crate) fn forget(&mut self) {
         self.sequences.clear();
     }
@@ -132,7 +132,7 @@ impl Producer {
         })
     }
 
-    /// Goes on as the answer says.
+    /// Adopts the producer id and epoch of an EndTxn response.
     pub(crate) fn ended(&mut self, answer: &EndTxnResponse) -> Result<(), Failure> {
         expect("EndTxn", answer.error_code)?;
         (self.id, self.epoch) = (answer.producer_id, answer.producer_epoch);
@@ -151,13 +151,13 @@ impl Producer {
     }
 }
 
-/// Sends a request until it is taken: the one before may be ending still.
+/// Sends a Produce request, retrying while the previous transaction is still completing.
 pub(crate) fn send_first(connection: &mut Connection, frame: &[u8]) -> Result<(), Failure> {
     connection.send(frame)?;
     answered_first(connection, frame)
 }
 
-/// The same, when it was sent once already.
+/// Like [`send_first`], for a request that has already been sent once.
 pub(crate) fn answered_first(connection: &mut Connection, frame: &[u8]) -> Result<(), Failure> {
     let mut is_sent = true;
     patiently("Produce", || {
@@ -168,7 +168,7 @@ pub(crate) fn answered_first(connection: &mut Connection, frame: &[u8]) -> Resul
     })
 }
 
-/// Who coordinates a transactional id.
+/// Returns the address of the coordinator of a transactional id.
 pub(crate) fn find_coordinator(
     connection: &mut Connection,
     transactional_id: &str,
@@ -185,7 +185,7 @@ pub(crate) fn find_coordinator(
     Ok(format!("{}:{}", found.host, found.port).parse()?)
 }
 
-/// Asks again while the error is one that passes.
+/// Repeats a request while it fails with a retriable error, for at most `TIMEOUT`.
 fn patiently<T>(
     name: &str,
     mut ask: impl FnMut() -> Result<(i16, T), Failure>,
