@@ -1,9 +1,8 @@
-//! How fast a compacted log is cleaned by one thread: bytes of input per second of a whole round, the
-//! map filled and what stays written, flushed and swapped in.
+//! Measures single-threaded log compaction in input bytes per second, including building the offset
+//! map and writing, flushing and swapping in the cleaned segments.
 //!
-//! `cargo bench --bench clean`, with a number behind `--` for another size in MiB. Half of the
-//! records go. Seconds are those of the thread on a processor, so that what else the machine does
-//! does not count; waiting for the device does not, either.
+//! `cargo bench --bench clean [-- MIB]`. Half of the records are removed. Times are thread CPU
+//! time, which excludes other processes and I/O wait.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -71,7 +70,8 @@ fn seconds() -> f64 {
     first.map_or(0.0, |nanoseconds: f64| nanoseconds / 1e9)
 }
 
-/// Cleans all of it; seconds for the map and for the rest, bytes before and after.
+/// Compacts the log. Returns the seconds for the map and for the rest, and the size before and
+/// after.
 fn clean(log: &mut Log, map: &mut OffsetMap) -> (f64, f64, u64, u64) {
     let before = log.size();
     let cleanable = log

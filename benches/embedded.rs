@@ -1,6 +1,5 @@
-//! What a broker inside a program costs: its start to the first answered request, its stop, an
-//! append and a read without a connection, and a million small records sent and streamed back. Prints
-//! medians; `cargo bench --bench embedded`.
+//! Measures an embedded broker: start to first response, stop, direct appends and reads, and
+//! sending and streaming a million small records. `cargo bench --bench embedded` prints medians.
 #![expect(clippy::disallowed_methods, reason = "it measures")]
 
 use std::time::{Duration, Instant};

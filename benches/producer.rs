@@ -1,6 +1,6 @@
-//! What a record costs its producer: records of 100 bytes over TCP to a broker in this process, whose threads
-//! are not counted. With kcat installed, librdkafka sends the same. `cargo bench --bench producer`; another
-//! broker with `MILENA_ADDR=host:port`.
+//! Measures producer CPU per 100-byte record, over TCP to an in-process broker whose threads are
+//! excluded. If kcat is installed, librdkafka sends the same records. Run
+//! `cargo bench --bench producer`; `MILENA_ADDR=host:port` selects another broker.
 #![expect(clippy::disallowed_methods, reason = "it measures")]
 
 use std::fs;
@@ -14,7 +14,7 @@ use milena::config::ServerConfig;
 
 const RECORDS: usize = 3_000_000;
 const ROUNDS: usize = 3;
-/// As librdkafka has it, and as Java's client has it.
+/// The defaults of librdkafka and of the Java client.
 const BATCH_SIZES: [&str; 2] = ["1000000", "16384"];
 /// Threads that work for the producer, by the beginning of their names.
 const OF_PRODUCER: [&str; 2] = ["producer", "milena-client"];

@@ -1,4 +1,4 @@
-//! What a batch costs the broker: header, checksum, validation, by size of record and by codec.
+//! Measures header parsing, checksums and validation of a batch, by record size and codec.
 //!
 //! `cargo bench --bench record`. Throughput is counted in records, so that a time per record can be
 //! read off; "validate" includes the checksum.

@@ -1,8 +1,7 @@
-//! What a start costs: many logs after a crash, and one log of very many segments.
+//! Measures log recovery: many logs after a crash, and one log with very many segments.
 //!
-//! `cargo bench --bench recover` measures both; `-- logs` or `-- segments` one of them, and a number
-//! behind it how many. Everything lies in the page cache, as after a kill -9. Figures are printed as
-//! a table; nothing is asserted.
+//! `cargo bench --bench recover [-- logs|segments [COUNT]]` prints a table and enforces no limits.
+//! All data is in the page cache, as after SIGKILL.
 
 #![expect(clippy::disallowed_methods, reason = "it measures")]
 

@@ -1,10 +1,9 @@
-//! How often a whole broker allocates for one request, by the number of records in it.
+//! Counts a broker's allocations per request, by the number of records in the request.
 //!
-//! A broker runs in this process on the system's disk; a client on a plain socket sends finished
-//! frames from memory it already has, so what the counting allocator sees in between is the
-//! broker's. Fails if a request with a thousand records costs more allocations than one with a
-//! single record by more than a few (its frame is larger, and read in more pieces). The bytes
-//! beside them show copies: a broker that copied records would ask for their size again.
+//! The broker runs in this process on the system disk. The client sends pre-encoded frames without
+//! allocating, so every counted allocation is the broker's. Fails if a request with 1,000 records
+//! needs more than `GROWTH_MAX` allocations beyond one with a single record (its larger frame takes
+//! more reads). The byte counts reveal copies of the records.
 
 use std::error::Error;
 
@@ -31,7 +30,7 @@ type Failure = Box<dyn Error + Send + Sync>;
 const COUNTS: [usize; 4] = [1, 10, 100, 1000];
 const WARM_UP: usize = 300;
 const REQUESTS: usize = 1000;
-/// The least of some passes is taken: what the broker does by the clock falls into few of them.
+/// The minimum over several passes is reported, which filters out periodic background work.
 const PASSES: usize = 5;
 /// By how much a request with a thousand records may exceed one with a single record.
 const GROWTH_MAX: f64 = 6.0;
@@ -59,14 +58,14 @@ fn main() -> Result<(), Failure> {
     }
 }
 
-/// What one request cost.
+/// The cost of one request.
 struct Cost {
     calls: f64,
     bytes: f64,
     frame_bytes: usize,
 }
 
-/// Prints a line for each count of records; says so if their allocations grow.
+/// Prints a line per record count. Returns a description if allocations grow with the count.
 fn lines(
     name: &str,
     mut measure: impl FnMut(usize) -> Result<Cost, Failure>,

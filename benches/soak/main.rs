@@ -1,10 +1,10 @@
-//! A soak: produce, tail and catch-up reads, retention and compaction at once, on a small disk budget.
+//! A soak test: producers, tail and catch-up reads, retention and compaction on a small disk
+//! budget.
 //!
-//! `cargo bench --bench soak -- [seconds=60] [rate=200] [keys=5000] [retained_mb=64]`, against the
-//! real binary (or `MILENA_BIN`) with data in a directory of its own. First the tail is read with nothing else going
-//! on, then with a cold reader, a table that is written and compacted, and retention. It ends by itself, prints what
-//! it measured, and with an error when something was lost or wrong, when memory grew, or when the disk
-//! holds more than it may.
+//! `cargo bench --bench soak -- [seconds=60] [rate=200] [keys=5000]
+//! [retained_mb=64]` runs the real binary (or `MILENA_BIN`) in a temporary directory. The first
+//! phase only produces and reads the tail. The second adds a cold reader and a compacted table. The
+//! run fails on lost or wrong records, memory growth, or disk usage above the budget.
 
 mod server;
 mod stream;
@@ -46,19 +46,19 @@ use milena::protocol::messages::{
 use server::Server;
 use wire::Connection;
 
-/// Anything that ends the program is told as one sentence.
+/// A fatal error, printed as one line.
 type Failure = Box<dyn Error + Send + Sync>;
 
 /// How many streams there are, each a partition with a producer and a tail reader.
 const STREAMS: usize = 2;
-/// How often memory is looked at.
+/// The memory sampling interval.
 const GLANCE: Duration = Duration::from_millis(500);
 const MEGABYTE: u64 = 1 << 20;
 
-/// What all threads share.
+/// Settings and flags shared by all threads.
 struct Shared {
     address: SocketAddr,
-    /// 0 while it is quiet, 1 while everything goes on.
+    /// 0 in the quiet phase, 1 under full load.
     phase: AtomicUsize,
     /// Writers end.
     stopped: AtomicBool,
@@ -120,7 +120,7 @@ fn is_worth_telling(line: &str) -> bool {
     line.contains(" ERROR ") || line.contains(" WARN ") || line.contains("panicked")
 }
 
-/// Runs it all; what was wrong.
+/// Runs both phases and returns the problems found.
 fn soak(shared: &Arc<Shared>, server: &Server, seconds: u64) -> Result<Vec<String>, Failure> {
     let streams: Vec<_> = (0..STREAMS)
         .map(|number| stream::Stream::start(Arc::clone(shared), number))

@@ -44,7 +44,7 @@ impl Server {
         let mut errors = child.stderr.take().ok_or("no standard error")?;
         let log = std::thread::spawn(move || {
             let mut text = Vec::new();
-            // What was read until it broke is what there is to tell.
+            // After a read error, keep the partial log.
             let _ = errors.read_to_end(&mut text);
             String::from_utf8_lossy(&text).into_owned()
         });
@@ -78,7 +78,7 @@ impl Server {
     /// Stops it; everything it logged.
     pub(crate) fn stop(mut self) -> Result<String, Failure> {
         let id = Pid::from_raw(i32::try_from(self.child.id())?).ok_or("no process id")?;
-        // One that has ended is told by its status.
+        // If the process has already exited, the status below reports it.
         let _ = kill_process(id, Signal::TERM);
         let status = self.child.wait()?;
         let log = self.log.join().map_err(|_| "its log cannot be read")?;
@@ -102,7 +102,7 @@ pub(crate) fn bytes_in(directory: &Path) -> Result<u64, Failure> {
     Ok(bytes)
 }
 
-/// Has the system forget what it keeps of a directory's logs in memory, so that reading them is reading the disk.
+/// Evicts a directory's segments from the page cache, so that reads go to the disk.
 pub(crate) fn make_cold(directory: &Path) -> Result<(), Failure> {
     for entry in std::fs::read_dir(directory)? {
         let path = entry?.path();

@@ -1,6 +1,6 @@
-//! Streams with retention: a producer, a reader of the tail, and one that begins at the start again
-//! and again. Each record has its own offset in it, so that what is lost, doubled or of somewhere
-//! else is seen at once.
+//! Topics with retention, each with a producer, a tail reader and a reader that repeatedly starts
+//! from the beginning. Each record contains its offset, which exposes lost, duplicated and
+//! misplaced records.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::{Failure, Shared, offset_at, server};
 const RECORD_BYTES: usize = 1000;
 const RECORDS_PER_BATCH: u64 = 16;
 const IN_FLIGHT_MAX: usize = 5;
-/// What a fetch is refused with whose offset was deleted meanwhile.
+/// The error text for `OFFSET_OUT_OF_RANGE`, returned when retention has deleted the offset.
 const OUT_OF_RANGE: &str = "a fetch was refused with error 1";
 /// A reader that has not reached the end by then never will.
 const TIMEOUT_NS: u64 = 60_000_000_000;
@@ -58,7 +58,7 @@ impl Stream {
     }
 }
 
-/// Sends at its rate until it is told to stop; how many records were acknowledged.
+/// Produces at the configured rate until stopped. Returns the number of acknowledged records.
 fn produce(shared: &Shared, number: usize) -> Result<u64, Failure> {
     let topic = name(number);
     let mut connection = Connection::open(shared.address, 1 << 16)?;
@@ -90,9 +90,8 @@ fn produce(shared: &Shared, number: usize) -> Result<u64, Failure> {
     Ok(next)
 }
 
-/// Calls `each` with offset and stamp of every record of an answer's batches from `from` on, and
-/// checks that no offset is left out and that each record is where it was put; where the next fetch
-/// begins.
+/// Calls `each` with the send time of every record at or after `from`. Verifies that offsets are
+/// contiguous and match the record contents. Returns the next fetch offset.
 fn read_records(
     bytes: &[u8],
     mut from: i64,
@@ -222,7 +221,7 @@ fn scan(
     Ok((bytes, jumps))
 }
 
-/// Whether every stream can be read from its start to what was acknowledged, and no further.
+/// Verifies that every stream is readable and ends at its last acknowledged record.
 pub(crate) fn check_ends(shared: &Shared, ends: &[u64]) -> Result<(), Failure> {
     let mut connection = Connection::open(shared.address, 1 << 22)?;
     for (number, end) in ends.iter().enumerate() {

@@ -1,5 +1,5 @@
-//! A table in a compacted topic: written by one, read whole again and again by another. A record's
-//! offset is its version.
+//! A table in a compacted topic, with one writer and one reader that repeatedly reads all of it. A
+//! record's offset is its version.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -95,7 +95,7 @@ fn write(shared: &Shared, written: &Mutex<Table>) -> Result<u64, Failure> {
     Ok(next as u64)
 }
 
-/// What one pass found.
+/// The result of one full read.
 struct Pass {
     table: Table,
     records: u64,
@@ -116,8 +116,8 @@ fn read_again_and_again(shared: &Shared, written: &Mutex<Table>) -> Result<u32, 
     Ok(passes)
 }
 
-/// Reads the table from its start until it has caught up: what was written before it began may have
-/// been compacted away meanwhile for something that was written since.
+/// Reads the table up to the current high watermark. Stopping at the initial end could miss keys
+/// whose older records were compacted during the read.
 fn read_whole(connection: &mut Connection, bytes_max: i32) -> Result<Pass, Failure> {
     let appetite = Appetite {
         partition_bytes_max: bytes_max,
@@ -166,16 +166,14 @@ fn read_whole(connection: &mut Connection, bytes_max: i32) -> Result<Pass, Failu
     })
 }
 
-/// Whether a pass found of each key what had been written before it, or newer; exactly that when
-/// nothing was written since.
+/// Verifies that a pass found the written version of each key, or a newer one unless `exactly`.
 fn compare(written: &Table, pass: &Pass, exactly: bool) -> Result<(), Failure> {
     for (key, version) in written {
         let found = pass.table.get(key);
         let right = match found {
             Some(found) if found.offset == version.offset => found == version,
             Some(found) if found.offset > version.offset => !exactly,
-            // Older than what was written: right for nobody but a reader who was too slow to see
-            // the tombstone.
+            // An older version is valid only if the reader was slow enough to miss the tombstone.
             Some(_) => version.value.is_none() && !exactly && pass.took_ns > PASS_NS_MAX,
             None => version.value.is_none(),
         };

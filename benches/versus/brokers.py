@@ -1,4 +1,4 @@
-"""The servers that are compared: Milena, Apache Kafka, and the floor, a process that is no broker.
+"""Starts the compared servers: Milena, Apache Kafka and the baseline servers of the load generator.
 
 They are started with what their users get: Milena with its defaults, Kafka with the server.properties of its distribution
 and the options of its own start script. Each has a pid, and from it CPU time, memory, threads and open files.

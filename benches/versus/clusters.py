@@ -1,4 +1,4 @@
-"""Three brokers that are one cluster: what a record with three replicas costs, and what happens when a leader ends.
+"""Benchmarks a three-broker cluster: the cost of replication, and leader failover.
 
 Every broker is a process of its own on this machine, with its defaults but for three replicas, of which two must have a record
 before acks=all is answered. CPU and memory are those of all three together.

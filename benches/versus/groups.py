@@ -1,4 +1,4 @@
-"""What consumer groups cost a broker: many that lie still, commits, rebalances, a restart with many offsets, a large group.
+"""Benchmarks consumer groups: idle groups, offset commits, rebalances, offset loading and a large group.
 
 Each figure has a server of its own, with the one or two settings it says. Kafka's JVM takes the same load once before it is
 measured, under other names, where the load is short. A function gives numbers by name.

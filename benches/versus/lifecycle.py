@@ -1,4 +1,4 @@
-"""What a broker costs before and after it works: start, stop, memory, threads, idle CPU, partitions that lie still."""
+"""Benchmarks start, stop, idle resource usage and idle partitions."""
 import pathlib
 import signal
 import statistics

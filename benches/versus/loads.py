@@ -19,7 +19,7 @@ class Figure:
     title: str
     group: str
     measure: typing.Callable
-    # What issue 4 asks for, in microseconds of broker CPU per record, or by metric.
+    # The target, in microseconds of broker CPU per record, or by metric.
     goals: dict
     # Whether the bare server can take the same load.
     floor: bool = False

@@ -1,4 +1,4 @@
-"""What a log costs over its life: serving again after a kill, and being compacted.
+"""Benchmarks log recovery after SIGKILL, and compaction.
 
 Each figure has servers of its own, measured in turn, round by round; it gives numbers by name for each server and round.
 """

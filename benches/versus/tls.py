@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What a broker's CPU does for a record over TLS, beside the same without: Milena and Apache Kafka in turn.
+"""Measures the broker's CPU per record with and without TLS, for Milena and Apache Kafka.
 
     benches/versus/tls.py [--rounds 5] [--records 300000] [--warm 15] [--server milena|kafka]
 

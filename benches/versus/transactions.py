@@ -1,4 +1,4 @@
-"""What transactions cost: commits, small ones, records in them, consumers that read only what is committed, ids that lie still.
+"""Benchmarks transactions: commits, transactional produce, read_committed consumers and idle transactional ids.
 
 Each figure has servers of its own with their defaults, measured in turn, round by round; it gives numbers by name.
 """

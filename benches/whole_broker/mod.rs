@@ -1,4 +1,4 @@
-//! A whole broker inside a benchmark, spoken to over a real socket. The benchmark has `wire` and `Failure`.
+//! An in-process broker with a TCP listener. The including benchmark defines `wire` and `Failure`.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -54,7 +54,7 @@ impl WholeBroker {
             actix::System::new().block_on(async move {
                 let broker = Broker::start(config, Environment::system()).await?;
                 tell.send(broker.listening()[0].1)?;
-                // An end without a word is an end as well.
+                // A dropped sender also stops the broker.
                 let _ = stopped.await;
                 Ok(broker.stop().await?)
             })

@@ -1,4 +1,4 @@
-//! Making, changing, filling and deleting topics, off the measured path.
+//! Creates, alters, fills and deletes topics.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -58,8 +58,8 @@ pub(crate) fn create(args: &Args) -> Result<(), Failure> {
     }))
 }
 
-/// `topic= topics= brokers=host:port,…`: makes each topic through another broker; told is the time from the
-/// request until every broker names its leader.
+/// `topic= topics= brokers=host:port,…`: creates each topic through the next broker in turn.
+/// Reports the time until every broker's metadata contains its leader.
 pub(crate) fn propagation(args: &Args) -> Result<(), Failure> {
     let mut brokers = Vec::new();
     for address in args.text("brokers")?.split(',') {

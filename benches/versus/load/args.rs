@@ -27,7 +27,7 @@ impl Args {
         value.ok_or_else(|| format!("{key}= is missing").into())
     }
 
-    /// A number, or what it is when it is not given.
+    /// Returns a numeric argument, or `default` if it is absent.
     pub(crate) fn number<T: FromStr>(&self, key: &str, default: T) -> Result<T, Failure> {
         match self.0.get(key) {
             None => Ok(default),

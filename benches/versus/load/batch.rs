@@ -1,4 +1,4 @@
-//! The batches that are sent: values, sizes, and stamps of when they left.
+//! Builds the record batches of a load, optionally with send timestamps in their values.
 
 use bytes::Bytes;
 use milena::model::Timestamp;
@@ -8,7 +8,7 @@ use milena_wire::random::SplitMix64;
 use crate::Failure;
 use crate::args::Args;
 
-/// Stands where a stamp will be written.
+/// The placeholder for a send timestamp.
 const STAMP: [u8; 8] = *b"\xf1STAMP!\xf2";
 /// The part of a batch its checksum covers, and where the checksum stands.
 const CRC_AT: usize = 17;
@@ -17,7 +17,7 @@ const COUNT_AT: usize = 57;
 /// Header and attributes, deltas and lengths of a record without a key, at most.
 const RECORD_OVERHEAD: usize = 12;
 
-/// What the records of a load look like.
+/// The sizes and contents of a load's records.
 pub(crate) struct Shape {
     pub(crate) record_bytes: usize,
     pub(crate) batch_bytes: usize,
@@ -211,7 +211,7 @@ pub(crate) fn seal(batch: &mut [u8]) {
     batch[CRC_AT..CRC_FROM].copy_from_slice(&crc.to_be_bytes());
 }
 
-/// How many records the header of a batch says it has.
+/// Returns the record count in a batch header.
 pub(crate) fn count(batch: &[u8]) -> i32 {
     let count = batch.get(COUNT_AT..).and_then(<[u8]>::first_chunk);
     count.map_or(0, |count| i32::from_be_bytes(*count))

@@ -18,7 +18,7 @@ use crate::produce::warm_up;
 use crate::stats;
 use crate::wire::{self, Connection};
 
-/// Nobody knows yet how many records there will be.
+/// The total record count is not known yet.
 const UNKNOWN: u64 = u64::MAX;
 const MEGA: u64 = 1_000_000;
 
@@ -106,7 +106,7 @@ fn produce(
     producer.stream.set_nonblocking(true)?;
     let (mut sent, mut answered) = (0, 0);
     while pace.wait().is_some() && !is_over() {
-        // Answers are taken in passing: a thread that wakes for each would be in the way.
+        // Drain responses here: a thread that woke for each one would disturb the measurement.
         while let Some(answer) = producer.poll()? {
             wire::expect_produced(answer)?;
             answered += 1;
@@ -122,7 +122,7 @@ fn produce(
     Ok(sent)
 }
 
-/// How long each record travelled, in the order of the log.
+/// Returns the end-to-end latency of each record, in log order.
 fn follow(
     address: SocketAddr,
     topic: &str,

@@ -1,4 +1,4 @@
-//! Members of classic groups: their requests, and how a group of three comes to be stable.
+//! A member of a classic consumer group, and its requests.
 
 use bytes::Bytes;
 use milena::message;
@@ -31,7 +31,7 @@ pub(crate) fn frame<R: Request>(version: i16, request: &R) -> Result<Bytes, Fail
     Ok(encode_request(1, version, Some("versus"), request)?)
 }
 
-/// Fails with the name of what was asked if this is an error.
+/// Fails with the request name if `code` is an error.
 pub(crate) fn expect(name: &str, code: i16) -> Result<(), Failure> {
     match code {
         0 => Ok(()),
@@ -39,7 +39,7 @@ pub(crate) fn expect(name: &str, code: i16) -> Result<(), Failure> {
     }
 }
 
-/// Asks for the group's coordinator until there is one: the first asking makes the offsets topic.
+/// Retries FindCoordinator until it succeeds. The first request creates the offsets topic.
 pub(crate) fn find_coordinator(connection: &mut Connection, group: &str) -> Result<(), Failure> {
     let begun = now_ns();
     let request = message!(FindCoordinatorRequest {
@@ -58,13 +58,13 @@ pub(crate) fn find_coordinator(connection: &mut Connection, group: &str) -> Resu
     }
 }
 
-/// One member, as it knows itself.
+/// The client-side state of a member.
 #[derive(Clone, Default)]
 pub(crate) struct Member {
     pub(crate) group: StrBytes,
     pub(crate) id: StrBytes,
     pub(crate) generation: i32,
-    /// Everybody's ids, when it is the leader.
+    /// The ids of all members, if this member is the leader.
     led: Vec<StrBytes>,
 }
 

@@ -1,4 +1,4 @@
-//! OffsetCommit and OffsetFetch, pipelined; and how long a coordinator that was started again is not there.
+//! Measures pipelined OffsetCommit and OffsetFetch, and coordinator loading after a restart.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -31,7 +31,7 @@ const FETCH: i16 = 8;
 const OFFSET: i64 = 1234;
 const LOADING: [i16; 3] = [14, 15, 16];
 
-/// What is committed for a group with one request.
+/// The partitions of one commit request.
 struct Shape {
     topic: String,
     partitions: i32,
@@ -160,7 +160,7 @@ fn gather(args: &Args, address: SocketAddr) -> Result<Vec<Member>, Failure> {
     Ok(members)
 }
 
-/// One turn of everybody, when that is fewer, goes ahead of what is measured.
+/// Measures a stream of requests, after an optional warm-up of at most one request per group.
 fn measured(
     args: &Args,
     mut stream: Stream,
@@ -179,9 +179,10 @@ fn measured(
     Ok(json!({"requests": asked, "seconds": seconds, "answered": stats::summary(&mut waits)}))
 }
 
-/// Asks groups of the simple committers until all have their offsets: `topic= groups= partitions=`.
+/// `topic= groups= partitions=`: polls OffsetFetch until the groups of the simple committers have
+/// loaded their offsets.
 ///
-/// Of every seventh group, so that all partitions of the offsets topic are among them.
+/// Samples every seventh group, to cover all partitions of the offsets topic.
 pub(crate) fn wait(args: &Args) -> Result<(), Failure> {
     let shape = Shape::of(args)?;
     let groups = args.number("groups", 64usize)?;

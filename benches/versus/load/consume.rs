@@ -1,4 +1,4 @@
-//! One consumer that reads a partition from its start, and a producer with a consumer at its heels.
+//! A consumer that reads a partition from the start, alone or while a producer writes to it.
 
 use serde_json::{Value, json};
 
@@ -14,7 +14,7 @@ use crate::wire::Connection;
 /// Holds an answer of the usual size.
 const BUFFER_BYTES: usize = 2 << 20;
 
-/// `topic= records= [rounds=1] [isolation=committed]`: reads the records that are there, as often as asked.
+/// `topic= records= [rounds=1] [isolation=committed]`: reads the stored records `rounds` times.
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let (address, topic) = (args.address()?, args.text("topic")?);
     let (records, rounds) = (args.number("records", 1i64)?, args.number("rounds", 1)?);

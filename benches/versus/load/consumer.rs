@@ -1,4 +1,4 @@
-//! Members of consumer groups (KIP-848), which report all they know with each heartbeat.
+//! A member of a consumer group (KIP-848).
 
 use bytes::Bytes;
 use milena::message;
@@ -13,7 +13,7 @@ use crate::classic;
 pub(crate) const VERSION: i16 = 1;
 const LEAVING: i32 = -1;
 
-/// One member, as it knows itself.
+/// The client-side state of a member.
 #[derive(Clone)]
 pub(crate) struct Member {
     group: StrBytes,
@@ -63,7 +63,7 @@ impl Member {
         })
     }
 
-    /// The same when nothing is new.
+    /// Encodes a heartbeat that omits the unchanged fields.
     pub(crate) fn short_heartbeat(&self) -> Result<Bytes, Failure> {
         let request = message!(ConsumerGroupHeartbeatRequest {
             group_id: self.group.clone(),
@@ -78,7 +78,8 @@ impl Member {
         classic::frame(VERSION, &self.heartbeat())
     }
 
-    /// Takes what it is told at once: what it loses it has given back with the next heartbeat.
+    /// Applies a response immediately; the next heartbeat acknowledges revocations. Returns whether
+    /// the response contained an assignment.
     pub(crate) fn told(
         &mut self,
         answer: &ConsumerGroupHeartbeatResponse,
@@ -95,7 +96,7 @@ impl Member {
         Ok(true)
     }
 
-    /// Says that it goes, and is as before it came.
+    /// Returns the heartbeat that leaves the group, and resets the member.
     pub(crate) fn leaving(&mut self) -> ConsumerGroupHeartbeatRequest {
         self.epoch = LEAVING;
         self.owned.clear();

@@ -10,12 +10,12 @@ use rustix::io::Errno;
 
 use crate::Failure;
 
-/// Tells which connections have something to read.
+/// An epoll instance that reports readable connections.
 pub(crate) struct Poll(OwnedFd);
 
 /// Shorter waits end to the microsecond.
 const EXACTLY_BELOW: Duration = Duration::from_millis(20);
-/// Connections told of at once.
+/// The maximum number of events per wait.
 const EVENTS: usize = 128;
 
 impl Poll {

@@ -1,11 +1,11 @@
-//! Fetch 12 without a session, and its answer.
+//! Encodes sessionless Fetch v12 requests and decodes their responses.
 
 use std::collections::BTreeMap;
 
 use crate::Failure;
 use crate::wire::{self, Connection, FETCH, Reader};
 
-/// What one consumer asks for again and again; a finished frame in which offsets change.
+/// A pre-encoded Fetch request whose offsets can be updated in place.
 pub(crate) struct FetchFrame {
     frame: Vec<u8>,
     /// Where each partition's offset stands.
@@ -13,7 +13,7 @@ pub(crate) struct FetchFrame {
     isolation_at: usize,
 }
 
-/// How much, and how long to wait for it.
+/// The size limits and maximum wait of a fetch.
 #[derive(Clone, Copy)]
 pub(crate) struct Appetite {
     pub(crate) wait_ms: i32,
@@ -22,7 +22,7 @@ pub(crate) struct Appetite {
 }
 
 impl Appetite {
-    /// What both librdkafka and the Java consumer ask for by default.
+    /// The defaults of librdkafka and the Java consumer.
     pub(crate) const USUAL: Appetite = Appetite {
         wait_ms: 500,
         bytes_max: 52_428_800,
@@ -94,7 +94,7 @@ impl FetchFrame {
         }
     }
 
-    /// Asks only for what is committed.
+    /// Selects the `read_committed` isolation level.
     pub(crate) fn committed(mut self) -> FetchFrame {
         self.frame[self.isolation_at] = 1;
         self

@@ -1,8 +1,8 @@
-//! The floor of throughput: a process that receives, checks and writes the same frames, and is no broker.
+//! The throughput baseline: a minimal server that receives, checksums and writes the same frames.
 //!
-//! It has one thread, takes the load program's own frames apart without looking further, and keeps
-//! for each partition one file and the places of its batches. What a fetch asks for goes from the
-//! file to the socket. Nothing is validated but the checksum, no request is refused.
+//! It is single-threaded and parses only the load generator's own frames. Each partition has one
+//! file and an in-memory batch index. Fetches are served with sendfile(2). Only the CRC is
+//! validated.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -74,7 +74,7 @@ struct Partition {
 }
 
 impl Floor {
-    /// Answers what has come; an error is the end of the connection.
+    /// Handles all received requests. An error closes the connection.
     fn answer_all(&mut self, connection: &mut Connection) -> Result<(), Failure> {
         loop {
             let Some(frame) = connection.poll()? else {
@@ -133,7 +133,8 @@ impl Floor {
         Ok(())
     }
 
-    /// Writes the head of a fetch's answer; partition and range of what follows it.
+    /// Writes the start of a Fetch response. Returns the partition and the file range of its
+    /// records.
     fn find(&mut self, frame: &[u8]) -> Result<(i32, u64, u64), Failure> {
         let mut reader = Reader(frame);
         let correlation = skip_head(&mut reader)?;

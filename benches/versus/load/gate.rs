@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::Failure;
 
-/// Nanoseconds since the first question.
+/// Returns the nanoseconds since the first call.
 #[expect(
     clippy::disallowed_methods,
     reason = "a measuring program is where time is read"
@@ -19,7 +19,7 @@ pub(crate) fn now_ns() -> u64 {
     u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Says `begin` or `end` and waits for the caller's line.
+/// Prints `begin` or `end` and waits for a line from the caller.
 pub(crate) fn mark(gated: bool, name: &str) -> Result<(), Failure> {
     if gated {
         println!("{name}");

@@ -1,9 +1,8 @@
-//! Many classic groups of three members that do nothing but report.
+//! Many classic groups of three members that only send heartbeats.
 //!
-//! The members of a group are on three connections, one in each of three sets, so that a JoinGroup
-//! that waits for the others holds back nobody who has to come first. Groups become stable in waves:
-//! the first members alone; ids for the others, whose groups wait for them from then on; everybody
-//! again; the assignments.
+//! The members of a group use three different connections, so that a delayed JoinGroup never blocks
+//! a request that it depends on. Groups are formed in waves: the first members join alone, the
+//! others get their member ids, then all members rejoin and sync.
 
 use std::time::Duration;
 
@@ -74,7 +73,7 @@ fn raise_open_files() {
         current: maximum,
         maximum,
     };
-    // When it may not be raised, opening says so.
+    // If the limit cannot be raised, opening the connections reports the error.
     let _ = setrlimit(Resource::Nofile, raised);
 }
 
@@ -160,7 +159,7 @@ impl Crowd {
         frames.collect()
     }
 
-    /// Everybody reports once per interval, evenly spread.
+    /// Sends one heartbeat per member and interval, evenly spread.
     fn report(&mut self, beats: &Beats, gated: bool) -> Result<serde_json::Value, Failure> {
         let calls = self.calls(beats.together)?;
         let count = calls.len() as u64;
@@ -202,7 +201,8 @@ impl Crowd {
         )
     }
 
-    /// What is sent with one call: connection, heartbeats, bytes; of all connections the first, then the second, …
+    /// Returns the writes as (connection, heartbeat count, bytes), round-robin over the
+    /// connections.
     fn calls(&self, together: usize) -> Result<Vec<(usize, u64, Vec<u8>)>, Failure> {
         let mut of_connection = vec![Vec::new(); self.crew.len()];
         for (number, member) in self.members.iter().enumerate() {

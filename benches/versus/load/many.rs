@@ -1,8 +1,7 @@
-//! Many at once: producers with small keyed batches, consumers at the tail, one reader of everything.
+//! A mixed load: producers of small keyed batches, tail consumers and one full-log reader.
 //!
-//! Producers share one thread, consumers another, the reader has its own. The rate is a limit, so
-//! that two cores that are shared with the broker have something left: what is looked for is whether
-//! somebody is served worse than others, not how much is possible.
+//! Each of the three kinds runs on one thread. The rate is limited so that two cores shared with
+//! the broker are not saturated, because the load measures fairness between clients.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -24,12 +23,12 @@ use crate::produce::warm_up;
 use crate::stats;
 use crate::wire::{self, Connection, TIMEOUT};
 
-/// How often somebody looks whether it is over.
+/// The interval at which the stop flag is checked.
 const GLANCE: Duration = Duration::from_millis(100);
 /// Samples of this first part are not counted.
 const WARM_UP_NS: u64 = 2_000_000_000;
 
-/// Where everybody goes, until it is over.
+/// The target partitions and the stop flag, shared by all clients.
 #[derive(Clone)]
 pub(crate) struct Crowd {
     pub(crate) address: SocketAddr,
@@ -77,7 +76,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     }))
 }
 
-/// What all clients of a kind waited, and how far the worst is from the one in the middle.
+/// Summarizes the latencies of one kind of client, and compares the worst client with the median.
 fn told(clients: impl Iterator<Item = Vec<u64>>) -> Value {
     let (mut all, mut each) = (Vec::new(), Vec::new());
     for mut waits in clients.filter(|waits| !waits.is_empty()) {
@@ -282,7 +281,7 @@ pub(crate) fn scan(crowd: &Crowd, bytes_per_second: u64, laps_max: u64) -> Resul
     let mut records = 0;
     let (begun, mut waits) = (now_ns(), Vec::new());
     while !crowd.over.load(Ordering::Relaxed) {
-        // Those read to their end are asked for no more of it: they would be answered with nothing new.
+        // Start the next lap once every partition has been read to its end.
         let behind = |offsets: &BTreeMap<i32, i64>| {
             offsets
                 .iter()

@@ -1,4 +1,4 @@
-//! Questions about everything there is, and how long a small question waits meanwhile.
+//! Measures requests that describe all partitions, and their effect on another client's latency.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::wire::Connection;
 /// Versions that both brokers know.
 const METADATA: i16 = 9;
 const LOG_DIRS: i16 = 4;
-/// Between two small questions.
+/// The pause between two ApiVersions requests.
 const PAUSE: Duration = Duration::from_micros(500);
 
 /// `rounds=5`: Metadata of all topics and DescribeLogDirs of all partitions, so often each.
@@ -50,7 +50,7 @@ fn described(answer: &DescribeLogDirsResponse) -> usize {
     topics.map(|topic| topic.partitions.len()).sum()
 }
 
-/// Asks the same again and again; somebody else asks for next to nothing all the while.
+/// Repeats a request while another client sends ApiVersions, and reports the latencies of both.
 fn asked<R: Request, A: Answer>(
     address: SocketAddr,
     rounds: usize,

@@ -1,7 +1,7 @@
-//! Small groups that a third member joins, again and again: how long until it has its share.
+//! Measures how long a third member that joins a small group waits for its assignment.
 //!
-//! The two others do not wait for their intervals: they report without pause until they hear of it,
-//! so that it is the coordinator that is measured.
+//! The other two members send heartbeats without pause, so the result does not include their
+//! heartbeat interval.
 
 use std::net::SocketAddr;
 
@@ -102,7 +102,7 @@ impl Classic {
         }
     }
 
-    /// Somebody left: the others join anew.
+    /// Rejoins the remaining members after one has left.
     fn together(&mut self, count: usize) -> Result<(), Failure> {
         let begun = now_ns();
         while self.reports()? != classic::REBALANCE_IN_PROGRESS {
@@ -111,7 +111,8 @@ impl Classic {
         self.rejoin(count, count)
     }
 
-    /// The first `old` members join, then all of `count` take their answers and synchronize; the last one first hears.
+    /// Sends JoinGroup for the first `old` members, then completes the join and sync of all
+    /// `count`.
     fn rejoin(&mut self, old: usize, count: usize) -> Result<(), Failure> {
         for (member, connection) in self.members.iter().zip(&mut self.connections).take(old) {
             connection.send(&classic::frame(classic::JOIN, &member.join())?)?;
@@ -125,7 +126,7 @@ impl Classic {
             let answer: JoinGroupResponse = connection.hear(classic::JOIN)?;
             member.joined(&answer)?;
         }
-        // Its own first, so that the leader's does not count for what the others do.
+        // The newest member syncs first, so that its latency excludes the others' requests.
         for (member, connection) in self
             .members
             .iter()

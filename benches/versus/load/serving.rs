@@ -1,5 +1,4 @@
-//! How long after its start a broker serves again: the first batch taken and the first records given by all
-//! partitions.
+//! Measures the time from a broker's start until all partitions serve Produce and Fetch.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -66,7 +65,7 @@ const TASTE: Appetite = Appetite {
     partition_bytes_max: 32 << 10,
 };
 
-/// Asked again until it does what it is asked for.
+/// A broker that is starting; requests are retried until they succeed.
 struct Server {
     address: SocketAddr,
     connection: Option<Asked>,

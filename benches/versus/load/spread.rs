@@ -1,4 +1,4 @@
-//! A producer that writes to all partitions of many topics in turn, and may go on until the broker is killed.
+//! A producer that writes to all partitions of many topics, optionally until the broker is killed.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::wire::{self, Connection};
 
 /// Partitions in one request, each with one batch.
 const AT_ONCE: i32 = 50;
-/// Who is not killed by then ends by itself.
+/// The load fails if the broker is not killed within this time.
 const UNDER_LOAD_MAX: Duration = Duration::from_secs(60);
 
 /// `topic= [topics=] partitions= mib= record_bytes= batch_bytes= [on_mb_per_second=0]`: with the last

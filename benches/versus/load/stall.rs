@@ -1,8 +1,8 @@
-//! A large consumer group that rebalances, and other groups that only report meanwhile.
+//! Measures how the rebalance of a large consumer group delays the heartbeats of other groups.
 //!
-//! The others are classic groups of one member: one whose offsets partition is that of the large
-//! group (its neighbour, handled by the same shard) and one far from it, each on its own connection
-//! and thread, with one heartbeat a millisecond. First the large group only reports, then members join it.
+//! Two single-member classic groups each send one heartbeat per millisecond, on their own
+//! connection and thread. One shares the large group's offsets partition. The large group is idle
+//! in the first phase and gains members in the second.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::wire::Connection;
 const SHARDS: i32 = 50;
 const PACE_NS: u64 = 1_000_000;
 const GLANCE: Duration = Duration::from_millis(100);
-/// Turns in which a group that is not stable is told what to do.
+/// The maximum number of heartbeat rounds until the group must be stable.
 const TURNS_MAX: usize = 2_000;
 
 /// `topic= partitions=10000 members=1000 connections=20 joins=5 quiet_seconds=4 tag=`. Two parts
@@ -86,7 +86,8 @@ impl Large {
         self.settle().map(|_| ())
     }
 
-    /// Everybody reports in turns until all partitions are owned at one epoch; the number of heartbeats.
+    /// Sends heartbeat rounds until all partitions are owned at one epoch. Returns the heartbeat
+    /// count.
     fn settle(&mut self) -> Result<u64, Failure> {
         let mut heartbeats = 0;
         let mut told = vec![true; self.members.len()];
@@ -103,7 +104,8 @@ impl Large {
         Err("the large group does not become stable".into())
     }
 
-    /// One heartbeat of each; who was told something new, and says so in full the next time.
+    /// Sends one heartbeat per member. Returns which members received a new assignment and must
+    /// send a full heartbeat next.
     fn turn(&mut self, full: &[bool]) -> Result<Vec<bool>, Failure> {
         let (mut requests, count) = (Vec::new(), self.crew.len());
         for (number, member) in self.members.iter().enumerate() {
@@ -163,7 +165,7 @@ impl Large {
     }
 }
 
-/// Does this while other groups report; what it gave, and what they waited.
+/// Runs `act` while the two small groups send heartbeats. Returns its result and their latencies.
 fn watched<T>(
     address: SocketAddr,
     group: &str,

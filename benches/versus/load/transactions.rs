@@ -1,4 +1,4 @@
-//! Transactions: how long a commit takes, how many small ones there can be, and what records cost in them.
+//! Measures commit latency, the rate of small transactions, and the cost of transactional records.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -116,7 +116,7 @@ struct Small {
 }
 
 impl Small {
-    /// What follows from an answer: the next request, and whether a transaction has ended.
+    /// Handles a response. Returns the next request and whether a transaction has completed.
     fn next(&mut self, answer: &[u8]) -> Result<(Bytes, bool), Failure> {
         if self.is_ending {
             let answer = Bytes::copy_from_slice(answer);
@@ -171,7 +171,7 @@ pub(crate) fn small(args: &Args) -> Result<(), Failure> {
     }))
 }
 
-/// What each transaction took, until there were so many; each producer ends the one that it has begun.
+/// Runs `total` transactions, completes those still open, and returns their latencies.
 fn drive(crew: &mut Crew, producers: &mut [Small], total: usize) -> Result<Vec<u64>, Failure> {
     let (mut begun, mut waits) = (producers.len(), Vec::with_capacity(total));
     for (number, producer) in producers.iter_mut().enumerate() {
@@ -346,7 +346,8 @@ pub(crate) fn ids(args: &Args) -> Result<(), Failure> {
     gate::result(&json!({"ids": ids, "seconds": seconds, "answered": stats::summary(&mut waits)}))
 }
 
-/// `ids=`: asks about some of them, over all partitions of the topic of transactions, until all are known again.
+/// `ids=`: polls a sample of ids, covering all partitions of the transaction topic, until all are
+/// loaded.
 pub(crate) fn known(args: &Args) -> Result<(), Failure> {
     let ids = (0..args.number("ids", 1000usize)?).step_by(7).take(350);
     let request = message!(DescribeTransactionsRequest {

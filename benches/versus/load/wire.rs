@@ -1,7 +1,7 @@
-//! Connections and the two frames that carry records: Produce 9 and its answer.
+//! Plain TCP connections, and the encoding of Produce requests and responses.
 //!
-//! Everything is made before it is measured: a request is a finished frame of which only the
-//! correlation id changes. Requests that are not on a measured path go through `milena::protocol`.
+//! Measured requests are pre-encoded, and only their correlation id changes. Other requests use
+//! `milena::protocol`.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -21,7 +21,7 @@ const CORRELATION_AT: usize = 8;
 const LARGE_FRAME_BYTES: usize = 1 << 16;
 const FRAME_BYTES_MAX: usize = 256 << 20;
 
-/// One connection, blocking unless told otherwise, with a buffer of its own.
+/// A buffered connection, blocking by default.
 pub(crate) struct Connection {
     pub(crate) stream: TcpStream,
     buffer: Vec<u8>,
@@ -129,7 +129,7 @@ impl Connection {
         }
     }
 
-    /// Asks something off the measured path.
+    /// Encodes and sends a request, and decodes its response.
     pub(crate) fn ask<R: Request, A: Answer>(
         &mut self,
         version: i16,
@@ -140,7 +140,7 @@ impl Connection {
         self.hear(version)
     }
 
-    /// The answer to what was sent before.
+    /// Receives and decodes the next response.
     pub(crate) fn hear<A: Answer>(&mut self, version: i16) -> Result<A, Failure> {
         let answer = bytes::Bytes::copy_from_slice(self.receive()?);
         Ok(decode_response::<A>(answer, version)?.1)
@@ -204,7 +204,8 @@ pub(crate) fn produce_frame(topic: &str, batches: &[(i32, &[u8])]) -> Vec<u8> {
     produce_frame_of(None, topic, batches)
 }
 
-/// The same, in a transaction if there is an id: a Produce 12, which tells the coordinator by itself.
+/// Like [`produce_frame`]. With a transactional id it uses Produce v12, which adds the partitions
+/// to the transaction implicitly.
 pub(crate) fn produce_frame_of(
     transactional_id: Option<&str>,
     topic: &str,
@@ -230,10 +231,10 @@ pub(crate) fn produce_frame_of(
     finish(out)
 }
 
-/// Said of a batch whose records were complained of one by one.
+/// Reported for a response that contains per-record errors.
 const INVALID_RECORD: i16 = 87;
 
-/// Whether every partition of a Produce 9's answer took its batch; the first error otherwise.
+/// Returns the first error code in a Produce response, or 0.
 pub(crate) fn produce_error(answer: &[u8]) -> Result<i16, Failure> {
     let mut reader = Reader(answer);
     reader.skip(4)?;
