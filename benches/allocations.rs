@@ -111,5 +111,5 @@ fn main() {
         );
         grows |= many.0 > few.0;
     }
-    assert!(!grows, "a step asks for memory per record");
+    assert!(!grows, "a step allocates per record");
 }

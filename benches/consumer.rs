@@ -1,7 +1,7 @@
 //! How fast the consumer reads stored records of 100 bytes over a socket, from a broker in the same process, and
 //! how fast librdkafka does, if kcat is there. Prints the records per second of each round, fastest last;
 //! `cargo bench --bench consumer`.
-#![expect(clippy::disallowed_methods, reason = "it measures")]
+#![expect(clippy::disallowed_methods, reason = "benchmarks read the clock")]
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};

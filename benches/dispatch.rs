@@ -19,7 +19,7 @@ mod whole_broker;
 #[path = "versus/load/wire.rs"]
 mod wire;
 
-use fetch::{Appetite, FetchFrame};
+use fetch::{FetchFrame, FetchLimits};
 use whole_broker::{WholeBroker, create};
 use wire::Connection;
 
@@ -60,9 +60,9 @@ fn bench_dispatch(criterion: &mut Criterion) {
             });
         });
     }
-    let one_batch = Appetite {
+    let one_batch = FetchLimits {
         partition_bytes_max: 1,
-        ..Appetite::USUAL
+        ..FetchLimits::DEFAULT
     };
     let frame = FetchFrame::new(TOPIC, &[0], one_batch);
     let name = format!("{IN_FLIGHT} fetch requests of one batch");
@@ -73,7 +73,7 @@ fn bench_dispatch(criterion: &mut Criterion) {
             }
             for _ in 0..IN_FLIGHT {
                 let answer = connection.receive().expect("it answers");
-                fetch::read_answer(answer, |_| Ok(())).expect("the offset is there");
+                fetch::read_response(answer, |_| Ok(())).expect("the offset is there");
             }
         });
     });

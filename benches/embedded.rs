@@ -1,6 +1,6 @@
 //! Measures an embedded broker: start to first response, stop, direct appends and reads, and
 //! sending and streaming a million small records. `cargo bench --bench embedded` prints medians.
-#![expect(clippy::disallowed_methods, reason = "it measures")]
+#![expect(clippy::disallowed_methods, reason = "benchmarks read the clock")]
 
 use std::time::{Duration, Instant};
 

@@ -4,7 +4,7 @@
 //! `cargo bench --bench groups`. Only the state machine and record encoding are measured, without
 //! disks or actors. "commit" includes both, which is all of a shard's work except the append.
 
-#![expect(clippy::disallowed_methods, reason = "it measures")]
+#![expect(clippy::disallowed_methods, reason = "benchmarks read the clock")]
 
 use std::collections::HashMap;
 use std::hint::black_box;

@@ -1,7 +1,7 @@
 //! Measures producer CPU per 100-byte record, over TCP to an in-process broker whose threads are
 //! excluded. If kcat is installed, librdkafka sends the same records. Run
 //! `cargo bench --bench producer`; `MILENA_ADDR=host:port` selects another broker.
-#![expect(clippy::disallowed_methods, reason = "it measures")]
+#![expect(clippy::disallowed_methods, reason = "benchmarks read the clock")]
 
 use std::fs;
 use std::io::{BufWriter, Write};

@@ -3,7 +3,7 @@
 //! `cargo bench --bench recover [-- logs|segments [COUNT]]` prints a table and enforces no limits.
 //! All data is in the page cache, as after SIGKILL.
 
-#![expect(clippy::disallowed_methods, reason = "it measures")]
+#![expect(clippy::disallowed_methods, reason = "benchmarks read the clock")]
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

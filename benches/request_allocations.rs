@@ -21,7 +21,7 @@ mod whole_broker;
 mod wire;
 
 use counting::asked;
-use fetch::{Appetite, FetchFrame};
+use fetch::{FetchFrame, FetchLimits};
 use whole_broker::{WholeBroker, create};
 use wire::Connection;
 
@@ -119,15 +119,15 @@ fn consume(connection: &mut Connection, records: usize) -> Result<Cost, Failure>
         connection.send(&wire::produce_frame(&topic, &[(0, &batch)]))?;
         wire::expect_produced(connection.receive()?)?;
     }
-    let one_batch = Appetite {
+    let one_batch = FetchLimits {
         partition_bytes_max: 1,
-        ..Appetite::USUAL
+        ..FetchLimits::DEFAULT
     };
     let frame = FetchFrame::new(&topic, &[0], one_batch);
     let mut frame_bytes = 0;
     let (calls, bytes) = least(connection, frame.bytes(), |answer| {
         frame_bytes = answer.len();
-        fetch::read_answer(answer, |fetched| {
+        fetch::read_response(answer, |fetched| {
             match fetched.records.len() == batch.len() {
                 true => Ok(()),
                 false => Err("not one batch was fetched".into()),

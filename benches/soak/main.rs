@@ -52,7 +52,7 @@ type Failure = Box<dyn Error + Send + Sync>;
 /// How many streams there are, each a partition with a producer and a tail reader.
 const STREAMS: usize = 2;
 /// The memory sampling interval.
-const GLANCE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const MEGABYTE: u64 = 1 << 20;
 
 /// Settings and flags shared by all threads.
@@ -96,7 +96,7 @@ fn main() -> Result<(), Failure> {
     make_topics(server.address, retained)?;
     let verdict = soak(&shared, &server, seconds);
     let log = server.stop()?;
-    for line in log.lines().filter(|line| is_worth_telling(line)) {
+    for line in log.lines().filter(|line| is_warning_or_error(line)) {
         println!("server: {line}");
     }
     let mut faults = verdict?;
@@ -116,7 +116,7 @@ fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-fn is_worth_telling(line: &str) -> bool {
+fn is_warning_or_error(line: &str) -> bool {
     line.contains(" ERROR ") || line.contains(" WARN ") || line.contains("panicked")
 }
 
@@ -156,8 +156,8 @@ fn soak(shared: &Arc<Shared>, server: &Server, seconds: u64) -> Result<Vec<Strin
 }
 
 fn watch(server: &Server, seconds: u64, memory: &mut Vec<u64>) -> Result<(), Failure> {
-    for _ in 0..seconds * 1000 / GLANCE.as_millis() as u64 {
-        std::thread::sleep(GLANCE);
+    for _ in 0..seconds * 1000 / POLL_INTERVAL.as_millis() as u64 {
+        std::thread::sleep(POLL_INTERVAL);
         memory.push(server.memory()?);
     }
     Ok(())

@@ -10,7 +10,7 @@ use std::time::Duration;
 use milena::record::{BatchBuilder, Scratch, batches, records};
 
 use crate::batch::{Seed, wall_clock};
-use crate::fetch::{self, Appetite, FetchFrame};
+use crate::fetch::{self, FetchFrame, FetchLimits};
 use crate::gate::now_ns;
 use crate::wire::{self, Connection};
 use crate::{Failure, Shared, offset_at, server};
@@ -119,11 +119,12 @@ fn read_records(
             };
             let (told, stamp) = number(0)
                 .zip(number(8))
-                .ok_or("a record of somebody else")?;
+                .ok_or("a record without offset and timestamp")?;
             if offset != from || told != offset.unsigned_abs() {
-                return Err(
-                    format!("at offset {from} is record {told}, said to be {offset}").into(),
-                );
+                return Err(format!(
+                    "at offset {from} is record {told}, with header offset {offset}"
+                )
+                .into());
             }
             each(stamp);
             from += 1;
@@ -139,7 +140,7 @@ fn read_tail(
 ) -> Result<[Vec<u64>; 2], Failure> {
     let topic = name(number);
     let mut connection = Connection::open(shared.address, 1 << 20)?;
-    let mut frame = FetchFrame::new(&topic, &[0], Appetite::USUAL);
+    let mut frame = FetchFrame::new(&topic, &[0], FetchLimits::DEFAULT);
     let (mut waits, mut scratch, mut offset) = ([Vec::new(), Vec::new()], Scratch::new(), 0);
     let mut ended_at = None;
     while end.get().is_none_or(|end| offset < end.cast_signed()) {
@@ -150,7 +151,7 @@ fn read_tail(
         connection.send(frame.bytes())?;
         let answer = connection.receive()?;
         let (now, phase) = (now_ns(), shared.phase());
-        fetch::read_answer(answer, |fetched| {
+        fetch::read_response(answer, |fetched| {
             offset = read_records(fetched.records, offset, &mut scratch, |stamp| {
                 waits[phase].push(now.saturating_sub(stamp));
             })?;
@@ -187,7 +188,7 @@ fn scan(
     topic: &str,
     upto: Option<i64>,
 ) -> Result<(u64, u32), Failure> {
-    let mut frame = FetchFrame::new(topic, &[0], Appetite::USUAL);
+    let mut frame = FetchFrame::new(topic, &[0], FetchLimits::DEFAULT);
     let (mut scratch, mut bytes, mut jumps) = (Scratch::new(), 0, 0);
     let end = match upto {
         Some(end) => end,
@@ -201,7 +202,7 @@ fn scan(
         }
         frame.set_offset(0, offset);
         connection.send(frame.bytes())?;
-        let read = fetch::read_answer(connection.receive()?, |fetched| {
+        let read = fetch::read_response(connection.receive()?, |fetched| {
             bytes += fetched.records.len() as u64;
             offset = read_records(fetched.records, offset, &mut scratch, |_| {})?;
             Ok(())

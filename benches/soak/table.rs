@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use milena::record::{BatchBuilder, Scratch, batches, records};
 
 use crate::batch::{Seed, wall_clock};
-use crate::fetch::{self, Appetite, FetchFrame};
+use crate::fetch::{self, FetchFrame, FetchLimits};
 use crate::gate::now_ns;
 use crate::wire::{self, Connection};
 use crate::{Failure, Shared, offset_at};
@@ -119,11 +119,11 @@ fn read_again_and_again(shared: &Shared, written: &Mutex<Table>) -> Result<u32, 
 /// Reads the table up to the current high watermark. Stopping at the initial end could miss keys
 /// whose older records were compacted during the read.
 fn read_whole(connection: &mut Connection, bytes_max: i32) -> Result<Pass, Failure> {
-    let appetite = Appetite {
+    let limits = FetchLimits {
         partition_bytes_max: bytes_max,
-        ..Appetite::USUAL
+        ..FetchLimits::DEFAULT
     };
-    let mut frame = FetchFrame::new(TOPIC, &[0], appetite);
+    let mut frame = FetchFrame::new(TOPIC, &[0], limits);
     let begun = now_ns();
     let mut end = offset_at(connection, TOPIC, -1)?;
     let (mut table, mut count, mut scratch) = (Table::new(), 0, Scratch::new());
@@ -134,7 +134,7 @@ fn read_whole(connection: &mut Connection, bytes_max: i32) -> Result<Pass, Failu
         }
         frame.set_offset(0, offset);
         connection.send(frame.bytes())?;
-        fetch::read_answer(connection.receive()?, |fetched| {
+        fetch::read_response(connection.receive()?, |fetched| {
             end = end.max(fetched.high_watermark);
             for batch in batches(fetched.records) {
                 let Ok((header, batch)) = batch else { break };
@@ -150,7 +150,7 @@ fn read_whole(connection: &mut Connection, bytes_max: i32) -> Result<Pass, Failu
                     let version = Version { offset: at, value };
                     let before = table.insert(key, version);
                     if before.is_some_and(|before| before.offset >= at) {
-                        return Err(format!("offset {at} came behind its like").into());
+                        return Err(format!("offset {at} is out of order for its key").into());
                     }
                     count += 1;
                 }

@@ -20,8 +20,8 @@ use serde_json::json;
 use crate::Failure;
 use crate::args::Args;
 use crate::classic::{self, Member};
-use crate::crew::{Check, Stream};
 use crate::gate::{self, now_ns};
+use crate::pool::{Check, Stream};
 use crate::stats;
 use crate::wire::Connection;
 

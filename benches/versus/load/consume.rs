@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::Failure;
 use crate::args::Args;
 use crate::batch;
-use crate::fetch::{self, Appetite, FetchFrame};
+use crate::fetch::{self, FetchFrame, FetchLimits};
 use crate::gate::{self, now_ns};
 use crate::produce::{self, Load};
 use crate::stats;
@@ -19,7 +19,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let (address, topic) = (args.address()?, args.text("topic")?);
     let (records, rounds) = (args.number("records", 1i64)?, args.number("rounds", 1)?);
     let mut connection = Connection::open(address, BUFFER_BYTES)?;
-    let mut frame = FetchFrame::new(topic, &[0], Appetite::USUAL);
+    let mut frame = FetchFrame::new(topic, &[0], FetchLimits::DEFAULT);
     if args.word("isolation", "uncommitted") == "committed" {
         frame = frame.committed();
     }
@@ -77,7 +77,7 @@ fn read(
         totals.waits.push(now_ns() - since);
         totals.requests += 1;
         totals.bytes += answer.len();
-        fetch::read_answer(answer, |fetched| {
+        fetch::read_response(answer, |fetched| {
             totals.records = batch::skim(fetched.records, totals.records);
             Ok(())
         })?;
@@ -92,7 +92,7 @@ pub(crate) fn pair(args: &Args) -> Result<(), Failure> {
     let mut load = Load::of(args)?;
     let first = produce::send_first(address, &mut load)?;
     let mut connection = Connection::open(address, BUFFER_BYTES)?;
-    let mut frame = FetchFrame::new(&topic, &[0], Appetite::USUAL);
+    let mut frame = FetchFrame::new(&topic, &[0], FetchLimits::DEFAULT);
     read(&mut connection, &mut frame, 1)?;
     gate::mark(args.gated(), "begin")?;
     let begun = now_ns();

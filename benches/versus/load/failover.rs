@@ -14,7 +14,7 @@ use crate::latency::Stamped;
 use crate::wire::{self, Connection};
 
 /// The connect, read and write timeout, after which the leader is looked up again.
-const PATIENCE: Duration = Duration::from_millis(250);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
 /// The retry backoff while there is no leader.
 const PAUSE: Duration = Duration::from_millis(2);
 
@@ -41,7 +41,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
         } else {
             std::thread::sleep(PAUSE);
             if now_ns() - begun > u64::try_from(wire::TIMEOUT.as_nanos())? {
-                return Err("nobody leads any more".into());
+                return Err("the partition has no leader".into());
             }
         }
     }
@@ -107,10 +107,10 @@ fn send(
 }
 
 fn open(address: SocketAddr) -> Result<Connection, Failure> {
-    let stream = TcpStream::connect_timeout(&address, PATIENCE)?;
+    let stream = TcpStream::connect_timeout(&address, REQUEST_TIMEOUT)?;
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+    stream.set_write_timeout(Some(REQUEST_TIMEOUT))?;
     Ok(Connection::of(stream, 1 << 16))
 }
 
@@ -134,6 +134,6 @@ pub(crate) fn leader_address(answer: &MetadataResponse) -> Result<SocketAddr, Fa
     let leader = first.next().map(|partition| partition.leader_id);
     let mut brokers = answer.brokers.iter();
     let broker = brokers.find(|broker| Some(broker.node_id) == leader);
-    let broker = broker.ok_or("nobody leads")?;
+    let broker = broker.ok_or("the partition has no leader")?;
     Ok(format!("{}:{}", broker.host, broker.port).parse()?)
 }

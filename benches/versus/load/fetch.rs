@@ -15,15 +15,15 @@ pub(crate) struct FetchFrame {
 
 /// The size limits and maximum wait of a fetch.
 #[derive(Clone, Copy)]
-pub(crate) struct Appetite {
+pub(crate) struct FetchLimits {
     pub(crate) wait_ms: i32,
     pub(crate) bytes_max: i32,
     pub(crate) partition_bytes_max: i32,
 }
 
-impl Appetite {
+impl FetchLimits {
     /// The defaults of librdkafka and the Java consumer.
-    pub(crate) const USUAL: Appetite = Appetite {
+    pub(crate) const DEFAULT: FetchLimits = FetchLimits {
         wait_ms: 500,
         bytes_max: 52_428_800,
         partition_bytes_max: 1_048_576,
@@ -36,14 +36,14 @@ pub(crate) fn high_watermarks(
     topic: &str,
     partitions: &[i32],
 ) -> Result<BTreeMap<i32, i64>, Failure> {
-    let one_byte = Appetite {
+    let one_byte = FetchLimits {
         wait_ms: 0,
         bytes_max: 1,
         partition_bytes_max: 1,
     };
     let mut ends = BTreeMap::new();
     connection.send(FetchFrame::new(topic, partitions, one_byte).bytes())?;
-    read_answer(connection.receive()?, |fetched| {
+    read_response(connection.receive()?, |fetched| {
         ends.insert(fetched.partition, fetched.high_watermark);
         Ok(())
     })?;
@@ -54,9 +54,9 @@ pub(crate) fn high_watermarks(
 }
 
 impl FetchFrame {
-    pub(crate) fn new(topic: &str, partitions: &[i32], appetite: Appetite) -> FetchFrame {
+    pub(crate) fn new(topic: &str, partitions: &[i32], limits: FetchLimits) -> FetchFrame {
         let mut out = wire::head(FETCH, 12);
-        for number in [-1, appetite.wait_ms, 1, appetite.bytes_max] {
+        for number in [-1, limits.wait_ms, 1, limits.bytes_max] {
             out.extend(i32::to_be_bytes(number));
         }
         let isolation_at = out.len();
@@ -74,7 +74,7 @@ impl FetchFrame {
             out.extend(0i64.to_be_bytes());
             out.extend((-1i32).to_be_bytes());
             out.extend((-1i64).to_be_bytes());
-            out.extend(appetite.partition_bytes_max.to_be_bytes());
+            out.extend(limits.partition_bytes_max.to_be_bytes());
             out.push(0);
         }
         out.push(0);
@@ -113,7 +113,7 @@ pub(crate) struct Fetched<'a> {
 }
 
 /// Calls `each` for every partition of an answer.
-pub(crate) fn read_answer<'a>(
+pub(crate) fn read_response<'a>(
     answer: &'a [u8],
     mut each: impl FnMut(Fetched<'a>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {

@@ -14,15 +14,15 @@ use serde_json::json;
 use crate::Failure;
 use crate::args::Args;
 use crate::classic::{self, Member};
-use crate::crew::Crew;
 use crate::gate::{self, now_ns};
+use crate::pool::ConnectionPool;
 use crate::stats;
 use crate::wire::Connection;
 
 const MEMBERS: usize = 3;
 /// Groups that become stable together, well within their sessions.
 const AT_ONCE: usize = 900;
-const GLANCE: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// `groups=10000 per_connection=30 interval_ms=3000 seconds=20`.
 ///
@@ -37,10 +37,10 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     classic::find_coordinator(&mut Connection::open(address, 1 << 12)?, "versus")?;
     let set = groups.div_ceil(each.max(1));
     gate::mark(args.gated(), "begin")?;
-    let crew = Crew::open(address, MEMBERS * set)?;
+    let pool = ConnectionPool::open(address, MEMBERS * set)?;
     gate::mark(args.gated(), "end")?;
     let mut crowd = Crowd {
-        crew,
+        pool,
         each,
         set,
         members: Vec::new(),
@@ -85,7 +85,7 @@ struct Beats {
 }
 
 struct Crowd {
-    crew: Crew,
+    pool: ConnectionPool,
     /// Members of a connection.
     each: usize,
     /// Connections of a set.
@@ -135,14 +135,14 @@ impl Crowd {
         let requests = self.each(chosen, |member| {
             classic::frame(classic::JOIN, &member.join())
         })?;
-        self.crew.wave(classic::JOIN, &requests)
+        self.pool.wave(classic::JOIN, &requests)
     }
 
     fn sync(&mut self, chosen: &[usize]) -> Result<(), Failure> {
         let requests = self.each(chosen, |member| {
             classic::frame(classic::SYNC, &member.sync())
         })?;
-        let answers: Vec<SyncGroupResponse> = self.crew.wave(classic::SYNC, &requests)?;
+        let answers: Vec<SyncGroupResponse> = self.pool.wave(classic::SYNC, &requests)?;
         answers
             .iter()
             .try_for_each(|answer| classic::expect("SyncGroup", answer.error_code))
@@ -165,7 +165,7 @@ impl Crowd {
         let count = calls.len() as u64;
         gate::mark(gated, "begin")?;
         let (begun, mut sent, mut number, mut answered) = (now_ns(), 0u64, 0u64, 0u64);
-        let mut since = vec![0; self.crew.len()];
+        let mut since = vec![0; self.pool.len()];
         let mut waits = Vec::new();
         loop {
             let elapsed = now_ns() - begun;
@@ -173,7 +173,7 @@ impl Crowd {
             while !over && number * beats.interval_ns / count <= elapsed {
                 let (place, heartbeats, bytes) = &calls[(number % count) as usize];
                 since[*place] = now_ns();
-                self.crew.send(*place, bytes)?;
+                self.pool.send(*place, bytes)?;
                 sent += *heartbeats;
                 number += 1;
             }
@@ -183,7 +183,7 @@ impl Crowd {
             if elapsed > 3 * beats.seconds * 1_000_000_000 + 60_000_000_000 {
                 return Err(format!("{} heartbeats were not answered", sent - answered).into());
             }
-            self.crew.answers(GLANCE, |place, answer| {
+            self.pool.answers(POLL_INTERVAL, |place, answer| {
                 // Correlation id, tags, throttle time, error.
                 let code = answer
                     .get(9..11)
@@ -204,7 +204,7 @@ impl Crowd {
     /// Returns the writes as (connection, heartbeat count, bytes), round-robin over the
     /// connections.
     fn calls(&self, together: usize) -> Result<Vec<(usize, u64, Vec<u8>)>, Failure> {
-        let mut of_connection = vec![Vec::new(); self.crew.len()];
+        let mut of_connection = vec![Vec::new(); self.pool.len()];
         for (number, member) in self.members.iter().enumerate() {
             of_connection[self.place(number)]
                 .push(classic::frame(classic::HEARTBEAT, &member.heartbeat())?);

@@ -62,7 +62,7 @@ fn drive(
     while (waits.len() as u64) < requests {
         let ready = poll.wait(TIMEOUT)?;
         if ready.is_empty() {
-            return Err("nobody was answered in time".into());
+            return Err("timed out waiting for responses".into());
         }
         for number in ready {
             let producer = &mut connections[number];

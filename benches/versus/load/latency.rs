@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::Failure;
 use crate::args::Args;
 use crate::batch::{Stamper, read_stamps};
-use crate::fetch::{self, Appetite, FetchFrame};
+use crate::fetch::{self, FetchFrame, FetchLimits};
 use crate::gate::{self, now_ns};
 use crate::produce::warm_up;
 use crate::stats;
@@ -139,7 +139,7 @@ fn receive(
     deadline_ns: u64,
 ) -> Result<Vec<u64>, Failure> {
     let mut connection = Connection::open(address, 1 << 20)?;
-    let mut frame = FetchFrame::new(topic, &[0], Appetite::USUAL);
+    let mut frame = FetchFrame::new(topic, &[0], FetchLimits::DEFAULT);
     let (mut offset, mut waits, mut scratch) = (from, Vec::new(), Scratch::new());
     while (waits.len() as u64) < expected {
         if now_ns() > deadline_ns {
@@ -149,7 +149,7 @@ fn receive(
         connection.send(frame.bytes())?;
         let answer = connection.receive()?;
         let now = now_ns();
-        fetch::read_answer(answer, |fetched| {
+        fetch::read_response(answer, |fetched| {
             let note = |stamp| waits.push(now.saturating_sub(stamp));
             offset = read_stamps(fetched.records, &mut scratch, note)?.unwrap_or(offset);
             Ok(())

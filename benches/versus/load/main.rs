@@ -8,12 +8,11 @@
 mod admin;
 mod args;
 mod batch;
-mod beside;
 mod classic;
 mod commits;
 mod consume;
 mod consumer;
-mod crew;
+mod describe_all;
 mod epoll;
 mod failover;
 mod fdatasync;
@@ -21,19 +20,20 @@ mod fetch;
 mod floor;
 mod gate;
 mod groups_idle;
+mod idempotent;
 mod keyed;
 mod latency;
 mod many;
 mod memory;
+mod pool;
 mod produce;
-mod questions;
 mod rebalance;
 mod relay;
 mod serving;
-mod signed;
 mod spread;
 mod stall;
 mod stats;
+mod tail_latency;
 mod transactions;
 mod wire;
 
@@ -53,10 +53,10 @@ const COMMANDS: &[(&str, Command)] = &[
     ("alter", admin::alter),
     ("delete", admin::delete),
     ("fill", admin::fill),
-    ("questions", questions::run),
+    ("questions", describe_all::run),
     ("spread", spread::run),
     ("serving", serving::run),
-    ("beside", beside::run),
+    ("beside", tail_latency::run),
     ("produce", produce::run),
     ("keyed", keyed::run),
     ("consume", consume::run),

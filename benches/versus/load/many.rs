@@ -16,7 +16,7 @@ use crate::Failure;
 use crate::args::Args;
 use crate::batch::{Stamper, read_stamps, skim};
 use crate::epoll::Poll;
-use crate::fetch::{self, Appetite, FetchFrame};
+use crate::fetch::{self, FetchFrame, FetchLimits};
 use crate::gate::{self, now_ns};
 use crate::latency::Stamped;
 use crate::produce::warm_up;
@@ -24,7 +24,7 @@ use crate::stats;
 use crate::wire::{self, Connection, TIMEOUT};
 
 /// The interval at which the stop flag is checked.
-const GLANCE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Samples of this first part are not counted.
 const WARM_UP_NS: u64 = 2_000_000_000;
 
@@ -161,7 +161,7 @@ impl Producers {
             let next = due(self.requests, self.rate).saturating_sub(now_ns());
             let timeout = match self.requests < last {
                 true => Duration::from_nanos(next),
-                false => GLANCE,
+                false => POLL_INTERVAL,
             };
             for number in self.poll.wait(timeout)? {
                 answered += self.take_answers(number, begun + WARM_UP_NS)?;
@@ -228,7 +228,7 @@ impl Tail {
                 .step_by(consumers);
             let mine: Vec<i32> = mine.collect();
             let mut connection = Connection::open(crowd.address, 1 << 16)?;
-            let mut frame = FetchFrame::new(&crowd.topic, &mine, Appetite::USUAL);
+            let mut frame = FetchFrame::new(&crowd.topic, &mine, FetchLimits::DEFAULT);
             for (partition, end) in fetch::high_watermarks(&mut connection, &crowd.topic, &mine)? {
                 frame.set_offset(partition, end);
             }
@@ -246,14 +246,14 @@ impl Tail {
     fn follow(&mut self, over: &AtomicBool) -> Result<(), Failure> {
         let (mut scratch, counted_from) = (Scratch::new(), now_ns() + WARM_UP_NS);
         while !over.load(Ordering::Relaxed) {
-            for number in self.poll.wait(GLANCE)? {
+            for number in self.poll.wait(POLL_INTERVAL)? {
                 let follower = &mut self.clients[number];
                 let Some(answer) = follower.connection.poll()? else {
                     continue;
                 };
                 let now = now_ns();
                 let (frame, waits) = (&mut follower.frame, &mut follower.waits);
-                fetch::read_answer(answer, |fetched| {
+                fetch::read_response(answer, |fetched| {
                     let note = |stamp| {
                         if stamp >= counted_from {
                             waits.push(now.saturating_sub(stamp));
@@ -275,7 +275,7 @@ impl Tail {
 pub(crate) fn scan(crowd: &Crowd, bytes_per_second: u64, laps_max: u64) -> Result<Value, Failure> {
     let mut connection = Connection::open(crowd.address, 8 << 20)?;
     let ends = fetch::high_watermarks(&mut connection, &crowd.topic, &crowd.partitions)?;
-    let mut frame = FetchFrame::new(&crowd.topic, &crowd.partitions, Appetite::USUAL);
+    let mut frame = FetchFrame::new(&crowd.topic, &crowd.partitions, FetchLimits::DEFAULT);
     let start: BTreeMap<i32, i64> = ends.keys().map(|partition| (*partition, 0)).collect();
     let (mut offsets, mut bytes, mut laps) = (start.clone(), 0u64, 0);
     let mut records = 0;
@@ -301,7 +301,7 @@ pub(crate) fn scan(crowd: &Crowd, bytes_per_second: u64, laps_max: u64) -> Resul
         let answer = connection.receive()?;
         waits.push(now_ns() - since);
         bytes += answer.len() as u64;
-        fetch::read_answer(answer, |fetched| {
+        fetch::read_response(answer, |fetched| {
             let offset = offsets
                 .get_mut(&fetched.partition)
                 .ok_or("a partition not asked for")?;

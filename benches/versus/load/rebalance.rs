@@ -123,7 +123,7 @@ impl Classic {
             .zip(&mut self.connections)
             .take(count)
         {
-            let answer: JoinGroupResponse = connection.hear(classic::JOIN)?;
+            let answer: JoinGroupResponse = connection.read_decoded(classic::JOIN)?;
             member.joined(&answer)?;
         }
         // The newest member syncs first, so that its latency excludes the others' requests.
@@ -140,7 +140,7 @@ impl Classic {
             return Err("the group has no leader".into());
         }
         for connection in self.connections.iter_mut().take(count).rev() {
-            let answer: SyncGroupResponse = connection.hear(classic::SYNC)?;
+            let answer: SyncGroupResponse = connection.read_decoded(classic::SYNC)?;
             classic::expect("SyncGroup", answer.error_code)?;
         }
         Ok(())

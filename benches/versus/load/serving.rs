@@ -10,7 +10,7 @@ use crate::Failure;
 use crate::admin;
 use crate::args::Args;
 use crate::batch::{Seed, Shape};
-use crate::fetch::{self, Appetite, FetchFrame};
+use crate::fetch::{self, FetchFrame, FetchLimits};
 use crate::gate::{self, now_ns};
 use crate::wire::{self, Connection};
 
@@ -35,7 +35,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
             let some: Vec<i32> = (first..partitions.min(first + AT_ONCE)).collect();
             let batches: Vec<(i32, &[u8])> = some.iter().map(|part| (*part, &batch[..])).collect();
             producing.push(wire::produce_frame(&topic, &batches));
-            fetching.push((FetchFrame::new(&topic, &some, TASTE), some));
+            fetching.push((FetchFrame::new(&topic, &some, PROBE_LIMITS), some));
         }
     }
     gate::mark(args.gated(), "begin")?;
@@ -59,7 +59,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
 }
 
 /// Room for a batch of each, at least.
-const TASTE: Appetite = Appetite {
+const PROBE_LIMITS: FetchLimits = FetchLimits {
     wait_ms: 0,
     bytes_max: 52_428_800,
     partition_bytes_max: 32 << 10,
@@ -130,7 +130,7 @@ impl Asked {
     /// Whether every partition gave something by now.
     fn fetch(&mut self, frame: &FetchFrame, missing: &mut BTreeSet<i32>) -> Result<bool, Failure> {
         self.0.send(frame.bytes())?;
-        fetch::read_answer(self.0.receive()?, |fetched| {
+        fetch::read_response(self.0.receive()?, |fetched| {
             if !fetched.records.is_empty() {
                 missing.remove(&fetched.partition);
             }

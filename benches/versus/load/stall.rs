@@ -16,15 +16,15 @@ use crate::Failure;
 use crate::args::Args;
 use crate::classic;
 use crate::consumer::{Member, VERSION};
-use crate::crew::Crew;
 use crate::gate::{self, now_ns};
+use crate::pool::ConnectionPool;
 use crate::stats;
 use crate::wire::Connection;
 
 /// Partitions of the offsets topic unless configured otherwise.
 const SHARDS: i32 = 50;
 const PACE_NS: u64 = 1_000_000;
-const GLANCE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum number of heartbeat rounds until the group must be stable.
 const TURNS_MAX: usize = 2_000;
 
@@ -34,9 +34,9 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let address = args.address()?;
     let group = format!("versus-large-{}", args.word("tag", "0"));
     classic::find_coordinator(&mut Connection::open(address, 1 << 12)?, &group)?;
-    let crew = Crew::open(address, args.number("connections", 20)?)?;
+    let pool = ConnectionPool::open(address, args.number("connections", 20)?)?;
     let mut large = Large {
-        crew,
+        pool,
         partitions: args.number("partitions", 10_000)?,
         group: group.clone(),
         topic: args.text("topic")?.to_owned(),
@@ -68,7 +68,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
 }
 
 struct Large {
-    crew: Crew,
+    pool: ConnectionPool,
     partitions: usize,
     group: String,
     topic: String,
@@ -107,7 +107,7 @@ impl Large {
     /// Sends one heartbeat per member. Returns which members received a new assignment and must
     /// send a full heartbeat next.
     fn turn(&mut self, full: &[bool]) -> Result<Vec<bool>, Failure> {
-        let (mut requests, count) = (Vec::new(), self.crew.len());
+        let (mut requests, count) = (Vec::new(), self.pool.len());
         for (number, member) in self.members.iter().enumerate() {
             let frame = match full[number] || member.epoch() == 0 {
                 true => member.frame()?,
@@ -115,7 +115,7 @@ impl Large {
             };
             requests.push((number % count, frame));
         }
-        let answers: Vec<ConsumerGroupHeartbeatResponse> = self.crew.wave(VERSION, &requests)?;
+        let answers: Vec<ConsumerGroupHeartbeatResponse> = self.pool.wave(VERSION, &requests)?;
         self.members
             .iter_mut()
             .zip(&answers)
@@ -135,8 +135,8 @@ impl Large {
     /// A fiftieth of the members reports, so that all do every five seconds.
     fn glance(&mut self) -> Result<(), Failure> {
         let (slot, count) = (
-            now_ns() / u64::try_from(GLANCE.as_nanos())? % 50,
-            self.crew.len(),
+            now_ns() / u64::try_from(POLL_INTERVAL.as_nanos())? % 50,
+            self.pool.len(),
         );
         let chosen = self
             .members
@@ -146,8 +146,8 @@ impl Large {
         let requests: Result<Vec<_>, Failure> = chosen
             .map(|(number, member)| Ok((number % count, member.short_heartbeat()?)))
             .collect();
-        let _: Vec<ConsumerGroupHeartbeatResponse> = self.crew.wave(VERSION, &requests?)?;
-        std::thread::sleep(GLANCE);
+        let _: Vec<ConsumerGroupHeartbeatResponse> = self.pool.wave(VERSION, &requests?)?;
+        std::thread::sleep(POLL_INTERVAL);
         Ok(())
     }
 

@@ -17,11 +17,11 @@ use crate::Failure;
 use crate::args::Args;
 use crate::batch::{Seed, Shape};
 use crate::classic::{expect, frame};
-use crate::crew::{Crew, Stream};
 use crate::gate::{self, now_ns};
-use crate::signed::{
+use crate::idempotent::{
     CONCURRENT, END, INIT, Producer, SignedFrame, answered_first, find_coordinator, send_first,
 };
+use crate::pool::{ConnectionPool, Stream};
 use crate::stats;
 use crate::wire::{self, Connection, TIMEOUT};
 
@@ -94,7 +94,7 @@ fn leaders_of(
     for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
         let mut brokers = answer.brokers.iter();
         let leader = brokers.find(|broker| broker.node_id == partition.leader_id);
-        let leader = leader.ok_or("nobody leads")?;
+        let leader = leader.ok_or("the partition has no leader")?;
         let address = format!("{}:{}", leader.host, leader.port).parse()?;
         leaders
             .entry(address)
@@ -159,11 +159,11 @@ pub(crate) fn small(args: &Args) -> Result<(), Failure> {
             since: 0,
         });
     }
-    let mut crew = Crew::open(address, producers.len())?;
-    drive(&mut crew, &mut producers, total / 10)?;
+    let mut pool = ConnectionPool::open(address, producers.len())?;
+    drive(&mut pool, &mut producers, total / 10)?;
     gate::mark(args.gated(), "begin")?;
     let begun = now_ns();
-    let mut waits = drive(&mut crew, &mut producers, total)?;
+    let mut waits = drive(&mut pool, &mut producers, total)?;
     let seconds = (now_ns() - begun) as f64 / 1e9;
     gate::mark(args.gated(), "end")?;
     gate::result(&json!({
@@ -172,15 +172,19 @@ pub(crate) fn small(args: &Args) -> Result<(), Failure> {
 }
 
 /// Runs `total` transactions, completes those still open, and returns their latencies.
-fn drive(crew: &mut Crew, producers: &mut [Small], total: usize) -> Result<Vec<u64>, Failure> {
+fn drive(
+    pool: &mut ConnectionPool,
+    producers: &mut [Small],
+    total: usize,
+) -> Result<Vec<u64>, Failure> {
     let (mut begun, mut waits) = (producers.len(), Vec::with_capacity(total));
     for (number, producer) in producers.iter_mut().enumerate() {
-        crew.send(number, &producer.begin())?;
+        pool.send(number, &producer.begin())?;
     }
     let mut running = producers.len();
     while running > 0 {
         let mut requests = Vec::new();
-        crew.answers(TIMEOUT, |number, answer| {
+        pool.answers(TIMEOUT, |number, answer| {
             let producer = &mut producers[number];
             let since = producer.since;
             let (request, has_ended) = producer.next(answer)?;
@@ -198,7 +202,7 @@ fn drive(crew: &mut Crew, producers: &mut [Small], total: usize) -> Result<Vec<u
             Ok(())
         })?;
         for (number, request) in requests {
-            crew.send(number, &request)?;
+            pool.send(number, &request)?;
         }
     }
     Ok(waits)
@@ -311,7 +315,7 @@ impl Writer {
     }
 }
 
-fn nobody(number: usize) -> String {
+fn idle_id(number: usize) -> String {
     format!("lies-still-{number}")
 }
 
@@ -319,15 +323,15 @@ fn nobody(number: usize) -> String {
 pub(crate) fn ids(args: &Args) -> Result<(), Failure> {
     let (address, ids) = (args.address()?, args.number("ids", 1000usize)?);
     let mut connection = Connection::open(address, 1 << 12)?;
-    find_coordinator(&mut connection, &nobody(0))?;
+    find_coordinator(&mut connection, &idle_id(0))?;
     // Enough of them to find every partition of the new topic loaded.
     for number in 0..ids.min(500) {
-        Producer::begin(&mut connection, Some(&nobody(number)))?;
+        Producer::begin(&mut connection, Some(&idle_id(number)))?;
     }
     let mut lanes = vec![Vec::new(); 4];
     for number in 0..ids {
         let request = message!(InitProducerIdRequest {
-            transactional_id: Some(nobody(number).as_str().into()),
+            transactional_id: Some(idle_id(number).as_str().into()),
             transaction_timeout_ms: 60_000,
             producer_id: -1,
             producer_epoch: -1,
@@ -351,7 +355,7 @@ pub(crate) fn ids(args: &Args) -> Result<(), Failure> {
 pub(crate) fn known(args: &Args) -> Result<(), Failure> {
     let ids = (0..args.number("ids", 1000usize)?).step_by(7).take(350);
     let request = message!(DescribeTransactionsRequest {
-        transactional_ids: ids.map(|number| nobody(number).as_str().into()).collect(),
+        transactional_ids: ids.map(|number| idle_id(number).as_str().into()).collect(),
     });
     let mut connection = Connection::open(args.address()?, 1 << 16)?;
     let begun = now_ns();

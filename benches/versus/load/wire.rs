@@ -95,7 +95,7 @@ impl Connection {
             match self.stream.read(&mut self.buffer[self.filled..until]) {
                 Ok(0) => return Err("the server closed the connection".into()),
                 Ok(count) => self.filled += count,
-                Err(error) if is_no_news(&error) => return Ok(None),
+                Err(error) if is_timeout(&error) => return Ok(None),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(error.into()),
             }
@@ -137,17 +137,17 @@ impl Connection {
     ) -> Result<A, Failure> {
         let frame = encode_request(1, version, Some(CLIENT_ID), request)?;
         self.send(&frame)?;
-        self.hear(version)
+        self.read_decoded(version)
     }
 
     /// Receives and decodes the next response.
-    pub(crate) fn hear<A: Answer>(&mut self, version: i16) -> Result<A, Failure> {
+    pub(crate) fn read_decoded<A: Answer>(&mut self, version: i16) -> Result<A, Failure> {
         let answer = bytes::Bytes::copy_from_slice(self.receive()?);
         Ok(decode_response::<A>(answer, version)?.1)
     }
 }
 
-fn is_no_news(error: &io::Error) -> bool {
+fn is_timeout(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
 }
 

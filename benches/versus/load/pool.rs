@@ -19,13 +19,13 @@ use crate::wire::{Connection, TIMEOUT};
 const BUFFER_BYTES: usize = 1024;
 
 /// Connections by number.
-pub(crate) struct Crew {
+pub(crate) struct ConnectionPool {
     poll: Poll,
     connections: Vec<Connection>,
 }
 
-impl Crew {
-    pub(crate) fn open(address: SocketAddr, count: usize) -> Result<Crew, Failure> {
+impl ConnectionPool {
+    pub(crate) fn open(address: SocketAddr, count: usize) -> Result<ConnectionPool, Failure> {
         let poll = Poll::new()?;
         let mut connections = Vec::with_capacity(count);
         for number in 0..count {
@@ -33,7 +33,7 @@ impl Crew {
             poll.add(&connection.stream, number)?;
             connections.push(connection);
         }
-        Ok(Crew { poll, connections })
+        Ok(ConnectionPool { poll, connections })
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -77,7 +77,7 @@ impl Crew {
         let (mut missing, mut heard) = (requests.len(), now_ns());
         while missing > 0 {
             self.answers(TIMEOUT, |number, answer| {
-                let place = asked[number].pop_front().ok_or("nobody asked that")?;
+                let place = asked[number].pop_front().ok_or("unexpected response")?;
                 let answer = Bytes::copy_from_slice(answer);
                 answers[place] = Some(decode_response::<A>(answer, version)?.1);
                 missing -= 1;
@@ -103,7 +103,7 @@ struct Lane {
 
 impl Lane {
     fn take(&mut self, answer: &[u8], check: &Check) -> Result<u64, Failure> {
-        let (place, sent) = self.in_flight.pop_front().ok_or("nobody asked that")?;
+        let (place, sent) = self.in_flight.pop_front().ok_or("unexpected response")?;
         match &self.expected[place] {
             Some(first) if first[..] == answer[4..] => {}
             _ => {
@@ -120,7 +120,7 @@ pub(crate) type Check = dyn Fn(Bytes) -> Result<(), Failure>;
 
 /// Each connection sends the frames of its lane in turn, `window` in flight, `total` in all.
 pub(crate) struct Stream {
-    crew: Crew,
+    pool: ConnectionPool,
     lanes: Vec<Lane>,
     window: usize,
 }
@@ -131,7 +131,7 @@ impl Stream {
         lanes: Vec<Vec<Bytes>>,
         window: usize,
     ) -> Result<Stream, Failure> {
-        let crew = Crew::open(address, lanes.len())?;
+        let pool = ConnectionPool::open(address, lanes.len())?;
         let lanes = lanes.into_iter().map(|frames| Lane {
             expected: vec![None; frames.len()],
             frames,
@@ -139,7 +139,7 @@ impl Stream {
             in_flight: VecDeque::new(),
         });
         Ok(Stream {
-            crew,
+            pool,
             lanes: lanes.collect(),
             window: window.max(1),
         })
@@ -154,18 +154,18 @@ impl Stream {
         while waits.len() < total {
             let (before, lanes) = (waits.len(), &mut self.lanes);
             let mut served = Vec::new();
-            self.crew.answers(TIMEOUT, |number, answer| {
+            self.pool.answers(TIMEOUT, |number, answer| {
                 waits.push(lanes[number].take(answer, check)?);
                 if served.last() != Some(&number) {
                     served.push(number);
                 }
                 Ok(())
             })?;
-            if waits.len() == before && !self.crew.poll.wait(TIMEOUT)?.is_empty() {
+            if waits.len() == before && !self.pool.poll.wait(TIMEOUT)?.is_empty() {
                 continue; // a part of an answer
             }
             if waits.len() == before {
-                return Err("nobody was answered in time".into());
+                return Err("timed out waiting for responses".into());
             }
             for number in served {
                 self.fill(number, &mut sent, total)?;
@@ -184,6 +184,6 @@ impl Stream {
             lane.next += 1;
             *sent += 1;
         }
-        self.crew.send(number, &bytes)
+        self.pool.send(number, &bytes)
     }
 }

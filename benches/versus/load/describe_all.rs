@@ -62,7 +62,7 @@ fn asked<R: Request, A: Answer>(
     let mut connection = Connection::open(address, 1 << 20)?;
     let over = Arc::new(AtomicBool::new(false));
     let beside = Arc::clone(&over);
-    let beside = std::thread::spawn(move || small_questions(address, &beside));
+    let beside = std::thread::spawn(move || probe_latency(address, &beside));
     let (mut waits, mut last) = (Vec::new(), Bytes::new());
     for _ in 0..rounds.max(1) {
         let since = now_ns();
@@ -81,7 +81,7 @@ fn asked<R: Request, A: Answer>(
     }))
 }
 
-fn small_questions(address: SocketAddr, over: &AtomicBool) -> Result<Vec<u64>, Failure> {
+fn probe_latency(address: SocketAddr, over: &AtomicBool) -> Result<Vec<u64>, Failure> {
     let mut connection = Connection::open(address, 1 << 16)?;
     let mut waits = Vec::new();
     while !over.load(Ordering::Relaxed) {

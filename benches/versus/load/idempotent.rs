@@ -27,7 +27,7 @@ pub(crate) const END: i16 = 5;
 pub(crate) const CONCURRENT: i16 = 51;
 /// Retriable errors: a new topic whose metadata has not propagated, a coordinator that is loading,
 /// unavailable or moved, and a transaction that is still completing.
-const PASSING: [i16; 6] = [3, 6, 14, 15, 16, CONCURRENT];
+const RETRIABLE: [i16; 6] = [3, 6, 14, 15, 16, CONCURRENT];
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// A finished Produce whose batches can be signed.
@@ -88,7 +88,7 @@ impl Producer {
             producer_id: -1,
             producer_epoch: -1,
         });
-        let answer: InitProducerIdResponse = patiently("InitProducerId", || {
+        let answer: InitProducerIdResponse = with_retries("InitProducerId", || {
             let answer: InitProducerIdResponse = connection.ask(INIT, &request)?;
             Ok((answer.error_code, answer))
         })?;
@@ -160,7 +160,7 @@ pub(crate) fn send_first(connection: &mut Connection, frame: &[u8]) -> Result<()
 /// Like [`send_first`], for a request that has already been sent once.
 pub(crate) fn answered_first(connection: &mut Connection, frame: &[u8]) -> Result<(), Failure> {
     let mut is_sent = true;
-    patiently("Produce", || {
+    with_retries("Produce", || {
         if !std::mem::take(&mut is_sent) {
             connection.send(frame)?;
         }
@@ -177,7 +177,7 @@ pub(crate) fn find_coordinator(
         key_type: 1,
         coordinator_keys: vec![transactional_id.into()],
     });
-    let found = patiently("FindCoordinator", || {
+    let found = with_retries("FindCoordinator", || {
         let answer: FindCoordinatorResponse = connection.ask(4, &request)?;
         let found = answer.coordinators.into_iter().next().ok_or("no answer")?;
         Ok((found.error_code, found))
@@ -186,7 +186,7 @@ pub(crate) fn find_coordinator(
 }
 
 /// Repeats a request while it fails with a retriable error, for at most `TIMEOUT`.
-fn patiently<T>(
+fn with_retries<T>(
     name: &str,
     mut ask: impl FnMut() -> Result<(i16, T), Failure>,
 ) -> Result<T, Failure> {
@@ -194,7 +194,7 @@ fn patiently<T>(
     loop {
         let (error, answer) = ask()?;
         let is_over = now_ns() - begun > u64::try_from(TIMEOUT.as_nanos())?;
-        if !PASSING.contains(&error) || is_over {
+        if !RETRIABLE.contains(&error) || is_over {
             return expect(name, error).map(|()| answer);
         }
         std::thread::sleep(PAUSE);
