@@ -9,7 +9,7 @@ import java.util.List;
 import java.util.Random;
 
 /**
- * What RE2/J, the engine of Kafka's brokers, says of patterns of topic names.
+ * Evaluates topic name patterns with RE2/J, the regex engine of Kafka's brokers.
  *
  * `tests/clients/patterns.sh` runs it. Arguments: `-` for the patterns on standard input, one a line, or how many to
  * generate and a seed. Prints the names that are tried, and a line a pattern: the pattern, a tab, and the names that

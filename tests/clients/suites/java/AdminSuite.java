@@ -49,7 +49,7 @@ import org.apache.kafka.common.errors.TopicExistsException;
 import org.apache.kafka.common.errors.UnknownTopicIdException;
 import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
 
-/** What Kafka's Admin client asks of a broker. */
+/** Checks Kafka's Admin client against the broker. */
 final class AdminSuite extends Data {
     private AdminSuite() {
     }

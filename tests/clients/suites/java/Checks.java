@@ -8,7 +8,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import org.apache.kafka.common.KafkaFuture;
 
-/** How the Java suite reports: each check prints ok, FAIL with what went wrong, or skip with why. */
+/** Runs checks and prints one result line for each: ok, or FAIL or skip with the reason. */
 final class Checks {
     static final String BOOTSTRAP = System.getenv("BOOTSTRAP");
 

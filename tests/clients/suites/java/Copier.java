@@ -31,7 +31,7 @@ public final class Copier {
         return config;
     }
 
-    /** Returns only by an error, after which everything is begun anew. */
+    /** Returns only on an error, after which the caller starts again. */
     private static void copy(String from, String to) {
         Map<String, Object> config = Map.of("bootstrap.servers", System.getenv("BROKERS"), "transactional.id", to);
         try (KafkaConsumer<byte[], byte[]> consumer =

@@ -92,7 +92,7 @@ class Data {
             : new String(record.value(), StandardCharsets.UTF_8)).toList();
     }
 
-    /** Asks again until it holds; what a broker answers may lag a moment behind what it acknowledged. */
+    /** Polls until the condition holds; responses may briefly lag behind acknowledged changes. */
     static void eventually(String what, Callable<Boolean> condition) throws Exception {
         long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(10);
         while (!condition.call()) {

@@ -27,7 +27,7 @@ import org.apache.kafka.common.errors.RecordTooLargeException;
 import org.apache.kafka.common.header.Header;
 import org.apache.kafka.common.record.TimestampType;
 
-/** What Kafka's Java producer and consumer ask of a broker. */
+/** Checks Kafka's Java producer and consumer against the broker. */
 final class DataSuite extends Data {
     private DataSuite() {
     }

@@ -55,7 +55,7 @@ final class GroupSuite extends Data {
         return all;
     }
 
-    /** A consumer with a thread of its own, and what happened to it. */
+    /** A consumer on its own thread, with the events that it has recorded. */
     private static final class Member implements AutoCloseable {
         final List<String> events = new CopyOnWriteArrayList<>();
         final Set<TopicPartition> owned = ConcurrentHashMap.newKeySet();
@@ -215,7 +215,7 @@ final class GroupSuite extends Data {
         }
     }
 
-    /** What was assigned was revoked before it was assigned anew. */
+    /** Every assigned partition was revoked before it was assigned again. */
     private static void isOrdered(Member member) {
         boolean revoked = false;
         for (String event : member.events) {

@@ -99,7 +99,7 @@ public final class TransactionSuite {
             Checks.equal(read("tx.ends", 3, "read_uncommitted").size(), 9, "all records");
             producer.commitTransaction();
         }
-        // Committed; the partitions are told after the answer.
+        // Transaction markers are written after the EndTxn response.
         List<String> all = List.of("a0", "a1", "a2", "c0", "c1", "c2");
         for (int i = 0; i < 50 && !read("tx.ends", 3, "read_committed").equals(all); i++) {
             Thread.sleep(100);
@@ -169,7 +169,7 @@ public final class TransactionSuite {
         Checks.equal(read("tx.timeout", 1, "read_committed"), List.of(), "committed");
     }
 
-    /** Copies what is there, and gives how many records. Everything is begun anew after an error. */
+    /** Copies the available records and returns their count. Starts again after an error. */
     private static int copy(String from, String to) throws Exception {
         int copied = 0;
         try (KafkaProducer<String, String> producer = producer("tx.copier", 10_000);
