@@ -1,9 +1,10 @@
-# A container image:  docker build -f Containerfile -t milena .     (podman build -t milena .)
+# Milena's container image. Podman works in place of Docker.
 #
+#   docker build -f Containerfile -t milena .
 #   docker run -p 9092:9092 -v milena:/var/lib/kafka/data milena
 #
-# Settings are the KAFKA_* variables of Apache Kafka's image; for clients on other machines
-# -e KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://HOST:9092. See "Containers" in docs/operating.md.
+# Configure it with the KAFKA_* variables of Apache Kafka's image. For clients on other machines, add
+# -e KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://HOST:9092. See docs/deployment.md.
 FROM debian:trixie-slim AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends \
         ca-certificates gcc libc6-dev make rustup \
@@ -20,7 +21,7 @@ RUN apt-get update && apt-get install --yes --no-install-recommends ca-certifica
     && rm -r /var/lib/apt/lists/* \
     && mkdir --parents /opt/kafka/bin /etc/kafka/secrets \
     && milena link-scripts /opt/kafka/bin
-# The user of Apache Kafka's image, so that its volumes can be taken over.
+# The user of Apache Kafka's image, so that volumes created by that image are writable.
 RUN useradd --uid 1000 --no-create-home appuser \
     && install --directory --owner=appuser /var/lib/kafka/data /bitnami/kafka /bitnami/kafka/data
 USER appuser
