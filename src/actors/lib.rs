@@ -16,4 +16,5 @@ pub mod mover;
 pub mod partition;
 pub mod quorum;
 pub mod runtime;
+pub mod tiering;
 pub mod transactions;

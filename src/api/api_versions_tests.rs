@@ -79,7 +79,7 @@ fn every_version_lists_the_table_and_the_features_it_can_represent() {
                 ("eligible.leader.replicas.version", 0, 1),
                 ("group.version", 0, 1),
                 ("metadata.version", 7, 33),
-                ("milena.metadata.version", 1, 2),
+                ("milena.metadata.version", 1, 3),
                 ("transaction.version", 0, 2),
             ];
             let readable = all.iter().filter(|(_, min, _)| version >= 4 || *min > 0);
@@ -90,7 +90,7 @@ fn every_version_lists_the_table_and_the_features_it_can_represent() {
                     ("eligible.leader.replicas.version", 1, 1),
                     ("group.version", 1, 1),
                     ("metadata.version", 33, 33),
-                    ("milena.metadata.version", 2, 2),
+                    ("milena.metadata.version", 3, 3),
                     ("transaction.version", 2, 2)
                 ]
             );

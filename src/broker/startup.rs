@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use super::disks::Disks;
 use super::running::Running;
-use super::{Environment, Fatal, listeners};
+use super::{Environment, Fatal, listeners, tiering};
 use crate::config::ServerConfig;
 use crate::monitoring::{Health, Stage};
 use milena_actors::partition::host::{PartitionHost, PartitionRouter, Share};
@@ -43,8 +43,10 @@ pub(super) fn opening(
     isr_changes: IsrChanges,
 ) -> PartitionOpener {
     let of_broker = broker_rules(tables.clone(), config.node.id);
-    let tables = tables.clone();
     let node = config.node.id;
+    let latest_image = Arc::default();
+    let tiering = tiering::create((node, tables), environment, disks, clock, &latest_image);
+    let tables = tables.clone();
     let settings: SettingsSource =
         Arc::new(move |image, topic| TopicSettings::resolve(image, &tables, node, topic));
     let metrics = environment.metrics.clone();
@@ -53,7 +55,8 @@ pub(super) fn opening(
         clock,
         dirs: Arc::clone(&disks.log_dirs),
         settings,
-        latest_image: Arc::default(),
+        latest_image,
+        tiering,
         of_broker,
         isr_changes,
         verifier: None,

@@ -89,6 +89,8 @@ messages! {
     21 PutDelegationToken { token, renews }
     22 RemoveDelegationTokens { ids }
     23 EndBroker { broker }
+    24 AlterRemoteLog(update)
+    25 FinishRemoteDeletion { topic_id }
 }
 
 messages! {
@@ -115,6 +117,7 @@ messages! {
     20 AlterClientQuotas(done)
     21 PutDelegationToken(done)
     22 RemoveDelegationTokens(done)
+    23 AlterRemoteLog(done)
 }
 
 /// A reply with the metadata log index that it reflects.

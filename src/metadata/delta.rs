@@ -76,7 +76,8 @@ impl Touched {
             MetadataRecord::Partition { topic_id, .. }
             | MetadataRecord::PartitionChange { topic_id, .. }
             | MetadataRecord::PartitionReassignment { topic_id, .. }
-            | MetadataRecord::EligibleLeaders { topic_id, .. } => {
+            | MetadataRecord::EligibleLeaders { topic_id, .. }
+            | MetadataRecord::RemoteLog { topic_id, .. } => {
                 self.topics.insert(*topic_id);
             }
             MetadataRecord::Config { resource, .. } => {
@@ -105,6 +106,7 @@ impl Touched {
             | MetadataRecord::ClientQuota { .. }
             | MetadataRecord::DelegationToken { .. }
             | MetadataRecord::RemoveDelegationToken { .. }
+            | MetadataRecord::RemoteDeletion { .. }
             | MetadataRecord::FencingReason { .. } => {}
         }
     }

@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
+use rpds::{HashTrieMapSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use super::records::{ConfigResource, EndpointRecord, MetadataRecord, ResourceKind};
 use super::security_image::SecurityImage;
 use super::special_replicas::SpecialReplicas;
 use milena_wire::model::{
-    BrokerId, DirectoryId, LOST_DIRECTORY, LeaderEpoch, TopicId, Uuid, is_internal,
+    BrokerId, DirectoryId, LOST_DIRECTORY, LeaderEpoch, RemoteLog, TopicId, Uuid, is_internal,
 };
 
 /// An advertised listener of a broker.
@@ -34,6 +34,8 @@ pub struct PartitionImage {
     pub partition_epoch: i32,
     /// See [`PartitionImage::special`].
     pub(super) special: Option<Arc<SpecialReplicas>>,
+    /// See [`PartitionImage::remote`].
+    pub(super) remote: Option<Arc<RemoteLog>>,
 }
 
 static NO_SPECIAL_REPLICAS: SpecialReplicas = SpecialReplicas {
@@ -47,6 +49,11 @@ impl PartitionImage {
     /// Returns the reassignment state and the eligible leader replicas.
     pub fn special(&self) -> &SpecialReplicas {
         self.special.as_deref().unwrap_or(&NO_SPECIAL_REPLICAS)
+    }
+
+    /// Returns the state of the remote tier, if one was ever committed.
+    pub fn remote(&self) -> Option<&RemoteLog> {
+        self.remote.as_deref()
     }
 
     /// Returns the number of replicas after any reassignment in progress.
@@ -129,7 +136,12 @@ impl TopicImage {
             };
             let special = partition.special();
             let special = special.records_since(&SpecialReplicas::default(), (self.id, index));
-            std::iter::once(whole).chain(special)
+            let remote = partition.remote().map(|log| MetadataRecord::RemoteLog {
+                topic_id: self.id,
+                partition: index,
+                log: *log,
+            });
+            std::iter::once(whole).chain(special).chain(remote)
         }))
     }
 }
@@ -217,6 +229,8 @@ pub struct Image {
     pub next_producer_id: i64,
     /// ACLs, credentials, quotas and delegation tokens.
     pub security: SecurityImage,
+    /// The deleted topics that may still have objects in the object store.
+    pub remote_deletions: RedBlackTreeSetSync<TopicId>,
 }
 
 impl Image {
@@ -278,6 +292,12 @@ impl Image {
             }));
         }
         records.extend(self.security.to_records());
+        for topic_id in &self.remote_deletions {
+            records.push(MetadataRecord::RemoteDeletion {
+                topic_id: *topic_id,
+                is_pending: true,
+            });
+        }
         records
     }
 
@@ -359,6 +379,32 @@ impl Image {
             | MetadataRecord::DelegationToken { .. }
             | MetadataRecord::RemoveDelegationToken { .. } => self.security.replay(record),
             MetadataRecord::FencingReason { .. } => {}
+            MetadataRecord::RemoteLog { .. } | MetadataRecord::RemoteDeletion { .. } => {
+                self.replay_remote(record);
+            }
+        }
+    }
+
+    fn replay_remote(&mut self, record: &MetadataRecord) {
+        match *record {
+            MetadataRecord::RemoteLog {
+                topic_id,
+                partition,
+                log,
+            } => self.change_topic(&topic_id, |topic| {
+                let index = usize::try_from(partition).unwrap_or(usize::MAX);
+                if let Some(partition) = topic.partitions.get_mut(index) {
+                    partition.remote = Some(Arc::new(log));
+                }
+            }),
+            MetadataRecord::RemoteDeletion {
+                topic_id,
+                is_pending: true,
+            } => self.remote_deletions.insert_mut(topic_id),
+            MetadataRecord::RemoteDeletion { topic_id, .. } => {
+                self.remote_deletions.remove_mut(&topic_id);
+            }
+            _ => {}
         }
     }
 
@@ -418,6 +464,7 @@ impl Image {
                 leader_epoch: LeaderEpoch(*leader_epoch),
                 partition_epoch: *partition_epoch,
                 special: None,
+                remote: None,
             };
             let index = usize::try_from(*partition).unwrap_or(usize::MAX);
             if index == topic.partitions.len() {

@@ -33,4 +33,4 @@ pub use records::{ConfigResource, MetadataRecord, ResourceKind};
 pub use refusal::Refusal;
 pub use security_image::SecurityImage;
 pub use special_replicas::SpecialReplicas;
-pub use topic_settings::{CompressionType, ThrottledReplicas, TopicSettings};
+pub use topic_settings::{CompressionType, ThrottledReplicas, TopicSettings, is_tiered};

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use milena_security::{
     Acl, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramMechanism,
 };
-use milena_wire::model::{BrokerId, DirectoryId, TopicId};
+use milena_wire::model::{BrokerId, DirectoryId, RemoteLog, TopicId};
 
 /// The kind of a configurable resource (`ConfigResource.Type`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -185,4 +185,13 @@ pub enum MetadataRecord {
     /// Gives the reason for the `FenceBroker` record that follows. It is used only by `milena why`,
     /// and does not change the image.
     FencingReason { id: BrokerId, reason: FencingReason },
+    /// Replaces the state of a partition's remote tier. It changes no epoch.
+    RemoteLog {
+        topic_id: TopicId,
+        partition: i32,
+        log: RemoteLog,
+    },
+    /// Records that the objects of a deleted topic must be removed from the object store, or that
+    /// they have been.
+    RemoteDeletion { topic_id: TopicId, is_pending: bool },
 }

@@ -10,6 +10,7 @@ use std::str::FromStr;
 use super::config_layers::{ConfigLayers, ConfigTables};
 use super::effective_config::{EffectiveConfig, entries};
 use super::image::Image;
+use super::records::ResourceKind;
 use milena_wire::model::BrokerId;
 
 /// The codec in which a topic stores batches (`compression.type`).
@@ -155,6 +156,15 @@ impl TopicSettings {
             unclean_leader_election_enable: config.read("unclean.leader.election.enable"),
         }
     }
+}
+
+/// Whether a topic has `remote.storage.enable=true`. The key has no broker default, so every node
+/// gets the same result.
+pub fn is_tiered(image: &Image, topic: &str) -> bool {
+    image
+        .config(ResourceKind::Topic, topic)
+        .and_then(|values| values.get("remote.storage.enable"))
+        .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 impl FromStr for ThrottledReplicas {

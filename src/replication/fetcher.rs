@@ -344,6 +344,9 @@ impl Fetcher {
             (ErrorCode::OffsetOutOfRange, _) => {
                 self.start_task(key, Step::Realign, Some(position), now)
             }
+            (ErrorCode::OffsetMovedToTieredStorage, _) => {
+                self.start_task(key, Step::ResumeFromTier, Some(position), now)
+            }
             // One of the two brokers has stale metadata. Retry after a backoff.
             _ => {
                 self.back_off(key, Some(position), now);

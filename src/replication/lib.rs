@@ -18,6 +18,7 @@ mod leader_tests;
 mod messages;
 pub mod partition;
 mod purgatory;
+pub mod tiering;
 mod transactions;
 pub mod txn_verification;
 

@@ -41,6 +41,8 @@ pub use log::{
     RUN_BATCHES_MAX, RUN_BYTES_MAX, ReadError, Replacement, Replicated, Suspect, TimestampedOffset,
     Verdict,
 };
+#[doc(hidden)]
+pub use log::{Backlog, SegmentExport, SegmentSummary};
 pub use log_config::LogConfig;
 pub use read_plan::ReadPlan;
 pub use recovery::{ClosedLog, Progress, RecoveryInput, RecoveryReport};

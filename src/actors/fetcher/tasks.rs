@@ -15,6 +15,7 @@ use crate::partition::PartitionActor;
 use crate::partition::host::PartitionRouter;
 use crate::partition::messages::PartitionRequest;
 use crate::partition::messages::{FetchedBy, FetchingReplica, GetView, LogStartMoved, View};
+use crate::partition::tiered::ResumeFromTier;
 use crate::runtime::gather::{Slot, gather};
 use milena_net::connector::Connector;
 use milena_replication::fetcher::{Position, Step, Task};
@@ -66,6 +67,11 @@ impl FollowedLog {
                 let log_end = self.fetch_view(task).await?.log.log_end_offset();
                 let to = Truncation::for_out_of_range(log_end, start..end);
                 self.truncate(task, to).await
+            }
+            Step::ResumeFromTier => {
+                let epoch = task.epoch;
+                let reply = self.call(task, |slot| ResumeFromTier { epoch, slot }).await;
+                reply.unwrap_or_else(|| Err("the partition is offline".to_owned()))
             }
         }
     }

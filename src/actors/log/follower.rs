@@ -17,7 +17,7 @@ use crate::runtime::gather::Slot;
 use milena_replication::{Leadership, Role, Transactions, Truncation};
 use milena_storage::{AppendError, DeletedFiles, Log, StorageError};
 use milena_telemetry::topic_metrics::TopicCount;
-use milena_wire::model::{LeaderEpoch, Offset};
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
 use milena_wire::record::BatchHeader;
 
 /// A queued log operation whose result is reported to the partition in queue order.
@@ -41,7 +41,7 @@ pub(super) enum StepResult {
 }
 
 impl LogActor {
-    fn follows_in(&self, epoch: LeaderEpoch) -> bool {
+    pub(super) fn follows_in(&self, epoch: LeaderEpoch) -> bool {
         let role = Role::Follower;
         !self.retired && self.leadership == Some(Leadership { role, epoch })
     }
@@ -177,13 +177,28 @@ impl Handler<Truncate> for LogActor {
         if !self.follows_in(epoch) {
             return slot.reply(Err(NotFollowed::OtherEpoch));
         }
+        let truncate = move |log: &mut Log, now| match to {
+            Truncation::To(offset) => log.truncate_to(offset, now),
+            Truncation::RestartAt(offset) => log.restart_at(offset),
+        };
+        self.truncate_with(truncate, slot, ctx);
+    }
+}
+
+impl LogActor {
+    /// Runs a truncation on a disk thread, and reports the result to the partition.
+    pub(super) fn truncate_with(
+        &mut self,
+        truncate: impl FnOnce(&mut Log, Timestamp) -> Result<Vec<DeletedFiles>, StorageError>
+        + Send
+        + 'static,
+        slot: Slot<FollowerReply>,
+        ctx: &mut Context<Self>,
+    ) {
         let now = self.clock.wall();
         let gauges = Arc::clone(&self.gauges);
         let step = move |log: &mut Log| {
-            let result = match to {
-                Truncation::To(offset) => log.truncate_to(offset, now),
-                Truncation::RestartAt(offset) => log.restart_at(offset),
-            };
+            let result = truncate(log, now);
             publish_gauges(log, &gauges);
             StepResult::Truncated {
                 result,

@@ -87,12 +87,16 @@ impl Handler<ApplyRetention> for LogActor {
         let hanging = Arc::clone(&self.hanging);
         let leads = self.leadership.is_some_and(|it| it.role == Role::Leader);
         let idle_ms = leads.then_some(self.config.hanging_transaction_ms);
+        let local_retention = self.local_retention.clone();
         self.on_disk_thread(
             move |log| {
                 hanging.check(log, idle_ms, now);
                 log.advance_high_watermark(high_watermark);
                 log.expire_producers(now);
-                let deleted = log.delete_retained(now, high_watermark);
+                let deleted = match local_retention {
+                    Some(retention) => retention.apply(log, now, high_watermark),
+                    None => log.delete_retained(now, high_watermark),
+                };
                 let deleted = deleted.unwrap_or_else(|error| {
                     log::warn!("retention failed and will be retried: {error}");
                     device.fail_if_device(&error);
@@ -142,7 +146,7 @@ fn log_deleted_segments(log: &Log, deleted: &[DeletedFiles]) {
         }
     }
     log::info!(
-        "{}: deleted {} segments of {} bytes, from {} to {}, because of {}; the log starts at {}",
+        "{}: deleted {} segments of {} bytes, from {} to {}, because of {}; the local log starts at {}",
         log.directory().display(),
         deleted.len(),
         deleted.iter().map(|deleted| deleted.size).sum::<u64>(),

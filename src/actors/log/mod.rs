@@ -19,6 +19,7 @@ mod markers;
 pub mod messages;
 pub mod repair;
 pub mod requests;
+pub mod tiering;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -36,6 +37,7 @@ use self::messages::{
     transactions_of,
 };
 use self::requests::{Append, AppendInfo, DescribedProducer, ListProducers, WriteError};
+use self::tiering::LocalRetention;
 use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::PanicWatch;
 use milena_replication::{AppendRefusal, Leadership, Role, Transactions};
@@ -84,6 +86,8 @@ pub struct LogActor {
     pub(crate) switching: Switching,
     pub(crate) device: Arc<Device>,
     pub(crate) config: Arc<LogConfig>,
+    /// Replaces the retention in `config` if the topic is tiered.
+    local_retention: Option<Arc<LocalRetention>>,
     pub(crate) clock: Clock,
     flush: FlushState,
     pub(crate) gauges: Arc<PartitionGauges>,
@@ -123,6 +127,7 @@ impl LogActor {
             switching: Switching::default(),
             device,
             config,
+            local_retention: None,
             clock,
             flush: FlushState::default(),
             gauges,

@@ -6,7 +6,6 @@
 
 mod move_task;
 pub(crate) mod switch;
-mod throttle;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,9 +25,9 @@ use crate::runtime::panic_watch::PanicWatch;
 use milena_replication::PartitionKey;
 use milena_wire::model::{TopicPartition, Uuid};
 
+use crate::runtime::byte_throttle::ByteThrottle;
+pub use crate::runtime::byte_throttle::RateSource;
 use move_task::{Move, MoveContext, MoveOutcome};
-use throttle::MoveThrottle;
-pub use throttle::RateSource;
 
 /// The dependencies of a [`Mover`].
 pub struct MoverParts {
@@ -125,7 +124,7 @@ impl Mover {
                 dirs: parts.dirs,
                 clock: parts.clock,
                 random: parts.random,
-                throttle: MoveThrottle::new(parts.clock, parts.rate),
+                throttle: ByteThrottle::new(parts.clock, parts.rate),
                 threads: Semaphore::new(parts.threads.max(1)),
                 assign: parts.assign,
             }),

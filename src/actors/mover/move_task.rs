@@ -17,11 +17,11 @@ use actix::prelude::*;
 use tokio::sync::Semaphore;
 
 use super::switch::{DescribeCopy, NotSwitched, Switch};
-use super::throttle::MoveThrottle;
 use crate::log::LogActor;
 use crate::log_dir::LogDir;
 use crate::log_dir::assignment::LogDirs;
 use crate::log_dir::reporter::Assign;
+use crate::runtime::byte_throttle::ByteThrottle;
 use crate::runtime::clock::Clock;
 use milena_replication::PartitionKey;
 use milena_storage::log_dir::{DirectoryRole, suffixed_directory_name};
@@ -41,7 +41,7 @@ pub(super) struct MoveContext {
     pub(super) dirs: Arc<LogDirs>,
     pub(super) clock: Clock,
     pub(super) random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
-    pub(super) throttle: MoveThrottle,
+    pub(super) throttle: ByteThrottle,
     pub(super) threads: Semaphore,
     pub(super) assign: Recipient<Assign>,
 }

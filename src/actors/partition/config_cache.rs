@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::settings::{BrokerRules, SettingsSource, log_config};
+use super::settings::{BrokerRules, SettingsSource, log_config, tier_settings};
 use milena_metadata::{Image, ResourceKind, TopicImage};
 use milena_replication::PartitionConfig;
+use milena_replication::tiering::TierSettings;
 use milena_storage::LogConfig;
 use milena_wire::model::TopicId;
 
@@ -17,6 +18,8 @@ use milena_wire::model::TopicId;
 pub struct TopicConfig {
     pub(super) log: Arc<LogConfig>,
     pub(super) partition: PartitionConfig,
+    /// `None` if the topic is not tiered.
+    pub(super) tier: Option<TierSettings>,
 }
 
 /// The resolved configurations of topics under one image.
@@ -53,6 +56,7 @@ impl<'a> ConfigCache<'a> {
             let settings = settings(image, &topic.name);
             TopicConfig {
                 log: Arc::new(log_config(&settings, &of_broker)),
+                tier: tier_settings(&settings),
                 partition: PartitionConfig {
                     min_insync_replicas: usize::try_from(settings.min_insync_replicas).unwrap_or(1),
                     replica_lag_time_max: of_broker.replica_lag_time_max,

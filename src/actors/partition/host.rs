@@ -29,6 +29,7 @@ use crate::log::device::DirectoryFailed;
 use crate::runtime::unfinished::unfinished;
 use milena_metadata::Image;
 use milena_storage::StorageError;
+use milena_tier::reader::TierReader;
 use milena_wire::model::DirectoryId;
 
 /// Opens, updates and closes the partitions of one arbiter, and forwards requests to them.
@@ -167,6 +168,7 @@ pub struct PartitionRouter {
     hosts: Arc<[Addr<PartitionHost>]>,
     latest_image: Arc<ArcSwap<Image>>,
     lease: Arc<LeaderLease>,
+    tier_reader: Option<TierReader>,
 }
 
 impl PartitionRouter {
@@ -180,6 +182,7 @@ impl PartitionRouter {
             hosts: hosts.into(),
             latest_image,
             lease: Arc::default(),
+            tier_reader: None,
         }
     }
 
@@ -187,6 +190,19 @@ impl PartitionRouter {
     pub fn with_lease(self, lease: LeaderLease) -> PartitionRouter {
         let lease = Arc::new(lease);
         PartitionRouter { lease, ..self }
+    }
+
+    /// Sets the reader with which callers execute reads below the local start offset.
+    pub fn with_tier_reader(self, tier_reader: Option<TierReader>) -> PartitionRouter {
+        PartitionRouter {
+            tier_reader,
+            ..self
+        }
+    }
+
+    /// The reader of the remote tier, if this broker has tiered storage.
+    pub fn tier_reader(&self) -> Option<&TierReader> {
+        self.tier_reader.as_ref()
     }
 
     /// The lease under which this broker leads its partitions.

@@ -14,7 +14,10 @@ use crate::runtime::gather::Slot;
 use milena_replication::{Acks, AppendRefusal, FetchRefusal};
 use milena_storage::{LogReader, ReadError, ReadPlan, StorageError};
 use milena_telemetry::topic_metrics::TopicCounters;
-use milena_wire::model::{BrokerId, LeaderEpoch, Moment, Offset, ProducerEpoch, ProducerId};
+use milena_tier::reader::TieredRead;
+use milena_wire::model::{
+    BrokerId, LeaderEpoch, Moment, Offset, ProducerEpoch, ProducerId, RemoteLog,
+};
 use milena_wire::protocol::fetch::AbortedTransaction;
 
 pub use crate::log::requests::{
@@ -114,6 +117,9 @@ pub type ReadReply = Result<PlannedRead, ReadFailure>;
 pub struct PlannedRead {
     /// The file ranges for the caller to read. Empty if there are no records yet.
     pub plan: ReadPlan,
+    /// Set if the offset is only in the remote tier. The plan is then empty, and the caller passes
+    /// this to the tier reader.
+    pub tiered: Option<Box<TieredRead>>,
     /// The threads on which to read ranges that may not be in the page cache.
     pub threads: DiskThreads,
     /// The topic's counters, for the bytes that the caller sends.
@@ -145,6 +151,9 @@ pub enum ReadFailure {
     /// The offset is out of range, or the log cannot be read.
     #[error(transparent)]
     Log(#[from] ReadError),
+    /// A replica requested an offset that it must not copy, because it is in the remote tier.
+    #[error("the offset has moved to tiered storage")]
+    MovedToTier,
 }
 
 impl From<StorageError> for ReadFailure {
@@ -170,6 +179,12 @@ pub struct GetView {
 pub struct View {
     /// Reads the log without going through its actor.
     pub log: LogReader,
+    /// The committed state of the remote tier, or `None` if the topic is not tiered.
+    pub remote: Option<RemoteLog>,
+    /// The start offset of the whole log, including the remote tier.
+    pub log_start_offset: Offset,
+    /// The start offset of `log` when the view was taken. `remote` covers the offsets below it.
+    pub local_start_offset: Offset,
     pub high_watermark: Offset,
     pub last_stable_offset: Offset,
     /// Whether this is a new leader whose high watermark may still be stale.

@@ -24,6 +24,7 @@ pub mod replica_watch;
 pub mod settings;
 mod shutdown;
 pub mod throttles;
+pub mod tiered;
 pub mod txn_verification;
 
 use std::collections::BTreeMap;
@@ -42,12 +43,11 @@ use self::messages::{
 };
 use self::replica_watch::ReplicaWatches;
 use self::throttles::Throttles;
+use self::tiered::{TierAssignment, Tiered};
 use self::txn_verification::{Verification, Verify};
 use crate::log::LogActor;
 use crate::log::gauges::PartitionGauges;
-use crate::log::messages::{
-    AppendToLog, Appended, ChangeRole, FromLog, MoveLogStart, PendingDelete,
-};
+use crate::log::messages::{AppendToLog, Appended, ChangeRole, FromLog, PendingDelete};
 use crate::log_dir::LogDir;
 use crate::log_dir::assignment::LogDirs;
 use crate::runtime::clock::Clock;
@@ -55,6 +55,7 @@ use crate::runtime::disk_threads::DiskThreads;
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
 use crate::runtime::probe::{self, Event, Point};
+use crate::tiering::Tiering;
 use milena_metadata::Image;
 use milena_replication::{
     Assignment, Effect, FetchRefusal, Partition, PartitionConfig, Role, Ticket, WaitingWrite,
@@ -108,6 +109,9 @@ pub struct PartitionActor {
     isr_changes: IsrChanges,
     throttles: Arc<Throttles>,
     latest_image: Arc<ArcSwap<Image>>,
+    tiering: Arc<Tiering>,
+    /// `Some` if the topic is tiered, or may still have objects in the store.
+    tiered: Option<Box<Tiered>>,
     /// The actor's only timer, with its deadline.
     timer: Option<(Moment, SpawnHandle)>,
     _watch: PanicWatch,
@@ -135,6 +139,7 @@ pub struct PartitionParts {
     pub throttles: Arc<Throttles>,
     /// The newest image that the partition hosts have received.
     pub latest_image: Arc<ArcSwap<Image>>,
+    pub tiering: Arc<Tiering>,
     pub watch: PanicWatch,
 }
 
@@ -166,6 +171,8 @@ impl PartitionActor {
             isr_changes: parts.isr_changes,
             throttles: parts.throttles,
             latest_image: parts.latest_image,
+            tiering: parts.tiering,
+            tiered: None,
             timer: None,
             _watch: parts.watch,
         };
@@ -389,6 +396,7 @@ impl Handler<FromLog> for PartitionActor {
                 caller: PendingDelete { deadline, slot },
             } => {
                 let ticket = self.next_ticket();
+                let start = self.log_start_for(start);
                 self.callers
                     .insert(ticket, Caller::PendingDelete(slot, start));
                 let image = self.latest_image.load_full();
@@ -402,6 +410,9 @@ impl Handler<FromLog> for PartitionActor {
             }
             FromLog::SegmentsDeleted => self.report_log_start(),
             FromLog::Moved { reader, threads } => {
+                if let Some(tiered) = &self.tiered {
+                    tiered.replica.set_threads(threads.clone());
+                }
                 self.reader = reader;
                 self.threads = threads;
             }
@@ -454,8 +465,9 @@ impl PartitionActor {
             epoch,
             bytes,
             slot,
-            info,
+            mut info,
         } = appended;
+        info.log_start_offset = self.log_start_for(info.log_start_offset);
         self.bytes_uncommitted = self.bytes_uncommitted.saturating_add(bytes);
         for (replica, fetched) in self.watches.fetched() {
             self.partition.handle_follower_waits(replica, fetched);
@@ -509,8 +521,12 @@ impl Handler<GetView> for PartitionActor {
             }
             return;
         }
+        let local_start_offset = self.reader.log_start_offset();
         request.slot.reply(allowed.map(|()| View {
             log: self.reader.clone(),
+            remote: self.remote(),
+            log_start_offset: self.log_start_for(local_start_offset),
+            local_start_offset,
             high_watermark: self.partition.high_watermark(),
             last_stable_offset: self.last_stable_offset(),
             has_stale_high_watermark: self.partition.has_stale_high_watermark(),
@@ -534,7 +550,7 @@ impl Handler<Listen> for PartitionActor {
 impl Handler<DeleteRecords> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, delete: DeleteRecords, _: &mut Context<Self>) {
+    fn handle(&mut self, delete: DeleteRecords, ctx: &mut Context<Self>) {
         let high_watermark = self.partition.high_watermark();
         let before = delete.before.unwrap_or(high_watermark);
         let refusal = match self.partition.check_leader(None) {
@@ -549,13 +565,10 @@ impl Handler<DeleteRecords> for PartitionActor {
         };
         match refusal {
             Some(refusal) => delete.slot.reply(Err(refusal)),
-            None => self.log.do_send(MoveLogStart {
-                before,
-                caller: Some(PendingDelete {
-                    deadline: delete.deadline,
-                    slot: delete.slot,
-                }),
-            }),
+            None => {
+                let DeleteRecords { deadline, slot, .. } = delete;
+                self.delete_records(before, PendingDelete { deadline, slot }, ctx);
+            }
         }
     }
 }
@@ -578,6 +591,8 @@ pub struct Reassign {
     pub assignment: Assignment,
     /// The topic's settings.
     pub config: PartitionConfig,
+    /// `None` if the partition has never used tiered storage.
+    pub tier: Option<Box<TierAssignment>>,
 }
 
 impl Handler<Reassign> for PartitionActor {
@@ -585,7 +600,12 @@ impl Handler<Reassign> for PartitionActor {
 
     fn handle(&mut self, reassign: Reassign, ctx: &mut Context<Self>) {
         let before = self.partition.leadership();
-        let Reassign { assignment, config } = reassign;
+        let Reassign {
+            assignment,
+            config,
+            tier,
+        } = reassign;
+        let assignment = self.assign_tier(tier, assignment, config, ctx);
         self.partition
             .handle_metadata(assignment, config, self.clock.now(), &mut self.effects);
         let leadership = self.partition.leadership();
@@ -606,6 +626,7 @@ impl Handler<Reassign> for PartitionActor {
             self.marker_coordinator = None;
             self.verifying.leave();
         }
+        self.update_tier_tasks(ctx);
         // Delayed fetches must see a leader change immediately.
         self.wake_all();
         self.apply_effects(ctx);

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix::prelude::*;
 use arc_swap::ArcSwap;
@@ -16,6 +17,7 @@ use super::offline::OfflinePartitions;
 use super::replica_gauges::ReplicaState;
 use super::settings::{BrokerRulesSource, SettingsSource};
 use super::throttles::Throttles;
+use super::tiered::{TierAssignment, without_leader};
 use super::txn_verification::Verify;
 use super::{PartitionActor, PartitionParts, Reassign, Retire, machine};
 use crate::log::LogActor;
@@ -30,6 +32,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::{OnPanic, PanicWatch};
 use crate::runtime::probe::{self, Event, Point};
 use crate::runtime::unfinished::Finished;
+use crate::tiering::Tiering;
 use milena_metadata::{Image, PartitionImage};
 use milena_replication::data_loss::OtherReplicas;
 use milena_replication::{Assignment, PartitionConfig};
@@ -60,6 +63,7 @@ pub struct PartitionOpener {
     pub verifier: Option<Recipient<Verify>>,
     /// The broker's replication throttles.
     pub throttles: Arc<Throttles>,
+    pub tiering: Arc<Tiering>,
     pub on_panic: OnPanic,
     pub metrics: Metrics,
     /// Returns random bytes, for segment jitter and the names of deleted directories.
@@ -113,6 +117,7 @@ struct PartitionSite {
     key: PartitionKey,
     assignment: Assignment,
     config: PartitionConfig,
+    tier: Option<Box<TierAssignment>>,
     /// The replica's directory according to the metadata.
     recorded: DirectoryId,
     log: LogLoader,
@@ -128,6 +133,7 @@ impl HostedPartition {
         self.partition.do_send(Reassign {
             assignment: assignment(partition),
             config: config(rules, partition),
+            tier: tier(rules, partition),
         });
     }
 
@@ -308,6 +314,7 @@ impl PartitionOpener {
                 key,
                 assignment: assignment(partition),
                 config: config(rules, partition),
+                tier: tier(rules, partition),
                 recorded,
                 log: LogLoader {
                     dir: Arc::clone(&dir),
@@ -405,8 +412,19 @@ impl PartitionOpener {
         let LogLoader {
             dir, name, config, ..
         } = site.log;
-        let assignment = site.assignment;
         let rules = site.config;
+        // A tiered replica takes its role only after it has compared its log with the tier.
+        let (assignment, reassign) = match site.tier {
+            None => (site.assignment, None),
+            tier => (
+                without_leader(site.assignment.clone()),
+                Some(Reassign {
+                    assignment: site.assignment,
+                    config: rules,
+                    tier,
+                }),
+            ),
+        };
         let now = self.clock.now();
         let machine = machine::load(
             &mut log,
@@ -439,10 +457,14 @@ impl PartitionOpener {
             verifier: self.verifier.clone(),
             throttles: Arc::clone(&self.throttles),
             latest_image: Arc::clone(&self.latest_image),
+            tiering: Arc::clone(&self.tiering),
             watch: watch("partition"),
         };
         let partition = PartitionActor::new(parts).start();
         log.do_send(ReportTo(partition.clone().recipient()));
+        if let Some(reassign) = reassign {
+            partition.do_send(reassign);
+        }
         dir.logs.add(
             name.clone(),
             OpenLog {
@@ -480,6 +502,19 @@ fn config(rules: &TopicConfig, partition: &PartitionImage) -> PartitionConfig {
     rules
         .partition
         .protecting_eligible_leaders(partition.isr.len(), eligible)
+}
+
+/// Returns the tiering metadata of a partition that is tiered or has a manifest.
+fn tier(rules: &TopicConfig, partition: &PartitionImage) -> Option<Box<TierAssignment>> {
+    let remote = partition.remote().copied().unwrap_or_default();
+    (rules.tier.is_some() || remote.manifest.is_some()).then(|| {
+        let delay_ms = u64::try_from(rules.log.file_delete_delay_ms).unwrap_or(0);
+        Box::new(TierAssignment {
+            settings: rules.tier,
+            delete_delay: Duration::from_millis(delay_ms),
+            remote,
+        })
+    })
 }
 
 fn assignment(partition: &PartitionImage) -> Assignment {

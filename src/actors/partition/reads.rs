@@ -1,4 +1,5 @@
-//! Serves reads from memory, by returning a plan that the caller executes.
+//! Serves reads from memory, by returning a plan that the caller executes. For an offset that is
+//! only in the remote tier, the caller gets a request for the tier reader instead.
 //!
 //! A follower's read also reports its progress. Invariant: that progress counts only if the
 //! follower is an assigned replica and its log does not diverge.
@@ -8,12 +9,14 @@ use std::sync::Arc;
 use actix::prelude::*;
 
 use super::PartitionActor;
+use super::lookup::tiered_log;
 use super::messages::{FetchingReplica, PlannedRead, Read, ReadFailure, ReadReply};
 use super::replica_watch::WatchedBy;
 use milena_metadata::BrokerImage;
-use milena_replication::{FollowerFetch, Reader, diverging_epoch};
+use milena_replication::{FetchRefusal, FollowerFetch, Reader, diverging_epoch};
 use milena_storage::{ReadError, ReadPlan};
 use milena_telemetry::topic_metrics::TopicCount;
+use milena_tier::reader::TieredRead;
 use milena_wire::model::{BrokerId, LeaderEpoch, Offset};
 use milena_wire::protocol::fetch::AbortedTransaction;
 
@@ -24,6 +27,15 @@ impl Handler<Read> for PartitionActor {
         // Take the bounds before the read, because the log can grow at any moment.
         let ends = read.waker.is_some().then(|| self.ends());
         let mut reply = self.read(&read);
+        if let Err(ReadFailure::Log(ReadError::OffsetOutOfRange {
+            log_start_offset: local_start,
+            log_end_offset,
+            ..
+        })) = reply
+            && self.remote().is_some()
+        {
+            reply = self.read_outside_local_log(&mut read, local_start, log_end_offset);
+        }
         self.count(&reply);
         if let (Some(mut waker), Some(ends), Ok(planned)) = (read.waker.take(), ends, &reply) {
             waker.begin(planned.plan.available(), read.bytes_max);
@@ -106,18 +118,88 @@ impl PartitionActor {
         })
     }
 
+    /// Checks the leader epoch, and returns the end of the records that the reader may see.
+    fn read_bound(&self, read: &Read) -> Result<Offset, FetchRefusal> {
+        let reader = reader_of(read);
+        if read.any_replica {
+            self.partition
+                .read_bound_anywhere(reader, read.current_epoch)
+        } else {
+            self.partition.read_bound(reader, read.current_epoch)
+        }
+    }
+
+    /// Handles a read of a tiered partition whose offset is out of the range of the local log.
+    fn read_outside_local_log(
+        &mut self,
+        read: &mut Read,
+        local_start: Offset,
+        log_end_offset: Offset,
+    ) -> ReadReply {
+        let log_start_offset = self.log_start_for(local_start);
+        let offset = read.offset;
+        if read.replica.is_some() || !(log_start_offset..local_start).contains(&offset) {
+            return Err(ReadFailure::Log(ReadError::OffsetOutOfRange {
+                offset,
+                log_start_offset,
+                log_end_offset,
+            }));
+        }
+        let log = self
+            .remote()
+            .filter(|remote| offset < remote.end)
+            .and_then(|remote| tiered_log(self.key.0, self.name.clone(), &remote, local_start));
+        let Some(log) = log else {
+            // No records exist between the end of the tier and the local log.
+            read.offset = local_start;
+            read.last_fetched_epoch = None;
+            return self.read(read);
+        };
+        let bound = self.read_bound(read)?;
+        let mut planned = self.planned(ReadPlan::empty(offset), local_start);
+        if offset < bound {
+            // The fetch waits for a download, not for appends.
+            read.waker = None;
+            planned.tiered = Some(Box::new(TieredRead {
+                log,
+                offset,
+                bound,
+                bytes_max: read.bytes_max,
+                committed_only: read.committed_only,
+            }));
+        }
+        Ok(planned)
+    }
+
+    /// Returns a reply with a plan and the partition's offsets.
+    fn planned(&self, plan: ReadPlan, local_start: Offset) -> PlannedRead {
+        PlannedRead {
+            high_watermark: self.partition.high_watermark(),
+            last_stable_offset: self.last_stable_offset(),
+            log_start_offset: self.log_start_for(local_start),
+            nearest: None,
+            is_watched: false,
+            has_stale_high_watermark: self.partition.has_stale_high_watermark(),
+            diverging: None,
+            threads: self.threads.clone(),
+            counters: Arc::clone(self.gauges.topic()),
+            throttles: None,
+            aborted: Vec::new(),
+            plan,
+            tiered: None,
+        }
+    }
+
     fn read(&mut self, read: &Read) -> Result<PlannedRead, ReadFailure> {
         let reader = reader_of(read);
-        let bound = if read.any_replica {
-            self.partition
-                .read_bound_anywhere(reader, read.current_epoch)?
-        } else {
-            self.partition.read_bound(reader, read.current_epoch)?
-        };
+        let bound = self.read_bound(read)?;
         let nearest = self.partition.nearest(&read.nearer, read.offset);
         let follower = self.follower_of(read);
         if let Some(fetch) = &follower {
             self.partition.check_follower(fetch)?;
+        }
+        if read.replica.is_some() && self.has_moved_to_tier(read.offset, read.last_fetched_epoch) {
+            return Err(ReadFailure::MovedToTier);
         }
         let diverging = self.divergence(read.last_fetched_epoch, read.offset)?;
         // A reader that must truncate, or switch to another replica, gets no records.
@@ -149,20 +231,13 @@ impl PartitionActor {
             Reader::CommittedConsumer if !plan.is_empty() => self.aborted(read.offset, &plan)?,
             _ => Vec::new(),
         };
-        Ok(PlannedRead {
-            high_watermark: self.partition.high_watermark(),
-            last_stable_offset: self.last_stable_offset(),
-            log_start_offset: plan.log_start_offset(),
-            nearest,
-            is_watched: false,
-            has_stale_high_watermark: self.partition.has_stale_high_watermark(),
-            diverging,
-            threads: self.threads.clone(),
-            counters: Arc::clone(self.gauges.topic()),
-            throttles: is_rate_limited.then(|| Arc::clone(&self.throttles)),
-            aborted,
-            plan,
-        })
+        let local_start = plan.log_start_offset();
+        let mut planned = self.planned(plan, local_start);
+        planned.nearest = nearest;
+        planned.diverging = diverging;
+        planned.throttles = is_rate_limited.then(|| Arc::clone(&self.throttles));
+        planned.aborted = aborted;
+        Ok(planned)
     }
 
     /// Verifies on a disk thread the batches that a follower keeps refetching. Usually they are

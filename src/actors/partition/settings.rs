@@ -1,9 +1,10 @@
-//! Turns a topic's settings into its log's [`LogConfig`].
+//! Turns a topic's settings into its log's [`LogConfig`] and its [`TierSettings`].
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use milena_metadata::{Image, TopicSettings};
+use milena_replication::tiering::{Limits, TierSettings};
 use milena_storage::LogConfig;
 
 /// Resolves a topic's settings under an image. The broker builds it from the key tables and its
@@ -44,7 +45,8 @@ pub fn log_config(settings: &TopicSettings, of_broker: &BrokerRules) -> LogConfi
         flush_messages: u64::try_from(settings.flush_messages).unwrap_or(1),
         flush_ms: settings.flush_ms,
         deletes: settings.deletes,
-        compacts: settings.compacts,
+        // A tiered topic can still inherit compaction from a broker default that changes.
+        compacts: settings.compacts && !settings.remote_storage_enable,
         min_compaction_lag_ms: settings.min_compaction_lag_ms,
         max_compaction_lag_ms: settings.max_compaction_lag_ms,
         min_cleanable_dirty_ratio: settings.min_cleanable_dirty_ratio,
@@ -60,4 +62,34 @@ pub fn log_config(settings: &TopicSettings, of_broker: &BrokerRules) -> LogConfi
             .transaction_timeout_max_ms
             .saturating_add(TRANSACTION_END_MS),
     }
+}
+
+/// Returns the settings of a tiered topic, or `None` if the topic is not tiered.
+pub fn tier_settings(settings: &TopicSettings) -> Option<TierSettings> {
+    if !settings.remote_storage_enable {
+        return None;
+    }
+    // A broker default can exceed the topic's limit, so each limit is capped by the one above it.
+    let capped = |value: i64, upper: Option<i64>| match value {
+        0.. => Some(upper.map_or(value, |upper| upper.min(value))),
+        _ => upper,
+    };
+    let limits = |ms, bytes: Option<i64>| Limits {
+        ms,
+        bytes: bytes.map(i64::unsigned_abs),
+    };
+    let local_ms = capped(settings.local_retention_ms, settings.retention_ms);
+    let local_bytes = capped(settings.local_retention_bytes, settings.retention_bytes);
+    Some(TierSettings {
+        retention: limits(
+            settings.retention_ms.filter(|_| settings.deletes),
+            settings.retention_bytes.filter(|_| settings.deletes),
+        ),
+        local_retention: limits(local_ms, local_bytes),
+        copy_lag: limits(
+            capped(settings.remote_copy_lag_ms, local_ms),
+            capped(settings.remote_copy_lag_bytes, local_bytes),
+        ),
+        is_copy_disabled: settings.remote_log_copy_disable,
+    })
 }

@@ -20,7 +20,7 @@ use milena_security::{
     Acl, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramMechanism,
 };
 use milena_storage::quorum_log::codec::{CodecError, decode, encode};
-use milena_wire::model::{BrokerId, DirectoryId, TopicId, Uuid};
+use milena_wire::model::{BrokerId, DirectoryId, RemoteLog, TopicId, Uuid};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredRecord {
@@ -46,6 +46,8 @@ const LEVELS: &[(u16, u16, i16)] = &[
     (20, 0, 2),
     (21, 0, 2),
     (22, 0, 2),
+    (23, 0, 3),
+    (24, 0, 3),
 ];
 
 fn level_in(levels: &[(u16, u16, i16)], kind: u16, version: u16) -> Option<i16> {
@@ -198,6 +200,8 @@ kinds! {
         20 DelegationToken { token: DelegationToken }
         21 RemoveDelegationToken { id: String }
         22 FencingReason { id: BrokerId, reason: FencingReason }
+        23 RemoteLog { topic_id: TopicId, partition: i32, log: RemoteLog }
+        24 RemoteDeletion { topic_id: TopicId, is_pending: bool }
     }
 }
 

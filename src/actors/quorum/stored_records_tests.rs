@@ -4,6 +4,7 @@
 use super::*;
 use milena_metadata::ResourceKind;
 use milena_security::{AclOperation, AclPattern, Permission, QuotaName, ResourceType};
+use milena_wire::model::{LeaderEpoch, ManifestId, Offset, Timestamp};
 
 const TOPIC: Uuid = Uuid([1; 16]);
 const DIRECTORY: Uuid = Uuid([2; 16]);
@@ -153,7 +154,34 @@ fn later_records() -> Vec<MetadataRecord> {
             id: BrokerId(1),
             reason: FencingReason::Ended,
         },
+        MetadataRecord::RemoteLog {
+            topic_id: TOPIC,
+            partition: 7,
+            log: remote_log(),
+        },
+        MetadataRecord::RemoteDeletion {
+            topic_id: TOPIC,
+            is_pending: true,
+        },
     ]
+}
+
+fn remote_log() -> RemoteLog {
+    RemoteLog {
+        generation: 1,
+        manifest: Some(ManifestId {
+            leader_epoch: LeaderEpoch(2),
+            sequence: 3,
+            nonce: 4,
+            checksum: 5,
+        }),
+        log_start: Offset(6),
+        end: Offset(7),
+        last_epoch: Some(LeaderEpoch(8)),
+        size_bytes: 9,
+        segments: 10,
+        newest: Timestamp(11),
+    }
 }
 
 fn acl(pattern: AclPattern) -> Acl {
@@ -179,6 +207,11 @@ const LATER: &[(u16, &str)] = &[
     (20, "0169016f017201016e020406"),
     (21, "0169"),
     (22, "0201"),
+    (
+        23,
+        "010101010101010101010101010101010e0101040304050c0e0110090a16",
+    ),
+    (24, "0101010101010101010101010101010101"),
 ];
 
 /// The stored bytes of `records` in format 1, in hexadecimal.

@@ -2,6 +2,7 @@
 //! detection.
 
 pub mod alarm;
+pub mod byte_throttle;
 pub mod clock;
 pub mod connection;
 pub mod disk_threads;

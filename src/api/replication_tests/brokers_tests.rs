@@ -316,6 +316,7 @@ impl BrokerProcess {
             }),
             isr_changes,
             verifier: None,
+            tiering: Arc::default(),
             throttles: Arc::clone(&self.throttles),
             on_panic: Arc::new(move |_| {
                 panics.fetch_add(1, Ordering::Relaxed);

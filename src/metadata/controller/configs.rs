@@ -20,6 +20,7 @@ use crate::image::ConfigValues;
 use crate::min_isr::{self, MIN_ISR};
 use crate::records::{ConfigResource, MetadataRecord, ResourceKind};
 use crate::refusal::Refusal;
+use crate::topic_settings::is_tiered;
 use milena_wire::model::config_key::{ConfigKey, ConfigType, UpdateMode};
 use milena_wire::model::{BrokerId, ProviderReference, shown, validate_topic_name};
 
@@ -35,12 +36,20 @@ impl Planner<'_, '_> {
             .map(|(resource, operations)| {
                 let after = self.validate_alteration(&resource, &operations, replace)?;
                 if !validate_only {
+                    let was_tiered = self.is_tiered_topic(&resource);
                     self.write_values(&resource, after);
+                    if was_tiered && !self.is_tiered_topic(&resource) {
+                        self.discard_remote_logs(&resource.name);
+                    }
                     self.reevaluate_partitions(&resource);
                 }
                 Ok(())
             })
             .collect()
+    }
+
+    fn is_tiered_topic(&self, resource: &ConfigResource) -> bool {
+        resource.kind == ResourceKind::Topic && is_tiered(self.image(), &resource.name)
     }
 
     /// Writes the records that change the resource's values to `after`.
@@ -225,7 +234,9 @@ impl Planner<'_, '_> {
         match resource.kind {
             ResourceKind::Topic => {
                 let layers = self.topic_layers(&resource.name);
-                check_topic(tables, &layers, after).map_err(|error| Refusal::InvalidConfig(error.0))
+                check_topic(tables, &layers, after)
+                    .map_err(|error| Refusal::InvalidConfig(error.0))?;
+                self.validate_tiering(&resource.name, after)
             }
             ResourceKind::Group => check_group(tables, &self.topic_layers(""), after)
                 .map_err(|error| Refusal::InvalidConfig(error.0)),

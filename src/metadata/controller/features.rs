@@ -9,8 +9,8 @@
 //! `group.version` enables the consumer group protocol. `transaction.version` advertises which
 //! transaction protocol clients may use; the coordinator accepts both.
 
-use super::Planner;
 use super::requests::{FeatureUpdate, UpgradeType};
+use super::{Planner, remote_logs, security};
 use crate::image::Image;
 use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
@@ -33,9 +33,10 @@ const ELR_VERSION: &str = "eligible.leader.replicas.version";
 
 /// Milena's own feature, whose level specifies the metadata records that every node can read.
 /// Unset, it allows the records of stored format 2. Level 1 adds reassignments and eligible leader
-/// replicas; level 2 adds ACLs, credentials, quotas and delegation tokens.
+/// replicas; level 2 adds ACLs, credentials, quotas and delegation tokens; level 3 adds tiered
+/// storage.
 pub const RECORDS_VERSION: &str = "milena.metadata.version";
-pub const RECORDS_VERSION_MAX: i16 = 2;
+pub const RECORDS_VERSION_MAX: i16 = 3;
 
 /// Returns the level of [`RECORDS_VERSION`]. Check it on the planned image before writing a record
 /// that needs a level above 1. Every cluster with a registered broker is at level 1 or higher.
@@ -151,7 +152,11 @@ impl Planner<'_, '_> {
             _ if *name == ELR_VERSION && *level < current => {
                 invalid("Eligible leader replicas cannot be disabled.".to_owned())
             }
-            _ if *name == RECORDS_VERSION && *level < current && self.has_security_records() => invalid(
+            _ if *name == RECORDS_VERSION && *level < remote_logs::LEVEL.min(current) && self.uses_tiering() => invalid(
+                "The cluster has topics that use or have used tiered storage, which nodes at that level cannot read."
+                    .to_owned(),
+            ),
+            _ if *name == RECORDS_VERSION && *level < security::LEVEL.min(current) && self.has_security_records() => invalid(
                 "The cluster has ACLs, credentials, quotas or delegation tokens, which nodes at that level cannot read."
                     .to_owned(),
             ),

@@ -20,6 +20,7 @@ mod pipeline;
 mod placement;
 mod producer_ids;
 mod reassignments;
+mod remote_logs;
 mod requested_elections;
 mod requests;
 mod security;
@@ -36,8 +37,8 @@ pub use pipeline::{ControllerUnavailable, Leadership, Pipeline, ProposeError, St
 pub use requests::{
     Assignments, BrokerRegistration, ConfigOperation, CreatedTopic, CreatedTopicConfig,
     DeletedTopic, Election, Elections, FeatureUpdate, Heartbeat, IsrChange, NewPartitions,
-    NewTopic, Operation, PartitionState, Plan, ProducerIdBlock, QuotaChange, Reassignment, Reply,
-    Request, ScramChange, TopicRef, UpgradeType,
+    NewTopic, Operation, PartitionState, Plan, ProducerIdBlock, QuotaChange, Reassignment,
+    RemoteLogUpdate, Reply, Request, ScramChange, TopicRef, UpgradeType,
 };
 pub use security::ACLS_PER_REQUEST_MAX;
 pub use sessions::{HeartbeatOutcome, Sessions};
@@ -269,6 +270,13 @@ impl Planner<'_, '_> {
             }
             Request::RemoveDelegationTokens { ids } => {
                 Reply::RemoveDelegationTokens(self.remove_delegation_tokens(ids))
+            }
+            Request::AlterRemoteLog(update) => {
+                Reply::AlterRemoteLog(self.alter_remote_log(&update))
+            }
+            Request::FinishRemoteDeletion { topic_id } => {
+                self.finish_remote_deletion(topic_id);
+                Reply::AlterRemoteLog(Ok(()))
             }
         }
     }

@@ -15,7 +15,7 @@ use crate::refusal::Refusal;
 use milena_security::{
     Acl, AclFilter, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramMechanism,
 };
-use milena_wire::model::{BrokerId, DirectoryId, LeaderEpoch, TopicId, Uuid};
+use milena_wire::model::{BrokerId, DirectoryId, LeaderEpoch, RemoteLogChange, TopicId, Uuid};
 
 /// A request to the controller. With `validate_only`, it is validated but changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -116,6 +116,11 @@ pub enum Request {
     },
     /// Removes expired delegation tokens.
     RemoveDelegationTokens { ids: Vec<String> },
+    /// Changes the state of a partition's remote tier.
+    AlterRemoteLog(RemoteLogUpdate),
+    /// Reports that the object store has no objects of a deleted topic left. The reply is
+    /// [`Reply::AlterRemoteLog`].
+    FinishRemoteDeletion { topic_id: TopicId },
 }
 
 impl Request {
@@ -132,8 +137,24 @@ impl Request {
                 | Request::AssignDirectories { .. }
                 | Request::EndBroker { .. }
                 | Request::BalanceLeaders
+                | Request::AlterRemoteLog(_)
+                | Request::FinishRemoteDeletion { .. }
         )
     }
+}
+
+/// A leader's change of its partition's remote tier.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemoteLogUpdate {
+    pub topic_id: TopicId,
+    pub partition: i32,
+    /// The sender.
+    pub leader: BrokerId,
+    /// The sender's current leader epoch.
+    pub leader_epoch: LeaderEpoch,
+    /// The generation of the remote log on which the change is based.
+    pub generation: u32,
+    pub change: RemoteLogChange,
 }
 
 /// A change of one SCRAM credential.
@@ -327,6 +348,7 @@ pub enum Reply {
     AlterClientQuotas(Vec<Result<(), Refusal>>),
     PutDelegationToken(Result<(), Refusal>),
     RemoveDelegationTokens(Result<(), Refusal>),
+    AlterRemoteLog(Result<(), Refusal>),
 }
 
 impl Reply {

@@ -11,7 +11,7 @@ use crate::security_image::SecurityImage;
 use milena_security::{Acl, AclFilter, DelegationToken};
 
 /// The level of [`RECORDS_VERSION`] that the records of this module require.
-const LEVEL: i16 = 2;
+pub(super) const LEVEL: i16 = 2;
 
 /// How many ACLs one request creates or deletes at most (Kafka's `MAX_RECORDS_PER_USER_OP`).
 pub const ACLS_PER_REQUEST_MAX: usize = 10_000;

@@ -10,6 +10,7 @@ mod large_requests_tests;
 mod placement_property_tests;
 mod property_tests;
 mod reassignments_tests;
+mod remote_logs_tests;
 mod security_tests;
 mod topics_tests;
 

@@ -129,6 +129,7 @@ impl Planner<'_, '_> {
         check_amount(&values)
             .and_then(|()| check_topic(&self.config().tables, &layers, &values))
             .map_err(|error| Refusal::InvalidConfig(error.0))?;
+        self.validate_tiering(&topic.name, &values)?;
         Ok(values)
     }
 
@@ -228,6 +229,12 @@ impl Planner<'_, '_> {
                     name: topic.name.to_string(),
                     id: topic.id,
                 };
+                if self.uses_tier(topic) {
+                    self.write(MetadataRecord::RemoteDeletion {
+                        topic_id: deleted.id,
+                        is_pending: true,
+                    });
+                }
                 self.write(MetadataRecord::RemoveTopic { id: deleted.id });
                 Ok(deleted)
             })

@@ -122,6 +122,8 @@ pub enum Step {
     /// The fetch offset is out of range. Request the leader's start and end offsets, and resume
     /// between them.
     Realign,
+    /// The leader has the fetch offset only in the remote tier. Resume at the end of the tier.
+    ResumeFromTier,
 }
 
 impl Position {

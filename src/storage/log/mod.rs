@@ -32,6 +32,7 @@ mod segment_swap;
 mod shared;
 #[cfg(test)]
 mod tests;
+mod tiering;
 mod timestamps;
 mod truncate;
 mod unlink_check;
@@ -52,6 +53,7 @@ pub use reader::{LogReader, ReadError};
 pub use retention::{DeletedFiles, DeletionReason};
 pub use segment_swap::Replacement;
 pub use shared::{DamageWatch, Suspect};
+pub use tiering::{Backlog, SegmentExport, SegmentSummary};
 pub use timestamps::TimestampedOffset;
 
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId};

@@ -12,10 +12,17 @@ use crate::segment::SegmentInfo;
 use crate::segment::names::{DELETED_SUFFIX, FileKind, FileName};
 use milena_wire::model::{Offset, Timestamp};
 
-use super::{Log, unless_transient};
+use super::{Log, LogReader, unless_transient};
 
 /// The number of segments removed from the view at once. Each removal shifts the remaining ones.
 const REMOVAL_CHUNK: usize = 256;
+
+/// The age and size limits of one retention pass. `None` means no limit.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Retention {
+    pub(super) ms: Option<i64>,
+    pub(super) bytes: Option<u64>,
+}
 
 /// The reason why a segment was deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,6 +81,20 @@ impl DeletedFiles {
     }
 }
 
+impl LogReader {
+    /// Returns the time by which a segment expires: its largest timestamp, or else its
+    /// modification time.
+    pub(super) fn retention_timestamp(
+        &self,
+        segment: &SegmentInfo,
+    ) -> Result<Option<Timestamp>, StorageError> {
+        Ok(match self.max_timestamp_of(segment)? {
+            largest if largest.timestamp >= Timestamp(0) => Some(largest.timestamp),
+            _ => segment.modified,
+        })
+    }
+}
+
 impl Log {
     /// Deletes the segments that exceed retention or are below the log start offset. May read a
     /// segment's largest timestamp from disk, once per segment.
@@ -85,8 +106,24 @@ impl Log {
         now: Timestamp,
         high_watermark: Offset,
     ) -> Result<Vec<DeletedFiles>, StorageError> {
+        let deletes = self.config.deletes;
+        let retention = Retention {
+            ms: self.config.retention_ms.filter(|_| deletes),
+            bytes: self.config.retention_bytes.filter(|_| deletes),
+        };
+        self.delete_below(high_watermark, retention, now)
+    }
+
+    /// Deletes the segments that end at or below `limit`, and exceed `retention` or are below the
+    /// log start offset.
+    pub(super) fn delete_below(
+        &mut self,
+        limit: Offset,
+        retention: Retention,
+        now: Timestamp,
+    ) -> Result<Vec<DeletedFiles>, StorageError> {
         self.refuse_if_poisoned()?;
-        let mut due = self.due_for_deletion(now, high_watermark)?;
+        let mut due = self.due_for_deletion(limit, retention, now)?;
         let all = due.len() == self.segments();
         if all && !due.is_empty() {
             // The log needs an active segment, so roll before deleting the last one.
@@ -102,8 +139,8 @@ impl Log {
             .get(due.len())
             .map(|it| it.base_offset);
         assert!(
-            due.is_empty() || first_kept.is_some_and(|start| start <= high_watermark),
-            "retention would delete up to {first_kept:?}, beyond the high watermark {high_watermark}"
+            due.is_empty() || first_kept.is_some_and(|start| start <= limit),
+            "retention would delete up to {first_kept:?}, beyond the limit {limit}"
         );
         let mut deleted = Vec::new();
         for some in due.chunks(REMOVAL_CHUNK) {
@@ -180,17 +217,15 @@ impl Log {
     /// Returns the prefix of segments to delete, each with its reason.
     fn due_for_deletion(
         &mut self,
+        limit: Offset,
+        retention: Retention,
         now: Timestamp,
-        high_watermark: Offset,
     ) -> Result<Vec<(SegmentInfo, DeletionReason)>, StorageError> {
         let (size, log_start_offset) = {
             let mut view = self.shared.view();
             (view.size(), view.log_start_offset)
         };
-        let mut excess = match self.config.retention_bytes {
-            Some(bytes_max) if self.config.deletes => size.saturating_sub(bytes_max),
-            _ => 0,
-        };
+        let mut excess = retention.bytes.map_or(0, |max| size.saturating_sub(max));
         let mut due = Vec::new();
         // Fetch one segment at a time, since the loop usually stops at the first.
         for at in 0.. {
@@ -202,7 +237,7 @@ impl Log {
             let Some(segment) = segment else { break };
             let end = next.unwrap_or(self.log_end_offset);
             let empty_last = next.is_none() && segment.size == 0;
-            if empty_last || end > high_watermark {
+            if empty_last || end > limit {
                 break;
             }
             let below_start = next.is_some_and(|next| next <= log_start_offset);
@@ -210,7 +245,7 @@ impl Log {
                 DeletionReason::StartOffset
             } else if excess > 0 && excess >= segment.size {
                 DeletionReason::Size
-            } else if self.config.deletes && self.is_expired(&segment, now)? {
+            } else if self.is_expired(&segment, retention.ms, now)? {
                 DeletionReason::Time
             } else {
                 break;
@@ -221,14 +256,16 @@ impl Log {
         Ok(due)
     }
 
-    fn is_expired(&mut self, segment: &SegmentInfo, now: Timestamp) -> Result<bool, StorageError> {
-        let Some(retention_ms) = self.config.retention_ms else {
+    pub(super) fn is_expired(
+        &mut self,
+        segment: &SegmentInfo,
+        retention_ms: Option<i64>,
+        now: Timestamp,
+    ) -> Result<bool, StorageError> {
+        let Some(retention_ms) = retention_ms else {
             return Ok(false);
         };
-        let largest = match self.reader().max_timestamp_of(segment)? {
-            largest if largest.timestamp >= Timestamp(0) => Some(largest.timestamp),
-            _ => segment.modified,
-        };
+        let largest = self.reader().retention_timestamp(segment)?;
         if largest.is_some_and(|largest| largest > now)
             && !std::mem::replace(&mut self.warned_future_timestamp, true)
         {

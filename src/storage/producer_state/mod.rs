@@ -424,6 +424,14 @@ impl ProducerStates {
         self.end_offset = offset;
     }
 
+    /// Closes all open transactions without a marker.
+    pub(crate) fn forget_open_transactions(&mut self) {
+        self.ongoing.clear();
+        for entry in self.producers.values_mut() {
+            entry.transaction_first_offset = None;
+        }
+    }
+
     /// Returns the offset below which all batches have been applied. Snapshots are named after it.
     pub fn end_offset(&self) -> Offset {
         self.end_offset

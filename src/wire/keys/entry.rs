@@ -12,11 +12,6 @@ pub(super) const NO_GROUPS: &str =
     "Without effect: share and streams groups are not implemented yet.";
 /// For unsupported OAUTHBEARER login keys.
 pub(super) const NO_OAUTH: &str = "Without effect: nodes request tokens with a client secret only, with fixed timeouts, and refresh them after 80% of their lifetime.";
-/// For tiered storage keys that are accepted and ignored.
-pub(super) const NO_TIERING: &str = "Without effect: tiered storage is not implemented yet.";
-/// For keys that would enable tiered storage.
-pub(super) const TIERING_REFUSED: &str =
-    "Tiered storage is not implemented yet; leave this key unset.";
 /// For the limit on the decompressed size of a record.
 pub(super) const PRODUCED_ONLY: &str = "Applies only to produce requests. Stored records above a \
     lowered limit can still be read and compacted; in Kafka both fail.";

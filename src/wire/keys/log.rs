@@ -3,7 +3,7 @@
 //!
 //! Invariant: a topic key and its broker synonym have the same bounds.
 
-use super::entry::{NO_TIERING, PRODUCED_ONLY, boolean, int, list, long, string, unset};
+use super::entry::{PRODUCED_ONLY, boolean, int, list, long, string, unset};
 use crate::model::config_key::{ConfigKey, ConfigType};
 
 pub(super) const KEYS: &[ConfigKey] = &[
@@ -143,21 +143,17 @@ pub(super) const KEYS: &[ConfigKey] = &[
     long("log.remote.copy.lag.ms", "0")
         .at_least(-1)
         .cluster_wide()
-        .doc("The minimum age of a closed segment before it is copied to remote storage, in milliseconds; -1 uses `log.local.retention.ms`.")
-        .deviates(NO_TIERING),
+        .doc("The minimum age of a closed segment before it is copied to remote storage, in milliseconds; -1 uses `log.local.retention.ms`."),
     long("log.remote.copy.lag.bytes", "-1")
         .at_least(-1)
         .cluster_wide()
-        .doc("The number of bytes that must follow a closed segment before it is copied to remote storage; -1 uses `log.local.retention.bytes`.")
-        .deviates(NO_TIERING),
+        .doc("The number of bytes that must follow a closed segment before it is copied to remote storage; -1 uses `log.local.retention.bytes`."),
     long("log.local.retention.ms", "-2")
         .at_least(-2)
         .cluster_wide()
-        .doc("How long segments that are in remote storage are also retained locally, in milliseconds; -2 uses `log.retention.ms`.")
-        .deviates(NO_TIERING),
+        .doc("How long segments that are in remote storage are also retained locally, in milliseconds; -2 uses `log.retention.ms`."),
     long("log.local.retention.bytes", "-2")
         .at_least(-2)
         .cluster_wide()
-        .doc("The local log size, in bytes, above which segments that are in remote storage are deleted locally; -2 uses `log.retention.bytes`.")
-        .deviates(NO_TIERING),
+        .doc("The local log size, in bytes, above which segments that are in remote storage are deleted locally; -2 uses `log.retention.bytes`."),
 ];

@@ -1,6 +1,6 @@
 //! Keys of replication: the ISR, replica fetchers, leader election and broker sessions.
 
-use super::entry::{NO_TIERING, SEVERAL_NODES, boolean, int, long, unset};
+use super::entry::{SEVERAL_NODES, boolean, int, long, unset};
 use crate::model::config_key::{ConfigKey, ConfigType};
 
 /// The only replica selector class with a built-in equivalent.
@@ -79,5 +79,5 @@ pub(super) const KEYS: &[ConfigKey] = &[
     boolean("follower.fetch.last.tiered.offset.enable", "false")
         .cluster_wide()
         .doc("Whether an empty follower starts replicating after the last offset in remote storage.")
-        .deviates(NO_TIERING),
+.deviates("Without effect: a follower whose log ends below the leader's local log always resumes at the end of remote storage."),
 ];

@@ -3,10 +3,7 @@
 //! Invariant: a key with a broker default names that broker key as its synonym and has the same
 //! bounds.
 
-use super::entry::{
-    NO_GROUPS, NO_TIERING, PRODUCED_ONLY, TIERING_REFUSED, boolean, double, int, list, long,
-    string, unset,
-};
+use super::entry::{NO_GROUPS, PRODUCED_ONLY, boolean, double, int, list, long, string, unset};
 use crate::model::config_key::{ConfigKey, ConfigType};
 
 pub(super) const KEYS: &[ConfigKey] = &[
@@ -65,13 +62,11 @@ pub(super) const KEYS: &[ConfigKey] = &[
     long("local.retention.bytes", "-2")
         .at_least(-2)
         .synonym("log.local.retention.bytes")
-        .doc("The local log size, in bytes, above which segments that are in remote storage are deleted locally; -2 uses `retention.bytes`.")
-        .deviates(NO_TIERING),
+        .doc("The local log size, in bytes, above which segments that are in remote storage are deleted locally; -2 uses `retention.bytes`."),
     long("local.retention.ms", "-2")
         .at_least(-2)
         .synonym("log.local.retention.ms")
-        .doc("How long segments that are in remote storage are also retained locally, in milliseconds; -2 uses `retention.ms`.")
-        .deviates(NO_TIERING),
+        .doc("How long segments that are in remote storage are also retained locally, in milliseconds; -2 uses `retention.ms`."),
     long("max.compaction.lag.ms", "9223372036854775807")
         .at_least(1)
         .synonym("log.cleaner.max.compaction.lag.ms")
@@ -115,21 +110,16 @@ pub(super) const KEYS: &[ConfigKey] = &[
     long("remote.copy.lag.bytes", "-1")
         .at_least(-1)
         .synonym("log.remote.copy.lag.bytes")
-        .doc("The number of bytes that must follow a closed segment before it is copied to remote storage; -1 uses `local.retention.bytes`.")
-        .deviates(NO_TIERING),
+        .doc("The number of bytes that must follow a closed segment before it is copied to remote storage; -1 uses `local.retention.bytes`."),
     long("remote.copy.lag.ms", "0")
         .at_least(-1)
         .synonym("log.remote.copy.lag.ms")
-        .doc("The minimum age of a closed segment before it is copied to remote storage, in milliseconds; -1 uses `local.retention.ms`.")
-        .deviates(NO_TIERING),
+        .doc("The minimum age of a closed segment before it is copied to remote storage, in milliseconds; -1 uses `local.retention.ms`."),
     boolean("remote.log.copy.disable", "false")
-        .doc("Whether copying to remote storage is suspended.")
-        .deviates(NO_TIERING),
+        .doc("Whether copying to remote storage is suspended."),
     boolean("remote.log.delete.on.disable", "false")
-        .doc("Whether disabling tiered storage for the topic deletes its remote segments.")
-        .deviates(NO_TIERING),
+        .doc("Whether disabling tiered storage for the topic deletes its remote segments."),
     boolean("remote.storage.enable", "false")
-        .only("false", TIERING_REFUSED)
         .doc("Whether tiered storage is enabled for the topic."),
     long("retention.bytes", "-1")
         .synonym("log.retention.bytes")

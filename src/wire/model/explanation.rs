@@ -77,6 +77,32 @@ pub fn truncate_utf8(text: &str, bytes_max: usize) -> &str {
     &text[..end]
 }
 
+/// Starts the part of [`Explanation::present`] that only the responding broker knows.
+const TIER_FAILURES: &str = "; tiered storage is failing on broker ";
+
+impl Explanation {
+    /// Appends a broker's id and failures of tiered storage to the state of a partition.
+    #[doc(hidden)]
+    pub fn add_tier_failures(&mut self, failures: &str) {
+        self.present.push_str(TIER_FAILURES);
+        self.present.push_str(failures);
+        self.advice.get_or_insert_with(|| {
+            "repair the object store, or the broker's access to it; the broker retries by itself"
+                .to_owned()
+        });
+    }
+
+    /// Removes and returns what [`Explanation::add_tier_failures`] appended, so that the failures of
+    /// several brokers can be combined.
+    #[doc(hidden)]
+    pub fn take_tier_failures(&mut self) -> Option<String> {
+        let (state, failures) = self.present.split_once(TIER_FAILURES)?;
+        let failures = failures.to_owned();
+        self.present.truncate(state.len());
+        Some(failures)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

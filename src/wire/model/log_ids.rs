@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 
 /// The position of a record in a partition's log. Offsets are unique and increasing within a
 /// partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
 pub struct Offset(pub i64);
 
 impl Offset {

@@ -10,6 +10,7 @@ pub mod java_regex;
 mod log_ids;
 mod provider_reference;
 mod recent;
+mod remote_log;
 mod shown;
 mod time;
 mod topic_name;
@@ -27,6 +28,8 @@ pub use log_ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 #[doc(hidden)]
 pub use provider_reference::ProviderReference;
 pub use recent::{RECENT_MAX, Recent, RecentCount};
+#[doc(hidden)]
+pub use remote_log::{CopiedSegment, ManifestId, RemoteLog, RemoteLogChange};
 #[doc(hidden)]
 pub use shown::{is_hidden, shown, shown_path};
 pub use time::{Moment, Timestamp};

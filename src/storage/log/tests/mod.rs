@@ -14,6 +14,7 @@ mod read;
 mod recovery;
 mod replication;
 mod retention;
+mod tiering;
 mod unlink_check;
 
 use std::path::{Path, PathBuf};

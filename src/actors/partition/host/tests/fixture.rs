@@ -245,6 +245,7 @@ impl Fixture {
             isr_changes: mpsc::unbounded_channel().0,
             verifier: Some(Verifier(Rc::clone(&verifications)).start().recipient()),
             throttles: Arc::default(),
+            tiering: Arc::default(),
             on_panic: Arc::new(move |_| {
                 seen.fetch_add(1, Ordering::Relaxed);
             }),

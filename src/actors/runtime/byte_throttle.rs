@@ -1,10 +1,10 @@
-//! Limits the combined rate of all moves to `replica.alter.log.dirs.io.max.bytes.per.second`.
+//! Limits the combined rate of background copies, such as directory moves or uploads to the remote
+//! tier.
 //!
 //! The rate is read for each chunk, so a change takes effect immediately. Invariant: in any
-//! interval, the bytes copied exceed the rate by at most one chunk per move.
+//! interval, the bytes copied exceed the rate by at most one chunk per copy.
 
-use std::cell::Cell;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::runtime::clock::Clock;
@@ -18,11 +18,11 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum size of a chunk.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
 
-/// Limits the combined rate of all moves.
-pub(super) struct MoveThrottle {
+/// Limits the combined rate of all copies that share it.
+pub(crate) struct ByteThrottle {
     clock: Clock,
     rate: RateSource,
-    debt: Cell<Debt>,
+    debt: Mutex<Debt>,
 }
 
 /// The data that was copied ahead of the rate. It is kept as a size rather than a time, so that a
@@ -36,34 +36,34 @@ struct Debt {
     rate: u64,
 }
 
-impl MoveThrottle {
-    pub(super) fn new(clock: Clock, rate: RateSource) -> MoveThrottle {
+impl ByteThrottle {
+    pub(crate) fn new(clock: Clock, rate: RateSource) -> ByteThrottle {
         let debt = Debt {
             millibytes: 0,
             updated: clock.now(),
             rate: 0,
         };
-        MoveThrottle {
+        ByteThrottle {
             clock,
             rate,
-            debt: Cell::new(debt),
+            debt: Mutex::new(debt),
         }
     }
 
     /// Returns the chunk size: at most what the rate allows in a tenth of a second.
-    pub(super) fn chunk_size(&self) -> usize {
+    pub(crate) fn chunk_size(&self) -> usize {
         let rate = usize::try_from((self.rate)() / 10).unwrap_or(usize::MAX);
         rate.clamp(1, CHUNK_BYTES_MAX)
     }
 
     /// Accounts for a copied chunk.
-    pub(super) fn record(&self, bytes: usize) {
+    pub(crate) fn record(&self, bytes: usize) {
         self.update(bytes as u64);
     }
 
     /// Returns how long to wait before calling this again, or `None` if the next chunk may be
     /// copied.
-    pub(super) fn wait(&self) -> Option<Duration> {
+    pub(crate) fn wait(&self) -> Option<Duration> {
         let debt = self.update(0);
         let Some(millis) = debt.millibytes.checked_div(debt.rate) else {
             return Some(RECHECK_INTERVAL);
@@ -73,7 +73,8 @@ impl MoveThrottle {
 
     /// Subtracts what has been repaid since the last update, and adds `bytes`.
     fn update(&self, bytes: u64) -> Debt {
-        let before = self.debt.get();
+        let mut current = self.debt.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = *current;
         let now = self.clock.now();
         let elapsed_ms = now.0.saturating_sub(before.updated.0);
         let repaid = before.rate.saturating_mul(elapsed_ms);
@@ -88,7 +89,7 @@ impl MoveThrottle {
             updated: now,
             rate,
         };
-        self.debt.set(debt);
+        *current = debt;
         debt
     }
 }
@@ -106,7 +107,7 @@ mod tests {
         let rate = Arc::new(AtomicU64::new(1000));
         let shared = Arc::clone(&rate);
         let source: RateSource = Arc::new(move || shared.load(Ordering::Relaxed));
-        let throttle = MoveThrottle::new(Clock::simulated(Timestamp(0)), source);
+        let throttle = ByteThrottle::new(Clock::simulated(Timestamp(0)), source);
         assert_eq!((throttle.chunk_size(), throttle.wait()), (100, None));
         throttle.record(300);
         throttle.record(300);

@@ -1,0 +1,332 @@
+//! The tasks that the leader of a tiered partition runs: copying, total retention and garbage
+//! collection.
+//!
+//! They are independent, so a slow upload or an unreachable store does not delay retention. The
+//! partition actor cancels them when the leader epoch or the topic's settings change. Invariant:
+//! only the copy task writes manifests.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::replica::Replica;
+use super::{TieringError, manifest_id};
+use crate::log::gauges::PartitionGauges;
+use milena_replication::tiering::{
+    CopyStep, LocalLog, LocalSegment, RetentionStep, TierSettings, next_copy_step,
+    next_retention_step,
+};
+use milena_telemetry::tier_metrics::{TierCount, TierGauge, TierOperation};
+use milena_tier::{Manifest, ManifestChange, SegmentSource, Sweep};
+use milena_wire::model::{
+    BrokerId, CopiedSegment, LeaderEpoch, Offset, RemoteLog, RemoteLogChange,
+};
+
+/// The maximum number of local segments that one retention step examines.
+const RETENTION_SEGMENTS_MAX: usize = 1024;
+
+/// One leadership of a tiered partition.
+pub(crate) struct Leader {
+    replica: Rc<Replica>,
+    /// This broker and its leader epoch.
+    leadership: (BrokerId, LeaderEpoch),
+    /// `None` if tiering is disabled and only the cleanup remains.
+    settings: Option<TierSettings>,
+    /// `file.delete.delay.ms`: how long obsolete objects stay readable.
+    grace: Duration,
+    gauges: Arc<PartitionGauges>,
+    /// Whether the store may have objects of abandoned uploads or discarded segments.
+    needs_full_sweep: Cell<bool>,
+    /// The bytes and segments that were removed from the manifest but not yet from the store.
+    undeleted: Cell<(u64, u64)>,
+}
+
+impl Leader {
+    pub(crate) fn new(
+        replica: Rc<Replica>,
+        leadership: (BrokerId, LeaderEpoch),
+        settings: Option<TierSettings>,
+        grace: Duration,
+        gauges: Arc<PartitionGauges>,
+    ) -> Leader {
+        Leader {
+            replica,
+            leadership,
+            settings,
+            grace,
+            gauges,
+            needs_full_sweep: Cell::new(true),
+            undeleted: Cell::default(),
+        }
+    }
+
+    /// Runs the tasks until the future is dropped.
+    pub(crate) async fn run(self) {
+        let copy = self.repeat(TierOperation::Copy, "copying to remote storage", || {
+            self.copy_step()
+        });
+        let retain = self.repeat(TierOperation::Delete, "retention of the tiered log", || {
+            self.retention_step()
+        });
+        tokio::join!(biased; copy, retain, self.collect_garbage());
+    }
+
+    /// Repeats a step that returns whether it made progress. An idle step runs again after the task
+    /// interval, or when the committed state changes.
+    async fn repeat<F>(
+        &self,
+        operation: TierOperation,
+        description: &'static str,
+        step: impl Fn() -> F,
+    ) where
+        F: Future<Output = Result<bool, TieringError>>,
+    {
+        let mut attempts = self.replica.attempts(operation, description);
+        let mut updates = self.replica.remote.subscribe();
+        loop {
+            updates.mark_unchanged();
+            if attempts.check(step().await).await == Some(false) {
+                // Both a change and the timeout start the next step.
+                let _ =
+                    tokio::time::timeout(self.replica.tiering.interval, updates.changed()).await;
+            }
+        }
+    }
+
+    /// Reads the part of the local log that `remote` does not cover, and publishes the gauges.
+    async fn local_log(
+        &self,
+        remote: &RemoteLog,
+        segments_max: usize,
+    ) -> Result<LocalLog, TieringError> {
+        let high_watermark = self.gauges.high_watermark();
+        let last_stable_offset = self.gauges.last_stable_offset();
+        let from = remote.resume_offset();
+        let backlog = self
+            .replica
+            .read_log(move |log| log.backlog(from, segments_max));
+        let backlog = backlog.await?;
+        let metrics = &self.replica.metrics;
+        metrics.set(TierGauge::CopyLagBytes, backlog.closed_bytes);
+        metrics.set(TierGauge::CopyLagSegments, backlog.closed_segments);
+        metrics.set(TierGauge::SizeBytes, remote.size_bytes);
+        metrics.set(TierGauge::Segments, remote.segments);
+        let now = self.replica.tiering.clock.wall();
+        let segments = backlog.oldest.iter().map(|segment| LocalSegment {
+            base_offset: segment.base_offset,
+            end_offset: segment.end_offset,
+            size: segment.size,
+            timestamp: segment.timestamp.unwrap_or(now),
+        });
+        Ok(LocalLog {
+            start: backlog.log_start_offset,
+            segments: segments.collect(),
+            bytes: backlog.closed_bytes + backlog.active_bytes,
+            high_watermark,
+            last_stable_offset,
+        })
+    }
+
+    async fn retention_step(&self) -> Result<bool, TieringError> {
+        let Some(settings) = &self.settings else {
+            return Ok(false);
+        };
+        let replica = &self.replica;
+        let remote = replica.remote();
+        let local = self.local_log(&remote, RETENTION_SEGMENTS_MAX).await?;
+        let now = replica.tiering.clock.wall();
+        let change = match next_retention_step(settings, &remote, &local, now) {
+            None => return Ok(false),
+            Some(RetentionStep::Commit(change)) => change,
+            Some(RetentionStep::SearchManifest {
+                expired_before,
+                excess_bytes,
+            }) => {
+                let manifest = replica.manifest_of(&remote).await?;
+                let store = replica.store()?;
+                let start = store.retention_start(&manifest, expired_before, excess_bytes);
+                match start.await? {
+                    start if start > remote.log_start => RemoteLogChange::AdvanceStart(start),
+                    _ => return Ok(false),
+                }
+            }
+        };
+        replica
+            .commit(self.leadership, remote.generation, change)
+            .await?;
+        let after = replica.remote();
+        match change {
+            RemoteLogChange::AdvanceStart(start) => {
+                log::info!(
+                    "{}: retention moved the log start offset to {start}",
+                    replica.name
+                );
+            }
+            RemoteLogChange::SkipTo(end) if after.end == end && after.last_epoch.is_none() => {
+                log::warn!(
+                    "{}: offsets {} to {end} are neither in the local log nor in remote storage; consumers skip them",
+                    replica.name,
+                    remote.end
+                )
+            }
+            _ => {}
+        }
+        Ok(true)
+    }
+
+    async fn copy_step(&self) -> Result<bool, TieringError> {
+        let remote = self.replica.remote();
+        let local = self.local_log(&remote, 1).await?;
+        let base = self.replica.manifest_of(&remote).await?;
+        let offsets = base.log_start_offset()..base.end_offset();
+        let now = self.replica.tiering.clock.wall();
+        let Some(step) = next_copy_step(self.settings.as_ref(), &remote, offsets, &local, now)
+        else {
+            return Ok(false);
+        };
+        let result = self.run_copy_step(step, &remote, &base).await;
+        if result.is_err() {
+            self.needs_full_sweep.set(true);
+        }
+        result.map(|()| true)
+    }
+
+    async fn run_copy_step(
+        &self,
+        step: CopyStep,
+        remote: &RemoteLog,
+        base: &Manifest,
+    ) -> Result<(), TieringError> {
+        let mut change = ManifestChange::default();
+        let mut copied = None;
+        match step {
+            CopyStep::Discard => change.truncate_to = Some(Offset::ZERO),
+            CopyStep::Trim(start) => change.log_start_offset = Some(start),
+            CopyStep::Copy(segment) => {
+                copied = Some(self.upload(segment, base, &mut change).await?)
+            }
+        }
+        let (_, epoch) = self.leadership;
+        let replica = &self.replica;
+        let manifest = replica.store()?.write_manifest(base, epoch, change).await?;
+        let change = RemoteLogChange::Manifest {
+            previous: remote.manifest,
+            next: manifest_id(&manifest).ok_or(TieringError::Stopped)?,
+            size_bytes: manifest.size_bytes(),
+            segments: manifest.segment_count(),
+            copied,
+        };
+        let (bytes, segments) = self.undeleted.get();
+        let undeleted = (
+            bytes + base.size_bytes().saturating_sub(manifest.size_bytes()),
+            segments
+                + base
+                    .segment_count()
+                    .saturating_sub(manifest.segment_count()),
+        );
+        self.set_undeleted(undeleted);
+        replica.manifest.replace(manifest);
+        replica
+            .commit(self.leadership, remote.generation, change)
+            .await
+    }
+
+    /// Uploads a segment, and adds it to `change`.
+    async fn upload(
+        &self,
+        segment: LocalSegment,
+        base: &Manifest,
+        change: &mut ManifestChange,
+    ) -> Result<CopiedSegment, TieringError> {
+        let replica = &self.replica;
+        let store = replica.store()?;
+        let permit = replica.tiering.copiers.acquire().await;
+        let _permit = permit.map_err(|_| TieringError::Stopped)?;
+        replica.metrics.add(TierCount::CopyRequests, 1);
+        let export = replica.read_log(move |log| log.export_segment(segment.base_offset));
+        let export = export.await?;
+        let source = SegmentSource {
+            file: export.file,
+            range: 0..segment.size,
+            base_offset: segment.base_offset,
+            end_offset: segment.end_offset,
+            modified: segment.timestamp,
+            aborted: export.aborted,
+            producer_snapshot: export.producer_snapshot,
+            leader_epochs: export.leader_epochs,
+        };
+        let (_, epoch) = self.leadership;
+        let uploaded = store
+            .upload_segment(base, epoch, source, &*replica.tiering)
+            .await?;
+        let info = uploaded.info;
+        replica.metrics.add(TierCount::CopyBytes, info.size);
+        log::debug!(
+            "{}: uploaded offsets {} to {}, {} bytes",
+            replica.name,
+            info.base_offset,
+            info.end_offset,
+            info.size
+        );
+        change.append = Some(uploaded);
+        Ok(CopiedSegment {
+            end: info.end_offset,
+            last_epoch: export.last_epoch,
+            timestamp: info.retention_timestamp,
+        })
+    }
+
+    /// Deletes the objects that each committed manifest has made obsolete, after the grace time.
+    async fn collect_garbage(&self) {
+        let description = "deleting from remote storage";
+        let mut attempts = self.replica.attempts(TierOperation::Delete, description);
+        let mut updates = self.replica.remote.subscribe();
+        let mut collected = None;
+        loop {
+            let changed = updates
+                .wait_for(|remote| remote.manifest != collected)
+                .await;
+            let Ok(remote) = changed.map(|remote| *remote) else {
+                return;
+            };
+            if attempts.check(self.collect(&remote).await).await.is_some() {
+                collected = remote.manifest;
+            }
+        }
+    }
+
+    async fn collect(&self, remote: &RemoteLog) -> Result<(), TieringError> {
+        let manifest = self.replica.manifest_of(remote).await?;
+        // Only a manifest of this epoch proves that earlier uploads were abandoned.
+        let is_own = remote
+            .manifest
+            .is_some_and(|id| id.leader_epoch == self.leadership.1);
+        let is_full = is_own && self.needs_full_sweep.replace(false);
+        let sweep = if is_full { Sweep::Full } else { Sweep::Expired };
+        let (bytes, segments) = self.undeleted.get();
+        tokio::time::sleep(self.grace).await;
+        let collected = self
+            .replica
+            .store()?
+            .collect_garbage(&manifest, sweep)
+            .await;
+        if collected.is_err() && is_full {
+            self.needs_full_sweep.set(true);
+        }
+        self.replica
+            .metrics
+            .add(TierCount::DeleteRequests, collected?.segments);
+        let (all_bytes, all_segments) = self.undeleted.get();
+        self.set_undeleted((all_bytes - bytes, all_segments - segments));
+        Ok(())
+    }
+
+    fn set_undeleted(&self, (bytes, segments): (u64, u64)) {
+        self.undeleted.set((bytes, segments));
+        self.replica.metrics.set(TierGauge::DeleteLagBytes, bytes);
+        self.replica
+            .metrics
+            .set(TierGauge::DeleteLagSegments, segments);
+    }
+}

@@ -1,0 +1,183 @@
+//! The write side of tiered storage: copying segments to the object store, retention of the whole
+//! log, and deleting obsolete objects.
+//!
+//! Each replica of a tiered partition runs background tasks on its partition actor.
+//! [`milena_replication::tiering`] makes their decisions. A change takes effect when the controller
+//! commits it, and reaches all replicas, including the leader, through the metadata image.
+//!
+//! Invariants: a segment is uploaded before its manifest, and the manifest before the commit. An
+//! object is deleted only after a committed manifest has omitted it for `file.delete.delay.ms`.
+
+mod leader;
+pub(crate) mod replica;
+mod topic_deletion;
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use actix::WeakRecipient;
+use tokio::sync::Semaphore;
+
+pub(crate) use self::leader::Leader;
+pub use self::topic_deletion::delete_topics;
+use crate::quorum::controller::ControllerRequest;
+use crate::runtime::byte_throttle::{ByteThrottle, RateSource};
+use crate::runtime::clock::Clock;
+use crate::runtime::disk_threads::DiskThreadsEnded;
+use milena_metadata::Refusal;
+use milena_metadata::controller::{Reply, Request};
+use milena_storage::StorageError;
+use milena_telemetry::tier_metrics::TierMetrics;
+use milena_tier::{BoxFuture, Manifest, ManifestRef, ObjectId, Throttle, Tier, TierError};
+use milena_wire::model::{ManifestId, RemoteLog, Timestamp};
+
+/// The delay before a request is sent again when no controller has responded.
+const CONTROLLER_BACKOFF: Duration = Duration::from_millis(200);
+
+/// The dependencies and settings of [`Tiering`].
+pub struct TieringParts {
+    /// `None` if tiered storage is disabled on this broker.
+    pub tier: Option<Tier>,
+    pub clock: Clock,
+    /// `remote.log.manager.task.interval.ms`.
+    pub interval: Duration,
+    /// `remote.log.manager.copier.thread.pool.size`: the maximum number of concurrent uploads.
+    pub copiers: usize,
+    /// `remote.log.manager.copy.max.bytes.per.second`.
+    pub copy_rate: RateSource,
+    pub metrics: TierMetrics,
+}
+
+/// The resources that all tiered partitions of a broker share. The default has no object store.
+pub struct Tiering {
+    tier: Option<Tier>,
+    clock: Clock,
+    interval: Duration,
+    copiers: Semaphore,
+    throttle: ByteThrottle,
+    metrics: TierMetrics,
+    controller: OnceLock<WeakRecipient<ControllerRequest>>,
+}
+
+/// The reason why a background operation failed. All operations are retried.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TieringError {
+    #[error("remote.log.storage.system.enable is false on this broker")]
+    Disabled,
+    #[error(transparent)]
+    Store(#[from] TierError),
+    #[error(transparent)]
+    Log(#[from] StorageError),
+    #[error("the controller rejected the change: {0}")]
+    Rejected(#[from] Refusal),
+    #[error("the local log was not restarted: {0}")]
+    NotRestarted(#[from] crate::log::messages::NotFollowed),
+    #[error("the partition or the broker is stopping")]
+    Stopped,
+}
+
+impl From<DiskThreadsEnded> for TieringError {
+    fn from(_: DiskThreadsEnded) -> TieringError {
+        TieringError::Stopped
+    }
+}
+
+impl Tiering {
+    pub fn new(parts: TieringParts) -> Tiering {
+        Tiering {
+            tier: parts.tier,
+            clock: parts.clock,
+            interval: parts.interval,
+            copiers: Semaphore::new(parts.copiers.clamp(1, Semaphore::MAX_PERMITS)),
+            throttle: ByteThrottle::new(parts.clock, parts.copy_rate),
+            metrics: parts.metrics,
+            controller: OnceLock::new(),
+        }
+    }
+
+    /// Returns the remote tier, or `None` if tiered storage is disabled on this broker.
+    pub fn tier(&self) -> Option<&Tier> {
+        self.tier.as_ref()
+    }
+
+    /// Sets the recipient of commits. Call this once, before the broker registers.
+    pub fn connect(&self, controller: WeakRecipient<ControllerRequest>) {
+        self.controller.get_or_init(|| controller);
+    }
+
+    /// Sends an idempotent request until a controller accepts or rejects it.
+    async fn request(&self, request: Request) -> Result<(), TieringError> {
+        loop {
+            let controller = self.controller.get().and_then(WeakRecipient::upgrade);
+            let sent = controller.map(|it| it.send(ControllerRequest(request.clone())));
+            if let Ok(Ok(Reply::AlterRemoteLog(result))) = sent.ok_or(TieringError::Stopped)?.await
+            {
+                return Ok(result?);
+            }
+            tokio::time::sleep(CONTROLLER_BACKOFF).await;
+        }
+    }
+}
+
+impl Default for Tiering {
+    fn default() -> Tiering {
+        Tiering::new(TieringParts {
+            tier: None,
+            clock: Clock::system(),
+            interval: Duration::from_secs(30),
+            copiers: 1,
+            copy_rate: Arc::new(|| u64::MAX),
+            metrics: TierMetrics::default(),
+        })
+    }
+}
+
+impl Throttle for Tiering {
+    fn acquire(&self, bytes: u64) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            while let Some(wait) = self.throttle.wait() {
+                tokio::time::sleep(wait).await;
+            }
+            self.throttle
+                .record(usize::try_from(bytes).unwrap_or(usize::MAX));
+        })
+    }
+}
+
+/// Converts the manifest id in the metadata to the reference that the object store resolves.
+pub fn manifest_ref(id: ManifestId) -> ManifestRef {
+    ManifestRef {
+        id: ObjectId {
+            leader_epoch: id.leader_epoch,
+            sequence: id.sequence,
+            nonce: id.nonce,
+        },
+        checksum: id.checksum,
+    }
+}
+
+fn manifest_id(manifest: &Manifest) -> Option<ManifestId> {
+    manifest.reference().map(|reference| ManifestId {
+        leader_epoch: reference.id.leader_epoch,
+        sequence: reference.id.sequence,
+        nonce: reference.id.nonce,
+        checksum: reference.checksum,
+    })
+}
+
+/// Returns the state of a remote log that is restored from `manifest`.
+pub fn remote_log_of(manifest: &Manifest) -> RemoteLog {
+    let end = manifest.end_offset();
+    let last = manifest.last_segment();
+    let last_timestamp = last.map_or(Timestamp::NONE, |last| last.retention_timestamp);
+    RemoteLog {
+        generation: 0,
+        manifest: manifest_id(manifest),
+        log_start: manifest.log_start_offset(),
+        end,
+        last_epoch: manifest.leader_epochs().epoch_for(end + -1),
+        size_bytes: manifest.size_bytes(),
+        segments: manifest.segment_count(),
+        newest: manifest.max_timestamp().max(last_timestamp),
+    }
+}

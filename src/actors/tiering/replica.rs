@@ -1,0 +1,334 @@
+//! The tasks that every replica of a tiered partition runs: allowing local deletion, and restarting
+//! the local log at the end of the tier.
+//!
+//! Invariant: a replica deletes copied segments only after it has read the manifest that lists them
+//! from its own object store. A broker that is configured with another store keeps its records.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::Addr;
+use tokio::sync::{oneshot, watch};
+
+use super::{Tiering, TieringError, manifest_id, manifest_ref};
+use crate::log::LogActor;
+use crate::log::tiering::{LocalRetention, RestartFromTier, SetLocalRetention};
+use crate::runtime::disk_threads::DiskThreads;
+use crate::runtime::gather::Slot;
+use milena_metadata::controller::{RemoteLogUpdate, Request};
+use milena_replication::PartitionKey;
+use milena_replication::fetcher::Position;
+use milena_replication::tiering::Limits;
+use milena_storage::LogReader;
+use milena_storage::producer_state::ProducerStates;
+use milena_telemetry::tier_metrics::{PartitionTierMetrics, TierCount, TierOperation};
+use milena_tier::{Manifest, PartitionTier};
+use milena_wire::model::{BrokerId, LeaderEpoch, RemoteLog, RemoteLogChange, TopicPartition};
+
+/// The backoff after the first failure. It doubles up to the task interval.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+
+/// The state of one tiered replica that its tasks share. They all run on the partition's thread.
+pub(crate) struct Replica {
+    pub(super) key: PartitionKey,
+    pub(super) name: TopicPartition,
+    pub(super) tiering: Arc<Tiering>,
+    pub(super) reader: LogReader,
+    log: Addr<LogActor>,
+    /// The disk threads of the log's directory.
+    pub(super) threads: RefCell<DiskThreads>,
+    /// The committed state, as the partition actor last received it.
+    pub(super) remote: watch::Sender<RemoteLog>,
+    /// The manifest that was read or committed last.
+    pub(super) manifest: RefCell<Manifest>,
+    pub(crate) metrics: PartitionTierMetrics,
+    /// The last logged error of each failing operation.
+    logged_errors: RefCell<BTreeMap<&'static str, String>>,
+}
+
+/// Reports the results of one repeated operation, and backs off after its failures.
+pub(super) struct Attempts<'a> {
+    replica: &'a Replica,
+    operation: TierOperation,
+    description: &'static str,
+    backoff: Duration,
+}
+
+impl Attempts<'_> {
+    /// Returns the value of a success. After a failure, waits and returns `None`.
+    pub(super) async fn check<T>(&mut self, result: Result<T, TieringError>) -> Option<T> {
+        let Attempts {
+            replica,
+            description,
+            ..
+        } = *self;
+        let name = &replica.name;
+        let error = match result {
+            Ok(value) => {
+                self.backoff = INITIAL_BACKOFF;
+                if replica
+                    .logged_errors
+                    .borrow_mut()
+                    .remove(description)
+                    .is_some()
+                {
+                    replica.metrics.succeeded(self.operation);
+                    log::info!("{name}: {description} works again");
+                }
+                return Some(value);
+            }
+            Err(error) => error,
+        };
+        // These two precede a leader change or a shutdown, which cancels the task.
+        if matches!(error, TieringError::Stopped | TieringError::Rejected(_)) {
+            log::debug!("{name}: {description} was interrupted: {error}");
+        } else {
+            replica.metrics.failed(self.operation, &error);
+            let text = error.to_string();
+            let logged = replica
+                .logged_errors
+                .borrow_mut()
+                .insert(description, text.clone());
+            if logged != Some(text) {
+                log::warn!("{name}: {description} failed and will be retried: {error}");
+            }
+        }
+        self.backoff = self.backoff.min(replica.tiering.interval);
+        tokio::time::sleep(self.backoff).await;
+        self.backoff = self.backoff.saturating_mul(2);
+        None
+    }
+}
+
+impl Replica {
+    pub(crate) fn new(
+        (key, name): (PartitionKey, TopicPartition),
+        tiering: Arc<Tiering>,
+        (log, reader): (Addr<LogActor>, LogReader),
+        threads: DiskThreads,
+    ) -> Replica {
+        Replica {
+            key,
+            metrics: tiering.metrics.partition(&name),
+            name,
+            tiering,
+            reader,
+            log,
+            threads: RefCell::new(threads),
+            remote: watch::Sender::default(),
+            manifest: RefCell::default(),
+            logged_errors: RefCell::default(),
+        }
+    }
+
+    /// Returns the committed state of the remote tier.
+    pub(crate) fn remote(&self) -> RemoteLog {
+        *self.remote.borrow()
+    }
+
+    /// Publishes a newly committed state to the tasks.
+    pub(crate) fn set_remote(&self, remote: RemoteLog) {
+        self.remote
+            .send_if_modified(|current| std::mem::replace(current, remote) != remote);
+    }
+
+    /// Replaces the disk threads after the log has moved to another directory.
+    pub(crate) fn set_threads(&self, threads: DiskThreads) {
+        self.threads.replace(threads);
+    }
+
+    /// Clears the gauges and failures of tasks that were cancelled.
+    pub(crate) fn clear_status(&self) {
+        self.metrics.clear();
+        self.logged_errors.borrow_mut().clear();
+    }
+
+    pub(super) fn attempts(
+        &self,
+        operation: TierOperation,
+        description: &'static str,
+    ) -> Attempts<'_> {
+        Attempts {
+            replica: self,
+            operation,
+            description,
+            backoff: INITIAL_BACKOFF,
+        }
+    }
+
+    pub(super) fn store(&self) -> Result<PartitionTier, TieringError> {
+        let tier = self.tiering.tier().ok_or(TieringError::Disabled)?;
+        Ok(tier.partition(self.key.0, self.key.1))
+    }
+
+    /// Returns the manifest of a committed state.
+    pub(super) async fn manifest_of(&self, remote: &RemoteLog) -> Result<Manifest, TieringError> {
+        let Some(id) = remote.manifest else {
+            return Ok(Manifest::default());
+        };
+        let cached = self.manifest.borrow().clone();
+        if manifest_id(&cached) == Some(id) {
+            return Ok(cached);
+        }
+        let manifest = self.store()?.load_manifest(manifest_ref(id)).await?;
+        self.manifest.replace(manifest.clone());
+        Ok(manifest)
+    }
+
+    /// Runs a blocking read of the local log on a disk thread.
+    pub(super) async fn read_log<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&LogReader) -> Result<T, milena_storage::StorageError> + Send + 'static,
+    ) -> Result<T, TieringError> {
+        let reader = self.reader.clone();
+        let threads = self.threads.borrow().clone();
+        Ok(threads.run(move || read(&reader)).await??)
+    }
+
+    /// Commits a change as the leader, and waits until this replica has received the result.
+    pub(crate) async fn commit(
+        &self,
+        (leader, leader_epoch): (BrokerId, LeaderEpoch),
+        generation: u32,
+        change: RemoteLogChange,
+    ) -> Result<(), TieringError> {
+        let update = RemoteLogUpdate {
+            topic_id: self.key.0,
+            partition: self.key.1,
+            leader,
+            leader_epoch,
+            generation,
+            change,
+        };
+        self.tiering
+            .request(Request::AlterRemoteLog(update))
+            .await?;
+        let is_applied = |remote: &RemoteLog| {
+            remote
+                .apply(generation, &change)
+                .is_none_or(|after| after == *remote)
+        };
+        let mut updates = self.remote.subscribe();
+        let applied = updates.wait_for(is_applied).await;
+        applied.map(drop).map_err(|_| TieringError::Stopped)
+    }
+
+    /// Passes each committed state to the log, which may then delete the copied segments.
+    pub(crate) async fn allow_local_deletion(&self, limits: Limits) {
+        let mut attempts =
+            self.attempts(TierOperation::BuildAuxState, "reading the remote manifest");
+        let mut updates = self.remote.subscribe();
+        loop {
+            let remote = *updates.borrow_and_update();
+            if attempts
+                .check(self.manifest_of(&remote).await)
+                .await
+                .is_none()
+            {
+                continue;
+            }
+            self.log
+                .do_send(SetLocalRetention(Some(LocalRetention { limits, remote })));
+            if updates.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Prepares the log of a new leader that does not continue the tier. Retries until it succeeds.
+    pub(crate) async fn prepare_to_lead(&self, epoch: LeaderEpoch) {
+        let description = "restarting the leader's log at the end of remote storage";
+        let mut attempts = self.attempts(TierOperation::BuildAuxState, description);
+        while attempts
+            .check(self.try_prepare_to_lead(epoch).await)
+            .await
+            .is_none()
+        {}
+    }
+
+    async fn try_prepare_to_lead(&self, epoch: LeaderEpoch) -> Result<(), TieringError> {
+        let remote = self.remote();
+        let resume = remote.resume_offset();
+        let log_end = self.reader.log_end_offset();
+        if log_end >= resume {
+            // Epoch caches may differ where compaction has left gaps. Only a batch is proof.
+            let found = self.read_log(move |log| log.batch_epoch(remote.end + -1));
+            let found = found.await?;
+            if found.is_none() || found == remote.last_epoch {
+                return Ok(());
+            }
+        }
+        self.restart(&remote, epoch).await?;
+        log::warn!(
+            "{}: the local log, which ended at offset {log_end}, lacked records that are in remote storage; the leader continues at offset {resume}",
+            self.name
+        );
+        Ok(())
+    }
+
+    /// Restarts a follower's log at the end of the tier.
+    pub(crate) async fn restart_follower(
+        &self,
+        epoch: LeaderEpoch,
+    ) -> Result<Position, TieringError> {
+        let remote = self.remote();
+        let restarted = self.restart(&remote, epoch).await;
+        match &restarted {
+            Ok(position) => {
+                self.metrics.succeeded(TierOperation::BuildAuxState);
+                log::info!(
+                    "{}: replication resumes at offset {}, the end of remote storage",
+                    self.name,
+                    position.log_end
+                );
+            }
+            Err(error) => self.metrics.failed(TierOperation::BuildAuxState, error),
+        }
+        restarted
+    }
+
+    async fn restart(
+        &self,
+        remote: &RemoteLog,
+        epoch: LeaderEpoch,
+    ) -> Result<Position, TieringError> {
+        self.metrics.add(TierCount::BuildAuxStateRequests, 1);
+        let producers = self.producer_snapshot(remote).await?;
+        let (reply_tx, reply) = oneshot::channel();
+        self.log.do_send(RestartFromTier {
+            offset: remote.resume_offset(),
+            producers: producers.unwrap_or_else(|| ProducerStates::new(0).to_snapshot()),
+            epoch,
+            slot: Slot::calling(move |result| {
+                // The task may have been cancelled.
+                let _ = reply_tx.send(result);
+            }),
+        });
+        let reply = reply.await.ok().flatten();
+        Ok(reply.ok_or(TieringError::Stopped)??)
+    }
+
+    /// Returns the producer state at the end of the tier, if the tier has it.
+    async fn producer_snapshot(&self, remote: &RemoteLog) -> Result<Option<Vec<u8>>, TieringError> {
+        if !remote.has_records() {
+            return Ok(None);
+        }
+        let last = self.manifest_of(remote).await?.last_segment();
+        let Some(last) = last.filter(|last| last.end_offset == remote.end) else {
+            return Ok(None);
+        };
+        match self.store()?.load_producer_snapshot(&last).await {
+            Err(error) if error.is_corrupt() => {
+                log::error!(
+                    "{}: {error}; this replica cannot detect retries of batches below offset {}",
+                    self.name,
+                    remote.end
+                );
+                Ok(None)
+            }
+            loaded => Ok(Some(loaded?)),
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Removes the objects of deleted topics from the object store.
+//!
+//! The unfenced broker with the lowest id does this. Topic ids are never reused, so it is harmless
+//! if two brokers do. Invariant: only a topic that the metadata lists as deleted is removed.
+
+use std::sync::{Arc, Weak};
+
+use arc_swap::ArcSwap;
+
+use super::{Tiering, TieringError};
+use milena_metadata::Image;
+use milena_metadata::controller::Request;
+use milena_wire::model::{BrokerId, TopicId};
+
+/// Removes the objects of deleted topics until the broker stops.
+pub async fn delete_topics(tiering: Weak<Tiering>, broker: BrokerId, image: Arc<ArcSwap<Image>>) {
+    let Some(interval) = tiering.upgrade().map(|tiering| tiering.interval) else {
+        return;
+    };
+    loop {
+        // The delay lets the former leaders cancel their uploads.
+        let pending = image.load().remote_deletions.clone();
+        tokio::time::sleep(interval).await;
+        let Some(tiering) = tiering.upgrade() else {
+            return;
+        };
+        for topic_id in &pending {
+            if !is_responsible(&image.load(), broker, topic_id) {
+                continue;
+            }
+            match delete_topic(&tiering, *topic_id).await {
+                Ok(()) => log::info!("removed the deleted topic {topic_id} from remote storage"),
+                Err(TieringError::Stopped) => return,
+                Err(error) => log::warn!(
+                    "removing the deleted topic {topic_id} from remote storage failed and will be retried: {error}"
+                ),
+            }
+        }
+    }
+}
+
+fn is_responsible(image: &Image, broker: BrokerId, topic_id: &TopicId) -> bool {
+    let first = image.alive_brokers().next();
+    image.remote_deletions.contains(topic_id) && first.is_some_and(|first| first.id == broker)
+}
+
+async fn delete_topic(tiering: &Tiering, topic_id: TopicId) -> Result<(), TieringError> {
+    let tier = tiering.tier().ok_or(TieringError::Disabled)?;
+    tier.delete_topic(topic_id).await?;
+    tiering
+        .request(Request::FinishRemoteDeletion { topic_id })
+        .await
+}

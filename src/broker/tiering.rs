@@ -1,0 +1,54 @@
+//! Creates the write side of tiered storage from the broker's configuration, and connects it to the
+//! controller.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+
+use super::Environment;
+use super::disks::Disks;
+use super::quorum::Quorum;
+use milena_actors::partition::opener::PartitionOpener;
+use milena_actors::runtime::clock::Clock;
+use milena_actors::tiering::{Tiering, TieringParts, delete_topics};
+use milena_metadata::{ConfigTables, EffectiveConfig, Image};
+use milena_wire::model::BrokerId;
+
+/// Returns the resources that the broker's tiered partitions share.
+pub(super) fn create(
+    (node, tables): (BrokerId, &ConfigTables),
+    environment: &Environment,
+    disks: &Disks,
+    clock: Clock,
+    image: &Arc<ArcSwap<Image>>,
+) -> Arc<Tiering> {
+    let file = EffectiveConfig::of_file(tables);
+    let image = Arc::clone(image);
+    let dynamic = tables.clone();
+    let copy_rate = move || {
+        let image = image.load();
+        let config = EffectiveConfig::of_broker(&image, &dynamic, node);
+        match config.read("remote.log.manager.copy.max.bytes.per.second") {
+            i64::MAX => u64::MAX,
+            rate => rate.unsigned_abs(),
+        }
+    };
+    Arc::new(Tiering::new(TieringParts {
+        tier: disks.tier.get(),
+        clock,
+        interval: file.millis("remote.log.manager.task.interval.ms"),
+        copiers: file.read("remote.log.manager.copier.thread.pool.size"),
+        copy_rate: Arc::new(copy_rate),
+        metrics: environment.metrics.tier.clone(),
+    }))
+}
+
+/// Lets partitions commit to the controller, and starts the cleanup of deleted topics.
+pub(super) fn connect(quorum: &Quorum, opener: &PartitionOpener) {
+    let tiering = &opener.tiering;
+    tiering.connect(quorum.controller.downgrade());
+    if tiering.tier().is_some() {
+        let image = Arc::clone(&opener.latest_image);
+        actix_rt::spawn(delete_topics(Arc::downgrade(tiering), opener.broker, image));
+    }
+}

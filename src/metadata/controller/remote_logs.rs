@@ -1,0 +1,186 @@
+//! Commits the state of tiered partitions, and validates the tiering configuration of topics
+//! (KIP-405, KIP-950).
+//!
+//! Invariant: a change is accepted only from the current leader in its current epoch, and a
+//! manifest only as the successor of the committed one.
+
+use super::Planner;
+use super::features::{RECORDS_VERSION, records_level};
+use super::requests::RemoteLogUpdate;
+use crate::effective_config::EffectiveConfig;
+use crate::image::{ConfigValues, TopicImage};
+use crate::records::MetadataRecord;
+use crate::refusal::Refusal;
+use crate::topic_settings::{TopicSettings, is_tiered};
+use milena_wire::model::{RemoteLogChange, TopicId, is_internal};
+
+/// The level of [`RECORDS_VERSION`] that the records of this module require.
+pub(super) const LEVEL: i16 = 3;
+
+/// The value of a local retention key that follows the total retention.
+const SAME_AS_TOTAL: i64 = -2;
+
+impl Planner<'_, '_> {
+    /// Whether the cluster has records of this module, or a topic that will write them.
+    pub(super) fn uses_tiering(&self) -> bool {
+        let image = self.image();
+        !image.remote_deletions.is_empty()
+            || image.topics.values().any(|topic| self.uses_tier(topic))
+    }
+
+    /// Whether the object store may have objects of this topic.
+    pub(super) fn uses_tier(&self, topic: &TopicImage) -> bool {
+        is_tiered(self.image(), &topic.name)
+            || topic.partitions.iter().any(|it| it.remote().is_some())
+    }
+
+    pub(super) fn alter_remote_log(&mut self, update: &RemoteLogUpdate) -> Result<(), Refusal> {
+        let unknown = || Refusal::UnknownTopicId("The partition does not exist.".to_owned());
+        let topic = self.image().topic_by_id(&update.topic_id);
+        let topic = topic.ok_or_else(unknown)?;
+        let partition = topic.partition(update.partition).ok_or_else(unknown)?;
+        if (partition.leader, partition.leader_epoch) != (update.leader, update.leader_epoch) {
+            return Err(Refusal::FencedLeaderEpoch(format!(
+                "Broker {} is not the leader in epoch {}.",
+                update.leader, update.leader_epoch
+            )));
+        }
+        // The leader of a topic that is no longer tiered still has to empty its manifest.
+        let is_cleanup = partition.remote().is_some()
+            && matches!(
+                update.change,
+                RemoteLogChange::Manifest { copied: None, .. }
+            );
+        if !is_cleanup && !is_tiered(self.image(), &topic.name) {
+            return Err(Refusal::InvalidRequest(
+                "Tiered storage is disabled for the topic.".to_owned(),
+            ));
+        }
+        self.require_tiering_records()?;
+        let before = partition.remote().copied().unwrap_or_default();
+        let after = before.apply(update.generation, &update.change);
+        let after = after.ok_or_else(|| {
+            Refusal::InvalidUpdateVersion("The remote log has changed in the meantime.".to_owned())
+        })?;
+        if after != before {
+            self.write(MetadataRecord::RemoteLog {
+                topic_id: update.topic_id,
+                partition: update.partition,
+                log: after,
+            });
+        }
+        Ok(())
+    }
+
+    /// Records that the object store has no objects of a deleted topic left.
+    pub(super) fn finish_remote_deletion(&mut self, topic_id: TopicId) {
+        if self.image().remote_deletions.contains(&topic_id) {
+            self.write(MetadataRecord::RemoteDeletion {
+                topic_id,
+                is_pending: false,
+            });
+        }
+    }
+
+    /// Empties the remote logs of a topic whose tiering was just disabled.
+    pub(super) fn discard_remote_logs(&mut self, name: &str) {
+        let Some(topic) = self.image().topic(name).cloned() else {
+            return;
+        };
+        for (partition, image) in (0..).zip(&topic.partitions) {
+            if let Some(log) = image.remote() {
+                self.write(MetadataRecord::RemoteLog {
+                    topic_id: topic.id,
+                    partition,
+                    log: log.discarded(),
+                });
+            }
+        }
+    }
+
+    /// Validates the tiering keys among the new `values` of a topic.
+    pub(super) fn validate_tiering(
+        &self,
+        name: &str,
+        values: &ConfigValues,
+    ) -> Result<(), Refusal> {
+        let was_tiered = is_tiered(self.image(), name);
+        if !was_tiered && !values.contains_key("remote.storage.enable") {
+            return Ok(());
+        }
+        let tables = &self.config().tables;
+        let layers = self.topic_layers(name).with_topic_values(values);
+        let settings = TopicSettings::from_layers(&layers, tables);
+        if !settings.remote_storage_enable {
+            if was_tiered && !settings.remote_log_delete_on_disable {
+                return invalid(
+                    "It is invalid to disable remote storage without deleting remote data. To keep \
+                     the remote data as read-only, set \
+                     `remote.storage.enable=true,remote.log.copy.disable=true`. To delete it, set \
+                     `remote.storage.enable=false,remote.log.delete.on.disable=true`.",
+                );
+            }
+            return Ok(());
+        }
+        // A controller without the broker role needs this key too, as in Kafka.
+        let file = EffectiveConfig::of_file(tables);
+        if !was_tiered && file.get("remote.log.storage.system.enable") != Some(true) {
+            return invalid(
+                "Tiered Storage functionality is disabled in the broker. Set \
+                 remote.log.storage.system.enable=true on every node.",
+            );
+        }
+        if settings.compacts || is_internal(name) {
+            return invalid(
+                "Remote log storage only supports topics with cleanup.policy=delete or an empty \
+                 cleanup.policy, and no internal topics.",
+            );
+        }
+        let is_frozen = settings.remote_log_copy_disable;
+        let local_ms = settings.local_retention_ms;
+        validate_local_retention("ms", local_ms, settings.retention_ms, is_frozen)?;
+        let local_bytes = settings.local_retention_bytes;
+        validate_local_retention("bytes", local_bytes, settings.retention_bytes, is_frozen)?;
+        self.require_tiering_records()
+    }
+
+    /// Checks that every node can read the records of this module.
+    fn require_tiering_records(&self) -> Result<(), Refusal> {
+        if records_level(self.image()) >= LEVEL {
+            return Ok(());
+        }
+        Err(Refusal::InvalidConfig(format!(
+            "Tiered storage needs {RECORDS_VERSION} {LEVEL}. When every node runs this release or a \
+             later one, run: milena features upgrade --feature {RECORDS_VERSION}={LEVEL}"
+        )))
+    }
+}
+
+/// Validates `local.retention.UNIT` against `retention.UNIT`, whose `None` means no limit.
+fn validate_local_retention(
+    unit: &str,
+    local: i64,
+    total: Option<i64>,
+    is_frozen: bool,
+) -> Result<(), Refusal> {
+    if local == SAME_AS_TOTAL || local == total.unwrap_or(-1) {
+        return Ok(());
+    }
+    if let Some(total) = total.filter(|total| local < 0 || local > *total) {
+        return invalid(&format!(
+            "Invalid value {local} for configuration local.retention.{unit}: Value must not be \
+             unlimited or more than retention.{unit}, which is {total}"
+        ));
+    }
+    if is_frozen {
+        return invalid(&format!(
+            "When `remote.log.copy.disable` is set to true, `local.retention.{unit}` must be -2 or \
+             equal to `retention.{unit}`, because no more segments are copied to remote storage."
+        ));
+    }
+    Ok(())
+}
+
+fn invalid(message: &str) -> Result<(), Refusal> {
+    Err(Refusal::InvalidConfig(message.to_owned()))
+}
