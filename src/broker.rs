@@ -58,6 +58,7 @@ mod cleaner;
 mod cluster_min_isr;
 mod connection_acceptor;
 pub(crate) mod connection_limits;
+mod console;
 mod controller_listeners;
 mod data_threads;
 mod directories;
@@ -72,9 +73,12 @@ mod jwks;
 mod lifecycle;
 mod listeners;
 mod metadata_listeners;
+pub(crate) mod object_store;
 mod quorum;
 mod running;
 mod startup;
+mod tier_reader;
+mod tiering;
 mod tls;
 mod token_expiry;
 mod transactions;
@@ -117,6 +121,7 @@ use broker_thread::BrokerThread;
 pub(crate) use broker_thread::spawn_with_metadata;
 pub use builder::{BrokerBuilder, BuildError};
 use connection_acceptor::{AcceptorParts, ConnectionAcceptor};
+use console::ConsoleServer;
 use controller_listeners::Cluster;
 use directories::DirectoryServices;
 use disks::Disks;
@@ -199,7 +204,7 @@ impl Broker {
         config: ServerConfig,
         environment: Environment,
     ) -> Result<Started, StartError> {
-        let (tls, bound, monitoring) = open(&config, &environment, &world)?;
+        let (tls, bound, monitoring, console) = open(&config, &environment, &world)?;
         let image = Arc::new(ArcSwap::from_pointee(Image::default()));
         let authorization = authorization(&config, &environment, &image);
         let cluster = Cluster::enter(&config, &environment, &world, &authorization, &tls).await?;
@@ -236,6 +241,7 @@ impl Broker {
         let quorum = quorum.inspect_err(|_| parts.cleaner.do_send(StopCleaning))?;
         quorum.begin_with(&world.first_records).await?;
         services.connect(&quorum, &parts.router);
+        tiering::connect(&quorum, &parts.opening);
         forward_isr_changes(&quorum, &parts.opening, parts.isr_wanted);
         let registration = startup::registration(&config, incarnation, &disks, &bound);
         let mut running = Running {
@@ -258,6 +264,7 @@ impl Broker {
             listeners: None,
             tls,
             monitoring,
+            console,
             broker_epoch: -1,
             shutdown_timeout: Duration::from_millis(config.engine.shutdown_timeout_ms),
             core,
@@ -282,11 +289,12 @@ fn open(
     config: &ServerConfig,
     environment: &Environment,
     world: &World,
-) -> Result<(Arc<Tls>, Vec<Listener>, Monitoring), StartError> {
+) -> Result<(Arc<Tls>, Vec<Listener>, Monitoring, ConsoleServer), StartError> {
     let tls = Tls::load(config, world)?;
+    let console = ConsoleServer::load(config, world)?;
     let bound = listeners::bind(&config.listeners.open, config, world.network.as_ref())?;
     let monitoring = Monitoring::open(config, &environment.metrics, world.clock, &world.network);
-    Ok((tls, bound, monitoring))
+    Ok((tls, bound, monitoring, console))
 }
 
 /// Returns the host program's authorizer, else the configured one, if any.
@@ -408,8 +416,19 @@ impl Running {
         let network = world.to_brokers(config, environment);
         let world = World { network, ..world };
         token_expiry::begin(&self, config, world.clock);
+        object_store::start_backups(&self, config, world.clock);
         self.monitoring.health.enter(Stage::Serving);
-        self.with_handle(config, world, settings, &acceptors, fatal)
+        let mut started = self.with_handle(config, world, settings, &acceptors, fatal);
+        // The users of controller listeners cannot log in to the console.
+        let open = &config.listeners.open;
+        parts
+            .sasl
+            .retain(|name, _| open.iter().any(|listener| listener.name == *name));
+        started
+            .running
+            .console
+            .start(parts, &started.handle.in_process);
+        started
     }
 
     fn open_listeners(
@@ -472,6 +491,7 @@ impl Running {
             shutdown: self.shutdown.clone(),
             listening: listening.unwrap_or_default(),
             http: Arc::clone(&self.monitoring.address),
+            console: Arc::clone(&self.console.address),
             context: Arc::new(context),
             in_process: Arc::new(in_process),
             tables: config.tables(),

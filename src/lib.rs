@@ -48,6 +48,8 @@ pub use milena_client as client;
 pub use milena_storage as storage;
 
 #[cfg(feature = "broker")]
+mod backup;
+#[cfg(feature = "broker")]
 pub mod broker;
 #[cfg(feature = "cli")]
 pub mod cli;
@@ -61,6 +63,8 @@ mod embedding;
 mod import;
 #[cfg(feature = "broker")]
 mod monitoring;
+#[cfg(feature = "cli")]
+mod restore;
 #[cfg(all(feature = "broker", any(test, feature = "simulation")))]
 pub mod simulation;
 #[cfg(feature = "broker")]
@@ -79,3 +83,14 @@ pub use {
 #[cfg(feature = "client")]
 #[doc(hidden)]
 pub use {milena_net as net, milena_telemetry as telemetry};
+
+/// Compiles the Rust blocks of the manual as doctests.
+#[cfg(all(doctest, feature = "broker"))]
+mod manual {
+    #[doc = include_str!("../docs/getting-started.md")]
+    struct GettingStarted;
+    #[doc = include_str!("../docs/clients.md")]
+    struct Clients;
+    #[doc = include_str!("../docs/embedding.md")]
+    struct Embedding;
+}

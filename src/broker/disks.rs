@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 
+use super::object_store::TierRuntime;
 use super::world::World;
 use super::{Environment, StartError};
 use crate::config::ServerConfig;
@@ -51,6 +52,7 @@ pub(super) struct Disks {
     /// The partial copies left by interrupted replica moves.
     pub(super) copies: Vec<UnfinishedCopy>,
     pub(super) watchdog: DiskWatchdog,
+    pub(super) tier: TierRuntime,
     disk: Arc<dyn Disk>,
     random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
     dir_actors: Vec<Addr<LogDirActor>>,
@@ -108,6 +110,8 @@ impl Disks {
             cluster.unwrap_or_else(|| Uuid::from_random(random()).to_string()),
             &|| random(),
         )?;
+        let tier = TierRuntime::start(config, environment, world, &cluster_id)
+            .map_err(StartError::Threads)?;
         let unusable = log_unusable(unusable);
         let unclean = taken.iter().any(OpenedDirectory::may_lack_records);
         let last_epoch = taken.iter().filter_map(OpenedDirectory::last_epoch).min();
@@ -143,6 +147,7 @@ impl Disks {
         let log_dirs =
             LogDirs::new(dirs, found.first).with_faults(unusable, found.duplicates, gone);
         Ok(Disks {
+            tier,
             cluster_id,
             log_dirs: Arc::new(log_dirs),
             unclean,
@@ -219,6 +224,7 @@ impl Disks {
     /// Stops the threads of every directory after their queued jobs.
     pub(super) async fn end_threads(&self) {
         self.watchdog.stop().await;
+        self.tier.end().await;
         for dir in self.log_dirs.all() {
             dir.device.threads().end().await;
         }

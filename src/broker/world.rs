@@ -14,6 +14,7 @@ use milena_actors::runtime::disk_threads::ThreadSource;
 use milena_metadata::MetadataRecord;
 use milena_net::{Network, SaslNetwork, SystemNetwork};
 use milena_security::sasl::ClientLogin;
+use milena_tier::ObjectStore;
 
 /// The parts of a broker's environment that are not public in [`Environment`].
 #[derive(Clone)]
@@ -26,8 +27,10 @@ pub(crate) struct World {
     pub(crate) threads: ThreadSource,
     /// Whether all actors run on the thread that started the broker.
     pub(crate) one_thread: bool,
-    /// The initial metadata of a cluster imported from Kafka.
+    /// The initial metadata of a cluster that is imported from Kafka or restored from a bucket.
     pub(crate) first_records: Arc<[MetadataRecord]>,
+    /// An object store that replaces the configured one.
+    pub(crate) object_store: Option<Arc<dyn ObjectStore>>,
 }
 
 impl World {
@@ -40,6 +43,7 @@ impl World {
             threads: ThreadSource::System,
             one_thread: false,
             first_records: Arc::default(),
+            object_store: None,
         }
     }
 

@@ -153,7 +153,7 @@ impl LogDirsArguments {
 }
 
 /// Formats a size in the largest binary unit that fits.
-fn bytes(count: u64) -> String {
+pub(super) fn bytes(count: u64) -> String {
     let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
     let unit = units.iter().find(|(bits, _)| count >> bits > 0);
     match unit {

@@ -30,6 +30,7 @@ mod produce;
 mod quorum;
 mod quotas;
 mod reassign;
+mod restore;
 mod selection;
 mod serve;
 mod service;
@@ -45,6 +46,7 @@ mod topics;
 mod transactions;
 mod users;
 mod verifiable;
+mod verify_bucket;
 mod why;
 
 use std::ffi::OsString;
@@ -175,14 +177,21 @@ enum Command {
 
 #[derive(Debug, Subcommand)]
 enum StorageAction {
-    /// Check a log directory for corruption, without modifying it.
+    /// Check a log directory or an object store for corruption, without modifying it.
     ///
     /// Each finding shows the file, the byte range, the offsets and the problem. The exit status is
     /// 0 if no damage was found, 1 if there is damage, and 2 if the check could not run.
     Verify {
-        /// Log directory or partition directory, written by Milena or by Kafka
-        #[arg(value_name = "DIR")]
-        directory: PathBuf,
+        #[command(flatten)]
+        verify: verify_bucket::VerifyArguments,
+    },
+    /// Recreate a cluster from the object store of its tiered storage.
+    ///
+    /// Restores topics, configurations, uploaded records, group offsets, ACLs and quotas. Without
+    /// --execute, only prints what the store holds and how old it is.
+    Restore {
+        #[command(flatten)]
+        restore: restore::RestoreArguments,
     },
     /// Import the data of a stopped Apache Kafka node.
     ///
@@ -307,8 +316,11 @@ fn run(arguments: Arguments) -> ExitCode {
             action: ConfigAction::Reference,
         }) => print(&crate::config::reference::page()),
         Some(Command::Storage {
-            action: StorageAction::Verify { directory },
-        }) => storage::verify(&directory),
+            action: StorageAction::Verify { verify },
+        }) => verify_bucket::run(verify),
+        Some(Command::Storage {
+            action: StorageAction::Restore { restore },
+        }) => restore::run(&restore),
         Some(Command::Storage {
             action: StorageAction::Import { import },
         }) => import::run(&import),

@@ -25,7 +25,7 @@ const THREADS_MAX: usize = 8;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The exit status if the check could not run.
-const FAILED: u8 = 2;
+pub(super) const FAILED: u8 = 2;
 
 /// The totals of a verification run.
 #[derive(Default)]

@@ -16,7 +16,6 @@ const IGNORED: &[&str] = &[
     "metric.reporters",
     "kafka.metrics.reporters",
     "group.share.assignors",
-    "remote.log.storage.manager.class.name",
     "remote.log.metadata.manager.class.name",
 ];
 

@@ -7,6 +7,7 @@
 mod addresses;
 mod authorizer;
 mod cluster;
+pub(crate) mod console;
 mod error;
 mod jaas_file;
 mod java_classes;
@@ -14,6 +15,7 @@ mod listener_values;
 mod listeners;
 mod monitoring;
 mod notice;
+mod object_store;
 pub mod properties;
 pub mod reference;
 mod removed_keys;

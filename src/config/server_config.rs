@@ -11,9 +11,10 @@ use std::sync::Arc;
 
 use super::addresses::overrides_per_ip;
 use super::authorizer::authorizer;
+use super::console::{self, Https};
 use super::error::ConfigError;
 use super::listeners::{Listeners, listeners};
-use super::monitoring::{MonitoringConfig, derive_http_port, monitoring};
+use super::monitoring::{MonitoringConfig, derive_http_ports, monitoring};
 use super::notice::Notice;
 use super::sasl::{SaslConfig, sasl};
 use super::sources::{ProcessSettings, Sources, read};
@@ -274,10 +275,10 @@ impl ServerConfig {
         }
         let sasl = sasl(&values, &listeners)?;
         let authorizer = authorizer(&values, &listeners, &mut notices)?;
-        let is_server = purpose == Purpose::Server;
-        if is_server {
-            derive_http_port(&mut values, &listeners);
+        if purpose == Purpose::Server {
+            derive_http_ports(&mut values, &listeners);
         }
+        let console = console::read(&values, &listeners)?;
         notices.extend(validation::startup_notices(&listeners, &values));
         let controllers = values.list("controller.listener.names");
         let names: Vec<&str> = listeners
@@ -286,8 +287,15 @@ impl ServerConfig {
             .chain(&listeners.controller)
             .map(|listener| &*listener.name)
             .chain(controllers.iter().map(String::as_str))
+            .chain(
+                console
+                    .filter(|it| it.https == Https::On)
+                    .map(|_| console::TLS_NAME),
+            )
             .collect();
         notices.extend(values.unmatched_listener_keys(&names));
+        let log_dirs = log_dirs(&values)?;
+        super::object_store::validate(&values, &log_dirs)?;
         Ok(ServerConfig {
             node: NodeConfig {
                 id: BrokerId(values.number("node.id")?),
@@ -295,14 +303,14 @@ impl ServerConfig {
             },
             listeners,
             sasl,
-            log_dirs: log_dirs(&values)?,
+            log_dirs,
             sockets: sockets(&values)?,
             limits: limits(&values)?,
             engine: engine(&values)?,
             upkeep: upkeep(&values)?,
             topics: topics(&values)?,
             quorum: quorum(&values)?,
-            monitoring: monitoring(&values, is_server)?,
+            monitoring: monitoring(&values)?,
             authorizer,
             values,
             notices,

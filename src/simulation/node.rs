@@ -218,6 +218,7 @@ impl Node {
             threads: ThreadSource::Simulated(self.pace()),
             one_thread: true,
             first_records: Arc::default(),
+            object_store: None,
         }
     }
 

@@ -14,17 +14,22 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("src/wire/protocol", &["model", "record", "message"]),
     ("src/wire/assignment", &["model", "protocol"]),
     ("src/config", &[]),
+    ("src/backup", &[]),
     ("src/monitoring", &["config"]),
     ("src/cluster", &["config", "monitoring"]),
     ("src/embedding", &["config"]),
     (
         "src/broker",
-        &["cluster", "config", "embedding", "monitoring"],
+        &["backup", "cluster", "config", "embedding", "monitoring"],
     ),
     ("src/import", &["broker", "config"]),
+    ("src/restore", &["backup", "broker", "config"]),
     ("src/testing", &["broker", "config"]),
     ("src/simulation", &["broker", "config"]),
-    ("src/cli", &["broker", "config", "import"]),
+    (
+        "src/cli",
+        &["backup", "broker", "config", "import", "restore"],
+    ),
 ];
 
 /// Code that performs no I/O and starts no thread.

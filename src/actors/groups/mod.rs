@@ -10,6 +10,7 @@
 mod appends;
 pub mod commits;
 pub mod context;
+pub mod export;
 mod group;
 pub mod host;
 mod loader;

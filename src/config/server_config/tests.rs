@@ -436,12 +436,12 @@ fn unsupported_features_are_rejected() {
     assert_rejected(
         &[
             "authorizer.class.name=com.example.Authorizer",
-            "remote.log.storage.system.enable=true",
+            "rsm.config.encryption.enabled=true",
             "replica.selector.class=com.example.Selector",
         ],
         expect![[r#"
             authorizer.class.name=com.example.Authorizer is not a supported authorizer; set it to org.apache.kafka.metadata.authorizer.StandardAuthorizer, or remove it to disable authorization
-            server.properties, line 1: Invalid value true for configuration remote.log.storage.system.enable: Tiered storage is not implemented yet; leave this key unset.
+            server.properties, line 1: Invalid value true for configuration rsm.config.encryption.enabled: Client-side encryption is not supported; enable encryption on the bucket.
             server.properties, line 1: Invalid value com.example.Selector for configuration replica.selector.class: String must be one of: , org.apache.kafka.common.replica.RackAwareReplicaSelector
         "#]],
     );

@@ -15,6 +15,7 @@ mod log;
 mod metrics;
 mod quorum;
 mod quotas;
+mod object_store;
 mod remote;
 mod replication;
 mod security;
@@ -54,6 +55,7 @@ pub const BROKER_CHAPTERS: &[Chapter] = &[
     ("TLS", security_tls::KEYS),
     ("Quotas", quotas::KEYS),
     ("Tiered storage", remote::KEYS),
+    ("Object store", object_store::KEYS),
     ("Metrics", metrics::KEYS),
 ];
 

@@ -1,0 +1,182 @@
+//! The backup of a cluster's metadata in its object store, from which `restore` rebuilds it.
+//!
+//! One broker writes the topics, configurations, ACLs and quotas, and each group coordinator writes
+//! the offsets of its shards. Both are JSON; a new field needs a default, so that older backups
+//! stay readable. Invariant: a backup contains no password, SCRAM credential or delegation token.
+
+pub(crate) mod writer;
+
+use std::collections::BTreeMap;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use milena_actors::groups::export::ShardOffsets;
+use milena_metadata::{ConfigTables, Image, ResourceKind, TopicImage};
+use milena_security::{Acl, QuotaEntity, QuotaValue};
+use milena_tier::{BackupKind, Tier, TierError};
+use milena_wire::model::config_key::ConfigType;
+use milena_wire::model::{CONSUMER_OFFSETS, Timestamp, TopicId};
+
+type Configs = BTreeMap<String, String>;
+
+/// The metadata of a cluster at one point in time.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct ClusterBackup {
+    pub(crate) cluster_id: String,
+    pub(crate) time_ms: i64,
+    pub(crate) next_producer_id: i64,
+    /// The number of partitions of `__consumer_offsets`.
+    pub(crate) group_shards: i32,
+    /// All topics except the internal ones.
+    pub(crate) topics: Vec<TopicBackup>,
+    /// The dynamic cluster-wide broker configuration.
+    pub(crate) broker_defaults: Configs,
+    pub(crate) group_configs: BTreeMap<String, Configs>,
+    pub(crate) acls: Vec<Acl>,
+    pub(crate) quotas: Vec<(QuotaEntity, BTreeMap<String, QuotaValue>)>,
+    /// The number of SCRAM credentials, which are not part of the backup.
+    pub(crate) scram_credentials: usize,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct TopicBackup {
+    pub(crate) name: String,
+    pub(crate) id: TopicId,
+    pub(crate) is_tiered: bool,
+    pub(crate) configs: Configs,
+    pub(crate) partitions: Vec<PartitionBackup>,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct PartitionBackup {
+    pub(crate) leader_epoch: i32,
+    /// The committed log start offset of the remote tier, which can be ahead of its manifest.
+    pub(crate) log_start_offset: i64,
+}
+
+/// The committed offsets of one group.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct GroupBackup {
+    pub(crate) group: String,
+    pub(crate) offsets: Vec<OffsetBackup>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct OffsetBackup {
+    pub(crate) topic: String,
+    pub(crate) partition: i32,
+    pub(crate) offset: i64,
+    pub(crate) metadata: String,
+}
+
+/// Why a backup cannot be written or read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BackupError {
+    #[error(transparent)]
+    Tier(#[from] TierError),
+    #[error("the backup has an unsupported format: {0}")]
+    Format(#[from] serde_json::Error),
+    #[error(
+        "the store holds the topic {0} and a backup from before this cluster's directories were \
+         created, so no new backup is written; run `milena storage restore` with empty \
+         directories, or set another rsm.config.key.prefix"
+    )]
+    EarlierCluster(String),
+}
+
+impl ClusterBackup {
+    pub(crate) fn of(
+        image: &Image,
+        tables: &ConfigTables,
+        cluster_id: String,
+        now: Timestamp,
+    ) -> ClusterBackup {
+        let topics = image
+            .topic_ids
+            .values()
+            .filter_map(|id| image.topic_by_id(id))
+            .filter(|topic| !topic.is_internal())
+            .map(|topic| TopicBackup::of(image, topic));
+        let mut broker_defaults = configs(image, ResourceKind::Broker, "");
+        broker_defaults.retain(|name, _| {
+            let key = tables.broker.get(name);
+            key.is_some_and(|key| key.config_type != ConfigType::Password)
+        });
+        let group_configs = image
+            .configs
+            .iter()
+            .filter(|(resource, _)| resource.kind == ResourceKind::Group)
+            .map(|(resource, values)| (resource.name.clone(), Configs::clone(values)));
+        let quotas = image.security.quotas.iter();
+        let quotas = quotas.map(|(entity, values)| (entity.clone(), BTreeMap::clone(values)));
+        let offsets_topic = image.topic(CONSUMER_OFFSETS);
+        let group_shards = offsets_topic.map_or(0, |topic| topic.partitions.len());
+        ClusterBackup {
+            cluster_id,
+            time_ms: now.0,
+            next_producer_id: image.next_producer_id,
+            group_shards: i32::try_from(group_shards).unwrap_or(i32::MAX),
+            topics: topics.collect(),
+            broker_defaults,
+            group_configs: group_configs.collect(),
+            acls: image.security.acls.iter().cloned().collect(),
+            quotas: quotas.collect(),
+            scram_credentials: image.security.scram.size(),
+        }
+    }
+}
+
+impl TopicBackup {
+    fn of(image: &Image, topic: &TopicImage) -> TopicBackup {
+        let partitions = topic.partitions.iter().map(|partition| PartitionBackup {
+            leader_epoch: partition.leader_epoch.0,
+            log_start_offset: partition.remote().map_or(0, |remote| remote.log_start.0),
+        });
+        TopicBackup {
+            name: topic.name.to_string(),
+            id: topic.id,
+            is_tiered: milena_metadata::is_tiered(image, &topic.name),
+            configs: configs(image, ResourceKind::Topic, &topic.name),
+            partitions: partitions.collect(),
+        }
+    }
+}
+
+impl GroupBackup {
+    fn of_shard(shard: &ShardOffsets) -> Vec<GroupBackup> {
+        let groups = shard.groups.iter().filter(|it| !it.offsets.is_empty());
+        groups
+            .map(|group| GroupBackup {
+                group: group.group.to_string(),
+                offsets: group
+                    .offsets
+                    .iter()
+                    .map(|(partition, offset, metadata)| OffsetBackup {
+                        topic: partition.topic.to_string(),
+                        partition: partition.partition,
+                        offset: offset.0,
+                        metadata: metadata.to_string(),
+                    })
+                    .collect(),
+            })
+            .collect()
+    }
+}
+
+fn configs(image: &Image, kind: ResourceKind, name: &str) -> Configs {
+    let values = image.config(kind, name);
+    values.map_or_else(Configs::new, |values| Configs::clone(values))
+}
+
+/// Reads the newest intact backup of a kind, and adds the errors of newer ones to `damaged`.
+pub(crate) async fn read<T: DeserializeOwned>(
+    tier: &Tier,
+    kind: BackupKind,
+    damaged: &mut Vec<TierError>,
+) -> Result<Option<T>, BackupError> {
+    let content = tier.read_backup(kind, damaged).await?;
+    Ok(content
+        .map(|content| serde_json::from_slice(&content))
+        .transpose()?)
+}

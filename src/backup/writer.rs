@@ -1,0 +1,175 @@
+//! The task that checks the object store at startup and then writes backups periodically.
+//!
+//! It runs on every broker. The unfenced broker with the lowest id writes the cluster's metadata,
+//! and each broker writes the group offsets that it coordinates if they have changed.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use tokio::time::Instant;
+
+use super::{BackupError, ClusterBackup, GroupBackup};
+use milena_actors::groups::export::ExportOffsets;
+use milena_actors::groups::router::GroupRouter;
+use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::gather::gather;
+use milena_metadata::{ConfigTables, Image};
+use milena_tier::{BackupKind, Tier};
+use milena_wire::model::BrokerId;
+
+/// How soon a failure is retried, and a new topic or partition is backed up.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval at which a persistent failure is logged again.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The dependencies of the task.
+pub(crate) struct BackupWriter {
+    pub(crate) tier: Tier,
+    pub(crate) cluster_id: String,
+    pub(crate) broker: BrokerId,
+    pub(crate) image: Arc<ArcSwap<Image>>,
+    pub(crate) tables: ConfigTables,
+    pub(crate) groups: GroupRouter,
+    pub(crate) clock: Clock,
+    /// `milena.tier.backup.interval.ms`; `None` disables backups.
+    pub(crate) interval: Option<Duration>,
+}
+
+/// What the task has written so far.
+#[derive(Default)]
+struct Progress {
+    is_store_checked: bool,
+    /// The time of the last complete backup.
+    written_at: Option<Instant>,
+    /// The [`topics_hash`] at that time.
+    topics: u64,
+    /// The hash of the last backup of each shard that this broker still coordinates.
+    shards: BTreeMap<i32, u64>,
+}
+
+impl BackupWriter {
+    /// Runs until it is dropped, or until the store has been checked if backups are disabled.
+    pub(crate) async fn run(self) {
+        let mut progress = Progress::default();
+        let mut logged_at: Option<Instant> = None;
+        loop {
+            match self.poll(&mut progress).await {
+                Ok(()) => {
+                    if logged_at.take().is_some() {
+                        log::info!("the object store {} works again", self.tier.location());
+                    }
+                    if self.interval.is_none() {
+                        return;
+                    }
+                }
+                Err(error) if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) => {
+                    log::error!("cannot use the object store of tiered storage: {error}");
+                    logged_at = Some(Instant::now());
+                }
+                Err(_) => {}
+            }
+            let pause = self.interval.unwrap_or(POLL_INTERVAL).min(POLL_INTERVAL);
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    async fn poll(&self, progress: &mut Progress) -> Result<(), BackupError> {
+        if !progress.is_store_checked {
+            self.tier.check_owner().await?;
+            if self.interval.is_some() {
+                self.check_previous_backup().await?;
+            }
+            log::info!("tiered storage uses {}", self.tier.location());
+            progress.is_store_checked = true;
+        }
+        let Some(interval) = self.interval else {
+            return Ok(());
+        };
+        let image = self.image.load_full();
+        let topics = topics_hash(&image);
+        let is_due = progress
+            .written_at
+            .is_none_or(|at| at.elapsed() >= interval);
+        if !is_due && topics == progress.topics {
+            return Ok(());
+        }
+        let started = Instant::now();
+        self.write_groups(&mut progress.shards).await?;
+        if image.alive_brokers().map(|broker| broker.id).min() == Some(self.broker) {
+            self.write_cluster(image).await?;
+        }
+        progress.written_at = Some(started);
+        progress.topics = topics;
+        Ok(())
+    }
+
+    /// Protects the backups of a cluster that lost its disks and was started empty under its old
+    /// id. Such a cluster has no topic in common with its backup.
+    async fn check_previous_backup(&self) -> Result<(), BackupError> {
+        let previous: Option<ClusterBackup> =
+            super::read(&self.tier, BackupKind::Cluster, &mut Vec::new()).await?;
+        let topics = previous.map(|backup| backup.topics).unwrap_or_default();
+        let image = self.image.load_full();
+        let is_known = |id| image.topics.contains_key(id) || image.remote_deletions.contains(id);
+        if topics.iter().any(|topic| is_known(&topic.id)) {
+            return Ok(());
+        }
+        for topic in topics.into_iter().filter(|topic| topic.is_tiered) {
+            if !self.tier.partitions(topic.id).await?.is_empty() {
+                return Err(BackupError::EarlierCluster(topic.name));
+            }
+        }
+        Ok(())
+    }
+
+    async fn write_cluster(&self, image: Arc<Image>) -> Result<(), BackupError> {
+        let tables = self.tables.clone();
+        let cluster_id = self.cluster_id.clone();
+        let now = self.clock.wall();
+        let encode =
+            move || serde_json::to_vec(&ClusterBackup::of(&image, &tables, cluster_id, now));
+        let content = self.tier.blocking().run(encode).await??;
+        Ok(self.tier.write_backup(BackupKind::Cluster, content).await?)
+    }
+
+    async fn write_groups(&self, written: &mut BTreeMap<i32, u64>) -> Result<(), BackupError> {
+        let mut previous = std::mem::take(written);
+        for shard in self.groups.shards() {
+            let (slots, replies) = gather(1);
+            for slot in slots {
+                shard.do_send(ExportOffsets(slot));
+            }
+            let replies = tokio::time::timeout(EXPORT_TIMEOUT, replies.all()).await;
+            // A shard that is loading or moving keeps its previous backup until the next round.
+            let Some(offsets) = replies.ok().and_then(|mut it| it.pop().flatten()) else {
+                continue;
+            };
+            let partition = offsets.partition;
+            let encode = move || serde_json::to_vec(&GroupBackup::of_shard(&offsets));
+            let content = self.tier.blocking().run(encode).await??;
+            let mut hasher = DefaultHasher::new();
+            content.hash(&mut hasher);
+            if previous.remove(&partition) != Some(hasher.finish()) {
+                let kind = BackupKind::Groups(partition);
+                self.tier.write_backup(kind, content).await?;
+            }
+            written.insert(partition, hasher.finish());
+        }
+        Ok(())
+    }
+}
+
+/// Returns a hash that changes when topics or partitions are added or removed, or tiering is
+/// switched.
+fn topics_hash(image: &Image) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for (name, id) in &image.topic_ids {
+        let partitions = image.topic_by_id(id).map(|topic| topic.partitions.len());
+        (id, partitions, milena_metadata::is_tiered(image, name)).hash(&mut hasher);
+    }
+    hasher.finish()
+}

@@ -1,0 +1,146 @@
+//! Opens the object store of the remote tier, and owns the threads that serve it.
+//!
+//! Opening does not contact the store, so a broker starts and serves local data while the store is
+//! unavailable.
+
+use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+
+use super::data_threads::DataThreads;
+use super::running::Running;
+use super::{Environment, World};
+use crate::backup::writer::BackupWriter;
+use crate::config::ServerConfig;
+use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::disk_threads::DiskThreads;
+use milena_metadata::EffectiveConfig;
+use milena_tier::{Blocking, CloudStore, DirectoryStore, ObjectStore, Spawn, StoreConfig, Tier};
+
+/// The remote tier and its threads. Without tiered storage it has neither.
+#[derive(Default)]
+pub(crate) struct TierRuntime {
+    tier: Option<Tier>,
+    blocking_threads: Option<DiskThreads>,
+    request_threads: Mutex<Option<DataThreads>>,
+}
+
+impl TierRuntime {
+    /// Opens the configured store for a broker, and creates it if it is a directory.
+    pub(super) fn start(
+        config: &ServerConfig,
+        environment: &Environment,
+        world: &World,
+        cluster_id: &str,
+    ) -> io::Result<TierRuntime> {
+        if let Some(StoreConfig::Directory(root)) = config.object_store()
+            && world.object_store.is_none()
+            && let Err(error) = environment.disk.create_dir_all(&root)
+        {
+            log::error!("tiered storage is unavailable: {error}; correct milena.tier.directory");
+        }
+        TierRuntime::open(config, environment, world, cluster_id)
+    }
+
+    /// Opens the configured store without changing it. Requires an actix `System`.
+    pub(crate) fn open(
+        config: &ServerConfig,
+        environment: &Environment,
+        world: &World,
+        cluster_id: &str,
+    ) -> io::Result<TierRuntime> {
+        let Some(store_config) = config.object_store() else {
+            return Ok(TierRuntime::default());
+        };
+        let count = config.tier_threads();
+        let threads = world.threads.start(&*environment.disk, "tier", 2 * count)?;
+        let blocking = blocking(threads.clone());
+        let mut request_threads = None;
+        let store: Arc<dyn ObjectStore> = match (&world.object_store, store_config) {
+            (Some(store), _) => Arc::clone(store),
+            (None, StoreConfig::Directory(root)) => {
+                let disk = Arc::clone(&environment.disk);
+                Arc::new(DirectoryStore::new(disk, root, blocking.clone()))
+            }
+            (None, StoreConfig::Cloud(cloud)) => {
+                let spawn = round_robin(request_threads.insert(world.data_threads(Some(count))));
+                let network = Arc::clone(&world.outside);
+                let variables = |name: &str| std::env::var(name).ok();
+                let store = CloudStore::new(&cloud, network, &variables, spawn);
+                Arc::new(store.map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?)
+            }
+        };
+        let random = Arc::clone(&environment.random);
+        Ok(TierRuntime {
+            tier: Some(Tier::new(store, cluster_id.to_owned(), blocking, random)),
+            blocking_threads: Some(threads),
+            request_threads: Mutex::new(request_threads),
+        })
+    }
+
+    /// Returns the tier, or `None` if tiered storage is disabled.
+    pub(crate) fn get(&self) -> Option<Tier> {
+        self.tier.clone()
+    }
+
+    /// Stops the threads. Pending and later requests fail.
+    pub(crate) async fn end(&self) {
+        let request_threads = self
+            .request_threads
+            .lock()
+            .ok()
+            .and_then(|mut it| it.take());
+        if let Some(mut threads) = request_threads {
+            threads.end().await;
+        }
+        if let Some(threads) = &self.blocking_threads {
+            threads.end().await;
+        }
+    }
+}
+
+/// Spawns the task that checks the store and writes backups. It runs until the broker stops.
+pub(super) fn start_backups(running: &Running, config: &ServerConfig, clock: Clock) {
+    let Some(tier) = running.disks.tier.get().filter(|_| running.is_broker) else {
+        return;
+    };
+    let tables = config.tables();
+    let interval = EffectiveConfig::of_file(&tables).millis("milena.tier.backup.interval.ms");
+    let writer = BackupWriter {
+        tier,
+        cluster_id: running.disks.cluster_id.clone(),
+        broker: config.node.id,
+        image: Arc::clone(&running.image),
+        tables,
+        groups: running.groups.clone(),
+        clock,
+        interval: Some(interval).filter(|interval| !interval.is_zero()),
+    };
+    let shutdown = running.shutdown.clone();
+    actix_rt::spawn(async move {
+        tokio::select! {
+            biased;
+            () = shutdown.begun() => {}
+            () = writer.run() => {}
+        }
+    });
+}
+
+fn blocking(threads: DiskThreads) -> Blocking {
+    Blocking::new(move |job| {
+        let threads = threads.clone();
+        Box::pin(async move {
+            // A job that did not run is reported through its own channel.
+            let _ = threads.run(job).await;
+        })
+    })
+}
+
+fn round_robin(threads: &DataThreads) -> Spawn {
+    let placements = threads.list();
+    let next = AtomicUsize::new(0);
+    Arc::new(move |task| {
+        let index = next.fetch_add(1, Ordering::Relaxed) % placements.len();
+        placements[index].run(move || drop(actix_rt::spawn(task)));
+    })
+}

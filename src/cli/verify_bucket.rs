@@ -1,0 +1,175 @@
+//! The arguments of `milena storage verify`, and its check of an object store, which changes
+//! nothing.
+//!
+//! The exit status is 0 if there is no damage, 1 if there is damage, and 2 if the check could not
+//! run.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Args;
+
+use super::sources::SourceArguments;
+use super::storage::FAILED;
+use crate::backup::{self, ClusterBackup, GroupBackup};
+use crate::config::ServerConfig;
+use crate::restore::{Bucket, RestoreError};
+use milena_tier::{BackupKind, Depth, PartitionTier, Tier, TierError};
+use milena_wire::model::{TopicId, shown};
+
+#[derive(Default)]
+struct Tally {
+    partitions: u64,
+    segments: u64,
+    bytes: u64,
+    problems: u64,
+}
+
+/// The arguments of `milena storage verify`.
+#[derive(Debug, Args)]
+pub(super) struct VerifyArguments {
+    /// Log directory or partition directory, written by Milena or by Kafka
+    #[arg(value_name = "DIR", required_unless_present = "bucket")]
+    directory: Option<PathBuf>,
+    /// Check the object store that this broker configuration names, instead of a directory
+    #[arg(long, value_name = "FILE", num_args = 0..=1, conflicts_with = "directory")]
+    bucket: Option<Option<PathBuf>>,
+    /// Check only the manifests and indexes of the object store, without downloading records
+    #[arg(long, conflicts_with = "directory")]
+    metadata_only: bool,
+    /// With --bucket, also read KAFKA_* environment variables
+    #[arg(long, conflicts_with = "directory")]
+    env: bool,
+    /// With --bucket, set a configuration key (repeatable)
+    #[arg(
+        long = "override",
+        value_name = "KEY=VALUE",
+        conflicts_with = "directory"
+    )]
+    overrides: Vec<String>,
+}
+
+/// Runs `milena storage verify`.
+pub(super) fn run(arguments: VerifyArguments) -> ExitCode {
+    if let Some(directory) = &arguments.directory {
+        return super::storage::verify(directory);
+    }
+    let sources = SourceArguments {
+        file: arguments.bucket.flatten(),
+        config: None,
+        env: arguments.env,
+        overrides: arguments.overrides,
+    };
+    let depth = if arguments.metadata_only {
+        Depth::Metadata
+    } else {
+        Depth::Records
+    };
+    verify_bucket(&sources, depth)
+}
+
+/// Verifies the object store that a configuration names.
+fn verify_bucket(sources: &SourceArguments, depth: Depth) -> ExitCode {
+    let verified = sources.read().and_then(|config| {
+        let verified = actix_rt::System::new().block_on(verify(config, depth));
+        verified.map_err(|error| error.to_string())
+    });
+    match verified {
+        Ok(tally) => {
+            super::print(&format!(
+                "partitions: {}, intact segments: {} ({} bytes), problems: {}\n",
+                tally.partitions, tally.segments, tally.bytes, tally.problems
+            ));
+            ExitCode::from(u8::from(tally.problems > 0))
+        }
+        Err(message) => {
+            super::fail(&message);
+            ExitCode::from(FAILED)
+        }
+    }
+}
+
+async fn verify(config: ServerConfig, depth: Depth) -> Result<Tally, RestoreError> {
+    let bucket = Bucket::open(config)?;
+    let tier = &bucket.tier;
+    let location = tier.location();
+    let Some(owner) = tier.owner().await? else {
+        return Err(RestoreError::Unused(location));
+    };
+    super::print(&format!(
+        "{location} belongs to cluster {}\n",
+        shown(&owner)
+    ));
+    let mut tally = Tally::default();
+    let names = verify_backups(tier, &mut tally).await?;
+    for topic_id in tier.topic_ids().await? {
+        let topic = names.get(&topic_id).cloned();
+        let topic = topic.unwrap_or_else(|| topic_id.to_string());
+        for index in tier.partitions(topic_id).await? {
+            let name = format!("{}-{index}", shown(&topic));
+            verify_partition(&tier.partition(topic_id, index), &name, depth, &mut tally).await?;
+        }
+    }
+    Ok(tally)
+}
+
+/// Verifies the newest backups, and returns the topic names in them.
+async fn verify_backups(
+    tier: &Tier,
+    tally: &mut Tally,
+) -> Result<BTreeMap<TopicId, String>, RestoreError> {
+    let mut damaged = Vec::new();
+    let cluster: Option<ClusterBackup> =
+        backup::read(tier, BackupKind::Cluster, &mut damaged).await?;
+    if cluster.is_none() {
+        super::warn("the store has no backup, so `milena storage restore` cannot use it");
+    }
+    let cluster = cluster.unwrap_or_default();
+    for shard in 0..cluster.group_shards {
+        backup::read::<Vec<GroupBackup>>(tier, BackupKind::Groups(shard), &mut damaged).await?;
+    }
+    for error in &damaged {
+        tally.report("backup", error);
+    }
+    let topics = cluster.topics.into_iter();
+    Ok(topics.map(|topic| (topic.id, topic.name)).collect())
+}
+
+async fn verify_partition(
+    partition: &PartitionTier,
+    name: &str,
+    depth: Depth,
+    tally: &mut Tally,
+) -> Result<(), TierError> {
+    tally.partitions += 1;
+    let manifest = match partition.load_newest_manifest().await {
+        Ok(Some(manifest)) => manifest,
+        Ok(None) => {
+            super::warn(&format!(
+                "{name} has objects but no manifest, which is normal only during its first upload \
+                 or its deletion"
+            ));
+            return Ok(());
+        }
+        Err(error) if error.is_corrupt() => {
+            tally.report(name, &error);
+            return Ok(());
+        }
+        Err(error) => return Err(error),
+    };
+    let verified = partition.verify(&manifest, depth).await?;
+    tally.segments += verified.segments;
+    tally.bytes += verified.bytes;
+    for (offset, error) in &verified.problems {
+        tally.report(&format!("{name} at offset {offset}"), error);
+    }
+    Ok(())
+}
+
+impl Tally {
+    fn report(&mut self, place: &str, error: &TierError) {
+        self.problems += 1;
+        super::print(&format!("{place}: {error}\n"));
+    }
+}

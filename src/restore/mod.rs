@@ -1,0 +1,203 @@
+//! Rebuilds a cluster from its object store alone, for `milena storage restore`.
+//!
+//! The restore copies no records. It creates the log directories of a new single-node cluster whose
+//! partitions point at the newest manifests, commits the group offsets, and finally takes over the
+//! store. Invariants: the store is not changed before that last step, and a failed restore leaves
+//! the directories empty.
+
+mod contents;
+mod records;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use crate::backup::BackupError;
+use crate::broker::object_store::TierRuntime;
+use crate::broker::{BrokerHandle, Environment, StartError, StopError, World, spawn_with_metadata};
+use crate::config::{ConfigError, ServerConfig};
+pub(crate) use contents::{Contents, TopicContents};
+use milena_client::ClientError;
+use milena_storage::StorageError;
+use milena_storage::disk::{Disk as _, SystemDisk};
+use milena_storage::log_dir::{MetaProperties, QUORUM_DIRECTORY, write_meta_properties};
+use milena_tier::{Tier, TierError};
+use milena_wire::model::{Uuid, shown};
+
+/// The prefixes of the keys that the temporary broker takes from the user's configuration. It has
+/// no listeners, peers or authorizer.
+const INHERITED_KEYS: &[&str] = &[
+    "node.id",
+    "log.dir",
+    "log.retention.",
+    "log.local.retention.",
+    "metadata.log.dir",
+    "offsets.topic.num.partitions",
+    "offsets.topic.segment.bytes",
+    "offset.metadata.max.bytes",
+    "remote.log.storage.system.enable",
+    "rsm.config.",
+    "milena.tier.",
+];
+
+/// Why the store cannot be read or the cluster cannot be restored.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RestoreError {
+    #[error(
+        "tiered storage is not configured; pass the broker's configuration file, with \
+         remote.log.storage.system.enable=true and the keys of the object store"
+    )]
+    NoStore,
+    #[error("{0} contains no intact backup; check the bucket name and rsm.config.key.prefix")]
+    NoBackup(String),
+    #[error("no cluster has used {0}; check the bucket name and rsm.config.key.prefix")]
+    Unused(String),
+    #[error("{} is not empty; a restore needs empty log directories", .0.display())]
+    NotEmpty(PathBuf),
+    #[error("the manifest of {partition} is unreadable: {source}")]
+    Manifest {
+        partition: String,
+        source: TierError,
+    },
+    #[error("cannot commit the offsets of group {}: {source}", shown(.group))]
+    Offsets { group: String, source: ClientError },
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    #[error(transparent)]
+    Tier(#[from] TierError),
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Start(#[from] StartError),
+    #[error(transparent)]
+    Stop(#[from] StopError),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// A configuration's object store, opened on behalf of a new cluster.
+pub(crate) struct Bucket {
+    pub(crate) tier: Tier,
+    /// The id that the restored cluster gets. It differs from the old one, so that surviving nodes
+    /// of the old cluster can neither join it nor change the store.
+    pub(crate) cluster_id: String,
+    config: ServerConfig,
+    _runtime: TierRuntime,
+}
+
+impl Bucket {
+    /// Opens the store without contacting it. Requires an actix `System`.
+    pub(crate) fn open(config: ServerConfig) -> Result<Bucket, RestoreError> {
+        let environment = Environment::system();
+        let cluster_id = Uuid::from_random((environment.random)()).to_string();
+        let runtime = TierRuntime::open(&config, &environment, &World::system(), &cluster_id)?;
+        Ok(Bucket {
+            tier: runtime.get().ok_or(RestoreError::NoStore)?,
+            cluster_id,
+            config,
+            _runtime: runtime,
+        })
+    }
+
+    /// Creates the cluster in the configured log directories.
+    pub(crate) async fn restore(&self, contents: &Contents) -> Result<(), RestoreError> {
+        let mut directories = self.config.log_dirs.absolute();
+        let metadata = self.config.log_dirs.absolute_metadata();
+        directories.retain(|directory| *directory != metadata);
+        directories.push(metadata);
+        for directory in &directories {
+            if !entries(directory)?.is_empty() {
+                return Err(RestoreError::NotEmpty(directory.clone()));
+            }
+        }
+        let created = self.create(&directories, contents).await;
+        if created.is_err() {
+            for directory in &directories {
+                if let Err(error) = clear(directory) {
+                    log::warn!("cannot empty {}: {error}", directory.display());
+                }
+            }
+        }
+        created
+    }
+
+    async fn create(
+        &self,
+        directories: &[PathBuf],
+        contents: &Contents,
+    ) -> Result<(), RestoreError> {
+        let config = self.temporary_config()?;
+        let properties = MetaProperties {
+            cluster_id: self.cluster_id.clone(),
+            node_id: config.node.id,
+            directory_id: None,
+        };
+        SystemDisk.create_dir_all(&config.log_dirs.absolute_metadata().join(QUORUM_DIRECTORY))?;
+        for directory in directories {
+            SystemDisk.create_dir_all(directory)?;
+            write_meta_properties(&SystemDisk, directory, &properties)?;
+        }
+        let records = records::metadata_records(contents, config.node.id);
+        let broker = spawn_with_metadata(config, Environment::system(), records).await?;
+        let committed = commit_offsets(&broker, contents).await;
+        broker.stop().await?;
+        committed?;
+        Ok(self.tier.take_ownership().await?)
+    }
+
+    fn temporary_config(&self) -> Result<ServerConfig, ConfigError> {
+        let explicit = self.config.values.explicit();
+        let mut pairs: Vec<(&str, &str)> = explicit
+            .iter()
+            .filter(|(key, _)| INHERITED_KEYS.iter().any(|prefix| key.starts_with(prefix)))
+            .map(|(key, value)| (key.as_str(), value.as_str()))
+            .collect();
+        pairs.push(("milena.tier.backup.interval.ms", "0"));
+        pairs.push(("log.initial.task.delay.ms", "2000000000"));
+        ServerConfig::embedded(&pairs)
+    }
+}
+
+async fn commit_offsets(broker: &BrokerHandle, contents: &Contents) -> Result<(), RestoreError> {
+    let admin = broker.client(&[])?.admin()?;
+    for (group, offsets) in records::group_offsets(contents) {
+        let results = admin.alter_consumer_group_offsets(group, offsets).await;
+        results
+            .and_then(|results| results.into_values().collect::<Result<(), _>>())
+            .map_err(|source| RestoreError::Offsets {
+                group: group.to_owned(),
+                source,
+            })?;
+    }
+    Ok(())
+}
+
+/// Returns the entries of a directory, except the `lost+found` of a new file system.
+fn entries(directory: &Path) -> Result<Vec<(PathBuf, bool)>, StorageError> {
+    let entries = match SystemDisk.list(directory) {
+        Err(error) if error.is_not_found() => Vec::new(),
+        entries => entries?,
+    };
+    Ok(entries
+        .into_iter()
+        .filter(|entry| entry.name != "lost+found")
+        .map(|entry| (directory.join(entry.name), entry.is_directory))
+        .collect())
+}
+
+/// Empties a directory but keeps it, because it may be a mount point.
+fn clear(directory: &Path) -> Result<(), RestoreError> {
+    for (path, is_directory) in entries(directory)? {
+        if is_directory {
+            fs::remove_dir_all(path)?;
+        } else {
+            fs::remove_file(path)?;
+        }
+    }
+    Ok(())
+}

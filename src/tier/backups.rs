@@ -1,0 +1,58 @@
+//! Stores the backups of a cluster's metadata. Their content is opaque to this crate.
+
+use crate::codec::Kind;
+use crate::keys::{self, BACKUPS};
+use crate::{Tier, TierError};
+
+/// The number of backups of each kind that are kept, so that a damaged one has predecessors.
+const BACKUPS_KEPT: usize = 5;
+
+/// A series of backups.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BackupKind {
+    /// Topics, configurations, ACLs and quotas.
+    Cluster,
+    /// The group offsets in one partition of `__consumer_offsets`.
+    Groups(i32),
+}
+
+impl BackupKind {
+    fn prefix(self) -> String {
+        match self {
+            BackupKind::Cluster => format!("{BACKUPS}cluster/"),
+            BackupKind::Groups(partition) => format!("{BACKUPS}groups/{partition}/"),
+        }
+    }
+}
+
+impl Tier {
+    /// Writes a backup, and deletes the oldest ones of its kind.
+    pub async fn write_backup(&self, kind: BackupKind, content: Vec<u8>) -> Result<(), TierError> {
+        self.check_owner().await?;
+        let prefix = kind.prefix();
+        let mut existing = self.generations(&prefix).await?;
+        let newest = existing.last().map_or(0, |(generation, _)| *generation);
+        let key = keys::generation_key(&prefix, newest.saturating_add(1), self.nonce());
+        self.write(&key, Kind::Backup, &content).await?;
+        existing.truncate(existing.len().saturating_sub(BACKUPS_KEPT - 1));
+        let obsolete = existing.into_iter().map(|(_, key)| key).collect();
+        self.delete(obsolete).await
+    }
+
+    /// Returns the newest intact backup of a kind, and adds the errors of newer ones to `damaged`.
+    pub async fn read_backup(
+        &self,
+        kind: BackupKind,
+        damaged: &mut Vec<TierError>,
+    ) -> Result<Option<Vec<u8>>, TierError> {
+        let mut backups = self.generations(&kind.prefix()).await?;
+        while let Some((_, key)) = backups.pop() {
+            match self.read(&key, Kind::Backup, None).await {
+                Ok((content, _)) => return Ok(Some(content)),
+                Err(error) if error.is_corrupt() => damaged.push(error),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+}

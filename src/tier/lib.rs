@@ -1,0 +1,49 @@
+//! The remote tier: log segments, their manifests and cluster backups in an object store.
+//!
+//! A [`Tier`] wraps an [`ObjectStore`], and a [`PartitionTier`] reads and writes the objects of one
+//! partition. The leader uploads a segment, writes a [`Manifest`] that names it, and commits the
+//! [`ManifestRef`] in the metadata quorum. The crate has no actors and makes no decisions about
+//! when to upload or delete.
+//!
+//! Invariants: every object has a unique key and is never overwritten; every byte that is read is
+//! verified against a checksum; an object is deleted only if a committed manifest proves that it is
+//! obsolete, or if the caller deletes the whole partition.
+
+#![warn(missing_docs)]
+
+mod backups;
+mod blocking;
+mod codec;
+mod error;
+mod garbage;
+mod keys;
+mod manifest;
+mod manifest_writer;
+mod owner;
+mod partition;
+pub mod reader;
+mod segment;
+mod store;
+#[cfg(test)]
+mod tests;
+mod tier;
+mod upload;
+mod verify;
+
+pub use backups::BackupKind;
+pub use blocking::{Blocking, Job};
+pub use error::TierError;
+pub use futures_util::future::BoxFuture;
+pub use garbage::{Collected, Sweep};
+pub use keys::ObjectId;
+pub use manifest::{Manifest, ManifestRef};
+pub use manifest_writer::ManifestChange;
+pub use partition::PartitionTier;
+pub use segment::{ChunkInfo, SegmentInfo, SegmentMetadata};
+pub use store::{
+    CloudConfig, CloudStore, DirectoryStore, InvalidStore, LIST_KEYS_MAX, ObjectInfo, ObjectStore,
+    SeededStore, Spawn, StoreConfig, StoreFaults, StoreFuture, Variables,
+};
+pub use tier::{Random, Tier};
+pub use upload::{SegmentSource, Throttle, Unthrottled, UploadedSegment};
+pub use verify::{Depth, Verified};

@@ -1,0 +1,222 @@
+//! Reads the manifests and segments of one partition.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId};
+
+use crate::codec::{self, Kind};
+use crate::keys::PartitionKeys;
+use crate::manifest::{PageInfo, Root};
+use crate::store::Listing;
+use crate::tier::Page;
+use crate::{
+    ChunkInfo, Manifest, ManifestRef, ObjectId, SegmentInfo, SegmentMetadata, Tier, TierError,
+};
+
+/// The remote tier of one partition. It is cheap to clone.
+#[derive(Debug, Clone)]
+pub struct PartitionTier {
+    pub(crate) tier: Tier,
+    pub(crate) keys: PartitionKeys,
+}
+
+impl PartitionTier {
+    /// Returns the id of the topic.
+    pub fn topic_id(&self) -> TopicId {
+        self.keys.topic_id
+    }
+
+    /// Returns the index of the partition.
+    pub fn partition(&self) -> i32 {
+        self.keys.partition
+    }
+
+    /// Reads a manifest.
+    pub async fn load_manifest(&self, reference: ManifestRef) -> Result<Manifest, TierError> {
+        self.read_manifest(reference.id, Some(reference.checksum))
+            .await
+    }
+
+    /// Reads the manifest with the highest id, for use without a metadata quorum. It may not have
+    /// been committed, but all objects that it names were written before it.
+    pub async fn load_newest_manifest(&self) -> Result<Option<Manifest>, TierError> {
+        let prefix = self.keys.manifests();
+        let mut newest = None;
+        let mut listing = Listing::new(self.tier.store(), &prefix);
+        while let Some(objects) = listing.next_page().await? {
+            for object in objects {
+                newest = newest.max(object.key.strip_prefix(&prefix).and_then(ObjectId::parse));
+            }
+        }
+        match newest {
+            Some(id) => self.read_manifest(id, None).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    async fn read_manifest(
+        &self,
+        id: ObjectId,
+        expected: Option<u32>,
+    ) -> Result<Manifest, TierError> {
+        let key = self.keys.manifest(id);
+        let (root, checksum) = self.tier.read(&key, Kind::Manifest, expected).await?;
+        Ok(Manifest {
+            reference: Some(ManifestRef { id, checksum }),
+            root: Arc::new(root),
+        })
+    }
+
+    /// Returns the first segment that ends after `offset`.
+    pub async fn segment_for_offset(
+        &self,
+        manifest: &Manifest,
+        offset: Offset,
+    ) -> Result<Option<SegmentInfo>, TierError> {
+        self.segment_for_timestamp(manifest, Timestamp(i64::MIN), offset)
+            .await
+    }
+
+    /// Returns the first segment that ends after `from` and has a timestamp at or above
+    /// `timestamp`.
+    pub async fn segment_for_timestamp(
+        &self,
+        manifest: &Manifest,
+        timestamp: Timestamp,
+        from: Offset,
+    ) -> Result<Option<SegmentInfo>, TierError> {
+        self.find(&manifest.root, timestamp, from).await
+    }
+
+    /// Returns the first segment that ends after `offset`.
+    pub(crate) async fn next_segment(
+        &self,
+        root: &Root,
+        offset: Offset,
+    ) -> Result<Option<SegmentInfo>, TierError> {
+        self.find(root, Timestamp(i64::MIN), offset).await
+    }
+
+    async fn find(
+        &self,
+        root: &Root,
+        timestamp: Timestamp,
+        from: Offset,
+    ) -> Result<Option<SegmentInfo>, TierError> {
+        let from = from.max(root.log_start_offset);
+        let find_in = |segments: &[SegmentInfo]| {
+            let skipped = segments.partition_point(|segment| segment.end_offset <= from);
+            segments[skipped..]
+                .iter()
+                .find(|segment| segment.max_timestamp >= timestamp)
+                .copied()
+        };
+        if let Some(first) = find_in(root.first.as_slice()) {
+            return Ok(Some(first));
+        }
+        let skipped = root.pages.partition_point(|page| page.end_offset <= from);
+        for page in &root.pages[skipped..] {
+            if page.max_timestamp >= timestamp
+                && let Some(segment) = find_in(&self.load_page(page).await?)
+            {
+                return Ok(Some(segment));
+            }
+        }
+        Ok(find_in(&root.tail))
+    }
+
+    pub(crate) async fn load_page(&self, info: &PageInfo) -> Result<Page, TierError> {
+        let key = self.keys.page(info.base_offset, info.id);
+        if let Some(page) = self.tier.cached_page(&key) {
+            return Ok(page);
+        }
+        let (segments, _) = self
+            .tier
+            .read::<Vec<SegmentInfo>>(&key, Kind::Page, Some(info.checksum))
+            .await?;
+        let page = Page::from(segments);
+        self.tier.cache_page(key, Arc::clone(&page));
+        Ok(page)
+    }
+
+    /// Returns the log start offset after removing the leading segments that either expired before
+    /// `expired_before` or fit into `excess_bytes`.
+    pub async fn retention_start(
+        &self,
+        manifest: &Manifest,
+        expired_before: Option<Timestamp>,
+        mut excess_bytes: u64,
+    ) -> Result<Offset, TierError> {
+        let mut start = manifest.log_start_offset();
+        while let Some(segment) = self.next_segment(&manifest.root, start).await? {
+            let is_expired = expired_before.is_some_and(|time| segment.retention_timestamp < time);
+            if !is_expired && (excess_bytes == 0 || segment.size > excess_bytes) {
+                break;
+            }
+            excess_bytes = excess_bytes.saturating_sub(segment.size);
+            start = segment.end_offset;
+        }
+        Ok(start)
+    }
+
+    /// Reads the index of a segment.
+    pub async fn load_segment(&self, segment: &SegmentInfo) -> Result<SegmentMetadata, TierError> {
+        let key = self.keys.segment_metadata(segment.base_offset, segment.id);
+        let expected = Some(segment.metadata_checksum);
+        let (metadata, _) = self
+            .tier
+            .read(&key, Kind::SegmentMetadata, expected)
+            .await?;
+        Ok(metadata)
+    }
+
+    /// Reads the batches of a chunk and verifies their checksum.
+    pub async fn read_chunk(
+        &self,
+        segment: &SegmentInfo,
+        chunk: &ChunkInfo,
+    ) -> Result<Bytes, TierError> {
+        let key = self.keys.part(segment.base_offset, segment.id, chunk.part);
+        let start = u64::from(chunk.position);
+        let end = start + u64::from(chunk.length);
+        let bytes = self.tier.store().get(&key, Some(start..end)).await?;
+        let shared = bytes.clone();
+        let checksum = move || codec::checksum(&shared);
+        let detail = if bytes.len() as u64 != end - start {
+            format!("it is truncated and ends before byte {end}")
+        } else if self.tier.blocking().run(checksum).await? != chunk.checksum {
+            format!("bytes {start} to {end} do not match their checksum")
+        } else {
+            return Ok(bytes);
+        };
+        let key = self.tier.store().location_of(&key);
+        Err(TierError::Corrupt { key, detail })
+    }
+
+    /// Reads the producer snapshot at the end offset of a segment.
+    pub async fn load_producer_snapshot(
+        &self,
+        segment: &SegmentInfo,
+    ) -> Result<Vec<u8>, TierError> {
+        let expected = Some(self.load_segment(segment).await?.producers_checksum);
+        let key = self.keys.producers(segment.base_offset, segment.id);
+        let (snapshot, _) = self.tier.read(&key, Kind::Producers, expected).await?;
+        Ok(snapshot)
+    }
+
+    /// Deletes all objects of the partition, the manifests first.
+    pub async fn delete_all(&self) -> Result<(), TierError> {
+        self.tier.delete_prefix(&self.keys.prefix()).await
+    }
+
+    /// Returns a new id for an object that a successor of `base` will name.
+    pub(crate) fn new_id(&self, base: &Manifest, leader_epoch: LeaderEpoch) -> ObjectId {
+        ObjectId {
+            leader_epoch,
+            sequence: base.next_sequence(),
+            nonce: self.tier.nonce(),
+        }
+    }
+}

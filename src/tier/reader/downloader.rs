@@ -1,0 +1,156 @@
+//! The task that runs the reader's jobs within the concurrency and rate limits.
+//!
+//! Jobs belong to this task and not to a request, so a fetch that times out cancels nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use milena_telemetry::tier_metrics::{TierCount, TierOperation};
+
+use super::cache::{Job, Loaded, Task};
+use super::chunk::ChunkFiles;
+use super::{ReadLimits, Shared};
+use crate::tier::lock;
+use crate::{Tier, TierError};
+
+/// The longest sleep before the rate limit is read again.
+const RATE_RECHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Runs the downloads of a [`TierReader`](super::TierReader). Dropping it stops the reader and
+/// releases its cache files.
+pub struct Downloader {
+    pub(super) shared: Arc<Shared>,
+    pub(super) tier: Tier,
+    pub(super) files: Arc<ChunkFiles>,
+    /// Signals that a job was queued, or that the reader was stopped.
+    pub(super) wakeups: mpsc::Receiver<()>,
+    /// Notifies waiting reads that a job has finished.
+    pub(super) progress: watch::Sender<()>,
+}
+
+impl Drop for Downloader {
+    fn drop(&mut self) {
+        lock(&self.shared.running).take();
+    }
+}
+
+/// The bytes that were downloaded ahead of `remote.log.manager.fetch.max.bytes.per.second`. They
+/// are kept as a size rather than a time, so that a new rate also applies to them.
+struct RateDebt {
+    bytes: f64,
+    updated: Instant,
+}
+
+impl RateDebt {
+    /// Returns the time until the next chunk may start, or `None` if it may start now.
+    fn wait(&mut self, limits: &ReadLimits) -> Option<Duration> {
+        let now = Instant::now();
+        let rate = limits.bytes_per_second.max(1) as f64;
+        self.bytes = (self.bytes - (now - self.updated).as_secs_f64() * rate).max(0.0);
+        self.updated = now;
+        let seconds = (self.bytes / rate).min(RATE_RECHECK_INTERVAL.as_secs_f64());
+        (seconds >= 0.001).then(|| Duration::from_secs_f64(seconds))
+    }
+}
+
+impl Downloader {
+    /// Runs until the reader is stopped or all its clones are dropped.
+    pub async fn run(mut self) {
+        // Lookups have their own slots, so that slow or throttled chunks do not delay them.
+        let mut lookups = FuturesUnordered::new();
+        let mut chunks = FuturesUnordered::new();
+        let mut debt = RateDebt {
+            bytes: 0.0,
+            updated: Instant::now(),
+        };
+        loop {
+            let limits = (self.shared.limits)();
+            let throttled_for = {
+                let mut running = lock(&self.shared.running);
+                let Some(running) = running.as_mut() else {
+                    return;
+                };
+                let cache = &mut running.cache;
+                cache.concurrency = limits.concurrency;
+                while lookups.len() < limits.concurrency
+                    && let Some(job) = cache.next_job(|job| job.chunk_length().is_none())
+                {
+                    lookups.push(run_job(&self.shared, &self.tier, &self.files, job));
+                }
+                while chunks.len() < limits.concurrency
+                    && debt.wait(&limits).is_none()
+                    && let Some(job) = cache.next_job(|job| job.chunk_length().is_some())
+                {
+                    debt.bytes += f64::from(job.chunk_length().unwrap_or(0));
+                    chunks.push(run_job(&self.shared, &self.tier, &self.files, job));
+                }
+                debt.wait(&limits).filter(|_| cache.has_queued_jobs())
+            };
+            let throttle = async { tokio::time::sleep(throttled_for.unwrap_or_default()).await };
+            tokio::select! {
+                biased;
+                Some(()) = lookups.next() => self.progress.send_replace(()),
+                Some(()) = chunks.next() => self.progress.send_replace(()),
+                wakeup = self.wakeups.recv() => if wakeup.is_none() {
+                    return;
+                },
+                () = throttle, if throttled_for.is_some() => {}
+            }
+        }
+    }
+}
+
+async fn run_job(shared: &Shared, tier: &Tier, files: &Arc<ChunkFiles>, job: Job) {
+    let metrics = shared.metrics.partition(&job.log.name);
+    if !matches!(job.task, Task::Locate(..)) {
+        metrics.add(TierCount::FetchRequests, 1);
+    }
+    let loaded = match load(tier, files, &job).await {
+        Ok(loaded) => loaded,
+        Err(error) => {
+            shared.report_failure(&job.log, &metrics, &error);
+            if let Some(running) = lock(&shared.running).as_mut() {
+                running.cache.fail(&job, error, metrics);
+            }
+            return;
+        }
+    };
+    if let Some(length) = job.chunk_length() {
+        metrics.add(TierCount::FetchBytes, length.into());
+        metrics.succeeded(TierOperation::Fetch);
+    }
+    let evicted = lock(&shared.running)
+        .as_mut()
+        .map(|running| running.cache.finish(&job, loaded));
+    if let Some(evicted) = evicted.filter(|evicted| !evicted.is_empty()) {
+        // Closing an unlinked file frees its blocks, which can wait for the disk. A pool that has
+        // stopped drops the chunks too.
+        let _ = tier.blocking().run(move || drop(evicted)).await;
+    }
+}
+
+async fn load(tier: &Tier, files: &Arc<ChunkFiles>, job: &Job) -> Result<Loaded, TierError> {
+    let partition = tier.partition(job.log.topic_id, job.log.name.partition);
+    Ok(match &job.task {
+        Task::Manifest => Loaded::Manifest(partition.load_manifest(job.log.manifest).await?),
+        Task::Locate(manifest, offset) => {
+            let segment = partition.segment_for_offset(manifest, *offset).await?;
+            Loaded::Location(*offset, segment)
+        }
+        Task::Index(segment) => Loaded::Index(*segment, partition.load_segment(segment).await?),
+        Task::Chunk(segment, chunk) => {
+            let bytes = partition.read_chunk(segment, chunk).await?;
+            let files = Arc::clone(files);
+            let stored = tier.blocking().run(move || files.store(&bytes)).await?;
+            Loaded::Chunk(stored.map_err(|error| TierError::Unavailable {
+                store: "the local cache".to_owned(),
+                detail: error.to_string(),
+            })?)
+        }
+    })
+}

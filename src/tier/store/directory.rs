@@ -1,0 +1,204 @@
+//! An object store in a directory, with one file per object.
+
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use milena_storage::StorageError;
+use milena_storage::disk::{Disk, OpenMode};
+
+use super::{LIST_KEYS_MAX, ObjectInfo, ObjectStore, StoreFuture};
+use crate::{Blocking, TierError};
+
+/// The size above which a file is not read into memory. No object is larger than a batch.
+const OBJECT_BYTES_MAX: u64 = 1 << 31;
+
+/// A store in a local or network directory. All brokers of a cluster must see the same directory.
+/// The store never creates its root, so a directory that disappears is reported as an error.
+#[derive(Debug)]
+pub struct DirectoryStore {
+    files: Arc<Files>,
+    blocking: Blocking,
+}
+
+#[derive(Debug)]
+struct Files {
+    disk: Arc<dyn Disk>,
+    root: PathBuf,
+    location: String,
+}
+
+impl DirectoryStore {
+    /// Creates a store in the directory `root`.
+    pub fn new(disk: Arc<dyn Disk>, root: PathBuf, blocking: Blocking) -> DirectoryStore {
+        let location = root.display().to_string().trim_end_matches('/').to_owned();
+        DirectoryStore {
+            files: Arc::new(Files {
+                disk,
+                root,
+                location,
+            }),
+            blocking,
+        }
+    }
+
+    fn run<T: Send + 'static>(
+        &self,
+        operation: impl FnOnce(&Files) -> Result<T, StorageError> + Send + 'static,
+    ) -> StoreFuture<'_, T> {
+        let files = Arc::clone(&self.files);
+        let job = move || match files.disk.exists(&files.root) {
+            Ok(true) => operation(&files).map_err(|error| files.classify(error)),
+            Ok(false) => Err(TierError::NoBucket {
+                store: files.location.clone(),
+            }),
+            Err(error) => Err(files.classify(error)),
+        };
+        Box::pin(async move { self.blocking.run(job).await? })
+    }
+}
+
+impl ObjectStore for DirectoryStore {
+    fn location(&self) -> &str {
+        &self.files.location
+    }
+
+    fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, ()> {
+        let path = self.files.root.join(key);
+        self.run(move |files| files.write(&path, &bytes))
+    }
+
+    fn get<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> StoreFuture<'a, Bytes> {
+        let path = self.files.root.join(key);
+        self.run(move |files| files.read(&path, range.unwrap_or(0..u64::MAX)))
+    }
+
+    fn list<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: Option<&'a str>,
+    ) -> StoreFuture<'a, Vec<ObjectInfo>> {
+        let prefix = prefix.to_owned();
+        let after = after.unwrap_or_default().to_owned();
+        self.run(move |files| {
+            let mut objects = Vec::new();
+            files.list(&prefix, &after, &mut objects)?;
+            Ok(objects)
+        })
+    }
+
+    fn delete(&self, keys: Vec<String>) -> StoreFuture<'_, ()> {
+        self.run(move |files| files.delete(&keys))
+    }
+
+    fn remove_empty_prefix<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, ()> {
+        let path = self.files.root.join(prefix.trim_end_matches('/'));
+        self.run(move |files| ignore_missing(files.disk.remove_dir_all(&path)))
+    }
+}
+
+impl Files {
+    fn write(&self, path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
+        let directory = path.parent().unwrap_or(&self.root);
+        self.disk.create_dir_all(directory)?;
+        self.disk.write_file_atomically(path, bytes)?;
+        // A concurrent write may have created a directory without having flushed its entry yet.
+        directory
+            .ancestors()
+            .skip(1)
+            .take_while(|ancestor| ancestor.starts_with(&self.root))
+            .try_for_each(|ancestor| self.disk.sync_dir(ancestor))
+    }
+
+    fn read(&self, path: &Path, range: Range<u64>) -> Result<Bytes, StorageError> {
+        let file = self.disk.open(path, OpenMode::Read)?;
+        let length = range.end.min(file.length()?).saturating_sub(range.start);
+        if length > OBJECT_BYTES_MAX {
+            return Err(StorageError::corrupt(path, "it is larger than any object"));
+        }
+        let mut bytes = vec![0; usize::try_from(length).unwrap_or_default()];
+        let read = file.read_at(&mut bytes, range.start)?;
+        bytes.truncate(read);
+        Ok(bytes.into())
+    }
+
+    fn list(
+        &self,
+        prefix: &str,
+        after: &str,
+        objects: &mut Vec<ObjectInfo>,
+    ) -> Result<(), StorageError> {
+        let directory = self.root.join(prefix.trim_end_matches('/'));
+        let mut entries: Vec<ObjectInfo> = ignore_missing(self.disk.list(&directory))?
+            .into_iter()
+            .filter(|entry| entry.is_directory || entry.is_file)
+            .map(|entry| {
+                let slash = if entry.is_directory { "/" } else { "" };
+                ObjectInfo {
+                    key: format!("{prefix}{}{slash}", entry.name),
+                    size: entry.length,
+                }
+            })
+            .collect();
+        entries.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+        for entry in entries {
+            if objects.len() == LIST_KEYS_MAX {
+                break;
+            }
+            let is_after = entry.key.as_str() > after;
+            if !entry.key.ends_with('/') {
+                objects.extend(is_after.then_some(entry));
+            } else if is_after || after.starts_with(&entry.key) {
+                self.list(&entry.key, after, objects)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn delete(&self, keys: &[String]) -> Result<(), StorageError> {
+        let paths: Vec<PathBuf> = keys.iter().map(|key| self.root.join(key)).collect();
+        for siblings in paths.chunk_by(|a, b| a.parent() == b.parent()) {
+            for path in siblings {
+                ignore_missing(self.disk.remove_file(path))?;
+            }
+            if let Some(directory) = siblings.first().and_then(|path| path.parent()) {
+                ignore_missing(self.disk.sync_dir(directory))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn classify(&self, error: StorageError) -> TierError {
+        let store = self.location.clone();
+        let detail = error.to_string();
+        match error {
+            StorageError::NotFound { path } => TierError::NotFound {
+                key: path.display().to_string(),
+            },
+            StorageError::Corrupt { path, detail } => TierError::Corrupt {
+                key: path.display().to_string(),
+                detail,
+            },
+            StorageError::OutOfSpace { .. } => TierError::Full { store },
+            StorageError::Failed { source, .. }
+                if matches!(
+                    source.kind(),
+                    ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem
+                ) =>
+            {
+                TierError::Denied { store, detail }
+            }
+            _ => TierError::Unavailable { store, detail },
+        }
+    }
+}
+
+fn ignore_missing<T: Default>(result: Result<T, StorageError>) -> Result<T, StorageError> {
+    match result {
+        Err(error) if error.is_not_found() => Ok(T::default()),
+        result => result,
+    }
+}

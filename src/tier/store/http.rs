@@ -1,0 +1,280 @@
+//! The HTTP/1.1 transport of the `object_store` crate, over the broker's [`Network`].
+//!
+//! Connections are reused. Invariants: every attempt has a deadline and a size limit, and redirects
+//! are not followed, so credentials go only to the configured host.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use hyper::Uri;
+use hyper::body::{Body as _, Incoming};
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper::header::{HOST, HeaderValue, USER_AGENT};
+use hyper::rt::ReadBufCursor;
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
+    HttpResponse, HttpService,
+};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, timeout};
+
+use milena_net::tls::{TlsNetwork, TlsSettings};
+use milena_net::{Network, Transport};
+
+use crate::tier::lock;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long an idle connection is reused. Amazon S3 closes one after about 20 seconds.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+const IDLE_CONNECTIONS_MAX: usize = 64;
+const BODY_BYTES_MAX: usize = 1 << 30;
+/// The most memory that a `Content-Length` header can reserve.
+const RESERVED_BYTES_MAX: usize = 16 << 20;
+const READ_BYTES: usize = 128 << 10;
+
+/// A pool of connections. It is cheap to clone.
+#[derive(Clone)]
+pub(super) struct ConnectionPool(Arc<Pool>);
+
+struct Pool {
+    network: Arc<dyn Network>,
+    tls: TlsSettings,
+    tls_network: Mutex<Option<Arc<TlsNetwork>>>,
+    attempt_timeout: Duration,
+    idle: Mutex<Vec<IdleConnection>>,
+}
+
+struct IdleConnection {
+    origin: Origin,
+    since: Instant,
+    sender: SendRequest<HttpRequestBody>,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+struct Origin {
+    is_https: bool,
+    host: String,
+    port: u16,
+}
+
+impl fmt::Debug for ConnectionPool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ConnectionPool")
+    }
+}
+
+impl ConnectionPool {
+    pub(super) fn new(
+        network: Arc<dyn Network>,
+        tls: TlsSettings,
+        attempt_timeout: Duration,
+    ) -> ConnectionPool {
+        ConnectionPool(Arc::new(Pool {
+            network,
+            tls,
+            tls_network: Mutex::default(),
+            attempt_timeout,
+            idle: Mutex::default(),
+        }))
+    }
+}
+
+impl HttpConnector for ConnectionPool {
+    fn connect(&self, _options: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[async_trait::async_trait]
+impl HttpService for ConnectionPool {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let limit = self.0.attempt_timeout;
+        let response = timeout(limit, self.0.exchange(request)).await;
+        response.unwrap_or_else(|_| {
+            let message = format!("there was no complete response within {limit:?}");
+            Err(error(HttpErrorKind::Timeout, message))
+        })
+    }
+}
+
+impl Pool {
+    async fn exchange(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let origin = to_origin_form(&mut request)
+            .ok_or_else(|| error(HttpErrorKind::Unknown, "the URL is invalid".to_owned()))?;
+        let mut sender = self.sender(&origin).await?;
+        // All requests are idempotent, so they can be retried even if they were sent.
+        let response = sender.send_request(request).await.map_err(|cause| {
+            let message = format!("the connection to {origin} failed: {cause}");
+            error(HttpErrorKind::Request, message)
+        })?;
+        let (head, body) = response.into_parts();
+        let body = read_body(body).await?;
+        let mut idle = lock(&self.idle);
+        if idle.len() < IDLE_CONNECTIONS_MAX {
+            idle.push(IdleConnection {
+                origin,
+                since: Instant::now(),
+                sender,
+            });
+        }
+        Ok(HttpResponse::from_parts(head, body.into()))
+    }
+
+    /// Returns an idle connection, or opens one.
+    async fn sender(&self, origin: &Origin) -> Result<SendRequest<HttpRequestBody>, HttpError> {
+        while let Some(mut sender) = self.take_idle(origin) {
+            if sender.ready().await.is_ok() {
+                return Ok(sender);
+            }
+        }
+        let connected = timeout(CONNECT_TIMEOUT, self.connect(origin)).await;
+        connected
+            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+            .map_err(|cause| {
+                // TLS errors name the keys of listeners.
+                let cause = cause.to_string().replace(" ssl.", " milena.tier.ssl.");
+                let message = format!("cannot connect to {origin}: {cause}");
+                error(HttpErrorKind::Connect, message)
+            })
+    }
+
+    fn take_idle(&self, origin: &Origin) -> Option<SendRequest<HttpRequestBody>> {
+        let mut idle = lock(&self.idle);
+        idle.retain(|connection| connection.since.elapsed() < IDLE_TIMEOUT);
+        let index = idle.iter().rposition(|other| other.origin == *origin)?;
+        Some(idle.remove(index).sender)
+    }
+
+    async fn connect(&self, origin: &Origin) -> io::Result<SendRequest<HttpRequestBody>> {
+        let connecting = if origin.is_https {
+            self.tls_network()?.connect(&origin.host, origin.port)
+        } else {
+            self.network.connect(&origin.host, origin.port)
+        };
+        let stream = HyperIo {
+            transport: connecting.await?,
+            buffer: vec![0; READ_BYTES],
+        };
+        let (sender, connection) = http1::handshake(stream).await.map_err(io::Error::other)?;
+        // The task ends when the sender is dropped, and passes its errors to the pending request.
+        tokio::spawn(connection);
+        Ok(sender)
+    }
+
+    /// Returns the TLS network, and reloads the truststore if it was replaced.
+    fn tls_network(&self) -> io::Result<Arc<TlsNetwork>> {
+        let mut current = lock(&self.tls_network);
+        if let Some(network) = &*current {
+            if let Err(error) = network.renew(self.tls.clone()) {
+                log::warn!("cannot reload the truststore of the object store: {error}");
+            }
+            return Ok(Arc::clone(network));
+        }
+        let network = TlsNetwork::new(Arc::clone(&self.network), self.tls.clone())
+            .map_err(io::Error::other)?;
+        Ok(Arc::clone(current.insert(Arc::new(network))))
+    }
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.host, self.port)
+    }
+}
+
+/// Moves the host of an absolute URL into the `Host` header, and returns the origin.
+fn to_origin_form(request: &mut HttpRequest) -> Option<Origin> {
+    let uri = std::mem::take(request.uri_mut());
+    let is_https = uri.scheme_str()? == "https";
+    let host = HeaderValue::from_str(uri.authority()?.as_str()).ok()?;
+    let agent = HeaderValue::from_static(concat!("milena/", env!("CARGO_PKG_VERSION")));
+    request.headers_mut().entry(HOST).or_insert(host);
+    request.headers_mut().entry(USER_AGENT).or_insert(agent);
+    if let Some(path) = uri.path_and_query() {
+        *request.uri_mut() = Uri::from(path.clone());
+    }
+    Some(Origin {
+        is_https,
+        host: uri.host()?.trim_matches(['[', ']']).to_owned(),
+        port: uri.port_u16().unwrap_or(if is_https { 443 } else { 80 }),
+    })
+}
+
+async fn read_body(mut body: Incoming) -> Result<Vec<u8>, HttpError> {
+    let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+    let mut bytes = Vec::with_capacity(announced.min(RESERVED_BYTES_MAX));
+    while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
+        let frame = frame.map_err(|cause| {
+            let message = format!("the response was interrupted: {cause}");
+            error(HttpErrorKind::Interrupted, message)
+        })?;
+        let data = frame.into_data().unwrap_or_default();
+        if bytes.len() + data.len() > BODY_BYTES_MAX {
+            let message = format!("the response is larger than {BODY_BYTES_MAX} bytes");
+            return Err(error(HttpErrorKind::Decode, message));
+        }
+        bytes.extend_from_slice(&data);
+    }
+    Ok(bytes)
+}
+
+fn error(kind: HttpErrorKind, message: String) -> HttpError {
+    HttpError::new_boxed(kind, message.into())
+}
+
+/// Adapts a transport to hyper's I/O traits, with large reads and vectored writes.
+struct HyperIo {
+    transport: Transport,
+    /// Reading into hyper's buffer directly would need `unsafe`.
+    buffer: Vec<u8>,
+}
+
+impl hyper::rt::Read for HyperIo {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        mut cursor: ReadBufCursor<'_>,
+    ) -> Poll<io::Result<()>> {
+        let HyperIo { transport, buffer } = self.get_mut();
+        let mut buffer = ReadBuf::new(&mut buffer[..READ_BYTES.min(cursor.remaining())]);
+        ready!(AsyncRead::poll_read(Pin::new(transport), cx, &mut buffer))?;
+        cursor.put_slice(buffer.filled());
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl hyper::rt::Write for HyperIo {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        AsyncWrite::poll_write(Pin::new(&mut self.transport), cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        AsyncWrite::poll_write_vectored(Pin::new(&mut self.transport), cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        AsyncWrite::poll_flush(Pin::new(&mut self.transport), cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        AsyncWrite::poll_shutdown(Pin::new(&mut self.transport), cx)
+    }
+}

@@ -1,0 +1,196 @@
+//! Tests of the stores: their common contract, and the cloud store against a scripted server.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream};
+
+use milena_net::listener::{ListenOptions, Listener};
+use milena_net::{Connecting, NetError, Network, Transport};
+use milena_storage::disk::{Disk as _, MemoryDisk};
+use milena_wire::model::Uuid;
+
+use super::*;
+use crate::tier::lock;
+use crate::{Blocking, Tier};
+
+async fn list_all(store: &dyn ObjectStore, prefix: &str) -> Vec<String> {
+    let mut keys = Vec::new();
+    let mut listing = Listing::new(store, prefix);
+    while let Some(objects) = listing.next_page().await.unwrap() {
+        keys.extend(objects.into_iter().map(|object| object.key));
+    }
+    keys
+}
+
+async fn check_contract(store: Arc<dyn ObjectStore>) {
+    store.put("a/b", "0123456789".into()).await.unwrap();
+    assert_eq!(store.get("a/b", None).await.unwrap(), "0123456789");
+    assert_eq!(store.get("a/b", Some(2..4)).await.unwrap(), "23");
+    assert_eq!(store.get("a/b", Some(8..20)).await.unwrap(), "89");
+    assert!(store.get("a/c", None).await.unwrap_err().is_not_found());
+    let deleted = store.delete(vec!["a/b".into(), "x/missing".into()]).await;
+    assert_eq!(deleted, Ok(()));
+    assert_eq!(list_all(&*store, "a/").await, [""; 0]);
+
+    let topics = [Uuid([1; 16]), Uuid([2; 16])];
+    let mut keys = Vec::new();
+    for (topic, partition, count) in [(0, 1, LIST_KEYS_MAX + 5), (0, 10, 1), (0, 2, 1), (1, 0, 1)] {
+        let prefix = format!("topics/{}/{partition}/segments", topics[topic]);
+        keys.extend((0..count).map(|index| format!("{prefix}/{index:05}")));
+    }
+    for key in &keys {
+        store.put(key, Bytes::new()).await.unwrap();
+    }
+    assert_eq!(list_all(&*store, "topics/").await, keys);
+    let tier = Tier::for_test(store, "ours");
+    assert_eq!(tier.partitions(topics[0]).await.unwrap(), [1, 2, 10]);
+    assert_eq!(tier.topic_ids().await.unwrap(), topics);
+    tier.delete_topic(topics[0]).await.unwrap();
+    assert_eq!(tier.topic_ids().await.unwrap(), topics[1..]);
+}
+
+#[tokio::test]
+async fn seeded_store_meets_the_contract() {
+    check_contract(Arc::new(SeededStore::new(0))).await;
+}
+
+#[tokio::test]
+async fn directory_store_meets_the_contract_and_needs_its_root() {
+    let disk = Arc::new(MemoryDisk::volatile());
+    let store = DirectoryStore::new(disk.clone(), "/tier".into(), Blocking::inline());
+    let refused = store.put("a/b", Bytes::new()).await;
+    assert!(matches!(refused, Err(TierError::NoBucket { .. })));
+    disk.create_dir_all(Path::new("/tier")).unwrap();
+    check_contract(Arc::new(store)).await;
+}
+
+/// An in-memory network whose only server gives the same response to every request without a body.
+/// An empty response means that the server hangs.
+struct ScriptedNetwork {
+    response: String,
+    connections: Mutex<Vec<String>>,
+}
+
+impl Network for ScriptedNetwork {
+    fn resolve(&self, _: &str, _: u16) -> io::Result<SocketAddr> {
+        unreachable!("the store does not listen")
+    }
+
+    fn listen(&self, _: SocketAddr, _: &ListenOptions) -> Result<Listener, NetError> {
+        unreachable!("the store does not listen")
+    }
+
+    fn connect(&self, host: &str, port: u16) -> Connecting {
+        lock(&self.connections).push(format!("{host}:{port}"));
+        let (client, server) = tokio::io::duplex(4096);
+        tokio::spawn(respond(server, self.response.clone()));
+        Box::pin(async move { Ok(Transport::Pipe(client)) })
+    }
+}
+
+async fn respond(stream: DuplexStream, response: String) -> io::Result<()> {
+    let mut stream = BufReader::new(stream);
+    let mut line = String::new();
+    while stream.read_line(&mut line).await? > 0 {
+        if std::mem::take(&mut line) == "\r\n" {
+            stream.write_all(response.as_bytes()).await?;
+        }
+    }
+    Ok(())
+}
+
+fn response(status: &str, body: &str) -> String {
+    let length = body.len();
+    format!(
+        "HTTP/1.1 {status}\r\nContent-Length: {length}\r\nETag: \"1\"\r\n\
+         Last-Modified: Mon, 01 Jan 2024 00:00:00 GMT\r\n\r\n{body}"
+    )
+}
+
+fn open(
+    credentials: &[(&str, &str)],
+    response: String,
+) -> (Result<CloudStore, InvalidStore>, Arc<ScriptedNetwork>) {
+    let mut values = BTreeMap::from([
+        ("rsm.config.storage.s3.bucket.name", "bucket"),
+        ("rsm.config.storage.s3.endpoint.url", "http://127.0.0.1:1"),
+        ("rsm.config.key.prefix", "p"),
+    ]);
+    values.extend(credentials.iter().copied());
+    let config = StoreConfig::read(&|key| values.get(key).map(|value| (*value).to_owned()));
+    let Ok(StoreConfig::Cloud(config)) = config else {
+        panic!("the settings are valid");
+    };
+    let network = Arc::new(ScriptedNetwork {
+        response,
+        connections: Mutex::default(),
+    });
+    let spawn: Spawn = Arc::new(|task| drop(tokio::spawn(task)));
+    let store = CloudStore::new(&config, network.clone(), &|_| None, spawn);
+    (store, network)
+}
+
+const STATIC_KEYS: &[(&str, &str)] = &[
+    ("rsm.config.storage.aws.access.key.id", "id"),
+    ("rsm.config.storage.aws.secret.access.key", "hush"),
+];
+
+#[tokio::test(start_paused = true)]
+async fn cloud_store_reuses_one_connection_to_its_endpoint() {
+    let (store, network) = open(STATIC_KEYS, response("200 OK", "content"));
+    let store = store.unwrap();
+    for _ in 0..3 {
+        assert_eq!(store.get("key", None).await.unwrap(), "content");
+    }
+    assert_eq!(*lock(&network.connections), ["127.0.0.1:1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn cloud_errors_name_the_cause_and_omit_the_rest_of_the_response() {
+    let error = |status: &str, code: &str| {
+        let body = format!("<Error><Code>{code}</Code><Message>no</Message><T>hush</T></Error>");
+        response(status, &body)
+    };
+    for (response, expected) in [
+        (
+            error("403 Forbidden", "SignatureDoesNotMatch"),
+            "access to s3://bucket/p was denied (403 Forbidden: SignatureDoesNotMatch: no)",
+        ),
+        (
+            error("404 Not Found", "NoSuchBucket"),
+            "the bucket or directory of s3://bucket/p does not exist",
+        ),
+        (
+            error("404 Not Found", "NoSuchKey"),
+            "s3://bucket/p/key does not exist",
+        ),
+        (
+            error("507 Insufficient Storage", "XMinioStorageFull"),
+            "s3://bucket/p is full",
+        ),
+        (
+            error("503 Service Unavailable", "SlowDown"),
+            "s3://bucket/p is unavailable: 503 Service Unavailable: SlowDown",
+        ),
+        (String::new(), "s3://bucket/p is unavailable: "),
+    ] {
+        let (store, _) = open(STATIC_KEYS, response);
+        let message = store.unwrap().get("key", None).await.unwrap_err();
+        let message = message.to_string();
+        assert!(message.starts_with(expected), "{message}");
+        assert!(!message.contains("hush"), "{message}");
+    }
+}
+
+#[test]
+fn credential_source_without_its_variables_has_no_fallback() {
+    for source in ["environment", "web-identity", "container"] {
+        let (store, _) = open(&[("milena.tier.credentials", source)], String::new());
+        let message = store.unwrap_err().to_string();
+        assert!(message.contains("environment variable AWS_"), "{message}");
+    }
+}
