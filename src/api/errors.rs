@@ -12,6 +12,7 @@ use milena_metadata::{Image, Refusal};
 use milena_replication::{AppendRefusal, FetchRefusal, WriteOutcome};
 use milena_storage::producer_state::SequenceError;
 use milena_storage::{AppendError, ReadError, StorageError};
+use milena_tier::TierError;
 use milena_wire::model::{ErrorCode, shown};
 use milena_wire::protocol::TopicKey;
 use milena_wire::protocol::messages::StrBytes;
@@ -306,6 +307,17 @@ pub fn read_code(failure: &ReadFailure) -> ErrorCode {
         ReadFailure::Log(ReadError::OffsetOutOfRange { .. }) => ErrorCode::OffsetOutOfRange,
         ReadFailure::Log(ReadError::Damaged(_)) => ErrorCode::CorruptMessage,
         ReadFailure::Log(ReadError::Storage(error)) => read_storage_code(error),
+        ReadFailure::MovedToTier => ErrorCode::OffsetMovedToTieredStorage,
+    }
+}
+
+/// Maps a failed read from the remote tier. Everything except damage is retriable: a missing object
+/// may have expired just now, and OFFSET_OUT_OF_RANGE would make consumers skip records.
+pub fn tier_code(error: &TierError) -> ErrorCode {
+    if error.is_corrupt() {
+        ErrorCode::CorruptMessage
+    } else {
+        ErrorCode::KafkaStorageError
     }
 }
 

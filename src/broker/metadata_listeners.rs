@@ -65,7 +65,10 @@ impl MetadataListeners {
         );
         opening.verifier = Some(verifier);
         let lease = startup::leader_lease(&tables, &opening);
-        let router = startup::start_hosts(&places, &opening).with_lease(lease);
+        let reader = super::tier_reader::start(config, environment, disks, &opening.latest_image);
+        let router = startup::start_hosts(&places, &opening)
+            .with_lease(lease)
+            .with_tier_reader(reader);
         let mut settings = groups::settings(config, environment, &tables, &opening.settings);
         settings.verifier = opening.verifier.clone();
         let groups = groups::start_hosts(&places, clock, &router, &settings);

@@ -15,6 +15,7 @@ use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, watch};
 
 use super::connection_acceptor::{self, AcceptorParts};
+use super::console::ConsoleServer;
 use super::data_threads::DataThreads;
 use super::directories::DirectoryServices;
 use super::disks::Disks;
@@ -24,7 +25,7 @@ use super::tls::Tls;
 use super::{Environment, Fatal, StopError, World};
 use crate::config::ServerConfig;
 use crate::embedding::{AddListenerError, Command};
-use crate::monitoring::{BrokerView, Monitoring, Stage};
+use crate::monitoring::{BrokerView, Monitoring, Peers, Stage};
 use milena_actors::cleaner::{CleanerActor, StopCleaning};
 use milena_actors::fetcher::{ReplicaFetchers, StopFetching};
 use milena_actors::groups::router::GroupRouter;
@@ -71,6 +72,7 @@ pub(super) struct Running {
     pub(super) listeners: Option<Listeners>,
     pub(super) tls: Arc<Tls>,
     pub(super) monitoring: Monitoring,
+    pub(super) console: ConsoleServer,
     /// False on a controller-only node, which stores no partitions and serves no clients.
     pub(super) is_broker: bool,
     pub(super) registration: BrokerRegistration,
@@ -86,6 +88,9 @@ impl Drop for Running {
         self.shutdown.begin();
         self.fetchers.do_send(StopFetching);
         self.quorum.begin_stop();
+        if let Some(reader) = self.router.tier_reader() {
+            reader.stop();
+        }
     }
 }
 
@@ -222,12 +227,17 @@ impl Running {
             stalled: self.disks.watchdog.stalled.clone(),
             quorum: self.quorum.own_status(),
             token_keys: Default::default(),
+            peers: Peers {
+                cluster_id: self.disks.cluster_id.clone(),
+                network: world.to_brokers(config, environment),
+                random: Arc::clone(&environment.random),
+                listener: config.listeners.inter_broker.as_str().into(),
+                client_id: format!("monitoring-{}", config.node.id),
+            },
+            data_threads: self.threads.runtime_metrics(),
         };
         let groups = self.groups.clone();
-        let network = world.to_brokers(config, environment);
-        let random = Arc::clone(&environment.random);
-        self.monitoring
-            .watch(config, view, groups, world.clock, network, random);
+        self.monitoring.watch(config, view, groups, world.clock);
     }
 
     /// Collects the dependencies of the connection acceptors.
@@ -254,6 +264,7 @@ impl Running {
             quorum: self.quorum.status.clone(),
             members: self.quorum.members.clone(),
             metadata: self.metadata.clone().recipient(),
+            reporter: self.monitoring.reporter.clone(),
             log_dirs: Arc::clone(&self.disks.log_dirs),
             mover: self.directory_services.mover.clone(),
             log_levels: environment.log_levels.clone(),
@@ -339,6 +350,7 @@ impl Running {
 
     /// Releases all remaining resources. The logs and the quorum must be closed.
     async fn release(mut self) {
+        self.console.join().await;
         self.monitoring.close().await;
         if let Some(mut listeners) = self.listeners.take() {
             listeners.closed().await;
@@ -369,6 +381,8 @@ impl Running {
         self.threads.end().await;
         self.disks.end_threads().await;
         self.quorum.end_thread().await;
+        self.shutdown.begin();
+        self.console.join().await;
     }
 
     async fn wait_for_connections(&self) {

@@ -28,6 +28,8 @@ use milena_net::Shutdown;
 use milena_replication::Acks;
 use milena_storage::{ReadPlan, StorageError};
 use milena_telemetry::topic_metrics::TopicCount;
+use milena_tier::TierError;
+use milena_tier::reader::TieredRecords;
 use milena_wire::model::{BrokerId, Moment, Offset, Timestamp, TopicId, TopicPartition};
 use milena_wire::record::{Scratch, ValidBatch, validate_produce_within};
 
@@ -134,7 +136,7 @@ impl PartitionHandle {
     }
 
     /// Reads whole batches from `offset` on, up to `bytes_max` bytes. The first batch is returned
-    /// even if it is larger.
+    /// even if it is larger. Records in tiered storage are downloaded first.
     ///
     /// # Errors
     /// Fails if the offset is out of range or the log cannot be read.
@@ -172,9 +174,7 @@ impl PartitionHandle {
             let waiter = DelayedFetch::new(1);
             // The partition plans the read and registers the waiter in one message, so no append is
             // missed.
-            let response = self
-                .plan(key, offset, bytes_max, Some(waiter.waker()))
-                .await?;
+            let response = self.plan(key, offset, bytes_max, Some(&waiter)).await?;
             if !response.plan.is_empty() {
                 return self.execute(offset, response).await;
             }
@@ -200,7 +200,7 @@ impl PartitionHandle {
             slot,
         });
         match reply.await {
-            Some(Ok(view)) => Ok(view.log.log_start_offset()..view.high_watermark),
+            Some(Ok(view)) => Ok(view.log_start_offset..view.high_watermark),
             Some(Err(_)) => Err(self.not_here()),
             None => Err(self.unavailable()),
         }
@@ -304,7 +304,37 @@ impl PartitionHandle {
         }
     }
 
+    /// Plans a read. Below the local start offset, this waits for the download.
     async fn plan(
+        &self,
+        key: PartitionKey,
+        mut offset: Offset,
+        bytes_max: usize,
+        waiter: Option<&DelayedFetch>,
+    ) -> Result<PlannedRead, ReadError> {
+        loop {
+            let waker = waiter.map(DelayedFetch::waker);
+            let mut response = self.request_plan(key, offset, bytes_max, waker).await?;
+            let Some(read) = response.tiered.take() else {
+                return Ok(response);
+            };
+            let records = match self.context.router.tier_reader() {
+                Some(tier) => tier.read(&read).await,
+                None => Err(TierError::Unavailable {
+                    store: "the remote tier".to_owned(),
+                    detail: "remote.log.storage.system.enable is false".to_owned(),
+                }),
+            };
+            match records.map_err(ReadError::of_tier)? {
+                TieredRecords::Batches { plan, .. } => return Ok(PlannedRead { plan, ..response }),
+                // There is no record up to this offset, so the read can wait there.
+                TieredRecords::NotVisible => offset = read.bound,
+                TieredRecords::Gap => offset = read.log.local_start_offset,
+            }
+        }
+    }
+
+    async fn request_plan(
         &self,
         key: PartitionKey,
         offset: Offset,

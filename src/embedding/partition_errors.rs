@@ -2,12 +2,14 @@
 //!
 //! Invariant: an error claims that nothing was stored only if that is certain.
 
+use std::io;
 use std::sync::Arc;
 
 use milena_actors::partition::messages::{ReadFailure, WriteError};
 use milena_replication::AppendRefusal;
 use milena_storage::producer_state::SequenceError;
 use milena_storage::{AppendError as LogError, ReadError as LogReadError, StorageError};
+use milena_tier::TierError;
 use milena_wire::model::Offset;
 use milena_wire::record::InvalidBatch;
 
@@ -96,10 +98,29 @@ impl AppendError {
 }
 
 impl ReadError {
+    /// Converts the error of a read from the remote tier.
+    pub(super) fn of_tier(error: TierError) -> ReadError {
+        match error {
+            TierError::Stopped => ReadError::Stopped,
+            TierError::Corrupt { key, detail } => ReadError::Storage(StorageError::Corrupt {
+                path: key.into(),
+                detail,
+            }),
+            error => ReadError::Storage(StorageError::Failed {
+                operation: "read",
+                path: "tiered storage".into(),
+                source: io::Error::other(error),
+            }),
+        }
+    }
+
     /// Converts the error of a read from this partition.
     pub(super) fn of_read(failure: ReadFailure, topic: &Arc<str>, partition: i32) -> ReadError {
         match failure {
-            ReadFailure::Refused(_) => ReadError::NotHere(Arc::clone(topic), partition),
+            // Only replicas are sent to the remote tier.
+            ReadFailure::Refused(_) | ReadFailure::MovedToTier => {
+                ReadError::NotHere(Arc::clone(topic), partition)
+            }
             ReadFailure::Log(LogReadError::Storage(error)) => error.into(),
             ReadFailure::Log(LogReadError::Damaged(damage)) => ReadError::Damaged {
                 first_offset: damage.first_offset,

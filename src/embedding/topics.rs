@@ -261,7 +261,7 @@ impl BrokerHandle {
         let mut described = Vec::with_capacity(pending.len());
         for view in pending {
             let view = view.await.and_then(Result::ok);
-            let offsets = |view: &View| view.log.log_start_offset()..view.high_watermark;
+            let offsets = |view: &View| view.log_start_offset..view.high_watermark;
             described.push(PartitionDescription {
                 offsets: view.as_ref().map(offsets),
                 size_bytes: view.map(|view| view.log.size()),

@@ -106,7 +106,11 @@ impl Partitions {
             let labels = labels(&[("topic", &name.topic)]);
             self.topics.push((labels, topic.partitions.len()));
         }
-        let (log_start, log_end) = log.reader.bounds();
+        let (local_start, log_end) = log.reader.bounds();
+        let remote = topic
+            .found
+            .and_then(|(topic, _)| topic.partition(name.partition)?.remote());
+        let log_start = remote.map_or(local_start, |remote| remote.log_start_offset(local_start));
         self.rows.push(Row {
             labels: labels(&[
                 ("topic", &name.topic),
@@ -124,6 +128,7 @@ impl Partitions {
     pub(super) fn write(
         &self,
         text: &mut Exposition,
+        cluster: &str,
         emit: &mut dyn FnMut(String) -> bool,
     ) -> bool {
         text.family(
@@ -133,6 +138,16 @@ impl Partitions {
         );
         for (labels, count) in &self.topics {
             text.value(labels, count);
+        }
+        let name = "burrow_kafka_topic_partition_offset";
+        text.family(name, Kind::Gauge, "The high watermark");
+        let cluster = labels(&[("cluster", cluster)]);
+        for row in &self.rows {
+            if let Some(led) = &row.led {
+                // Joins the two sets of labels, each of which is in braces.
+                let labels = format!("{},{}", &cluster[..cluster.len() - 1], &row.labels[1..]);
+                text.value(&labels, led.high_watermark);
+            }
         }
         FAMILIES.iter().all(|(name, help, value)| {
             text.family(name, Kind::Gauge, help);

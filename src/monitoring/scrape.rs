@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::lag::LagReport;
 use super::partition_families::Partitions;
+use super::rates::Rates;
 use super::{BrokerView, Stage, cluster_families, kafka_families};
 use milena_actors::quorum::QuorumDescription;
 use milena_telemetry::exposition::{Exposition, Format, Kind, labels};
@@ -26,6 +27,7 @@ pub(super) struct Scrape {
     pub(super) metrics: Metrics,
     pub(super) quorum: Option<QuorumDescription>,
     pub(super) recent: Arc<Mutex<RecentTimes>>,
+    pub(super) rates: Arc<Mutex<Rates>>,
     /// Monotonic time since an arbitrary origin.
     pub(super) now: Duration,
     pub(super) partitions_max: usize,
@@ -58,6 +60,14 @@ impl Scrape {
         kafka_families::of_requests(text, &all, &recent);
     }
 
+    fn write_rates(&self, view: &BrokerView, text: &mut Exposition) {
+        let mut rates = self.rates.lock().unwrap_or_else(PoisonError::into_inner);
+        rates.write_threads(text, view, self.now);
+        if let Some(quorum) = &self.quorum {
+            rates.write_quorum(text, view, quorum, self.now);
+        }
+    }
+
     fn write_cluster(
         &self,
         view: &BrokerView,
@@ -69,8 +79,10 @@ impl Scrape {
         cluster_families::of_controller(text, view, &image, self.quorum.as_ref());
         kafka_families::of_replicas(text, &self.metrics, partitions.led);
         write_directories(text, view);
+        self.write_rates(view, text);
         let topics = self.metrics.topics.look();
         kafka_families::of_topics(text, &topics, self.partitions_max);
+        self.metrics.tier.write(text, self.partitions_max);
         let topics_left_out = topics.by_topic.len().saturating_sub(self.partitions_max);
         let left_out = [
             ("partitions", partitions.left_out),
@@ -86,7 +98,7 @@ impl Scrape {
             text.value(&labels(&[("what", what)]), count);
         }
         self.lag.write(text, &view.cluster_id);
-        emit(text.take()) && partitions.write(text, emit)
+        emit(text.take()) && partitions.write(text, &view.cluster_id, emit)
     }
 }
 

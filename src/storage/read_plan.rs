@@ -4,6 +4,7 @@
 //! of its choice. A plan keeps its file open, so it stays readable after the segment is deleted.
 
 use std::io;
+use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
@@ -49,6 +50,41 @@ pub struct ReadPlan {
 }
 
 impl ReadPlan {
+    /// Creates a plan with nothing to read at `offset`, and without the offsets of a log.
+    #[doc(hidden)]
+    pub fn empty(offset: Offset) -> ReadPlan {
+        ReadPlan {
+            range: None,
+            length: 0,
+            first_length: 0,
+            available: 0,
+            complete: false,
+            next_offset: offset,
+            warm: true,
+            log_start_offset: Offset::NONE,
+            log_end_offset: Offset::NONE,
+        }
+    }
+
+    /// Creates a plan for whole batches in a file that is not part of a log.
+    #[doc(hidden)]
+    pub fn of_file(
+        file: Arc<dyn DiskFile>,
+        range: Range<usize>,
+        first_length: usize,
+        next_offset: Offset,
+    ) -> ReadPlan {
+        ReadPlan {
+            range: Some((file, range.start as u64)),
+            length: range.len(),
+            first_length,
+            available: range.len(),
+            complete: true,
+            warm: false,
+            ..ReadPlan::empty(next_offset)
+        }
+    }
+
     /// Returns the length of the range in bytes.
     pub fn length(&self) -> usize {
         self.length

@@ -13,10 +13,12 @@ use prometheus_client::registry::{Registry, Unit};
 
 use super::cleaner_metrics::CleanerMetrics;
 use super::connection_metrics::{ConnectionMetrics, ReasonLabel};
+use super::outcome_metrics::OutcomeMetrics;
 use super::quota_metrics::QuotaMetrics;
 use super::record_metrics::RecordMetrics;
 use super::replication_metrics::ReplicationMetrics;
 use super::request_metrics::{RequestMetrics, RequestTimes};
+use super::tier_metrics::TierMetrics;
 use super::topic_metrics::TopicMetrics;
 
 /// All metrics of a broker. Clones share their values.
@@ -31,6 +33,9 @@ pub struct Metrics {
     pub quotas: QuotaMetrics,
     /// Records appended and fetched.
     pub records: RecordMetrics,
+    /// Rebalances, ended transactions and failed requests.
+    #[doc(hidden)]
+    pub outcomes: OutcomeMetrics,
     /// Records and requests per topic.
     pub topics: TopicMetrics,
     /// Cached incremental fetch sessions.
@@ -57,6 +62,9 @@ pub struct Metrics {
     pub cleaner: CleanerMetrics,
     /// ISR and replica lag metrics.
     pub replication: ReplicationMetrics,
+    /// Tiered storage metrics.
+    #[doc(hidden)]
+    pub tier: TierMetrics,
 }
 
 impl Default for Metrics {
@@ -67,6 +75,7 @@ impl Default for Metrics {
             connections: ConnectionMetrics::default(),
             quotas: QuotaMetrics::default(),
             records: RecordMetrics::default(),
+            outcomes: OutcomeMetrics::default(),
             topics: TopicMetrics::default(),
             fetch_sessions: Gauge::default(),
             partitions: Gauge::default(),
@@ -80,6 +89,7 @@ impl Default for Metrics {
             unclean_elections: Counter::default(),
             cleaner: CleanerMetrics::default(),
             replication: ReplicationMetrics::default(),
+            tier: TierMetrics::default(),
         }
     }
 }
@@ -109,6 +119,7 @@ impl Metrics {
         self.connections.register(&mut registry);
         self.quotas.register(&mut registry);
         self.records.register(&mut registry);
+        self.outcomes.register(&mut registry);
         self.register_broker(&mut registry);
         self.cleaner.register(&mut registry);
         self.replication.register(&mut registry);

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 
+use super::explain_tier::{describe_contents, describe_failures};
 use crate::errors::{ApiError, transaction_code};
 use crate::gateway::{CoordinatorRequest, Gateway};
 use crate::groups::common::failure;
@@ -24,7 +25,7 @@ use milena_coordination::transaction::messages::{
 };
 use milena_metadata::{ConfigLayers, PartitionChanges, TopicSettings, partition_status};
 use milena_net::{LocalBoxFuture, Reply};
-use milena_wire::model::{ErrorCode, Explained, Explanation};
+use milena_wire::model::{ErrorCode, Explained, Explanation, TopicPartition};
 use milena_wire::protocol::explanation::{VERSIONS, read_question, write_answer};
 use milena_wire::protocol::{ProtocolError, RequestHead, Response, Segment, api_key};
 
@@ -179,12 +180,28 @@ async fn explain_partition(
         known_since,
         changes,
     } = history.await.unwrap_or_default();
-    Ok(Explanation {
+    if settings.remote_storage_enable {
+        let remote = topic.partition(index).and_then(|it| it.remote().copied());
+        present = format!(
+            "{present}; {}",
+            describe_contents(&remote.unwrap_or_default())
+        );
+    }
+    let mut explanation = Explanation {
         known_since,
         decisions: changes,
         present,
         advice,
-    })
+    };
+    if let Some(failures) = tier_failures(gateway, &TopicPartition::new(name, index)) {
+        explanation.add_tier_failures(&failures);
+    }
+    Ok(explanation)
+}
+
+fn tier_failures(gateway: &Gateway, name: &TopicPartition) -> Option<String> {
+    let status = gateway.data.router.tier_reader()?.metrics().status(name)?;
+    describe_failures(gateway.config.broker_id, &status)
 }
 
 #[cfg(test)]

@@ -3,18 +3,22 @@
 //! Follows Kafka's `KafkaApis.handleListOffsetRequest` and `UnifiedLog.fetchOffsetByTimestamp`.
 //! Version 2 adds the isolation level, 4 leader epochs, 7 max timestamp (-3), 8 earliest local
 //! (-4), 9 latest tiered (-5), and 11 earliest pending upload (-6). Lookups that read files run on
-//! the disk threads.
+//! the disk threads. Lookups in tiered partitions run concurrently, because they wait for the store.
 
 use std::collections::HashSet;
 
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
 use super::partition_queries::{find_named, partition_views, target};
+use super::tiered_lookups::ColdRange;
 use crate::errors;
 use crate::gateway::Gateway;
 use crate::request_context::{Operation, RequestContext};
-use milena_actors::partition::messages::View;
-use milena_storage::{StorageError, TimestampedOffset};
+use milena_actors::partition::messages::{PartitionKey, View};
+use milena_storage::{LogReader, StorageError, TimestampedOffset};
 use milena_wire::message;
-use milena_wire::model::{ErrorCode, LeaderEpoch, Offset, Timestamp};
+use milena_wire::model::{ErrorCode, LeaderEpoch, Offset, RemoteLog, Timestamp};
 use milena_wire::protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
@@ -38,6 +42,7 @@ struct Options {
     version: i16,
     replica: bool,
     committed_only: bool,
+    started: Instant,
 }
 
 /// An offset with its timestamp and leader epoch.
@@ -68,8 +73,8 @@ pub(crate) async fn handle(
         version,
         replica: request.replica_id != CONSUMER_REPLICA_ID,
         committed_only: request.isolation_level == 1,
+        started: Instant::now(),
     };
-    let mut places = Vec::with_capacity(queries.len());
     let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
     let views = partition_views(
         gateway,
@@ -77,13 +82,17 @@ pub(crate) async fn handle(
         request.replica_id == DEBUGGING_REPLICA_ID,
     )
     .await;
-    for (view, partition) in views.into_iter().zip(partitions) {
-        places.push(match view {
-            Ok(view) => find(view, partition.timestamp, options).await,
-            Err(error) => Err(error),
-        });
-    }
-    let mut places = places.into_iter();
+    let lookups = queries.iter().zip(views).zip(partitions);
+    let lookups = lookups.map(|(((target, _), view), partition)| {
+        Ok(Lookup {
+            gateway,
+            key: (*target)?,
+            view: view?,
+            timestamp: partition.timestamp,
+            options,
+        })
+    });
+    let mut places = find_all(lookups).await.into_iter();
     let mut reported = HashSet::new();
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic
@@ -145,40 +154,112 @@ fn partition_response(
     response
 }
 
-/// Looks up the offset for a timestamp. Returns `None` if no record matches.
-async fn find(view: View, timestamp: i64, options: Options) -> Result<Option<Place>, ErrorCode> {
-    let log = &view.log;
-    let at = |offset: Offset| {
-        let epoch = log.epoch_for(offset).unwrap_or(view.leader_epoch);
-        Ok(Some((Timestamp::NONE, offset, epoch)))
-    };
-    let bound = match (options.replica, options.committed_only) {
-        (true, _) => log.log_end_offset(),
-        (false, true) => view.last_stable_offset,
-        (false, false) => view.high_watermark,
-    };
-    let has_stale_high_watermark = view.has_stale_high_watermark && !options.replica;
-    // A matching record may exist above a new leader's stale high watermark.
-    let found_or_settling = |found: Option<Place>| match found {
-        None if has_stale_high_watermark => Err(not_settled(options.version)),
-        found => Ok(found),
-    };
-    match (timestamp, options.version) {
-        (LATEST, _) if has_stale_high_watermark => Err(not_settled(options.version)),
-        (LATEST, _) => Ok(Some((Timestamp::NONE, bound, view.leader_epoch))),
-        (EARLIEST, _) | (EARLIEST_LOCAL, 8..) => at(log.log_start_offset()),
-        // Without tiered storage, no segment is uploaded or pending upload.
-        (LATEST_TIERED, 9..) | (EARLIEST_PENDING_UPLOAD, 11..) => Ok(None),
-        (MAX_TIMESTAMP, 7..) => {
-            let found = by_reading(view, bound, |view| view.log.max_timestamp()).await?;
-            found_or_settling(found)
+/// Runs the lookups and returns their results in order.
+async fn find_all(
+    lookups: impl Iterator<Item = Result<Lookup<'_>, ErrorCode>>,
+) -> Vec<Result<Option<Place>, ErrorCode>> {
+    let mut places = Vec::new();
+    let mut tiered = Vec::new();
+    for (at, lookup) in lookups.enumerate() {
+        places.push(match lookup {
+            Ok(lookup) if lookup.view.remote.is_some() => {
+                tiered.push(async move { (at, lookup.find().await) });
+                Ok(None)
+            }
+            Ok(lookup) => lookup.find().await,
+            Err(error) => Err(error),
+        });
+    }
+    for (at, place) in join_all(tiered).await {
+        places[at] = place;
+    }
+    places
+}
+
+/// The lookup in one partition.
+struct Lookup<'a> {
+    gateway: &'a Gateway,
+    key: PartitionKey,
+    view: View,
+    timestamp: i64,
+    options: Options,
+}
+
+impl Lookup<'_> {
+    /// Looks up the offset for the timestamp. Returns `None` if no record matches.
+    async fn find(&self) -> Result<Option<Place>, ErrorCode> {
+        let Lookup { view, options, .. } = self;
+        let at = |offset: Offset| {
+            let epoch = view.log.epoch_for(offset).unwrap_or(view.leader_epoch);
+            (Timestamp::NONE, offset, epoch)
+        };
+        let bound = match (options.replica, options.committed_only) {
+            (true, _) => view.log.log_end_offset(),
+            (false, true) => view.last_stable_offset,
+            (false, false) => view.high_watermark,
+        };
+        let has_stale_high_watermark = view.has_stale_high_watermark && !options.replica;
+        let visible = |found: Option<TimestampedOffset>| match found {
+            Some(it) if it.offset < bound => Ok(Some((it.timestamp, it.offset, it.leader_epoch))),
+            // A matching record may exist above a new leader's stale high watermark.
+            _ if has_stale_high_watermark => Err(not_settled(options.version)),
+            _ => Ok(None),
+        };
+        let local_start = view.local_start_offset.max(view.log_start_offset);
+        match (self.timestamp, options.version) {
+            (LATEST, _) if has_stale_high_watermark => Err(not_settled(options.version)),
+            (LATEST, _) => Ok(Some((Timestamp::NONE, bound, view.leader_epoch))),
+            (EARLIEST, _) if view.log_start_offset < local_start => {
+                let epoch = self.cold_epoch(view.log_start_offset).await;
+                let epoch = epoch.unwrap_or(LeaderEpoch::NONE);
+                Ok(Some((Timestamp::NONE, view.log_start_offset, epoch)))
+            }
+            (EARLIEST, _) | (EARLIEST_LOCAL, 8..) => Ok(Some(at(local_start))),
+            (LATEST_TIERED, 9..) => Ok(view.remote.filter(RemoteLog::has_records).map(|remote| {
+                let epoch = remote.last_epoch.unwrap_or(LeaderEpoch::NONE);
+                (Timestamp::NONE, Offset(remote.end.0 - 1), epoch)
+            })),
+            (EARLIEST_PENDING_UPLOAD, 11..) => Ok(view
+                .remote
+                .map(|remote| at(remote.resume_offset().max(local_start)))),
+            (MAX_TIMESTAMP, 7..) => visible(self.max_timestamp().await?),
+            (..0, _) => Err(ErrorCode::UnsupportedVersion),
+            (0.., _) => visible(self.first_at(Timestamp(self.timestamp)).await?),
         }
-        (..0, _) => Err(ErrorCode::UnsupportedVersion),
-        (0.., _) => {
-            let timestamp = Timestamp(timestamp);
-            let search = move |view: &View| view.log.offset_for_timestamp(timestamp);
-            found_or_settling(by_reading(view, bound, search).await?)
+    }
+
+    fn cold_range(&self) -> Option<ColdRange<'_>> {
+        ColdRange::of(self.gateway, self.key, &self.view, self.options.started)
+    }
+
+    /// Returns the leader epoch of an offset in the tier. The epoch is optional in the response, so
+    /// an unavailable store does not fail the lookup.
+    async fn cold_epoch(&self, offset: Offset) -> Option<LeaderEpoch> {
+        let manifest = self.cold_range()?.manifest_if_available().await?;
+        manifest.leader_epochs().epoch_for(offset)
+    }
+
+    /// Returns the first record with a timestamp of at least `target`.
+    async fn first_at(&self, target: Timestamp) -> Result<Option<TimestampedOffset>, ErrorCode> {
+        let local = search_locally(&self.view, move |log| log.offset_for_timestamp(target)).await?;
+        match self.cold_range().filter(|cold| cold.may_reach(target)) {
+            Some(cold) => Ok(cold.search(target).await?.or(local)),
+            None => Ok(local),
         }
+    }
+
+    /// Returns the first record with the largest timestamp. Unlike in Kafka, that includes the tier.
+    async fn max_timestamp(&self) -> Result<Option<TimestampedOffset>, ErrorCode> {
+        let local = search_locally(&self.view, LogReader::max_timestamp).await?;
+        let to_match = local.map_or(Timestamp(0), |local| local.timestamp);
+        let Some(cold) = self.cold_range().filter(|cold| cold.may_reach(to_match)) else {
+            return Ok(local);
+        };
+        let largest = cold.manifest().await?.max_timestamp();
+        if largest < to_match {
+            return Ok(local);
+        }
+        Ok(cold.search(largest).await?.or(local))
     }
 }
 
@@ -190,18 +271,14 @@ fn not_settled(version: i16) -> ErrorCode {
     }
 }
 
-/// Runs a search on a disk thread. A result at or above `bound` is not visible and is discarded.
-async fn by_reading(
-    view: View,
-    bound: Offset,
-    search: impl FnOnce(&View) -> Result<Option<TimestampedOffset>, StorageError> + Send + 'static,
-) -> Result<Option<Place>, ErrorCode> {
-    let threads = view.threads.clone();
-    let found = threads.run(move || search(&view)).await;
-    match found {
-        Ok(Ok(found)) => Ok(found
-            .filter(|found| found.offset < bound)
-            .map(|found| (found.timestamp, found.offset, found.leader_epoch))),
+/// Runs a search of the local log on a disk thread.
+async fn search_locally(
+    view: &View,
+    search: impl FnOnce(&LogReader) -> Result<Option<TimestampedOffset>, StorageError> + Send + 'static,
+) -> Result<Option<TimestampedOffset>, ErrorCode> {
+    let log = view.log.clone();
+    match view.threads.run(move || search(&log)).await {
+        Ok(Ok(found)) => Ok(found),
         Ok(Err(error)) => {
             log::error!("ListOffsets cannot search the log: {error}");
             Err(errors::read_storage_code(&error))

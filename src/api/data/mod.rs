@@ -10,3 +10,4 @@ pub(crate) mod metadata;
 pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod partition_queries;
 pub(crate) mod produce;
+mod tiered_lookups;

@@ -82,7 +82,7 @@ fn no_broker_error(coordinator_type: CoordinatorType, error: ClientError) -> Cli
 }
 
 /// Queries all brokers and returns the explanation that reaches back furthest. Each broker records
-/// partition changes only since its own start.
+/// partition changes only since its own start, and knows only its own failures of tiered storage.
 async fn explain_on_all_brokers(
     call: &Call,
     explained: &Explained,
@@ -95,11 +95,13 @@ async fn explain_on_all_brokers(
     };
     let mut longest: Option<Explanation> = None;
     let mut failure = None;
+    let mut tier_failures = Vec::new();
     for (_, explanation) in call.for_each_broker(None, explain_on).await? {
         let since =
             |explanation: &Explanation| explanation.known_since.as_ref().map(|(since, _)| *since);
         match explanation {
-            Ok(explanation) => {
+            Ok(mut explanation) => {
+                tier_failures.extend(explanation.take_tier_failures());
                 let known = longest.as_ref().and_then(since);
                 let is_longer =
                     since(&explanation).is_some_and(|since| known.is_none_or(|k| since < k));
@@ -111,7 +113,11 @@ async fn explain_on_all_brokers(
         }
     }
     let no_broker_error = || ClientError::Unreachable("no live brokers".to_owned());
-    longest.ok_or_else(|| failure.unwrap_or_else(no_broker_error))
+    let mut longest = longest.ok_or_else(|| failure.unwrap_or_else(no_broker_error))?;
+    for failures in &tier_failures {
+        longest.add_tier_failures(failures);
+    }
+    Ok(longest)
 }
 
 async fn explain_on(

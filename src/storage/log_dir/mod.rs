@@ -49,14 +49,19 @@ pub const QUORUM_DIRECTORY: &str = "quorum";
 #[doc(hidden)]
 pub const FIRST_USERS_FILE: &str = "first-users.json";
 
+/// The name under which the tiered storage cache creates a file and immediately unlinks it.
+#[doc(hidden)]
+pub const TIER_CACHE_FILE: &str = "milena-tier-cache";
+
 /// Kafka's KRaft metadata log, present in directories taken over from Kafka. It is not treated as a
 /// partition and is never modified.
 const KRAFT_DIRECTORY: &str = "__cluster_metadata-0";
 /// The known subdirectories that are not partitions.
 const OWN_DIRECTORIES: [&str; 3] = [QUORUM_DIRECTORY, KRAFT_DIRECTORY, "lost+found"];
 /// The files that Milena or Kafka keep in a log directory.
-const OWN_FILES: [&str; 14] = [
+const OWN_FILES: [&str; 15] = [
     FIRST_USERS_FILE,
+    TIER_CACHE_FILE,
     META_PROPERTIES,
     boot_id::BOOT_ID_FILE,
     KNOWN_DIRECTORIES_FILE,

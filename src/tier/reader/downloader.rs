@@ -107,7 +107,9 @@ impl Downloader {
 
 async fn run_job(shared: &Shared, tier: &Tier, files: &Arc<ChunkFiles>, job: Job) {
     let metrics = shared.metrics.partition(&job.log.name);
-    if !matches!(job.task, Task::Locate(..)) {
+    // A lookup in the manifest rarely needs the store.
+    let is_download = !matches!(job.task, Task::Locate(..));
+    if is_download {
         metrics.add(TierCount::FetchRequests, 1);
     }
     let loaded = match load(tier, files, &job).await {
@@ -120,8 +122,11 @@ async fn run_job(shared: &Shared, tier: &Tier, files: &Arc<ChunkFiles>, job: Job
             return;
         }
     };
-    if let Some(length) = job.chunk_length() {
-        metrics.add(TierCount::FetchBytes, length.into());
+    if is_download {
+        metrics.add(
+            TierCount::FetchBytes,
+            job.chunk_length().unwrap_or(0).into(),
+        );
         metrics.succeeded(TierOperation::Fetch);
     }
     let evicted = lock(&shared.running)

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use milena_storage::TimestampedOffset;
-use milena_telemetry::tier_metrics::{PartitionTierMetrics, TierCount};
+use milena_telemetry::tier_metrics::{PartitionTierMetrics, TierCount, TierOperation};
 use milena_wire::model::{Offset, Timestamp};
 use milena_wire::record::{RecordFault, Scratch, batches, records};
 
@@ -65,6 +65,7 @@ async fn search(
             metrics.add(TierCount::FetchRequests, 1);
             let bytes = partition.read_chunk(&segment, chunk).await?;
             metrics.add(TierCount::FetchBytes, chunk.length.into());
+            metrics.succeeded(TierOperation::Fetch);
             let from = offsets.start;
             let scan = move || find_in_batches(&bytes, from, target);
             let found = tier.blocking().run(scan).await?;

@@ -3,11 +3,13 @@
 //! Follows Kafka's `KafkaApis.handleFetchRequest` and `DelayedFetch`, KIP-74 and KIP-227. The
 //! session selects the partitions (`fetch_session`). Each partition returns a read plan
 //! (`reader`), repeatedly until the fetch is complete (`limits`). The records are then
-//! copied into the response or sent with sendfile (`response`).
+//! copied into the response or sent with sendfile (`response`). Offsets below the local start
+//! offset are read from the remote tier (`tiered`).
 
 mod limits;
 mod reader;
 mod response;
+mod tiered;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -166,10 +168,19 @@ async fn fetch(
         let targets = reader.targets(&session);
         reader.read(&session, &targets, None).await
     };
+    if needs_tier(&found) {
+        let bytes_min = usize::try_from(request.min_bytes).unwrap_or(0);
+        // Boxed, so that the future of an untiered fetch does not grow.
+        found = Box::pin(tiered::complete(&reader, &mut session, found, bytes_min)).await;
+    }
     reader.mask_stale_high_watermark(&mut found);
     // Applied in session order, which rotates so that no partition is starved.
     apply_response_limit(&mut found, reader.bytes_max);
     response::encode(&reader, &session, found, identity).await
+}
+
+fn needs_tier(found: &[PartitionRead]) -> bool {
+    found.iter().any(|found| found.tiered.is_some())
 }
 
 fn wait(max_wait_ms: i32) -> Duration {
@@ -217,7 +228,7 @@ async fn read_when_due(
         let waiter = DelayedFetch::new(bytes_awaited.max(1));
         // A partition replies and registers the waker in one message, so no append is missed.
         let found = reader.read(context, targets, Some(&waiter)).await;
-        if is_due(&found, bytes_awaited) || clock.now() >= deadline {
+        if is_due(&found, bytes_awaited) || needs_tier(&found) || clock.now() >= deadline {
             return found;
         }
         // The read plans keep files open, so release them before waiting.

@@ -19,6 +19,7 @@ use milena_actors::runtime::gather::Slot;
 use milena_metadata::Image;
 use milena_storage::ReadPlan;
 use milena_telemetry::topic_metrics::{TopicCount, TopicCounters};
+use milena_tier::reader::TieredRead;
 use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicId};
 use milena_wire::protocol::CurrentLeader;
 use milena_wire::protocol::fetch::{AbortedTransaction, EpochEndOffset};
@@ -51,6 +52,8 @@ pub(super) struct PartitionRead {
     pub(super) current_leader: Option<CurrentLeader>,
     pub(super) aborted: Option<Vec<AbortedTransaction>>,
     pub(super) plan: Option<ReadPlan>,
+    /// The read from the remote tier, if the fetch offset is below the local start offset.
+    pub(super) tiered: Option<Box<TieredRead>>,
     /// The bytes available up to the partition limit, regardless of the response limit.
     pub(super) available: usize,
     /// Whether later appends cannot increase `available`.
@@ -84,6 +87,7 @@ impl PartitionRead {
             // Empty and not null, as Kafka returns for partitions that it did not read.
             aborted: Some(Vec::new()),
             plan: None,
+            tiered: None,
             available: 0,
             is_complete: false,
             bytes_max: usize::MAX,
@@ -282,6 +286,7 @@ impl FetchReader<'_> {
             available: read.plan.available(),
             is_complete: read.plan.is_complete(),
             plan: Some(read.plan).filter(|plan| !plan.is_empty()),
+            tiered: read.tiered,
             bytes_max: usize::MAX,
             threads: Some(read.threads),
             counters: Some(read.counters),
