@@ -1,283 +1,259 @@
-//! A minimal HTTP/1.1 server for monitoring endpoints: GET and HEAD, one request per connection.
+//! An HTTP/1.1 server on hyper, for the monitoring endpoint and the web console.
 //!
-//! [`serve`] accepts connections, parses the request head and writes the [`Page`] that the [`Site`]
-//! returns. Invariants: the request size, the time for a request and its response, and the number
-//! of connections are limited. A streamed body is produced no faster than the client reads it.
+//! [`serve`] accepts connections, reads each request completely and writes the response that the
+//! [`Site`] returns. Invariants: the request size, the time for a request and its response, and the
+//! number of connections are limited. A streamed body is produced no faster than the client reads
+//! it.
 
-use std::cell::RefCell;
+use std::cell::Cell;
+use std::convert::Infallible;
 use std::future::poll_fn;
-use std::io::{self, IoSlice};
+use std::io;
+use std::net::IpAddr;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::BytesMut;
-use httparse::Status;
+use bytes::{Bytes, BytesMut};
+use hyper::body::{Body as _, Frame, Incoming, SizeHint};
+use hyper::header::HeaderValue;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+pub use hyper::{Method, StatusCode, header};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::LocalBoxFuture;
+use super::hyper_io::{HyperIo, HyperTimer};
 use super::listener::{Accepted, Listener};
 use super::quota::{ConnectionQuota, QuotaLimits};
 use super::shutdown::Shutdown;
+use super::tls::TlsAcceptor;
 use super::transport::Transport;
 use milena_telemetry::connection_metrics::ConnectionMetrics;
 use milena_telemetry::warnings::RateLimitedWarnings;
 
-/// The maximum size of a request head, and the maximum number of headers.
-const HEAD_BYTES_MAX: usize = 8 * 1024;
-const HEAD_LINES_MAX: usize = 64;
-/// The timeout for receiving the request head.
+/// The timeout for the TLS handshake and for each request head. It also closes idle connections.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout for producing and writing the response.
+/// The timeout for reading the request body, and for producing and writing the response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long remaining input is drained before closing, so that the client receives the response.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
-/// The connection limits per address and in total. Further connections are closed.
-const CONNECTIONS_PER_ADDRESS_MAX: usize = 16;
+/// The limit of hyper's read and write buffers.
+const BUFFER_BYTES_MAX: usize = 128 << 10;
+/// Further connections are closed.
 const CONNECTIONS_MAX: usize = 64;
 
-/// The parts of an HTTP request that a [`Site`] needs.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct HttpRequest {
-    /// The path without the query string.
-    pub path: String,
-    /// The `Accept` header.
-    pub accept: String,
+/// A request with its complete body.
+pub type Request = hyper::Request<Bytes>;
+pub type Response = hyper::Response<Body>;
+
+/// The limits and the encryption of a server. The default suits probes and scrapers.
+#[derive(Debug, Clone)]
+pub struct ServerOptions {
+    pub head_bytes_max: usize,
+    pub body_bytes_max: usize,
+    pub connections_per_address_max: usize,
+    /// The maximum duration of a response with a [`Body::Stream`].
+    pub stream_timeout: Duration,
+    /// Whether a connection serves several requests. If so, a client that closes its sending side
+    /// cancels its request.
+    pub keep_alive: bool,
+    pub tls: Option<Arc<TlsAcceptor>>,
 }
 
-/// An HTTP response.
-#[derive(Debug)]
-pub struct Page {
-    /// The status code.
-    pub status: u16,
-    /// The `Content-Type` header.
-    pub content_type: &'static str,
-    pub body: Body,
+impl Default for ServerOptions {
+    fn default() -> ServerOptions {
+        ServerOptions {
+            head_bytes_max: 8 << 10,
+            body_bytes_max: 8 << 10,
+            connections_per_address_max: 16,
+            stream_timeout: RESPONSE_TIMEOUT,
+            keep_alive: false,
+            tls: None,
+        }
+    }
 }
 
 /// The body of a response.
 #[derive(Debug)]
 pub enum Body {
-    /// A complete text.
-    Whole(String),
-    /// A streamed text, which ends when the sender is dropped.
-    Pieces(mpsc::Receiver<String>),
+    Full(Bytes),
+    /// Ends when the sender is dropped. The receiver is dropped when the client disconnects.
+    Stream(mpsc::Receiver<Bytes>),
 }
 
-impl Page {
-    /// Creates a `text/plain` response.
-    pub fn text(status: u16, text: impl Into<String>) -> Page {
-        Page {
-            status,
-            content_type: "text/plain; charset=utf-8",
-            body: Body::Whole(text.into()),
+impl hyper::body::Body for Body {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        let data = match self.get_mut() {
+            Body::Full(bytes) => Some(std::mem::take(bytes)).filter(|bytes| !bytes.is_empty()),
+            Body::Stream(chunks) => ready!(chunks.poll_recv(cx)),
+        };
+        Poll::Ready(data.map(|data| Ok(Frame::data(data))))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Body::Full(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            Body::Stream(_) => SizeHint::default(),
         }
     }
 }
 
+/// Creates a response that clients must not cache.
+pub fn response(status: StatusCode, content_type: &'static str, body: Body) -> Response {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    for (name, value) in [
+        (header::CONTENT_TYPE, content_type),
+        (header::CACHE_CONTROL, "no-store"),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    ] {
+        let value = HeaderValue::from_static(value);
+        response.headers_mut().insert(name, value);
+    }
+    response
+}
+
+/// Creates a `text/plain` response.
+pub fn text(status: StatusCode, text: impl Into<String>) -> Response {
+    let body = Body::Full(text.into().into());
+    response(status, "text/plain; charset=utf-8", body)
+}
+
 /// An HTTP request handler.
 pub trait Site: 'static {
-    /// Returns the response to a request.
-    fn page(&self, request: HttpRequest) -> LocalBoxFuture<'static, Page>;
+    /// Returns the response to a request from `peer`. For HEAD, the server omits the body.
+    fn respond(&self, request: Request, peer: IpAddr) -> LocalBoxFuture<'_, Response>;
 }
 
 /// Serves `site` until shutdown. Must run in a `LocalSet` or on an arbiter.
-pub async fn serve(listener: Listener, site: Rc<dyn Site>, shutdown: Shutdown) {
+pub async fn serve(
+    listener: Listener,
+    site: Rc<dyn Site>,
+    options: ServerOptions,
+    shutdown: Shutdown,
+) {
     let limits = QuotaLimits {
         total: usize::MAX,
-        per_address: CONNECTIONS_PER_ADDRESS_MAX,
+        per_address: options.connections_per_address_max,
         overrides: Default::default(),
     };
     // HTTP connections are not counted in the metrics of Kafka connections.
     let quota = ConnectionQuota::new(limits, ConnectionMetrics::default());
     let warnings = RateLimitedWarnings::new("milena::net", Duration::from_secs(60));
-    let exchanges = Rc::new(RefCell::new(JoinSet::new()));
-    let open = quota.clone();
-    let running = Rc::clone(&exchanges);
-    let stopping = shutdown.clone();
-    let begin = move |accepted: Accepted| {
-        let mut running = running.borrow_mut();
-        while running.try_join_next().is_some() {}
-        if open.open() > CONNECTIONS_MAX {
+    let mut connections = JoinSet::new();
+    let start = |accepted: Accepted| {
+        while connections.try_join_next().is_some() {}
+        if quota.open() > CONNECTIONS_MAX {
             return;
         }
         let site = Rc::clone(&site);
-        let stopping = stopping.clone();
-        running.spawn_local(async move {
-            tokio::select! {
-                biased;
-                () = stopping.begun() => {}
-                result = handle_connection(accepted, &*site) => {
-                    if let Err(error) = result {
-                        log::debug!("HTTP request failed: {error}");
-                    }
-                }
+        let options = options.clone();
+        connections.spawn_local(async move {
+            if let Err(error) = serve_connection(accepted, &*site, &options).await {
+                log::debug!("HTTP connection ended: {error}");
             }
         });
     };
     listener
-        .run(quota, shutdown, Arc::new(warnings), begin)
+        .run(quota.clone(), shutdown, Arc::new(warnings), start)
         .await;
-    let mut left = exchanges.take();
-    while left.join_next().await.is_some() {}
+    connections.shutdown().await;
 }
 
-/// Reads one request and writes its response.
-async fn handle_connection(accepted: Accepted, site: &dyn Site) -> io::Result<()> {
-    let Accepted { stream, slot, .. } = accepted;
-    let mut connection = stream.into_transport()?;
-    let (request, options) = match timeout(HEAD_TIMEOUT, read_head(&mut connection)).await {
-        Err(_) => return Err(io::ErrorKind::TimedOut.into()),
-        Ok(head) => match head? {
-            Ok((request, options)) => (Ok(request), options),
-            Err(refused) => (Err(refused), Options::default()),
-        },
-    };
-    let respond = async {
-        let page = match request {
-            Ok(request) => site.page(request).await,
-            Err(refused) => refused,
+async fn serve_connection(
+    accepted: Accepted,
+    site: &dyn Site,
+    options: &ServerOptions,
+) -> io::Result<()> {
+    let Accepted { stream, peer, slot } = accepted;
+    let mut transport = stream.into_transport()?;
+    if let Some(tls) = &options.tls {
+        let handshake = timeout(HEAD_TIMEOUT, tls.handshake(transport)).await?;
+        (transport, _) = handshake.map_err(io::Error::other)?;
+    }
+    let deadline = &Cell::new(Instant::now() + RESPONSE_TIMEOUT);
+    let service = service_fn(move |request| async move {
+        deadline.set(Instant::now() + RESPONSE_TIMEOUT);
+        let response = match read_body(request, options.body_bytes_max).await? {
+            Some(request) => site.respond(request, peer.ip()).await,
+            None => text(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                format!(
+                    "the request body exceeds {} bytes\n",
+                    options.body_bytes_max
+                ),
+            ),
         };
-        write_page(&mut connection, page, options).await?;
-        poll_fn(|cx| connection.poll_shutdown(cx)).await
+        if matches!(response.body(), Body::Stream(_)) {
+            deadline.set(Instant::now() + options.stream_timeout);
+        }
+        Ok::<_, hyper::Error>(response)
+    });
+    let connection = http1::Builder::new()
+        .timer(HyperTimer)
+        .header_read_timeout(HEAD_TIMEOUT)
+        .max_header_size(options.head_bytes_max)
+        .max_buf_size(BUFFER_BYTES_MAX)
+        .keep_alive(options.keep_alive)
+        .half_close(!options.keep_alive)
+        .title_case_headers(true)
+        // The date would come from the system's clock, even in the simulation.
+        .auto_date_header(false)
+        .serve_connection(HyperIo(&mut transport), service);
+    let result = tokio::select! {
+        biased;
+        () = expired(deadline) => return Err(io::ErrorKind::TimedOut.into()),
+        result = connection => result,
     };
-    timeout(RESPONSE_TIMEOUT, respond).await??;
-    let _ = timeout(DRAIN_TIMEOUT, drain(&mut connection)).await;
+    let _ = timeout(DRAIN_TIMEOUT, drain(&mut transport)).await;
     drop(slot);
-    Ok(())
+    result.map_err(io::Error::other)
 }
 
-/// The response format that the request selects.
-#[derive(Debug, Clone, Copy)]
-struct Options {
-    /// The method is HEAD.
-    head_only: bool,
-    /// The client supports chunked encoding (HTTP/1.1).
-    supports_chunked: bool,
+/// Waits for a deadline that can be postponed.
+async fn expired(deadline: &Cell<Instant>) {
+    while Instant::now() < deadline.get() {
+        // A request that follows a stream brings the deadline closer.
+        sleep_until(deadline.get().min(Instant::now() + RESPONSE_TIMEOUT)).await;
+    }
 }
 
-impl Default for Options {
-    fn default() -> Options {
-        Options {
-            head_only: false,
-            supports_chunked: true,
+/// Reads the body of a request. Returns `None` if it is larger than `bytes_max`.
+async fn read_body(
+    request: hyper::Request<Incoming>,
+    bytes_max: usize,
+) -> hyper::Result<Option<Request>> {
+    let (head, mut body) = request.into_parts();
+    if body.size_hint().lower() > bytes_max as u64 {
+        return Ok(None);
+    }
+    let mut bytes = BytesMut::new();
+    while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
+        let data = frame?.into_data().unwrap_or_default();
+        if bytes.len() + data.len() > bytes_max {
+            return Ok(None);
         }
+        bytes.extend_from_slice(&data);
     }
+    Ok(Some(Request::from_parts(head, bytes.freeze())))
 }
 
-/// Reads the request head. The inner error is the response to an invalid request.
-async fn read_head(connection: &mut Transport) -> io::Result<Result<(HttpRequest, Options), Page>> {
-    let mut head = BytesMut::with_capacity(1024);
-    loop {
-        head.reserve(1024);
-        if poll_fn(|cx| connection.poll_read(cx, &mut head)).await? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        if let Some(parsed) = parse_head(&head) {
-            return Ok(parsed);
-        }
-        if head.len() >= HEAD_BYTES_MAX {
-            return Ok(Err(Page::text(431, "the request head is too large\n")));
-        }
-    }
-}
-
-/// Parses a request head. Returns `None` if it is incomplete.
-fn parse_head(head: &[u8]) -> Option<Result<(HttpRequest, Options), Page>> {
-    let mut lines = [httparse::EMPTY_HEADER; HEAD_LINES_MAX];
-    let mut request = httparse::Request::new(&mut lines);
-    match request.parse(head) {
-        Ok(Status::Complete(_)) => {}
-        Ok(Status::Partial) => return None,
-        Err(error) => return Some(Err(Page::text(400, format!("invalid request: {error}\n")))),
-    }
-    let method = request.method.unwrap_or_default();
-    if !["GET", "HEAD"].contains(&method) {
-        return Some(Err(Page::text(405, "only GET and HEAD are supported\n")));
-    }
-    let accept: Vec<_> = request
-        .headers
-        .iter()
-        .filter(|line| line.name.eq_ignore_ascii_case("accept"))
-        .map(|line| String::from_utf8_lossy(line.value))
-        .collect();
-    let path = request.path.unwrap_or_default().split('?').next();
-    let parsed = HttpRequest {
-        path: path.unwrap_or_default().to_owned(),
-        accept: accept.join(","),
-    };
-    let options = Options {
-        head_only: method == "HEAD",
-        supports_chunked: request.version == Some(1),
-    };
-    Some(Ok((parsed, options)))
-}
-
-fn reason(status: u16) -> &'static str {
-    match status {
-        200 => "OK",
-        400 => "Bad Request",
-        404 => "Not Found",
-        405 => "Method Not Allowed\r\nAllow: GET, HEAD",
-        431 => "Request Header Fields Too Large",
-        503 => "Service Unavailable",
-        _ => "Error",
-    }
-}
-
-async fn write_page(connection: &mut Transport, page: Page, options: Options) -> io::Result<()> {
-    let length = match &page.body {
-        Body::Whole(text) => format!("Content-Length: {}\r\n", text.len()),
-        Body::Pieces(_) if options.supports_chunked => "Transfer-Encoding: chunked\r\n".to_owned(),
-        Body::Pieces(_) => String::new(),
-    };
-    let head = format!(
-        "HTTP/1.1 {} {}\r\nContent-Type: {}\r\nCache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\n{length}Connection: close\r\n\r\n",
-        page.status,
-        reason(page.status),
-        page.content_type
-    );
-    let mut pieces = match page.body {
-        _ if options.head_only => return write(connection, &[&head]).await,
-        Body::Whole(text) => return write(connection, &[&head, &text]).await,
-        Body::Pieces(pieces) => pieces,
-    };
-    write(connection, &[&head]).await?;
-    while let Some(piece) = pieces.recv().await {
-        if !options.supports_chunked {
-            write(connection, &[&piece]).await?;
-        } else if !piece.is_empty() {
-            let size = format!("{:x}\r\n", piece.len());
-            write(connection, &[&size, &piece, "\r\n"]).await?;
-        }
-    }
-    if options.supports_chunked {
-        write(connection, &["0\r\n\r\n"]).await?;
-    }
-    Ok(())
-}
-
-/// Writes all of `texts` with vectored writes.
-async fn write(connection: &mut Transport, texts: &[&str]) -> io::Result<()> {
-    let mut slices: Vec<IoSlice<'_>> = texts.iter().map(|it| IoSlice::new(it.as_bytes())).collect();
-    let mut left = slices.as_mut_slice();
-    IoSlice::advance_slices(&mut left, 0);
-    while !left.is_empty() {
-        let written = poll_fn(|cx| connection.poll_write(cx, left, false)).await?;
-        if written == 0 {
-            return Err(io::ErrorKind::WriteZero.into());
-        }
-        IoSlice::advance_slices(&mut left, written);
-    }
-    Ok(())
-}
-
-/// Discards input until end of stream.
-async fn drain(connection: &mut Transport) -> io::Result<()> {
+/// Closes the sending side and discards input until end of stream.
+async fn drain(transport: &mut Transport) -> io::Result<()> {
+    poll_fn(|cx| transport.poll_shutdown(cx)).await?;
     let mut rest = BytesMut::with_capacity(4096);
-    while poll_fn(|cx| connection.poll_read(cx, &mut rest)).await? > 0 {
+    while poll_fn(|cx| transport.poll_read(cx, &mut rest)).await? > 0 {
         rest.clear();
     }
     Ok(())

@@ -8,18 +8,15 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION, USER_AGENT};
-use hyper::rt::ReadBufCursor;
 use hyper::{Method, Request, Response, StatusCode, Uri};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::hyper_io::HyperIo;
 use super::network::Network;
 use super::tls::{TlsError, TlsNetwork, TlsSettings};
-use super::transport::Transport;
 use milena_security::sasl::encode_base64;
 
 /// The deadline of a request, including its redirects.
@@ -27,7 +24,6 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const BODY_BYTES_MAX: usize = 1 << 20;
 const HEAD_BYTES_MAX: usize = 64 << 10;
 const REDIRECTS_MAX: usize = 5;
-const READ_BYTES: usize = 8 << 10;
 
 /// Why a request returned no document.
 #[derive(Debug, thiserror::Error)]
@@ -137,7 +133,8 @@ impl Url {
     }
 }
 
-fn percent_decode(text: &str) -> Vec<u8> {
+/// Decodes the percent escapes of a URL component. Invalid escapes are kept.
+pub fn percent_decode(text: &str) -> Vec<u8> {
     let mut parts = text.split('%');
     let mut decoded = parts.next().unwrap_or_default().as_bytes().to_vec();
     for part in parts {
@@ -255,42 +252,6 @@ async fn read_body(mut body: Incoming) -> Result<Vec<u8>, HttpError> {
         bytes.extend_from_slice(&data);
     }
     Ok(bytes)
-}
-
-/// Adapts a transport to hyper's I/O traits.
-struct HyperIo(Transport);
-
-impl hyper::rt::Read for HyperIo {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        mut cursor: ReadBufCursor<'_>,
-    ) -> Poll<io::Result<()>> {
-        // Reading into the cursor directly would need `unsafe`.
-        let mut bytes = [0; READ_BYTES];
-        let mut buffer = ReadBuf::new(&mut bytes[..READ_BYTES.min(cursor.remaining())]);
-        ready!(AsyncRead::poll_read(Pin::new(&mut self.0), cx, &mut buffer))?;
-        cursor.put_slice(buffer.filled());
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl hyper::rt::Write for HyperIo {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        AsyncWrite::poll_write(Pin::new(&mut self.0), cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        AsyncWrite::poll_flush(Pin::new(&mut self.0), cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        AsyncWrite::poll_shutdown(Pin::new(&mut self.0), cx)
-    }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::sync::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::*;
+use crate::Transport;
 use crate::listener::{ListenOptions, Listener};
 use crate::{Connecting, NetError};
 

@@ -7,28 +7,27 @@ use tokio::task::LocalSet;
 use super::*;
 use crate::listener::ListenOptions;
 
-/// Echoes the path and the `Accept` header, or streams a body for `/pieces`.
+/// Echoes the path and the body. `/stream` returns chunks, and `/endless` never ends.
 struct Echo;
 
 impl Site for Echo {
-    fn page(&self, request: HttpRequest) -> LocalBoxFuture<'static, Page> {
+    fn respond(&self, request: Request, _: IpAddr) -> LocalBoxFuture<'_, Response> {
         Box::pin(async move {
-            if request.path != "/pieces" {
-                return Page::text(200, format!("{} {}", request.path, request.accept));
+            let path = request.uri().path().to_owned();
+            if !["/stream", "/endless"].contains(&&*path) {
+                let body = String::from_utf8_lossy(request.body());
+                return text(StatusCode::OK, format!("{path} {body}"));
             }
-            let (give, pieces) = mpsc::channel(1);
+            let (sender, chunks) = mpsc::channel(1);
             tokio::task::spawn_local(async move {
-                for piece in ["one ", "", "two"] {
-                    let _ = give.send(piece.to_owned()).await;
+                for chunk in ["one ", "", "two"] {
+                    let _ = sender.send(chunk.into()).await;
+                }
+                if path == "/endless" {
+                    sender.closed().await;
                 }
             });
-            let content_type = "text/plain";
-            let body = Body::Pieces(pieces);
-            Page {
-                status: 200,
-                content_type,
-                body,
-            }
+            response(StatusCode::OK, "text/plain", Body::Stream(chunks))
         })
     }
 }
@@ -44,6 +43,10 @@ async fn fetch(address: SocketAddr, request: &[u8]) -> String {
 
 /// Runs a test against a server, then checks that the server stops on shutdown.
 async fn with_server<T>(test: impl AsyncFnOnce(SocketAddr) -> T) -> T {
+    with_options(ServerOptions::default(), test).await
+}
+
+async fn with_options<T>(options: ServerOptions, test: impl AsyncFnOnce(SocketAddr) -> T) -> T {
     let local = LocalSet::new();
     local
         .run_until(async {
@@ -51,7 +54,7 @@ async fn with_server<T>(test: impl AsyncFnOnce(SocketAddr) -> T) -> T {
             let listener = Listener::bind(any, &ListenOptions::default()).unwrap();
             let address = listener.address();
             let shutdown = Shutdown::new();
-            let served = serve(listener, Rc::new(Echo), shutdown.clone());
+            let served = serve(listener, Rc::new(Echo), options, shutdown.clone());
             let served = tokio::task::spawn_local(served);
             let outcome = test(address).await;
             shutdown.begin();
@@ -64,12 +67,12 @@ async fn with_server<T>(test: impl AsyncFnOnce(SocketAddr) -> T) -> T {
 #[tokio::test]
 async fn fixed_and_streamed_bodies_are_sent_and_the_connection_is_closed() {
     with_server(async |address| {
-        let request = b"GET /a?b=c HTTP/1.1\r\nHost: h\r\nAccept: x\r\naccept: y\r\n\r\n";
+        let request = b"POST /a?b=c HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\nx,y";
         let whole = fetch(address, request).await;
         assert!(whole.starts_with("HTTP/1.1 200 OK\r\n"), "{whole}");
         assert!(whole.contains("\r\nContent-Length: 6\r\n"), "{whole}");
         assert!(whole.ends_with("\r\n\r\n/a x,y"), "{whole}");
-        let pieces = fetch(address, b"GET /pieces HTTP/1.1\r\n\r\n").await;
+        let pieces = fetch(address, b"GET /stream HTTP/1.1\r\n\r\n").await;
         assert!(
             pieces.contains("\r\nTransfer-Encoding: chunked\r\n"),
             "{pieces}"
@@ -78,7 +81,7 @@ async fn fixed_and_streamed_bodies_are_sent_and_the_connection_is_closed() {
             pieces.ends_with("\r\n\r\n4\r\none \r\n3\r\ntwo\r\n0\r\n\r\n"),
             "{pieces}"
         );
-        let old = fetch(address, b"GET /pieces HTTP/1.0\r\n\r\n").await;
+        let old = fetch(address, b"GET /stream HTTP/1.0\r\n\r\n").await;
         assert!(old.ends_with("\r\n\r\none two"), "{old}");
         let head = fetch(address, b"HEAD /a HTTP/1.1\r\n\r\n").await;
         assert!(head.ends_with("\r\n\r\n"), "{head}");
@@ -89,11 +92,11 @@ async fn fixed_and_streamed_bodies_are_sent_and_the_connection_is_closed() {
 #[tokio::test]
 async fn invalid_requests_get_an_error_status() {
     with_server(async |address| {
-        let long = [b"GET /".as_slice(), &vec![b'a'; 2 * HEAD_BYTES_MAX]].concat();
-        let posted = b"POST / HTTP/1.1\r\nContent-Length: 3\r\n\r\nabc";
+        let long = [b"GET /".as_slice(), &vec![b'a'; 16 << 10]].concat();
+        let posted = b"POST / HTTP/1.1\r\nContent-Length: 9000\r\n\r\nabc";
         let requests: [(&[u8], &str); 4] = [
             (b"\x00\x01\x02\x03\r\n\r\n", "400 Bad Request"),
-            (posted, "405 Method Not Allowed"),
+            (posted, "413 Payload Too Large"),
             (&long, "431 Request Header Fields Too Large"),
             (&b"GET / HTTP/1.1\r\n".repeat(2), "400 Bad Request"),
         ];
@@ -112,7 +115,7 @@ async fn invalid_requests_get_an_error_status() {
 async fn connections_per_address_are_limited_and_idle_ones_do_not_delay_shutdown() {
     with_server(async |address| {
         let mut idle = Vec::new();
-        for _ in 0..CONNECTIONS_PER_ADDRESS_MAX {
+        for _ in 0..ServerOptions::default().connections_per_address_max {
             idle.push(TcpStream::connect(address).await.unwrap());
         }
         let mut refused = TcpStream::connect(address).await.unwrap();
@@ -133,4 +136,46 @@ async fn try_fetch(address: SocketAddr, request: &[u8]) -> io::Result<String> {
     let mut response = String::new();
     connection.read_to_string(&mut response).await?;
     Ok(response)
+}
+
+#[tokio::test]
+async fn a_chunked_request_body_is_limited() {
+    with_server(async |address| {
+        let chunk = format!("1000\r\n{}\r\n", "a".repeat(0x1000));
+        let head = "POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n";
+        let request = format!("{head}{}0\r\n\r\n", chunk.repeat(3));
+        let response = fetch(address, request.as_bytes()).await;
+        assert!(response.starts_with("HTTP/1.1 413 "), "{response}");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_kept_connection_serves_several_requests() {
+    let options = ServerOptions {
+        keep_alive: true,
+        ..ServerOptions::default()
+    };
+    with_options(options, async |address| {
+        let requests = b"GET /a HTTP/1.1\r\n\r\nGET /b HTTP/1.1\r\nConnection: close\r\n\r\n";
+        let responses = fetch(address, requests).await;
+        assert_eq!(responses.matches("200 OK").count(), 2, "{responses}");
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn incomplete_requests_and_endless_streams_are_closed() {
+    with_server(async |address| {
+        for request in [
+            "",
+            "GET / HT",
+            "POST / HTTP/1.1\r\nContent-Length: 3\r\n\r\na",
+            "GET /endless HTTP/1.1\r\n\r\n",
+        ] {
+            let response = try_fetch(address, request.as_bytes()).await;
+            assert!(!response.unwrap_or_default().ends_with("0\r\n\r\n"));
+        }
+    })
+    .await;
 }

@@ -20,6 +20,7 @@ mod error;
 mod frame;
 pub mod http;
 pub mod http_client;
+mod hyper_io;
 mod limits;
 pub mod listener;
 mod network;

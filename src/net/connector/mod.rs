@@ -43,6 +43,7 @@ use tokio::time::Instant;
 
 use self::calls::Call;
 pub use self::peer_check::PeerCheck;
+pub use self::versions::NODE_REPORT;
 use self::task::{Peer, Task};
 use super::network::Network;
 use milena_wire::protocol::messages::{Request, RequestResponsePair};

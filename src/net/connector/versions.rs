@@ -22,6 +22,9 @@ const SOFTWARE: &str = "milena";
 /// The feature and minimum level that imply support for [`api_key::EXPLAIN`].
 const OWN_FEATURE: (&str, i16) = ("milena.metadata.version", 2);
 
+/// The API key and version with which one broker requests the monitoring report of another.
+pub const NODE_REPORT: (i16, i16) = (20_000, 1001);
+
 /// The version range that the peer supports, by API key.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Versions(BTreeMap<i16, (i16, i16)>);
@@ -48,7 +51,11 @@ impl From<ApiVersionsResponse> for Versions {
             .iter()
             .any(|feature| &*feature.name == name && feature.max_version >= level);
         let ours = is_ours.then_some((api_key::EXPLAIN, explanation::VERSIONS));
-        Versions(apis.chain(ours).collect())
+        // A broker that does not know the report request rejects it and keeps the connection.
+        let (key, version) = NODE_REPORT;
+        let is_listed = response.api_keys.iter().any(|api| api.api_key == key);
+        let report = (is_ours && !is_listed).then_some((key, (version, version)));
+        Versions(apis.chain(ours).chain(report).collect())
     }
 }
 

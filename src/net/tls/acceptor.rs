@@ -168,7 +168,7 @@ impl TlsAcceptor {
     }
 
     /// Performs the handshake without a deadline. The error describes the cause for the log.
-    pub(super) async fn handshake(
+    pub(crate) async fn handshake(
         &self,
         transport: Transport,
     ) -> Result<(Transport, Principal), String> {
