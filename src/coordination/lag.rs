@@ -1,15 +1,16 @@
 //! Evaluates consumer lag from a group's recent offset commits, following the rules of Burrow's
 //! evaluator.
 //!
-//! `broker::monitoring` periodically samples the committed offsets and requests a [`LagStatus`].
-//! Invariant: a group that was recently at the end of the partition is not reported as stopped.
+//! `monitoring` periodically samples the committed offsets and requests a [`LagStatus`].
+//! Invariants: a group that was recently at the end of the partition is not reported as stopped,
+//! and records that arrived after a commit never count as the lag of that commit.
 
 use std::collections::VecDeque;
 
 use milena_wire::model::{Offset, Timestamp};
 
 /// The number of commits in the evaluation window.
-const COMMITS: usize = 10;
+pub const COMMITS: usize = 10;
 /// A group counts as stopped only after it has not committed for at least this long.
 const SILENCE_MS_MIN: i64 = 100_000;
 
@@ -28,12 +29,16 @@ pub enum LagStatus {
     Rewind = 6,
 }
 
+/// A sampled offset commit.
 #[derive(Debug, Clone, Copy)]
-struct Commit {
-    offset: Offset,
-    at: Timestamp,
-    /// The lag in records when the commit was sampled.
-    lag: i64,
+pub struct Commit {
+    pub offset: Offset,
+    /// The commit time.
+    pub at: Timestamp,
+    /// The time of the first sample that contained the commit.
+    pub observed_at: Timestamp,
+    /// The distance to the end offset of the preceding sample; `None` if there was none.
+    pub lag: Option<i64>,
 }
 
 /// The most recent commits of a group for one partition.
@@ -42,15 +47,19 @@ pub struct LagWindow {
     commits: VecDeque<Commit>,
     /// The last time the lag was zero.
     kept_up: Option<Timestamp>,
+    /// The end offset of the latest sample.
+    last_end: Option<Offset>,
 }
 
 impl LagWindow {
     /// Records a sample taken at `now`: `offset` was committed at time `at`, and the partition ends
     /// at `end`. A commit that is sampled repeatedly enters the window once.
     pub fn record(&mut self, offset: Offset, at: Timestamp, end: Offset, now: Timestamp) {
-        let lag = (end - offset).max(0);
-        if lag == 0 {
+        let end_before = self.last_end.replace(end);
+        let mut lag = end_before.map(|end| (end - offset).max(0));
+        if offset >= end {
             self.kept_up = Some(now);
+            lag = Some(0);
         }
         if self
             .commits
@@ -62,7 +71,17 @@ impl LagWindow {
         if self.commits.len() == COMMITS {
             self.commits.pop_front();
         }
-        self.commits.push_back(Commit { offset, at, lag });
+        self.commits.push_back(Commit {
+            offset,
+            at,
+            observed_at: now,
+            lag,
+        });
+    }
+
+    /// Returns the commits in the window, oldest first.
+    pub fn commits(&self) -> &VecDeque<Commit> {
+        &self.commits
     }
 
     /// Evaluates the window at `now`, given the partition's end offset.
@@ -81,7 +100,7 @@ impl LagWindow {
         if self.is_rewound() {
             return LagStatus::Rewind;
         }
-        let kept_up = self.commits.iter().any(|commit| commit.lag == 0);
+        let kept_up = self.commits.iter().any(|commit| commit.lag == Some(0));
         if kept_up || self.commits.len() < 2 {
             return LagStatus::Ok;
         }
@@ -92,10 +111,11 @@ impl LagWindow {
         {
             return LagStatus::Stall;
         }
-        if self.pairs().any(|(before, after)| after.lag < before.lag) {
-            LagStatus::Ok
-        } else {
+        let lags = self.commits.iter().filter_map(|commit| commit.lag);
+        if lags.clone().count() >= 2 && lags.is_sorted() {
             LagStatus::Warning
+        } else {
+            LagStatus::Ok
         }
     }
 
@@ -130,6 +150,7 @@ mod tests {
         let mut now = Timestamp(0);
         for (offset, end) in commits {
             now.0 += 10_000;
+            window.last_end = Some(Offset(*end));
             // Each commit is sampled twice.
             for _ in 0..2 {
                 window.record(Offset(*offset), now, Offset(*end), now);
@@ -164,6 +185,43 @@ mod tests {
                 "{commits:?} after {later} s"
             );
         }
+    }
+
+    /// Returns the status after each sample, ten seconds apart, of a group that commits every
+    /// `period` seconds. Both functions map a time in seconds to an offset.
+    fn sampled(period: i64, end: fn(i64) -> i64, position: fn(i64) -> i64) -> Vec<LagStatus> {
+        let mut window = LagWindow::default();
+        let sample = |second: i64| {
+            let committed = second / period * period;
+            let now = Timestamp(second * 1_000);
+            let at = Timestamp(committed * 1_000);
+            window.record(Offset(position(committed)), at, Offset(end(second)), now);
+            window.status(Offset(end(second)), now)
+        };
+        (63..600).step_by(10).map(sample).collect()
+    }
+
+    #[test]
+    fn a_group_that_keeps_up_with_a_busy_topic_is_always_ok() {
+        let steady: fn(i64) -> i64 = |second| 1_000 * second;
+        let growing: fn(i64) -> i64 = |second| second * second;
+        for period in [1, 5, 7, 30, 60] {
+            for end in [steady, growing] {
+                let statuses = sampled(period, end, end);
+                assert!(
+                    statuses.iter().all(|status| *status == LagStatus::Ok),
+                    "every {period} s: {statuses:?}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn slow_and_stuck_groups_on_a_busy_topic_are_reported() {
+        let slow = sampled(5, |second| 1_000 * second, |second| 800 * second);
+        assert_eq!(slow[2..], vec![LagStatus::Warning; slow.len() - 2]);
+        let stuck = sampled(5, |second| 1_000 * second, |second| 1_000 * second.min(200));
+        assert_eq!(stuck.last(), Some(&LagStatus::Stall));
     }
 
     #[test]
