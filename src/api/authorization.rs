@@ -83,7 +83,7 @@ impl Authorization {
     }
 
     /// Whether the action is allowed. `request` is the request name for the log.
-    pub(super) fn allows(
+    pub fn allows(
         &self,
         action: &Action<'_>,
         request: &str,

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use super::api_versions;
 use super::gateway::Gateway;
 use super::handler::{Row, refused, respond};
+use super::node_report;
 use super::node_request;
 use super::request_context::{Connection, RequestContext};
 use super::security::impersonation;
@@ -49,18 +50,23 @@ impl Dispatcher {
         self.impersonated.get().unwrap_or(&self.connection)
     }
 
+    /// The context of a node request, which has no client id and no quotas.
+    fn node_context(&self, request: &'static str) -> RequestContext {
+        RequestContext {
+            connection: Rc::clone(self.current()),
+            client_id: None,
+            request,
+            authorization: self.gateway.authorization.clone(),
+            quotas: None,
+        }
+    }
+
     fn impersonate(&self, frame: Bytes) -> Reply {
         let head = match parse_request(frame) {
             Ok(head) => head,
             Err(error) => return refused(&error),
         };
-        let context = RequestContext {
-            connection: Rc::clone(self.current()),
-            client_id: None,
-            request: "Impersonate",
-            authorization: self.gateway.authorization.clone(),
-            quotas: None,
-        };
+        let context = self.node_context("Impersonate");
         let result = impersonation::accept(&context, &head.body).map(|connection| {
             self.impersonated.get_or_init(|| Rc::new(connection));
             Vec::new()
@@ -113,6 +119,13 @@ impl Service for Dispatcher {
     fn call(&self, frame: Bytes) -> LocalBoxFuture<'static, Reply> {
         if impersonation::is_request(&frame) {
             return Box::pin(std::future::ready(self.impersonate(frame)));
+        }
+        if node_report::is_request(&frame) {
+            let context = self.node_context("NodeReport");
+            return match parse_request(frame) {
+                Ok(head) => node_report::serve(&self.gateway, &context, head),
+                Err(error) => Box::pin(std::future::ready(refused(&error))),
+            };
         }
         let gateway = Rc::clone(&self.gateway);
         let connection = Rc::clone(self.current());

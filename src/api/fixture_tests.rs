@@ -319,6 +319,7 @@ impl Fixture {
             controller: Rc::clone(&controller) as Rc<dyn ControllerClient>,
             quorum: Rc::clone(&node) as Rc<dyn QuorumClient>,
             changes: None,
+            reports: None,
             log_dirs: Rc::clone(&node) as Rc<dyn LogDirClient>,
             groups: Rc::clone(&groups) as Rc<dyn GroupClient>,
             transactions: Rc::new(FakeTransactions::default()),
@@ -330,6 +331,7 @@ impl Fixture {
             )),
             request_times: crate::table::request_times(&Default::default()),
             records: Default::default(),
+            outcomes: Default::default(),
         });
         let fixture = Fixture {
             gateway,

@@ -22,6 +22,7 @@ pub mod gateway;
 mod groups;
 mod handler;
 mod internal_topics;
+pub mod node_report;
 mod node_request;
 mod quotas;
 pub mod request_context;

@@ -17,6 +17,7 @@ use super::tls::{ChangedListeners, Tls};
 use crate::embedding::InProcessConnection;
 
 use crate::config::ServerConfig;
+use crate::monitoring::Reporter;
 use milena_actors::groups::router::GroupRouter;
 use milena_actors::log_dir::assignment::LogDirs;
 use milena_actors::mover::Mover;
@@ -70,6 +71,7 @@ pub(super) struct AcceptorParts {
     pub(super) quorum: Recipient<QuorumStatus>,
     pub(super) members: Recipient<ChangeMember>,
     pub(super) metadata: Recipient<GetPartitionChanges>,
+    pub(super) reporter: Reporter,
     pub(super) log_dirs: Arc<LogDirs>,
     pub(super) mover: Addr<Mover>,
     pub(super) log_levels: Option<Arc<LogLevels>>,
@@ -209,6 +211,7 @@ impl ConnectionAcceptor {
                 members: parts.members,
             }),
             changes: Some(parts.metadata),
+            reports: Some(Arc::new(parts.reporter)),
             log_dirs: Rc::new(Directories {
                 dirs: parts.log_dirs,
                 mover: parts.mover,
@@ -220,6 +223,7 @@ impl ConnectionAcceptor {
             warnings: Arc::clone(&parts.context.warnings),
             request_times: request_times(&parts.metrics),
             records: parts.metrics.records,
+            outcomes: parts.metrics.outcomes,
             data: Rc::new(data),
         };
         ConnectionAcceptor {
@@ -232,7 +236,7 @@ impl ConnectionAcceptor {
 }
 
 /// Creates an authenticator for each SASL listener.
-fn authenticators(parts: &AcceptorParts) -> BTreeMap<String, Rc<Authenticator>> {
+pub(super) fn authenticators(parts: &AcceptorParts) -> BTreeMap<String, Rc<Authenticator>> {
     let facts = &parts.facts;
     let clock = parts.clock;
     let tokens = facts.tokens.as_ref().map(|rules| rules.secret.clone());

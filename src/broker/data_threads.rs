@@ -1,6 +1,9 @@
 //! The arbiters that run a broker's connections, partitions and coordinators.
 
+use std::sync::{Arc, OnceLock};
+
 use actix_rt::Arbiter;
+use tokio::runtime::{Handle, RuntimeMetrics};
 use tokio::sync::oneshot;
 
 use milena_actors::runtime::placement::Placement;
@@ -49,6 +52,21 @@ impl DataThreads {
             .iter()
             .map(|(arbiter, _)| Placement::On(arbiter.handle()))
             .chain(std::iter::repeat_n(Placement::Here, self.here))
+            .collect()
+    }
+
+    /// Returns the runtime statistics of each thread, which it fills in shortly.
+    pub(super) fn runtime_metrics(&self) -> Vec<Arc<OnceLock<RuntimeMetrics>>> {
+        self.arbiters
+            .iter()
+            .map(|(arbiter, _)| {
+                let metrics = Arc::<OnceLock<_>>::default();
+                let shared = Arc::clone(&metrics);
+                arbiter.spawn_fn(move || {
+                    shared.get_or_init(|| Handle::current().metrics());
+                });
+                metrics
+            })
             .collect()
     }
 

@@ -2,7 +2,7 @@
 //! measurement.
 //!
 //! A broker reports only the groups that it coordinates, so each group appears once in the cluster.
-//! The metric names are those of kafka_exporter, and of Burrow for the status. Invariant: at most
+//! The metric names are those of kafka_exporter and of Burrow. Invariant: at most
 //! `milena.metrics.partitions.max` group partitions are tracked.
 
 use std::collections::BTreeMap;
@@ -11,35 +11,78 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use serde::{Deserialize, Serialize};
 
 use super::BrokerView;
-use super::end_offsets::{EndOffsets, Ends, Peers};
+use super::end_offsets::{EndOffsets, Ends};
 use milena_actors::groups::commits::{GroupCommits, ReadCommits};
 use milena_actors::groups::router::GroupRouter;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::gather::gather;
-use milena_coordination::lag::{LagStatus, LagWindow};
+use milena_coordination::lag::{Commit, LagStatus, LagWindow};
+use milena_metadata::Image;
 use milena_telemetry::exposition::{Exposition, Kind, labels};
-use milena_wire::model::{Offset, TopicPartition};
+use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, TopicPartition};
 
 /// The timeout for reading the committed offsets from the coordinator's shards.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The serialized form of [`LagStatus`].
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "LagStatus")]
+pub(super) enum SerializedStatus {
+    Ok,
+    Warning,
+    Stop,
+    Stall,
+    Rewind,
+}
+
+/// A commit in the evaluation window. It serializes as in Burrow's responses.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct SampledCommit {
+    pub(super) offset: i64,
+    pub(super) timestamp: i64,
+    #[serde(rename = "observedAt")]
+    observed_at: i64,
+    lag: Option<i64>,
+}
+
+impl From<&Commit> for SampledCommit {
+    fn from(commit: &Commit) -> SampledCommit {
+        SampledCommit {
+            offset: commit.offset.0,
+            timestamp: commit.at.0,
+            observed_at: commit.observed_at.0,
+            lag: commit.lag,
+        }
+    }
+}
+
 /// The lag of one group on one partition.
-struct GroupPartition {
-    group: Arc<str>,
-    partition: TopicPartition,
-    committed: Offset,
-    lag: i64,
-    status: LagStatus,
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct PartitionLag {
+    pub(super) topic: Arc<str>,
+    pub(super) partition: i32,
+    pub(super) lag: i64,
+    #[serde(with = "SerializedStatus")]
+    pub(super) status: LagStatus,
+    /// The oldest and the newest commit in the window, and the number of its commits.
+    pub(super) first: SampledCommit,
+    pub(super) last: SampledCommit,
+    pub(super) commits: usize,
 }
 
 /// The result of the latest measurement.
 #[derive(Default)]
 pub(super) struct LagReport {
-    partitions: Vec<GroupPartition>,
+    /// The groups that have committed offsets, with their partitions sorted by topic. Partitions
+    /// without a known end offset are omitted.
+    pub(super) groups: BTreeMap<Arc<str>, Vec<PartitionLag>>,
     /// The number of group partitions omitted because of the limit.
     pub(super) left_out: usize,
+    /// The partitions of `__consumer_offsets` that the broker led when it measured.
+    pub(super) shards: Vec<usize>,
 }
 
 /// The dependencies and settings of the measurement.
@@ -59,10 +102,9 @@ pub(super) struct LagMonitor {
 }
 
 impl LagMonitor {
-    pub(super) fn new(view: Arc<BrokerView>, parts: LagParts, peers: Peers) -> LagMonitor {
-        let log_dirs = Arc::clone(&view.log_dirs);
+    pub(super) fn new(view: Arc<BrokerView>, parts: LagParts) -> LagMonitor {
         LagMonitor {
-            ends: EndOffsets::new(view.broker, log_dirs, peers),
+            ends: EndOffsets::default(),
             windows: BTreeMap::new(),
             view,
             parts,
@@ -81,6 +123,7 @@ impl LagMonitor {
     }
 
     async fn measure(&mut self) -> Option<LagReport> {
+        let shards = led_shards(&self.view.image.load(), self.view.broker);
         let groups = self.commits().await?;
         let partitions = groups
             .iter()
@@ -88,8 +131,11 @@ impl LagMonitor {
             .map(|it| TopicPartition::new(Arc::clone(&it.topic), it.partition))
             .collect();
         let image = self.view.image.load_full();
-        let ends = self.ends.find(&image, partitions).await;
-        Some(self.evaluate(groups, &ends))
+        let ends = self.ends.find(&self.view, &image, partitions).await;
+        Some(LagReport {
+            shards,
+            ..self.evaluate(groups, &ends)
+        })
     }
 
     /// Returns the committed offsets of the groups that this broker coordinates.
@@ -111,6 +157,10 @@ impl LagMonitor {
         let mut report = LagReport::default();
         for group in groups {
             report.left_out += group.left_out;
+            if group.offsets.is_empty() && group.left_out == 0 {
+                continue;
+            }
+            let rows = report.groups.entry(Arc::clone(&group.group)).or_default();
             for committed in group.offsets {
                 let partition = TopicPartition::new(committed.topic, committed.partition);
                 let key = (Arc::clone(&group.group), partition.clone());
@@ -118,13 +168,17 @@ impl LagMonitor {
                 // Without an end offset, skip the partition but keep its window.
                 if let Some(end) = ends.get(&partition).copied() {
                     window.record(committed.offset, committed.at, end, now);
-                    report.partitions.push(GroupPartition {
-                        group: Arc::clone(&group.group),
-                        partition,
-                        committed: committed.offset,
+                    let commits = window.commits();
+                    let bounds = commits.front().zip(commits.back());
+                    rows.extend(bounds.map(|(first, last)| PartitionLag {
+                        topic: partition.topic,
+                        partition: partition.partition,
                         lag: (end - committed.offset).max(0),
                         status: window.status(end, now),
-                    });
+                        first: first.into(),
+                        last: last.into(),
+                        commits: commits.len(),
+                    }));
                 }
                 self.windows.insert(key, window);
             }
@@ -133,64 +187,95 @@ impl LagMonitor {
     }
 }
 
-/// Returns Burrow's group status for the worst partition status: OK, WARN, or ERR (3).
-fn group_status(worst: LagStatus) -> i32 {
-    match worst {
-        LagStatus::Ok | LagStatus::Warning => worst as i32,
-        LagStatus::Stop | LagStatus::Stall | LagStatus::Rewind => 3,
+/// Returns the partitions of `__consumer_offsets` that `broker` leads.
+fn led_shards(image: &Image, broker: BrokerId) -> Vec<usize> {
+    let topic = image.topic(CONSUMER_OFFSETS);
+    let partitions = topic.iter().flat_map(|topic| &topic.partitions);
+    partitions
+        .enumerate()
+        .filter(|(_, partition)| partition.leader == broker)
+        .map(|(index, _)| index)
+        .collect()
+}
+
+/// Returns the worst status of these partitions.
+pub(super) fn worst_status(rows: &[PartitionLag]) -> LagStatus {
+    let statuses = rows.iter().map(|row| row.status);
+    statuses.max().unwrap_or(LagStatus::Ok)
+}
+
+/// Returns the sum of the lag of these partitions.
+pub(super) fn total_lag(rows: &[PartitionLag]) -> i64 {
+    rows.iter().fold(0, |sum, row| sum.saturating_add(row.lag))
+}
+
+/// Returns the number and the name of Burrow's status of a group.
+pub(super) fn group_status(rows: &[PartitionLag]) -> (i64, &'static str) {
+    match worst_status(rows) {
+        LagStatus::Ok => (1, "OK"),
+        LagStatus::Warning => (2, "WARN"),
+        LagStatus::Stop | LagStatus::Stall | LagStatus::Rewind => (3, "ERR"),
     }
 }
 
+const COMMITTED: &str = "The committed offset of a consumer group";
+const LAG: &str = "The high watermark minus the committed offset";
+
+/// The name, help and value of a metric family.
+type Family<T> = (&'static str, &'static str, fn(&T) -> i64);
+
+const PARTITION_FAMILIES: [Family<PartitionLag>; 5] = [
+    ("kafka_consumergroup_current_offset", COMMITTED, |row| {
+        row.last.offset
+    }),
+    ("kafka_consumergroup_lag", LAG, |row| row.lag),
+    ("burrow_kafka_consumer_current_offset", COMMITTED, |row| {
+        row.last.offset
+    }),
+    ("burrow_kafka_consumer_partition_lag", LAG, |row| row.lag),
+    (
+        "burrow_kafka_topic_partition_status",
+        "The lag status of a group on a partition: 1 OK, 2 WARN, 4 STOP, 5 STALL, 6 REWIND",
+        |row| row.status as i64,
+    ),
+];
+
+const GROUP_FAMILIES: [Family<[PartitionLag]>; 2] = [
+    (
+        "burrow_kafka_consumer_status",
+        "The lag status of a group: 1 OK, 2 WARN, 3 ERR",
+        |rows| group_status(rows).0,
+    ),
+    (
+        "burrow_kafka_consumer_lag_total",
+        "The sum of a group's lag on all partitions",
+        total_lag,
+    ),
+];
+
 impl LagReport {
     pub(super) fn write(&self, text: &mut Exposition, cluster: &str) {
-        let mut family = |name, help, value: fn(&GroupPartition) -> i64| {
+        for (name, help, value) in PARTITION_FAMILIES {
             text.family(name, Kind::Gauge, help);
-            for row in &self.partitions {
-                let partition = row.partition.partition.to_string();
-                let labels = labels(&[
-                    ("consumergroup", &row.group),
-                    ("topic", &row.partition.topic),
-                    ("partition", &partition),
-                ]);
-                text.value(&labels, value(row));
+            for (group, rows) in &self.groups {
+                let of_group: &[(&str, &str)] = if name.starts_with("burrow_") {
+                    &[("cluster", cluster), ("consumer_group", group)]
+                } else {
+                    &[("consumergroup", group)]
+                };
+                for row in rows {
+                    let partition = row.partition.to_string();
+                    let of_row = [("topic", &*row.topic), ("partition", &*partition)];
+                    text.value(&labels(&[of_group, &of_row].concat()), value(row));
+                }
             }
-        };
-        family(
-            "kafka_consumergroup_current_offset",
-            "The committed offset of a consumer group",
-            |row| row.committed.0,
-        );
-        family(
-            "kafka_consumergroup_lag",
-            "The high watermark minus the committed offset",
-            |row| row.lag,
-        );
-        text.family(
-            "burrow_kafka_topic_partition_status",
-            Kind::Gauge,
-            "The lag status of a group on a partition: 1 OK, 2 WARN, 4 STOP, 5 STALL, 6 REWIND",
-        );
-        let mut groups: BTreeMap<&str, LagStatus> = BTreeMap::new();
-        for row in &self.partitions {
-            let partition = row.partition.partition.to_string();
-            let labels = labels(&[
-                ("cluster", cluster),
-                ("consumer_group", &row.group),
-                ("topic", &row.partition.topic),
-                ("partition", &partition),
-            ]);
-            text.value(&labels, row.status as i32);
-            let worst = groups.entry(&row.group).or_insert(LagStatus::Ok);
-            *worst = row.status.max(*worst);
         }
-        text.family(
-            "burrow_kafka_consumer_status",
-            Kind::Gauge,
-            "The lag status of a group: 1 OK, 2 WARN, 3 ERR",
-        );
-        for (group, worst) in groups {
-            let labels = labels(&[("cluster", cluster), ("consumer_group", group)]);
-            text.value(&labels, group_status(worst));
+        for (name, help, value) in GROUP_FAMILIES {
+            text.family(name, Kind::Gauge, help);
+            for (group, rows) in self.groups.iter().filter(|(_, rows)| !rows.is_empty()) {
+                let labels = labels(&[("cluster", cluster), ("consumer_group", group)]);
+                text.value(&labels, value(rows));
+            }
         }
     }
 }

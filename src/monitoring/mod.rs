@@ -5,6 +5,7 @@
 //! Invariants: the broker runs even if the port cannot be bound. A scrape runs on its own thread
 //! and reads shared gauges; it sends no messages to partitions or groups.
 
+mod burrow;
 mod cluster_families;
 mod disk_watchdog;
 mod end_offsets;
@@ -12,6 +13,10 @@ mod health;
 mod kafka_families;
 mod lag;
 mod partition_families;
+mod peers;
+mod port;
+mod rates;
+mod reports;
 mod routes;
 mod scrape;
 
@@ -22,15 +27,18 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actix::Recipient;
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwap;
+use tokio::runtime::RuntimeMetrics;
 use tokio::task::JoinHandle;
 
 pub(crate) use self::disk_watchdog::{DiskWatchdog, StalledDirectories};
-use self::end_offsets::Peers;
 pub(crate) use self::health::{Health, Stage};
-use self::lag::{LagMonitor, LagParts, LagReport};
+use self::lag::{LagMonitor, LagParts};
+pub(crate) use self::peers::Peers;
+pub(crate) use self::port::HttpPort;
+pub(crate) use self::reports::{ClusterReports, Query, Report, Reporter};
 use self::routes::BrokerSite;
-use crate::config::{Address, ServerConfig};
+use crate::config::ServerConfig;
 use milena_actors::groups::router::GroupRouter;
 use milena_actors::log_dir::assignment::LogDirs;
 use milena_actors::partition::leader_lease::LeaderLease;
@@ -38,15 +46,13 @@ use milena_actors::quorum::QuorumStatus;
 use milena_actors::runtime::clock::Clock;
 use milena_api::sasl::TokenKeys;
 use milena_metadata::{ConfigTables, Image};
-use milena_net::connector::Random;
-use milena_net::http;
-use milena_net::listener::{ListenOptions, Listener};
+use milena_net::http::{self, ServerOptions};
 use milena_net::{Network, Shutdown};
 use milena_telemetry::metrics::Metrics;
 use milena_wire::model::{BrokerId, ClusterId, Uuid};
 
-/// The delay before retrying to bind the port.
-const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// The niceness of monitoring threads. Each step costs about a tenth of their CPU share.
+const NICE: i32 = 5;
 
 /// The parts of an assembled broker that metrics and health checks read.
 pub(crate) struct BrokerView {
@@ -65,6 +71,9 @@ pub(crate) struct BrokerView {
     pub(crate) quorum: Recipient<QuorumStatus>,
     /// The OAUTHBEARER keys of each listener that accepts tokens.
     pub(crate) token_keys: OnceLock<BTreeMap<String, Arc<TokenKeys>>>,
+    pub(crate) peers: Peers,
+    /// The runtime statistics of each data thread, once it runs.
+    pub(crate) data_threads: Vec<Arc<OnceLock<RuntimeMetrics>>>,
 }
 
 /// The HTTP endpoint and the lag monitor of one node.
@@ -72,8 +81,7 @@ pub(crate) struct Monitoring {
     pub(crate) health: Arc<Health>,
     /// The bound address of the endpoint, once it is open.
     pub(crate) address: Arc<OnceLock<SocketAddr>>,
-    view: Arc<ArcSwapOption<BrokerView>>,
-    lag: Arc<ArcSwap<LagReport>>,
+    pub(crate) reporter: Reporter,
     shutdown: Shutdown,
     server_task: Option<JoinHandle<()>>,
     lag_task: Option<JoinHandle<()>>,
@@ -87,76 +95,70 @@ impl Monitoring {
         clock: Clock,
         network: &Arc<dyn Network>,
     ) -> Monitoring {
+        let health = Arc::<Health>::default();
         let mut monitoring = Monitoring {
-            health: Arc::default(),
+            reporter: Reporter::new(Arc::clone(&health), metrics.clone()),
+            health,
             address: Arc::default(),
-            view: Arc::default(),
-            lag: Arc::default(),
             shutdown: Shutdown::new(),
             server_task: None,
             lag_task: None,
         };
         if let Some(address) = &config.monitoring.http {
-            let site = BrokerSite::new(
-                Arc::clone(&monitoring.health),
-                (Arc::clone(&monitoring.view), Arc::clone(&monitoring.lag)),
-                metrics.clone(),
-                clock,
-                config.monitoring.partitions_max,
-            );
-            let port = Port {
+            let reporter = monitoring.reporter.clone();
+            let site = BrokerSite::new(reporter, clock, config.monitoring.partitions_max);
+            let port = HttpPort {
                 network: Arc::clone(network),
                 address: address.clone(),
-                opened: Arc::clone(&monitoring.address),
+                bound: Arc::clone(&monitoring.address),
+                purpose: "metrics and health checks",
+                key: "milena.http.listener",
             };
-            let server = port.serve(Rc::new(site), monitoring.shutdown.clone());
+            let server = serve(port, site, monitoring.shutdown.clone());
             monitoring.server_task = Some(actix_rt::spawn(server));
         }
         monitoring
     }
 
-    /// Starts reporting on the assembled broker, and measuring the lag of its `groups`.
-    /// `network` leads to the other brokers.
+    /// Starts reporting on the assembled broker, and measuring the lag of its `groups`. Without an
+    /// HTTP endpoint, the measurement starts with the first report.
     pub(crate) fn watch(
         &mut self,
         config: &ServerConfig,
         view: BrokerView,
         groups: GroupRouter,
         clock: Clock,
-        network: Arc<dyn Network>,
-        random: Random,
     ) {
-        if self.server_task.is_none() {
-            return;
-        }
         let view = Arc::new(view);
-        self.view.store(Some(Arc::clone(&view)));
+        self.reporter.view.store(Some(Arc::clone(&view)));
         let parts = LagParts {
             groups,
             clock,
             interval: Duration::from_millis(config.monitoring.lag_interval_ms),
             partitions_max: config.monitoring.partitions_max,
         };
-        let peers = Peers {
-            cluster_id: view.cluster_id.clone(),
-            network,
-            random,
-            listener: config.listeners.inter_broker.as_str().into(),
+        let report = Arc::clone(&self.reporter.lag);
+        let wanted = Arc::clone(&self.reporter.lag_wanted);
+        if self.server_task.is_some() {
+            wanted.notify_one();
+        }
+        let measure = async move {
+            wanted.notified().await;
+            LagMonitor::new(view, parts).run(report).await;
         };
-        let watch = LagMonitor::new(view, parts, peers);
-        let report = Arc::clone(&self.lag);
         let shutdown = self.shutdown.clone();
         self.lag_task = Some(actix_rt::spawn(async move {
             tokio::select! {
+                biased;
                 () = shutdown.begun() => {}
-                () = watch.run(report) => {}
+                () = measure => {}
             }
         }));
     }
 
     /// Makes readiness depend on these OAUTHBEARER keys.
     pub(crate) fn require_token_keys(&self, keys: &BTreeMap<String, Arc<TokenKeys>>) {
-        if let Some(view) = &*self.view.load() {
+        if let Some(view) = &*self.reporter.view.load() {
             let _ = view.token_keys.set(keys.clone());
         }
     }
@@ -171,7 +173,7 @@ impl Monitoring {
             // A task that panicked has released its references too.
             let _ = task.await;
         }
-        self.view.store(None);
+        self.reporter.view.store(None);
     }
 }
 
@@ -179,52 +181,29 @@ impl Drop for Monitoring {
     /// Stops the tasks after a failed start too.
     fn drop(&mut self) {
         self.shutdown.begin();
+        self.reporter.view.store(None);
     }
 }
 
-/// The address of the HTTP endpoint.
-struct Port {
-    network: Arc<dyn Network>,
-    address: Address,
-    opened: Arc<OnceLock<SocketAddr>>,
+async fn serve(port: HttpPort, site: BrokerSite, shutdown: Shutdown) {
+    if let Some(listener) = port.or_retry(port.bind(), &shutdown).await {
+        log::info!(
+            "metrics are served at http://{}/metrics",
+            listener.address()
+        );
+        http::serve(listener, Rc::new(site), ServerOptions::default(), shutdown).await;
+    }
 }
 
-impl Port {
-    async fn serve(self, site: Rc<BrokerSite>, shutdown: Shutdown) {
-        let mut has_warned = false;
-        loop {
-            match self.open() {
-                Ok(listener) => {
-                    let address = listener.address();
-                    log::info!("metrics are served at http://{address}/metrics");
-                    let _ = self.opened.set(address);
-                    return http::serve(listener, site, shutdown).await;
-                }
-                Err(reason) if !has_warned => log::warn!(
-                    "cannot serve metrics and health checks: {reason}; retrying every {} s. Free the port or change milena.http.listener",
-                    BIND_RETRY_INTERVAL.as_secs()
-                ),
-                Err(_) => {}
-            }
-            has_warned = true;
-            tokio::select! {
-                () = shutdown.begun() => return,
-                () = tokio::time::sleep(BIND_RETRY_INTERVAL) => {}
-            }
-        }
-    }
-
-    fn open(&self) -> Result<Listener, String> {
-        let host = match self.address.host.as_str() {
-            "" => "::",
-            host => host,
-        };
-        let address = self
-            .network
-            .resolve(host, self.address.port)
-            .map_err(|error| format!("{}: {error}", self.address))?;
-        self.network
-            .listen(address, &ListenOptions::default())
-            .map_err(|error| error.to_string())
-    }
+/// Starts a thread that yields the CPU to the threads that serve clients. The threads that it
+/// starts inherit its priority.
+pub(crate) fn spawn_low_priority(
+    name: &str,
+    work: impl FnOnce() + Send + 'static,
+) -> std::io::Result<std::thread::JoinHandle<()>> {
+    std::thread::Builder::new().name(name.to_owned()).spawn(|| {
+        // On Linux this affects only the calling thread.
+        let _ = rustix::process::setpriority_process(None, NICE);
+        work();
+    })
 }

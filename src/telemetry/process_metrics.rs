@@ -1,4 +1,4 @@
-//! Process CPU, memory and file descriptor metrics, under the standard Prometheus names.
+//! Process CPU, memory, file descriptor and disk metrics, under Prometheus' and Kafka's names.
 //!
 //! Read from Linux's `/proc` at each scrape. A value that cannot be read is omitted.
 
@@ -43,6 +43,18 @@ pub fn write(text: &mut Exposition) {
         .zip(boot_time())
         .map(|(after, boot)| boot + after);
     gauge("process_start_time_seconds", "Process start time", started);
+    let io = fs::read_to_string("/proc/self/io").unwrap_or_default();
+    for (field, help) in [
+        ("read_bytes", "Bytes that the process has read from disks"),
+        ("write_bytes", "Bytes that the process has written to disks"),
+    ] {
+        let bytes = io
+            .lines()
+            .find_map(|line| line.strip_prefix(field)?.strip_prefix(": "));
+        // A gauge, because Kafka's name has no `_total`.
+        let name = format!("kafka_server_kafkaserver_linux_disk_{field}");
+        gauge(&name, help, bytes.and_then(|bytes| bytes.parse().ok()));
+    }
     if let Some((user, system)) = field(14).zip(field(15)) {
         text.family("process_cpu_seconds", Kind::Counter, "CPU time");
         text.value("", (user + system) / TICKS_PER_SECOND);

@@ -4,15 +4,16 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use milena::broker::{Broker, BrokerHandle, Environment, ProducerRecord};
+use milena::broker::{Broker, BrokerHandle, EmbeddedCluster, Environment, ProducerRecord};
 use milena::config::ServerConfig;
 use milena::message;
-use milena::model::Offset;
+use milena::model::{Offset, TopicPartition};
 use milena::net::ReservedPort;
 use milena::protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use milena::protocol::messages::{FindCoordinatorRequest, OffsetCommitRequest};
+use serde_json::{Value, json};
 use tempfile::tempdir;
 
 use crate::binary::{Server, command, run};
@@ -48,9 +49,13 @@ pub(crate) fn value(text: &str, name: &str) -> f64 {
 }
 
 async fn start_with_http(pairs: &[(&str, &str)]) -> (BrokerHandle, SocketAddr) {
+    start_in(Environment::in_memory(), pairs).await
+}
+
+async fn start_in(environment: Environment, pairs: &[(&str, &str)]) -> (BrokerHandle, SocketAddr) {
     let pairs = [&[("milena.http.listener", "127.0.0.1:0")], pairs].concat();
     let config = ServerConfig::embedded(&pairs).expect("valid config");
-    let broker = Broker::spawn(config, Environment::in_memory())
+    let broker = Broker::spawn(config, environment)
         .await
         .expect("start the broker");
     let address = broker.http_address().expect("the HTTP listener is enabled");
@@ -155,6 +160,11 @@ async fn a_broker_that_serves_is_alive_and_ready() {
     let page = |path| get(address, path, "");
     assert_eq!(page("/health/live"), (200, "alive\n".to_owned()));
     assert_eq!(page("/health/ready"), (200, "ready\n".to_owned()));
+    assert_eq!(page("/burrow/admin/ready"), (200, "READY".to_owned()));
+    let mut connection = TcpStream::connect(address).expect("connect");
+    write!(connection, "DELETE /metrics HTTP/1.1\r\n\r\n").expect("write the request");
+    let response = std::io::read_to_string(connection).expect("text");
+    assert!(response.starts_with("HTTP/1.1 405 "), "{response}");
     let (status, index) = page("/nothing");
     assert!(status == 404 && index.contains("/metrics"), "{index}");
     broker.stop().await.expect("stop the broker");
@@ -198,7 +208,10 @@ fn an_http_port_in_use_is_logged_and_the_broker_still_serves() {
     let server = Server::start(dir.path(), &[&format!("milena.http.listener={address}")]);
     server.connect();
     let log = server.stop();
-    assert!(log.contains("cannot serve metrics and health checks"), "{log}");
+    assert!(
+        log.contains("cannot serve metrics and health checks"),
+        "{log}"
+    );
     let (status, message) = run(command(dir.path(), &["milena.http.listener=nowhere"]));
     assert_eq!(status, Some(1));
     assert!(message.contains("is not host:port"), "{message}");
@@ -235,7 +248,11 @@ async fn group_lag_is_exported_and_every_dashboard_query_finds_its_metrics() {
         ("milena.lag.interval.ms", "10"),
         ("log.flush.interval.messages", "1"),
     ];
-    let (broker, address) = start_with_http(&often).await;
+    let environment = Environment::in_memory();
+    // The metrics of tiered storage appear with the first tiered partition.
+    let partition = TopicPartition::new("tiered", 0);
+    let _tiered = environment.metrics.tier.partition(&partition);
+    let (broker, address) = start_in(environment, &often).await;
     broker
         .create_topic("letters", 1, &[])
         .await
@@ -246,6 +263,7 @@ async fn group_lag_is_exported_and_every_dashboard_query_finds_its_metrics() {
         .await
         .expect("stored");
     fetch(&broker, "letters").await;
+    fetch(&broker, "unknown").await;
     let of_group = "{consumergroup=\"a\\\"b\\\\c\\nd\",topic=\"letters\",partition=\"0\"}";
     let lag = format!("kafka_consumergroup_lag{of_group} 2");
     let text = loop {
@@ -262,11 +280,27 @@ async fn group_lag_is_exported_and_every_dashboard_query_finds_its_metrics() {
         ),
         1.0
     );
+    let errors = "milena_request_errors_total{api=\"Fetch\",error=\"UnknownTopicOrPartition\"}";
+    assert_eq!(value(&text, errors), 1.0);
+    let cluster = broker.cluster_id();
+    let end = format!(
+        "burrow_kafka_topic_partition_offset{{cluster=\"{cluster}\",topic=\"letters\",partition=\"0\"}}"
+    );
+    assert_eq!(value(&text, &end), 3.0);
+    assert_queries_find_their_metrics(&text);
+    broker.stop().await.expect("stop the broker");
+}
+
+/// Checks that a scrape has every metric that the dashboard and the alert rules use.
+fn assert_queries_find_their_metrics(text: &str) {
     let dashboard = std::fs::read_to_string("config/grafana-dashboard.json").expect("readable");
     let dashboard: serde_json::Value = serde_json::from_str(&dashboard).expect("JSON");
     let mut queries = Vec::new();
     find_queries(&dashboard, &mut queries);
     assert!(queries.len() > 20, "{queries:?}");
+    let alerts = std::fs::read_to_string("config/prometheus-alerts.yaml").expect("readable");
+    let alerts = alerts.lines().filter_map(|line| line.split_once("expr: "));
+    queries.extend(alerts.map(|(_, query)| query.to_owned()));
     for query in queries {
         let names = query.split(|letter: char| !(letter.is_ascii_alphanumeric() || letter == '_'));
         let of_metrics = ["kafka_", "milena_", "process_", "burrow_"];
@@ -282,7 +316,6 @@ async fn group_lag_is_exported_and_every_dashboard_query_finds_its_metrics() {
             assert!(is_there, "{name} of {query} is not in\n{text}");
         }
     }
-    broker.stop().await.expect("stop the broker");
 }
 
 /// Collects the queries of all panels and variables, at any depth.
@@ -298,4 +331,90 @@ fn find_queries(value: &serde_json::Value, found: &mut Vec<String>) {
         }
         _ => {}
     }
+}
+
+/// Polls one of Burrow's routes until the status code and the document are as expected.
+fn wait_for_burrow(
+    address: SocketAddr,
+    path: &str,
+    is_expected: impl Fn(u16, &Value) -> bool,
+) -> Value {
+    crate::binary::wait_until(path, || {
+        let (status, body) = get(address, &format!("/v3/kafka{path}"), "");
+        let document = serde_json::from_str(&body).expect("JSON");
+        is_expected(status, &document).then_some(document)
+    })
+}
+
+#[tokio::test]
+async fn every_broker_serves_burrows_routes_for_the_whole_cluster() {
+    let settings = [
+        ("milena.http.listener", "127.0.0.1:0"),
+        ("milena.lag.interval.ms", "20"),
+        ("offsets.topic.num.partitions", "1"),
+        ("offsets.topic.replication.factor", "1"),
+    ];
+    let cluster = EmbeddedCluster::spawn(3, &settings, Environment::in_memory).await;
+    let mut cluster = cluster.expect("start the cluster");
+    let first = cluster.broker(1).expect("running");
+    first
+        .create_topic("letters", 1, &[])
+        .await
+        .expect("create the topic");
+    let producer = first.client(&[]).unwrap().producer(&[]).unwrap();
+    for letter in ["dear", "Milena", "yours"] {
+        let record = ProducerRecord::new(letter);
+        producer.send("letters", record).await.expect("stored");
+    }
+    let addresses: Vec<_> = cluster
+        .running()
+        .filter_map(BrokerHandle::http_address)
+        .collect();
+    let group = "/local/consumer/a%22b%5Cc%0Ad";
+    let lag = format!("{group}/lag");
+    // Only the coordinator accepts the commit.
+    while !get(addresses[0], &format!("/v3/kafka{lag}"), "")
+        .1
+        .contains("STALL")
+    {
+        for broker in cluster.running() {
+            commit(broker, 1).await;
+        }
+    }
+    for address in addresses.iter().copied() {
+        let found = |path: &str| wait_for_burrow(address, path, |status, _| status == 200);
+        let status = &found(&lag)["status"];
+        assert_eq!(status["status"], "ERR", "{status}");
+        assert_eq!(status["totallag"], 2);
+        assert_eq!(status["partitions"][0]["end"]["offset"], 1);
+        assert_eq!(status["maxlag"]["topic"], "letters");
+        assert_eq!(found("/local/consumer")["consumers"], json!(["a\"b\\c\nd"]));
+        assert_eq!(
+            found("/local/topic/other/consumers")["consumers"],
+            json!([])
+        );
+        assert_eq!(found("/local/topic/letters")["offsets"], json!([3]));
+        assert_eq!(found("")["clusters"], json!([first.cluster_id()]));
+        wait_for_burrow(
+            address,
+            "/local/consumer/other/status",
+            |status, document| status == 404 && document["status"]["status"] == "NOTFOUND",
+        );
+    }
+    let image = first.image();
+    let coordinator = image
+        .topic("__consumer_offsets")
+        .expect("created")
+        .partitions[0]
+        .leader
+        .0;
+    drop(producer);
+    cluster.kill_broker(coordinator).await;
+    let survivor = cluster
+        .running()
+        .find_map(BrokerHandle::http_address)
+        .expect("running");
+    let (status, body) = get(survivor, &format!("/v3/kafka{group}/status"), "");
+    assert_eq!(status, 503, "{body}");
+    cluster.stop().await.expect("stop the cluster");
 }

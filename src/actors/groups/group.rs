@@ -29,6 +29,7 @@ use milena_coordination::messages::{GroupError, Reply, Request, TransactionalPro
 use milena_coordination::transaction::messages::TransactionError;
 use milena_coordination::{Step, Ticket};
 use milena_wire::model::{CONSUMER_OFFSETS, Explanation, Moment, Offset};
+use milena_wire::protocol::consumer_offsets::Record;
 
 /// Replies that wait for a commit.
 struct Held {
@@ -163,6 +164,7 @@ impl GroupActor {
     ) {
         let count = i64::try_from(stored.records.len()).unwrap_or(i64::MAX);
         for (record, at) in stored.records.iter().zip(-count..) {
+            self.count_rebalance(record);
             match transaction {
                 Some(producer) => self.group.replay_in(producer.id, stored.end + at, record),
                 None => self.group.replay(record),
@@ -172,6 +174,17 @@ impl GroupActor {
         self.commit(stored.high_watermark);
         self.send_replies(replies);
         self.after_step(ctx);
+    }
+
+    /// Counts a record that stores the result of a rebalance.
+    fn count_rebalance(&self, record: &Record) {
+        let outcomes = &self.context.settings.metrics.outcomes;
+        let counter = match record {
+            Record::ClassicGroup { value: Some(_), .. } => &outcomes.classic_rebalances,
+            Record::TargetEpoch { value: Some(_), .. } => &outcomes.consumer_rebalances,
+            _ => return,
+        };
+        counter.inc();
     }
 
     /// Handles a failed append: fails the step's replies and rolls back its soft state.

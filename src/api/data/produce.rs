@@ -65,6 +65,8 @@ pub(crate) fn handle(
         let request = begun.request;
         let replies = begun.gathered.all().await;
         let results = merge_results(&gateway, &request, api_version, begun.rejections, replies);
+        let codes = results.iter().map(|result| result.error_code);
+        gateway.outcomes.count_errors("Produce", codes);
         if acks == 0 {
             return complete_without_response(&results);
         }

@@ -20,10 +20,12 @@ use arc_swap::ArcSwap;
 
 use super::authorization::Authorization;
 use super::data_path::DataPath;
+use super::node_report::ReportSource;
 use super::quotas::ClientQuotas;
 use milena_actors::quorum::metadata::GetPartitionChanges;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image};
 use milena_security::TokenSecret;
+use milena_telemetry::outcome_metrics::OutcomeMetrics;
 use milena_telemetry::record_metrics::RecordMetrics;
 use milena_telemetry::request_metrics::RequestTimes;
 use milena_telemetry::warnings::RateLimitedWarnings;
@@ -51,6 +53,8 @@ pub struct Gateway {
     pub quorum: Rc<dyn QuorumClient>,
     /// The source of partition histories, if they are recorded.
     pub changes: Option<Recipient<GetPartitionChanges>>,
+    /// The source of monitoring reports for other brokers.
+    pub reports: Option<Arc<dyn ReportSource>>,
     pub log_dirs: Rc<dyn LogDirClient>,
     /// The group coordinator.
     pub groups: Rc<dyn GroupClient>,
@@ -62,6 +66,7 @@ pub struct Gateway {
     pub warnings: Arc<RateLimitedWarnings>,
     pub request_times: ServedTimes,
     pub records: RecordMetrics,
+    pub outcomes: OutcomeMetrics,
     pub data: Rc<DataPath>,
 }
 

@@ -22,6 +22,11 @@ pub(crate) async fn handle(
     context: &RequestContext,
 ) -> EndTxnResponse {
     let id = &*request.transactional_id;
+    let outcomes = &gateway.outcomes;
+    let refuse = |error| {
+        outcomes.count_errors("EndTxn", [error]);
+        refuse(error)
+    };
     if !authorize(context, Operation::Write, Resource::TransactionalId(id)) {
         return refuse(ErrorCode::TransactionalIdAuthorizationFailed);
     }
@@ -36,10 +41,17 @@ pub(crate) async fn handle(
         },
     });
     match send_to_coordinator(gateway, id, end, CLIENT_WAIT).await {
-        Reply::End(producer_id, producer_epoch) => message!(EndTxnResponse {
-            producer_id: producer_id.0,
-            producer_epoch: producer_epoch.0,
-        }),
+        Reply::End(producer_id, producer_epoch) => {
+            if request.committed {
+                outcomes.commits.inc();
+            } else {
+                outcomes.aborts.inc();
+            }
+            message!(EndTxnResponse {
+                producer_id: producer_id.0,
+                producer_epoch: producer_epoch.0,
+            })
+        }
         reply => refuse(code_for(failure(reply), version, FIRST_FENCED)),
     }
 }

@@ -51,6 +51,7 @@ pub(super) fn refuse(
     identity: Identity,
     error: ErrorCode,
 ) -> Result<Reply, ProtocolError> {
+    gateway.outcomes.count_errors("Fetch", [error]);
     let mut scratch = gateway.data.scratch.borrow_mut();
     let Identity {
         correlation_id,
@@ -93,6 +94,8 @@ pub(super) async fn encode(
         .map(ReadPlan::length)
         .sum();
     reader.gateway.records.fetched_bytes.inc_by(bytes as u64);
+    let codes = included.iter().map(|(_, _, found)| found.error);
+    reader.gateway.outcomes.count_errors("Fetch", codes);
     let given = match reader.replica {
         Some(_) => TopicCount::ReplicationBytesOut,
         None => TopicCount::BytesOut,

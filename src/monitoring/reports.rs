@@ -1,0 +1,298 @@
+//! The reports that brokers exchange, so that any of them can show the whole cluster in the web
+//! console and in Burrow's routes.
+//!
+//! A broker reports on the partitions that it leads and the groups that it coordinates. Queries and
+//! reports are JSON, so that a release can add fields. Invariant: a report is computed on a
+//! low-priority thread, and a collection ends within [`TIMEOUT`].
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::lag::{LagReport, PartitionLag, SerializedStatus, total_lag, worst_status};
+use super::peers::PeerConnections;
+use super::{BrokerView, Health, spawn_low_priority};
+use milena_api::node_report::{Refused, ReportSource, read_node_response};
+use milena_coordination::lag::LagStatus;
+use milena_net::LocalBoxFuture;
+use milena_net::connector::{Connector, EncodedRequest, NODE_REPORT};
+use milena_telemetry::metrics::Metrics;
+use milena_telemetry::tier_metrics::TierGauge;
+use milena_telemetry::topic_metrics::TopicCount;
+use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
+
+/// The timeout for the report of one broker.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// The maximum number of reports that are computed at the same time.
+const THREADS_MAX: usize = 2;
+const QUERY_BYTES_MAX: usize = 256 << 10;
+
+/// Selects the contents of a report.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Query {
+    /// Fills `topics`, `lags` and `problem`.
+    Summary,
+    /// Fills `lags`.
+    Lags,
+    /// Fills `group`.
+    Group(String),
+    /// Fills `end_offsets` for a topic.
+    EndOffsets(String),
+}
+
+/// One broker's response to a [`Query`].
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Report {
+    pub(crate) topics: Vec<TopicReport>,
+    pub(crate) lags: Vec<GroupTopicLag>,
+    /// The reason why the broker is not ready.
+    pub(crate) problem: Option<String>,
+    pub(super) group: Option<Vec<PartitionLag>>,
+    pub(super) end_offsets: Vec<(i32, i64)>,
+    /// The partitions of `__consumer_offsets` whose groups were measured.
+    pub(super) shards: Vec<usize>,
+}
+
+/// The traffic of a topic on one broker, and the size of the partitions that the broker leads.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct TopicReport {
+    pub(crate) topic: String,
+    pub(crate) bytes_in: u64,
+    pub(crate) bytes_out: u64,
+    pub(crate) records_in: u64,
+    pub(crate) local_bytes: u64,
+    pub(crate) tiered_bytes: u64,
+}
+
+/// The lag of a group on all partitions of a topic.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GroupTopicLag {
+    pub(crate) group: Arc<str>,
+    pub(crate) topic: Arc<str>,
+    pub(crate) lag: i64,
+    #[serde(with = "SerializedStatus")]
+    pub(crate) status: LagStatus,
+}
+
+/// The measurements of this node. Clones share them.
+#[derive(Clone)]
+pub(crate) struct Reporter {
+    pub(super) health: Arc<Health>,
+    /// `None` before the broker is assembled and after it has stopped.
+    pub(super) view: Arc<ArcSwapOption<BrokerView>>,
+    pub(super) lag: Arc<ArcSwap<LagReport>>,
+    /// Starts the lag measurement on a broker that does not need it for itself.
+    pub(super) lag_wanted: Arc<Notify>,
+    pub(super) metrics: Metrics,
+    threads: Arc<Semaphore>,
+}
+
+impl Reporter {
+    pub(super) fn new(health: Arc<Health>, metrics: Metrics) -> Reporter {
+        Reporter {
+            health,
+            view: Arc::default(),
+            lag: Arc::default(),
+            lag_wanted: Arc::default(),
+            metrics,
+            threads: Arc::new(Semaphore::new(THREADS_MAX)),
+        }
+    }
+
+    /// Computes a report and passes it to `finish`, both on another thread.
+    async fn compute<T: Send + 'static>(self, query: Query, finish: fn(Report) -> T) -> Option<T> {
+        self.lag_wanted.notify_one();
+        let computed = async {
+            let permit = Arc::clone(&self.threads).acquire_owned().await.ok()?;
+            let view = self.view.load_full()?;
+            let (sender, result) = oneshot::channel();
+            let work = move || {
+                // The caller may have timed out.
+                let _ = sender.send(finish(self.read(&view, &query)));
+                drop(permit);
+            };
+            spawn_low_priority("milena-report", work).ok()?;
+            result.await.ok()
+        };
+        timeout(TIMEOUT, computed).await.ok()?
+    }
+
+    fn read(&self, view: &BrokerView, query: &Query) -> Report {
+        let lag = self.lag.load_full();
+        let mut report = Report {
+            shards: lag.shards.clone(),
+            ..Report::default()
+        };
+        match query {
+            Query::Summary => {
+                report.topics = self.topics(view);
+                report.lags = lags_by_topic(&lag);
+                report.problem = self.health.ready(Some(view)).err();
+            }
+            Query::Lags => report.lags = lags_by_topic(&lag),
+            Query::Group(group) => report.group = lag.groups.get(group.as_str()).cloned(),
+            Query::EndOffsets(topic) => report.end_offsets = end_offsets(view, topic),
+        }
+        report
+    }
+
+    fn topics(&self, view: &BrokerView) -> Vec<TopicReport> {
+        let with_traffic = self.metrics.topics.look().by_topic.into_iter();
+        let mut topics: BTreeMap<Arc<str>, TopicReport> = with_traffic
+            .map(|(topic, sums)| {
+                let report = TopicReport {
+                    topic: topic.to_string(),
+                    bytes_in: sums[TopicCount::BytesIn as usize],
+                    bytes_out: sums[TopicCount::BytesOut as usize],
+                    records_in: sums[TopicCount::MessagesIn as usize],
+                    ..TopicReport::default()
+                };
+                (topic, report)
+            })
+            .collect();
+        let image = view.image.load_full();
+        for dir in view.log_dirs.all() {
+            for (name, log) in dir.logs.list() {
+                let partition = image
+                    .topic(&name.topic)
+                    .and_then(|topic| topic.partition(name.partition));
+                if partition.is_some_and(|partition| partition.leader == view.broker)
+                    && let Some(report) = topics.get_mut(&name.topic)
+                {
+                    let tier = self.metrics.tier.status(&name);
+                    report.local_bytes += log.reader.size();
+                    report.tiered_bytes += tier.map_or(0, |tier| tier.get(TierGauge::SizeBytes));
+                }
+            }
+        }
+        topics.into_values().collect()
+    }
+}
+
+fn lags_by_topic(lag: &LagReport) -> Vec<GroupTopicLag> {
+    lag.groups
+        .iter()
+        .flat_map(|(group, rows)| {
+            rows.chunk_by(|one, next| one.topic == next.topic)
+                .map(|rows| GroupTopicLag {
+                    group: Arc::clone(group),
+                    topic: Arc::clone(&rows[0].topic),
+                    lag: total_lag(rows),
+                    status: worst_status(rows),
+                })
+        })
+        .collect()
+}
+
+/// Returns the high watermarks of the topic's partitions that this broker leads.
+fn end_offsets(view: &BrokerView, topic: &str) -> Vec<(i32, i64)> {
+    let image = view.image.load_full();
+    let Some(topic) = image.topic(topic) else {
+        return Vec::new();
+    };
+    (0..)
+        .zip(&topic.partitions)
+        .filter(|(_, partition)| partition.leader == view.broker)
+        .filter_map(|(index, _)| {
+            let name = TopicPartition::new(Arc::clone(&topic.name), index);
+            let (_, log) = view.log_dirs.open_log(&name)?;
+            Some((index, log.gauges.high_watermark().0))
+        })
+        .collect()
+}
+
+impl ReportSource for Reporter {
+    fn report(&self, query: Bytes) -> LocalBoxFuture<'static, Result<Vec<u8>, Refused>> {
+        let reporter = self.clone();
+        let rejection = |code, reason: &str| Refused {
+            code,
+            reason: reason.to_owned(),
+        };
+        Box::pin(async move {
+            let query = Some(query)
+                .filter(|query| query.len() <= QUERY_BYTES_MAX)
+                .and_then(|query| serde_json::from_slice(&query).ok())
+                .ok_or_else(|| rejection(ErrorCode::InvalidRequest, "the query is invalid"))?;
+            let encoded = reporter.compute(query, |report| serde_json::to_vec(&report).ok());
+            let timed_out = || rejection(ErrorCode::RequestTimedOut, "the report took too long");
+            encoded.await.flatten().ok_or_else(timed_out)
+        })
+    }
+}
+
+/// Collects the reports of all brokers. Its connections belong to the thread that uses it.
+pub(crate) struct ClusterReports {
+    reporter: Reporter,
+    connections: RefCell<PeerConnections>,
+}
+
+impl ClusterReports {
+    pub(crate) fn new(reporter: Reporter) -> ClusterReports {
+        ClusterReports {
+            reporter,
+            connections: RefCell::default(),
+        }
+    }
+
+    /// Returns the report of each registered broker in the order of their ids, or `None` for one
+    /// that is fenced or did not respond.
+    pub(crate) async fn collect(&self, query: &Query) -> Vec<(BrokerId, Option<Report>)> {
+        let Some(view) = self.reporter.view.load_full() else {
+            return Vec::new();
+        };
+        let image = view.image.load_full();
+        let mut reports = BTreeMap::new();
+        let mut pending = JoinSet::new();
+        self.connections
+            .borrow_mut()
+            .retain(|id| image.brokers.get(id).is_some_and(|broker| !broker.fenced));
+        for broker in image.brokers.values() {
+            let id = broker.id;
+            let query = query.clone();
+            reports.insert(id, None);
+            if id == view.broker {
+                let report = self.reporter.clone().compute(query, |report| report);
+                pending.spawn_local(async move { (id, report.await) });
+            } else if !broker.fenced
+                && let Some(peer) = self.connections.borrow_mut().get(&view.peers, &image, id)
+            {
+                pending.spawn_local(async move { (id, request(id, &peer, &query).await) });
+            }
+        }
+        while let Some(finished) = pending.join_next().await {
+            reports.extend(finished.ok());
+        }
+        reports.into_iter().collect()
+    }
+}
+
+async fn request(broker: BrokerId, connector: &Connector, query: &Query) -> Option<Report> {
+    let log = |error: &dyn std::fmt::Display| {
+        log::debug!("broker {broker} sent no monitoring report: {error}");
+    };
+    let body = Bytes::from(serde_json::to_vec(query).ok()?);
+    let (api_key, version) = NODE_REPORT;
+    let request = EncodedRequest {
+        api_key,
+        versions: (version, version),
+        bytes: body.len(),
+        body: Box::new(move |_| Ok(vec![body])),
+    };
+    let response = connector.send_encoded(request, TIMEOUT).await;
+    let response = response.inspect_err(|error| log(error)).ok()?;
+    let body = read_node_response(response.body);
+    let body = body.inspect_err(|refused| log(&refused.reason)).ok()?;
+    serde_json::from_slice(&body)
+        .inspect_err(|error| log(error))
+        .ok()
+}
