@@ -97,6 +97,12 @@ impl BrokerBuilder {
         self.set("milena.http.listener", address)
     }
 
+    /// Serves the web console at `host:port` (`milena.console.listener`).
+    /// [`BrokerHandle::console_address`] returns the bound address.
+    pub fn console(self, address: impl std::fmt::Display) -> Self {
+        self.set("milena.console.listener", address)
+    }
+
     /// Sets the number of partitions of topics that are created without one (`num.partitions`).
     pub fn default_partitions(self, partitions: u32) -> Self {
         self.set("num.partitions", partitions)

@@ -16,6 +16,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::mpsc;
 
 use super::fail;
+use super::serve::CONSOLE_AT;
 use super::signals::StopSignals;
 use crate::config::properties::parse;
 
@@ -163,13 +164,12 @@ struct Broker {
 }
 
 impl Broker {
-    /// Spawns a broker, forwards its output with a prefix, and sends its id to `ready` when it
-    /// prints its ready line.
+    /// Spawns a broker, forwards its output with a prefix, and sends its ready line to `ready`.
     fn start(
         id: usize,
         file: PathBuf,
         arguments: &ClusterArguments,
-        ready: &mpsc::UnboundedSender<usize>,
+        ready: &mpsc::UnboundedSender<String>,
     ) -> std::io::Result<Broker> {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("serve").arg(&file).arg("--with-parent");
@@ -185,14 +185,14 @@ impl Broker {
             .spawn()?;
         let ready = ready.clone();
         if let Some(output) = process.stdout.take() {
-            let on_line = move || {
+            let on_line = move |line| {
                 // The receiver is gone once the cluster is stopping.
-                let _ = ready.send(id);
+                let _ = ready.send(line);
             };
             forward_output(id, output, std::io::stdout(), on_line);
         }
         if let Some(errors) = process.stderr.take() {
-            forward_output(id, errors, std::io::stderr(), || ());
+            forward_output(id, errors, std::io::stderr(), drop);
         }
         Ok(Broker {
             id,
@@ -228,13 +228,13 @@ fn forward_output(
     id: usize,
     from: impl Read + Send + 'static,
     mut to: impl Write + Send + 'static,
-    on_line: impl Fn() + Send + 'static,
+    on_line: impl Fn(String) + Send + 'static,
 ) {
     std::thread::spawn(move || {
         for line in BufReader::new(from).lines().map_while(Result::ok) {
             // The reader may have closed the pipe.
             let _ = writeln!(to, "broker-{id} | {line}");
-            on_line();
+            on_line(line);
         }
     });
 }
@@ -248,6 +248,8 @@ struct Cluster {
     brokers: Vec<Broker>,
     /// The bootstrap addresses for clients.
     addresses: String,
+    /// The lowest console URL of the brokers that are ready.
+    console: Option<String>,
     directory: PathBuf,
     /// The number of brokers that are not ready yet.
     starting: usize,
@@ -261,11 +263,18 @@ impl Cluster {
         self.brokers.iter().for_each(Broker::stop);
     }
 
-    fn handle_ready(&mut self) {
+    fn handle_ready(&mut self, line: &str) {
+        let console = line
+            .split_once(CONSOLE_AT)
+            .and_then(|(_, rest)| rest.split(',').next());
+        let known = self.console.take().into_iter();
+        self.console = known.chain(console.map(str::to_owned)).min();
         self.starting = self.starting.saturating_sub(1);
         if self.starting == 0 && !self.is_stopping {
+            let console = self.console.as_ref();
+            let console = console.map_or_else(String::new, |url| format!("{CONSOLE_AT}{url}; "));
             print_line(&format!(
-                "cluster of {} brokers is ready: clients connect to {}; data and configuration are in {}; press Ctrl-C to stop",
+                "cluster of {} brokers is ready: clients connect to {}; {console}data and configuration are in {}; press Ctrl-C to stop",
                 self.brokers.len(),
                 self.addresses,
                 self.directory.display()
@@ -309,6 +318,7 @@ async fn supervise(arguments: &ClusterArguments, files: Vec<PathBuf>) -> ExitCod
     let mut cluster = Cluster {
         brokers: Vec::new(),
         addresses: addresses.collect::<Vec<_>>().join(","),
+        console: None,
         directory: arguments.dir.clone(),
         starting: files.len(),
         is_stopping: false,
@@ -330,7 +340,7 @@ async fn supervise(arguments: &ClusterArguments, files: Vec<PathBuf>) -> ExitCod
                 print_line(&format!("received {name}: stopping all brokers; send it again to stop them immediately"));
                 cluster.stop();
             }
-            Some(_) = ready.recv() => cluster.handle_ready(),
+            Some(line) = ready.recv() => cluster.handle_ready(&line),
             () = tokio::time::sleep(EXIT_POLL_INTERVAL) => {}
         }
     }

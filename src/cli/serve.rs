@@ -18,10 +18,13 @@ use super::sources::SourceArguments;
 use super::{ServeArguments, daemon, fail, host, values_set};
 use crate::broker::connection_limits::connections_beside_logs;
 use crate::broker::{Broker, BrokerHandle, Environment};
+use crate::config::console::ConsoleConfig;
 use crate::config::{Notice, ServerConfig};
 use milena_telemetry::log_levels::LogLevels;
 use milena_telemetry::log_setup;
 
+/// Precedes the URL of the web console in the ready line.
+pub(super) const CONSOLE_AT: &str = "console at ";
 /// A connection limit below this is logged as a warning even if `max.connections` is not set.
 const FEW_CONNECTIONS: usize = 1000;
 
@@ -137,6 +140,7 @@ async fn serve(
         Vec::new()
     };
     let node = config.node.id;
+    let console = config.console();
     let started = tokio::select! {
         started = start(config, levels) => started,
         (name, status) = signals.next() => {
@@ -148,19 +152,7 @@ async fn serve(
         Ok(broker) => broker,
         Err(message) => return fatal(&message),
     };
-    let listening = broker
-        .listening()
-        .into_iter()
-        .map(|(name, address)| format!("{name}://{address}"));
-    let http = broker.http_address();
-    let http = http.map(|address| format!("http://{address}"));
-    let listening: Vec<String> = listening.chain(controllers).chain(http).collect();
-    let ready = format!(
-        "milena {} is ready: listening on {}, data in {}",
-        env!("CARGO_PKG_VERSION"),
-        listening.join(","),
-        directories.join(",")
-    );
+    let ready = ready_line(&broker, controllers, console, &directories);
     if !(std::io::stdout().is_terminal() && std::io::stderr().is_terminal()) {
         log::info!("{ready}");
     }
@@ -187,6 +179,32 @@ async fn serve(
     };
     manager.stopping();
     stop(broker, signals, name).await
+}
+
+/// Formats the line that reports a successful start.
+fn ready_line(
+    broker: &BrokerHandle,
+    controllers: Vec<String>,
+    console: Option<ConsoleConfig>,
+    directories: &[String],
+) -> String {
+    let listening = broker
+        .listening()
+        .into_iter()
+        .map(|(name, address)| format!("{name}://{address}"));
+    let http = broker.http_address();
+    let http = http.map(|address| format!("http://{address}"));
+    let listening: Vec<String> = listening.chain(controllers).chain(http).collect();
+    let console = console
+        .zip(broker.console_address())
+        .map(|(console, address)| format!("{CONSOLE_AT}{}, ", console.url(address)));
+    format!(
+        "milena {} is ready: listening on {}, {}data in {}",
+        env!("CARGO_PKG_VERSION"),
+        listening.join(","),
+        console.unwrap_or_default(),
+        directories.join(",")
+    )
 }
 
 /// Rereads the configuration and applies the keys that can change at runtime.

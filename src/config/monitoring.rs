@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use super::addresses::Address;
+use super::console;
 use super::error::ConfigError;
 use super::listeners::Listeners;
 use super::values::{Place, StaticValues};
@@ -28,10 +29,17 @@ pub struct MonitoringConfig {
     pub slow_request_ms: Option<u64>,
 }
 
-/// Derives the HTTP port from the first listener, unless `milena.http.listener` is set.
-pub(super) fn derive_http_port(values: &mut StaticValues, listeners: &Listeners) {
+/// Derives the ports of the HTTP endpoint and of the console from the first listener, unless they
+/// are set.
+pub(super) fn derive_http_ports(values: &mut StaticValues, listeners: &Listeners) {
+    values.has_default_http_ports = true;
+    derive_port(values, listeners, HTTP, PORT_DISTANCE);
+    derive_port(values, listeners, console::LISTENER, console::PORT_DISTANCE);
+}
+
+fn derive_port(values: &mut StaticValues, listeners: &Listeners, name: &str, distance: u16) {
     let table = Arc::clone(values.table());
-    let (None, Some(key)) = (values.get_set(HTTP), table.get(HTTP)) else {
+    let (None, Some(key)) = (values.get_set(name), table.get(name)) else {
         return;
     };
     let first = listeners.open.iter().chain(&listeners.controller).next();
@@ -39,31 +47,36 @@ pub(super) fn derive_http_port(values: &mut StaticValues, listeners: &Listeners)
     let address = first
         .map(|listener| listener.bind.port)
         .filter(|port| *port != 0)
-        .and_then(|port| port.checked_add(PORT_DISTANCE))
+        .and_then(|port| port.checked_add(distance))
         .map_or_else(String::new, |port| format!("127.0.0.1:{port}"));
     if key.default != Some(&address) {
         values.set(key, address, Place::Derived("listeners"));
     }
 }
 
-/// Reads the monitoring keys. Embedded and test brokers have an HTTP endpoint only if it is set
+/// Reads the address of an HTTP server. Embedded and test brokers have one only if it is set
 /// explicitly.
-pub(super) fn monitoring(
+pub(super) fn read_address(
     values: &StaticValues,
-    is_server: bool,
-) -> Result<MonitoringConfig, ConfigError> {
+    name: &str,
+) -> Result<Option<Address>, ConfigError> {
     let text = values
-        .text(HTTP)
-        .filter(|_| is_server || values.get_set(HTTP).is_some())
+        .text(name)
+        .filter(|_| values.has_default_http_ports || values.get_set(name).is_some())
         .unwrap_or_default();
-    let http = match text.trim() {
-        "" => None,
-        text => Some(Address::read(text).ok_or_else(|| {
+    match text.trim() {
+        "" => Ok(None),
+        text => Address::read(text).map(Some).ok_or_else(|| {
             ConfigError::combination(format!(
-                "{HTTP}={text} is not host:port with a port up to 65535, for example 127.0.0.1:9404; correct it"
+                "{name}={text} is not host:port with a port up to 65535, for example 127.0.0.1:9404; correct it"
             ))
-        })?),
-    };
+        }),
+    }
+}
+
+/// Reads the monitoring keys.
+pub(super) fn monitoring(values: &StaticValues) -> Result<MonitoringConfig, ConfigError> {
+    let http = read_address(values, HTTP)?;
     let slow: u64 = values.number("milena.slow.request.ms")?;
     Ok(MonitoringConfig {
         http,

@@ -53,6 +53,8 @@ impl std::fmt::Debug for StaticValue {
 #[derive(Debug, Clone)]
 pub struct StaticValues {
     table: Arc<ConfigTable>,
+    /// Whether the HTTP servers listen without an explicit address, as in a standalone process.
+    pub(super) has_default_http_ports: bool,
     set: BTreeMap<&'static str, StaticValue>,
     /// The lazily created result of [`StaticValues::shared`].
     shared: OnceLock<FileValues>,
@@ -64,6 +66,7 @@ impl StaticValues {
     pub(super) fn new(table: Arc<ConfigTable>) -> StaticValues {
         StaticValues {
             table,
+            has_default_http_ports: false,
             set: BTreeMap::new(),
             shared: OnceLock::new(),
             of_listeners: BTreeMap::new(),

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::commands::Command;
 use super::errors::{AddListenerError, ConnectError, Fatal, StopError};
-use super::in_process::{InProcess, InProcessNetwork};
+use super::in_process::InProcess;
 use super::listener_addresses::ListenerAddresses;
 use super::partition::{PartitionContext, PartitionHandle};
 use super::stop_result::StopResultReceiver;
@@ -22,9 +22,6 @@ use milena_metadata::{ConfigTables, Image};
 use milena_net::Shutdown;
 use milena_security::Principal;
 use milena_wire::model::ClusterId;
-
-/// The bootstrap address of in-process clients.
-const IN_PROCESS_SERVER: &str = "in-process:9092";
 
 /// A running broker. Dropping the handle stops the broker like [`BrokerHandle::stop`], but in the
 /// background: if the process exits right away, the next start recovers the logs.
@@ -35,6 +32,7 @@ pub struct BrokerHandle {
     pub(crate) shutdown: Shutdown,
     pub(crate) listening: ListenerAddresses,
     pub(crate) http: Arc<OnceLock<SocketAddr>>,
+    pub(crate) console: Arc<OnceLock<SocketAddr>>,
     pub(crate) context: Arc<PartitionContext>,
     pub(crate) in_process: Arc<InProcess>,
     pub(crate) tables: ConfigTables,
@@ -64,6 +62,11 @@ impl BrokerHandle {
     /// it is open.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http.get().copied()
+    }
+
+    /// Returns the address of the web console (`milena.console.listener`), if it is open.
+    pub fn console_address(&self) -> Option<SocketAddr> {
+        self.console.get().copied()
     }
 
     /// Returns the cluster id.
@@ -135,14 +138,7 @@ impl BrokerHandle {
         principal: Principal,
         settings: &[(&str, &str)],
     ) -> Result<Client, ClientError> {
-        let bootstrap = [("bootstrap.servers", IN_PROCESS_SERVER)];
-        let settings = [&bootstrap, settings].concat();
-        let in_process = Arc::clone(&self.in_process);
-        let entrance = InProcessNetwork {
-            in_process,
-            principal,
-        };
-        Client::over(Arc::new(entrance), &settings)
+        self.in_process.client(principal, settings)
     }
 
     /// Returns a handle for appending to and reading from a partition without a connection. The

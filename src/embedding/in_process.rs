@@ -17,6 +17,7 @@ use tokio::io::DuplexStream;
 use super::errors::ConnectError;
 use milena_api::impersonation::{ImpersonationError, impersonate};
 use milena_api::request_context::IN_PROCESS;
+use milena_client::{Client, ClientError};
 use milena_metadata::{Endpoint, Image};
 use milena_net::listener::{ListenOptions, Listener};
 use milena_net::{
@@ -25,6 +26,8 @@ use milena_net::{
 use milena_security::Principal;
 use milena_wire::model::BrokerId;
 
+/// The bootstrap address of in-process clients.
+const BOOTSTRAP_SERVER: &str = "in-process:9092";
 /// The buffer size of an in-process connection, per direction.
 const PIPE_BYTES: usize = 256 << 10;
 
@@ -45,6 +48,20 @@ pub(crate) struct InProcess {
 }
 
 impl InProcess {
+    /// Creates a client that is `principal` on every broker.
+    pub(crate) fn client(
+        self: &Arc<Self>,
+        principal: Principal,
+        settings: &[(&str, &str)],
+    ) -> Result<Client, ClientError> {
+        let settings = [&[("bootstrap.servers", BOOTSTRAP_SERVER)], settings].concat();
+        let network = InProcessNetwork {
+            in_process: Arc::clone(self),
+            principal,
+        };
+        Client::over(Arc::new(network), &settings)
+    }
+
     /// Opens a connection to this broker that is authenticated as `principal`.
     pub(crate) fn pipe(&self, principal: Principal) -> Result<DuplexStream, ConnectError> {
         if self.shutdown.is_begun() {

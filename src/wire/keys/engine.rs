@@ -2,7 +2,7 @@
 //!
 //! Invariant: every data path limit without a Kafka equivalent is configured here.
 
-use super::entry::{int, long, string};
+use super::entry::{int, list, long, string};
 use crate::model::config_key::ConfigKey;
 
 const MILENA_SPECIFIC: &str = "Specific to Milena.";
@@ -77,11 +77,25 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .doc("How long a shutdown waits for in-flight requests before it closes their connections, in milliseconds.")
         .deviates(MILENA_SPECIFIC),
     string("milena.http.listener", "127.0.0.1:9404")
-        .doc("The `host:port` of the HTTP endpoint for metrics (`/metrics`) and health checks (`/health/live`, `/health/ready`); empty disables it. The endpoint has no authentication. By default its port is that of the first listener plus 312. If the port cannot be bound, the broker logs that, keeps running and retries. An embedded broker opens the endpoint only if this key is set.")
+        .doc("The `host:port` of the HTTP endpoint for metrics (`/metrics`), health checks (`/health/live`, `/health/ready`) and Burrow's lag routes (`/v3/kafka`); empty disables it. The endpoint has no authentication. By default its port is that of the first listener plus 312. If the port cannot be bound, the broker logs that, keeps running and retries. An embedded broker opens the endpoint only if this key is set.")
+        .deviates(MILENA_SPECIFIC),
+    string("milena.console", "on")
+        .one_of(&["on", "read-only", "off"])
+        .doc("Whether the web console is served, and whether it can change anything.")
+        .deviates(MILENA_SPECIFIC),
+    string("milena.console.listener", "127.0.0.1:9504")
+        .doc("The `host:port` of the web console; empty disables it. By default its port is that of the first listener plus 412. If a listener uses SASL, the console requires a login; otherwise everybody who can reach it acts as `User:ANONYMOUS`. If the port cannot be bound, the broker logs that, keeps running and retries. An embedded broker serves the console only if this key is set.")
+        .deviates(MILENA_SPECIFIC),
+    list("milena.console.hosts", "")
+        .doc("The host names under which the web console may be opened, in addition to `localhost` and IP addresses. Other names are rejected, which prevents DNS rebinding.")
+        .deviates(MILENA_SPECIFIC),
+    string("milena.console.https", "off")
+        .one_of(&["off", "on", "proxy"])
+        .doc("How browsers reach the web console: `off` is plain HTTP, `on` is TLS with the `ssl.*` keys (`listener.name.console.ssl.*` takes precedence), and `proxy` is plain HTTP behind a proxy that terminates TLS. A console that requires a login accepts `off` only on a loopback address.")
         .deviates(MILENA_SPECIFIC),
     int("milena.lag.interval.ms", "10000")
         .at_least(10)
-        .doc("How often consumer group lag is sampled while `milena.http.listener` is open, in milliseconds. Whether a group is reported as stopped or stalled is decided from the last ten commits that were observed.")
+        .doc("How often consumer group lag is sampled for the metrics and the web console, in milliseconds. Whether a group is reported as stopped or stalled is decided from the last ten commits that were observed.")
         .deviates(MILENA_SPECIFIC),
     int("milena.metrics.partitions.max", "20000")
         .at_least(0)

@@ -1,0 +1,158 @@
+//! The services that a broker provides to its web console.
+
+use std::sync::Arc;
+
+use super::logins::Logins;
+use crate::broker::connection_acceptor::{AcceptorParts, authenticators};
+use crate::embedding::InProcess;
+use crate::monitoring::{ClusterReports, Query, Report};
+use milena_actors::runtime::clock::Clock;
+use milena_api::authorization::{Authorization, DenialLogging};
+use milena_client::{Client, ClientError};
+use milena_console::{
+    Caller, Host, LocalFuture, Login, NodeReport, TopicActivity, TopicLag, TopicSummary, Verdict,
+};
+use milena_coordination::lag::LagStatus;
+use milena_metadata::TopicImage;
+use milena_net::connector::Random;
+use milena_security::acl::{AclOperation, Action, ResourceType};
+use milena_wire::model::{BrokerId, Timestamp};
+
+/// Short timeouts, so that a page still loads while a broker does not respond.
+const CLIENT_SETTINGS: &[(&str, &str)] = &[
+    ("client.id", "milena-console"),
+    ("request.timeout.ms", "2000"),
+    ("default.api.timeout.ms", "4000"),
+];
+
+/// Implements [`Host`] on the console's thread.
+pub(super) struct BrokerHost {
+    in_process: Arc<InProcess>,
+    authorization: Option<Arc<Authorization>>,
+    logins: Logins,
+    reports: ClusterReports,
+    clock: Clock,
+    random: Random,
+}
+
+impl BrokerHost {
+    pub(super) fn new(parts: AcceptorParts, in_process: Arc<InProcess>) -> BrokerHost {
+        BrokerHost {
+            in_process,
+            logins: Logins(authenticators(&parts)),
+            authorization: parts.authorization,
+            reports: ClusterReports::new(parts.reporter),
+            clock: parts.clock,
+            random: parts.random,
+        }
+    }
+}
+
+impl Host for BrokerHost {
+    fn now(&self) -> Timestamp {
+        self.clock.wall()
+    }
+
+    fn random(&self) -> [u8; 16] {
+        (self.random)()
+    }
+
+    fn authenticate<'a>(
+        &'a self,
+        user: &'a str,
+        password: &'a str,
+    ) -> LocalFuture<'a, Option<Login>> {
+        Box::pin(async move { self.logins.authenticate(user, password) })
+    }
+
+    fn is_current(&self, login: &Login) -> bool {
+        self.logins.is_current(login)
+    }
+
+    fn client(&self, caller: &Caller) -> Result<Client, ClientError> {
+        self.in_process
+            .client(caller.principal.clone(), CLIENT_SETTINGS)
+    }
+
+    fn permits(
+        &self,
+        caller: &Caller,
+        operation: AclOperation,
+        resource: ResourceType,
+        name: &str,
+    ) -> bool {
+        self.authorization.as_ref().is_none_or(|authorization| {
+            let action = Action {
+                principal: &caller.principal,
+                host: &caller.address.to_string(),
+                operation,
+                resource,
+                name,
+            };
+            authorization.allows(&action, "Console", DenialLogging::Silent)
+        })
+    }
+
+    fn topics(&self) -> Vec<TopicSummary> {
+        let image = self.in_process.image.load_full();
+        image.topics.values().map(|topic| summary(topic)).collect()
+    }
+
+    fn reports(&self) -> LocalFuture<'_, Vec<(BrokerId, Option<NodeReport>)>> {
+        Box::pin(async move {
+            let reports = self.reports.collect(&Query::Summary).await.into_iter();
+            reports
+                .map(|(broker, report)| (broker, report.map(node_report)))
+                .collect()
+        })
+    }
+}
+
+fn summary(topic: &TopicImage) -> TopicSummary {
+    let mut summary = TopicSummary {
+        name: topic.name.to_string(),
+        partitions: topic.partitions.len(),
+        replication_factor: topic.partitions.first().map_or(0, |it| it.replicas.len()),
+        ..TopicSummary::default()
+    };
+    for (index, partition) in (0..).zip(&topic.partitions) {
+        if partition.leader == BrokerId::NONE {
+            summary.offline.push(index);
+            continue;
+        }
+        // Replicas that a reassignment is still adding do not count as missing.
+        if partition.isr.len() + partition.special().adding.len() < partition.replicas.len() {
+            summary.under_replicated.push(index);
+        }
+        summary.not_preferred += usize::from(partition.replicas.first() != Some(&partition.leader));
+    }
+    summary
+}
+
+fn node_report(report: Report) -> NodeReport {
+    let topics = report.topics.into_iter().map(|topic| TopicActivity {
+        topic: topic.topic,
+        bytes_in: topic.bytes_in,
+        bytes_out: topic.bytes_out,
+        records_in: topic.records_in,
+        local_bytes: topic.local_bytes,
+        tiered_bytes: topic.tiered_bytes,
+    });
+    let lags = report.lags.into_iter().map(|lag| TopicLag {
+        group: lag.group.to_string(),
+        topic: lag.topic.to_string(),
+        lag: u64::try_from(lag.lag).unwrap_or(0),
+        verdict: match lag.status {
+            LagStatus::Ok => Verdict::Ok,
+            LagStatus::Warning => Verdict::Warning,
+            LagStatus::Stop => Verdict::Stop,
+            LagStatus::Stall => Verdict::Stall,
+            LagStatus::Rewind => Verdict::Rewind,
+        },
+    });
+    NodeReport {
+        topics: topics.collect(),
+        lags: lags.collect(),
+        problem: report.problem,
+    }
+}

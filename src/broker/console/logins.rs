@@ -1,0 +1,131 @@
+//! Checks the passwords of console users by running the SASL exchanges of the client listeners in
+//! memory.
+//!
+//! Invariant: a console session ends when its credential is changed, deleted or expired.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use serde::{Deserialize, Serialize};
+
+use milena_api::sasl::Authenticator;
+use milena_console::Login;
+use milena_security::sasl::{self, ClientExchange, ClientLogin, Exchange, Mechanism, Step};
+
+/// One way in which a listener may know a user.
+#[derive(Serialize, Deserialize)]
+struct Credential {
+    listener: String,
+    mechanism: String,
+    user: String,
+    /// Whether `user` is the id of a delegation token.
+    by_token: bool,
+    /// The SCRAM key at the time of the login.
+    stored_key: Option<Vec<u8>>,
+    /// The expiry of an OAuth token. A delegation token can be renewed, so it is looked up instead.
+    expires_ms: Option<i64>,
+}
+
+/// The authenticators of the SASL client listeners, by listener name.
+pub(super) struct Logins(pub(super) BTreeMap<String, Rc<Authenticator>>);
+
+impl Logins {
+    /// Tries every enabled mechanism. For OAUTHBEARER, the password is the token.
+    pub(super) fn authenticate(&self, user: &str, password: &str) -> Option<Login> {
+        for (listener, authenticator) in &self.0 {
+            for (mechanism, _) in &authenticator.rules.mechanisms {
+                let by_token: &[bool] = match mechanism {
+                    Mechanism::Scram(_) => &[false, true],
+                    _ => &[false],
+                };
+                for &by_token in by_token {
+                    let credential = Credential {
+                        listener: listener.clone(),
+                        mechanism: mechanism.name().to_owned(),
+                        user: user.to_owned(),
+                        by_token,
+                        stored_key: None,
+                        expires_ms: None,
+                    };
+                    if let Some(login) = credential.verify(authenticator, *mechanism, password) {
+                        return Some(login);
+                    }
+                }
+            }
+        }
+        None
+    }
+
+    pub(super) fn is_current(&self, login: &Login) -> bool {
+        let Ok(credential) = serde_json::from_slice::<Credential>(&login.credential) else {
+            return false;
+        };
+        self.0
+            .get(&credential.listener)
+            .is_some_and(|authenticator| {
+                let now = authenticator.clock.wall().0;
+                credential.expires_ms.is_none_or(|expires| now < expires)
+                    && credential.current_key(authenticator) == credential.stored_key
+            })
+    }
+}
+
+impl Credential {
+    fn verify(
+        mut self,
+        authenticator: &Authenticator,
+        mechanism: Mechanism,
+        password: &str,
+    ) -> Option<Login> {
+        // Read first, so that a password change during the exchange ends the session.
+        self.stored_key = self.current_key(authenticator);
+        let login = if mechanism == Mechanism::OauthBearer {
+            let login = authenticator.users.judge_token(password).ok()?;
+            self.expires_ms = login.expires_ms;
+            login
+        } else {
+            let client = ClientLogin::new(mechanism, &self.user, password, self.by_token);
+            exchange(authenticator, mechanism, &client)?
+        };
+        // Without a key, the deletion of a SCRAM user could not be detected.
+        if matches!(mechanism, Mechanism::Scram(_)) && self.stored_key.is_none() {
+            return None;
+        }
+        Some(Login {
+            principal: login.principal,
+            credential: serde_json::to_vec(&self).ok()?,
+        })
+    }
+
+    /// Returns the SCRAM key of the user or of the unexpired delegation token.
+    fn current_key(&self, authenticator: &Authenticator) -> Option<Vec<u8>> {
+        let Mechanism::Scram(mechanism) = Mechanism::of(&self.mechanism)? else {
+            return None;
+        };
+        let account = authenticator
+            .users
+            .find(mechanism, &self.user, self.by_token);
+        account.login.map(|_| account.credential.stored_key)
+    }
+}
+
+/// Runs both sides of a SASL exchange.
+fn exchange(
+    authenticator: &Authenticator,
+    mechanism: Mechanism,
+    login: &ClientLogin,
+) -> Option<sasl::Login> {
+    let random = &authenticator.random;
+    let (mut client, mut message) = ClientExchange::begin(login, random());
+    let mut server = Exchange::begin(mechanism);
+    loop {
+        let users = &*authenticator.users;
+        match server
+            .answer(&message, &authenticator.rules, users, random())
+            .ok()?
+        {
+            Step::Challenge(challenge) => message = client.answer(&challenge).ok()??,
+            Step::Done(_, login) => return Some(login),
+        }
+    }
+}
