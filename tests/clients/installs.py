@@ -1,7 +1,7 @@
-"""What each suite needs, how it is installed, and the command that runs it.
+"""Installs each suite's dependencies and builds the command that runs it.
 
-A function here returns (command, environment); it raises Missing with a sentence when this machine cannot run it.
-Everything is kept under the cache directory, so that a second run installs nothing.
+A suite's function returns (command, environment), or raises Missing with the reason if this machine cannot run the suite.
+Everything is kept in the cache directory, so a second run installs nothing.
 """
 import hashlib
 import os
@@ -20,15 +20,15 @@ PYTHON_PACKAGES = ["confluent-kafka==2.16.1", "kafka-python==3.0.12", "aiokafka=
                    "zstandard==0.25.0", "cramjam==2.14.0"]
 KAFKAJS = "2.2.4"
 
-# Settings of the server that a suite needs; the rest are the server's own. {data} is its DATA_DIR.
-# Sessions end soon enough to be waited for.
+# Server settings that suites need; all others keep their defaults. {data} expands to the server's DATA_DIR.
+# Session timeouts are short enough for a check to wait for them.
 QUICK_GROUPS = ["group.initial.rebalance.delay.ms=0", "group.consumer.min.session.timeout.ms=6000",
                 "group.consumer.session.timeout.ms=6000", "group.consumer.min.heartbeat.interval.ms=500",
                 "group.consumer.heartbeat.interval.ms=500"]
 OPEN_AUTHORIZER = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found=true"]
-# Suites whose server is a cluster, and those that speak to one broker, whoever leads.
+# Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
 FOR_CLUSTERS = ["failover", "rolling", "membership"]
-FOR_ONE_BROKER = ["ask", "waits", "importing", "sasl", "tls", "logins", "commands"]
+FOR_ONE_BROKER = ["ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console"]
 OVERRIDES = {
     **dict.fromkeys(["groups", "java", "franz-go", "sarama", "kafkajs", "kafka-python", "aiokafka"], QUICK_GROUPS),
     "durability": ["log.segment.bytes=1048576"],
@@ -38,21 +38,21 @@ OVERRIDES = {
     "tools": ["log.dirs={data},{data}-more"],
     "acls": OPEN_AUTHORIZER,
     "commands": [*OPEN_AUTHORIZER, *QUICK_GROUPS, "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1"],
-    # No coordinator lives for the three seconds that a new group would wait.
+    # The restarts move coordinators more often than the default initial rebalance delay of three seconds.
     "rolling": ["group.initial.rebalance.delay.ms=0"],
     "failover": ["broker.session.timeout.ms=3000", "replica.lag.time.max.ms=3000", "group.initial.rebalance.delay.ms=0"],
-    # Dirt is looked for, and old files go, while somebody waits.
+    # Short cleaner and deletion delays, so that a check can wait for them.
     "compaction": ["log.cleaner.backoff.ms=300", "log.segment.delete.delay.ms=500",
                    "log.retention.check.interval.ms=1000", "log.initial.task.delay.ms=500"],
-    # Records of 1970 are asked for here, before retention may look at them. The rest is what Kafka's own file of
-    # properties says, so that the same keys come from a file.
+    # The scripts query records with timestamps from 1970, so retention must not run first. The other keys repeat Kafka's
+    # server.properties, so that both servers report the same config sources.
     "ask": ["group.initial.rebalance.delay.ms=0", "log.initial.task.delay.ms=3600000", "log.retention.hours=168",
             "log.segment.bytes=1073741824", "num.partitions=1", "log.retention.check.interval.ms=300000"],
 }
 
 
 class Missing(Exception):
-    """This machine lacks something that cannot be installed from here."""
+    """A dependency is missing and cannot be installed automatically."""
 
 
 def needs(program):
@@ -61,26 +61,26 @@ def needs(program):
 
 
 def quiet(command, **options):
-    """Run an installer without its chatter; the error of a failure carries what it said."""
+    """Run an installer with its output captured. On failure, the exception carries the output."""
     subprocess.run(command, check=True, capture_output=True, **options)
 
 
 def build(command, **options):
-    """Compile a suite's own sources: everything it needs is there, so a failure is the suite's."""
+    """Compile a suite's sources. Its dependencies are already installed, so an error counts as a suite failure."""
     try:
         quiet(command, **options)
     except subprocess.CalledProcessError as error:
         raise RuntimeError((error.stderr + error.stdout).decode(errors="replace").strip()) from None
 
 
-def python():
-    """The interpreter of a virtual environment with the Python clients."""
-    home = CACHE / "python"
+def python(name: str = "python", packages: list[str] = PYTHON_PACKAGES) -> str:
+    """The interpreter of a virtual environment, by default the one with the Python clients."""
+    home = CACHE / name
     stamp = home / ".complete"
-    wanted = "\n".join(PYTHON_PACKAGES)
+    wanted = "\n".join(packages)
     if not stamp.exists() or stamp.read_text() != wanted:
         quiet([sys.executable, "-m", "venv", str(home)])
-        quiet([str(home / "bin" / "pip"), "install", "-q", "--disable-pip-version-check", *PYTHON_PACKAGES])
+        quiet([str(home / "bin" / "pip"), "install", "-q", "--disable-pip-version-check", *packages])
         stamp.write_text(wanted)
     return str(home / "bin" / "python")
 
@@ -92,7 +92,7 @@ def script(name):
 
 
 def debian(program):
-    """A program whose package has the same name."""
+    """Make sure that a program is installed. Its Debian package must have the same name."""
     if shutil.which(program):
         return
     if os.geteuid() != 0 or not shutil.which("apt-get"):
@@ -109,13 +109,35 @@ def kcat():
     return [sys.executable, str(SUITES_DIR / "kcat.py")], {}
 
 
+def alerts() -> tuple[list[str], dict[str, str]]:
+    """Unpack promtool from Debian's package. Installing the package would start a Prometheus server."""
+    home = CACHE / "prometheus"
+    promtool = shutil.which("promtool") or str(home / "usr/bin/promtool")
+    if not os.path.exists(promtool):
+        needs("apt-get")
+        home.mkdir(parents=True, exist_ok=True)
+        try:
+            quiet(["apt-get", "download", "prometheus"], cwd=home)
+        except subprocess.CalledProcessError:
+            quiet(["apt-get", "update", "-qq"])
+            quiet(["apt-get", "download", "prometheus"], cwd=home)
+        quiet(["dpkg-deb", "--extract", str(max(home.glob("prometheus_*.deb"))), str(home)])
+    return [sys.executable, str(SUITES_DIR / "alerts.py")], {"PROMTOOL": promtool}
+
+
+def console() -> tuple[list[str], dict[str, str]]:
+    debian("chromium")
+    interpreter = python("browser", [PYTHON_PACKAGES[0], "playwright==1.66.1"])
+    return [interpreter, str(SUITES_DIR / "console.py")], {"PYTHONPATH": str(SUITES_DIR)}
+
+
 def terminal():
     debian("tmux")
     return [sys.executable, str(SUITES_DIR / "terminal.py")], {}
 
 
 def java_classes(folder, more=""):
-    """Compile the Java sources of a folder against Kafka's jars, and more of them. Returns the class path."""
+    """Compile the Java sources in a folder against Kafka's jars and those in `more`. Return the class path."""
     needs("javac")
     needs("java")
     jars = jars_of_kafka() + more
@@ -225,7 +247,7 @@ def streams():
 
 
 def connect():
-    """The folder of the sources names the connector to the worker."""
+    """The source folder holds the service file through which the worker discovers the connector."""
     command, environment = with_jars("connect")()
     return command, {**environment, "CONNECT_CLASSES": f"{SUITES_DIR / 'connect'}:{java_classes('suites/connect')}"}
 
@@ -239,6 +261,7 @@ SUITES = {
     "sasl": with_jars("sasl"),
     "durability": with_jars("durability"),
     "logins": logins,
+    "console": console,
     "quotas": with_jars("quotas"),
     "java": java,
     "compaction": with_jars("compaction"),
@@ -261,4 +284,5 @@ SUITES = {
     "aiokafka": script("aiokafka_suite"),
     "waits": waits,
     "terminal": terminal,
+    "alerts": alerts,
 }

@@ -1,0 +1,94 @@
+# Prometheus alert rules for Milena. They assume one scrape job per cluster.
+# See docs/monitoring.md. Test them with: promtool test rules config/prometheus-alerts.test.yaml
+groups:
+  - name: milena
+    rules:
+      - alert: MilenaNodeDown
+        expr: up == 0 and on (job, instance) last_over_time(kafka_server_kafkaserver_brokerstate[1d])
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not respond to scrapes"
+      - alert: MilenaNoActiveController
+        expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node of {{ $labels.job }} is the active controller"
+      - alert: MilenaOfflinePartitions
+        expr: sum by (job) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Partitions of {{ $labels.job }} have no leader"
+      - alert: MilenaUnderMinIsr
+        expr: kafka_server_replicamanager_underminisrpartitioncount > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Partitions led by {{ $labels.instance }} reject writes with acks=all"
+      - alert: MilenaUncleanLeaderElection
+        expr: increase(kafka_controller_controllerstats_uncleanleaderelections_total[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} elected a leader that may lack acknowledged records"
+      - alert: MilenaOfflineLogDirectory
+        expr: kafka_log_logmanager_offlinelogdirectorycount > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A log directory of {{ $labels.instance }} has failed"
+      - alert: MilenaCorruptLog
+        expr: milena_damaged_ranges > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has corrupt records that were not repaired"
+      - alert: MilenaUnderReplicatedPartitions
+        expr: kafka_server_replicamanager_underreplicatedpartitions > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Partitions led by {{ $labels.instance }} have replicas outside the ISR"
+      - alert: MilenaDiskAlmostFull
+        expr: milena_log_dir_free_bytes / milena_log_dir_total_bytes < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.directory }} on {{ $labels.instance }} has less than 10% free space"
+      - alert: MilenaHangingTransaction
+        expr: milena_partitions_with_hanging_transactions > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A hanging transaction blocks read_committed consumers on {{ $labels.instance }}"
+      - alert: MilenaDataThreadSaturated
+        expr: rate(milena_data_thread_busy_seconds_total[5m]) > 0.9
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Data thread {{ $labels.thread }} of {{ $labels.instance }} is more than 90% busy"
+      - alert: MilenaFileDescriptorsAlmostExhausted
+        expr: process_open_fds / process_max_fds > 0.9 and on (job, instance) kafka_server_kafkaserver_brokerstate
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses more than 90% of its file descriptors"
+      - alert: MilenaRemoteUploadsFailing
+        expr: increase(kafka_server_brokertopicmetrics_remotecopyerrors_total{topic=""}[10m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} fails to upload segments to remote storage"
+      - alert: MilenaConsumerGroupFallingBehind
+        expr: max by (job, consumer_group) (burrow_kafka_consumer_status) == 2
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The lag of group {{ $labels.consumer_group }} keeps growing"
+      - alert: MilenaConsumerGroupStuck
+        expr: max by (job, consumer_group) (burrow_kafka_consumer_status) == 3
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.consumer_group }} has stopped, stalled or rewound"
