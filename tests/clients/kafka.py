@@ -5,7 +5,7 @@ It is the reference that these tests were written against, and the peer of bench
 
     kafka.py install                          fetch the jars, print the class path
     kafka.py start --port P --dir D [--override key=value]... [--heap 1g]
-                                              format D when it is empty, start, wait until it answers, print the pid
+                                              format D if it is empty, start, wait until it is ready, print the pid
     kafka.py stop  --dir D [--signal TERM|KILL]
     kafka.py tool  CLASS [arguments...]       run a class of Kafka's own tools
 
@@ -44,7 +44,7 @@ LOG4J = """<Configuration status="ERROR">
 </Configuration>
 """
 
-# Values of config/server.properties of the 4.4 distribution, so that the reference is what a user gets.
+# The values of config/server.properties in the 4.4 distribution, so that the reference matches a default installation.
 PROPERTIES = {
     "process.roles": "broker,controller",
     "node.id": "1",
@@ -75,7 +75,7 @@ PROPERTIES = {
 
 
 def installed(name="kafka", artifacts=BROKER):
-    """The class path (a directory wildcard) of Kafka's jars, or of other ones, fetched when they are not there yet."""
+    """Return the class path (a directory wildcard) of the given artifacts, fetching them on first use."""
     home = CACHE / f"{name}-{VERSION}"
     jars = home / "jars"
     if not (home / "complete").exists():
@@ -94,7 +94,7 @@ def installed(name="kafka", artifacts=BROKER):
 
 
 def java(class_name, *arguments, level="ERROR", heap=None):
-    """The command line that runs a class of the jars."""
+    """Return the command line that runs a class from Kafka's jars."""
     classpath = installed()
     log4j = CACHE / f"kafka-{VERSION}" / f"log4j2-{level}.xml"
     heap = [f"-Xmx{heap}", f"-Xms{heap}"] if heap else []
@@ -102,7 +102,7 @@ def java(class_name, *arguments, level="ERROR", heap=None):
 
 
 def start(port, directory, overrides=(), heap="1g", timeout=90):
-    """Format the directory when it is empty, start the broker, and come back when it answers. Returns the pid."""
+    """Format the directory if it is empty, start the broker and wait until it accepts connections. Return its pid."""
     directory = pathlib.Path(directory).resolve()
     data = directory / "data"
     data.mkdir(parents=True, exist_ok=True)
@@ -125,7 +125,7 @@ def start(port, directory, overrides=(), heap="1g", timeout=90):
     deadline = time.monotonic() + timeout
     while True:
         if process.poll() is not None:
-            raise RuntimeError(f"Kafka ended with status {process.returncode}, see {directory}/server.log")
+            raise RuntimeError(f"Kafka exited with status {process.returncode}, see {directory}/server.log")
         try:
             # The listener opens once the broker is registered and unfenced, so a connection is the ready signal.
             socket.create_connection(("127.0.0.1", port), 1).close()
@@ -138,7 +138,7 @@ def start(port, directory, overrides=(), heap="1g", timeout=90):
 
 
 def stop(directory, name="TERM", timeout=60):
-    """Send the signal to the broker started in this directory and wait until it is gone."""
+    """Send the signal to the broker started in this directory and wait until it exits."""
     pid = int((pathlib.Path(directory) / "pid").read_text())
     try:
         os.kill(pid, getattr(signal, f"SIG{name}"))

@@ -1,6 +1,6 @@
-"""The two servers that the suites run against, with one interface: start, stop (SIGTERM), kill (SIGKILL), data_dir.
+"""The servers that the suites run against, with one interface: start, stop (SIGTERM), kill (SIGKILL), data_dir.
 
-A server keeps its port and directory over restarts, so that clients find it again.
+A server keeps its port and directory across restarts, so that clients can reconnect.
 """
 import os
 import pathlib
@@ -41,9 +41,9 @@ def free_port() -> int:
 
 
 class Server:
-    """What the servers share."""
+    """The base class of all servers."""
 
-    # Checks, by suite, that are skipped.
+    # The names of the checks to skip on this server, by suite.
     not_for_it = {}
 
     def __init__(self, directory, overrides=()):
@@ -66,14 +66,16 @@ class Milena(Server):
 
     @staticmethod
     def install(profile="release"):
-        """Where the binary is; an error says how to get one."""
+        """Return the path of the binary, or raise an error that explains how to build it."""
         binary = pathlib.Path(os.environ.get("MILENA_BIN", ROOT / "target" / profile / "milena"))
         if not binary.exists():
-            raise RuntimeError(f"{binary} is not there: cargo build --profile {profile}, or set MILENA_BIN")
+            raise RuntimeError(f"{binary} does not exist: run cargo build --profile {profile}, or set MILENA_BIN")
         return binary
 
     def binary(self):
-        """If `$MILENA_BIN_BEFORE`, an earlier release, is set, every other start runs that one: a cluster is always mixed."""
+        """Return the binary to start. If `$MILENA_BIN_BEFORE` names an earlier release, every other start uses it, so that a
+        cluster runs mixed versions.
+        """
         self.starts += 1
         before = os.environ.get("MILENA_BIN_BEFORE")
         return before if before and self.starts % 2 else self.install()
@@ -89,7 +91,7 @@ class Milena(Server):
         deadline = time.monotonic() + 30
         while True:
             if self.process.poll() is not None:
-                raise RuntimeError(f"milena ended with status {self.process.returncode}, see {self.log}")
+                raise RuntimeError(f"milena exited with status {self.process.returncode}, see {self.log}")
             try:
                 socket.create_connection(("127.0.0.1", self.port), 1).close()
                 return
@@ -124,22 +126,22 @@ class Milena(Server):
 
 
 class Cluster(Server):
-    """Three brokers of this repository that are one cluster. What a suite does to its server happens to all of them."""
+    """A cluster of three Milena brokers. Start, stop and kill apply to all of them."""
 
     name = "milena"
     install = staticmethod(Milena.install)
-    # Checks that count on a single broker.
+    # Checks that assume a single broker.
     not_for_it = {
         "kcat": ["metadata of the cluster lists this broker as controller"],
-        "librdkafka": ["admin: create a topic with counts and configs, and describe it", "admin: errors of create",
+        "librdkafka": ["admin: create a topic with counts and configs, and describe it", "admin: topic creation errors",
                        "admin: describe the cluster"],
-        "java": ["admin: createTopics with the broker's defaults", "admin: createTopics refuses",
+        "java": ["admin: createTopics with the broker's defaults", "admin: createTopics rejects invalid requests",
                  "admin: describeTopics by name (DescribeTopicPartitions) and by id", "admin: describeCluster",
                  "admin: describeMetadataQuorum"],
         "franz-go": ["admin: api versions and metadata", "admin: describe log directories"],
         "tools": ["kafka-metadata-quorum, kafka-cluster, kafka-broker-api-versions"],
-        "durability": ["DumpLogSegments reads every segment, index and snapshot without complaint",
-                       "a damaged batch is named by storage verify, answered with CORRUPT_MESSAGE, and passed by seeking",
+        "durability": ["DumpLogSegments reads every segment, index and snapshot without errors",
+                       "a corrupt batch is reported by storage verify, returns CORRUPT_MESSAGE, and can be skipped by seeking",
                        "segments written by Apache Kafka are read back here",
                        "segments written here are read back by Apache Kafka"],
         "kafkajs": ["admin: describeCluster", "admin: fetchTopicMetadata"],

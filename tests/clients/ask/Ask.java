@@ -40,23 +40,23 @@ import org.apache.kafka.common.record.internal.SimpleRecord;
 import org.apache.kafka.common.record.TimestampType;
 
 /**
- * Sends requests written as text and prints the answers as text, with the message classes of Kafka's own client library.
+ * Sends requests written as text and prints the responses as text, with the message classes of Kafka's own client library.
  *
  * A script has one command per line:
- *   ApiName VERSION {json}       send a request; fields that are left out have their defaults; prints the answer as JSON
- *   = NAME /json/pointer         remember a value of the last answer; $NAME stands for it in later lines
- *   raw HEX                      send a frame with these bytes (the size is put in front), print what comes back in hex
+ *   ApiName VERSION {json}       send a request; omitted fields take their defaults; prints the response as JSON
+ *   = NAME /json/pointer         save a value of the last response; later lines refer to it as $NAME
+ *   raw HEX                      send a frame with these bytes (the size prefix is added), print the response in hex
  *   bytes HEX                    send exactly these bytes
- *   connect                      begin a new connection
+ *   connect                      open a new connection
  *   sleep MS                     wait
- *   # ...                        is printed as it is
+ *   # ...                        a comment, echoed to the output
  * "records" of Produce may be {"codec":"gzip","magic":2,"records":[{"key":"k","value":"v","timestamp":1,"headers":[["a","b"]]}],
  * "producerId":-1,"epoch":-1,"sequence":-1,"transactional":false,"flip":N (invert the byte at N),"hex":"..."}.
- * A string "*N" stands for the letter x N times.
+ * A string "*N" expands to the letter x repeated N times.
  */
 public final class Ask {
     private static final ObjectMapper JSON = new ObjectMapper();
-    /** One line per answer, for programs that read it. */
+    /** Prints each response on one line, for programs that parse the output. */
     private static final boolean ONE_LINE = System.getenv("ASK_ONE_LINE") != null;
     /** How long to wait after a change to the cluster's metadata. */
     private static final long SETTLE_MS = Long.parseLong(System.getenv().getOrDefault("ASK_SETTLE_MS", "0"));
@@ -187,7 +187,7 @@ public final class Ask {
                 said = decode(key, version, buffer);
                 return null;
             });
-            // While a coordinator loads there is no answer to compare.
+            // A coordinator that is still loading returns no comparable response.
             if (said == null || last.path("errorCode").asInt() != Errors.COORDINATOR_LOAD_IN_PROGRESS.code()) {
                 break;
             }
@@ -196,7 +196,7 @@ public final class Ask {
         if (said != null) {
             System.out.println(said);
         }
-        // Apache Kafka's broker learns of changes a moment after the controller has answered for them.
+        // Apache Kafka's broker applies a metadata change shortly after the controller has acknowledged it.
         if (SETTLE_MS > 0 && CHANGING.contains(key)) {
             Thread.sleep(SETTLE_MS);
         }
@@ -206,7 +206,7 @@ public final class Ask {
         ByteBufferAccessor accessor = new ByteBufferAccessor(buffer);
         ResponseHeaderData header = new ResponseHeaderData(accessor, key.responseHeaderVersion(version));
         ApiMessage answer = key.messageType.newResponse();
-        // An ApiVersions answer to a version the server does not know comes in version 0.
+        // The response to an unsupported ApiVersions version is encoded in version 0.
         int start = buffer.position();
         short read = version;
         if (key == ApiKeys.API_VERSIONS && version > 0 && buffer.getShort(start) == 35) {
@@ -223,7 +223,7 @@ public final class Ask {
         return (ONE_LINE ? last.toString() : text("", last)) + unread;
     }
 
-    /** JSON that stays on one line while it fits; error codes have their names beside them. */
+    /** Formats JSON on one line if it fits, and prints each error code with its name. */
     private static String text(String indent, JsonNode node) {
         String flat = annotated(node.toString());
         if (indent.length() + flat.length() <= 170 || !node.isContainerNode()) {

@@ -1,4 +1,4 @@
-"""Turns DescribeConfigs answers into tables. Arguments: the file with one JSON answer per line, the directory to write to."""
+"""Converts DescribeConfigs responses to tables. Arguments: a file with one JSON response per line, and the output directory."""
 import json, sys
 lines=[json.loads(l) for l in open(sys.argv[1]) if l.startswith('{')]; out=sys.argv[2]
 TYPES=['UNKNOWN','BOOLEAN','STRING','INT','SHORT','LONG','DOUBLE','LIST','CLASS','PASSWORD']

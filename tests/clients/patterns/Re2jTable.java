@@ -11,15 +11,15 @@ import java.util.Random;
 /**
  * Evaluates topic name patterns with RE2/J, the regex engine of Kafka's brokers.
  *
- * `tests/clients/patterns.sh` runs it. Arguments: `-` for the patterns on standard input, one a line, or how many to
- * generate and a seed. Prints the names that are tried, and a line a pattern: the pattern, a tab, and the names that
- * match or `!` and why it is refused.
+ * `tests/clients/patterns.sh` runs it. Arguments: `-` to read one pattern per line from standard input, or the number of
+ * patterns to generate and a seed. Prints the topic names under test, then one line per pattern: the pattern, a tab, and either
+ * the matching names or `!` and the reason for rejecting the pattern.
  */
 public class Re2jTable {
     static final String NAMES = "a b k s A K S 0 7 _ - ab ba aa aab abab t-1 t.1 t_1 ta tb orders orders.eu orders_us "
         + "ORDERS Logs x1y2 a.b-c_d ... E Q z9 aaaaaaaaaa __consumer_offsets";
 
-    /** Pieces of patterns, which are strung together whether that makes sense or not. */
+    /** Pattern fragments that are concatenated at random, whether or not the result is valid. */
     static final String[] PIECES = (
         "a b t k s K S 0 1 - _ . E Q z x , : ] } & && ~~ -- # "
         + "ab orders [ab] [^a] [a-z] [\\w-.] [--a] [a-] [-a] []a] [^]a] [a&&b] [a-z&&[^b]] [[:alpha:]] [[:^word:]-] [[:punct:]] "
@@ -32,7 +32,7 @@ public class Re2jTable {
         + "\\x61 \\x{62} \\x{212A} \\x{17f} \\x{} \\x6 \\xg1 \\x{110000} \\x{0000000061} \\101 \\141 \\0 \\07 \\1 \\8 \\n \\t \\a \\v \\e \\h \\u0061 "
         + "\u00e9 \u017f \u212a \ud83d\ude00 \\\u00e9").split(" ");
 
-    /** RE2/J does not come back from some ranges that end outside of ASCII, when case does not count. */
+    /** RE2/J loops forever on some case-insensitive ranges that end outside ASCII. */
     static final java.util.regex.Pattern ENDLESS =
         java.util.regex.Pattern.compile("\\(\\?[a-zA-Z]*i.*-\\\\?(\\P{ASCII}|x\\{)");
 
@@ -42,7 +42,7 @@ public class Re2jTable {
         random = new Random(seed);
     }
 
-    /** Nearly always valid: terms, repetitions, branches and groups. */
+    /** Generates a pattern of terms, repetitions, branches and groups that is nearly always valid. */
     String regular(int depth) {
         StringBuilder pattern = new StringBuilder();
         for (int terms = 1 + random.nextInt(3); terms > 0; terms--) {

@@ -1,6 +1,7 @@
-"""ACLs: made, listed and removed by Kafka's tool and by an admin client; librdkafka and Kafka's Java client do what they allow.
+"""ACLs: Kafka's tool and an admin client create, list and delete them, and they are enforced on librdkafka and Java clients.
 
-Everybody is User:ANONYMOUS here and has all rights on the cluster; what he may do to a topic or a group depends on the ACLs that it has."""
+Every client is User:ANONYMOUS and has all permissions on the cluster. Access to a topic or group depends on its ACLs.
+"""
 import time
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
@@ -30,7 +31,7 @@ def revoke(kind, name, pattern=ResourcePatternType.LITERAL):
 
 
 def send(topic, **settings):
-    """The error of a record that was produced, or None."""
+    """Produce one record and return its error, or None."""
     told = []
     producer = Producer({"bootstrap.servers": BOOTSTRAP, "message.timeout.ms": 10000, **settings})
     producer.produce(topic, b"v", partition=0, on_delivery=lambda error, _: told.append(error))
@@ -39,7 +40,7 @@ def send(topic, **settings):
 
 
 def read(topic, group, seconds=15):
-    """The first value of a topic that a member of a group reads, or the code of the error it hears."""
+    """Consume as a group member and return the first value, or the error code."""
     consumer = Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": group, "auto.offset.reset": "earliest"})
     consumer.subscribe([topic])
     deadline = time.monotonic() + seconds
@@ -54,8 +55,8 @@ def read(topic, group, seconds=15):
         consumer.close()
 
 
-with check("kafka-acls adds what producers and consumers need, lists it and removes it"):
-    # Rights on the cluster first: from the first ACL on it, nobody has others.
+with check("kafka-acls adds, lists and removes producer and consumer ACLs"):
+    # Grant cluster permissions first: once the cluster has an ACL, everything not granted is denied.
     has(acls("--add", "--allow-principal", ME, "--cluster", "--operation", "All"), "resourceType=CLUSTER, name=kafka-cluster")
     has(acls("--add", "--allow-principal", "User:alice", "--producer", "--topic", "letters"),
         "name=letters, patternType=LITERAL", "operation=WRITE", "operation=CREATE")
@@ -66,7 +67,7 @@ with check("kafka-acls adds what producers and consumers need, lists it and remo
     has(listed, "(principal=User:alice, host=*, operation=WRITE, permissionType=ALLOW)",
         "(principal=User:bob, host=10.0.0.9, operation=READ, permissionType=DENY)",
         "name=let, patternType=PREFIXED", "(principal=User:bob, host=*, operation=READ, permissionType=ALLOW)")
-    true("User:alice" not in acls("--list", "--principal", "User:bob"), "alice among the ACLs of bob")
+    true("User:alice" not in acls("--list", "--principal", "User:bob"), "alice is listed among bob's ACLs")
     acls("--remove", "--topic", "letters", "--force")
     true("name=letters" not in acls("--list"), "still listed")
     acls("--remove", "--topic", "let", "--group", "readers", "--resource-pattern-type", "prefixed", "--force")
@@ -80,7 +81,7 @@ with check("librdkafka's admin client creates, describes and deletes ACLs"):
     equal(len(admin.delete_acls([everything])[everything].result(20)), 1)
     equal(admin.describe_acls(everything).result(20), [])
 
-with check("a producer may write where an ACL allows it, and is told where not"):
+with check("a producer can write where an ACL allows it, and gets an authorization error elsewhere"):
     for topic in ("open", "closed"):
         admin.create_topics([NewTopic(topic, 1)])[topic].result(20)
     equal(send("open"), None)
@@ -94,14 +95,14 @@ with check("a producer may write where an ACL allows it, and is told where not")
     revoke(ResourceType.TOPIC, "clo", ResourcePatternType.PREFIXED)
     equal(send("closed"), None)
 
-with check("a consumer needs its topic and its group"):
-    equal(read("closed", "mine"), KafkaError.TOPIC_AUTHORIZATION_FAILED, "it may write, not read")
+with check("a consumer needs permissions on both its topic and its group"):
+    equal(read("closed", "mine"), KafkaError.TOPIC_AUTHORIZATION_FAILED, "the result with write permission only")
     grant(ResourceType.TOPIC, "closed", AclOperation.READ)
     equal(read("closed", "mine"), b"v")
     grant(ResourceType.GROUP, "theirs", AclOperation.READ, "User:alice")
     equal(read("closed", "theirs"), KafkaError.GROUP_AUTHORIZATION_FAILED)
 
-with check("what may not be described is not there for anybody who looks"):
+with check("a topic without Describe permission is hidden from clients"):
     admin.create_topics([NewTopic("hidden", 1)])["hidden"].result(20)
     grant(ResourceType.TOPIC, "hidden", AclOperation.ALL, "User:alice")
     true("hidden" not in admin.list_topics(timeout=20).topics, "it is listed")
@@ -111,7 +112,7 @@ with check("what may not be described is not there for anybody who looks"):
         told = admin.list_topics(topic, timeout=20).topics[topic].error
         equal(told and told.code(), KafkaError.TOPIC_AUTHORIZATION_FAILED, topic)
 
-with check("a pattern subscriber of the consumer protocol receives a topic that it is allowed later"):
+with check("a regex subscriber of the consumer protocol is assigned a topic once it is authorized"):
     admin.create_topics([NewTopic("late-1", 1), NewTopic("late-2", 1)])["late-2"].result(20)
     grant(ResourceType.TOPIC, "late-2", AclOperation.ALL, "User:alice")
     subscriber = Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": "late", "group.protocol": "consumer"})
@@ -130,7 +131,7 @@ with check("a pattern subscriber of the consumer protocol receives a topic that 
         wait_for_topics({"late-1", "late-2"})
     subscriber.close()
 
-with check("Kafka's Java clients hear the same"):
+with check("Kafka's Java clients get the same authorization errors"):
     told = tool(TOOLS + "ConsoleProducer", "--topic", "hidden", "--sync", stdin="v\n", status=None)
     has(told, "TopicAuthorizationException")
     told = tool(TOOLS + "consumer.ConsoleConsumer", "--topic", "closed", "--group", "theirs", "--from-beginning", "--timeout-ms",

@@ -1,9 +1,9 @@
-"""Every answer to the scripts in ask/ against what Apache Kafka 4.4 answered (ask/expected/, made with ASK_RECORD=1).
+"""Compares the responses to the scripts in ask/ with Apache Kafka 4.4's (ask/expected/, recorded with ASK_RECORD=1).
 
-Compared are the fields of the answers, error codes above all. Not compared are messages, nor what differs from run to run
-(ids, times, addresses): only whether it is there. A line `#! why` before a request in a script says
-that Milena answers it differently on purpose; it is then skipped, with that reason. A line `#? why` says that Kafka's own
-answer differs from run to run; it is then not compared at all.
+Response fields are compared, above all error codes. Messages are ignored, and values that vary between runs (ids, times,
+addresses) are only checked for presence. A line `#! reason` before a request marks an intentional difference in Milena; a
+mismatch is then reported as skipped with that reason. A line `#? reason` marks a response that varies between runs of
+Kafka itself; a mismatch is then skipped on either server.
 """
 import json
 import os
@@ -17,7 +17,7 @@ ASK = pathlib.Path(os.environ["CLIENTS"]) / "ask"
 EXPECTED = ASK / "expected"
 PORT = int(BOOTSTRAP.split(":")[1])
 
-# Fields whose values are a run's own; they are replaced by a word when they are set.
+# Fields whose values vary between runs. A value that is set is replaced by a placeholder.
 OWN = {"clusterId", "replicaDirectoryId", "logDir", "totalBytes", "usableBytes", "finalizedFeaturesEpoch",
        "lastFetchTimestamp", "lastCaughtUpTimestamp", "lastTimestamp", "sessionId", "producerId", "topicId", "port",
        "logEndOffset", "leader", "authorizedOperations", "clusterAuthorizedOperations", "topicAuthorizedOperations", "partitionSize"}
@@ -25,7 +25,7 @@ WORDING = {"errorMessage", "batchIndexErrorMessage", "documentation"}
 
 
 class Normal:
-    """Makes answers of different runs comparable."""
+    """Normalizes responses so that different runs can be compared."""
 
     def __init__(self):
         self.configs = None
@@ -36,7 +36,7 @@ class Normal:
 
     def value(self, name, value):
         if isinstance(value, str):
-            # Members are named by the coordinator.
+            # The coordinator generates member ids.
             if name == "memberId":
                 value = re.sub("^[A-Za-z0-9_-]{22}$", "<member>", value)
             value = re.sub(r"(ask|one|two)?-?[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "<member>", value)
@@ -50,13 +50,13 @@ class Normal:
             return self.topic_configs(value)
         if isinstance(value, dict):
             if value.get("errorCode") and "logStartOffset" in value:
-                # Kafka tells it with some errors of a produce and not with others; no client reads it there.
+                # Kafka sets this field for some produce errors only, and clients ignore it on error.
                 value = {**value, "logStartOffset": -1}
             if "currentVoters" in value:
                 # Positions in the metadata log.
                 value = {**value, "highWatermark": value["highWatermark"] > 0, "leaderEpoch": value["leaderEpoch"] > 0}
             if value.get("name") == "min.insync.replicas":
-                # Kafka's feature of eligible leader replicas makes it a dynamic default of the cluster.
+                # Kafka's eligible leader replicas feature makes this key a cluster-wide dynamic default.
                 value = {key: child for key, child in value.items() if key not in ("configSource", "synonyms")}
             return {key: self.value(key, child) for key, child in sorted(value.items())}
         if isinstance(value, list):
@@ -65,7 +65,7 @@ class Normal:
         return value
 
     def topic_configs(self, configs):
-        """Long lists of configurations are told by what differs from the first one."""
+        """Normalize a list of configs. A long list is reduced to its differences from the first long list."""
         entries = {entry["name"]: self.value("", entry) for entry in configs if "name" in entry}
         if len(entries) < 30:
             return sorted(entries.values(), key=json.dumps)
@@ -84,7 +84,9 @@ class Normal:
 
 
 def blocks(text):
-    """(request, answer, reason) for each request of a transcript; the reason is that of a `#!` or `#?` line before it."""
+    """Yield (request, response, reason) for each request of a transcript. The reason comes from a preceding `#!` or `#?`
+    line.
+    """
     normal, reason, request, answer = Normal(), None, None, []
     for line in [*text.splitlines(), "#"]:
         if line.startswith((">", "#")):
@@ -110,7 +112,7 @@ def transcript(script):
 
 
 def stored(name):
-    """The recorded answers in the order of the requests."""
+    """Return the recorded responses in request order."""
     found = []
     for line in (EXPECTED / f"{name}.txt").read_text().splitlines():
         if line.startswith("> "):
@@ -121,14 +123,14 @@ def stored(name):
 
 
 def difference(found, expected):
-    """The first place where two answers differ, with a little around it."""
+    """Show the first difference between two responses, with some context."""
     at = next((i for i, (a, b) in enumerate(zip(found, expected)) if a != b), min(len(found), len(expected)))
     begin = max(0, at - 60)
     return f"...{found[begin:at + 160]} ... instead of ...{expected[begin:at + 160]}"
 
 
 def of_those_served(found, expected):
-    """What Kafka says of the APIs that are served here; and of the features."""
+    """Restrict Kafka's ApiVersions response to the APIs and features that Milena supports."""
     if not (found.startswith("{") and expected.startswith("{")):
         return expected
     ours, theirs = json.loads(found), json.loads(expected)
@@ -144,9 +146,9 @@ def of_those_served(found, expected):
 
 def compare(name, answers):
     same, recorded = 0, stored(name)
-    # A script may have grown since it was recorded: then it has to be recorded again.
+    # A script that has changed since it was recorded must be recorded again.
     if [request for request, _ in recorded] != [request for request, _, _ in answers]:
-        print(f"FAIL {name}: the requests are not those recorded, run with ASK_RECORD=1 --server kafka")
+        print(f"FAIL {name}: the requests differ from the recording; run with ASK_RECORD=1 --server kafka")
         return
     for (request, found, reason), (_, expected) in zip(answers, recorded):
         short = request if len(request) < 160 else request[:160] + "..."
@@ -158,10 +160,10 @@ def compare(name, answers):
             print(f"skip {name}: {short}: {reason[1:].strip()}")
         else:
             print(f"FAIL {name}: {short}: {difference(found, expected)}")
-    print(f"ok {name}: {same} of {len(answers)} answers are Kafka's", flush=True)
+    print(f"ok {name}: {same} of {len(answers)} responses match Kafka's", flush=True)
 
 
-# Groups come last: they make a topic of fifty partitions that would show in the others.
+# The groups script runs last: it creates a topic with 50 partitions that would appear in other scripts' responses.
 for path in sorted(ASK.glob("*.ask"), key=lambda path: (path.stem == "groups", path)):
     try:
         answers = transcript(path)

@@ -1,4 +1,4 @@
-"""How a Python suite reports: `with check("..."):` prints ok, or FAIL with what went wrong; `finish()` ends the suite."""
+"""Result reporting for Python suites: `with check("..."):` prints ok, or FAIL with the error; `finish()` ends the suite."""
 import contextlib
 import os
 import socket
@@ -10,7 +10,7 @@ SERVER = os.environ["SERVER"]
 
 
 class Skip(Exception):
-    """Raised inside a check that does not apply here; its text says why."""
+    """Raised inside a check that does not apply. The message gives the reason."""
 
 
 @contextlib.contextmanager
@@ -44,7 +44,7 @@ def short(value):
 
 
 def control(command):
-    """Have the runner stop, kill or start the server; comes back when that is done."""
+    """Make the runner stop, kill or start the server, and wait until it has done so."""
     with socket.create_connection(("127.0.0.1", int(os.environ["CONTROL_PORT"])), 120) as connection:
         connection.sendall(f"{command}\n".encode())
         answer = connection.makefile().readline().strip()

@@ -1,7 +1,7 @@
-"""The `milena` command under the names of Kafka's scripts, beside those scripts: the same words, and what both print.
+"""Runs Kafka's scripts and their `milena` equivalents with the same arguments, and compares the output.
 
-What only looks is asked of both in turn. What changes something is done by each to a thing of its own, whose name has
-WHO in it. With `--server kafka` this is also how the clients in Rust meet Apache Kafka.
+Read-only commands run unchanged on both. For a command that changes state, WHO in the arguments is replaced so that each
+implementation has its own resource. With `--server kafka`, this suite also tests the Rust clients against Apache Kafka.
 """
 import difflib
 import json
@@ -32,7 +32,7 @@ CLASSES = {
     "metadata-quorum": "MetadataQuorumCommand", "broker-api-versions": "BrokerApiVersionsCommand", "cluster": "ClusterTool",
     "dump-log": "DumpLogSegments", "metadata-shell": None,
 }
-# Of one length, for columns to be as wide.
+# The names have equal length, so that column widths match.
 OURS, THEIRS = "rust", "java"
 DATA = pathlib.Path(os.environ["DATA_DIR"])
 NUMBERS = r"-?\d+(\.\d+)?"
@@ -49,7 +49,7 @@ def command(who, line):
 
 
 def output(who, line, stdin="", file=None, status=0):
-    """What one of the two prints. `file` is written as JSON into the file that the line calls FILE."""
+    """Return the output of one implementation. `file` is written as JSON to the path FILE, which `line` may refer to."""
     pathlib.Path("FILE").write_text(json.dumps(file).replace("WHO", who))
     done = subprocess.run(command(who, line), input=stdin, capture_output=True, text=True, timeout=90)
     equal(done.returncode, status, f"status of {who} ({done.stderr[-300:]})")
@@ -57,7 +57,7 @@ def output(who, line, stdin="", file=None, status=0):
 
 
 def plain(line):
-    """A line without what programs do not care about: blanks, and the order of keys in JSON."""
+    """Normalize whitespace and the order of JSON keys in a line."""
     begin = line.find('{"')
     if begin < 0:
         return re.sub(" +", " ", line).strip()
@@ -66,9 +66,9 @@ def plain(line):
 
 
 def same(line, *, varying="", in_order=True, **options):
-    """Both print the same words in the same lines, but for what `varying` matches."""
+    """Check that both implementations print the same lines, ignoring text that matches `varying`."""
     def lines(who):
-        # Kafka's formatters for its own topics end no line.
+        # Kafka's formatters for internal topics print no newline.
         text = "\n".join(map(plain, output(who, line, **options).replace("}{", "}\n{").splitlines()))
         found = [one for one in re.sub(varying, "", text).splitlines() if one]
         return found if in_order else sorted(found)
@@ -82,7 +82,7 @@ def same(line, *, varying="", in_order=True, **options):
 def wait_for(line, part):
     deadline = time.monotonic() + 60
     while part not in subprocess.run(command(OURS, line), capture_output=True, text=True, timeout=60).stdout:
-        true(time.monotonic() < deadline, f"{line} never says {part}")
+        true(time.monotonic() < deadline, f"{line} never printed {part}")
         time.sleep(0.1)
 
 
@@ -102,7 +102,7 @@ same("acls --list --topic guarded-rust")
 same("acls --remove --force --allow-principal User:WHO --operation Read --topic guarded-WHO", varying="(?s)Removed ACLs.*")
 same("acls --list")
 
-# That both topics read the same says that keys fall on the same partitions.
+# Equal output from both topics shows that both producers map keys to the same partitions.
 same("console-producer --topic WHO --sync --reader-property parse.key=true --reader-property parse.headers=true",
      stdin="".join(f"from:Franz,number:{i}\tkey-{i}\tletter {i}\n" for i in range(30)))
 EVERYTHING = " ".join(f"--formatter-property print.{part}=true" for part in ("key", "headers", "partition", "offset"))
@@ -110,7 +110,7 @@ same(f"console-consumer --topic WHO --command-property group.id=WHO --command-pr
 same("console-consumer --topic rust --partition 1 --offset 2 --max-messages 3 --formatter-property print.timestamp=true")
 same("get-offsets --topic WHO")
 
-with check("Kafka's consumer reads what was written here with each codec"):
+with check("Kafka's consumer reads records that milena produced with each codec"):
     codecs = ["none", "gzip", "snappy", "lz4", "zstd"]
     for codec in codecs:
         output(OURS, f"console-producer --topic packed --compression-codec {codec}", stdin=f"{codec}\n" * 100)
@@ -175,7 +175,7 @@ same("metadata-quorum describe --status", varying=r"HighWatermark: +\d+")
 same("metadata-quorum describe --replication", varying=r"(?<=\t)\d+ *")
 same("cluster cluster-id")
 same("cluster list-endpoints")
-# Each tells of the requests that it knows itself.
+# Each tool lists only the APIs that it knows.
 same("broker-api-versions", varying=r"(?s)ListOffsets.*")
 
 same("verifiable-producer --topic numbers-WHO --max-messages 3", varying=r'(timestamp|avg_throughput)": [\d.]+')
@@ -187,7 +187,7 @@ same("producer-perf-test --topic keys-WHO --num-records 9 --payload-monotonic --
 same(f"console-consumer --topic keys-WHO --from-beginning --max-messages 9 --isolation-level read_committed {EVERYTHING}")
 same("consumer-perf-test --include keys-WHO.* --num-records 9 --show-detailed-stats --reporting-interval 60000", varying=r"(?m)^\d.*")
 
-with check("who reads one partition moves no offsets of the group that his file names"):
+with check("consuming a single partition commits no offsets for the configured group"):
     output(OURS, "console-consumer --topic packed --partition 0 --offset 8 --max-messages 1 --command-property group.id=bystander")
     true("bystander" not in output(OURS, "consumer-groups --list"), "the group has offsets")
 
@@ -195,14 +195,14 @@ with check("a file with a byte order mark is read"):
     pathlib.Path("marked.json").write_text('{"partitions": [{"topic": "rust", "partition": 2, "offset": 1}]}', encoding="utf-16")
     has(output(OURS, "delete-records --offset-json-file marked.json"), "low_watermark: 1")
 
-with check("a load that is interrupted leaves no transaction open"):
+with check("an interrupted perf test leaves no transaction open"):
     slowly = "--num-records 9999 --record-size 1 --throughput 50 --transactional-id cut --transaction-duration-ms 50000"
     with subprocess.Popen(command(OURS, f"producer-perf-test --topic rust {slowly}"), stdout=subprocess.DEVNULL) as load:
         wait_for("transactions describe --transactional-id cut", "Ongoing")
         load.terminate()
     has(output(OURS, "transactions describe --transactional-id cut"), "Abort")
 
-with check("kafka-metadata-shell walks the running cluster"):
+with check("kafka-metadata-shell browses the running cluster"):
     has(output(OURS, "metadata-shell ls /brokers/topics"), "packed")
     has(output(OURS, "metadata-shell cat /brokers/ids/1"), BOOTSTRAP.split(":")[1])
 

@@ -1,7 +1,7 @@
-"""A table in a compacted topic: while it is compacted and afterwards every client reads the latest value of every key.
+"""Log compaction: every client reads the latest value of every key, during and after compaction.
 
-Records keep their offsets, tombstones are seen for their time and then gone, restarts and kills change nothing, and
-Kafka's own DumpLogSegments goes over what is left.
+Records keep their offsets, tombstones stay visible for their retention time and are then removed, restarts and kills
+change nothing, and Kafka's DumpLogSegments accepts the cleaned segments.
 """
 import os
 import pathlib
@@ -31,7 +31,7 @@ def create(topic, **config):
 
 
 def read_all(topic):
-    """(offset, key, value) of every record, from the first to the end."""
+    """Return (offset, key, value) of every record in the topic."""
     consumer = Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": "unused", "enable.auto.commit": False,
                          "enable.partition.eof": True, "check.crcs": True, "fetch.wait.max.ms": 20,
                          "max.partition.fetch.bytes": 70000})
@@ -59,7 +59,7 @@ def as_table(records):
 
 
 class Table:
-    """What was written, as it was acknowledged."""
+    """Writes to a compacted topic and tracks the acknowledged records."""
 
     def __init__(self, topic):
         self.topic, self.latest, self.records, self.errors = topic, {}, 0, []
@@ -89,7 +89,7 @@ class Table:
             self.write(((b"key %d" % key, b"%d %d " % (number, key) + os.urandom(200)) for key in range(KEYS)), codec)
 
     def roll(self):
-        """What was written last is in the active segment, which is not compacted."""
+        """Roll the log, because the latest records are in the active segment, which is never compacted."""
         for number in range(3):
             self.write([(b"filler", os.urandom(900_000))])
 
@@ -106,14 +106,14 @@ def until(what, condition, seconds=60):
 
 table = Table(TOPIC)
 
-with check("a table is read right while it is written with every codec and compacted"):
+with check("a table reads correctly while it is written with every codec and compacted"):
     create(TOPIC)
     for number in range(4):
         table.fill(ROUNDS // 4)
         equal(as_table(read_all(TOPIC)), table.living())
     true(table.records >= KEYS * ROUNDS, "written")
 
-with check("it becomes small, and every record that is left has its offset"):
+with check("the log shrinks, and every retained record keeps its offset"):
     table.roll()
     left = until("compaction", lambda: (lambda records: records if len(records) < KEYS * 5 else None)(read_all(TOPIC)))
     equal(as_table(left), table.living())
@@ -140,7 +140,7 @@ with check("Kafka's console consumer reads the same table"):
         found[key.strip()] = int(offset.removeprefix(b"Offset:"))
     equal(found, {key: offset for key, (offset, _) in table.living().items()})
 
-with check("a reader begins at any offset and gets the next that is left"):
+with check("a fetch from any offset returns the next retained record"):
     left = read_all(TOPIC)
     consumer = Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": "unused", "enable.auto.commit": False,
                          "fetch.wait.max.ms": 20})
@@ -152,7 +152,7 @@ with check("a reader begins at any offset and gets the next that is left"):
         equal(message.offset(), next(offset for offset in offsets if offset >= start), f"from {start}")
     consumer.close()
 
-with check("it is the same after a clean restart and after kill -9"):
+with check("the table is unchanged after a clean restart and after kill -9"):
     for signal in ("stop", "kill"):
         control(signal)
         control("start")
@@ -160,33 +160,33 @@ with check("it is the same after a clean restart and after kill -9"):
 
 deleted = Table("deleted")
 
-with check("a deleted key is seen as deleted for its time, then it is gone"):
+with check("a tombstone is visible for its retention time and is then removed"):
     create("deleted", **{"delete.retention.ms": "4000"})
     deleted.write((b"key %d" % key, b"value") for key in range(50))
     deleted.write((b"key %d" % key, None) for key in range(0, 50, 2))
     deleted.roll()
-    records = until("the values to go", lambda: (lambda found: found if not any(
+    records = until("removal of the deleted values", lambda: (lambda found: found if not any(
         value == b"value" and int(key.split()[1]) % 2 == 0 for _, key, value in found if key != b"filler") else None
     )(read_all("deleted")))
     equal(sum(value is None for _, _, value in records), 25, "tombstones")
     equal(as_table(records), deleted.living())
 
     def gone():
-        # Something must be dirty for the cleaner to come again.
+        # The cleaner only revisits a log that has dirty records.
         deleted.roll()
         return not any(value is None for _, _, value in read_all("deleted"))
-    until("the tombstones to go", gone)
+    until("removal of the tombstones", gone)
     equal(as_table(read_all("deleted")), deleted.living())
 
 both = Table("both")
 
-with check("compact,delete compacts, and deletes what is old"):
+with check("compact,delete compacts the log and deletes expired segments"):
     create("both", **{"cleanup.policy": "compact,delete", "retention.ms": "600000"})
     both.fill(15)
     both.roll()
     until("compaction", lambda: len(read_all("both")) < KEYS * 5)
     equal(as_table(read_all("both")), both.living())
-    # Of 1970: everything before the active segment goes.
+    # The timestamps are from 1970, so every segment before the active one expires.
     admin = AdminClient({"bootstrap.servers": BOOTSTRAP})
     from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
     entry = ConfigEntry("retention.ms", "1000", incremental_operation=AlterConfigOpType.SET)
@@ -194,7 +194,7 @@ with check("compact,delete compacts, and deletes what is old"):
     admin.incremental_alter_configs([resource])[resource].result(20)
     until("retention", lambda: not any(key.startswith(b"key") for _, key, _ in read_all("both")))
 
-with check("committed offsets are there after their topic was compacted"):
+with check("committed offsets survive compaction of the offsets topic"):
     admin = AdminClient({"bootstrap.servers": BOOTSTRAP})
     consumer = Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": "committer", "enable.auto.commit": False})
     for offset in range(1, 400):
@@ -207,12 +207,12 @@ with check("committed offsets are there after their topic was compacted"):
         try:
             return consumer.committed([TopicPartition(TOPIC, 0)], 20)[0].offset
         except KafkaException as error:
-            # Its coordinator is loading.
+            # The coordinator is still loading.
             true(error.args[0].retriable() or error.args[0].code() == KafkaError.NOT_COORDINATOR, str(error))
     equal(until("the committed offset", committed), 399)
     consumer.close()
 
-with check("DumpLogSegments reads what is left without complaint"):
+with check("DumpLogSegments reads the compacted segments without errors"):
     expected = len(read_all(TOPIC))
     control("stop")
     printed = 0
@@ -222,10 +222,10 @@ with check("DumpLogSegments reads what is left without complaint"):
                                "--files", ",".join(map(str, files))], capture_output=True, timeout=120)
         said = (done.stdout + done.stderr).decode(errors="replace")
         for line in said.splitlines():
-            # Gaps are what compaction is for.
+            # Offset gaps are expected after compaction.
             if "payload:" in line or " is followed by " in line or line.startswith("Non-consecutive offsets"):
                 continue
-            # The tool compares a time index with the records of a batch, and one that was emptied has none: so it is with
+            # The tool compares the time index with a batch's records, and an emptied batch has none. It reports the same for
             # Kafka's own logs.
             if line.startswith("Found timestamp mismatch") or line.endswith("log timestamp: -1"):
                 continue
@@ -237,7 +237,7 @@ with check("DumpLogSegments reads what is left without complaint"):
             printed = sum(line.startswith("| offset: ") for line in said.splitlines())
     equal(printed, expected, "records printed")
 
-with check("how far each was compacted is written down as Kafka does"):
+with check("the cleaner checkpoint is written in Kafka's format"):
     text = (DATA_DIR / "cleaner-offset-checkpoint").read_text().splitlines()
     equal(text[0], "0")
     equal(int(text[1]), len(text) - 2)

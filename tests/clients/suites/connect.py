@@ -1,7 +1,7 @@
-"""Kafka Connect, distributed, with `exactly.once.source.support`: a source gives the lines of a file to a topic while its
-worker is killed, and the server; of a cluster, one broker after the other. Each line comes once, in its place.
+"""Distributed Kafka Connect with `exactly.once.source.support`: a source connector copies the lines of a file to a topic.
 
-`FAULTS` says how many times somebody is killed.
+The worker and the server (in a cluster, each broker in turn) are killed meanwhile. Every line must arrive once and in
+order. `FAULTS` sets the number of kills.
 """
 import json
 import os
@@ -18,7 +18,7 @@ import servers  # noqa: E402
 
 TOPIC = "lines"
 FAULTS = int(os.environ.get("FAULTS", "4" if IS_CLUSTER else "2"))
-# Some are left for after each fault.
+# Enough lines that some remain after each fault.
 LINES = [f"line {number}" for number in range(3000 * (FAULTS + 1))]
 ADDRESS = f"http://127.0.0.1:{servers.free_port()}"
 CONVERTER = "org.apache.kafka.connect.storage.StringConverter"
@@ -28,13 +28,13 @@ WORKER = {
     "offset.storage.partitions": 1, "status.storage.partitions": 1,
     **{f"{kind}.storage.topic": f"connect-{kind}" for kind in ("config", "offset", "status")},
     **{f"{kind}.storage.replication.factor": -1 for kind in ("config", "offset", "status")},
-    # A worker that comes back has its work at once.
+    # A restarted worker gets its tasks back immediately.
     "session.timeout.ms": 3000, "heartbeat.interval.ms": 500, "scheduled.rebalance.max.delay.ms": 0,
 }
 
 
 def ask(method, path, body=None):
-    """The answer of the worker; None while it does not serve."""
+    """Return the worker's REST response, or None while it is unavailable."""
     request = urllib.request.Request(ADDRESS + path, None if body is None else json.dumps(body).encode(),
                                      {"Content-Type": "application/json"}, method=method)
     try:
@@ -61,13 +61,13 @@ reader = Reader([TOPIC], 1)
 for one in (worker, reader):
     one.start()
 
-with check("a source with exactly.once.support=required is taken"):
+with check("a source with exactly.once.support=required is accepted"):
     connector = {"connector.class": "LinesConnector", "tasks.max": 1, "exactly.once.support": "required",
                  "file": str(pathlib.Path("lines.txt").resolve()), "topic": TOPIC}
-    wait_until(lambda: "the worker takes a connector",
+    wait_until(lambda: "the worker accepts the connector",
                lambda: ask("PUT", "/connectors/lines/config", connector) is not None)
 
-with check("it goes on whoever is killed"):
+with check("the connector makes progress after every kill"):
     for turn in range(FAULTS):
         came(3000 * turn + 1500)
         if turn % 2:
@@ -79,10 +79,10 @@ with check("it goes on whoever is killed"):
 
 live, late = reader.end(), read_all([TOPIC], 1, len(LINES))
 worker.kill()
-for found, who in ((live, "who read all along"), (late, "who came later")):
-    with check(f"each line of the file is there once, for one {who}"):
+for found, who in ((live, "a live consumer"), (late, "a late consumer")):
+    with check(f"each line of the file is delivered exactly once to {who}"):
         values = [value.decode() for _, value in found[TOPIC, 0]]
-        equal((len(set(LINES) - set(values)), len(values) - len(set(values))), (0, 0), "missing and doubled")
-        true(values == LINES, "they have another order")
+        equal((len(set(LINES) - set(values)), len(values) - len(set(values))), (0, 0), "missing and duplicated")
+        true(values == LINES, "the lines are out of order")
 
 finish()

@@ -1,4 +1,6 @@
-"""Copies a topic with librdkafka, each batch a transaction with its offsets, until it is killed: FROM TO."""
+"""Copies a topic with librdkafka until it is killed, committing each batch and its offsets in a transaction. Arguments: FROM
+TO.
+"""
 import faulthandler
 import os
 import sys
@@ -7,9 +9,9 @@ import time
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
-# Without the last one a producer that lost all brokers forgets them.
+# Without the last setting, a producer that loses all its connections discards the brokers it knows.
 COMMON = {"bootstrap.servers": os.environ["BROKERS"], "reconnect.backoff.max.ms": 500, "metadata.recovery.strategy": "none"}
-# Longer than any of its calls may take.
+# Longer than the timeout of any client call below.
 STUCK_SECONDS = 20
 
 
@@ -32,7 +34,7 @@ class Watch(threading.Thread):
 
 
 def copy(consumer, producer, to):
-    """Returns only by an error, after which everything is begun anew."""
+    """Copy until an error occurs. The caller then starts again with new clients."""
     watch.enter("init_transactions")
     producer.init_transactions(10)
     while True:
@@ -61,6 +63,6 @@ while True:
     try:
         copy(consumer, Producer({**COMMON, "transactional.id": to, "linger.ms": 2}), to)
     except KafkaException as error:
-        print(f"begun anew: {error}", file=sys.stderr, flush=True)
+        print(f"restarting after error: {error}", file=sys.stderr, flush=True)
     watch.enter("close")
     consumer.close()

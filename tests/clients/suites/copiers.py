@@ -1,7 +1,8 @@
-"""Copiers of three clients (Kafka's own, librdkafka, franz-go) read a topic and write what they read to another one, each
-poll a transaction with its offsets. They are killed, and so is the server; of a cluster, the broker that coordinates.
+"""Exactly-once copying with three clients (Java, librdkafka, franz-go), each committing a poll and its offsets in a
+transaction.
 
-Each copy is the original, record by record. `FAULTS` says how many times somebody is killed, `SEED` when.
+The copiers and the server (in a cluster, the transaction coordinator) are killed meanwhile. Each copy must equal the
+original record by record. `FAULTS` sets the number of kills and `SEED` their timing.
 """
 import os
 import pathlib
@@ -21,12 +22,12 @@ CLIENTS = {
     "librdkafka": [sys.executable, str(pathlib.Path(__file__).with_name("copier.py"))],
     "franz-go": [os.environ["GO_SUITE"], "copy"],
 }
-# Topic, group and transactional id have one name.
+# The topic, the group and the transactional id share one name.
 COPIES = {f"copy-{name}": Program(name, [*command, FROM, f"copy-{name}"]) for name, command in CLIENTS.items()}
 
 
 def coordinator(transactional_id):
-    """The number of the broker that coordinates; None while there is none."""
+    """Return the id of the transaction coordinator, or None while there is none."""
     for broker in BROKERS.split(","):
         try:
             answer = wire.Connection(broker).ask(FIND_COORDINATOR, 1, wire.text(transactional_id) + OF_TRANSACTIONS)
@@ -51,13 +52,13 @@ def kill_server(turn):
     if not IS_CLUSTER:
         return restart()
     copy = list(COPIES)[turn % len(COPIES)]
-    wait_until(lambda: f"somebody coordinates {copy}", lambda: coordinator(copy))
-    # The others go on without it.
+    wait_until(lambda: f"{copy} has a coordinator", lambda: coordinator(copy))
+    # The other brokers must make progress while it is down.
     return restart(coordinator(copy), caught_up)
 
 
 def caught_up(more=100):
-    """Everything that was written until now is copied, and some that came since."""
+    """Wait until everything written so far, and `more` further records, have been copied."""
     count = writer.count + more
     wait_until(lambda: f"{count} records in each copy, {reader.counts}",
                lambda: all(reader.counts[copy] >= count for copy in COPIES))
@@ -69,7 +70,7 @@ writer, reader = Writer(FROM, PARTITIONS, lambda number: b"%06d" % number), Read
 for one in (writer, reader, *COPIES.values()):
     one.start()
 
-with check("copiers go on whoever is killed"):
+with check("copiers make progress after every kill"):
     drawn = random.Random(int(os.environ.get("SEED", "1")))
     caught_up()
     for turn in range(int(os.environ.get("FAULTS", "4"))):
@@ -82,15 +83,15 @@ with check("copiers go on whoever is killed"):
 live, late = reader.end(), read_all(COPIES, PARTITIONS, writer.count)
 for copy, copier in COPIES.items():
     copier.kill()
-    for found, who in ((live, "who read all along"), (late, "who came later")):
-        with check(f"{copier.name}: the copy is the original, once each, for one {who}"):
+    for found, who in ((live, "a live consumer"), (late, "a late consumer")):
+        with check(f"{copier.name}: the copy equals the original, without duplicates, for {who}"):
             for partition in range(PARTITIONS):
                 copied, original = [value for _, value in found[copy, partition]], writer.written[partition]
                 missing, doubled = set(original) - set(copied), len(copied) - len(set(copied))
-                equal((len(missing), doubled), (0, 0), f"missing and doubled in partition {partition}")
-                true(copied == original, f"partition {partition} has another order")
+                equal((len(missing), doubled), (0, 0), f"missing and duplicated in partition {partition}")
+                true(copied == original, f"partition {partition} is out of order")
 
-with check("librdkafka: its copier stalls only where the client is known to"):
+with check("librdkafka: the copier stalls only on known client bugs"):
     stalls = re.findall(r"^stalled in (\w+)$", pathlib.Path("librdkafka.log").read_text(errors="replace"), re.MULTILINE)
     print(f"librdkafka's copier was restarted {len(stalls)} times after a stall: {stalls}", flush=True)
     # librdkafka 2.16 keeps a cached group coordinator that has left the cluster, and waits for it without a timeout.

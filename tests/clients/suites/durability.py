@@ -1,7 +1,7 @@
-"""What was acknowledged is there afterwards: producers write while the server is killed, stopped and started again.
+"""Acknowledged records survive while the server is killed, stopped and restarted under load.
 
-Then everything is read back, at the offsets that were told, once and in order; Kafka's own DumpLogSegments goes over
-every segment; and segments move between Apache Kafka and the server under test, in both directions.
+Every record is then read back once, in order and at its acknowledged offset. Kafka's DumpLogSegments checks every
+segment, and segments are moved between Apache Kafka and the server under test in both directions.
 """
 import collections
 import os
@@ -29,7 +29,7 @@ ROUND_SECONDS = 2
 
 
 class Writer(threading.Thread):
-    """An idempotent producer that never stops; `acknowledged` has (partition, offset, value) in the order told."""
+    """An idempotent producer that writes continuously. `acknowledged` holds (partition, offset, value) in delivery order."""
 
     def __init__(self, name, codec, bootstrap=BOOTSTRAP, pause=0.0005):
         super().__init__(daemon=True)
@@ -68,7 +68,7 @@ class Writer(threading.Thread):
 
 
 def read_all(topic, partition, bootstrap=BOOTSTRAP):
-    """(offset, value) of every record, from the first to the end."""
+    """Return (offset, value) of every record in the partition."""
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "unused", "enable.auto.commit": False,
                          "enable.partition.eof": True, "auto.offset.reset": "error", "check.crcs": True, "fetch.wait.max.ms": 20})
     consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING)])
@@ -81,7 +81,7 @@ def read_all(topic, partition, bootstrap=BOOTSTRAP):
                 if message.error():
                     if message.error().code() == KafkaError._PARTITION_EOF:
                         return records
-                    # Without coordinators librdkafka says so once to whoever has a group.id, and goes on reading.
+                    # Without a coordinator, librdkafka reports this error once to a consumer with a group.id and keeps reading.
                     if SERVER == "milena" and "FindCoordinator" in message.error().str():
                         continue
                     raise KafkaException(message.error())
@@ -97,7 +97,7 @@ def create(topic, partitions, bootstrap=BOOTSTRAP, **config):
 
 
 def everything_is_there(writers):
-    """Every acknowledged record at its offset, every record once, each writer's in order, no hole."""
+    """Check that every acknowledged record is at its offset, without duplicates or gaps, and in each writer's order."""
     count = 0
     for partition in range(PARTITIONS):
         records = read_all(TOPIC, partition)
@@ -119,7 +119,7 @@ COMPLAINTS = ("mismatch", "corrupt", "exception", "isvalid: false", "invalid", "
 
 
 def dump(files):
-    """What DumpLogSegments says about these files; its complaints are errors."""
+    """Run DumpLogSegments on these files, and fail if it reports a problem."""
     command = ["java", f"-Dlog4j2.configurationFile={os.environ['LOG4J']}", "-cp", os.environ["KAFKA_JARS"],
                "org.apache.kafka.tools.DumpLogSegments", "--deep-iteration", "--print-data-log"]
     found = subprocess.run([*command, "--files", ",".join(map(str, files))], capture_output=True, text=True, timeout=120)
@@ -130,7 +130,7 @@ def dump(files):
         if line.startswith("Non-consecutive offsets in "):
             log = line.rsplit("/", 1)[1]
         elif " is followed by " in line:
-            # The tool of 4.3 says so of the first record of every segment that does not begin at 0.
+            # Kafka 4.3's tool reports this for the first record of every segment whose base offset is not 0.
             if line.split() != ["-1", "is", "followed", "by", str(int(log.split(".")[0]))]:
                 complaints.append(f"{log}: {line.strip()}")
         elif "payload:" not in line and any(word in text for word in COMPLAINTS):
@@ -143,7 +143,7 @@ def dump(files):
 writers = [Writer("plain", "none"), Writer("packed", "lz4")]
 total = 0
 
-with check("producers come through " + ", ".join(SIGNALS) + " and have every record acknowledged"):
+with check("producers survive " + ", ".join(SIGNALS) + " and have every record acknowledged"):
     create(TOPIC, PARTITIONS, **{"segment.bytes": str(1 << 20), "index.interval.bytes": "1024"})
     for writer in writers:
         writer.start()
@@ -160,16 +160,16 @@ with check("producers come through " + ", ".join(SIGNALS) + " and have every rec
         equal(writer.left, 0, "records never acknowledged")
         equal(len(writer.acknowledged), sum(writer.sent.values()), "acknowledged")
 
-with check("all of it is read back, once, in order, at the offsets told"):
+with check("every record is read back once, in order, at its acknowledged offset"):
     total = everything_is_there(writers)
     true(total > 1000, f"only {total} records")
 
-with check("and again after a clean restart"):
+with check("every record is read back after a clean restart"):
     control("stop")
     control("start")
     equal(everything_is_there(writers), total)
 
-with check("and again after kill -9 with indexes, snapshots and checkpoints gone"):
+with check("every record is read back after kill -9 with indexes, snapshots and checkpoints deleted"):
     control("kill")
     for folder in DATA_DIR.glob(f"{TOPIC}-*"):
         for pattern in ("*.index", "*.timeindex", "*.snapshot"):
@@ -182,7 +182,7 @@ with check("and again after kill -9 with indexes, snapshots and checkpoints gone
 
 control("stop")
 
-with check("DumpLogSegments reads every segment, index and snapshot without complaint"):
+with check("DumpLogSegments reads every segment, index and snapshot without errors"):
     printed = segments = 0
     for folder in sorted(DATA_DIR.glob(f"{TOPIC}-*")):
         logs = sorted(folder.glob("*.log"))
@@ -204,7 +204,7 @@ with check("DumpLogSegments --index-sanity-check passes every index"):
 
 
 def move(source, target):
-    """Put the segments of one partition directory in the place of another one's; the topic's id stays the target's."""
+    """Replace the segments of one partition directory with those of another. The target keeps its topic id."""
     for file in target.iterdir():
         if file.name != "partition.metadata":
             file.unlink()
@@ -214,7 +214,7 @@ def move(source, target):
 
 
 def produced_by(bootstrap, topic):
-    """A topic with records of each codec; what they are."""
+    """Create a topic, write records with each codec, and return them."""
     create(topic, 1, bootstrap, **{"segment.bytes": str(1 << 20)})
     values = []
     for codec in ("none", "gzip", "snappy", "lz4", "zstd"):
@@ -230,7 +230,7 @@ def produced_by(bootstrap, topic):
 
 
 def batches_of(segment):
-    """Where the batches of a segment are: position, first offset, offset behind the last."""
+    """List the batches of a segment as (position, base offset, next offset)."""
     data, position = segment.read_bytes(), 0
     while position < len(data):
         first, length = struct.unpack_from(">qi", data, position)
@@ -247,9 +247,9 @@ def turn_bit(file, position):
         opened.write(bytes([byte ^ 4]))
 
 
-with check("a damaged batch is named by storage verify, answered with CORRUPT_MESSAGE, and passed by seeking"):
+with check("a corrupt batch is reported by storage verify, returns CORRUPT_MESSAGE, and can be skipped by seeking"):
     if SERVER != "milena":
-        raise Skip("Apache Kafka hands damaged bytes out and leaves the rest to its clients")
+        raise Skip("Apache Kafka serves corrupt bytes and leaves detection to its clients")
     control("start")
     create("rotten", 1, **{"segment.bytes": str(1 << 20)})
     producer = Producer({"bootstrap.servers": BOOTSTRAP, "linger.ms": 1000})
@@ -260,7 +260,7 @@ with check("a damaged batch is named by storage verify, answered with CORRUPT_ME
     control("stop")
     segment = DATA_DIR / "rotten-0" / f"{0:020}.log"
     position, first, behind = list(batches_of(segment))[3]
-    # The magic byte, which a reader sees without a checksum.
+    # Corrupt the magic byte, which is detected without verifying the checksum.
     turn_bit(segment, position + 16)
     verify = [str(servers.Milena.install()), "storage", "verify", str(DATA_DIR / "rotten-0")]
     said = subprocess.run(verify, capture_output=True, text=True, timeout=60)
@@ -272,22 +272,22 @@ with check("a damaged batch is named by storage verify, answered with CORRUPT_ME
     read, deadline = [], time.monotonic() + 30
     while time.monotonic() < deadline:
         message = consumer.poll(1)
-        # Negative codes are librdkafka's own, of a server that has just come back.
+        # Negative codes are librdkafka's local errors, caused by the server restart.
         if message is not None and message.error() and message.error().code() > 0:
             equal(message.error().code(), KafkaError.INVALID_MSG)
             break
         read += [message.offset()] if message is not None and not message.error() else []
     else:
         true(False, f"no error after {len(read)} records")
-    equal(read, list(range(first)), "what is before the damage")
+    equal(read, list(range(first)), "the offsets before the corrupt batch")
     consumer.seek(TopicPartition("rotten", 0, behind))
     read, deadline = [], time.monotonic() + 30
     while (not read or read[-1] < 2999) and time.monotonic() < deadline:
         message = consumer.poll(1)
-        # Errors of the place it comes from may still be on their way.
+        # Errors for the position before the seek may still be queued.
         if message is not None and not message.error():
             read.append(message.offset())
-    equal(read, list(range(behind, 3000)), "what is behind the damage")
+    equal(read, list(range(behind, 3000)), "the offsets after the corrupt batch")
     consumer.close()
     control("stop")
     turn_bit(segment, position + 16)
@@ -296,7 +296,7 @@ with check("a damaged batch is named by storage verify, answered with CORRUPT_ME
     control("start")
     equal([offset for offset, _ in read_all("rotten", 0)], list(range(3000)))
 if SERVER == "milena":
-    # As the checks before this one left it.
+    # Restore the server state that the previous checks left.
     control("stop")
 
 

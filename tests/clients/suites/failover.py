@@ -1,8 +1,8 @@
-"""Three brokers that are one cluster fail one after the other, while librdkafka, Kafka's Java producer, kafka-python and
-aiokafka write with acks=all and idempotence, and groups of librdkafka and Java read along.
+"""Failover: the three brokers of a cluster fail in turn while clients produce and consume.
 
-In the end every record that was acknowledged is there once, at the offset that was told, in the order in which it was
-sent, and was read by both groups. `FAULTS` says how many faults there are.
+librdkafka, Kafka's Java producer, kafka-python and aiokafka write with acks=all and idempotence, and a librdkafka group
+and a Java group consume. Every acknowledged record must be stored once, in order and at its acknowledged offset, and be
+read by both groups. `FAULTS` sets the number of faults.
 """
 import asyncio
 import collections
@@ -27,12 +27,12 @@ BROKERS = os.environ["BROKERS"]
 PARTITIONS = 3
 PAUSE = 0.01
 FAULTS = int(os.environ.get("FAULTS", "5"))
-# The writers are to end, and then the readers.
+# Stop signals: first for the writers, then for the readers.
 ending, ended = threading.Event(), threading.Event()
 
 
 class Writer(threading.Thread):
-    """Writes numbers to a topic of its own; `acknowledged` has (partition, offset, value) as they were told."""
+    """Writes numbers to its own topic. `acknowledged` holds (partition, offset, value) from the delivery reports."""
 
     def __init__(self):
         super().__init__(daemon=True)
@@ -93,14 +93,14 @@ class Aiokafka(Writer):
             try:
                 told = await asyncio.wait_for(sent, 90)
                 self.told(told.partition, told.offset, number)
-            except Exception as error:  # whatever it was, the record is not acknowledged
+            except Exception as error:  # any error means that the record was not acknowledged
                 self.errors.append(repr(error))
         await producer.stop()
 
 
 class Java(Writer):
     def run(self):
-        # Left alone it tries everything once.
+        # By default the tool does not retry.
         pathlib.Path("java.properties").write_text("enable.idempotence=true\nretries=2147483647\n")
         command = [*JAVA, TOOLS + "VerifiableProducer", "--bootstrap-server", BROKERS, "--topic", self.topic,
                    "--throughput", str(int(1 / PAUSE)), "--command-config", "java.properties"]
@@ -115,7 +115,7 @@ class Java(Writer):
 
 
 class Readers(threading.Thread):
-    """Members of a group; `read` has how often it saw (topic, partition, offset)."""
+    """A group member. `read` counts how often each (topic, partition, offset) was received."""
 
     def __init__(self, topics):
         super().__init__(daemon=True)
@@ -123,7 +123,7 @@ class Readers(threading.Thread):
 
 
 class LibrdkafkaMember(Readers):
-    """Kafka's new protocol."""
+    """Uses the consumer group protocol."""
 
     def run(self):
         consumer = Consumer({"bootstrap.servers": BROKERS, "group.id": "failover", "auto.offset.reset": "earliest",
@@ -139,7 +139,7 @@ class LibrdkafkaMember(Readers):
 
 
 class JavaMember(Readers):
-    """Kafka's classic protocol."""
+    """Uses the classic group protocol."""
 
     process = None
 
@@ -154,7 +154,7 @@ class JavaMember(Readers):
 
 
 def read_all(topic):
-    """For each partition the (offset, value) of every record."""
+    """Return (offset, value) of every record, for each partition."""
     consumer = Consumer({"bootstrap.servers": BROKERS, "group.id": "unused", "enable.partition.eof": True,
                          "auto.offset.reset": "error"})
     consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in range(PARTITIONS)])
@@ -172,7 +172,7 @@ def read_all(topic):
 
 
 def wait_for_progress(writers, seconds=60):
-    """Every client has something acknowledged that it sent from now on."""
+    """Wait until every writer has new records acknowledged."""
     before = [len(writer.acknowledged) for writer in writers]
     deadline = time.monotonic() + seconds
     while any(len(writer.acknowledged) < count + 50 for writer, count in zip(writers, before)):
@@ -205,8 +205,8 @@ member, java_member = LibrdkafkaMember([writer.topic for writer in writers]), Ja
 for thread in [*writers, aio, member, java_member]:
     thread.start()
 
-with check("clients go on while brokers are killed, stopped and paused one after the other"):
-    # Java may take its time to start.
+with check("clients make progress while brokers are killed, stopped and paused in turn"):
+    # The JVM can be slow to start.
     wait_for_progress(writers, 180)
     drawn = random.Random(int(os.environ.get("SEED", "1")))
     ways = ["kill", "pause", "stop", "kill", "pause"]
@@ -216,9 +216,9 @@ with check("clients go on while brokers are killed, stopped and paused one after
 ending.set()
 
 for writer in [*writers, aio]:
-    with check(f"{writer.topic}: what was acknowledged is there once, in order, at its offset"):
+    with check(f"{writer.topic}: every acknowledged record is stored once, in order, at its offset"):
         writer.join(120)
-        true(not writer.is_alive(), "it does not end")
+        true(not writer.is_alive(), "the writer did not stop")
         equal(writer.errors, [], "errors")
         true(len(writer.acknowledged) > 200, f"only {len(writer.acknowledged)} were acknowledged")
         found = read_all(writer.topic)
@@ -227,7 +227,7 @@ for writer in [*writers, aio]:
             equal(records[offset] if offset < len(records) else None, (offset, value), f"record of partition {partition}")
         for partition, records in found.items():
             values = [value for _, value in records]
-            equal([b for a, b in zip(values, values[1:]) if b <= a], [], f"doubled or out of order in partition {partition}")
+            equal([b for a, b in zip(values, values[1:]) if b <= a], [], f"duplicated or out of order in partition {partition}")
 
 acknowledged = {(writer.topic, partition, offset) for writer in writers for partition, offset, _ in writer.acknowledged}
 for reader, wanted in [(member, acknowledged), (java_member, {one for one in acknowledged if one[0] == writers[0].topic})]:

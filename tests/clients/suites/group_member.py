@@ -1,4 +1,4 @@
-"""One member of a group (librdkafka), as a process of its own so that it can be killed: reads, reports, commits.
+"""A librdkafka group member that consumes, reports events and commits. It runs in its own process so that it can be killed.
 
     group_member.py JSON-CONFIG TOPIC[,TOPIC...]
 

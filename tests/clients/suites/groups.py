@@ -1,4 +1,6 @@
-"""Consumer groups with librdkafka: both protocols, eager and cooperative, static members, members and brokers that die."""
+"""Consumer groups with librdkafka: both protocols, eager and cooperative rebalancing, static members, member and broker
+crashes.
+"""
 import json
 import os
 import signal
@@ -16,7 +18,7 @@ from checks import BOOTSTRAP, check, control, equal, finish, true
 PATIENCE = 40
 admin = AdminClient({"bootstrap.servers": BOOTSTRAP, "socket.timeout.ms": 10000})
 
-# Settings of each way to be a member.
+# The client settings of each group protocol variant.
 WAYS = {
     "classic, range": {"partition.assignment.strategy": "range", "session.timeout.ms": 6000, "heartbeat.interval.ms": 300},
     "classic, cooperative": {"partition.assignment.strategy": "cooperative-sticky", "session.timeout.ms": 6000,
@@ -26,7 +28,7 @@ WAYS = {
 
 
 def eventually(what, condition, seconds=PATIENCE):
-    """Waits until the condition holds; an AssertionError with `what` (text or function) when it does not."""
+    """Wait until the condition holds. On timeout, raise an AssertionError with `what` (a string or a function)."""
     deadline = time.monotonic() + seconds
     while not condition():
         if time.monotonic() > deadline:
@@ -35,7 +37,7 @@ def eventually(what, condition, seconds=PATIENCE):
 
 
 class Member:
-    """A member in a process of its own, and everything it reported."""
+    """A group member in its own process, with the events that it has reported."""
 
     def __init__(self, group, topics, way, **settings):
         config = {"bootstrap.servers": BOOTSTRAP, "group.id": group, "auto.offset.reset": "earliest",
@@ -94,7 +96,7 @@ def create(topic, partitions):
 
 
 def produce(topic, values, partitions):
-    """One record per value, dealt out over the partitions in turn."""
+    """Produce one record per value, round-robin over the partitions."""
     producer = Producer({"bootstrap.servers": BOOTSTRAP, "enable.idempotence": True, "linger.ms": 2})
     failed = []
     for number, value in enumerate(values):
@@ -105,7 +107,7 @@ def produce(topic, values, partitions):
 
 
 def owns_all(members, topic, partitions):
-    """Whether the members own every partition, each once, and each member has a share."""
+    """Return whether every partition has exactly one owner and every member owns at least one."""
     everything = [p for member in members for p in member.owned]
     wanted = {(topic, p) for p in range(partitions)}
     return len(everything) == len(set(everything)) and set(everything) == wanted and all(m.owned for m in members)
@@ -132,7 +134,7 @@ for number, way in enumerate(WAYS):
     label = f"{way}:"
     topic, group = f"grp-{number}", f"group-{number}"
 
-    with check(f"{label} one member reads everything; the next one goes on where it committed"):
+    with check(f"{label} one member reads everything; its successor resumes from the committed offsets"):
         create(topic, 4)
         produce(topic, [f"a{i}" for i in range(100)], 4)
         with Member(group, topic, way) as member:
@@ -145,7 +147,7 @@ for number, way in enumerate(WAYS):
             equal([value for *_, value in member.read() if value.startswith("a")], [], "read again")
             member.close()
 
-    with check(f"{label} members join and leave; each partition has one owner, and nobody reads what another has"):
+    with check(f"{label} members join and leave; each partition has one owner, and no record is read twice"):
         with Member(group, topic, way) as one, Member(group, topic, way) as two:
             balanced([one, two], topic, 4)
             with Member(group, topic, way) as three:
@@ -153,14 +155,14 @@ for number, way in enumerate(WAYS):
                 produce(topic, [f"c{i}" for i in range(40)], 4)
                 all_read([one, two, three], [f"c{i}" for i in range(40)])
                 reads = [event[:3] for m in (one, two, three) for event in m.read()]
-                equal(len(reads), len(set(reads)), "records read, and read once")
+                equal(len(reads), len(set(reads)), "the number of records read, compared with distinct records")
                 three.close()
             balanced([one, two], topic, 4)
             two.close()
             balanced([one], topic, 4)
             one.close()
 
-    with check(f"{label} revoked comes before assigned elsewhere, and a commit in the callback counts"):
+    with check(f"{label} a partition is revoked before it is reassigned, and a commit in the callback takes effect"):
         produce(topic, [f"d{i}" for i in range(40)], 4)
         with Member(group, topic, way, commits="on-revoke") as one:
             all_read([one], [f"d{i}" for i in range(40)])
@@ -180,7 +182,7 @@ for number, way in enumerate(WAYS):
             one.close()
             equal(committed(group, topic, 4), [p + 10 for p in before], "committed on closing")
 
-    with check(f"{label} a member that is killed loses its partitions after its session"):
+    with check(f"{label} a killed member loses its partitions after the session timeout"):
         with Member(group, topic, way) as one, Member(group, topic, way) as two:
             balanced([one, two], topic, 4)
             two.kill()
@@ -189,7 +191,7 @@ for number, way in enumerate(WAYS):
             all_read([one], [f"e{i}" for i in range(40)])
             one.close()
 
-    with check(f"{label} a static member comes back without a rebalance"):
+    with check(f"{label} a static member rejoins without a rebalance"):
         with Member(group, topic, way, **{"group.instance.id": "left"}) as left:
             with Member(group, topic, way, **{"group.instance.id": "right"}) as right:
                 balanced([left, right], topic, 4)
@@ -201,14 +203,14 @@ for number, way in enumerate(WAYS):
                 eventually(lambda: f"owned {again.owned}", lambda: again.owned == mine)
                 equal(len(left.of("assigned")) + len(left.of("revoked")), changes, "callbacks of the other member")
                 with Member(group, topic, way, **{"group.instance.id": "right"}) as usurper:
-                    eventually("nobody was fenced", lambda: again.of("error") or usurper.of("error"))
+                    eventually("neither member was fenced", lambda: again.of("error") or usurper.of("error"))
                     texts = " ".join(e for m in (again, usurper) for (e,) in m.of("error"))
                     true("instance" in texts.lower() or "fenced" in texts.lower(), texts)
             left.close()
         admin_left = [m for m in admin.describe_consumer_groups([group])[group].result(20).members]
         true(len(admin_left) <= 2, "members left")
 
-    with check(f"{label} new partitions and new topics reach the group"):
+    with check(f"{label} new partitions and new topics are assigned"):
         grown, pattern = create(f"grown-{number}", 1), f"^grown-{number}.*"
         with Member(f"{group}-grown", pattern, way) as one:
             balanced([one], grown, 1)
@@ -218,7 +220,7 @@ for number, way in enumerate(WAYS):
             eventually(lambda: f"owned: {one.owned}", lambda: (f"grown-{number}-more", 0) in one.owned)
             one.close()
 
-    with check(f"{label} described, listed, offsets altered, deleted"):
+    with check(f"{label} a group is described, listed, has its offsets altered and is deleted"):
         name = f"{group}-looked-at"
         with Member(name, topic, way, **{"client.id": "who"}) as one:
             balanced([one], topic, 4)
@@ -239,7 +241,7 @@ for number, way in enumerate(WAYS):
             except KafkaException as failure:
                 equal(failure.args[0].code(), KafkaError.NON_EMPTY_GROUP)
             one.close()
-        eventually("it does not become empty", lambda: admin.describe_consumer_groups([name])[name].result(20).state
+        eventually("the group did not become empty", lambda: admin.describe_consumer_groups([name])[name].result(20).state
                    == ConsumerGroupState.EMPTY)
         altered = ConsumerGroupTopicPartitions(name, [TopicPartition(topic, 1, 3)])
         admin.alter_consumer_group_offsets([altered])[name].result(20)
@@ -255,11 +257,11 @@ with check("offsets are committed and read without any membership"):
     equal([(p.offset, p.metadata) for p in found], [(7, "a note"), (-1001, None)])
     consumer.close()
 
-with check("a group nobody heard of has no offsets, and that is no error"):
+with check("an unknown group returns no offsets and no error"):
     equal(committed("never-seen", "grp-0", 2), [-1001, -1001])
 
 for way in WAYS:
-    with check(f"{way}: members and the broker are killed; no record is skipped, none owned by two"):
+    with check(f"{way}: members and the broker are killed; no record is skipped and no partition has two owners"):
         topic = create(f"faults-{list(WAYS).index(way)}", 6)
         group = f"{topic}-group"
         values, stop = [], threading.Event()
@@ -292,7 +294,7 @@ for way in WAYS:
             time.sleep(2)
             stop.set()
             feeder.join()
-            eventually(lambda: "not all was read", lambda: set(values) <= {e[3] for m in members for e in m.read()}, 60)
+            eventually(lambda: "some records were not read", lambda: set(values) <= {e[3] for m in members for e in m.read()}, 60)
             for member in members:
                 runs = {}
                 for _, kind, *rest in member.events:

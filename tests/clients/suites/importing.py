@@ -1,4 +1,4 @@
-"""Moving in: `milena storage import` takes over what Apache Kafka has left, and clients go on where they were."""
+"""`milena storage import` imports an Apache Kafka data directory, and clients resume where they left off."""
 import hashlib
 import os
 import pathlib
@@ -19,7 +19,7 @@ GROUP = {"group.id": "readers", "enable.auto.commit": False, "auto.offset.reset"
 
 
 def fill(bootstrap):
-    """Topics, records with and without transactions, a group that has read some, settings, a topic that is gone."""
+    """Create topics, plain and transactional records, a group with committed offsets, configs and a deleted topic."""
     admin = AdminClient({"bootstrap.servers": bootstrap})
     topics = [NewTopic("letters", 3, config={"retention.ms": "-1", "segment.bytes": "1048576"}),
               NewTopic("table", 1, config={"cleanup.policy": "compact"}), NewTopic("gone", 2)]
@@ -33,7 +33,7 @@ def fill(bootstrap):
             for record in range(20):
                 producer.produce("letters", f"{number} {record} ".encode() + b"x" * 2000, partition=partition)
         producer.produce("table", f"{number}", key=f"{number % 7}")
-        # An abort drops what was not sent, and Kafka refuses to end a transaction that it has not heard of.
+        # An abort drops unsent records, and Kafka rejects EndTxn for a transaction that has not started on the broker.
         producer.flush(30)
         producer.commit_transaction() if number % 4 else producer.abort_transaction()
     consumer = Consumer({**GROUP, "bootstrap.servers": bootstrap})
@@ -47,7 +47,7 @@ def fill(bootstrap):
 
 
 def seen(bootstrap):
-    """What clients see of all that."""
+    """Return the state that clients can observe."""
     admin = AdminClient({"bootstrap.servers": bootstrap})
     config = admin.describe_configs([ConfigResource("topic", "letters")])
     config = next(iter(config.values())).result(30)
@@ -74,7 +74,7 @@ def seen(bootstrap):
 
 
 def digest(directory):
-    """Every file with its content, but for the lock."""
+    """Hash the content of every file except the lock file."""
     files = sorted(path for path in pathlib.Path(directory).rglob("*") if path.is_file() and path.name != ".lock")
     return {str(path.relative_to(directory)): hashlib.md5(path.read_bytes()).hexdigest() for path in files}
 
@@ -85,7 +85,7 @@ def administer(server, line):
 
 
 def make_users(server):
-    """Alice has a password, quotas and an ACL; Bob had."""
+    """Give Alice a password, quotas and an ACL. Create the same for Bob and delete them again."""
     for user in ("alice", "bob"):
         administer(server, f"configs --user {user} --add-config SCRAM-SHA-256=[password=secret]")
         administer(server, f"configs --user {user} --client-defaults --add-config producer_byte_rate=1234567")
@@ -109,7 +109,7 @@ def milena(*arguments, status=0):
 
 if SERVER != "milena":
     with check("a Kafka node is imported"):
-        raise Skip("it is about a broker of this repository")
+        raise Skip("it applies to Milena only")
     finish()
     sys.exit()
 
@@ -119,19 +119,19 @@ try:
     make_users(kafka)
     fill(kafka.bootstrap)
     before, users_before = seen(kafka.bootstrap), users(kafka)
-    with check("a Kafka node that runs is refused"):
-        true("stop it first" in milena(kafka.data_dir, status=1), "it says why")
+    with check("importing a running Kafka node is rejected"):
+        true("stop it first" in milena(kafka.data_dir, status=1), "the error does not give the reason")
 finally:
     kafka.stop()
 files = digest(kafka.data_dir)
 moved_in = HERE / "moved-in"
 
-with check("without --execute it is only told"):
+with check("without --execute the import is a dry run"):
     told = milena(kafka.data_dir, "--to", moved_in)
     true("add --execute" in told and not moved_in.exists(), told)
 
-with check("with --execute clients see what they saw before, and the group goes on"):
-    true("--override log.dirs=" in milena(kafka.data_dir, "--to", moved_in, "--execute"), "it says how to go on")
+with check("with --execute clients see the same data as before, and the group resumes"):
+    true("--override log.dirs=" in milena(kafka.data_dir, "--to", moved_in, "--execute"), "the output does not show how to start the broker")
     new = servers.Milena(HERE / "new", ["node.id=1", *OPEN_AUTHORIZER])
     new.data_dir = moved_in
     new.start()
@@ -146,7 +146,7 @@ with check("with --execute clients see what they saw before, and the group goes 
         fill_again.commit_transaction()
         group = Consumer({**GROUP, "bootstrap.servers": new.bootstrap})
         group.subscribe(["letters"])
-        true(group.poll(30), "the group reads on")
+        true(group.poll(30), "the group did not resume")
         group.close()
     finally:
         new.stop()
@@ -160,15 +160,15 @@ with check("users log in with their passwords, and have their ACLs and quotas"):
         equal(users(new), users_before)
         alice = AdminClient({"bootstrap.servers": with_login, "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-256",
                              "sasl.username": "alice", "sasl.password": "secret"})
-        true("letters" in alice.list_topics(timeout=30).topics, "she sees no topics")
-        equal((moved_in / "quorum").stat().st_mode & 0o007, 0, "what others may do where credentials are")
+        true("letters" in alice.list_topics(timeout=30).topics, "alice cannot see the topic")
+        equal((moved_in / "quorum").stat().st_mode & 0o007, 0, "the permissions of other users on the credentials directory")
     finally:
         new.stop()
 
-with check("Kafka's files are as they were"):
+with check("Kafka's files are unchanged"):
     equal(digest(kafka.data_dir), files)
 
-with check("what is not empty is not written over"):
-    true("is not empty" in milena(kafka.data_dir, "--to", moved_in, "--execute", status=1), "it says why")
+with check("a non-empty target directory is not overwritten"):
+    true("is not empty" in milena(kafka.data_dir, "--to", moved_in, "--execute", status=1), "the error does not give the reason")
 
 finish()

@@ -1,4 +1,4 @@
-"""An issuer of tokens for OAUTHBEARER."""
+"""A token issuer for OAUTHBEARER."""
 import base64
 import http.server
 import json

@@ -35,7 +35,7 @@ with check("admin: create, describe and list topics"):
     true("kp-a" in str(described), "it is not described")
     try:
         admin.create_topics([NewTopic("kp-a", 2, 1)])
-        raise AssertionError("made twice")
+        raise AssertionError("created twice")
     except TopicAlreadyExistsError:
         pass
 
@@ -95,7 +95,7 @@ with check("group: two consumers share, one leaves, offsets are committed, admin
     stop = threading.Event()
     def poll(consumer, until):
         while not until():
-            # Long, because kafka-python forgets a join that is answered just as a poll's time is over.
+            # A long timeout, because kafka-python drops a JoinGroup response that arrives just as a poll times out.
             for records in consumer.poll(timeout_ms=3000).values():
                 seen.extend(record.value for record in records)
     settled = lambda: stop.is_set() or (len(set(seen)) == 40 and len(one.assignment()) == 2 and len(two.assignment()) == 2)

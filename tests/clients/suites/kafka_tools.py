@@ -16,7 +16,7 @@ JAVA.append(f"-XX:SharedArchiveFile={ARCHIVE}")
 
 
 def tool(name, *arguments, status=0, stdin=None, server=True, bootstrap=BOOTSTRAP, seconds=60):
-    """What a tool prints, standard output and error together; its status must be the one expected, if any is."""
+    """Run a tool and return its standard output and error together. Check the exit status unless `status` is None."""
     command = [*JAVA, name]
     if server:
         command += ["--bootstrap-server", bootstrap]

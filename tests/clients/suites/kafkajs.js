@@ -41,14 +41,14 @@ async function main () {
     assert.strictEqual(cluster.controller, cluster.brokers[0].nodeId)
     assert.strictEqual(cluster.clusterId.length, 22)
   })
-  await check('admin: createTopics with counts and configs, validate only, and what exists', async () => {
+  await check('admin: createTopics with counts and configs, validate only, and an existing topic', async () => {
     assert.strictEqual(await admin.createTopics({ topics: [{ topic: 'js-a', numPartitions: 3, configEntries: [{ name: 'cleanup.policy', value: 'compact' }] }] }), true)
     assert.strictEqual(await admin.createTopics({ topics: [{ topic: 'js-a' }] }), false)
     assert.strictEqual(await admin.createTopics({ validateOnly: true, waitForLeaders: false, topics: [{ topic: 'js-only' }] }), true)
     const topics = await admin.listTopics()
     assert.ok(topics.includes('js-a') && !topics.includes('js-only'))
   })
-  await check('admin: createTopics refuses a bad name and a bad count', async () => {
+  await check('admin: createTopics rejects an invalid name and an invalid count', async () => {
     await refused(admin.createTopics({ topics: [{ topic: 'js/bad' }] }), 'INVALID_TOPIC_EXCEPTION')
     await refused(admin.createTopics({ topics: [{ topic: 'js-bad', numPartitions: 1, replicationFactor: 9 }] }), 'INVALID_REPLICATION_FACTOR')
   })
@@ -115,7 +115,7 @@ async function main () {
     await producer.disconnect()
     assert.deepStrictEqual(await offsets(admin, 'js-large'), [[0, '0', '1']])
   })
-  await check('producer: makes a topic by sending to it', async () => {
+  await check('producer: auto-creates a topic', async () => {
     const producer = kafka.producer({ allowAutoTopicCreation: true, retry: { retries: 10 } })
     await producer.connect()
     await producer.send({ topic: 'js-auto', messages: [{ value: 'x' }] })

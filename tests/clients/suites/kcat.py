@@ -37,7 +37,7 @@ with check("metadata of the cluster lists this broker as controller"):
     equal(listing["controllerid"], listing["brokers"][0]["id"], "controller")
     kcat("-L")
 
-with check("a topic is created by asking for its metadata, and then has a leader"):
+with check("a metadata request auto-creates a topic, which then has a leader"):
     kcat("-L", "-t", "kcat-auto")
     for _ in range(50):
         topic = json.loads(kcat("-L", "-J", "-t", "kcat-auto"))["topics"][0]
@@ -59,7 +59,7 @@ with check("consume from an offset"):
 with check("consume the last three (-o -3)"):
     equal(values("kcat-lines", "-o", "-3"), ["line 7", "line 8", "line 9"])
 
-with check("consume from the end finds nothing old"):
+with check("consume from the end returns no old records"):
     equal(values("kcat-lines", "-o", "end"), [])
 
 with check("consume a limited number of records (-c)"):
@@ -79,11 +79,11 @@ with check("query of offsets by time (-Q)"):
     equal(kcat("-Q", "-t", "kcat-times:0:-2").strip(), "kcat-times [0] offset 0")
     equal(kcat("-Q", "-t", "kcat-times:0:-1").strip(), "kcat-times [0] offset 3")
 
-with check("keys, headers (one name twice) and null values"):
+with check("keys, duplicate header names and null values"):
     produce("kcat-shapes", "k1:v1\nk2:\n", "-K", ":", NULL, "-H", "a=1", "-H", "a=2", "-H", "b=")
     equal(consume("kcat-shapes", "-o", "beginning"), ["0|k1|v1|a=1,a=2,b=", "1|k2|NULL|a=1,a=2,b="])
 
-with check("timestamps come back as they were stamped"):
+with check("timestamps are read back unchanged"):
     before = int(time.time() * 1000)
     produce("kcat-stamps", "x\n")
     stamp = int(kcat("-C", "-q", "-e", "-t", "kcat-stamps", "-p", "0", "-f", "%T"))
@@ -117,7 +117,7 @@ with check("small fetches (fetch.max.bytes, max.partition.fetch.bytes) make prog
              "-X", "receive.message.max.bytes=2000", "-X", "queued.min.messages=1"]
     equal(values("kcat-lines", "-o", "beginning", *small), [f"line {i}" for i in range(10)])
 
-with check("an offset out of range ends where auto.offset.reset says"):
+with check("an out-of-range offset is reset according to auto.offset.reset"):
     equal(values("kcat-lines", "-o", "99", "-X", "topic.auto.offset.reset=earliest"), [f"line {i}" for i in range(10)])
 
 with check("a partition that does not exist is an error"):

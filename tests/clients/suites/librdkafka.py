@@ -13,12 +13,12 @@ admin = AdminClient({"bootstrap.servers": BOOTSTRAP, "socket.timeout.ms": 10000}
 
 
 def result(futures, seconds=20):
-    """The values of the futures of an admin call, by key."""
+    """Return the results of an admin call's futures, by key."""
     return {key: future.result(seconds) for key, future in futures.items()}
 
 
 def error_of(future, seconds=20):
-    """The error with which an admin call fails."""
+    """Return the error that an admin call fails with."""
     try:
         future.result(seconds)
     except KafkaException as failure:
@@ -27,7 +27,7 @@ def error_of(future, seconds=20):
 
 
 def topic_id(topic, seconds=10):
-    """The id of a topic. A topic just made may take a moment to be known to the broker that is asked."""
+    """Return a topic's id. Retry, because the broker that is queried may not know a new topic yet."""
     deadline = time.monotonic() + seconds
     while True:
         try:
@@ -39,9 +39,9 @@ def topic_id(topic, seconds=10):
 
 
 def partitions_of(topic, count, seconds=10):
-    """The partitions of a topic, asked for until there are as many, for the same reason.
+    """Return a topic's partitions, retrying until there are `count` of them.
 
-    All topics are asked for: to ask for one by its name may create it.
+    Metadata is requested for all topics, because a request by name could auto-create the topic.
     """
     deadline = time.monotonic() + seconds
     while True:
@@ -140,7 +140,7 @@ with check("admin: validate only creates nothing"):
     result(admin.create_topics([NewTopic("rd-only", 1, 1)], validate_only=True))
     true("rd-only" not in admin.list_topics(timeout=10).topics, "it was created")
 
-with check("admin: errors of create"):
+with check("admin: topic creation errors"):
     def refused(*arguments, **options):
         return error_of(list(admin.create_topics([NewTopic(*arguments, **options)]).values())[0]).code()
     equal(refused("rd-made", 1, 1), KafkaError.TOPIC_ALREADY_EXISTS, "exists")
@@ -203,29 +203,29 @@ with check("admin: list offsets (earliest, latest, max timestamp, by time)"):
     equal(offset_of(OffsetSpec.for_timestamp(base + 1)).offset, 1)
     equal(offset_of(OffsetSpec.for_timestamp(base + 6000)).offset, -1)
 
-with check("admin: delete records moves the start; reading before it is out of range"):
+with check("admin: delete records advances the log start offset; reading before it is out of range"):
     deleted = list(result(admin.delete_records([TopicPartition("rd-offsets", 0, 2)])).values())[0]
     equal(deleted.low_watermark, 2)
     equal([(m.offset(), m.value()) for m in consume("rd-offsets", OFFSET_BEGINNING)], [(2, b"2")])
     try:
         consume("rd-offsets", 0)
-        raise AssertionError("reading offset 0 was no error")
+        raise AssertionError("reading offset 0 did not fail")
     except KafkaException as failure:
         equal(failure.args[0].code(), KafkaError._AUTO_OFFSET_RESET)
     equal([m.offset() for m in consume("rd-offsets", 0, **{"auto.offset.reset": "earliest"})], [2])
     result(admin.delete_records([TopicPartition("rd-offsets", 0, OFFSET_END)]))
     equal(offset_of(OffsetSpec.earliest()).offset, 3, "after deleting to the high watermark")
 
-with check("admin: delete a topic, and make it again with a new id and no records"):
+with check("admin: a deleted topic is recreated with a new id and no records"):
     create("rd-again")
     produce("rd-again", [(None, b"old")])
     before = topic_id("rd-again")
     result(admin.delete_topics(["rd-again"]))
-    true(not partitions_of("rd-again", 0), "it is still there")
+    true(not partitions_of("rd-again", 0), "the topic still exists")
     equal(error_of(admin.delete_topics(["rd-again"])["rd-again"]).code(), KafkaError.UNKNOWN_TOPIC_OR_PART)
     create("rd-again")
     after = topic_id("rd-again")
-    true(before != after, "the id stayed")
+    true(before != after, "the topic id did not change")
     produce("rd-again", [(None, b"new")])
     equal([(m.offset(), m.value()) for m in consume("rd-again", OFFSET_BEGINNING)], [(0, b"new")])
 
@@ -239,7 +239,7 @@ for acks in ("0", "1", "all"):
     with check(f"producer: acks={acks}"):
         topic = create(f"rd-acks-{acks}")
         if acks == "0":
-            # Nobody tells such a producer that the leader has not heard of the topic yet.
+            # With acks=0 the producer gets no error if the leader does not know the topic yet.
             time.sleep(1)
         reports = produce(topic, [(None, b"%d" % i) for i in range(100)], acks=acks)
         equal([error for error, _, _ in reports], [None] * 100, "errors")
@@ -251,7 +251,7 @@ for acks in ("0", "1", "all"):
                 time.sleep(0.1)
         equal(values(consume(topic, OFFSET_BEGINNING)), [b"%d" % i for i in range(100)])
 
-with check("producer: delivery reports tell offset and timestamp"):
+with check("producer: delivery reports contain offset and timestamp"):
     topic = create("rd-reports")
     stamp = int(time.time() * 1000) - 5000
     equal(produce(topic, [(None, b"a", None, stamp), (None, b"b", None, stamp + 7)]),
@@ -275,12 +275,12 @@ for codec in ("none", "gzip", "snappy", "lz4", "zstd"):
         equal([(m.key(), m.value(), m.headers()) for m in read], sent)
         equal(values(consume(topic, 1990)), [value for _, value, _ in sent[1990:]], "from the middle")
 
-with check("a topic's compression.type is kept to"):
+with check("a topic's compression.type is applied"):
     topic = create("rd-recompress", compression_type="gzip")
     produce(topic, [(None, b"%d" % i) for i in range(50)], **{"compression.type": "lz4"})
     equal(values(consume(topic, OFFSET_BEGINNING)), [b"%d" % i for i in range(50)])
 
-with check("producer: null keys, null values, empty ones, headers with one name twice and a null value"):
+with check("producer: null and empty keys and values, duplicate header names and a null header value"):
     topic = create("rd-shapes")
     sent = [(None, None, None), (b"", b"", None), (b"k", None, [("a", b"1"), ("a", b"2"), ("n", None), ("", b"")])]
     produce(topic, sent)
@@ -294,7 +294,7 @@ with check("producer: a record of 1 MiB, and one too large for the topic"):
     reports = produce(topic, [(None, bytes(2100000))], **{"message.max.bytes": 3000000})
     equal(reports[0][0].code(), KafkaError.MSG_SIZE_TOO_LARGE)
 
-with check("producer: keyless record on a compacted topic is refused"):
+with check("producer: a record without a key is rejected by a compacted topic"):
     topic = create("rd-compacted", cleanup_policy="compact")
     equal(produce(topic, [(None, b"x")])[0][0].code(), KafkaError.INVALID_RECORD)
     equal(produce(topic, [(b"k", b"x")])[0][0], None)
@@ -331,7 +331,7 @@ with check("producer: several partitions, two producers at once"):
 TOPIC = "rd-starts"
 START = int(time.time() * 1000) - 50000
 
-with check("consumer: every kind of start"):
+with check("consumer: every kind of start offset"):
     create(TOPIC)
     produce(TOPIC, [(None, b"%d" % i, None, START + i * 10) for i in range(100)], **{"batch.num.messages": 7})
     everything = [b"%d" % i for i in range(100)]
@@ -339,7 +339,7 @@ with check("consumer: every kind of start"):
     equal(values(consume(TOPIC, OFFSET_END)), [], "end")
     equal(values(consume(TOPIC, 53)), everything[53:], "offset")
     equal(values(consume(TOPIC, -2000 - 5)), everything[-5:], "tail")
-    equal(values(consume(TOPIC, 100)), [], "the end by number")
+    equal(values(consume(TOPIC, 100)), [], "the result at the log end offset")
 
 with check("consumer: from the end, new records arrive"):
     consumer = Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": "unused", "enable.auto.commit": False,

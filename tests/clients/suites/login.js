@@ -1,5 +1,5 @@
 'use strict'
-// kafkajs sends one record with a login, which logins.py describes in JSON.
+// Sends one record with kafkajs, using the credentials that logins.py passes as JSON.
 const { Kafka, logLevel } = require('kafkajs')
 const { readFileSync } = require('fs')
 

@@ -1,4 +1,4 @@
-"""librdkafka or kafka-python sends one record with a login, which logins.py describes in JSON."""
+"""Sends one record with librdkafka or kafka-python, using the credentials that logins.py passes as JSON."""
 import json
 import sys
 import time

@@ -1,6 +1,6 @@
-"""Every client with every way to say who one is, over TLS and under ACLs: Alice writes to `letters`, and nobody else does.
+"""Every client with every authentication method, over TLS and with ACLs: only Alice may write to `letters`.
 
-Each attempt sends a record with a value of its own. Whether it got in is read from the topic, not believed of the client.
+Each attempt sends a unique value. The suite reads the topic to see whether it was stored, instead of trusting the client.
 """
 import json
 import os
@@ -27,7 +27,7 @@ TOKEN = HERE / "token"
 
 if SERVER != "milena":
     with check("clients log in"):
-        raise Skip("it counts on files that are read again when they change")
+        raise Skip("it relies on files being reloaded when they change")
     finish()
     sys.exit()
 
@@ -44,7 +44,7 @@ def request(name, subject, *more):
 
 
 def keystore(name, subject, authority="ours", days=2):
-    """A new key with its certificate, in a file that is replaced at once."""
+    """Create a key and its certificate, and atomically replace the keystore file."""
     request(name, subject, "-addext", "subjectAltName=IP:127.0.0.1")
     signed = run("openssl", "x509", "-req", "-in", f"{name}.crt", "-CA", f"{authority}.crt", "-CAkey", f"{authority}.key",
                  "-days", days, "-copy_extensions", "copy")
@@ -53,7 +53,7 @@ def keystore(name, subject, authority="ours", days=2):
 
 
 def properties(keystore=None, mechanism=None, user=None, secret=None, more="", **_):
-    """A login as the file of Kafka's Java client, and of the one in Rust."""
+    """Convert credentials to a properties file for the Java and Rust clients."""
     lines = [f"security.protocol={'SASL_SSL' if mechanism else 'SSL'}", "ssl.truststore.type=PEM", "ssl.truststore.location=ours.crt"]
     if keystore:
         lines += ["ssl.keystore.type=PEM", f"ssl.keystore.location={keystore}"]
@@ -101,7 +101,7 @@ def attempt(client, gets_in, **login):
     value = str(time.monotonic_ns())
     login |= {"address": WITH_SASL if "mechanism" in login else WITH_CERTIFICATES, "topic": "letters", "value": value, "authority": "ours.crt"}
     done = subprocess.run(CLIENTS[client](login), input=value, capture_output=True, text=True, timeout=90)
-    equal((done.returncode == 0, value in stored("letters")), (gets_in, gets_in), f"told and stored ({done.stderr[-300:]})")
+    equal((done.returncode == 0, value in stored("letters")), (gets_in, gets_in), f"(reported success, record stored) ({done.stderr[-300:]})")
 
 
 def shown_certificate():
@@ -113,8 +113,8 @@ def shown_certificate():
 for authority in ("ours", "foreign"):
     request(authority, authority, "-x509", "-days", "2")
 ALICE = keystore("alice", "alice")
-REFUSED = {"an expired certificate": keystore("expired", "alice", days=-1), "a foreign certificate": keystore("stranger", "alice", "foreign"),
-           "a certificate without rights": keystore("bob", "bob")}
+REFUSED = {"an expired certificate": keystore("expired", "alice", days=-1), "a certificate from an untrusted CA": keystore("stranger", "alice", "foreign"),
+           "a certificate without permissions": keystore("bob", "bob")}
 Issuer.new_key("issuer")
 (HERE / "keys.json").write_text(json.dumps({"keys": list(Issuer.keys.values())}))
 
@@ -138,21 +138,21 @@ try:
 
     for client in CLIENTS:
         for mechanism in MECHANISMS:
-            with check(f"{client} gets in by {mechanism}, and not with another secret"):
+            with check(f"{client} authenticates with {mechanism}, and fails with a wrong secret"):
                 right, wrong = "secret", "wrong"
                 if (client, mechanism) == ("milena", "OAUTHBEARER"):
-                    raise Skip("the client in Rust shows no tokens of an issuer")
+                    raise Skip("the Rust client does not support tokens from an issuer")
                 if mechanism == "OAUTHBEARER":
                     (right, _), (wrong, _) = Issuer.token("issuer"), Issuer.token("issuer", aud="other")
                 attempt(client, True, mechanism=mechanism, user="alice", secret=right)
                 attempt(client, False, mechanism=mechanism, user="alice", secret=wrong)
-        with check(f"{client} is who its certificate names"):
+        with check(f"{client} authenticates as the subject of its certificate"):
             attempt(client, True, keystore=ALICE)
         for what, refused in REFUSED.items():
-            with check(f"{client} writes nothing with {what}"):
+            with check(f"{client} cannot write with {what}"):
                 attempt(client, False, keystore=refused)
 
-    with check("milena delegation-tokens makes a token that Kafka's tool sees, and that lets in until it is revoked"):
+    with check("milena delegation-tokens creates a token that Kafka's tool lists and that authenticates until it is revoked"):
         def tokens(*arguments):
             return run(servers.Milena.install(), "delegation-tokens", *arguments, "--bootstrap-server", WITH_CERTIFICATES,
                        "--command-config", properties(ALICE))
@@ -160,7 +160,7 @@ try:
         token, hmac = tokens("--create", "--renewer-principal", "User:bob").splitlines()[-1].split()[:2]
         has(tokens("--renew", "--hmac", hmac, "--renew-time-period", 600_000), "New expiry date")
         theirs = tool(TOOLS + "DelegationTokenCommand", "--describe", "--command-config", properties(ALICE), bootstrap=WITH_CERTIFICATES)
-        equal(tokens("--describe").split()[-8:-3], theirs.split()[-8:-3], "its line, but for times")
+        equal(tokens("--describe").split()[-8:-3], theirs.split()[-8:-3], "the token's line without its timestamps")
         by_token = {"mechanism": "SCRAM-SHA-256", "user": token, "secret": hmac, "more": 'tokenauth="true"'}
         for client in ("Java", "milena"):
             attempt(client, True, **by_token)
@@ -168,7 +168,7 @@ try:
         for client in ("Java", "milena"):
             attempt(client, False, **by_token)
 
-    with check("the broker's key is replaced three times under load, and no connection or record suffers"):
+    with check("the broker's key is replaced three times under load without losing a connection or record"):
         errors, sent, deadline = [], 0, time.monotonic() + 60
         producer = Producer({"bootstrap.servers": WITH_CERTIFICATES, "security.protocol": "SSL", "ssl.ca.location": "ours.crt",
                              "ssl.key.location": ALICE, "ssl.certificate.location": ALICE, "retries": 0, "error_cb": errors.append})
@@ -176,7 +176,7 @@ try:
             before = shown_certificate()
             keystore("broker", "broker")
             while shown_certificate() == before:
-                true(time.monotonic() < deadline, "the old certificate stays")
+                true(time.monotonic() < deadline, "the broker still presents the old certificate")
                 for sent in range(sent + 1, sent + 201):
                     producer.produce("load", str(sent))
                 producer.poll(0.02)

@@ -1,5 +1,6 @@
-"""A fourth node joins three brokers that are one cluster: it votes, takes partitions over, gives them back, and goes. And what no
-cluster may do is refused in a sentence, and changes nothing.
+"""A fourth node joins a three-broker cluster, becomes a voter, takes over partitions, returns them and leaves.
+
+Invalid membership changes and assignments are rejected with a clear message and have no effect.
 """
 import atexit
 import json
@@ -31,7 +32,7 @@ def tool(name, *arguments, **options):
 
 
 class Node:
-    """A node that finds the cluster by its controllers."""
+    """A node that discovers the cluster through its controllers."""
 
     def __init__(self, number, name, **settings):
         self.port = servers.free_port()
@@ -49,7 +50,7 @@ class Node:
         return pathlib.Path(self.log.name).read_text()
 
     def wait_until_ready(self):
-        wait_until("it is ready", lambda: "is ready" in self.told())
+        wait_until("the node is ready", lambda: "is ready" in self.told())
 
     def stop(self):
         self.process.send_signal(signal.SIGTERM)
@@ -73,7 +74,7 @@ def partition(topic):
 
 
 def write(topic, count):
-    """How many records were acknowledged."""
+    """Produce `count` records and return how many were acknowledged."""
     acknowledged = []
     producer = Producer({"bootstrap.servers": BROKERS, "enable.idempotence": True})
     for _ in range(count):
@@ -91,35 +92,35 @@ def reassign(wanted, **options):
 before = [[1, 2, 3], [2, 3, 1]]
 tool("TopicCommand", "--create", "--topic", TOPIC, "--replica-assignment", "1:2:3,2:3:1")
 
-with check("a fourth node votes when kafka-metadata-quorum adds it"):
+with check("a fourth node becomes a voter when kafka-metadata-quorum adds it"):
     node = Node(4, "fourth")
     node.wait_until_ready()
     has(tool("MetadataQuorumCommand", "--command-config", str(node.config), "add-controller"), "Added controller 4")
     voters = [line for line in tool("MetadataQuorumCommand", "describe", "--status").splitlines() if "CurrentVoters" in line]
     true('"id": 4' in voters[0], voters[0])
 
-with check("it takes partitions over, and gives them back"):
+with check("partitions are reassigned to the new node and back"):
     after = [[4, 2, 3], [2, 4, 1]]
     reassign(after)
-    wait_until("the partitions are there", lambda: replicas() == after)
+    wait_until("the partitions have moved", lambda: replicas() == after)
     reassign(before)
     wait_until("the partitions are back", lambda: replicas() == before)
 
-with check("it leaves"):
+with check("the node is removed from the quorum and unregistered"):
     identity = dict(line.split("=") for line in (node.directory / "meta.properties").read_text().splitlines() if "=" in line)
     has(tool("MetadataQuorumCommand", "remove-controller", "--controller-id", "4", "--controller-directory-id",
              identity["directory.id"]), "Removed KRaft controller 4")
     node.stop()
     has(tool("ClusterTool", "unregister", "--id", "4", "--bootstrap-server", BROKERS, server=False), "Broker 4 is no longer registered")
 
-with check("kafka-leader-election has a replica lead that lacks records, and nobody else does"):
+with check("an out-of-sync replica becomes leader only through kafka-leader-election"):
     tool("TopicCommand", "--create", "--topic", "stale", "--replica-assignment", "2:3", "--config", "min.insync.replicas=1")
     control("kill 3")
-    wait_until("broker 2 alone is in sync", lambda: partition("stale").isrs == [2])
+    wait_until("the ISR contains only broker 2", lambda: partition("stale").isrs == [2])
     equal(write("stale", 10), 10, "acknowledged")
     control("kill 2")
     control("start 3")
-    wait_until("nobody leads", lambda: partition("stale").leader == -1)
+    wait_until("the partition has no leader", lambda: partition("stale").leader == -1)
     tool("LeaderElectionCommand", "--election-type", "preferred", "--topic", "stale", "--partition", "0", status=1)
     equal(partition("stale").leader, -1, "leader")
     has(tool("LeaderElectionCommand", "--election-type", "unclean", "--topic", "stale", "--partition", "0"),
@@ -129,25 +130,25 @@ with check("kafka-leader-election has a replica lead that lacks records, and nob
     wait_until("both are in sync", lambda: sorted(partition("stale").isrs) == [2, 3])
     equal(write("stale", 10), 10, "acknowledged")
 
-with check("a topic with no replica, more than there are brokers, or one broker twice is refused"):
+with check("a topic with no replicas, more replicas than brokers, or a duplicate broker is rejected"):
     create = ["TopicCommand", "--create", "--topic", "refused"]
     has(tool(*create, "--replication-factor", "0", status=1), "must be between 1 and")
     has(tool(*create, "--replication-factor", "4", status=1), "only 3 broker(s) are registered")
     has(tool(*create, "--replica-assignment", "1:9", status=1), "no such broker is registered")
     has(tool(*create, "--replica-assignment", "1:1", status=1), "duplicate")
-    true("refused" not in admin.list_topics(timeout=10).topics, "it was made")
+    true("refused" not in admin.list_topics(timeout=10).topics, "the topic was created")
 
-with check("a reassignment to a broker that is not there, or to one twice, is refused"):
+with check("a reassignment to an unknown or duplicate broker is rejected"):
     has(reassign([[1, 9], [2, 3]], status=1), "9")
     has(reassign([[1, 1], [2, 3]], status=1), "duplicate")
     equal(replicas(), before)
 
-with check("a node whose id is in use is refused"):
+with check("a node whose id is in use is rejected"):
     node = Node(2, "double")
     equal(node.process.wait(60), 1, "exit status")
     has(node.told(), "node.id=2 is in use by another broker")
 
-with check("a node of another cluster is refused"):
+with check("a node of another cluster is rejected"):
     node = Node(7, "stranger", **{"controller.quorum.bootstrap.servers": None})
     node.wait_until_ready()
     node.stop()

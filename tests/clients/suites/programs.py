@@ -1,4 +1,4 @@
-"""What the suites about exactly once share: other people's programs that are killed, a writer, and a reader of what is committed."""
+"""Helpers for the exactly-once suites: client programs that can be killed, a writer, and a read_committed reader."""
 import atexit
 import collections
 import os
@@ -14,14 +14,14 @@ from checks import control, true
 BROKERS = os.environ["BROKERS"]
 IS_CLUSTER = "," in BROKERS
 SOON_BACK = {"reconnect.backoff.max.ms": 500}
-# For programs of Java that live for seconds.
+# JVM options for short-lived programs.
 JAVA = ["java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", f"-Dlog4j2.configurationFile={os.environ['LOG4J']}"]
 
 
 def create(topic, partitions):
     admin = AdminClient({"bootstrap.servers": BROKERS})
-    # Of a cluster that has just begun some may not be there yet.
-    wait_until(lambda: "all brokers are there", lambda: len(admin.list_topics(timeout=30).brokers) == BROKERS.count(",") + 1)
+    # In a cluster that has just started, some brokers may not be registered yet.
+    wait_until(lambda: "all brokers are registered", lambda: len(admin.list_topics(timeout=30).brokers) == BROKERS.count(",") + 1)
     admin.create_topics([NewTopic(topic, partitions)])[topic].result(30)
 
 
@@ -33,11 +33,11 @@ def wait_until(what, condition, seconds=90):
 
 
 class Program:
-    """A program in a process of its own. What it says is in a file with its name."""
+    """A program in its own process. Its output goes to a log file named after it."""
 
     def __init__(self, name, command):
         self.name, self.command, self.process = name, command, None
-        # None is left behind, however the suite ends.
+        # Kill the process however the suite exits.
         atexit.register(self.kill)
 
     def start(self):
@@ -45,14 +45,14 @@ class Program:
             self.process = subprocess.Popen(self.command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def kill(self):
-        """It gets no chance to end anything."""
+        """Kill the process without letting it clean up."""
         if self.process:
             self.process.kill()
             self.process.wait()
 
 
 class Writer(threading.Thread):
-    """Writes values one by one to all partitions in turn, until it is told to end; `written` has those of each partition."""
+    """Writes values round-robin to all partitions until it is stopped. `written` holds the values by partition."""
 
     def __init__(self, topic, partitions, value, every=0.004):
         super().__init__(daemon=True)
@@ -83,7 +83,7 @@ class Writer(threading.Thread):
 
 
 class Reader(threading.Thread):
-    """Reads committed records from the start, as they come; `records` has (key, value) by topic and partition."""
+    """Continuously reads committed records from the start. `records` holds (key, value) by topic and partition."""
 
     def __init__(self, topics, partitions):
         super().__init__(daemon=True)
@@ -104,15 +104,15 @@ class Reader(threading.Thread):
         consumer.close()
 
     def end(self, quiet=1.0):
-        """Ends when nothing has come for a moment: whatever is too much would have."""
-        wait_until(lambda: f"records come and come: {self.counts}", lambda: time.monotonic() - self.last > quiet)
+        """Stop after `quiet` seconds without a record, by which time any extra records would have arrived."""
+        wait_until(lambda: f"records keep arriving: {self.counts}", lambda: time.monotonic() - self.last > quiet)
         self.ending.set()
         self.join(30)
         return self.records
 
 
 def read_all(topics, partitions, count):
-    """What another reader finds, who was not there before; it waits until every topic has so many."""
+    """Read the topics with a new reader, waiting until each has `count` records."""
     reader = Reader(topics, partitions)
     reader.start()
     wait_until(lambda: f"{count} records in each, {reader.counts}",

@@ -1,4 +1,4 @@
-"""Quotas: set by Kafka's tool and by an admin client, kept by producers and consumers, which are told how long they are throttled."""
+"""Quotas: Kafka's tool and an admin client set them, and the broker enforces them and reports throttle times to clients."""
 import os
 import pathlib
 import socket
@@ -28,7 +28,7 @@ def quota(client, **values):
 
 
 def produce(client, seconds, topic="quotas", burst: int = 0):
-    """Bytes in a second that are acknowledged beyond the burst, and the longest throttle time that the client was told."""
+    """Return the acknowledged bytes per second beyond the burst, and the longest throttle time that the client received."""
     told, sent, throttled = [0], [0], [0]
     began = time.monotonic()
 
@@ -54,7 +54,7 @@ def produce(client, seconds, topic="quotas", burst: int = 0):
 
 
 def consume(client, seconds):
-    """Bytes of records in a second that a consumer gets once it is under way."""
+    """Return a consumer's steady-state rate in record bytes per second."""
     consumer = Consumer({"bootstrap.servers": BOOTSTRAP, "client.id": client, "group.id": client, "enable.auto.commit": False,
                          "fetch.message.max.bytes": 50_000, "queued.max.messages.kbytes": 200,
                          # So that it uses up its burst in the two seconds that are not measured.
@@ -75,7 +75,7 @@ def consume(client, seconds):
 
 
 def close(found, wanted, part, what):
-    true(abs(found - wanted) <= wanted * part, f"{what}: {found:.0f} bytes in a second, not {wanted}")
+    true(abs(found - wanted) <= wanted * part, f"{what}: {found:.0f} bytes per second, expected {wanted}")
 
 
 with check("kafka-configs sets, describes and deletes quotas of users, clients, both and addresses"):
@@ -92,32 +92,32 @@ with check("kafka-configs sets, describes and deletes quotas of users, clients, 
     true("'a' are" not in configs("--describe", "--entity-type", "users"), "still there")
     configs("--alter", "--entity-type", "users", "--entity-default", "--delete-config", "controller_mutation_rate")
 
-with check("a producer keeps to its rate, and hears that it is throttled"):
+with check("a producer is limited to its quota and receives a throttle time"):
     admin.create_topics([NewTopic("quotas", 1)])["quotas"].result(20)
     quota("slow", producer_byte_rate=RATE, consumer_byte_rate=RATE)
     rate, throttled = produce("slow", SECONDS, burst=10 * RATE)
     # Kafka's sampled rate is less even than a token bucket.
     close(rate, RATE, 1.0 if SERVER == "kafka" else 0.05, "produced")
-    true(throttled > 0, "it was not told")
+    true(throttled > 0, "no throttle time was reported")
 
-with check("/metrics says for how long clients were throttled"):
+with check("/metrics reports how long clients were throttled"):
     if SERVER != "milena" or "," in os.environ["BROKERS"]:
-        raise Skip("it counts on one broker of this repository")
+        raise Skip("it needs a single Milena broker")
     host, port = BOOTSTRAP.split(":")
     with urllib.request.urlopen(f"http://{host}:{int(port) + 312}/metrics", timeout=30) as answer:
         seconds = answer.read().decode().split('milena_throttled_seconds_total{quota="producer_byte_rate"} ')[1].split()[0]
     true(float(seconds) > 0, f"{seconds} seconds")
 
-with check("who has no quota is not held back"):
+with check("a client without a quota is not throttled"):
     rate, throttled = produce("fast", 3)
-    true(rate > 4 * RATE, f"{rate:.0f} bytes in a second")
+    true(rate > 4 * RATE, f"{rate:.0f} bytes per second")
     equal(throttled, 0)
 
-with check("a consumer keeps to its rate"):
+with check("a consumer is limited to its quota"):
     rate = consume("slow", SECONDS)
     close(rate, RATE, 1.0 if SERVER == "kafka" else 0.05, "consumed")
 
-with check("who changes too many partitions is refused, and may go on when he has waited"):
+with check("a client over the controller mutation quota is rejected, and succeeds after waiting"):
     quota("admin", controller_mutation_rate=1)
     with tempfile.TemporaryDirectory() as directory:
         named = pathlib.Path(directory, "client.properties")
@@ -127,13 +127,13 @@ with check("who changes too many partitions is refused, and may go on when he ha
             return tool(TOOLS + "TopicCommand", "--create", "--topic", topic, "--partitions", str(partitions),
                         "--command-config", str(named), **options)
 
-        # Eleven may be made at once; the others are owed.
+        # The burst covers eleven partitions; the rest puts the quota into debt.
         create("mutations-1", 60)
         has(create("mutations-2", 1, status=1), "ThrottlingQuotaExceededException")
         quota("admin", controller_mutation_rate=1000)
         create("mutations-2", 1)
 
-with check("who takes much of the broker's time is held back"):
+with check("a client over the request quota is throttled"):
     quota("busy", request_percentage=0.05)
     busy = AdminClient({"bootstrap.servers": BOOTSTRAP, "client.id": "busy"})
     began = time.monotonic()
@@ -143,11 +143,11 @@ with check("who takes much of the broker's time is held back"):
         if time.monotonic() - asked > 0.1:
             break
     else:
-        raise AssertionError("it never waited")
+        raise AssertionError("the client was never throttled")
 
 
 def is_served():
-    """Whether the broker answers on a new connection."""
+    """Return whether the broker responds on a new connection."""
     host, _, port = BOOTSTRAP.partition(":")
     with socket.create_connection((host, int(port)), timeout=5) as connection:
         connection.settimeout(0.3)
@@ -158,7 +158,7 @@ def is_served():
             return False
 
 
-with check("who connects too often is not served, and others are again later"):
+with check("connections over the creation rate quota are not served, and later ones are"):
     configs("--alter", "--entity-type", "ips", "--entity-default", "--add-config", "connection_creation_rate=3")
     served = sum(is_served() for _ in range(60))
     true(0 < served < 50, f"{served} of 60")

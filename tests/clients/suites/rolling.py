@@ -1,6 +1,4 @@
-"""Kafka's own tools against three brokers that are one cluster and are restarted one after the other all the time, while a
-producer writes: each tool does its work as if nothing happened.
-"""
+"""Kafka's tools work normally during continuous rolling restarts of a three-broker cluster, while a producer writes."""
 import json
 import os
 import pathlib
@@ -20,7 +18,7 @@ admin = AdminClient({"bootstrap.servers": BROKERS, "socket.timeout.ms": 5000})
 ending = threading.Event()
 
 
-# What Kafka's tools say of a broker that is just being restarted.
+# Errors that Kafka's tools print while a broker is restarting.
 AWAY = ("Unknown broker id", "preferred leader was not available")
 
 
@@ -35,7 +33,7 @@ def tool(name, *arguments, **options):
 
 
 def partitions_of(topic):
-    """(leader, replicas, in sync) of each partition."""
+    """Return (leader, replicas, ISR) of each partition."""
     found = admin.list_topics(topic, 10).topics[topic].partitions
     return [(found[number].leader, found[number].replicas, sorted(found[number].isrs)) for number in sorted(found)]
 
@@ -55,7 +53,7 @@ def is_whole():
 
 
 class Restarts(threading.Thread):
-    """Stops and starts one broker after the other, as an operator does who upgrades them."""
+    """Restarts the brokers one at a time, as in a rolling upgrade."""
 
     def __init__(self):
         super().__init__(daemon=True)
@@ -91,7 +89,7 @@ class Writer(threading.Thread):
 
 
 def reassign(action, replicas=None, *more, topic=TOPIC, **options):
-    """`replicas` for each partition of the topic, in its order."""
+    """Run kafka-reassign-partitions. `replicas` lists the replicas of each partition, in partition order."""
     plan = [{"topic": topic, "partition": number, "replicas": each} for number, each in enumerate(replicas or [])]
     pathlib.Path("plan.json").write_text(json.dumps({"version": 1, "partitions": plan}))
     file = ["--reassignment-json-file", "plan.json"] if replicas else []
@@ -99,7 +97,7 @@ def reassign(action, replicas=None, *more, topic=TOPIC, **options):
 
 
 def verify(replicas):
-    """Waits until a reassignment is complete, which ends its throttles."""
+    """Wait until a reassignment is complete and verify it, which clears its throttles."""
     wait_until("the reassignment is complete", lambda: [found[1] for found in partitions_of(TOPIC)] == replicas)
     has(reassign("--verify", replicas), f"Reassignment of partition {TOPIC}-0 is completed", "Clearing topic-level throttles")
 
@@ -148,7 +146,7 @@ with check("kafka-log-dirs, kafka-features, kafka-configs"):
     has(tool("ConfigCommand", "--describe", "--entity-type", "topics", "--entity-name", TOPIC), "segment.ms=60000")
 
 ending.set()
-with check("no producer saw an error, and every restart came to its end"):
+with check("no producer saw an error, and every restart completed"):
     restarts.join(180)
     writer.join(90)
     equal((restarts.error, writer.errors), (None, []))

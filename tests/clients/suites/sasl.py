@@ -1,6 +1,8 @@
-"""Logins: clients and Kafka's tools at a listener that asks for SASL, delegation tokens, and nodes that log in to each other.
+"""SASL authentication: clients and Kafka's tools, delegation tokens, and authentication between nodes.
 
-It starts servers of its own, because the runner's has no such listener. PLAINTEXT is where users are made."""
+The suite starts its own servers, because the runner's has no SASL listener. Users are created through the PLAINTEXT
+listener.
+"""
 import http.server
 import os
 import pathlib
@@ -32,7 +34,7 @@ def module(mechanism, options):
 
 
 def start(name, more=()):
-    """A server with a listener PLAINTEXT and a listener SASL_PLAINTEXT; the address of the second one."""
+    """Start a server with PLAINTEXT and SASL_PLAINTEXT listeners. Return it with the SASL listener's address."""
     server = servers.SERVERS[SERVER](HERE / name)
     sasl = f"127.0.0.1:{servers.free_port()}"
     listeners = f"PLAINTEXT://{server.bootstrap},SASL_PLAINTEXT://{sasl}"
@@ -48,7 +50,7 @@ def start(name, more=()):
 
 
 def properties(mechanism, user, password, options=""):
-    """A file of properties for Kafka's tools."""
+    """Write a properties file for Kafka's tools."""
     path = HERE / f"{time.monotonic_ns()}.properties"
     login = module(mechanism, f'username="{user}" password="{password}" {options}')
     path.write_text(f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}\nsasl.jaas.config={login}\n")
@@ -80,7 +82,7 @@ def exchange(login, topic, count=10):
 
 
 def refusal(login):
-    """What a client is told who does not get in."""
+    """Return the error that a client receives when authentication fails."""
     errors = []
     client = AdminClient({**login, "error_cb": lambda error: errors.append(error.str()), "socket.timeout.ms": 3000})
     try:
@@ -99,7 +101,7 @@ def configs(bootstrap, *arguments, status=0):
 
 server, sasl = start("one", ["delegation.token.secret.key=for-tokens", "delegation.token.expiry.check.interval.ms=1000"])
 
-with check("kafka-configs makes, shows and deletes users"):
+with check("kafka-configs creates, describes and deletes users"):
     for user in ("alice", ODD, "bob"):
         for mechanism in MECHANISMS[1:]:
             text = configs(server.bootstrap, "--entity-name", user, "--alter", "--add-config", f"{mechanism}=[iterations=8192,password=secret]")
@@ -110,15 +112,15 @@ with check("kafka-configs makes, shows and deletes users"):
 
 for mechanism in MECHANISMS:
     login = settings(sasl, mechanism, "alice", "secret")
-    with check(f"librdkafka writes and reads by {mechanism}"):
+    with check(f"librdkafka writes and reads with {mechanism}"):
         exchange(login, f"by-{mechanism}")
-    with check(f"Kafka's Java client writes and reads by {mechanism}"):
+    with check(f"Kafka's Java client writes and reads with {mechanism}"):
         file = properties(mechanism, "alice", "secret")
         tool(TOOLS + "ConsoleProducer", "--topic", f"java-{mechanism}", "--command-config", file, stdin="a\nb\n", bootstrap=sasl)
         read = tool(TOOLS + "consumer.ConsoleConsumer", "--topic", f"java-{mechanism}", "--from-beginning", "--max-messages", "2",
                     "--timeout-ms", "20000", "--command-config", file, bootstrap=sasl)
         has(read, "a\nb\n")
-    with check(f"a wrong password and a user who is not there are told the same by {mechanism}"):
+    with check(f"a wrong password and an unknown user get the same error with {mechanism}"):
         wrong = refusal(settings(sasl, mechanism, "alice", "wrong"))
         equal(refusal(settings(sasl, mechanism, "nobody", "secret")).replace("nobody", "alice"), wrong)
 
@@ -144,11 +146,11 @@ with check("kcat logs in"):
         has(done.stdout + done.stderr, 'topic "odd"')
 
 with check("kafka-python logs in"):
-    # Elsewhere `kafka` is the module that starts Apache Kafka.
+    # Use a subprocess, because in this process `kafka` is the module that starts Apache Kafka.
     done = subprocess.run([sys.executable, "-c", KAFKA_PYTHON, sasl, *MECHANISMS], capture_output=True, text=True, timeout=60)
     equal(done.stdout.count("'odd'"), len(MECHANISMS), done.stderr[-300:])
 
-with check("kafka-delegation-tokens makes a token, by which its owner logs in until it ends"):
+with check("kafka-delegation-tokens creates a token that authenticates its owner until it expires"):
     file = properties("SCRAM-SHA-256", "alice", "secret")
 
     def tokens(*arguments, status=0):
@@ -162,11 +164,11 @@ with check("kafka-delegation-tokens makes a token, by which its owner logs in un
     by_token = properties("SCRAM-SHA-512", token, hmac, 'tokenauth="true"')
     has(tool(TOOLS + "TopicCommand", "--list", "--command-config", by_token, bootstrap=sasl), "odd")
     tokens("--expire", "--expiry-time-period", "-1", "--hmac", hmac)
-    true(token not in tokens("--describe"), "it is still there")
+    true(token not in tokens("--describe"), "the token is still listed")
 
 server.stop()
 
-with check("clients log in again before their time is over, and lose nothing"):
+with check("clients re-authenticate before their session expires, and lose no records"):
     server, sasl = start("again", ["connections.max.reauth.ms=2000"])
     configs(server.bootstrap, "--entity-name", "alice", "--alter", "--add-config", "SCRAM-SHA-256=[password=secret]")
     for mechanism in MECHANISMS[:2]:
@@ -190,7 +192,7 @@ def bearer(address, make):
             "oauth_cb": lambda _: make()}
 
 
-with check("OAUTHBEARER: signed tokens let in, wrong ones do not, new keys are fetched"):
+with check("OAUTHBEARER: signed tokens are accepted, invalid ones are rejected, new keys are fetched"):
     site = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Issuer)
     threading.Thread(target=site.serve_forever, daemon=True).start()
     Issuer.new_key("one")
@@ -202,7 +204,7 @@ with check("OAUTHBEARER: signed tokens let in, wrong ones do not, new keys are f
         f"sasl.oauthbearer.jwks.endpoint.url=http://127.0.0.1:{site.server_port}/keys",
         "sasl.oauthbearer.expected.issuer=https://issuer", "sasl.oauthbearer.expected.audience=kafka"])
     exchange(bearer(sasl, lambda: Issuer.token("one")), "bearer")
-    # librdkafka shows a new token before the old one ends.
+    # librdkafka re-authenticates with a new token before the old one expires.
     exchange(bearer(sasl, lambda: Issuer.token("one", seconds=5)), "bearer-short")
     for wrong in ({"aud": "other"}, {"iss": "https://other"}, {"exp": int(time.time()) - 60}):
         refusal(bearer(sasl, lambda: (Issuer.token("one", **wrong)[0], time.time() + 60)))
@@ -222,10 +224,10 @@ def milena(*arguments, status=0):
 
 def only_here():
     if SERVER != "milena":
-        raise Skip("it is about Milena's own command")
+        raise Skip("it applies to Milena's command line only")
 
 
-with check("the first user comes with storage format, and milena's own command logs in"):
+with check("storage format creates the first user, and the milena command authenticates as that user"):
     only_here()
     port, data = servers.free_port(), HERE / "formatted"
     config = HERE / "formatted.properties"
@@ -251,7 +253,7 @@ with check("the first user comes with storage format, and milena's own command l
         process.terminate()
         process.wait(30)
 
-with check("three nodes with ACLs log in to each other, and go on when one is killed"):
+with check("three nodes with ACLs authenticate to each other, and stay available when one is killed"):
     only_here()
     node = module("PLAIN", 'username="node" password="among-us" user_node="among-us" user_alice="secret"')
     cluster = servers.Cluster(HERE / "cluster", ["broker.session.timeout.ms=3000", "replica.lag.time.max.ms=3000"])

@@ -1,7 +1,8 @@
-"""Kafka Streams with `exactly_once_v2`: two instances count words, with a repartition topic, a state store and its changelog.
+"""Kafka Streams with `exactly_once_v2`: two instances count words, with a repartition topic, a state store and its
+changelog.
 
-They are killed in turn, and so is the server; of a cluster, one broker after the other. Each word's counts come out as 1, 2, 3
-and so on, without a gap and none twice. `FAULTS` says how many times somebody is killed, `SEED` when.
+The instances and the server (in a cluster, each broker) are killed in turn. Each word's counts must be 1, 2, 3 and so on,
+without gaps or duplicates. `FAULTS` sets the number of kills and `SEED` their timing.
 """
 import collections
 import os
@@ -27,13 +28,13 @@ def instance(name):
 
 
 def caught_up(more=50):
-    """Every word that was written until now is counted, and some that came since."""
+    """Wait until every word written so far, and `more` further lines, have been counted."""
     words = (writer.count + more) * WORDS_A_LINE
     wait_until(lambda: f"{words} counts, {reader.counts}", lambda: reader.counts[COUNTS] >= words, 120)
 
 
 def counts(found, topic):
-    """The counts of each word, in the order in which they came."""
+    """Return the counts of each word in arrival order."""
     by_word = collections.defaultdict(list)
     for partition in range(PARTITIONS):
         for word, count in found[topic, partition]:
@@ -48,7 +49,7 @@ writer, reader = Writer(LINES, PARTITIONS, line, every=0.01), Reader([COUNTS], P
 for one in (writer, reader, *instances):
     one.start()
 
-with check("the count goes on whoever is killed"):
+with check("the word count makes progress after every kill"):
     caught_up()
     for turn in range(int(os.environ.get("FAULTS", "4" if IS_CLUSTER else "3"))):
         time.sleep(drawn.random())
@@ -66,8 +67,8 @@ expected = collections.Counter(word for lines in writer.written.values() for lin
 live, late = reader.end(), read_all([COUNTS, CHANGELOG], PARTITIONS, WORDS_A_LINE * writer.count)
 for one in instances:
     one.kill()
-for found, who in ((live, "who read all along"), (late, "who came later")):
-    with check(f"each word is counted once each time, for one {who}"):
+for found, who in ((live, "a live consumer"), (late, "a late consumer")):
+    with check(f"each occurrence of a word is counted exactly once, for {who}"):
         for word, counted in sorted(counts(found, COUNTS).items()):
             equal(counted, list(range(1, expected[word] + 1)), word)
         equal(len(counts(found, COUNTS)), len(expected), "words")

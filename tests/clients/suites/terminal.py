@@ -1,4 +1,4 @@
-"""The `milena` command where people use it: in a terminal, which tmux is here, and in a pipe."""
+"""Interactive behaviour of the `milena` command, in a terminal (tmux) and in a pipe."""
 import os
 import pathlib
 import subprocess
@@ -23,7 +23,7 @@ def tmux(*arguments):
 
 
 def screen(awaited):
-    """What the terminal shows, with its colours, once this is on it."""
+    """Wait until the terminal shows `awaited`, and return the screen with its colour codes."""
     deadline = time.monotonic() + 30
     while awaited not in (shown := tmux("capture-pane", "-p", "-e", "-J")):
         true(time.monotonic() < deadline, f"no {awaited!r} in {shown.strip()!r}")
@@ -59,33 +59,33 @@ try:
         tmux("send-keys", "C-c")
         screen("Processed a total of 1 messages")
 
-    with check("a table fits the terminal, and is whole in a pipe"):
+    with check("a table fits the terminal, and is not truncated in a pipe"):
         describe = "milena groups $AT --describe --all-groups"
         rows = [line.rstrip() for line in typed(f"NO_COLOR=1 {describe}").splitlines() if "letters" in line]
         true(rows and all(len(row) <= COLUMNS and "…" in row for row in rows), rows)
-        true(b"long" * 30 + b" letters" in piped(describe).stdout, "the name is cut")
+        true(b"long" * 30 + b" letters" in piped(describe).stdout, "the name is truncated")
 
-    with check("heads of tables and errors stand out, but not in a pipe or with NO_COLOR"):
+    with check("table headers and errors are highlighted, except in a pipe or with NO_COLOR"):
         wrong = "milena topics $AT --describe --topic nothing"
-        true(f"{ESCAPE}[1mGROUP" in typed(describe), "the head is not bold")
+        true(f"{ESCAPE}[1mGROUP" in typed(describe), "the header is not bold")
         true(f"{ESCAPE}[31mmilena:" in typed(wrong, status=1), "the error is not red")
-        true(ESCAPE not in typed(f"NO_COLOR=1 {describe}; NO_COLOR=1 {wrong}", status=1), "colours against NO_COLOR")
+        true(ESCAPE not in typed(f"NO_COLOR=1 {describe}; NO_COLOR=1 {wrong}", status=1), "colours despite NO_COLOR")
         true(ESCAPE.encode() not in piped(f"({describe}; {wrong}) 2>&1").stdout, "colours in a pipe")
 
-    with check("a record commands no terminal, and comes through a pipe as it is"):
+    with check("control characters in a record are escaped in a terminal and unchanged in a pipe"):
         equal(piped(r"printf 'a\033[31mb\377\n' | milena produce $AT --topic binary").returncode, 0)
         read = "milena consume $AT --topic binary --from-beginning --max-messages 1"
         shown = typed(read)
         true("[31mb" in shown and ESCAPE not in shown, repr(shown))
         equal(piped(read).stdout, b"a\x1b[31mb\xff\n")
 
-    with check("what takes long shows a bar, which is gone in the end"):
+    with check("a long operation shows a progress bar and clears it at the end"):
         begin("milena perf produce $AT --topic load --num-records 30000 --record-size 10 --throughput 10000")
         screen("█")
         shown = screen("status 0.")
         true("30000 records sent" in shown and "█" not in shown, shown)
 
-    with check("a reader that goes away ends the command without a complaint"):
+    with check("a closed pipe ends the command without an error"):
         done = piped("milena consume $AT --topic load --from-beginning | head -n 1")
         equal((done.returncode, len(done.stdout)), (0, 11), done.stderr.decode())
 
@@ -95,7 +95,7 @@ try:
         screen("milena topics --under-replicated-partitions")
         tmux("send-keys", "C-u")
 
-    with check("the shell walks the cluster"):
+    with check("the shell browses the cluster"):
         begin("milena shell $AT")
         tmux("send-keys", "cd /brokers/topics", "Enter", "ls", "Enter", "exit", "Enter")
         true("letters" in screen("status 0."), "no topic is listed")

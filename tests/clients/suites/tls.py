@@ -1,7 +1,7 @@
-"""Three brokers whose clients, nodes and controllers talk TLS with certificates on both sides, and other people's clients.
+"""Mutual TLS between clients, brokers and controllers of a three-broker cluster, tested with third-party clients.
 
-The suite has a cluster of its own: one node has its key in PKCS #12 and one in JKS, both as Java's keytool writes them,
-and one in PEM, as openssl does.
+The suite starts its own cluster. One node has a PKCS #12 keystore and one a JKS keystore, both written by Java's keytool;
+the third has a PEM file written by openssl.
 """
 import os
 import pathlib
@@ -16,7 +16,7 @@ from checks import check, equal, finish, true
 sys.path.insert(0, os.environ["CLIENTS"])
 import servers  # noqa: E402
 
-# There is a module called kafka, and a client.
+# The local `kafka` module would shadow the kafka-python client.
 sys.path.pop(0)
 sys.modules.pop("kafka")
 
@@ -37,7 +37,7 @@ def keytool(*arguments):
 
 
 def signed(name, kind="PKCS12", authority="ca"):
-    """A keystore with a key that the authority has signed, made as Kafka's documentation does it."""
+    """Create a keystore with a CA-signed key, following the steps in Kafka's documentation."""
     store = HERE / f"{name}.{'jks' if kind == 'JKS' else 'p12'}"
     common = ["-keystore", store, "-alias", name]
     keytool("-genkeypair", *common, "-storetype", kind, "-keyalg", "RSA", "-dname", f"CN={name},OU=letters,O=Milena", "-validity", "30",
@@ -59,7 +59,7 @@ def new_authority(name):
 
 
 def as_pem(store):
-    """The same key and certificates in one PEM file, and in two."""
+    """Export a keystore's key and certificates as one combined PEM file and as two separate files."""
     both = store.with_suffix(".pem")
     run("openssl", "pkcs12", "-in", store, "-passin", f"pass:{PASSWORD}", "-nodes", "-out", both)
     text = both.read_text()
@@ -89,7 +89,7 @@ def start_cluster():
 
 
 def certificate_at(port, authority):
-    """The number of the certificate that is shown there."""
+    """Return the serial number of the certificate presented on the port."""
     context = ssl.create_default_context(cafile=HERE / f"{authority}.crt")
     context.load_cert_chain(HERE / "alice.pem")
     with socket.create_connection(("localhost", port), 10) as plain, context.wrap_socket(plain, server_hostname="localhost") as connection:
@@ -137,7 +137,7 @@ try:
         true("dear Milena" in text, text)
         wait_until("all replicas are in sync", in_sync)
 
-    with check("librdkafka writes 20,000 records and reads them, with a keystore of keytool"):
+    with check("librdkafka writes and reads 20,000 records with a keytool keystore"):
         from confluent_kafka import Consumer, Producer
         producer = Producer({**LIBRDKAFKA, "enable.idempotence": True, "linger.ms": 5})
         for number in range(20_000):
@@ -169,7 +169,7 @@ try:
         writer.send("letters", b"from Python").get(30)
         writer.close()
         reader = KafkaConsumer("letters", auto_offset_reset="earliest", consumer_timeout_ms=10_000, **options)
-        true(any(record.value == b"from Python" for record in reader), "the record is not there")
+        true(any(record.value == b"from Python" for record in reader), "the record was not read back")
         reader.close()
 
     if "KAFKA_JARS" in os.environ:
@@ -190,17 +190,17 @@ try:
             has(tool(TOOLS + "ConfigCommand", *alter, f"{key}={HERE / 'nothing.p12'}", status=1, **java), "No such file")
             has(tool(TOOLS + "ConfigCommand", *alter, f"{key}={replaced}", status=1, **java), "ssl.allow.dn.changes")
             tool(TOOLS + "ConfigCommand", *alter, f"{key}={replaced},listener.name.ssl.ssl.allow.dn.changes=true", **java)
-            wait_until("another certificate is shown", lambda: certificate_at(nodes[0].port, "ca") != before)
+            wait_until("a new certificate is presented", lambda: certificate_at(nodes[0].port, "ca") != before)
             producer.produce("many", b"still connected")
             equal(producer.flush(30), 0, "records that were not written")
 
-    with check("a file that changes is read again"):
+    with check("a changed keystore file is reloaded"):
         before = certificate_at(nodes[2].port, "ca")
         (HERE / "broker-3.p12").unlink()
         as_pem(signed("broker-3"))
-        wait_until("another certificate is shown", lambda: certificate_at(nodes[2].port, "ca") != before)
+        wait_until("a new certificate is presented", lambda: certificate_at(nodes[2].port, "ca") != before)
 
-    with check("who has no certificate, or speaks without TLS, is not let in, and the log names the cause"):
+    with check("a client without a certificate or without TLS is rejected, and the log names the cause"):
         alone = f"localhost:{nodes[0].port}"
         milena("topics", "--list", bootstrap=alone, config=None, status=2)
         without = HERE / "without.properties"
@@ -210,7 +210,7 @@ try:
         true("set security.protocol=SSL on the client" in log, log[-600:])
         true("the client presented no certificate" in log, log[-600:])
 
-    with check("a broker that was killed comes back into sync"):
+    with check("a killed broker rejoins the ISR"):
         nodes[1].kill()
         producer.produce("many", b"while one is away")
         equal(producer.flush(60), 0, "records that were not written")

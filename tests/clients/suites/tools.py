@@ -1,4 +1,4 @@
-"""Kafka's own command-line tools against a broker: each does its work, or says in a sentence why not."""
+"""Kafka's command-line tools against a broker: each one succeeds, or fails with a clear message."""
 import json
 import os
 import pathlib
@@ -37,7 +37,7 @@ def groups(*arguments, status=0):
 
 
 def console_group(group, protocol):
-    """A console consumer that reads everything as the member of a group, and stays until it is told to end."""
+    """Start a console consumer that reads the whole topic as a group member and runs until it is stopped."""
     command = [*JAVA, TOOLS + "consumer.ConsoleConsumer", "--bootstrap-server", BOOTSTRAP, "--topic", TOPIC, "--group", group,
                "--from-beginning", "--command-property", f"group.protocol={protocol}", "--timeout-ms", "120000",
                "--command-property", "auto.commit.interval.ms=200"]
@@ -64,8 +64,8 @@ for protocol in ("classic", "consumer"):
         consumer.wait(60)
         told = groups("--describe", "--group", group, "--offsets")
         rows = [line.split() for line in told.splitlines() if line.startswith(group)]
-        equal([row[3] for row in rows], [row[4] for row in rows], "committed offsets and ends")
-        equal(sum(int(row[3]) for row in rows), 20, "committed in all")
+        equal([row[3] for row in rows], [row[4] for row in rows], "the committed offsets, compared with the log end offsets")
+        equal(sum(int(row[3]) for row in rows), 20, "the sum of committed offsets")
         equal([row[5] for row in rows], ["0", "0", "0"], "lag")
         told = groups("--reset-offsets", "--group", group, "--topic", TOPIC, "--to-earliest", "--execute")
         rows = [line.split() for line in told.splitlines() if line.startswith(group)]
@@ -74,7 +74,7 @@ for protocol in ("classic", "consumer"):
         has(groups("--delete", "--group", group), "was successful")
         true(group not in groups("--list"), "still listed")
 
-with check("kafka-groups lists every kind"):
+with check("kafka-groups lists every group type"):
     consumer = tool(TOOLS + "GroupsCommand", "--list")
     has(consumer, "GROUP")
 
@@ -110,16 +110,16 @@ with check("kafka-configs: topics, brokers, defaults of all brokers, loggers"):
     has(configs("--describe", *loggers), f"{logger}=DEBUG")
     configs("--alter", *loggers, "--delete-config", logger)
 
-with check("kafka-configs: what Milena cannot change at run time is refused"):
+with check("kafka-configs: configs that Milena cannot change at run time are rejected"):
     if SERVER != "milena":
-        raise Skip("Kafka changes it")
+        raise Skip("Kafka can change this config at run time")
     has(configs("--alter", "--entity-type", "brokers", "--entity-default", "--add-config", "sasl.enabled.mechanisms=PLAIN", status=1),
         "Cannot update these configs dynamically: [sasl.enabled.mechanisms]")
 
 
 
 def reassign(*arguments, directory=None, status=0):
-    """Runs kafka-reassign-partitions; with a directory, for every partition of the topic to go there."""
+    """Run kafka-reassign-partitions. With `directory`, the plan moves every partition of the topic to that log directory."""
     if directory:
         partitions = [{"topic": TOPIC, "partition": index, "replicas": [1], "log_dirs": [directory]} for index in range(3)]
         pathlib.Path("reassign.json").write_text(json.dumps({"version": 1, "partitions": partitions}))
@@ -137,7 +137,7 @@ with check("kafka-reassign-partitions moves replicas between log directories, ka
     has(reassign("--execute", directory=f"{data}-more"), f"Successfully started moving log directory to {data}-more")
     has(reassign("--verify", directory=f"{data}-more"), f"Reassignment of replica {TOPIC}-0-1 completed successfully")
     equal(partitions_by_directory(), {data: 0, f"{data}-more": 3})
-    # A byte a second: this one is under way until it is cancelled, which ends the throttle as well.
+    # At one byte per second, this move runs until it is cancelled, which also clears the throttle.
     reassign("--execute", "--replica-alter-log-dirs-throttle", "1", directory=data)
     has(reassign("--cancel", directory=data), "None of the specified partition reassignments are active")
     has(reassign("--list"), "No partition reassignments found")
@@ -179,7 +179,7 @@ with check("kafka-acls, kafka-configs of users, clients and ips: there are none"
         equal(configs("--describe", "--entity-type", entity).strip(), "")
 
 with check("kafka-dump-log"):
-    # The log was moved after its first record was deleted, and begins behind it.
+    # The log was moved after its first record was deleted, so it starts after that record.
     log, = (pathlib.Path(os.environ["DATA_DIR"]) / f"{TOPIC}-{largest}").glob("*.log")
     told = tool(TOOLS + "DumpLogSegments", "--deep-iteration", "--print-data-log", "--files", str(log), server=False)
     has(told, "isvalid: true", "compresscodec: zstd", "payload: v")

@@ -1,4 +1,4 @@
-"""Transactions: librdkafka, which names its partitions beforehand, Kafka's Java client, which does not, and the tool."""
+"""Transactions with librdkafka (which adds partitions explicitly), the Java client (which does not) and kafka-transactions."""
 import os
 import subprocess
 import time
@@ -21,7 +21,7 @@ def producer(name):
 
 
 def read(topic, partitions, wanted, seconds=15):
-    """The values of committed transactions, once there are as many; and a little longer, to see what is too much."""
+    """Read `wanted` committed values, then poll a little longer to catch any extra ones."""
     consumer = Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": "reader", "isolation.level": "read_committed"})
     consumer.assign([TopicPartition(topic, partition, 0) for partition in range(partitions)])
     values, deadline = [], time.monotonic() + seconds
@@ -61,7 +61,7 @@ with check("librdkafka: offsets are committed with the transaction"):
     equal(consumer.committed([TopicPartition("rd.tx", 0)], 20)[0].offset, 4)
     consumer.close()
 
-with check("librdkafka: a producer that was followed by another one is fenced"):
+with check("librdkafka: a producer is fenced by its successor"):
     zombie = producer("rd.fenced")
     zombie.begin_transaction()
     zombie.produce("rd.tx", "zombie", partition=0)
@@ -92,7 +92,7 @@ with check("kafka-transactions lists and describes them"):
     true("Ongoing" in described and "rd.tx-1" in described, described)
     sender.abort_transaction(30)
 
-with check("kafka-transactions aborts one that hangs in a partition"):
+with check("kafka-transactions aborts a hanging transaction"):
     sender.begin_transaction()
     sender.produce("rd.tx", "hanging", partition=2)
     sender.flush(20)
@@ -103,7 +103,7 @@ with check("kafka-transactions aborts one that hangs in a partition"):
     producers = [line.split() for line in tool("describe-producers", "--topic", "rd.tx", "--partition", "2").splitlines()]
     equal([line for line in producers[1:] if line[-1] != "None"], [], "open transactions")
 
-# Prints its checks itself, and that it has finished.
+# The Java suite prints its own results and the final `finished` line.
 java = subprocess.run(["java", "-Xmx512m", f"-Dlog4j2.configurationFile={os.environ['LOG4J']}", "-cp", os.environ["SUITE_CLASSES"],
                        "TransactionSuite"], capture_output=True, text=True, timeout=300)
 for line in java.stdout.splitlines():

@@ -1,7 +1,7 @@
-"""When a fetch is answered: at once, or when its time is over; and what one hears whose topic is deleted meanwhile.
+"""Whether a fetch returns immediately or waits for its timeout, and which error it gets if its topic is deleted meanwhile.
 
-The cases stand in fetch_waits.txt, with what Apache Kafka does and what is done here. `--server kafka` sees whether they
-are still true of Kafka.
+fetch_waits.txt lists the cases with the behaviour of Apache Kafka and of Milena. `--server kafka` verifies Kafka's
+column.
 """
 import pathlib
 import time
@@ -19,7 +19,7 @@ topics = {}
 
 
 def write(topic, batch):
-    """Appends a batch; to a new topic, once its leader is there, of which Kafka's metadata tells a moment early."""
+    """Append a batch. Retry on a new topic, because Kafka's metadata names the leader slightly before it is ready."""
     error = NOT_LEADER_OR_FOLLOWER
     while error == NOT_LEADER_OR_FOLLOWER:
         connection.produce(topic, 0, batch)
@@ -28,7 +28,7 @@ def write(topic, batch):
 
 
 def topic_of(segments, copy):
-    """A topic with these segments: `10x1000/5x1000`. The time of their records makes it roll between them."""
+    """Return a topic with the given segments, such as `10x1000/5x1000`. Record timestamps trigger the segment rolls."""
     if (segments, copy) not in topics:
         name = f"waits-{len(topics)}"
         connection.create_topic(name, segment_ms=1000, retention_ms=-1)
@@ -41,7 +41,7 @@ def topic_of(segments, copy):
 
 
 def ask_of(partition, at):
-    """What is asked of `LIMIT@OFFSET:SEGMENTS`, the partition at this place of the request."""
+    """Convert `LIMIT@OFFSET:SEGMENTS` to the fetch parameters of the partition at index `at` of the request."""
     if partition == "-":
         return "no-such-topic", 0, 0, PLENTY
     limit, place = partition.split("@")
@@ -50,7 +50,7 @@ def ask_of(partition, at):
 
 
 def timed(answer):
-    """Whether an answer came before its time was over."""
+    """Classify a response by whether it arrived before the maximum wait time."""
     began = time.monotonic()
     answer()
     return "at-once" if time.monotonic() - began < 0.7 * WAIT_MS / 1000 else "waits"
@@ -66,15 +66,15 @@ def run_case(line):
     def answer():
         connection.fetch(asks, WAIT_MS, bytes_min, bytes_max)
         connection.fetched()
-    # A machine that is busy makes an answer late, never early.
+    # A busy machine can delay a response, but never makes it early.
     found = timed(answer)
     if found != classes[0 if SERVER == "kafka" else -1]:
         found = timed(answer)
-    equal(found, classes[0 if SERVER == "kafka" else -1], "the answer")
+    equal(found, classes[0 if SERVER == "kafka" else -1], "the response")
 
 
 def deleted_while_waiting(by_id, in_session):
-    """The errors of a fetch that waits while its topic is deleted, and of the same one after it."""
+    """Return the errors of a fetch whose topic is deleted while it waits, and of the same fetch sent afterwards."""
     name = f"deleted-{by_id}-{in_session}".lower()
     connection.create_topic(name)
     asks = [(connection.topic_id(name) if by_id else name, 0, 0, PLENTY)]
@@ -89,7 +89,7 @@ def deleted_while_waiting(by_id, in_session):
     for epoch in (1, 2):
         fetch(asks, 20_000, 1, session=(session, epoch if in_session else -1))
         if epoch == 1:
-            # The fetch has to wait before the topic goes.
+            # The fetch must be waiting before the topic is deleted.
             time.sleep(0.3)
             equal(other.delete_topic(name), 0, "the error of DeleteTopics")
         errors += [partition[2] for partition in fetched()[2]]
@@ -102,13 +102,13 @@ for case in CASES.read_text().splitlines():
             run_case(case)
 for by_id in (False, True):
     for in_session in (False, True):
-        with check(f"a topic is deleted under a waiting fetch, {'by id' if by_id else 'by name'}"
+        with check(f"a topic is deleted while a fetch waits, {'by id' if by_id else 'by name'}"
                    f"{', in a session' if in_session else ''}"):
             first, then = deleted_while_waiting(by_id, in_session)
-            # Kafka's partition may go before its metadata does.
+            # Kafka may remove the partition before it updates its metadata.
             true(first == UNKNOWN_TOPIC_OR_PARTITION or SERVER == "kafka" and first == NOT_LEADER_OR_FOLLOWER,
                  f"the error of the fetch that waited is {first}")
-            # Kafka's session remembers the name that went with an id.
+            # Kafka's fetch session caches the topic name of an id.
             forgets = by_id and not (in_session and SERVER == "kafka")
             equal(then, UNKNOWN_TOPIC_ID if forgets else UNKNOWN_TOPIC_OR_PARTITION, "the error of the next fetch")
 finish()

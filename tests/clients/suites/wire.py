@@ -1,4 +1,4 @@
-"""A bare client: just the requests whose moment of answer a suite asks about, on a socket of its own."""
+"""A minimal client on a raw socket, with only the requests whose response timing the suites test."""
 import socket
 import struct
 import time
@@ -70,7 +70,7 @@ def compact_many(items):
 
 
 class Reader:
-    """Takes an answer apart."""
+    """Decodes a response."""
 
     def __init__(self, data):
         self.data, self.at = data, 0
@@ -108,7 +108,7 @@ class Reader:
 
 
 class Connection:
-    """One connection; requests are answered in their order."""
+    """One connection. Responses arrive in request order."""
 
     def __init__(self, bootstrap):
         host, _, port = bootstrap.rpartition(":")
@@ -150,7 +150,7 @@ class Connection:
             time.sleep(0.05)
 
     def topic_id(self, name):
-        """The id of a topic; None while the broker does not know it, or not who leads it."""
+        """Return a topic's id, or None while the broker does not know the topic or its leader."""
         asked = compact_many([bytes(16) + compact(name) + b"\0"]) + b"\0\0\0\0"
         answer = self.ask(METADATA, 10, asked, flexible=True)
         answer.skip(5)
@@ -180,7 +180,7 @@ class Connection:
         self.send(PRODUCE, 7, struct.pack(">hhi", -1, acks, 10000) + data)
 
     def produced(self):
-        """(error code, base offset)."""
+        """Receive a Produce response and return (error code, base offset)."""
         answer = self.receive()
         answer.take("i")
         answer.text()
@@ -188,14 +188,16 @@ class Connection:
         return answer.take("hq")
 
     def fetch(self, asks, wait_ms, bytes_min, bytes_max=50 << 20, committed=False, session=(0, -1)):
-        """`asks`: (topic, partition, offset, bytes_max) by name."""
+        """Send a fetch by topic name. `asks` holds (topic, partition, offset, bytes_max)."""
         topics = many([text(topic) + many([struct.pack(">iiqqi", partition, -1, offset, -1, limit)])
                        for topic, partition, offset, limit in asks])
         head = struct.pack(">iiiibii", -1, wait_ms, bytes_min, bytes_max, committed, *session)
         self.send(FETCH, 11, head + topics + many([]) + text(""))
 
     def fetched(self):
-        """(error code, session id, [(topic, partition, error code, high watermark, bytes of records)])."""
+        """Receive a Fetch response: (error code, session id, [(topic, partition, error code, high watermark, record
+        bytes)]).
+        """
         answer = self.receive()
         answer.take("i")
         code, session = answer.take("hi")
@@ -214,14 +216,14 @@ class Connection:
         return code, session, found
 
     def fetch_by_id(self, asks, wait_ms, bytes_min, bytes_max=50 << 20, session=(0, -1)):
-        """`asks`: (topic id, partition, offset, bytes_max)."""
+        """Send a fetch by topic id. `asks` holds (topic id, partition, offset, bytes_max)."""
         topics = [topic.bytes + compact_many([struct.pack(">iiqiqi", partition, -1, offset, -1, -1, limit) + b"\0"]) + b"\0"
                   for topic, partition, offset, limit in asks]
         head = struct.pack(">iiiibii", -1, wait_ms, bytes_min, bytes_max, 0, *session)
         self.send(FETCH, 13, head + compact_many(topics) + compact_many([]) + compact("") + b"\0", flexible=True)
 
     def fetched_by_id(self):
-        """As `fetched`, with ids."""
+        """Like `fetched`, with topic ids instead of names."""
         answer = self.receive()
         answer.skip(1)
         answer.take("i")

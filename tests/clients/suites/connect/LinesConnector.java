@@ -5,7 +5,7 @@ import org.apache.kafka.connect.connector.Task;
 import org.apache.kafka.connect.source.ExactlyOnceSupport;
 import org.apache.kafka.connect.source.SourceConnector;
 
-/** A source that gives the lines of a file (`file`) to a topic (`topic`), each once. */
+/** A source connector that writes each line of a file (`file`) to a topic (`topic`) exactly once. */
 public final class LinesConnector extends SourceConnector {
     private Map<String, String> config;
 
@@ -31,8 +31,8 @@ public final class LinesConnector extends SourceConnector {
     @Override
     public ConfigDef config() {
         return new ConfigDef()
-            .define("file", ConfigDef.Type.STRING, ConfigDef.Importance.HIGH, "What is read.")
-            .define("topic", ConfigDef.Type.STRING, ConfigDef.Importance.HIGH, "Where its lines go.");
+            .define("file", ConfigDef.Type.STRING, ConfigDef.Importance.HIGH, "The file to read.")
+            .define("topic", ConfigDef.Type.STRING, ConfigDef.Importance.HIGH, "The topic to write the lines to.");
     }
 
     @Override

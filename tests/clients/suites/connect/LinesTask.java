@@ -9,7 +9,7 @@ import org.apache.kafka.connect.errors.ConnectException;
 import org.apache.kafka.connect.source.SourceRecord;
 import org.apache.kafka.connect.source.SourceTask;
 
-/** Gives some lines at a time, which are a transaction each; the source offset says how many were given. */
+/** Returns a few lines per poll, each poll in one transaction. The source offset is the number of lines returned. */
 public final class LinesTask extends SourceTask {
     private static final int LINES_AT_ONCE = 20;
     private static final int PAUSE_MS = 20;

@@ -10,16 +10,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// copyUntilKilled copies a topic, each poll a transaction with its offsets.
+// copyUntilKilled copies a topic, committing each poll and its offsets in one transaction.
 func copyUntilKilled(from, to string) {
 	for {
-		fmt.Fprintln(os.Stderr, "begun anew:", copyUntilError(context.Background(), from, to))
+		fmt.Fprintln(os.Stderr, "restarting after error:", copyUntilError(context.Background(), from, to))
 		time.Sleep(100 * time.Millisecond)
 	}
 }
 
-// copyUntilError begins where the committed offsets are. They are not told while a transaction with newer ones is open, and that
-// of a copier that was killed is open until it is out of time: the next one's first transaction would end it, which comes later.
+// copyUntilError starts at the committed offsets. They are unavailable while a transaction with newer offsets is open. A killed
+// copier's transaction stays open until it times out: its successor's first transaction would abort it, but only begins after
+// the offsets have been fetched.
 func copyUntilError(ctx context.Context, from, to string) error {
 	session, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(strings.Split(os.Getenv("BROKERS"), ",")...),
 		kgo.TransactionalID(to), kgo.ConsumerGroup(to), kgo.ConsumeTopics(from), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
@@ -42,7 +43,7 @@ func copyUntilError(ctx context.Context, from, to string) error {
 			copied := &kgo.Record{Topic: to, Partition: record.Partition, Key: record.Key, Value: record.Value}
 			session.Produce(ctx, copied, promise.Promise())
 		})
-		// What was aborted is read again.
+		// The records of an aborted transaction are consumed again.
 		if _, err := session.End(ctx, promise.Err() == nil); err != nil {
 			return err
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// member polls in the background and keeps what it was given.
+// member polls in the background and records what it receives.
 type member struct {
 	client *kgo.Client
 	mutex  sync.Mutex
@@ -108,7 +108,7 @@ func lifeOfGroup(ctx context.Context, admin *kadm.Client, name string, options .
 	if _, read := two.counts(); read != 0 {
 		return fmt.Errorf("%d records were read twice", read)
 	}
-	// kadm's lag asks about classic groups alone.
+	// kadm computes lag for classic groups only.
 	if name != "next" {
 		if err := caughtUp(ctx, admin, topic); err != nil {
 			return err

@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
-// writeAs sends one record with a login, which logins.py describes in JSON.
+// writeAs sends one record with the credentials that logins.py passes as JSON.
 func writeAs(described string) error {
 	var login struct{ Address, Topic, Value, Authority, Keystore, Mechanism, User, Secret string }
 	if err := json.Unmarshal([]byte(described), &login); err != nil {
@@ -28,7 +28,7 @@ func writeAs(described string) error {
 	config := &tls.Config{RootCAs: x509.NewCertPool()}
 	config.RootCAs.AppendCertsFromPEM(authority)
 	if login.Keystore != "" {
-		// Shown whoever has signed it.
+		// Present the certificate regardless of which CAs the server accepts.
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			own, err := tls.LoadX509KeyPair(login.Keystore, login.Keystore)
 			return &own, err

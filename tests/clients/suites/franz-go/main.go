@@ -18,10 +18,10 @@ import (
 
 var bootstrap = os.Getenv("BOOTSTRAP")
 
-// base is the first timestamp, an hour ago: retention by time must not find the records old.
+// base is the first timestamp. It is one hour ago, so that time-based retention does not delete the records.
 var base = time.Now().UnixMilli() - 3_600_000
 
-// check runs one check and prints how it went.
+// check runs one check and prints its result.
 func check(name string, body func(ctx context.Context) error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
@@ -47,7 +47,7 @@ func expect[T comparable](what string, found, expected T) error {
 	return nil
 }
 
-// produce sends records numbered from 0 to one partition and compares the offsets told with the places.
+// produce sends records numbered from 0 to one partition and verifies the acknowledged offsets.
 func produce(ctx context.Context, topic string, count int, start int64, options ...kgo.Opt) error {
 	producer := client(append(options, kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
 	defer producer.Close()
@@ -70,7 +70,7 @@ func produce(ctx context.Context, topic string, count int, start int64, options 
 	return nil
 }
 
-// consume reads records of partition 0 until it has as many as wanted.
+// consume reads count records from partition 0.
 func consume(ctx context.Context, topic string, from kgo.Offset, count int, options ...kgo.Opt) ([]*kgo.Record, error) {
 	consumer := client(append(options, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: from}}))...)
 	defer consumer.Close()
@@ -85,7 +85,7 @@ func consume(ctx context.Context, topic string, from kgo.Offset, count int, opti
 	return records, nil
 }
 
-// readsFrom expects the records from number first to the last one of count.
+// readsFrom checks that consuming returns the records numbered first to count-1.
 func readsFrom(ctx context.Context, topic string, from kgo.Offset, first, count int, options ...kgo.Opt) error {
 	records, err := consume(ctx, topic, from, count-first, options...)
 	if err != nil {
@@ -164,7 +164,7 @@ func administration(admin *kadm.Client) {
 			return err
 		}
 		if !errors.Is(again["go-a"].Err, kerr.TopicAlreadyExists) {
-			return fmt.Errorf("made twice: %v", again["go-a"].Err)
+			return fmt.Errorf("created twice: %v", again["go-a"].Err)
 		}
 		only, err := admin.ValidateCreateTopics(ctx, 1, 1, nil, "go-only", "go bad")
 		if err != nil {
@@ -209,7 +209,7 @@ func administration(admin *kadm.Client) {
 		if altered[0].Err != nil {
 			return altered[0].Err
 		}
-		// Another broker may answer, which hears of it a moment later.
+		// The request may reach another broker, which applies the change slightly later.
 		for ctx.Err() == nil {
 			described, err := admin.DescribeTopicConfigs(ctx, "go-a")
 			if err != nil {
@@ -288,7 +288,7 @@ func producing(admin *kadm.Client) {
 			return readsFrom(ctx, topic, kgo.NewOffset().AtStart(), 0, 100)
 		})
 	}
-	check("producer: nulls and empty ones", func(ctx context.Context) error {
+	check("producer: null and empty keys and values", func(ctx context.Context) error {
 		if _, err := admin.CreateTopic(ctx, 1, 1, nil, "go-shapes"); err != nil {
 			return err
 		}
@@ -322,7 +322,7 @@ func producing(admin *kadm.Client) {
 			return err
 		}
 		if !bytes.Equal(read[0].Value, large) {
-			return errors.New("it came back changed")
+			return errors.New("the record read back differs")
 		}
 		err = producer.ProduceSync(ctx, &kgo.Record{Topic: "go-large", Value: make([]byte, 1_200_000)}).FirstErr()
 		if !errors.Is(err, kerr.MessageTooLarge) {

@@ -72,7 +72,7 @@ final class AdminSuite extends Data {
     }
 
     private static void topics(Admin admin) {
-        Checks.check("admin: createTopics tells id, counts and configs", () -> {
+        Checks.check("admin: createTopics returns id, counts and configs", () -> {
             CreateTopicsResult created = admin.createTopics(List.of(
                 new NewTopic("ja-made", 3, (short) 1).configs(Map.of("retention.ms", "1234567"))));
             Checks.get(created.all());
@@ -107,7 +107,7 @@ final class AdminSuite extends Data {
             Checks.refused(InvalidReplicaAssignmentException.class, admin.createTopics(List.of(
                 new NewTopic("ja-bad", Map.of(1, List.of(broker))))).all());
         });
-        Checks.check("admin: createTopics refuses", () -> {
+        Checks.check("admin: createTopics rejects invalid requests", () -> {
             refuse(admin, TopicExistsException.class, new NewTopic("ja-made", 1, (short) 1));
             refuse(admin, InvalidTopicException.class, new NewTopic("ja/bad", 1, (short) 1));
             refuse(admin, InvalidTopicException.class, new NewTopic("..", 1, (short) 1));
@@ -120,7 +120,7 @@ final class AdminSuite extends Data {
                 new NewTopic("ja-bad", 1, (short) 1).configs(Map.of("cleanup.policy", "burn")));
             refuse(admin, PolicyViolationException.class, new NewTopic("ja-bad", 10001, (short) 1));
         });
-        Checks.check("admin: createTopics refuses a name that collides with one that differs in . and _", () -> {
+        Checks.check("admin: createTopics rejects a name that collides with one that differs in . and _", () -> {
             Checks.get(admin.createTopics(List.of(new NewTopic("ja.collides", 1, (short) 1))).all());
             refuse(admin, InvalidTopicException.class, new NewTopic("ja_collides", 1, (short) 1));
         });
@@ -146,7 +146,7 @@ final class AdminSuite extends Data {
                 .authorizedOperations();
             Checks.isTrue(operations != null && operations.contains(AclOperation.READ), "operations " + operations);
         });
-        Checks.check("admin: describeTopics of what does not exist", () -> {
+        Checks.check("admin: describeTopics of an unknown topic", () -> {
             Checks.refused(UnknownTopicOrPartitionException.class,
                 admin.describeTopics(List.of("ja-none")).topicNameValues().get("ja-none"));
             Uuid id = Uuid.randomUuid();
@@ -201,7 +201,7 @@ final class AdminSuite extends Data {
             for (ConfigEntry entry : broker.entries()) {
                 Checks.isTrue(entry.type() != ConfigEntry.ConfigType.UNKNOWN, "no type for " + entry.name());
                 Checks.isTrue(entry.documentation() != null, "no documentation for " + entry.name());
-                Checks.isTrue(!entry.isSensitive() || entry.value() == null, "a secret is told: " + entry.name());
+                Checks.isTrue(!entry.isSensitive() || entry.value() == null, "a sensitive value is exposed: " + entry.name());
             }
             describe(admin, ConfigResource.Type.BROKER, "");
             Checks.isTrue(!describe(admin, ConfigResource.Type.BROKER_LOGGER, String.valueOf(id)).entries().isEmpty(),
@@ -217,7 +217,7 @@ final class AdminSuite extends Data {
             eventually("subtract and delete", () -> configOf(admin, "retention.ms").equals("604800000")
                 && configOf(admin, "cleanup.policy").equals("delete"));
         });
-        Checks.check("admin: incrementalAlterConfigs refuses", () -> {
+        Checks.check("admin: incrementalAlterConfigs rejects invalid changes", () -> {
             refuseAlter(admin, InvalidConfigurationException.class, topic, "retention.ms", "soon", OpType.SET);
             refuseAlter(admin, InvalidConfigurationException.class, topic, "no.such", "1", OpType.SET);
             refuseAlter(admin, InvalidConfigurationException.class, topic, "retention.ms", "1", OpType.APPEND);
@@ -227,7 +227,7 @@ final class AdminSuite extends Data {
             refuseAlter(admin, InvalidRequestException.class,
                 new ConfigResource(ConfigResource.Type.BROKER, String.valueOf(id)), "log.dirs", "/x", OpType.SET);
         });
-        Checks.check("admin: a dynamic default of the broker reaches its topics, and its own value wins", () -> {
+        Checks.check("admin: a dynamic cluster default applies to topics, and a per-broker value overrides it", () -> {
             int id = Checks.get(admin.describeCluster().nodes()).iterator().next().id();
             ConfigResource one = new ConfigResource(ConfigResource.Type.BROKER, String.valueOf(id));
             ConfigResource all = new ConfigResource(ConfigResource.Type.BROKER, "");
@@ -236,10 +236,10 @@ final class AdminSuite extends Data {
             Checks.equal(describe(admin, ConfigResource.Type.TOPIC, "ja-made").get("retention.ms").source(),
                 ConfigEntry.ConfigSource.DYNAMIC_DEFAULT_BROKER_CONFIG, "source");
             alter(admin, one, "log.retention.ms", "888000", OpType.SET);
-            eventually("its own", () -> configOf(admin, "retention.ms").equals("888000"));
+            eventually("the per-broker value", () -> configOf(admin, "retention.ms").equals("888000"));
             alter(admin, one, "log.retention.ms", "", OpType.DELETE);
             alter(admin, all, "log.retention.ms", "", OpType.DELETE);
-            eventually("the file's", () -> configOf(admin, "retention.ms").equals("604800000"));
+            eventually("the static value", () -> configOf(admin, "retention.ms").equals("604800000"));
         });
         Checks.check("admin: listConfigResources", () -> {
             Collection<ConfigResource> resources = Checks.get(admin.listConfigResources().all());
@@ -287,8 +287,8 @@ final class AdminSuite extends Data {
             Checks.equal(offset(admin, where, OffsetSpec.forTimestamp(BASE + 1)).offset(), 1L, "after the first");
             Checks.equal(offset(admin, where, OffsetSpec.forTimestamp(BASE + 5001)).offset(), -1L, "after all");
             TopicPartition empty = new TopicPartition("ja-records", 1);
-            Checks.equal(offset(admin, empty, OffsetSpec.maxTimestamp()).offset(), -1L, "max timestamp of nothing");
-            Checks.equal(offset(admin, empty, OffsetSpec.latest()).offset(), 0L, "latest of nothing");
+            Checks.equal(offset(admin, empty, OffsetSpec.maxTimestamp()).offset(), -1L, "max timestamp of an empty partition");
+            Checks.equal(offset(admin, empty, OffsetSpec.latest()).offset(), 0L, "latest offset of an empty partition");
         });
         Checks.check("admin: describeProducers", () -> {
             List<ProducerState> producers = Checks.get(admin.describeProducers(List.of(where)).partitionResult(where))
@@ -379,7 +379,7 @@ final class AdminSuite extends Data {
             Checks.refused(UnknownTopicIdException.class,
                 admin.deleteTopics(TopicCollection.ofTopicIds(List.of(id))).all());
             CreateTopicsResult again = admin.createTopics(List.of(new NewTopic("ja-del-id", 1, (short) 1)));
-            Checks.isTrue(!Checks.get(again.topicId("ja-del-id")).equals(id), "the id is the old one");
+            Checks.isTrue(!Checks.get(again.topicId("ja-del-id")).equals(id), "the recreated topic has the old id");
         });
         Checks.check("admin: 200 topics at once", () -> {
             List<NewTopic> many = new ArrayList<>();

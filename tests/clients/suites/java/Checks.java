@@ -62,22 +62,22 @@ final class Checks {
         return future.get(20, TimeUnit.SECONDS);
     }
 
-    /** The error with which a call fails, which must be of this class. */
+    /** Returns the error that a call fails with, which must be of the expected class. */
     static <E extends Throwable> E refused(Class<E> expected, KafkaFuture<?> future) throws Exception {
         try {
             Object value = future.get(20, TimeUnit.SECONDS);
-            throw new AssertionError("expected " + expected.getSimpleName() + ", it answered " + value);
+            throw new AssertionError("expected " + expected.getSimpleName() + ", but the call returned " + value);
         } catch (ExecutionException error) {
             if (expected.isInstance(error.getCause())) {
                 return expected.cast(error.getCause());
             }
             throw new AssertionError("expected " + expected.getSimpleName() + ", was " + error.getCause());
         } catch (TimeoutException error) {
-            throw new AssertionError("expected " + expected.getSimpleName() + ", no answer came");
+            throw new AssertionError("expected " + expected.getSimpleName() + ", but the call timed out");
         }
     }
 
-    /** Have the runner stop, kill or start the server; comes back when that is done. */
+    /** Makes the runner stop, kill or start the server, and waits until it has done so. */
     static void control(String command) throws Exception {
         try (Socket socket = new Socket("127.0.0.1", Integer.parseInt(System.getenv("CONTROL_PORT")))) {
             socket.getOutputStream().write((command + "\n").getBytes(StandardCharsets.UTF_8));

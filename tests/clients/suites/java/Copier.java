@@ -13,7 +13,7 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
-/** Copies a topic, each poll a transaction with its offsets, until it is killed: FROM TO. */
+/** Copies a topic until it is killed, committing each poll and its offsets in a transaction. Arguments: FROM TO. */
 public final class Copier {
     private Copier() {
     }
@@ -62,7 +62,7 @@ public final class Copier {
             try {
                 copy(arguments[0], arguments[1]);
             } catch (KafkaException error) {
-                System.err.println("begun anew: " + error);
+                System.err.println("restarting after error: " + error);
             }
         }
     }

@@ -17,9 +17,9 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
-/** Producing and reading back, as the Java suites need it. */
+/** Produce and consume helpers for the Java suites. */
 class Data {
-    /** Timestamps count from an hour ago: retention by time must not find them old. */
+    /** Timestamps start one hour ago, so that time-based retention does not delete the records. */
     static final long BASE = System.currentTimeMillis() - 3_600_000L;
 
     /** A record without a key. */
@@ -45,7 +45,7 @@ class Data {
         return new KafkaConsumer<>(all, new ByteArrayDeserializer(), new ByteArrayDeserializer());
     }
 
-    /** Sends all of them to one partition and waits; the answers in order. */
+    /** Sends the records to one partition and returns their metadata in order. */
     static List<RecordMetadata> produce(String topic, int partition, String codec,
                                         List<ProducerRecord<byte[], byte[]>> records) throws Exception {
         return produce(topic, partition, Map.of("compression.type", codec), records);
@@ -67,7 +67,7 @@ class Data {
         return answers;
     }
 
-    /** Reads this many records from where `start` seeks to. */
+    /** Reads `count` records from the position that `start` seeks to. */
     static List<ConsumerRecord<byte[], byte[]>> read(TopicPartition where, int count, Map<String, Object> settings,
                                                      BiConsumer<KafkaConsumer<byte[], byte[]>, TopicPartition> start) {
         List<ConsumerRecord<byte[], byte[]>> records = new ArrayList<>();

@@ -84,7 +84,7 @@ final class DataSuite extends Data {
                 Checks.equal(values(readAll(where, 50)), numberedValues(0, 50), "values");
             });
         }
-        Checks.check("producer: nulls, headers with one name twice", () -> {
+        Checks.check("producer: nulls and duplicate header names", () -> {
             TopicPartition where = new TopicPartition("jd-shapes", 0);
             ProducerRecord<byte[], byte[]> record = new ProducerRecord<>("", (Integer) null, BASE, null, (byte[]) null);
             record.headers().add("a", bytes("1")).add("a", bytes("2")).add("n", null).add("", new byte[0]);
@@ -92,21 +92,21 @@ final class DataSuite extends Data {
             produce(where.topic(), 0, "none", List.of(record, new ProducerRecord<>("", new byte[0], new byte[0])));
             List<ConsumerRecord<byte[], byte[]>> read = readAll(where, 2);
             Checks.isTrue(read.get(0).key() == null && read.get(0).value() == null, "nulls");
-            Checks.isTrue(read.get(1).key().length == 0 && read.get(1).value().length == 0, "empty ones");
+            Checks.isTrue(read.get(1).key().length == 0 && read.get(1).value().length == 0, "empty key and value");
             List<String> headers = new ArrayList<>();
             for (Header header : read.get(0).headers()) {
                 headers.add(header.key() + "=" + (header.value() == null ? null : new String(header.value())));
             }
             Checks.equal(headers, List.of("a=1", "a=2", "n=null", "="), "headers");
         });
-        Checks.check("producer: a record of 1 MiB, and one that the topic refuses", () -> {
+        Checks.check("producer: a record of 1 MiB, and one too large for the topic", () -> {
             TopicPartition where = new TopicPartition("jd-large", 0);
             create(where.topic(), 1, Map.of("max.message.bytes", "1100000"));
             Map<String, Object> settings = Map.of("max.request.size", 5_000_000);
             byte[] large = new byte[1024 * 1024];
             Arrays.fill(large, (byte) 7);
             produce(where.topic(), 0, settings, List.of(new ProducerRecord<>("", large)));
-            Checks.isTrue(Arrays.equals(readAll(where, 1).get(0).value(), large), "it came back changed");
+            Checks.isTrue(Arrays.equals(readAll(where, 1).get(0).value(), large), "the record read back differs");
             try {
                 produce(where.topic(), 0, settings, List.of(new ProducerRecord<>("", new byte[1_200_000])));
                 throw new AssertionError("it was accepted");
@@ -130,7 +130,7 @@ final class DataSuite extends Data {
             Checks.equal(read.timestampType(), TimestampType.LOG_APPEND_TIME, "type");
             Checks.equal(read.timestamp(), answer.timestamp(), "timestamp");
         });
-        Checks.check("producer: makes a topic by sending to it; a bad name is refused", () -> {
+        Checks.check("producer: auto-creates a topic; an invalid name is rejected", () -> {
             try (KafkaProducer<byte[], byte[]> producer = producer(Map.of())) {
                 Checks.equal(producer.send(new ProducerRecord<>("jd-auto", bytes("x"))).get(20, TimeUnit.SECONDS).offset(),
                     0L, "offset");
@@ -216,14 +216,14 @@ final class DataSuite extends Data {
                 }
                 consumer.assign(List.of(where));
                 consumer.seek(where, 99);
-                Checks.equal(values(next(consumer)), List.of("value 99"), "after leaving one");
+                Checks.equal(values(next(consumer)), List.of("value 99"), "after unassigning a partition");
                 consumer.assign(List.of(where, other));
                 consumer.seek(where, 100);
                 consumer.seek(other, 1);
-                Checks.equal(values(next(consumer)), List.of("late 1", "late 2"), "after coming back");
+                Checks.equal(values(next(consumer)), List.of("late 1", "late 2"), "after assigning it again");
             }
         });
-        Checks.check("consumer: out of range without a policy is an error, with one it starts over", () -> {
+        Checks.check("consumer: an out-of-range offset is an error without a reset policy, and resets with one", () -> {
             try (KafkaConsumer<byte[], byte[]> consumer = consumer(Map.of())) {
                 consumer.assign(List.of(where));
                 consumer.seek(where, 5000);
@@ -231,7 +231,7 @@ final class DataSuite extends Data {
                     next(consumer);
                     throw new AssertionError("no error");
                 } catch (OffsetOutOfRangeException | NoOffsetForPartitionException expected) {
-                    // This is what the consumer must be told.
+                    // The consumer must receive this error.
                 }
             }
             Checks.equal(read(where, 100, Map.of("auto.offset.reset", "earliest"), (c, p) -> c.seek(p, 5000)).get(0)
@@ -250,7 +250,7 @@ final class DataSuite extends Data {
 
     private static void restart() {
         for (String signal : List.of("stop", "kill")) {
-            Checks.check("producer and consumer live through a restart (" + signal + ") without loss or duplicate", () -> {
+            Checks.check("producer and consumer survive a restart (" + signal + ") without loss or duplicate", () -> {
                 TopicPartition where = new TopicPartition("jd-restart-" + signal, 0);
                 create(where.topic(), 1, Map.of());
                 AtomicInteger sent = new AtomicInteger();

@@ -114,7 +114,7 @@ final class GroupSuite extends Data {
         public void close() throws Exception {
             stop = true;
             thread.join(30_000);
-            Checks.isTrue(!thread.isAlive(), "a member does not end");
+            Checks.isTrue(!thread.isAlive(), "a member did not stop");
             if (failure != null) {
                 throw new AssertionError("a member failed", failure);
             }
@@ -129,7 +129,7 @@ final class GroupSuite extends Data {
         }
     }
 
-    /** Every partition has one owner and every member a share. */
+    /** Waits until every partition has one owner and every member owns at least one. */
     private static void awaitBalance(int partitions, Member... members) throws Exception {
         await(() -> {
             StringBuilder text = new StringBuilder();
@@ -171,7 +171,7 @@ final class GroupSuite extends Data {
             for (String way : List.of("eager", "consumer")) {
                 Checks.check("group, " + way + ": administration", () -> administration(admin, way, WAYS.get(way)));
             }
-            Checks.check("group, consumer: expressions are resolved by the broker", () -> expressions(admin));
+            Checks.check("group, consumer: the broker resolves regex subscriptions", () -> expressions(admin));
             Checks.check("group: members change from the classic to the consumer protocol and back", () -> migration(admin));
         }
     }
@@ -215,7 +215,7 @@ final class GroupSuite extends Data {
         }
     }
 
-    /** Every assigned partition was revoked before it was assigned again. */
+    /** Checks that every partition was revoked before it was assigned again. */
     private static void isOrdered(Member member) {
         boolean revoked = false;
         for (String event : member.events) {

@@ -21,7 +21,7 @@ import org.apache.kafka.common.errors.InvalidProducerEpochException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** Transactions of Kafka's own Java client: whole or not at all, also when the server is killed. */
+/** Checks that the Java client's transactions are atomic, including when the server is killed. */
 public final class TransactionSuite {
     private static final Duration POLL = Duration.ofMillis(200);
     private static final int COPIED = 3_000;
@@ -57,7 +57,7 @@ public final class TransactionSuite {
         }
     }
 
-    /** All values that are there now, sorted. */
+    /** Returns all values currently in the topic, sorted. */
     static List<String> read(String topic, int partitions, String isolation) {
         List<TopicPartition> assigned = new ArrayList<>();
         for (int partition = 0; partition < partitions; partition++) {
@@ -122,7 +122,7 @@ public final class TransactionSuite {
             zombie.commitTransaction();
             throw new AssertionError("the zombie has committed");
         } catch (ProducerFencedException | InvalidProducerEpochException fenced) {
-            // As it should be.
+            // Expected: the producer is fenced.
         } finally {
             zombie.close(Duration.ZERO);
         }
@@ -138,7 +138,7 @@ public final class TransactionSuite {
             for (int i = 0; i < 100 && consumer.assignment().isEmpty(); i++) {
                 consumer.poll(POLL);
             }
-            // Its first question for offsets is answered; it would take that answer for that of the next.
+            // Complete the consumer's first offset fetch; otherwise it would reuse that response for the next call.
             consumer.position(partition);
             for (int offset : new int[] {5, 7}) {
                 producer.beginTransaction();
@@ -227,7 +227,7 @@ public final class TransactionSuite {
                     break;
                 }
             } catch (KafkaException error) {
-                System.err.println("begun anew: " + error);
+                System.err.println("restarting after error: " + error);
             }
         }
         killer.join();
@@ -240,11 +240,11 @@ public final class TransactionSuite {
     }
 
     public static void main(String[] arguments) throws ExecutionException {
-        Checks.check("transactions are read whole when they are committed, and not at all when aborted", TransactionSuite::ends);
-        Checks.check("a producer that was followed by another one cannot commit", TransactionSuite::fencing);
+        Checks.check("committed transactions are read in full, and aborted ones not at all", TransactionSuite::ends);
+        Checks.check("a producer fenced by its successor cannot commit", TransactionSuite::fencing);
         Checks.check("offsets are committed and aborted with their transaction", TransactionSuite::offsets);
-        Checks.check("a transaction that takes too long is aborted", TransactionSuite::timeout);
-        Checks.check("a copier loses and doubles nothing while the server is killed", TransactionSuite::kills);
+        Checks.check("a transaction that times out is aborted", TransactionSuite::timeout);
+        Checks.check("a copier neither loses nor duplicates records while the server is killed", TransactionSuite::kills);
         System.out.println("finished");
         System.exit(0);
     }

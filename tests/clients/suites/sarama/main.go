@@ -17,7 +17,7 @@ var bootstrap = []string{os.Getenv("BOOTSTRAP")}
 
 const partitions = 4
 
-// check runs one check and prints how it went.
+// check runs one check and prints its result.
 func check(name string, body func() error) {
 	if err := body(); err != nil {
 		fmt.Printf("FAIL %s: %s\n", name, strings.ReplaceAll(err.Error(), "\n", " "))
@@ -39,7 +39,7 @@ func settings() *sarama.Config {
 	return config
 }
 
-// member is one consumer of a group, and what happened to it.
+// member is one consumer of a group, with the events that it has recorded.
 type member struct {
 	mutex  sync.Mutex
 	owned  map[int32]bool

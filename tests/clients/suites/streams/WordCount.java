@@ -22,10 +22,10 @@ public final class WordCount {
         config.put("bootstrap.servers", System.getenv("BROKERS"));
         config.put("state.dir", directory);
         config.put("processing.guarantee", "exactly_once_v2");
-        // Every single count comes out.
+        // Disable the cache so that every count update is emitted.
         config.put("statestore.cache.max.bytes", "0");
         config.put("commit.interval.ms", "100");
-        // The other instance takes over soon.
+        // A short session timeout lets the other instance take over quickly.
         config.put("session.timeout.ms", "3000");
         config.put("heartbeat.interval.ms", "500");
         config.put("transaction.timeout.ms", "3000");
