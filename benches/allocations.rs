@@ -66,7 +66,8 @@ fn steps(records: usize) -> Vec<(&'static str, (u64, u64))> {
     let valid = || validate_produce(bytes.clone(), &rules, &mut Scratch::new());
     let valid = valid().expect("the batch was built here");
     let validate = counted(|| {
-        black_box(validate_produce(bytes.clone(), &rules, &mut scratch)).expect("it is valid");
+        black_box(validate_produce(bytes.clone(), &rules, &mut scratch))
+            .expect("the batch is valid");
     });
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut log = open(directory.path());
@@ -81,15 +82,15 @@ fn steps(records: usize) -> Vec<(&'static str, (u64, u64))> {
     });
     let (reader, end) = (log.reader(), Offset(i64::MAX));
     let plan = counted(|| {
-        black_box(reader.plan(Offset::ZERO, 1 << 20, end, true)).expect("it is in the log");
+        black_box(reader.plan(Offset::ZERO, 1 << 20, end, true)).expect("the offset is in the log");
     });
     let mut buffer = BytesMut::with_capacity(4 << 20);
     let read = counted(|| {
         buffer.clear();
         let plan = reader.plan(Offset::ZERO, 1 << 20, end, true);
-        plan.expect("it is in the log")
+        plan.expect("the offset is in the log")
             .read(&mut buffer)
-            .expect("it is in the file");
+            .expect("the range is in the file");
     });
     vec![
         ("validate a batch", validate),

@@ -24,7 +24,7 @@ fn batch(records: usize, size: usize, producer: bool) -> ValidBatch {
         builder.append(Timestamp(1), None, Some(&value), &[]);
     }
     let bytes = builder.build().expect("the batch is small");
-    ValidBatch::from_builder(bytes, &mut Scratch::new()).expect("it was just built")
+    ValidBatch::from_builder(bytes, &mut Scratch::new()).expect("the batch is valid")
 }
 
 fn open(directory: &Path) -> Log {
@@ -63,13 +63,16 @@ fn bench_append(criterion: &mut Criterion) {
                     let appended = log
                         .append_as_leader(&batch, LeaderEpoch(1), Timestamp(1))
                         .expect("the disk has space");
-                    // The next batch of the same producer; the checksum is not looked at here.
+                    // Advance the sequence for the producer's next batch. The checksum is not
+                    // verified here.
                     batch.header.base_sequence =
                         (batch.header.base_sequence + records as i32) & i32::MAX;
                     if log.size() > EMPTIED_AFTER {
                         let end = log.log_end_offset();
-                        for deleted in log.truncate_fully(end).expect("files are ours") {
-                            deleted.unlink(&SystemDisk).expect("files are ours");
+                        for deleted in log.truncate_fully(end).expect("the files can be deleted") {
+                            deleted
+                                .unlink(&SystemDisk)
+                                .expect("the files can be deleted");
                         }
                         batch.header.base_sequence = 0;
                     }

@@ -56,7 +56,7 @@ fn authorize(criterion: &mut Criterion) {
         let mut next = 0;
         criterion.bench_function(name, |bencher| {
             bencher.iter(|| {
-                // Another one each time, far from the one before.
+                // Step through the principals with a large stride.
                 next = (next + 311) % CLIENTS;
                 let (principal, name) = &actors[next];
                 let action = Action {

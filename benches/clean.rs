@@ -24,7 +24,7 @@ impl Pace for Free {
     }
 }
 
-/// A log of so many bytes, each key in it twice.
+/// Builds a log of `bytes` bytes in which every key occurs twice.
 fn filled(disk: Arc<dyn Disk>, directory: &Path, bytes: usize, value: usize, codec: Codec) -> Log {
     let config = Arc::new(LogConfig {
         compacts: true,
@@ -42,7 +42,7 @@ fn filled(disk: Arc<dyn Disk>, directory: &Path, bytes: usize, value: usize, cod
         let mut builder = BatchBuilder::new().codec(codec);
         while builder.size() < BATCH_BYTES {
             let number = u64::try_from(key % (records / 2)).unwrap_or(0);
-            // Numbers in an order that no cache foresees.
+            // Scramble the keys to defeat CPU caches.
             let name = number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes();
             let value: Vec<u8> = (0..value)
                 .map(|at| name[at % 8] ^ (at / 11) as u8)
@@ -51,7 +51,7 @@ fn filled(disk: Arc<dyn Disk>, directory: &Path, bytes: usize, value: usize, cod
             key += 1;
         }
         let bytes = builder.build().expect("the batch is small");
-        let batch = ValidBatch::from_builder(bytes, &mut scratch).expect("it was just built");
+        let batch = ValidBatch::from_builder(bytes, &mut scratch).expect("the batch is valid");
         log.append_as_leader(&batch, LeaderEpoch(1), NOW)
             .expect("the disk has space");
     }
@@ -63,15 +63,15 @@ fn filled(disk: Arc<dyn Disk>, directory: &Path, bytes: usize, value: usize, cod
     log
 }
 
-/// Seconds this thread has been on a processor.
+/// Returns this thread's CPU time in seconds.
 fn seconds() -> f64 {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let first = text.split(' ').next().and_then(|first| first.parse().ok());
     first.map_or(0.0, |nanoseconds: f64| nanoseconds / 1e9)
 }
 
-/// Compacts the log. Returns the seconds for the map and for the rest, and the size before and
-/// after.
+/// Compacts the log. Returns the seconds spent building the offset map and on the rest, and the log
+/// size before and after.
 fn clean(log: &mut Log, map: &mut OffsetMap) -> (f64, f64, u64, u64) {
     let before = log.size();
     let cleanable = log
@@ -80,7 +80,9 @@ fn clean(log: &mut Log, map: &mut OffsetMap) -> (f64, f64, u64, u64) {
         .expect("the files are there");
     let begun = seconds();
     let cleaning = log.begin_cleaning(&cleanable, NOW);
-    let mut cleaning = cleaning.expect("the log is sound").expect("it is dirty");
+    let mut cleaning = cleaning
+        .expect("the log is sound")
+        .expect("the log is dirty");
     cleaning.fill(map, &mut Free).expect("the log is sound");
     let filled = seconds() - begun;
     while let Some(new) = cleaning

@@ -1,6 +1,6 @@
-//! How fast the consumer reads stored records of 100 bytes over a socket, from a broker in the same process, and
-//! how fast librdkafka does, if kcat is there. Prints the records per second of each round, fastest last;
-//! `cargo bench --bench consumer`.
+//! Measures how fast the consumer reads stored 100-byte records over TCP from an in-process broker.
+//! If kcat is installed, librdkafka reads the same records. `cargo bench --bench consumer` prints
+//! the records per second of each round, fastest last.
 #![expect(clippy::disallowed_methods, reason = "benchmarks read the clock")]
 
 use std::process::{Command, Stdio};
@@ -19,9 +19,9 @@ const LONG: Duration = Duration::from_secs(60);
 async fn stored() -> BrokerHandle {
     let config = ServerConfig::embedded(&[]).expect("a configuration");
     let broker = Broker::spawn(config, Environment::in_memory()).await;
-    let broker = broker.expect("it starts");
+    let broker = broker.expect("the broker starts");
     let made = broker.create_topic("letters", 1, &[]).await;
-    made.expect("it is new");
+    made.expect("the topic is new");
     let (partition, value) = (broker.partition("letters", 0), [b'x'; 100]);
     for _ in 0..RECORDS / RECORDS_AT_ONCE {
         let sent = partition.send_all((0..RECORDS_AT_ONCE).map(|_| &value));
@@ -30,7 +30,7 @@ async fn stored() -> BrokerHandle {
     broker
 }
 
-/// Polls as programs do, and looks at each value.
+/// Polls like a typical application and reads each value.
 async fn consume(address: &str) {
     let client = Client::new(address).expect("an address");
     let consumer = client.consumer(&[("auto.offset.reset", "earliest")]);
@@ -39,13 +39,13 @@ async fn consume(address: &str) {
     assigned.expect("free");
     let (mut records, mut bytes) = (0, 0);
     while records < RECORDS as usize {
-        let polled = consumer.poll(LONG).await.expect("it reads");
+        let polled = consumer.poll(LONG).await.expect("the read succeeds");
         records += polled.len();
         let values = polled.iter().filter_map(|record| record.value.as_ref());
         bytes += values.map(|value| value.len()).sum::<usize>();
     }
     assert_eq!(bytes, 100 * records);
-    consumer.close().await.expect("it ends");
+    consumer.close().await.expect("the consumer closes");
 }
 
 async fn kcat(address: &str) -> bool {
@@ -63,7 +63,7 @@ async fn kcat(address: &str) -> bool {
     let mut kcat = Command::new("kcat");
     kcat.args(["-b", address]).args(arguments);
     let run = move || kcat.stdout(Stdio::null()).status();
-    let ended = tokio::task::spawn_blocking(run).await.expect("it ends");
+    let ended = tokio::task::spawn_blocking(run).await.expect("no panic");
     ended.is_ok_and(|status| status.success())
 }
 
@@ -98,6 +98,6 @@ fn main() {
         if !theirs.is_empty() {
             print("librdkafka", theirs);
         }
-        broker.stop().await.expect("it stops");
+        broker.stop().await.expect("the broker stops");
     });
 }

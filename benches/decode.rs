@@ -16,7 +16,7 @@ use milena::record::BatchBuilder;
 const PRODUCE_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 12;
 
-/// A frame without its size.
+/// Encodes a request frame without its size prefix.
 fn framed<R: messages::Request>(version: i16, request: &R) -> Bytes {
     let frame = encode_request(7, version, Some("bench"), request);
     frame.expect("the version knows every field").slice(4..)
@@ -73,8 +73,8 @@ fn bench_decode(criterion: &mut Criterion) {
         let name = format!("produce of {partitions} partitions, {records} records each");
         group.bench_function(name, |bencher| {
             bencher.iter(|| {
-                let head = parse_request(black_box(&frame).clone()).expect("it was just encoded");
-                ProduceRequest::decode(head.body, PRODUCE_VERSION).expect("it was just encoded")
+                let head = parse_request(black_box(&frame).clone()).expect("the frame is valid");
+                ProduceRequest::decode(head.body, PRODUCE_VERSION).expect("the frame is valid")
             });
         });
     }
@@ -82,8 +82,8 @@ fn bench_decode(criterion: &mut Criterion) {
         let frame = fetch_frame(partitions);
         group.bench_function(format!("fetch of {partitions} partitions"), |bencher| {
             bencher.iter(|| {
-                let head = parse_request(black_box(&frame).clone()).expect("it was just encoded");
-                FetchRequest::decode(head.body, FETCH_VERSION).expect("it was just encoded")
+                let head = parse_request(black_box(&frame).clone()).expect("the frame is valid");
+                FetchRequest::decode(head.body, FETCH_VERSION).expect("the frame is valid")
             });
         });
     }

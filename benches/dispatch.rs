@@ -11,11 +11,11 @@ use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use milena::model::Timestamp;
 use milena::record::BatchBuilder;
 
-#[allow(dead_code, reason = "the load program uses all of it")]
+#[allow(dead_code, reason = "shared with the load generator")]
 #[path = "versus/load/fetch.rs"]
 mod fetch;
 mod whole_broker;
-#[allow(dead_code, reason = "the load program uses all of it")]
+#[allow(dead_code, reason = "shared with the load generator")]
 #[path = "versus/load/wire.rs"]
 mod wire;
 
@@ -38,12 +38,13 @@ fn batch(records: usize) -> Vec<u8> {
 
 fn bench_dispatch(criterion: &mut Criterion) {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let broker = WholeBroker::start(directory.path()).expect("it starts");
-    let mut connection = Connection::open(broker.address, 1 << 20).expect("it listens");
+    let broker = WholeBroker::start(directory.path()).expect("the broker starts");
+    let mut connection =
+        Connection::open(broker.address, 1 << 20).expect("the broker is reachable");
     create(&mut connection, TOPIC).expect("the topic is new");
     let mut group = criterion.benchmark_group("dispatch");
     group.throughput(Throughput::Elements(IN_FLIGHT as u64));
-    // What is produced stays on the disk until the end.
+    // Keep the run short: produced data stays on disk until the end.
     group.measurement_time(Duration::from_secs(2));
     for records in [1, 10] {
         let frame = wire::produce_frame(TOPIC, &[(0, &batch(records))]);
@@ -51,10 +52,10 @@ fn bench_dispatch(criterion: &mut Criterion) {
         group.bench_function(name, |bencher| {
             bencher.iter(|| {
                 for _ in 0..IN_FLIGHT {
-                    connection.send(&frame).expect("it listens");
+                    connection.send(&frame).expect("the broker is reachable");
                 }
                 for _ in 0..IN_FLIGHT {
-                    let answer = connection.receive().expect("it answers");
+                    let answer = connection.receive().expect("the broker responds");
                     wire::expect_produced(answer).expect("the batch is valid");
                 }
             });
@@ -69,17 +70,19 @@ fn bench_dispatch(criterion: &mut Criterion) {
     group.bench_function(name, |bencher| {
         bencher.iter(|| {
             for _ in 0..IN_FLIGHT {
-                connection.send(frame.bytes()).expect("it listens");
+                connection
+                    .send(frame.bytes())
+                    .expect("the broker is reachable");
             }
             for _ in 0..IN_FLIGHT {
-                let answer = connection.receive().expect("it answers");
+                let answer = connection.receive().expect("the broker responds");
                 fetch::read_response(answer, |_| Ok(())).expect("the offset is there");
             }
         });
     });
     group.finish();
     drop(connection);
-    broker.stop().expect("it stops");
+    broker.stop().expect("the broker stops");
 }
 
 criterion_group!(benches, bench_dispatch);

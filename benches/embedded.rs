@@ -19,20 +19,23 @@ const ROUNDS_OF_SMALL: usize = 5;
 const API_VERSIONS: &[u8] = &[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 0xff, 0xff];
 
 async fn first_answer(broker: &BrokerHandle) {
-    let mut connection = broker.connect().expect("it runs");
-    connection.write_all(API_VERSIONS).await.expect("it reads");
-    let size = connection.read_u32().await.expect("it answers");
+    let mut connection = broker.connect().expect("the broker is running");
+    connection
+        .write_all(API_VERSIONS)
+        .await
+        .expect("the write succeeds");
+    let size = connection.read_u32().await.expect("the broker responds");
     let mut answer = vec![0; size as usize];
     connection
         .read_exact(&mut answer)
         .await
-        .expect("it answers");
+        .expect("the broker responds");
 }
 
 async fn start() -> BrokerHandle {
     let config = ServerConfig::embedded(&[]).expect("a configuration");
     let started = Broker::spawn(config, Environment::in_memory()).await;
-    started.expect("it starts")
+    started.expect("the broker starts")
 }
 
 fn median(mut times: Vec<Duration>) -> Duration {
@@ -49,30 +52,30 @@ async fn lives() {
         first_answer(&broker).await;
         answers.push(begun.elapsed());
         let begun = Instant::now();
-        broker.stop().await.expect("it stops");
+        broker.stop().await.expect("the broker stops");
         stops.push(begun.elapsed());
     }
     println!("start                      {:>10.1?}", median(starts));
-    println!("start to the first answer  {:>10.1?}", median(answers));
+    println!("start to first response    {:>10.1?}", median(answers));
     println!("stop                       {:>10.1?}", median(stops));
 }
 
 async fn records() {
     let broker = start().await;
     let made = broker.create_topic("t", 1, &[]).await;
-    made.expect("it is new");
+    made.expect("the topic is new");
     let partition = broker.partition("t", 0);
     let mut batch = BatchBuilder::new();
     for _ in 0..16 {
         batch.append(Timestamp(1_700_000_000_000), None, Some(&[b'x'; 1024]), &[]);
     }
-    let batch = batch.build().expect("it is small");
+    let batch = batch.build().expect("the batch is small");
     let begun = Instant::now();
     for _ in 0..APPENDS {
         let appended = partition.append(batch.clone()).await;
-        appended.expect("it is stored");
+        appended.expect("the append succeeds");
     }
-    let each = begun.elapsed() / u32::try_from(APPENDS).expect("it is small");
+    let each = begun.elapsed() / u32::try_from(APPENDS).expect("the count fits");
     println!("append of 16 KiB, one at a time      {each:>10.1?}");
     for bytes_max in [16 << 10, 1 << 20] {
         let (begun, mut offset, mut bytes, mut reads) = (Instant::now(), Offset(0), 0, 0);
@@ -80,7 +83,7 @@ async fn records() {
             let read = partition
                 .read(offset, bytes_max)
                 .await
-                .expect("it is there");
+                .expect("the record exists");
             if read.is_empty() {
                 break;
             }
@@ -93,7 +96,7 @@ async fn records() {
             bytes / reads as usize / 1024
         );
     }
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("the broker stops");
 }
 
 async fn small_records() {
@@ -101,23 +104,23 @@ async fn small_records() {
     for _ in 0..ROUNDS_OF_SMALL {
         let broker = start().await;
         let made = broker.create_topic("t", 1, &[]).await;
-        made.expect("it is new");
+        made.expect("the topic is new");
         let partition = broker.partition("t", 0);
         let (begun, value) = (Instant::now(), [b'x'; 100]);
         let all = partition.send_all((0..SMALL_RECORDS).map(|_| &value));
-        all.await.expect("they are stored");
+        all.await.expect("the sends succeed");
         lent.push(begun.elapsed());
         let begun = Instant::now();
         let all = partition.send_all((0..SMALL_RECORDS).map(|_| value.to_vec()));
-        all.await.expect("they are stored");
+        all.await.expect("the sends succeed");
         given.push(begun.elapsed());
         let (begun, mut stream) = (Instant::now(), partition.stream(Offset(0)));
         for _ in 0..2 * SMALL_RECORDS {
             let record = stream.next().await.expect("the broker runs");
-            record.expect("it is there");
+            record.expect("the record exists");
         }
         streamed.push(begun.elapsed() / 2);
-        broker.stop().await.expect("it stops");
+        broker.stop().await.expect("the broker stops");
     }
     for (what, times) in [("lent", lent), ("given", given), ("streamed", streamed)] {
         let each = median(times) / SMALL_RECORDS;

@@ -26,7 +26,7 @@ use milena::record::{BatchBuilder, BatchHeader, Scratch, records};
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 const BYTES_MAX: usize = 100 << 20;
 
-/// Topics `t0`, `t1`, …, with as many partitions each.
+/// Topics `t0`, `t1`, …, all with the same partition count.
 struct Cluster {
     topics: Vec<TopicMetadata>,
 }
@@ -138,7 +138,7 @@ fn join() -> Join {
     }
 }
 
-/// A stable classic group of one member, and that member.
+/// Returns a stable classic group with one member, and that member's identity.
 fn classic_group() -> (Driven, Identity) {
     let mut group = Driven::new(GroupConfig::default(), Cluster::new(1, 1));
     group.ask(Request::Join(join()));
@@ -311,7 +311,7 @@ fn rebalance(criterion: &mut Criterion) {
     settle(&mut group, &mut epochs[..MEMBERS]);
     assert_balanced(&mut group, 10..=10);
     bench.bench_function(
-        "one member joins, until all is settled, and leaves",
+        "one member joins, the group stabilizes, the member leaves",
         |bencher| {
             bencher.iter(|| {
                 epochs[MEMBERS] = 0;
@@ -340,7 +340,7 @@ fn rebalance(criterion: &mut Criterion) {
     bench.finish();
 }
 
-/// Batches as a shard wrote them: ten thousand groups, a hundred offsets each, in turns.
+/// Builds a shard's log: 10,000 groups with 100 offsets each, interleaved.
 fn offsets_log(offsets: i64) -> Vec<Bytes> {
     let mut batches = Vec::new();
     let mut builder = BatchBuilder::new();

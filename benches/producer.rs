@@ -16,10 +16,10 @@ const RECORDS: usize = 3_000_000;
 const ROUNDS: usize = 3;
 /// The defaults of librdkafka and of the Java client.
 const BATCH_SIZES: [&str; 2] = ["1000000", "16384"];
-/// Threads that work for the producer, by the beginning of their names.
+/// Name prefixes of the threads whose CPU time is attributed to the producer.
 const OF_PRODUCER: [&str; 2] = ["producer", "milena-client"];
 
-/// Nanoseconds that the producer's threads have run.
+/// Returns the CPU time of the producer's threads in nanoseconds.
 fn cpu() -> u64 {
     let tasks = fs::read_dir("/proc/self/task").expect("Linux");
     let of_task = tasks.map(|task| {
@@ -42,10 +42,10 @@ fn print(what: &str, wall: Duration, cpu: f64) {
 async fn send(producer: &Producer, records: usize) {
     let value = [b'x'; 100];
     for _ in 0..records {
-        producer.ready().await.expect("in time");
+        producer.ready().await.expect("the producer is ready");
         drop(producer.send("t", &value));
     }
-    producer.flush().await.expect("all are stored");
+    producer.flush().await.expect("the flush succeeds");
 }
 
 async fn milena(address: &str) {
@@ -63,7 +63,7 @@ async fn milena(address: &str) {
     }
 }
 
-/// The same records from a file, a line each.
+/// Sends the same records with kcat, from a file with one record per line.
 fn librdkafka(address: &str) {
     let path = std::env::temp_dir().join(format!("milena-lines-{}", std::process::id()));
     let mut file = BufWriter::new(fs::File::create(&path).expect("a file"));
@@ -83,13 +83,13 @@ fn librdkafka(address: &str) {
         let times = said.lines().last().unwrap_or_default().split(' ');
         let times: Vec<f64> = times.filter_map(|time| time.parse().ok()).collect();
         let [wall, user, system] = times[..] else {
-            println!("librdkafka is left out: {said}");
+            println!("skipping librdkafka: {said}");
             break;
         };
         let wall = Duration::from_secs_f64(wall);
         print("librdkafka (kcat)", wall, (user + system) * 1e6);
     }
-    fs::remove_file(path).expect("it was there");
+    fs::remove_file(path).expect("the file exists");
 }
 
 async fn measure() {
@@ -103,12 +103,12 @@ async fn measure() {
     ];
     let config = ServerConfig::embedded(&settings).expect("valid");
     let broker = Broker::spawn(config, Environment::in_memory()).await;
-    let broker = broker.expect("it starts");
+    let broker = broker.expect("the broker starts");
     let address = broker.add_listener("127.0.0.1:0").await.expect("a port");
     broker.create_topic("t", 1, &[]).await.expect("new");
     milena(&address.to_string()).await;
     librdkafka(&address.to_string());
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("the broker stops");
 }
 
 fn main() {

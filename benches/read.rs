@@ -28,7 +28,7 @@ fn filled(directory: &Path) -> Log {
         builder.append(Timestamp(1), None, Some(&[b'x'; 1024]), &[]);
     }
     let bytes = builder.build().expect("the batch is small");
-    let batch = ValidBatch::from_builder(bytes, &mut Scratch::new()).expect("it was just built");
+    let batch = ValidBatch::from_builder(bytes, &mut Scratch::new()).expect("the batch is valid");
     for _ in 0..BATCHES {
         log.append_as_leader(&batch, LeaderEpoch(1), Timestamp(1))
             .expect("the disk has space");

@@ -36,7 +36,7 @@ fn rules() -> ProduceRules {
     }
 }
 
-/// Text-like values: about half of the bytes repeat.
+/// Builds a batch of text-like values in which about half of the bytes repeat.
 fn batch(codec: Codec, batch_bytes: usize, record_bytes: usize) -> Bytes {
     let mut builder = BatchBuilder::new().codec(codec);
     let mut random = SplitMix64::new(1);

@@ -50,7 +50,7 @@ fn batch(bytes: usize, sequence: i32, timestamp: i64) -> ValidBatch {
     let value = vec![b'x'; bytes.saturating_sub(80)];
     builder.append(Timestamp(timestamp), None, Some(&value), &[]);
     let built = builder.build().expect("a batch");
-    ValidBatch::from_builder(built, &mut Scratch::new()).expect("a valid one")
+    ValidBatch::from_builder(built, &mut Scratch::new()).expect("the batch is valid")
 }
 
 fn open(
@@ -58,10 +58,10 @@ fn open(
     config: &Arc<LogConfig>,
     input: &RecoveryInput,
 ) -> (Log, RecoveryReport) {
-    Log::open(disk(), directory, Arc::clone(config), input, NOW).expect("it opens")
+    Log::open(disk(), directory, Arc::clone(config), input, NOW).expect("the log opens")
 }
 
-/// A MiB in each of many logs, none of it flushed, all of it scanned.
+/// Recovers many logs of 1 MiB each. Nothing was flushed, so all data is scanned.
 fn logs(count: usize, batch_bytes: usize, name: &str) {
     let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let config = Arc::new(LogConfig::default());
@@ -73,7 +73,7 @@ fn logs(count: usize, batch_bytes: usize, name: &str) {
             let sequence = i32::try_from(n).expect("few");
             let batch = batch(batch_bytes, sequence, NOW.0 + n as i64);
             log.append_as_leader(&batch, LeaderEpoch(0), NOW)
-                .expect("it fits");
+                .expect("the append succeeds");
         }
     }
     let next = AtomicUsize::new(0);
@@ -106,7 +106,7 @@ fn logs(count: usize, batch_bytes: usize, name: &str) {
     );
 }
 
-/// Random enough, and the same each time.
+/// Returns a deterministic pseudo-random sequence of offsets.
 fn scattered(count: i64) -> impl Iterator<Item = i64> {
     (0..1000i64).map(move |n| (n * 7_919 + 13) % count)
 }
@@ -124,13 +124,16 @@ fn measure_reads(log: &Log, count: i64) {
     let (_, took) = timed(|| {
         for offset in scattered(count) {
             let plan = reader.plan(Offset(offset), 1 << 20, Offset(i64::MAX), true);
-            assert!(plan.expect("it is there").length() > 0);
+            assert!(plan.expect("the record exists").length() > 0);
         }
     });
     per_read("a fetch at any offset (1,000 of them)", took);
     let find = |offset: i64| {
         let found = reader.offset_for_timestamp(Timestamp(NOW.0 + offset * 1000));
-        assert_eq!(found.expect("it reads").expect("found").offset.0, offset);
+        assert_eq!(
+            found.expect("the read succeeds").expect("found").offset.0,
+            offset
+        );
     };
     let (_, took) = timed(|| find(count - 1));
     report("the first timestamp, at the end", took);
@@ -139,7 +142,7 @@ fn measure_reads(log: &Log, count: i64) {
 }
 
 fn listing(path: &Path) -> Duration {
-    let (listed, took) = timed(|| disk().list(path).expect("it lists").len());
+    let (listed, took) = timed(|| disk().list(path).expect("the directory exists").len());
     report(
         &format!("one listing of its directory: {listed} files"),
         took,
@@ -147,7 +150,7 @@ fn listing(path: &Path) -> Duration {
     took
 }
 
-/// One log with one small batch a segment.
+/// Measures one log with one small batch per segment.
 fn segments(count: usize) {
     let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let path = home.path().join("t-0");
@@ -164,10 +167,10 @@ fn segments(count: usize) {
             let sequence = i32::try_from(n).expect("few");
             let batch = batch(100, sequence, NOW.0 + n as i64 * 1000);
             log.append_as_leader(&batch, LeaderEpoch(0), NOW)
-                .expect("it fits");
+                .expect("the append succeeds");
         }
     });
-    report("made, by appending", took);
+    report("created by appending", took);
     drop(log);
     listing(&path);
     let killed = RecoveryInput {
@@ -178,19 +181,29 @@ fn segments(count: usize) {
     report("opened after a crash", took);
     assert_eq!(log.segments(), count);
     measure_reads(&log, end);
-    let (deleted, took) = timed(|| log.delete_retained(NOW, Offset(end)).expect("it works"));
+    let (deleted, took) = timed(|| {
+        log.delete_retained(NOW, Offset(end))
+            .expect("retention succeeds")
+    });
     assert!(deleted.is_empty());
     report("a round of retention that deletes nothing", took);
-    let (_, took) = timed(|| log.close().expect("it closes"));
+    let (_, took) = timed(|| log.close().expect("the log closes"));
     report("closed", took);
-    let (closed, took) = timed(|| log.closed().expect("it reads").expect("it is closed"));
-    report("described for the next start", took);
+    let (closed, took) = timed(|| {
+        log.closed()
+            .expect("the read succeeds")
+            .expect("the log is closed")
+    });
+    report("state saved for the next start", took);
     drop(log);
     let mut log = reopened(&path, &config, &closed, end);
     measure_reads(&log, end);
     let half = (count / 2) as i64;
     log.advance_log_start_offset(Offset(half));
-    let (deleted, took) = timed(|| log.delete_retained(NOW, Offset(end)).expect("it works"));
+    let (deleted, took) = timed(|| {
+        log.delete_retained(NOW, Offset(end))
+            .expect("retention succeeds")
+    });
     report(
         &format!("{} of the segments deleted (renamed)", deleted.len()),
         took,
@@ -207,7 +220,7 @@ fn reopened(path: &Path, config: &Arc<LogConfig>, closed: &ClosedLog, end: i64) 
         let path = path.to_owned();
         Log::reopen(disk(), path, Arc::clone(config), &input, closed, NOW)
     };
-    let (log, took) = timed(|| reopen().expect("it looks"));
-    report("opened as it was closed", took);
-    log.expect("it is as it was left")
+    let (log, took) = timed(|| reopen().expect("the log reopens"));
+    report("opened after a clean close", took);
+    log.expect("the log is unchanged")
 }

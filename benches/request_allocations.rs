@@ -12,11 +12,11 @@ use milena::model::Timestamp;
 use milena::record::{BatchBuilder, Codec};
 
 mod counting;
-#[allow(dead_code, reason = "the load program uses all of it")]
+#[allow(dead_code, reason = "shared with the load generator")]
 #[path = "versus/load/fetch.rs"]
 mod fetch;
 mod whole_broker;
-#[allow(dead_code, reason = "the load program uses all of it")]
+#[allow(dead_code, reason = "shared with the load generator")]
 #[path = "versus/load/wire.rs"]
 mod wire;
 
@@ -32,7 +32,7 @@ const WARM_UP: usize = 300;
 const REQUESTS: usize = 1000;
 /// The minimum over several passes is reported, which filters out periodic background work.
 const PASSES: usize = 5;
-/// By how much a request with a thousand records may exceed one with a single record.
+/// The extra allocations allowed for a request with 1,000 records over one with a single record.
 const GROWTH_MAX: f64 = 6.0;
 
 fn main() -> Result<(), Failure> {
@@ -110,7 +110,7 @@ fn produce(connection: &mut Connection, codec: Codec, records: usize) -> Result<
     })
 }
 
-/// Fetches the same single batch again and again.
+/// Measures repeated fetches of a single batch.
 fn consume(connection: &mut Connection, records: usize) -> Result<Cost, Failure> {
     let topic = format!("fetch-{records}");
     create(connection, &topic)?;
@@ -130,7 +130,7 @@ fn consume(connection: &mut Connection, records: usize) -> Result<Cost, Failure>
         fetch::read_response(answer, |fetched| {
             match fetched.records.len() == batch.len() {
                 true => Ok(()),
-                false => Err("not one batch was fetched".into()),
+                false => Err("the fetch did not return exactly one batch".into()),
             }
         })
     })?;
@@ -141,7 +141,7 @@ fn consume(connection: &mut Connection, records: usize) -> Result<Cost, Failure>
     })
 }
 
-/// Allocations and bytes for one request, of the pass with the fewest.
+/// Returns the allocations and bytes per request of the pass with the fewest allocations.
 fn least(
     connection: &mut Connection,
     frame: &[u8],

@@ -28,11 +28,12 @@ fn count(bytes: usize) {
     BYTES.fetch_add(bytes as u64, Ordering::Relaxed);
 }
 
-// SAFETY: everything is done by the system's allocator; only numbers are added beside it.
+// SAFETY: every call is forwarded to the system allocator; this type only updates counters.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size());
-        // SAFETY: the caller keeps the contract of `GlobalAlloc::alloc`, which is handed on.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`, and the arguments are
+        // forwarded unchanged.
         unsafe { System.alloc(layout) }
     }
 

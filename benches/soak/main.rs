@@ -11,22 +11,22 @@ mod stream;
 mod table;
 
 #[path = "../versus/load/args.rs"]
-#[allow(dead_code, reason = "the load program uses all of it")]
+#[allow(dead_code, reason = "shared with the load generator")]
 mod args;
 #[path = "../versus/load/batch.rs"]
-#[allow(dead_code, reason = "the load program uses all of it")]
+#[allow(dead_code, reason = "shared with the load generator")]
 mod batch;
 #[path = "../versus/load/fetch.rs"]
-#[allow(dead_code, reason = "the load program uses all of it")]
+#[allow(dead_code, reason = "shared with the load generator")]
 mod fetch;
 #[path = "../versus/load/gate.rs"]
-#[allow(dead_code, reason = "the load program uses all of it")]
+#[allow(dead_code, reason = "shared with the load generator")]
 mod gate;
 #[path = "../versus/load/stats.rs"]
-#[allow(dead_code, reason = "the load program uses all of it")]
+#[allow(dead_code, reason = "shared with the load generator")]
 mod stats;
 #[path = "../versus/load/wire.rs"]
-#[allow(dead_code, reason = "the load program uses all of it")]
+#[allow(dead_code, reason = "shared with the load generator")]
 mod wire;
 
 use std::error::Error;
@@ -49,7 +49,7 @@ use wire::Connection;
 /// A fatal error, printed as one line.
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// How many streams there are, each a partition with a producer and a tail reader.
+/// The number of streams. Each is a partition with a producer and a tail reader.
 const STREAMS: usize = 2;
 /// The memory sampling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -60,9 +60,9 @@ struct Shared {
     address: SocketAddr,
     /// 0 in the quiet phase, 1 under full load.
     phase: AtomicUsize,
-    /// Writers end.
+    /// Set to stop the writers.
     stopped: AtomicBool,
-    /// Where the server's files are.
+    /// The server's data directory.
     directory: PathBuf,
     rate: f64,
     keys: u64,
@@ -101,7 +101,7 @@ fn main() -> Result<(), Failure> {
     }
     let mut faults = verdict?;
     if log.contains("panicked") {
-        faults.push("something in the server panicked".to_owned());
+        faults.push("the server panicked".to_owned());
     }
     let bytes = server::bytes_in(directory.path())?;
     let budget = (STREAMS as u64 * (retained + 16) + 64) * MEGABYTE;
@@ -112,7 +112,7 @@ fn main() -> Result<(), Failure> {
     if !faults.is_empty() {
         return Err(faults.join("; ").into());
     }
-    println!("all is well");
+    println!("no problems found");
     Ok(())
 }
 
@@ -146,11 +146,8 @@ fn soak(shared: &Arc<Shared>, server: &Server, seconds: u64) -> Result<Vec<Strin
     let p99 = |samples: &mut [u64]| stats::percentile(samples, 0.99).max(1);
     let ratio = p99(&mut loud) as f64 / p99(&mut quiet) as f64;
     println!("tail readers, quiet: {}", stats::summary(&mut quiet));
-    println!(
-        "tail readers, beside everything: {}",
-        stats::summary(&mut loud)
-    );
-    println!("p99 beside everything: {ratio:.1} times the quiet one");
+    println!("tail readers, full load: {}", stats::summary(&mut loud));
+    println!("p99 under full load: {ratio:.1} times the quiet phase");
     faults.extend(judge_memory(&memory));
     Ok(faults)
 }
@@ -163,7 +160,7 @@ fn watch(server: &Server, seconds: u64, memory: &mut Vec<u64>) -> Result<(), Fai
     Ok(())
 }
 
-/// The last quarter must not need more than the second, but for noise.
+/// Reports memory growth: the last quarter of the run must not exceed the second, beyond noise.
 fn judge_memory(samples: &[u64]) -> Option<String> {
     let quarter = samples.len() / 4;
     let median = |samples: &[u64]| {
@@ -238,7 +235,7 @@ fn make_topics(address: SocketAddr, retained: u64) -> Result<(), Failure> {
     }
 }
 
-/// Where partition 0 of a topic begins (-2) or ends (-1).
+/// Returns the log start offset (timestamp -2) or end offset (-1) of a topic's partition 0.
 fn offset_at(connection: &mut Connection, topic: &str, timestamp: i64) -> Result<i64, Failure> {
     let partition = message!(list_offsets_request::ListOffsetsPartition {
         partition_index: 0,
@@ -257,7 +254,7 @@ fn offset_at(connection: &mut Connection, topic: &str, timestamp: i64) -> Result
         .topics
         .first()
         .and_then(|topic| topic.partitions.first());
-    let found = found.ok_or("an answer about nothing")?;
+    let found = found.ok_or("the response has no partition")?;
     match found.error_code {
         0 => Ok(found.offset),
         error => Err(format!("ListOffsets was refused with error {error}").into()),

@@ -1,4 +1,4 @@
-//! The server under load: a process of its own, so that its memory is its own.
+//! The server under load. It runs in a separate process so that its memory can be measured.
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::Failure;
 
-/// Short intervals, and little memory for keys.
+/// Short background intervals and a small offset map for compaction.
 const SETTINGS: &[&str] = &[
     "listeners=PLAINTEXT://127.0.0.1:0",
     "log.retention.check.interval.ms=1000",
@@ -55,7 +55,7 @@ impl Server {
         let address = address.and_then(|rest| rest.split([',', '\n']).next());
         let Some(address) = address.and_then(|address| address.parse().ok()) else {
             let _ = child.kill();
-            return Err(format!("it is not ready: {ready}").into());
+            return Err(format!("the server is not ready: {ready}").into());
         };
         Ok(Server {
             child,
@@ -64,18 +64,18 @@ impl Server {
         })
     }
 
-    /// Bytes of memory that are the process's own.
+    /// Returns the process's anonymous resident memory in bytes.
     pub(crate) fn memory(&self) -> Result<u64, Failure> {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id()))?;
         let line = status
             .lines()
             .find_map(|line| line.strip_prefix("RssAnon:"));
         let kilobytes = line.and_then(|rest| rest.trim().strip_suffix(" kB"));
-        let kilobytes: u64 = kilobytes.ok_or("the server has ended")?.parse()?;
+        let kilobytes: u64 = kilobytes.ok_or("the server has exited")?.parse()?;
         Ok(kilobytes << 10)
     }
 
-    /// Stops it; everything it logged.
+    /// Stops the server and returns its log.
     pub(crate) fn stop(mut self) -> Result<String, Failure> {
         let id = Pid::from_raw(i32::try_from(self.child.id())?).ok_or("no process id")?;
         // If the process has already exited, the status below reports it.
@@ -89,7 +89,7 @@ impl Server {
     }
 }
 
-/// Bytes of all files under a directory.
+/// Returns the total size of the files under a directory.
 pub(crate) fn bytes_in(directory: &Path) -> Result<u64, Failure> {
     let mut bytes = 0;
     for entry in std::fs::read_dir(directory)? {
@@ -107,7 +107,7 @@ pub(crate) fn make_cold(directory: &Path) -> Result<(), Failure> {
     for entry in std::fs::read_dir(directory)? {
         let path = entry?.path();
         if path.extension().is_some_and(|kind| kind == "log") {
-            // One that was deleted since is cold enough.
+            // Skip a segment that has been deleted in the meantime.
             if let Ok(file) = std::fs::File::open(&path) {
                 rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
             }

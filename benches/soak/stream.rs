@@ -20,7 +20,7 @@ const RECORDS_PER_BATCH: u64 = 16;
 const IN_FLIGHT_MAX: usize = 5;
 /// The error text for `OFFSET_OUT_OF_RANGE`, returned when retention has deleted the offset.
 const OUT_OF_RANGE: &str = "a fetch was refused with error 1";
-/// A reader that has not reached the end by then never will.
+/// The time limit for a reader to reach the end of its stream.
 const TIMEOUT_NS: u64 = 60_000_000_000;
 
 pub(crate) fn name(number: usize) -> String {
@@ -31,7 +31,7 @@ pub(crate) fn name(number: usize) -> String {
 pub(crate) struct Stream {
     producer: JoinHandle<Result<u64, Failure>>,
     tail: JoinHandle<Result<[Vec<u64>; 2], Failure>>,
-    /// Set once it is known where the stream ends.
+    /// The end offset, set after the producer has stopped.
     end: Arc<std::sync::OnceLock<u64>>,
 }
 
@@ -46,10 +46,10 @@ impl Stream {
         }
     }
 
-    /// Waits for both; how many records were acknowledged.
+    /// Joins the producer and the reader. Returns the number of acknowledged records.
     pub(crate) fn end(self, _: &Shared, waits: &mut [Vec<u64>; 2]) -> Result<u64, Failure> {
         let produced = self.producer.join().map_err(|_| "a producer panicked")??;
-        // It is set here alone.
+        // This is the only place that sets it.
         let _ = self.end.set(produced);
         let [quiet, loud] = self.tail.join().map_err(|_| "a reader panicked")??;
         waits[0].extend(quiet);
@@ -99,7 +99,7 @@ fn read_records(
     mut each: impl FnMut(u64),
 ) -> Result<i64, Failure> {
     for batch in batches(bytes) {
-        // The last one may be cut off.
+        // The last batch of a response may be truncated.
         let Ok((header, batch)) = batch else { break };
         if header.next_offset().0 <= from {
             continue;
@@ -161,7 +161,7 @@ fn read_tail(
     Ok(waits)
 }
 
-/// Reads every stream from its start to its end again and again.
+/// Repeatedly reads every stream from start to end.
 pub(crate) fn read_cold(shared: &Shared) -> Result<String, Failure> {
     let (mut passes, mut bytes, mut out_of_range, begun) = (0, 0, 0, now_ns());
     let mut connection = Connection::open(shared.address, 1 << 22)?;
@@ -176,12 +176,12 @@ pub(crate) fn read_cold(shared: &Shared) -> Result<String, Failure> {
     }
     let rate = bytes as f64 / 1e6 / ((now_ns() - begun) as f64 / 1e9);
     Ok(format!(
-        "{passes} passes, {rate:.0} MB/s, {out_of_range} times its offset was deleted before it came"
+        "{passes} passes, {rate:.0} MB/s, overtaken by retention {out_of_range} times"
     ))
 }
 
-/// Reads from the start to the end there is now, or a given one; bytes, and how often the start
-/// moved past the reader.
+/// Reads from the log start to the given end offset, or to the current one. Returns the bytes read
+/// and how often retention moved the log start past the reader.
 fn scan(
     shared: &Shared,
     connection: &mut Connection,

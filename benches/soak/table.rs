@@ -15,13 +15,13 @@ use crate::{Failure, Shared, offset_at};
 pub(crate) const TOPIC: &str = "table";
 const RECORDS_PER_BATCH: u64 = 100;
 const VALUE_BYTES: usize = 200;
-/// One in so many deletes its key.
+/// One in this many records is a tombstone.
 const DELETES: u64 = 20;
-/// A reader that takes longer may miss a tombstone whose time has passed meanwhile.
+/// A slower pass may miss a tombstone that expires while it runs.
 const PASS_NS_MAX: u64 = 15_000_000_000;
 const TIMEOUT_NS: u64 = 60_000_000_000;
 
-/// The newest of a key: its offset, and the checksum of its value, if it has one.
+/// The latest version of a key: its offset, and its value's checksum unless it is a tombstone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Version {
     offset: i64,
@@ -30,7 +30,7 @@ struct Version {
 
 type Table = BTreeMap<u64, Version>;
 
-/// Writes and reads until the end; then compares.
+/// Runs the writer and the reader until stopped, then verifies the table.
 pub(crate) fn write_and_read(shared: &Shared) -> Result<String, Failure> {
     let written = Arc::new(Mutex::new(Table::new()));
     let result = std::thread::scope(|scope| {
@@ -47,10 +47,10 @@ pub(crate) fn write_and_read(shared: &Shared) -> Result<String, Failure> {
     compare(&written, &pass, true)?;
     let kept = pass.records;
     if kept * 2 > count && count > 20 * shared.keys {
-        return Err(format!("{kept} of {count} records are still there").into());
+        return Err(format!("{kept} of {count} records remain uncompacted").into());
     }
     Ok(format!(
-        "{count} records of {} keys became {kept}, read whole {passes} times and right each time",
+        "{count} records of {} keys compacted to {kept}; {passes} full reads verified",
         written.len()
     ))
 }
@@ -107,7 +107,7 @@ fn read_again_and_again(shared: &Shared, written: &Mutex<Table>) -> Result<u32, 
     let (mut passes, mut seed) = (0, Seed::new(5));
     while !shared.is_stopped() {
         let before = lock(written).clone();
-        // With any limits.
+        // Vary the fetch size.
         let bytes_max = 1 << (8 + seed.next() % 14);
         let pass = read_whole(&mut connection, bytes_max)?;
         compare(&before, &pass, false)?;

@@ -1,7 +1,7 @@
 """Starts the compared servers: Milena, Apache Kafka and the baseline servers of the load generator.
 
-They are started with what their users get: Milena with its defaults, Kafka with the server.properties of its distribution
-and the options of its own start script. Each has a pid, and from it CPU time, memory, threads and open files.
+Both brokers run as shipped: Milena with its defaults, Kafka with the server.properties of its distribution and the JVM
+options of its start script. CPU time, memory, threads and open files are read by pid.
 """
 import json
 import os
@@ -22,7 +22,7 @@ import servers  # noqa: E402
 
 # Size, ApiVersions 0, correlation id 1, no client id.
 API_VERSIONS = struct.pack(">ihhih", 10, 18, 0, 1, -1)
-# What kafka-server-start.sh of the distribution gives the JVM.
+# The JVM options of the distribution's kafka-server-start.sh.
 JVM_OPTIONS = ["-Xmx1G", "-Xms1G", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
                "-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent", "-XX:MaxInlineLevel=15",
                "-Djava.awt.headless=true"]
@@ -31,7 +31,7 @@ KAFKA_OVERRIDES = ["log.segment.delete.delay.ms=1000"]
 
 
 class Process:
-    """A child with a pid, and what the system knows of it."""
+    """A child process and its resource usage."""
 
     process = None
 
@@ -40,11 +40,11 @@ class Process:
         return self.process.pid
 
     def cpu_ns(self):
-        """User + system time of all its threads, those that ended included, in nanoseconds (CLOCK of another process)."""
+        """Return the user and system time of all threads, including exited ones, in nanoseconds (the process CPU clock)."""
         return time.clock_gettime_ns((~self.pid << 3) | 2)
 
     def user_and_system_ns(self):
-        """The same in its two parts, which the kernel tells in ticks of ten milliseconds."""
+        """Return user and system time separately. The kernel reports them in ticks of 10 ms."""
         words = pathlib.Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()
         tick_ns = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
         return int(words[11]) * tick_ns, int(words[12]) * tick_ns
@@ -66,7 +66,7 @@ class Process:
         return self.process is not None and self.process.poll() is None
 
     def end(self, number=signal.SIGTERM, seconds=120):
-        """Sends the signal; milliseconds until it was gone."""
+        """Send the signal and return the milliseconds until the process exited."""
         if not self.alive():
             return 0.0
         begun = time.perf_counter()
@@ -81,19 +81,19 @@ class Process:
 
 
 class Broker(Process):
-    """What both brokers share."""
+    """The base class of Milena and Kafka."""
 
     def __init__(self, directory, overrides=()):
         self.directory = pathlib.Path(directory)
         self.directory.mkdir(parents=True, exist_ok=True)
-        # key=value beyond the defaults, when a figure says so.
+        # key=value settings that a benchmark needs in addition to the defaults.
         self.overrides = list(overrides)
         self.port = servers.free_port()
         self.address = f"127.0.0.1:{self.port}"
         self.data = self.directory / "data"
 
     def spawn(self):
-        """Starts it and does not wait; when that was. `prepare` was called before."""
+        """Start the process without waiting, and return the start time. Call `prepare` first."""
         with open(self.directory / "server.log", "ab") as log:
             begun = time.perf_counter()
             self.process = subprocess.Popen(self.command(), cwd=self.directory, stdin=subprocess.DEVNULL, stdout=log,
@@ -101,12 +101,12 @@ class Broker(Process):
         return begun
 
     def start(self, seconds=120):
-        """Starts it; milliseconds from there to its first answered request."""
+        """Start the broker and return the milliseconds until its first response."""
         self.prepare()
         return self.wait(self.spawn(), seconds)
 
     def wait(self, begun, seconds=120):
-        """Milliseconds from `begun` to the first answered request."""
+        """Wait for the first response and return the milliseconds since `begun`."""
         while True:
             try:
                 with socket.create_connection(("127.0.0.1", self.port), 10) as client:
@@ -117,14 +117,14 @@ class Broker(Process):
                 pass
             if self.process.poll() is not None or time.perf_counter() - begun > seconds:
                 self.end(signal.SIGKILL)
-                raise RuntimeError(f"{self.name} did not answer, see {self.directory}/server.log")
+                raise RuntimeError(f"{self.name} did not respond, see {self.directory}/server.log")
             time.sleep(0.0002 if self.name == "milena" else 0.005)
 
     def prepare(self):
         self.data.mkdir(parents=True, exist_ok=True)
 
     def discard(self):
-        """Stops it at once and removes its files."""
+        """Kill the broker and remove its files."""
         self.end(signal.SIGKILL)
         shutil.rmtree(self.directory, ignore_errors=True)
 
@@ -167,7 +167,7 @@ class Kafka(Broker):
 
 
 class Bare(Process):
-    """A server of the load program: `floor` or `relay`. It ends with this process."""
+    """A baseline server of the load generator, `floor` or `relay`. It exits when this process does."""
 
     def __init__(self, name, load, directory):
         self.name, self.directory = name, pathlib.Path(directory)

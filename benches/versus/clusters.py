@@ -1,7 +1,7 @@
 """Benchmarks a three-broker cluster: the cost of replication, and leader failover.
 
-Every broker is a process of its own on this machine, with its defaults but for three replicas, of which two must have a record
-before acks=all is answered. CPU and memory are those of all three together.
+Each broker is a separate process on this machine. Settings are the defaults, except for a replication factor of 3 and
+min.insync.replicas=2. CPU and memory are totals over the three brokers.
 """
 import os
 import pathlib
@@ -19,7 +19,7 @@ NAMES = ["cluster", "cluster-many"]
 
 
 class KafkaNode(brokers.Kafka):
-    """Formatted for the cluster that it is one of."""
+    """A Kafka node that is formatted as a member of a cluster."""
 
     cluster = None
 
@@ -40,7 +40,7 @@ NODES = {"milena": brokers.Milena, "kafka": KafkaNode}
 
 
 class Cluster:
-    """Looks like one server to the loads, which go to `address`: whoever leads the topic that was made last."""
+    """Presents three brokers as one server. Loads connect to `address`, the leader of the most recently created topic."""
 
     def __init__(self, kind, directory):
         self.name = kind
@@ -105,7 +105,7 @@ def cluster(kinds, driver, directory, asked, note):
         for kind, server in found.items():
             note("cluster-idle", kind, lambda: idle(server, 2 if asked.quick else 10))
             note("cluster-metadata", kind, lambda: driver.load("propagation", None, topic="news", topics=100, brokers=server.addresses()))
-        # A JVM does not start within the seconds that are measured.
+        # A JVM cannot start within the measured interval.
         for _ in range(min(asked.rounds, 3) if "milena" in found else 0):
             note("cluster-catch-up", "milena", lambda: catching_up(driver, found["milena"], size))
         for _ in range(2 if asked.quick else 3):
@@ -118,7 +118,7 @@ def cluster(kinds, driver, directory, asked, note):
 
 
 def floor(driver, directory, size):
-    """Three times what a bare loop needs to receive a record and write it; sending it on is not counted."""
+    """Return three times the baseline server's cost of receiving and writing a record. Forwarding is not included."""
     bare = brokers.Bare("floor", driver.program, pathlib.Path(directory) / "floor")
     try:
         return {"cpu_us_per_record": 3 * loads.produce(128, 1024, 16_384)(driver, bare, size)["cpu_us_per_record"]}
@@ -133,7 +133,7 @@ def idle(server, seconds):
 
 
 def catching_up(driver, server, size):
-    """Answers at 1,000/s for three seconds, without a follower and then while it copies the GiB that it has missed."""
+    """Measure produce latency at 1,000/s for three seconds: with a follower down, then while it catches up on 1 GiB."""
     with loads.Topic(driver, server) as topic:
         time.sleep(1)
         follower = next(node for node in server.nodes if node is not server.leader())
@@ -149,7 +149,7 @@ def catching_up(driver, server, size):
             driving.touch_memory(loads.touched(1024, size))
             back.start()
 
-        # The first second of a load does not count.
+        # The first second of a load is warm-up.
         back = threading.Timer(1, follower.spawn)
         before, meanwhile = p99(os.sync), p99(bring_back)
         back.join()
@@ -159,9 +159,9 @@ def catching_up(driver, server, size):
 
 
 def failed_over(driver, server, way):
-    """One record after the other, while the leader is killed, or stopped as its operator would."""
+    """Produce one record at a time while the leader is killed or stopped cleanly."""
     with loads.Topic(driver, server) as topic:
-        # The replicas are in sync a moment after the topic was made.
+        # Give the replicas of the new topic time to get in sync.
         time.sleep(1)
         leader = server.leader()
         number = signal.SIGKILL if way == "killed" else signal.SIGTERM
@@ -175,7 +175,7 @@ def failed_over(driver, server, way):
 
 
 def many(kinds, driver, directory, asked, note):
-    """Partitions that lie still on all three, and whose leader ends; Kafka gets a tenth of them."""
+    """Measure many idle partitions on three brokers, and their failover. Kafka gets a tenth as many."""
     for kind in kinds:
         count = asked.cluster_partitions // (1 if kind == "milena" else 10)
         server = Cluster(kind, pathlib.Path(directory) / "many")
@@ -191,7 +191,7 @@ def many(kinds, driver, directory, asked, note):
 
 
 def moved(driver, server, way, count):
-    """All that the last node leads is led by others."""
+    """Measure the time until all partitions led by the last node have new leaders."""
     node = server.nodes[-1]
     number = signal.SIGKILL if way == "killed" else signal.SIGTERM
     result = driver.load("moved", None, addr=server.nodes[0].address, without=len(server.nodes), partitions=count,
@@ -210,21 +210,21 @@ ROWS = [
     ("cluster-produce", "cpu_us_per_record", "produce 1 KiB, 16 KiB batches: CPU of all brokers, µs per record", 5),
     ("cluster-floor", "cpu_us_per_record", "three times the floor, µs per record", ""),
     ("cluster-produce", "records_per_second", "records per second", ""),
-    ("cluster-latency", "p50", "1,000 records/s, send to receipt, p50 µs", 1000),
-    ("cluster-latency", "p99", "1,000 records/s, send to receipt, p99 µs", 5000),
-    ("cluster-ack", "p50", "send to answer, 300/s, p50 µs", ""),
-    ("cluster-ack", "p99", "send to answer, 300/s, p99 µs", ""),
-    ("cluster-catch-up", "before_us", "send to answer without a follower, p99 µs", ""),
+    ("cluster-latency", "p50", "1,000 records/s, end-to-end latency, p50 µs", 1000),
+    ("cluster-latency", "p99", "1,000 records/s, end-to-end latency, p99 µs", 5000),
+    ("cluster-ack", "p50", "produce latency, 300/s, p50 µs", ""),
+    ("cluster-ack", "p99", "produce latency, 300/s, p99 µs", ""),
+    ("cluster-catch-up", "before_us", "produce latency with a follower down, p99 µs", ""),
     ("cluster-catch-up", "meanwhile_us", "the same while it catches up, p99 µs", ""),
-    ("cluster-metadata", "p50_us", "from CreateTopics until every broker names the leader, p50 µs", ""),
+    ("cluster-metadata", "p50_us", "from CreateTopics until every broker reports the leader, p50 µs", ""),
     ("cluster-metadata", "p99_us", "the same, p99 µs", 50_000),
     ("cluster-idle", "resident_mib", "resident after the loads, MiB", ""),
     ("cluster-idle", "cpu_percent_of_a_core", "CPU, idle, % of a core", ""),
     ("cluster-killed", "paused_ms", "leader killed: ms without an acknowledgement", 1000),
     ("cluster-stopped", "paused_ms", "leader stopped: ms without an acknowledgement", 200),
-    ("cluster-still", "partitions", "partitions that lie still (Kafka a tenth)", ""),
+    ("cluster-still", "partitions", "idle partitions (a tenth for Kafka)", ""),
     ("cluster-still", "cpu_percent_of_a_core", "CPU of all brokers with them, idle, % of a core", 15),
     ("cluster-still", "resident_mib", "resident with them, MiB", ""),
-    ("cluster-many-killed", "moved_ms", "a broker killed: ms until others lead all it led", 2000),
-    ("cluster-many-stopped", "moved_ms", "a broker stopped: ms until others lead all it led", 1000),
+    ("cluster-many-killed", "moved_ms", "broker killed: ms until all its partitions have new leaders", 2000),
+    ("cluster-many-stopped", "moved_ms", "broker stopped: ms until all its partitions have new leaders", 1000),
 ]

@@ -13,19 +13,19 @@ import brokers
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = brokers.ROOT
 OUT = ROOT / "target" / "versus"
-# What a server does behind its last answer (flushes, collecting garbage) counts this long.
+# CPU time is counted for this long after the last response, to include deferred work (flushes, garbage collection).
 SETTLE_SECONDS = 0.1
-# Since Linux 5.14; Python has no name for it.
+# Available since Linux 5.14; Python has no constant for it.
 MADV_POPULATE_WRITE = 23
 
 
 def load_program():
-    """The path of the load program; it is built when its own sources changed, not when the broker's did."""
+    """Return the path of the load generator. It is rebuilt when its own sources change, not when the broker's do."""
     kept, stamp = OUT / "versus-load", OUT / "versus-load.sources"
     sources = sorted((HERE / "load").glob("*.rs"))
     digest = hashlib.sha256(b"".join(source.read_bytes() for source in sources)).hexdigest()
     if not kept.exists() or not stamp.exists() or stamp.read_text() != digest:
-        complain("building the load program, which takes some minutes the first time")
+        complain("building the load generator, which takes a few minutes the first time")
         built = subprocess.run(["cargo", "build", "--release", "--bench", "versus-load", "--message-format=json"], cwd=ROOT,
                                stdout=subprocess.PIPE, check=True, text=True).stdout
         messages = [json.loads(line) for line in built.splitlines() if line.startswith("{")]
@@ -41,10 +41,11 @@ def load_program():
 
 
 def call(command, server=None, within=180, touch_mib=0, at=None):
-    """Runs a load; its result, with `cpu_ns` of the server between its marks when there is a server.
+    """Run a load and return its result. With a server, `cpu_ns` is the server's CPU time between the marks.
 
-    A load may have several pairs of marks: what the server did in each is in `parts`, and `cpu_ns` is that of the last.
-    With `at`, a function for each mark, nothing of that is read: they are called just before the load goes on.
+    A load may have several pairs of marks: `parts` then holds the server's usage for each, and `cpu_ns` is that of the
+    last. With `at`, which has a function for each mark, no usage is sampled; each function is called just before the load
+    continues.
     """
     process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
     watchdog = threading.Timer(within, process.kill)
@@ -83,15 +84,15 @@ def call(command, server=None, within=180, touch_mib=0, at=None):
 
 
 def touch_memory(mib):
-    """Takes and gives back as much memory as a load fills of the page cache, just before it is measured.
+    """Allocate and free as much memory as the next load will use for the page cache.
 
-    A virtual machine may have handed its free memory to its host, and a page that comes back from there costs whoever
-    touches it first several times what writing to it costs. So nobody who is measured does.
+    A virtual machine may have returned free memory to its host. Faulting such a page back in costs several times as much
+    as writing to it, and that cost must not be charged to the measured server.
     """
     if mib == 0:
         return
     taken = []
-    # Page by page, as the page cache takes them for small writes, and in large pieces as for large ones.
+    # Touch both small pages and huge pages, which the page cache uses for small and large writes.
     for pieces in (mmap.MADV_NOHUGEPAGE, mmap.MADV_HUGEPAGE):
         memory = mmap.mmap(-1, mib << 20, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
         memory.madvise(pieces)
@@ -107,7 +108,7 @@ def taken(server):
 
 
 def between(before, after):
-    """What a server used from one mark to the next, and its resident memory at both."""
+    """Return a server's usage between two marks, and its resident memory at both."""
     used = {key: after[key] - before[key] for key in ("cpu_ns", "user_ns", "system_ns")}
     return {**used, "resident_kib": (before["resident_kib"], after["resident_kib"])}
 
@@ -117,7 +118,7 @@ def words(options):
 
 
 class Driver:
-    """The load program, and librdkafka's in an interpreter that has it."""
+    """Runs the load generator and the librdkafka loads."""
 
     def __init__(self):
         self.program = load_program()

@@ -1,7 +1,7 @@
 """Benchmarks consumer groups: idle groups, offset commits, rebalances, offset loading and a large group.
 
-Each figure has a server of its own, with the one or two settings it says. Kafka's JVM takes the same load once before it is
-measured, under other names, where the load is short. A function gives numbers by name.
+Each benchmark starts its own server with the settings it lists, and returns metrics by name. Short loads run once against
+Kafka beforehand, with different group names, to warm up the JVM.
 """
 import contextlib
 import pathlib
@@ -18,12 +18,12 @@ NAMES = ["groups-idle", "commits", "rebalance", "offsets-load", "stall"]
 QUIET = ["group.initial.rebalance.delay.ms=0"]
 
 
-# Size, FindCoordinator 1, correlation id 1, no client id, key "versus", a group's.
+# Size, FindCoordinator 1, correlation id 1, no client id, key "versus", key type group.
 FIND_COORDINATOR = struct.pack(">ihhihh6sb", 19, 10, 1, 1, -1, 6, b"versus", 0)
 
 
 def prime(driver, server):
-    """The first question makes the offsets topic; Kafka answers it before it coordinates all of its partitions."""
+    """Create the offsets topic with a first request. Kafka responds before it has loaded all of the topic's partitions."""
     with socket.create_connection(("127.0.0.1", server.port), 10) as client:
         client.sendall(FIND_COORDINATOR)
         client.recv(4)
@@ -32,7 +32,7 @@ def prime(driver, server):
 
 @contextlib.contextmanager
 def broker(kind, driver, directory, overrides=()):
-    """A server with these settings, which is gone afterwards."""
+    """Run a server with these settings, and discard it afterwards."""
     place = pathlib.Path(tempfile.mkdtemp(prefix=f"{kind}-groups-", dir=directory))
     server = brokers.BROKERS[kind](place, overrides=[*QUIET, *overrides])
     try:
@@ -46,7 +46,7 @@ def broker(kind, driver, directory, overrides=()):
 
 
 def idle(kind, driver, directory, asked):
-    """Groups of three members, 30 members a connection, one heartbeat each three seconds."""
+    """Measure idle groups of three members, with 30 members per connection and a heartbeat every three seconds."""
     seconds = 6 if asked.quick else 20
     with broker(kind, driver, directory) as server:
         if kind == "kafka":
@@ -77,7 +77,7 @@ def topic(driver, server, partitions, name="versus"):
 
 
 def commits(kind, driver, directory, asked):
-    """Offsets of one partition a request, and of a hundred; of committers that are no members, and of members."""
+    """Measure commits of 1 and 100 partitions per request, from standalone consumers and from group members."""
     size = 0.1 if asked.quick else 1
     numbers = {}
     with broker(kind, driver, directory) as server:
@@ -115,12 +115,12 @@ def rebalance(kind, driver, directory, asked):
 
 
 def offsets_load(kind, driver, directory, asked):
-    """A stop, and a start with many committed offsets: from the start until groups have theirs."""
+    """Measure the time from a restart with many committed offsets until the groups can fetch them."""
     groups = 1000 if asked.quick else 10_000
     numbers = {"offsets": groups * 100}
     with broker(kind, driver, directory) as server:
         shape = {"topic": topic(driver, server, 100), "partitions": 100, "groups": groups}
-        # One connection, whose turn is every group once: several share a total as they are served.
+        # One connection commits once for every group. Several connections would split the total unevenly.
         driver.load("commits", server, within=900, kind="simple", commits=groups * 100, warm="no", connections=1, **shape)
         for name, number in (("clean", signal.SIGTERM), ("killed", signal.SIGKILL)):
             server.end(number)
@@ -128,7 +128,7 @@ def offsets_load(kind, driver, directory, asked):
             numbers[f"{name}_start_ms"] = server.start()
             asking = (time.perf_counter() - begun) * 1000
             result = driver.load("offset-wait", server, within=300, **shape)
-            # The load program's clock begins when it asks first; it takes some milliseconds to begin.
+            # The load generator's clock starts at its first request, a few milliseconds after it was launched.
             numbers[f"{name}_first_ms"] = asking + result["first_ms"]
             numbers[f"{name}_all_ms"] = (time.perf_counter() - begun) * 1000
             numbers[f"{name}_cpu_ms"] = server.cpu_ns() / 1e6
@@ -136,15 +136,15 @@ def offsets_load(kind, driver, directory, asked):
 
 
 def stall(kind, driver, directory, asked):
-    """A group of 1,000 members and 10,000 partitions that members join, and the heartbeats of others meanwhile."""
-    # Kafka holds files and memory maps open for each partition, of which the system gives it only so many.
+    """Measure joins to a group of 1,000 members and 10,000 partitions, and other groups' heartbeat latency meanwhile."""
+    # Kafka keeps files and memory maps open for each partition, and the system limits both.
     members, partitions = (100, 1000) if asked.quick else (1000, 10_000 if kind == "milena" else 2000)
     joins = 2 if asked.quick else 5
     with broker(kind, driver, directory) as server:
         result = driver.load("stall", server, gated=True, within=900, topic=topic(driver, server, partitions, "large"),
                              partitions=partitions, members=members, joins=joins)
     quiet, busy = result["parts"]
-    # What the others' heartbeats cost goes off.
+    # Subtract the cost of the other groups' heartbeats.
     alone = quiet["cpu_ns"] / result["quiet_seconds"] * result["join_seconds"]
     numbers = {"members": members, "partitions": partitions, "formed_ms": result["formed_ms"],
                "stable_p50_ms": result["stable"]["p50_us"] / 1e3, "stable_max_ms": result["stable"]["max_us"] / 1e3,
@@ -160,47 +160,47 @@ MEASURES = dict(zip(NAMES, (idle, commits, rebalance, offsets_load, stall)))
 
 # Figure, number, title, goal.
 ROWS = [
-    ("groups-idle", "groups", "groups of 3 members that lie still", ""),
-    ("groups-idle", "resident_mib_groups", "resident growth by them, MiB", 95),
+    ("groups-idle", "groups", "idle groups of 3 members", ""),
+    ("groups-idle", "resident_mib_groups", "resident growth from the groups, MiB", 95),
     ("groups-idle", "resident_kib_per_group", "the same per group, KiB", ""),
-    ("groups-idle", "resident_mib_connections", "resident growth by their connections, MiB", ""),
+    ("groups-idle", "resident_mib_connections", "resident growth from their connections, MiB", ""),
     ("groups-idle", "resident_mib_after", "resident afterwards, MiB", ""),
     ("groups-idle", "join_ms", "joining all of them, ms", ""),
     ("groups-idle", "join_cpu_us_per_group", "CPU of joining, µs per group", ""),
     *(("groups-idle", f"{name}_{key}", f"heartbeats {how}: {title}", goal)
-      for name, how in (("alone", "one by one"), ("together", "30 of a connection at once"))
+      for name, how in (("alone", "one by one"), ("together", "30 per connection at once"))
       for key, title, goal in (("per_second", "per second", ""), ("percent_of_a_core", "% of a core", 15),
                                ("cpu_us", "CPU, µs each", ""), ("user_us", "user CPU, µs each", 5),
-                               ("system_us", "system CPU, µs each", ""), ("p50_us", "answered, p50 µs", ""),
-                               ("p99_us", "answered, p99 µs", ""))),
-    *(("commits", f"{who}_{partitions}_{what}_{key}", f"{what}, {by}, {partitions} a request: {title}",
+                               ("system_us", "system CPU, µs each", ""), ("p50_us", "latency, p50 µs", ""),
+                               ("p99_us", "latency, p99 µs", ""))),
+    *(("commits", f"{who}_{partitions}_{what}_{key}", f"{what}, {by}, {partitions} per request: {title}",
        40 if (key, what) == ("cpu_us", "commit") else "")
-      for who, by, partitions in (("simple", "no members", 1), ("member", "members", 1), ("simple", "no members", 100))
+      for who, by, partitions in (("simple", "non-members", 1), ("member", "members", 1), ("simple", "non-members", 100))
       for what in ("commit", "fetch")
       for key, title in (("per_second", "offsets per second"), ("per_core", "offsets per second of CPU"),
                          ("cpu_us", "CPU, µs per offset"), ("user_us", "user CPU, µs per offset"),
-                         ("p99_us", "answered, p99 µs"))),
+                         ("p99_us", "latency, p99 µs"))),
     ("rebalance", "classic_p50_ms", "classic, first JoinGroup to assigned, p50 ms", ""),
     ("rebalance", "classic_p99_ms", "the same, p99 ms", 5),
-    ("rebalance", "consumer_p50_ms", "consumer protocol, interval 0, first heartbeat to share, p50 ms", ""),
+    ("rebalance", "consumer_p50_ms", "consumer protocol, interval 0, first heartbeat to assignment, p50 ms", ""),
     ("rebalance", "consumer_p99_ms", "the same, p99 ms", ""),
-    ("rebalance", "heartbeats_p50", "heartbeats of the new member for it, p50", ""),
+    ("rebalance", "heartbeats_p50", "heartbeats that the new member needed, p50", ""),
     ("rebalance", "heartbeats_p99", "the same, p99", ""),
     ("offsets-load", "offsets", "offsets to load", ""),
     *(("offsets-load", f"{name}_{key}", f"{how}: {title}", goal)
       for name, how in (("clean", "after a clean stop"), ("killed", "after SIGKILL"))
-      for key, title, goal in (("start_ms", "start to first answer, ms", ""),
-                               ("first_ms", "start to the first group with its offsets, ms", 2000),
-                               ("all_ms", "start to all groups with theirs, ms", 2000),
-                               ("cpu_ms", "CPU of it, ms", ""))),
+      for key, title, goal in (("start_ms", "start to first response, ms", ""),
+                               ("first_ms", "start until the first group's offsets are loaded, ms", 2000),
+                               ("all_ms", "start until all offsets are loaded, ms", 2000),
+                               ("cpu_ms", "CPU, ms", ""))),
     ("stall", "members", "members of the large group", ""),
     ("stall", "partitions", "its partitions", ""),
     ("stall", "formed_ms", "forming it, ms", ""),
     ("stall", "stable_p50_ms", "a member joins it: until stable, p50 ms", ""),
-    ("stall", "cpu_ms_per_join", "CPU of that, with all its heartbeats, ms", ""),
-    ("stall", "heartbeats_per_join", "heartbeats of that", ""),
+    ("stall", "cpu_ms_per_join", "CPU per join, including heartbeats, ms", ""),
+    ("stall", "heartbeats_per_join", "heartbeats per join", ""),
     *(("stall", f"{phase}_{place}_{key}_us", f"heartbeat of a group {where} {when}, {key} µs", "")
-      for place, where in (("near", "of its offsets partition"), ("far", "of another one"))
+      for place, where in (("near", "on the same offsets partition"), ("far", "on another offsets partition"))
       for phase, when in (("quiet", "before"), ("rebalancing", "meanwhile"))
       for key in ("p50", "p99", "max")),
 ]

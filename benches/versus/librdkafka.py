@@ -2,7 +2,7 @@
 
     librdkafka.py produce|consume|latency key=value…
 
-The marks are those of the load program: `begin` and `end` on a line, each followed by waiting for one; then the result.
+Like the load generator, it prints `begin` and `end`, waits for an input line after each, and then prints the result.
 """
 import ctypes
 import json
@@ -34,7 +34,7 @@ def summary(samples_ns):
 
 
 def way(options):
-    """Whom it connects to; with `ca`, over TLS."""
+    """Return the connection settings. With `ca`, they enable TLS."""
     tls = {"security.protocol": "ssl", "ssl.ca.location": options["ca"]} if "ca" in options else {}
     return {"bootstrap.servers": options["addr"], **tls}
 
@@ -80,13 +80,13 @@ def consume(options):
     records, seen = int(options["records"]), 0
     made = consumer(options, 0, **{"queued.min.messages": 1_000_000})
     deadline = time.monotonic() + PATIENCE_SECONDS
-    # Fetching begins with the assignment, so what comes before the first mark is small.
+    # Fetching starts with the assignment, so little is fetched before the first mark.
     mark("begin")
     begun = time.perf_counter()
     while seen < records:
         seen += sum(1 for message in made.consume(10_000, 1.0) if not message.error())
         if time.monotonic() > deadline:
-            raise RuntimeError(f"{seen} of {records} records came")
+            raise RuntimeError(f"received {seen} of {records} records")
     seconds = time.perf_counter() - begun
     mark("end")
     result({"records": records, "seconds": seconds, "records_per_second": records / seconds})
@@ -94,7 +94,7 @@ def consume(options):
 
 
 def receive(options):
-    """The receiving process of `latency`: says that it is ready, then how long each record travelled."""
+    """The consumer process of `latency`. It reports that it is ready, then each record's end-to-end latency."""
     count, uncounted = int(options["count"]), int(options["uncounted"])
     made = consumer(options, int(options["from"]))
     waits, told = [], False
@@ -103,11 +103,11 @@ def receive(options):
         message = made.poll(1.0)
         now = time.monotonic_ns()
         if time.monotonic() > deadline:
-            raise RuntimeError(f"{len(waits)} of {count} records came")
+            raise RuntimeError(f"received {len(waits)} of {count} records")
         if message is None or message.error():
             continue
         if not told:
-            # The first record is a sign only: from here on the consumer is where it will be.
+            # The first record only signals that the consumer has reached the end of the log.
             told = True
             print("ready", flush=True)
             continue

@@ -10,7 +10,7 @@ import brokers
 from driving import OUT
 
 
-# Partitions of a topic that lie still, and so those made by one request.
+# The number of partitions per idle topic, and therefore per CreateTopics request.
 PER_TOPIC = 1000
 
 
@@ -19,7 +19,7 @@ def median(samples):
 
 
 def starts(kind, directory, rounds):
-    """Milliseconds from start to first answer, and from SIGTERM to gone with nothing unflushed: empty directories."""
+    """Measure start to first response and SIGTERM to exit, in milliseconds, on empty directories."""
     up, down = [], []
     for number in range(rounds):
         broker = brokers.BROKERS[kind](pathlib.Path(directory) / f"{kind}-start-{number}")
@@ -33,7 +33,7 @@ def starts(kind, directory, rounds):
 
 
 def idle(kind, directory, seconds):
-    """A broker nobody has asked for anything."""
+    """Measure the resource usage of an idle broker."""
     broker = brokers.BROKERS[kind](pathlib.Path(directory) / f"{kind}-idle")
     try:
         broker.start()
@@ -48,9 +48,9 @@ def idle(kind, directory, seconds):
 
 
 def partitions(kind, driver, directory, count, settle):
-    """Topics that lie still: never written, then one batch each; stops and kills, and the starts after them.
+    """Measure idle partitions, first empty and then with one batch each, and restarts after clean stops and kills.
 
-    The page cache is warm. A start counts until the first answer, which comes when all partitions are led.
+    The page cache is warm. Start time runs until the first response, which is sent once all partitions have a leader.
     """
     broker = brokers.BROKERS[kind](pathlib.Path(directory) / f"{kind}-partitions")
     topics = {"topic": "still", "topics": max(1, count // PER_TOPIC), "partitions": min(count, PER_TOPIC)}
@@ -66,13 +66,13 @@ def partitions(kind, driver, directory, count, settle):
         found[f"{name}_files_per_partition"] = (found[f"{name}_open_files"] - found.get("empty_open_files", 0)) / count
 
     def again(name, number):
-        """Ends it, starts it, and sees to it that everything is there."""
+        """Restart the broker and verify that all partitions have a leader."""
         found[f"{name}_stop_ms"] = broker.end(number, seconds=300)
         found[f"{name}_start_ms"] = broker.start(seconds=300)
         found[f"{name}_start_cpu_ms"] = broker.cpu_ns() / 1e6
         asked = driver.load("questions", broker, rounds=5)
         if asked["metadata"]["partitions"] < count:
-            raise RuntimeError(f"{name}: {asked['metadata']['partitions']} of {count} partitions are led")
+            raise RuntimeError(f"{name}: {asked['metadata']['partitions']} of {count} partitions have a leader")
         for question in ("metadata", "log_dirs"):
             found[f"{question}_p50_ms"] = asked[question]["answered"]["p50_us"] / 1e3
             found[f"{question}_beside_max_ms"] = asked[question]["small"]["max_us"] / 1e3
@@ -110,7 +110,7 @@ def partitions(kind, driver, directory, count, settle):
 
 
 def until_taken(driver, broker, load, **options):
-    """Runs a load that writes; Kafka refuses for a while after it has named the leaders of many partitions."""
+    """Run a write load with retries. With many partitions, Kafka rejects writes for a while after it reports their leaders."""
     for left in range(10, -1, -1):
         try:
             return driver.load(load, broker, within=600, **options)
@@ -129,7 +129,7 @@ def binary():
 
 
 def many(driver, broker, seconds, rate, prefill_mib):
-    """1,000 producers, 50 consumers at the tail, and then also one reader from the start; memory all the while."""
+    """Run 1,000 producers and 50 tail consumers, then add a reader from the log start. Memory is sampled throughout."""
     import threading
     samples, over = [], threading.Event()
 
@@ -161,7 +161,7 @@ def many(driver, broker, seconds, rate, prefill_mib):
 
 
 def forget_pages(data):
-    """Drops a data directory's pages from the cache, so that the reader finds its bytes on the disk."""
+    """Evict a data directory from the page cache, so that reads go to the disk."""
     import os
     os.sync()
     for path in pathlib.Path(data).rglob("*.log"):

@@ -1,7 +1,7 @@
-"""The figures taken round by round: CPU per record, throughput, latency.
+"""The benchmarks that run in rounds: CPU per record, throughput and latency.
 
-A figure is a function of (driver, server, size) that gives numbers by name; `size` is 1 for a full run and smaller for a
-quick one. Every load has a topic of its own, which is deleted afterwards.
+Each is a function of (driver, server, size) that returns metrics by name; `size` is 1 for a full run and smaller for a
+quick one. Every load has its own topic, which is deleted afterwards.
 """
 import dataclasses
 import itertools
@@ -21,7 +21,7 @@ class Figure:
     measure: typing.Callable
     # The target, in microseconds of broker CPU per record, or by metric.
     goals: dict
-    # Whether the bare server can take the same load.
+    # Whether the baseline server supports this load.
     floor: bool = False
 
 
@@ -35,7 +35,7 @@ class Topic:
     def __enter__(self):
         if self.server.name != "floor":
             made = self.driver.load("create", self.server, topic=self.name, partitions=self.partitions, config=self.config)
-            # The loads go to one address; of several brokers that is whoever leads.
+            # Loads connect to one address, which in a cluster must be the leader's.
             self.server.address = made["leader"]
         return self.name
 
@@ -45,7 +45,7 @@ class Topic:
 
 
 def per_record(result):
-    """The numbers of a result that has CPU time."""
+    """Derive the metrics of a result that includes CPU time."""
     numbers = {"cpu_us_per_record": result["cpu_ns"] / result["records"] / 1e3,
                "records_per_second": result["records_per_second"]}
     if "requests" in result:
@@ -59,7 +59,7 @@ def per_record(result):
 
 
 def touched(mib, size):
-    """Memory to be had from the host before a load that writes so much."""
+    """Return the MiB of memory to pre-fault before a load that writes `mib` MiB."""
     return int(mib * size) + 64
 
 
@@ -90,7 +90,7 @@ def consume(mib, rounds, record_bytes):
 
 
 def pair(mib, record_bytes, batch_bytes):
-    """Both ends at once. Requests are of two kinds here, so there is no figure for one."""
+    """Produce and consume concurrently. The request types are mixed, so no per-request cost is reported."""
     def measure(driver, server, size):
         records = int(mib * size * MIB // record_bytes)
         with Topic(driver, server) as topic:
@@ -103,7 +103,7 @@ def pair(mib, record_bytes, batch_bytes):
 
 
 def librdkafka(mib, record_bytes, batch_bytes):
-    """Produces, then consumes, with librdkafka; numbers of both."""
+    """Produce and then consume with librdkafka, and report metrics for both."""
     def measure(driver, server, size):
         records = int(mib * size * MIB // record_bytes)
         with Topic(driver, server) as topic:
@@ -140,7 +140,7 @@ def received(result):
 
 
 def acknowledged(config, seconds):
-    """From send to answer, one request after the other, 300 a second."""
+    """Measure produce latency with one request in flight, at 300 requests per second."""
     def measure(driver, server, size):
         with Topic(driver, server, config=config) as topic:
             result = driver.load("ack", server, gated=True, topic=topic, rate=300, seconds=max(1.0, seconds * size),
@@ -150,9 +150,9 @@ def acknowledged(config, seconds):
 
 
 def catch_up(mib, cold):
-    """One client reads what is old as fast as it can, while 200 requests of ten records a second come and are followed.
+    """One client reads old records at full speed, while 200 requests of ten records per second are produced and consumed.
 
-    What coming and following cost is measured before, for the same time, and is not counted.
+    The cost of the live traffic is measured beforehand for the same duration, and subtracted.
     """
     def measure(driver, server, size):
         records = int(mib * size * MIB // 1024)
@@ -173,7 +173,7 @@ def catch_up(mib, cold):
 
 
 def tails(mib, mb_per_second):
-    """Three readers at the tail, 500 records a second: alone, beside a reader of old records from the cache, and from the disk."""
+    """Measure three tail readers at 500 records/s: alone, and with a catch-up reader served from the page cache or the disk."""
     def measure(driver, server, size):
         seconds = max(2.0, 8 * size)
         steady = {"rate": 500, "record_bytes": 100, "readers": 3, "seconds": seconds, "within": 300}
@@ -194,7 +194,7 @@ def tails(mib, mb_per_second):
 
 
 def prefill(driver, server, topic, records):
-    """Old records in four partitions, in the batches that the Java client makes."""
+    """Write old records to four partitions, in batches like the Java client's."""
     driver.load("produce", server, within=300, touch_mib=touched(records >> 10, 1), topic=topic, partitions=4, records=records,
                 record_bytes=1024, batch_bytes=16_384)
 
@@ -225,22 +225,22 @@ FIGURES = [
            {"p50": 200, "p99": 500}),
     Figure("latency-rd-10k", "librdkafka at both ends, 10,000 records/s", "latency", librdkafka_latency(10_000, 3),
            {"p50": 300, "p99": 1000}),
-    Figure("ack", "send to answer, no fsync, 300/s", "latency", acknowledged("", 1), {}),
-    Figure("ack-fsync", "send to answer, flush.messages=1, 300/s", "latency", acknowledged("flush.messages:1", 2),
+    Figure("ack", "produce latency, no fsync, 300/s", "latency", acknowledged("", 1), {}),
+    Figure("ack-fsync", "produce latency, flush.messages=1, 300/s", "latency", acknowledged("flush.messages:1", 2),
            {"p50": "fdatasync x 2"}),
-    Figure("catch-up-warm", "old records while others come, 1 KiB, page cache warm", "catch-up", catch_up(1024, False), {}),
-    Figure("catch-up-cold", "old records while others come, 1 KiB, from the disk", "catch-up", catch_up(1024, True), {}),
-    Figure("tails", "readers at the tail beside one of old records", "catch-up", tails(1024, 100), {}),
+    Figure("catch-up-warm", "catch-up read under live traffic, 1 KiB, page cache warm", "catch-up", catch_up(1024, False), {}),
+    Figure("catch-up-cold", "catch-up read under live traffic, 1 KiB, from disk", "catch-up", catch_up(1024, True), {}),
+    Figure("tails", "tail readers during a catch-up read", "catch-up", tails(1024, 100), {}),
 ]
 
 
 def relay(driver, server, size):
-    """The floor of `latency-1k`: the same requests through a process that only hands them on."""
+    """The baseline of `latency-1k`: the same requests through a process that only forwards them."""
     return received(driver.load("relay-latency", server, rate=1000, seconds=max(1.0, 3 * size), record_bytes=100))
 
 
 def bare_fdatasync(driver, directory, size):
-    """The floor of `ack-fsync`: the same bytes at the same pace, written and synced."""
+    """The baseline of `ack-fsync`: the same bytes written and synced at the same rate."""
     result = driver.load("fdatasync", None, file=f"{directory}/bare-fdatasync", rate=300, seconds=max(1.0, 2 * size),
                          record_bytes=1024)
     return {key: result["synced"][f"{key}_us"] for key in ("p50", "p99")}

@@ -1,6 +1,6 @@
 """Benchmarks log recovery after SIGKILL, and compaction.
 
-Each figure has servers of its own, measured in turn, round by round; it gives numbers by name for each server and round.
+Each benchmark starts its own servers and measures them alternately. It reports metrics by name for each server and round.
 """
 import contextlib
 import pathlib
@@ -17,7 +17,7 @@ MIB = 1 << 20
 
 @contextlib.contextmanager
 def servers(kinds, directory, name, overrides=()):
-    """One of each kind with these settings, all up; gone afterwards."""
+    """Run one server of each kind with these settings, and discard them afterwards."""
     found = {}
     try:
         for kind in kinds:
@@ -30,14 +30,15 @@ def servers(kinds, directory, name, overrides=()):
 
 
 def turns(found, number):
-    """Who goes first changes with the round."""
+    """Alternate the order of the servers between rounds."""
     return list(found.items())[::1 if number % 2 == 0 else -1]
 
 
 def recovery(kinds, driver, directory, asked, note):
-    """1,000 partitions with 1 GiB together, killed while they are written to: until all serve again, page cache warm.
+    """Kill a broker with 1 GiB in 1,000 partitions under write load, and measure until all serve again. The page cache is
+    warm.
 
-    What is written under load adds a few MiB a round. Neither broker has flushed what is there, so each round recovers all.
+    The write load adds a few MiB per round. Neither broker has flushed the data, so every round recovers all of it.
     """
     topics, mib = ({"topics": 2, "partitions": 50}, 64) if asked.quick else ({"topics": 10, "partitions": 100}, 1024)
     topics = {"topic": "killed", **topics}
@@ -63,16 +64,16 @@ def killed(driver, server, topics):
             **{key: result[key] for key in ("answered_ms", "produced_ms", "served_ms")}}
 
 
-# Nobody waits for a cleaner that sleeps; everything else as it comes.
+# A short backoff keeps the cleaner's sleep out of the measurement. All other settings are defaults.
 CLEANER = ["log.cleaner.backoff.ms=100"]
 SEGMENT_MIB = 64
 
 
 def clean(kinds, driver, directory, asked, note):
-    """A topic of keys that were overwritten some ten times, turned into a compacted one: until it is clean.
+    """Measure compaction of a topic whose keys were overwritten about ten times.
 
-    The clock begins with the change of `cleanup.policy` and ends when `cleaner-offset-checkpoint` says that everything below
-    the active segment is clean. Input is those segments' bytes.
+    Timing starts when `cleanup.policy` changes and ends when `cleaner-offset-checkpoint` reaches the active segment. The
+    input size is that of the segments before it.
     """
     with servers(kinds, directory, "clean", CLEANER) as found:
         for number in range(asked.rounds):
@@ -110,7 +111,7 @@ def cleaned(driver, server, asked, number, record_bytes):
 
 
 def clean_until(data, topic):
-    """The offset below which the topic's only partition is clean, from the file that both brokers write."""
+    """Return the cleaner checkpoint of the topic's only partition, from the file that both brokers write."""
     try:
         lines = (data / "cleaner-offset-checkpoint").read_text().splitlines()
     except OSError:
@@ -122,11 +123,11 @@ MEASURES = {"recovery": recovery, "clean": clean}
 
 # Figure, number, title, goal.
 ROWS = [
-    ("recovery", "gib", "1,000 partitions, killed under load: GiB in them", ""),
-    ("recovery", "answered_ms", "ms until the first answer", ""),
-    ("recovery", "produced_ms", "ms until every partition took a batch", ""),
-    ("recovery", "served_ms", "ms until every partition gave records, too", 2000),
-    ("recovery", "cpu_ms", "CPU of it, ms", ""),
+    ("recovery", "gib", "1,000 partitions, killed under load: total GiB", ""),
+    ("recovery", "answered_ms", "ms until the first response", ""),
+    ("recovery", "produced_ms", "ms until every partition accepted a batch", ""),
+    ("recovery", "served_ms", "ms until every partition also served a fetch", 2000),
+    ("recovery", "cpu_ms", "recovery CPU, ms", ""),
     ("recovery", "resident_mib", "resident afterwards, MiB", ""),
     *((f"clean-{size}", key, f"compaction, {what}: {title}", goal)
       for size, what in ((1024, "1 KiB records"), (100, "100 B records"))

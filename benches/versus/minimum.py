@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""How fast consumers read what is there already, with different `fetch.min.bytes`.
+"""Measures how fast consumers read stored records with different values of `fetch.min.bytes`.
 
     benches/versus/minimum.py [--seconds 5] [--mib 256] [--segment-mib 1024] [--port P] [BINARY...]
 
-Each server in turn: Apache Kafka, target/dist/milena, and every binary named. librdkafka's consumer reads for a few
-seconds or to the end, Kafka's own (its ConsumerPerformance) a tenth of it; both with `max.partition.fetch.bytes` as it is
-by default, 1 MiB. Figures are MB/s.
+Runs Apache Kafka, target/dist/milena and every given binary in turn. librdkafka's consumer reads for a few
+seconds or to the end, and Kafka's ConsumerPerformance reads a tenth of the data. Both use the default
+`max.partition.fetch.bytes` of 1 MiB. Figures are MB/s.
 """
 import argparse
 import os
@@ -97,7 +97,7 @@ def main():
     parser.add_argument("--seconds", type=int, default=5)
     parser.add_argument("--mib", type=int, default=256)
     parser.add_argument("--segment-mib", type=int, default=1024)
-    parser.add_argument("--port", type=int, help="of each server; Kafka's controller takes the next; any free one when unset")
+    parser.add_argument("--port", type=int, help="the port of each server; Kafka's controller uses the next (default: any free port)")
     asked = parser.parse_args()
     print(f"{'':22} {'':12}" + "".join(f"{least:12}" for least in MINIMA))
     with tempfile.TemporaryDirectory(prefix="milena-minimum-") as directory:

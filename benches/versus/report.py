@@ -1,4 +1,4 @@
-"""Tables of what was measured: medians, the spread beside them, ratios, goals. Markdown for people, JSON for programs."""
+"""Formats the results as Markdown tables (medians, ranges, ratios and goals) and as JSON."""
 import json
 import os
 import platform
@@ -15,7 +15,7 @@ from driving import OUT, ROOT
 
 
 def short(value):
-    """Three significant digits, thousands with commas."""
+    """Format a number with three significant digits and thousands separators."""
     if value is None:
         return "–"
     if abs(value) >= 100:
@@ -24,7 +24,7 @@ def short(value):
 
 
 def judged(goal, value):
-    """A goal, and whether it is met."""
+    """Format a goal and whether it was met."""
     if goal in ("", None) or not isinstance(goal, (int, float)):
         return goal or ""
     return short(goal) if value is None else f"{short(goal)} {'met' if value <= goal else 'missed'}"
@@ -49,7 +49,7 @@ class Samples:
         return statistics.median(values) if values else None
 
     def shown(self, figure, server, name):
-        """The median, with the smallest and the largest behind it."""
+        """Format the median, followed by the minimum and maximum."""
         values = self.all(figure, server, name)
         if not values:
             return "–"
@@ -104,7 +104,7 @@ def throughput(samples, figures):
                          short(samples.median(figure.name, "milena", "answer_p50_us")),
                          short(samples.median(figure.name, "kafka", "answer_p50_us"))])
     return table(["records per second, one client (pair)", "Milena", "Kafka", "Milena / Kafka", "floor",
-                  "Milena answers after µs", "Kafka answers after µs"], rows) if rows else ""
+                  "Milena p50 latency, µs", "Kafka p50 latency, µs"], rows) if rows else ""
 
 
 BARE = {"latency-1k": "relay", "ack-fsync": "fdatasync"}
@@ -127,19 +127,19 @@ def latency(samples, figures):
 
 
 LIFECYCLE = [
-    ("start", "start_ms", "start to first answered request, empty directory, ms", 15),
-    ("start", "stop_ms", "SIGTERM to gone, nothing unflushed, ms", 200),
-    ("in-memory", "start_ms", "the same in a host program, data in memory, ms", 7),
+    ("start", "start_ms", "start to first response, empty directory, ms", 15),
+    ("start", "stop_ms", "SIGTERM to exit, nothing unflushed, ms", 200),
+    ("in-memory", "start_ms", "start of an embedded broker, data in memory, ms", 7),
     ("idle", "resident_mib", "resident, idle, MiB", 15),
     ("idle", "cpu_percent_of_a_core", "CPU, idle, % of a core", 0.2),
     ("idle", "threads", "threads", "fixed"),
     ("idle", "open_files", "open files, idle", ""),
     ("after loads", "resident_mib", "resident after all loads, MiB", ""),
-    ("partitions", "partitions", "partitions that lie still", ""),
-    ("partitions", "created_per_second", "made per second, a thousand a request", ""),
-    ("partitions", "create_cpu_us_per_partition", "CPU of making one, µs", ""),
-    ("partitions", "filled_per_second", "first batches per second, which make the files", ""),
-    ("partitions", "fill_cpu_us_per_partition", "CPU of one, µs", ""),
+    ("partitions", "partitions", "idle partitions", ""),
+    ("partitions", "created_per_second", "created per second, 1,000 per request", ""),
+    ("partitions", "create_cpu_us_per_partition", "CPU per created partition, µs", ""),
+    ("partitions", "filled_per_second", "first batches per second (these create the files)", ""),
+    ("partitions", "fill_cpu_us_per_partition", "CPU per first batch, µs", ""),
     *(("partitions", f"{state}_{key}", f"{title}, {what}", goal)
       for key, title, goal in (("resident_mib", "resident, MiB", 1024), ("kib_per_partition", "growth per partition, KiB", 8),
                                ("files_per_partition", "open files per partition", 0))
@@ -150,15 +150,15 @@ LIFECYCLE = [
                                  ("unwritten_killed", "SIGKILL, never written", ("", 30_000)),
                                  ("written_killed", "SIGKILL, one batch each", ("", 30_000)),
                                  ("written_clean", "a clean stop, one batch each", ("200 + flush", 10_000)))
-      for key, title, goal in (("stop_ms", "ms to be gone:", goals[0]), ("start_ms", "ms to start after", goals[1]),
+      for key, title, goal in (("stop_ms", "ms to exit:", goals[0]), ("start_ms", "ms to start after", goals[1]),
                                ("start_cpu_ms", "CPU ms to start after", "")) if (key, state[-6:]) != ("stop_ms", "killed")),
-    ("partitions", "untouched_stop_ms", "ms to be gone: a clean stop, nothing unflushed", 1000),
+    ("partitions", "untouched_stop_ms", "ms to exit: a clean stop, nothing unflushed", 1000),
     ("partitions", "written_cpu_percent_of_a_core", "CPU, idle after they were written, % of a core", 2),
     ("partitions", "restarted_cpu_percent_of_a_core", "CPU, idle after a start, % of a core", 2),
-    ("partitions", "metadata_p50_ms", "Metadata of all, ms", ""),
-    ("partitions", "metadata_beside_max_ms", "the longest another client waited meanwhile, ms", ""),
-    ("partitions", "log_dirs_p50_ms", "DescribeLogDirs of all, ms", ""),
-    ("partitions", "log_dirs_beside_max_ms", "the longest another client waited meanwhile, ms", ""),
+    ("partitions", "metadata_p50_ms", "Metadata for all partitions, ms", ""),
+    ("partitions", "metadata_beside_max_ms", "maximum latency of another client meanwhile, ms", ""),
+    ("partitions", "log_dirs_p50_ms", "DescribeLogDirs for all partitions, ms", ""),
+    ("partitions", "log_dirs_beside_max_ms", "maximum latency of another client meanwhile, ms", ""),
     ("binary", "stripped_mb", "stripped binary, MB", 20),
 ]
 
@@ -173,24 +173,24 @@ def lifecycle(samples):
 
 TAILS = [
     *((f"{state}_{key}", f"{what}, {key} µs", "")
-      for state, what in (("quiet", "nobody else reads"), ("warm", "beside a reader of old records in the page cache"),
-                          ("cold", "beside a reader of old records on the disk"))
+      for state, what in (("quiet", "tail read, no other reader"), ("warm", "tail read during a catch-up read from the page cache"),
+                          ("cold", "tail read during a catch-up read from disk"))
       for key in ("p50", "p99")),
-    ("warm_times_quiet", "p99 beside the reader of the page cache / alone", 3),
-    ("cold_times_quiet", "p99 beside the reader of the disk / alone", 3),
-    ("warm_mb_per_second", "the reader of the page cache had MB/s", ""),
-    ("cold_mb_per_second", "the reader of the disk had MB/s", ""),
+    ("warm_times_quiet", "p99 with the page cache reader / alone", 3),
+    ("cold_times_quiet", "p99 with the disk reader / alone", 3),
+    ("warm_mb_per_second", "catch-up read from the page cache, MB/s", ""),
+    ("cold_mb_per_second", "catch-up read from disk, MB/s", ""),
 ]
 
 
 def life(samples):
-    """Recovery and compaction, and readers at the tail beside others."""
+    """Build the table of recovery, compaction and tail read latency."""
     wanted = [*logs.ROWS, *(("tails", *row) for row in TAILS)]
     rows = [[title, samples.shown(figure, "milena", name), judged(goal, samples.median(figure, "milena", name)),
              samples.shown(figure, "kafka", name), samples.ratio(figure, name)]
             for figure, name, title, goal in wanted
             if samples.all(figure, "milena", name) or samples.all(figure, "kafka", name)]
-    return table(["the log over its life", "Milena", "goal", "Kafka", "Kafka / Milena"], rows) if rows else ""
+    return table(["recovery, compaction and tail reads", "Milena", "goal", "Kafka", "Kafka / Milena"], rows) if rows else ""
 
 
 def in_rows(title, rows_of):
@@ -209,7 +209,7 @@ IN_ROWS = [in_rows("three brokers, three replicas", clusters.ROWS), in_rows("gro
 
 
 def many(found):
-    """`found` by server, as lifecycle.many gives it."""
+    """Build the table of the mixed load. `found` holds the result of lifecycle.many by server."""
     rows = []
     for server, one in found.items():
         for phase in ("without_scan", "with_scan"):
@@ -225,7 +225,7 @@ def many(found):
                              short(result["broker_cores"]), short(scan["mb_per_second"]) if scan else ""])
     if not rows:
         return ""
-    text = table(["many at once (µs)", "clients", "p50", "p99", "p99 of the median client", "p99 of the worst client",
+    text = table(["mixed load (µs)", "clients", "p50", "p99", "p99 of the median client", "p99 of the worst client",
                   "worst / median", "broker cores", "scan MB/s"], rows)
     for server, one in found.items():
         resident = [value for _, value in one["resident_mib"]]
@@ -250,7 +250,7 @@ def write(samples, figures, found_many, how):
     head = ", ".join(f"{key} {value}" for key, value in facts.items())
     parts = [cpu(samples, figures), throughput(samples, figures), latency(samples, figures), lifecycle(samples),
              life(samples), *(section(samples) for section in IN_ROWS), many(found_many)]
-    text = f"{head}\n\nMedians over rounds, the smallest and the largest behind them.\n\n" + "\n".join(filter(None, parts))
+    text = f"{head}\n\nMedians over all rounds, with the minimum and maximum in parentheses.\n\n" + "\n".join(filter(None, parts))
     OUT.mkdir(parents=True, exist_ok=True)
     (OUT / "report.md").write_text(text)
     (OUT / "report.json").write_text(json.dumps({"how": facts, "samples": samples.rounds, "many": found_many}, indent=1))

@@ -3,9 +3,9 @@
 
     benches/versus/tls.py [--rounds 5] [--records 300000] [--warm 15] [--server milena|kafka]
 
-librdkafka writes records of 1 KiB in batches of 16 KiB and reads them back, TLS 1.3 with AES-GCM, a key on P-256. It gives each record
-to TLS, and to the socket, by itself; Kafka's Java producer, which writes the same, does that with whole requests. Handshakes are full
-ones, each with one request behind it. Figures are the median of the rounds.
+librdkafka writes 1 KiB records in 16 KiB batches and reads them back, over TLS 1.3 with AES-GCM and a P-256 key. It passes
+each record to TLS and the socket separately; Kafka's Java producer, which writes the same data, passes whole requests. Each
+handshake is a full one, followed by one request. Figures are the median of the rounds.
 """
 import argparse
 import pathlib
@@ -31,7 +31,7 @@ API_VERSIONS = struct.pack(">ihhih", 10, 18, 0, 1, -1)
 
 
 def certificate(directory):
-    """A key with its certificate in one file, which clients trust as it is."""
+    """Create a key and a self-signed certificate in one file, which clients trust directly."""
     both = directory / "broker.pem"
     key, chain = directory / "key.pem", directory / "certificate.pem"
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2",
@@ -42,7 +42,7 @@ def certificate(directory):
 
 
 def start(kind, directory, keystore):
-    """A server that also listens with TLS, and the address of that."""
+    """Start a server with an additional TLS listener, and return it with that listener's address."""
     server = brokers.BROKERS[kind](directory / kind)
     protected = f"127.0.0.1:{server.port + 2}"
     listeners = f"PLAINTEXT://{server.address},SSL://{protected}"
@@ -55,7 +55,7 @@ def start(kind, directory, keystore):
 
 
 def per_record(server, address, records, **tls):
-    """Microseconds of CPU per record that is written, and that is read."""
+    """Measure CPU microseconds per record produced and per record fetched."""
     topic, mib = f"records-{time.monotonic_ns()}", records * RECORD_BYTES >> 20
 
     def librdkafka(load, touch_mib=0, **options):
@@ -79,9 +79,9 @@ def per_record(server, address, records, **tls):
 
 
 def handshakes(server, address, chain):
-    """How many a core does in a second, and the KiB by which the server grows for each connection that then lies idle."""
+    """Return handshakes per second and core, and the server's memory growth in KiB per idle connection."""
     context, connections = ssl.create_default_context(cafile=chain), []
-    # Else the configuration of the system chooses, and P-384 costs several times as much.
+    # Otherwise the system configuration picks the curve, and P-384 costs several times as much.
     context.set_ecdh_curve("prime256v1")
     cpu, resident = server.cpu_ns(), server.resident_kib()
     for _ in range(CONNECTIONS):
@@ -99,7 +99,7 @@ def measure(server, protected, chain, asked, warm):
         return {**per_record(server, server.address, asked.records), **per_record(server, protected, asked.records, ca=chain),
                 "handshakes per second and core": handshakes(server, protected, chain)[0]}
 
-    # Before anything else has left memory that they could use.
+    # Measure this first, before other loads leave free memory that the connections could reuse.
     _, idle = handshakes(server, protected, chain)
     until = time.monotonic() + warm
     while time.monotonic() < until:
@@ -112,7 +112,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--records", type=int, default=300_000)
-    parser.add_argument("--warm", type=int, default=15, help="seconds that the JVM gets before it is measured")
+    parser.add_argument("--warm", type=int, default=15, help="seconds of JVM warm-up before measuring")
     parser.add_argument("--server", choices=sorted(brokers.BROKERS))
     asked = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="milena-tls-") as directory:

@@ -1,6 +1,7 @@
 """Benchmarks transactions: commits, transactional produce, read_committed consumers and idle transactional ids.
 
-Each figure has servers of its own with their defaults, measured in turn, round by round; it gives numbers by name.
+Each benchmark starts its own servers with default settings, measures them alternately in rounds, and reports metrics by
+name.
 """
 import pathlib
 import signal
@@ -24,7 +25,7 @@ def commit(driver, server, size):
 
 
 def small(driver, server, size):
-    """50 producers, one record a transaction."""
+    """50 producers, one record per transaction."""
     with loads.Topic(driver, server, partitions=10) as topic:
         result = driver.load("transactions-small", server, gated=True, topic=topic, partitions=10, record_bytes=100,
                              batch_records=1, producers=50, transactions=int(10_000 * size))
@@ -38,7 +39,7 @@ def written(batch_bytes):
 
     def measure(driver, server, size):
         numbers = {f"{kind}_cpu_us": 0 for kind in kinds}
-        # There and back, so that whatever changes meanwhile meets all.
+        # Run in both orders, so that drift affects all kinds equally.
         for kind in kinds + kinds[::-1]:
             with loads.Topic(driver, server) as topic:
                 result = driver.load("written", server, gated=True, touch_mib=loads.touched(128, size), topic=topic, kind=kind,
@@ -52,13 +53,13 @@ def written(batch_bytes):
 
 
 def read(driver, server, size):
-    """1 KiB records in transactions of 1 MB, one in ten aborted: all of them, and those that are committed."""
+    """Read 1 KiB records at both isolation levels. Transactions are 1 MB, and one in ten is aborted."""
     records = int(256 * size * MIB // 1024)
     with loads.Topic(driver, server) as topic:
         driver.load("written", server, topic=topic, kind="transactional", records=records, record_bytes=1024, batch_bytes=16_384,
                     commit_batches=64, aborted=10)
         cpu = {"uncommitted": 0, "committed": 0}
-        # In turn, so that whatever else changes meets both.
+        # Alternate, so that drift affects both levels equally.
         for isolation in [*cpu] * 4:
             result = driver.load("consume", server, gated=True, topic=topic, records=records, rounds=1, isolation=isolation)
             cpu[isolation] += result["cpu_ns"] / result["records"] / 4e3
@@ -89,7 +90,7 @@ def one(kinds, driver, directory, asked, note):
 
 
 def three(kinds, driver, directory, asked, note):
-    """The commit again, with three replicas of everything."""
+    """Repeat the commit benchmark with a replication factor of 3 for all topics."""
     found = {kind: clusters.Cluster(kind, pathlib.Path(directory) / "transactions") for kind in kinds}
     for server in found.values():
         for node in server.nodes:
@@ -104,7 +105,7 @@ def three(kinds, driver, directory, asked, note):
 
 
 def ids(kinds, driver, directory, asked, note):
-    """Transactional ids that were made and lie still: their memory, and a coordinator that is killed and started."""
+    """Measure idle transactional ids: their memory, and the coordinator's load time after SIGKILL."""
     for kind in kinds:
         server = brokers.BROKERS[kind](pathlib.Path(directory) / f"{kind}-ids")
         try:
@@ -133,25 +134,25 @@ ROWS = [
     ("txn-commit", "commit_p50_ms", "commit over ten partitions, p50 ms", 1.5),
     ("txn-commit", "commit_p99_ms", "the same, p99 ms", ""),
     ("txn-commit", "whole_p50_ms", "ten records and the commit, one after the other, p50 ms", ""),
-    ("txn-commit", "cpu_us", "CPU of that, µs", ""),
+    ("txn-commit", "cpu_us", "CPU per transaction, µs", ""),
     ("txn-cluster-commit", "commit_p50_ms", "three replicas: commit over ten partitions, p50 ms", 5),
     ("txn-cluster-commit", "commit_p99_ms", "the same, p99 ms", ""),
     ("txn-cluster-commit", "whole_p50_ms", "three replicas: ten records and the commit, p50 ms", ""),
-    ("txn-cluster-commit", "cpu_us", "CPU of that on all brokers, µs", ""),
-    ("txn-small", "cpu_us", "50 producers, a record a transaction: CPU, µs each", 200),
+    ("txn-cluster-commit", "cpu_us", "CPU per transaction on all brokers, µs", ""),
+    ("txn-small", "cpu_us", "50 producers, one record per transaction: CPU, µs each", 200),
     ("txn-small", "per_core", "transactions per second of CPU", ""),
     ("txn-small", "per_second", "transactions per second", ""),
-    *((f"txn-written-{batch}", f"{kind}_cpu_us", f"1 KiB in {title} batches, {kind}: CPU, µs a record",
+    *((f"txn-written-{batch}", f"{kind}_cpu_us", f"1 KiB in {title} batches, {kind}: CPU, µs per record",
        0.8 if (batch, kind) == ("1m", "transactional") else "")
       for batch, title in (("1m", "1 MB"), ("16k", "16 KiB")) for kind in ("plain", "idempotent", "transactional")),
-    *((f"txn-written-{batch}", f"{kind}_percent", f"{title} batches: {kind} costs more than plain, %", goal)
+    *((f"txn-written-{batch}", f"{kind}_percent", f"{title} batches: {kind} overhead over plain, %", goal)
       for batch, title in (("1m", "1 MB"), ("16k", "16 KiB")) for kind, goal in (("idempotent", 0), ("transactional", ""))),
-    ("txn-read", "uncommitted_cpu_us", "consume 1 KiB, read_uncommitted: CPU, µs a record", ""),
+    ("txn-read", "uncommitted_cpu_us", "consume 1 KiB, read_uncommitted: CPU, µs per record", ""),
     ("txn-read", "committed_cpu_us", "the same, read_committed", ""),
-    ("txn-read", "committed_percent", "read_committed costs more, %", 5),
-    ("transactional-ids", "ids", "transactional ids that lie still", ""),
-    ("transactional-ids", "growth_mib", "resident growth by them, MiB", 200),
-    ("transactional-ids", "cpu_us", "CPU of making one, µs", ""),
-    ("transactional-ids", "known_ms", "SIGKILL, start, all known again, ms", 1000),
-    ("transactional-ids", "resident_mib", "resident then, MiB", ""),
+    ("txn-read", "committed_percent", "read_committed overhead, %", 5),
+    ("transactional-ids", "ids", "idle transactional ids", ""),
+    ("transactional-ids", "growth_mib", "resident growth from them, MiB", 200),
+    ("transactional-ids", "cpu_us", "CPU per created id, µs", ""),
+    ("transactional-ids", "known_ms", "restart after SIGKILL until all are loaded, ms", 1000),
+    ("transactional-ids", "resident_mib", "resident after the restart, MiB", ""),
 ]

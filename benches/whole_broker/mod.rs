@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use crate::Failure;
 use crate::wire::Connection;
 
-/// Makes a topic of one partition.
+/// Creates a topic with one partition.
 pub(crate) fn create(connection: &mut Connection, topic: &str) -> Result<(), Failure> {
     let request = message!(CreateTopicsRequest {
         topics: vec![message!(create_topics_request::CreatableTopic {
@@ -32,9 +32,9 @@ pub(crate) fn create(connection: &mut Connection, topic: &str) -> Result<(), Fai
     }
 }
 
-/// A broker on a thread of its own.
+/// A broker that runs on its own thread.
 pub(crate) struct WholeBroker {
-    /// Where it listens.
+    /// The listener's address.
     pub(crate) address: SocketAddr,
     stop: oneshot::Sender<()>,
     thread: JoinHandle<Result<(), Failure>>,

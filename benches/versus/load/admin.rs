@@ -26,7 +26,7 @@ const UNKNOWN_TOPIC: i16 = 3;
 /// Partitions in one request of `fill`.
 const FILLED_AT_ONCE: i32 = 100;
 
-/// The topics of a load: `topic=` alone, or `topics=` of them, called `topic-0` and so on.
+/// Returns a load's topic names: `topic=` itself or, with `topics=`, `topic-0` and so on.
 pub(crate) fn names(args: &Args) -> Result<Vec<String>, Failure> {
     let topic = args.text("topic")?;
     Ok(match args.number("topics", 0)? {
@@ -35,8 +35,8 @@ pub(crate) fn names(args: &Args) -> Result<Vec<String>, Failure> {
     })
 }
 
-/// Makes topics, so many in a request, and waits until every partition of a request has a leader
-/// before the next is sent: `topic= [topics=] partitions= [at_once=1] [config=key:value,…]`.
+/// `topic= [topics=] partitions= [at_once=1] [config=key:value,…]`: creates `at_once` topics per
+/// request, and waits until all their partitions have a leader before sending the next.
 pub(crate) fn create(args: &Args) -> Result<(), Failure> {
     let (names, partitions) = (names(args)?, args.number("partitions", 1)?);
     let (configs, at_once) = (args.word("config", ""), args.number("at_once", 1usize)?);
@@ -96,7 +96,7 @@ fn create_topics(
         message!(create_topics_request::CreatableTopic {
             name: StrBytes::from(topic.as_str()),
             num_partitions: partitions,
-            // As the brokers have it.
+            // Use the broker's default.
             replication_factor: -1,
             configs: configs.clone(),
         })
@@ -108,7 +108,7 @@ fn create_topics(
     let answer: CreateTopicsResponse = connection.ask(7, &request)?;
     let refused = answer.topics.iter().find(|topic| topic.error_code != 0);
     if let Some(refused) = refused.filter(|refused| refused.error_code != ALREADY_EXISTS) {
-        return Err(format!("a topic was not made: {refused:?}").into());
+        return Err(format!("topic creation failed: {refused:?}").into());
     }
     Ok(())
 }
@@ -120,7 +120,7 @@ fn pairs(text: &str) -> Result<Vec<(&str, &str)>, Failure> {
         .collect()
 }
 
-/// Gives the leader of the first partition.
+/// Waits until all partitions have a leader, and returns the first partition's.
 fn wait_for_leaders(
     connection: &mut Connection,
     names: &[String],
@@ -174,7 +174,7 @@ pub(crate) fn alter(args: &Args) -> Result<(), Failure> {
     let mut connection = Connection::open(args.address()?, 1 << 16)?;
     let answer: IncrementalAlterConfigsResponse = connection.ask(1, &request)?;
     match answer.responses.iter().find(|one| one.error_code != 0) {
-        Some(refused) => Err(format!("settings were not taken: {refused:?}").into()),
+        Some(refused) => Err(format!("config change failed: {refused:?}").into()),
         None => gate::result(&json!({"altered": answer.responses.len()})),
     }
 }
@@ -209,7 +209,8 @@ pub(crate) fn fill(args: &Args) -> Result<(), Failure> {
         for first in (0..partitions).step_by(FILLED_AT_ONCE as usize) {
             let last = partitions.min(first + FILLED_AT_ONCE);
             let batches: Vec<(i32, &[u8])> = (first..last).map(|part| (part, &batch[..])).collect();
-            // Until it is known everywhere, a new topic refuses: those that took it have two then.
+            // A new topic rejects writes until its metadata has propagated. A retry gives the
+            // partitions that accepted the first attempt a second batch.
             warm_up(&mut connection, &mut wire::produce_frame(topic, &batches))?;
         }
     }

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use crate::Failure;
 
-/// The arguments behind the command's name.
+/// The arguments after the command name.
 pub(crate) struct Args(BTreeMap<String, String>);
 
 impl Args {
@@ -21,7 +21,7 @@ impl Args {
         Ok(Args(pairs))
     }
 
-    /// A value that has to be given.
+    /// Returns a required argument.
     pub(crate) fn text(&self, key: &str) -> Result<&str, Failure> {
         let value = self.0.get(key).map(String::as_str);
         value.ok_or_else(|| format!("{key}= is missing").into())
@@ -33,7 +33,7 @@ impl Args {
             None => Ok(default),
             Some(text) => text
                 .parse()
-                .map_err(|_| format!("{key}={text} is not a number that fits").into()),
+                .map_err(|_| format!("{key}={text} is not a valid number").into()),
         }
     }
 

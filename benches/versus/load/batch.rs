@@ -10,11 +10,11 @@ use crate::args::Args;
 
 /// The placeholder for a send timestamp.
 const STAMP: [u8; 8] = *b"\xf1STAMP!\xf2";
-/// The part of a batch its checksum covers, and where the checksum stands.
+/// The positions of a batch's checksum and of the data that it covers.
 const CRC_AT: usize = 17;
 const CRC_FROM: usize = 21;
 const COUNT_AT: usize = 57;
-/// Header and attributes, deltas and lengths of a record without a key, at most.
+/// An upper bound on the framing bytes of a record without a key.
 const RECORD_OVERHEAD: usize = 12;
 
 /// The sizes and contents of a load's records.
@@ -23,11 +23,11 @@ pub(crate) struct Shape {
     pub(crate) batch_bytes: usize,
     pub(crate) records_max: usize,
     pub(crate) codec: Codec,
-    /// Text as services log it instead of random bytes.
+    /// Whether values are log-like text instead of random bytes.
     pub(crate) text: bool,
-    /// A key of sixteen bytes in each record.
+    /// Whether each record has a 16-byte key.
     pub(crate) keyed: bool,
-    /// How many different keys there are, drawn evenly.
+    /// The number of distinct keys, which are drawn uniformly.
     pub(crate) keys_max: u64,
 }
 
@@ -44,7 +44,7 @@ impl Shape {
         })
     }
 
-    /// A batch that fills its bytes (before compression) or its count of records.
+    /// Builds a batch up to its size limit (before compression) or its record count.
     pub(crate) fn build(&self, seed: &mut Seed) -> Result<(Bytes, u64), Failure> {
         let mut builder = BatchBuilder::new().codec(self.codec);
         let now = wall_clock()?;
@@ -81,16 +81,13 @@ pub(crate) fn codec(name: &str) -> Result<Codec, Failure> {
     }
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "a measuring program is where time is read"
-)]
+#[expect(clippy::disallowed_methods, reason = "benchmarks read the clock")]
 pub(crate) fn wall_clock() -> Result<Timestamp, Failure> {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?;
     Ok(Timestamp(i64::try_from(since.as_millis())?))
 }
 
-/// Randomness that is the same in every run.
+/// A deterministic random number generator.
 pub(crate) struct Seed(SplitMix64);
 
 impl Seed {
@@ -113,7 +110,7 @@ impl Seed {
         out.truncate(length);
     }
 
-    /// Lines of JSON with a few fields that vary, cut to the length.
+    /// Appends `length` bytes of JSON lines in which a few fields vary.
     fn text(&mut self, out: &mut Vec<u8>, length: usize) {
         const LEVELS: [&str; 4] = ["INFO", "INFO", "WARN", "DEBUG"];
         const PATHS: [&str; 6] = [
@@ -144,15 +141,15 @@ impl Seed {
     }
 }
 
-/// Writes stamps into a batch that lies at the end of a finished frame.
+/// Writes send timestamps into the batch at the end of an encoded frame.
 pub(crate) struct Stamper {
-    /// Where the batch begins and ends in the frame.
+    /// The batch's byte range in the frame.
     batch: std::ops::Range<usize>,
     stamps: Vec<usize>,
 }
 
 impl Stamper {
-    /// An uncompressed batch of so many records whose values begin with a stamp.
+    /// Builds an uncompressed batch of `count` records whose values start with a timestamp.
     pub(crate) fn batch(count: usize, record_bytes: usize, keyed: bool) -> Result<Bytes, Failure> {
         let (mut builder, mut seed, mut value) = (BatchBuilder::new(), Seed::new(7), Vec::new());
         let now = wall_clock()?;
@@ -197,7 +194,7 @@ impl Stamper {
         seal(&mut frame[self.batch.clone()]);
     }
 
-    /// The first stamp of a frame that is handed in without its size.
+    /// Reads the first timestamp of a frame that has no size prefix.
     pub(crate) fn read_behind_size(&self, frame: &[u8]) -> Option<u64> {
         let at = self.stamps.first()?.checked_sub(4)?;
         let bytes = frame.get(at..at + STAMP.len())?;
@@ -205,7 +202,7 @@ impl Stamper {
     }
 }
 
-/// Sets the checksum of a batch that was changed.
+/// Recomputes the checksum of a modified batch.
 pub(crate) fn seal(batch: &mut [u8]) {
     let crc = crc32c(&batch[CRC_FROM..]);
     batch[CRC_AT..CRC_FROM].copy_from_slice(&crc.to_be_bytes());
@@ -221,7 +218,7 @@ pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes) as u32
 }
 
-/// Calls `each` with the stamp of every record of these batches; where the next fetch begins.
+/// Calls `each` with the send timestamp of every record. Returns the next fetch offset.
 pub(crate) fn read_stamps(
     bytes: &[u8],
     scratch: &mut Scratch,
@@ -229,7 +226,7 @@ pub(crate) fn read_stamps(
 ) -> Result<Option<i64>, Failure> {
     let mut next = None;
     for batch in milena::record::batches(bytes) {
-        // The last one may be cut off.
+        // The last batch of a response may be truncated.
         let Ok((header, batch)) = batch else { break };
         let mut reader = records(&header, batch, 64 << 20, scratch)?;
         while let Some(record) = reader.next()? {
@@ -241,7 +238,7 @@ pub(crate) fn read_stamps(
     Ok(next)
 }
 
-/// Counts the records of whole batches by their headers alone; where the next fetch begins.
+/// Skips over complete batches, reading only their headers. Returns the next fetch offset.
 pub(crate) fn skim(mut bytes: &[u8], from: i64) -> i64 {
     let mut next = from;
     while let Some(head) = bytes.first_chunk::<61>() {

@@ -26,7 +26,7 @@ const SUBSCRIPTION: &[u8] = b"\0\x01\0\0\0\x01\0\x06versus\xff\xff\xff\xff\0\0\0
 /// Version 1, one topic with one partition.
 const ASSIGNMENT: &[u8] = b"\0\x01\0\0\0\x01\0\x06versus\0\0\0\x01\0\0\0\0\xff\xff\xff\xff";
 
-/// A finished frame.
+/// Encodes a request frame.
 pub(crate) fn frame<R: Request>(version: i16, request: &R) -> Result<Bytes, Failure> {
     Ok(encode_request(1, version, Some("versus"), request)?)
 }
@@ -90,7 +90,7 @@ impl Member {
         })
     }
 
-    /// Takes the id it was given.
+    /// Stores the member id that the coordinator assigned.
     pub(crate) fn named(&mut self, answer: &JoinGroupResponse) -> Result<(), Failure> {
         if answer.error_code != MEMBER_ID_REQUIRED {
             expect("the first JoinGroup", answer.error_code)?;
@@ -142,7 +142,7 @@ impl Member {
         })
     }
 
-    /// Joins an empty group on a connection that blocks, and is stable then.
+    /// Joins an empty group over a blocking connection and completes the rebalance.
     pub(crate) fn settle(&mut self, connection: &mut Connection) -> Result<(), Failure> {
         self.named(&connection.ask(JOIN, &self.join())?)?;
         self.joined(&connection.ask(JOIN, &self.join())?)?;

@@ -25,7 +25,7 @@ use crate::pool::{Check, Stream};
 use crate::stats;
 use crate::wire::Connection;
 
-/// Names are the last version's before topic ids.
+/// The last version that identifies topics by name.
 const COMMIT: i16 = 9;
 const FETCH: i16 = 8;
 const OFFSET: i64 = 1234;
@@ -111,8 +111,9 @@ fn fetched(answer: Bytes) -> Result<(), Failure> {
     }
 }
 
-/// `topic= kind=simple|member groups=64 partitions=1 connections=4 window=64 commits= fetches= tag=`, a
-/// commit being one partition's offset, and the tag part of the groups' names. Two parts between marks: commits, fetches.
+/// `topic= kind=simple|member groups=64 partitions=1 connections=4 window=64 commits= fetches=
+/// tag=`. One commit is one partition's offset, and the tag is part of the group names. Commits and
+/// fetches each have their own pair of marks.
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let (shape, address) = (Shape::of(args)?, args.address()?);
     let connections = args.number("connections", 4usize)?.max(1);
@@ -144,7 +145,7 @@ fn requests(args: &Args, name: &str, shape: &Shape) -> Result<usize, Failure> {
     Ok(offsets / usize::try_from(shape.partitions.max(1))?)
 }
 
-/// The committers: of `kind=member`, each the only member of its group.
+/// Creates the committers. With `kind=member`, each is the only member of its group.
 fn gather(args: &Args, address: SocketAddr) -> Result<Vec<Member>, Failure> {
     let (kind, tag) = (args.word("kind", "simple"), args.word("tag", "0"));
     let mut connection = Connection::open(address, 1 << 12)?;
@@ -225,7 +226,7 @@ pub(crate) fn wait(args: &Args) -> Result<(), Failure> {
             return classic::expect("OffsetFetch", *code);
         }
         if now_ns() - begun > 120_000_000_000 {
-            return Err("offsets are not there after two minutes".into());
+            return Err("offsets not loaded after two minutes".into());
         }
         refused += 1;
         std::thread::sleep(Duration::from_millis(2));

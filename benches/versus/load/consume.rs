@@ -11,7 +11,7 @@ use crate::produce::{self, Load};
 use crate::stats;
 use crate::wire::Connection;
 
-/// Holds an answer of the usual size.
+/// Large enough for a typical Fetch response.
 const BUFFER_BYTES: usize = 2 << 20;
 
 /// `topic= records= [rounds=1] [isolation=committed]`: reads the stored records `rounds` times.
@@ -23,7 +23,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     if args.word("isolation", "uncommitted") == "committed" {
         frame = frame.committed();
     }
-    // The first answer of a new connection grows buffers on both sides.
+    // Warm up: the first response on a new connection grows buffers on both sides.
     read(&mut connection, &mut frame, 1)?;
     gate::mark(args.gated(), "begin")?;
     let mut totals = Totals::default();
@@ -62,7 +62,7 @@ impl Totals {
     }
 }
 
-/// Reads from offset 0 until this many records have come.
+/// Reads the given number of records, starting at offset 0.
 fn read(
     connection: &mut Connection,
     frame: &mut FetchFrame,
@@ -85,7 +85,7 @@ fn read(
     Ok(totals)
 }
 
-/// `topic= records=` and the shape of batches: both ends at once.
+/// `topic= records=` and the batch shape: produces and consumes concurrently.
 pub(crate) fn pair(args: &Args) -> Result<(), Failure> {
     let (address, topic) = (args.address()?, args.text("topic")?.to_owned());
     let records = args.number("records", 100_000u64)?;

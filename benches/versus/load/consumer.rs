@@ -34,7 +34,7 @@ impl Member {
         }
     }
 
-    /// Partitions it has.
+    /// Returns the number of assigned partitions.
     pub(crate) fn share(&self) -> usize {
         self.owned
             .iter()

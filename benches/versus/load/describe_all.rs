@@ -20,13 +20,14 @@ use crate::gate::{self, now_ns};
 use crate::stats;
 use crate::wire::Connection;
 
-/// Versions that both brokers know.
+/// Versions that both brokers support.
 const METADATA: i16 = 9;
 const LOG_DIRS: i16 = 4;
 /// The pause between two ApiVersions requests.
 const PAUSE: Duration = Duration::from_micros(500);
 
-/// `rounds=5`: Metadata of all topics and DescribeLogDirs of all partitions, so often each.
+/// `rounds=5`: requests Metadata for all topics and DescribeLogDirs for all partitions, `rounds`
+/// times each.
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let (address, rounds) = (args.address()?, args.number("rounds", 5)?);
     let metadata = message!(MetadataRequest {

@@ -13,7 +13,7 @@ use crate::Failure;
 /// An epoll instance that reports readable connections.
 pub(crate) struct Poll(OwnedFd);
 
-/// Shorter waits end to the microsecond.
+/// Timeouts below this limit use microsecond precision.
 const EXACTLY_BELOW: Duration = Duration::from_millis(20);
 /// The maximum number of events per wait.
 const EVENTS: usize = 128;
@@ -23,7 +23,7 @@ impl Poll {
         Ok(Poll(epoll::create(epoll::CreateFlags::CLOEXEC)?))
     }
 
-    /// Watches a stream, which no longer blocks from now on.
+    /// Registers a stream and makes it non-blocking.
     pub(crate) fn add(&self, stream: &TcpStream, number: usize) -> Result<(), Failure> {
         stream.set_nonblocking(true)?;
         self.watch(stream, number)
@@ -38,11 +38,11 @@ impl Poll {
         Ok(epoll::add(&self.0, source, data, epoll::EventFlags::IN)?)
     }
 
-    /// Waits at most this long; the numbers of those that can be read.
+    /// Waits up to `timeout` and returns the numbers of the readable connections.
     pub(crate) fn wait(&self, timeout: Duration) -> Result<Vec<usize>, Failure> {
         let mut left = Timespec::try_from(timeout)?;
         if timeout < EXACTLY_BELOW {
-            // Waiting for events knows only whole milliseconds, so the queue itself is waited for.
+            // epoll timeouts have millisecond resolution, so poll the epoll descriptor itself.
             let mut queue = [PollFd::new(&self.0, PollFlags::IN)];
             match rustix::event::poll(&mut queue, Some(&left)) {
                 Ok(_) | Err(Errno::INTR) => left = Timespec::default(),

@@ -80,7 +80,7 @@ pub(crate) fn moved(args: &Args) -> Result<(), Failure> {
     gate::result(&json!({"moved_ms": moved_ms}))
 }
 
-/// Whether the record was acknowledged; the leader is looked for first if it is not known.
+/// Sends one record, after looking up the leader if necessary. Returns whether it was acknowledged.
 fn send(
     leader: &mut Option<Connection>,
     brokers: &[SocketAddr],
@@ -114,7 +114,7 @@ fn open(address: SocketAddr) -> Result<Connection, Failure> {
     Ok(Connection::of(stream, 1 << 16))
 }
 
-/// A connection to the leader of partition 0, as one broker knows it.
+/// Connects to the leader of partition 0, according to the metadata of `broker`.
 fn find_leader(broker: SocketAddr, topic: &str) -> Result<Connection, Failure> {
     let named = message!(metadata_request::MetadataRequestTopic {
         name: Some(StrBytes::from(topic)),
@@ -127,7 +127,7 @@ fn find_leader(broker: SocketAddr, topic: &str) -> Result<Connection, Failure> {
     open(leader_address(&answer)?)
 }
 
-/// Where the leader of the first topic's partition 0 listens.
+/// Returns the leader address of the first topic's partition 0.
 pub(crate) fn leader_address(answer: &MetadataResponse) -> Result<SocketAddr, Failure> {
     let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
     let mut first = partitions.filter(|partition| partition.partition_index == 0);

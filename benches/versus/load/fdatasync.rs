@@ -1,4 +1,4 @@
-//! The floor of an acknowledged write: the same bytes appended to a file, and one fdatasync each.
+//! The baseline for a durable write: appends the same bytes to a file, with one fdatasync each.
 
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, fdatasync, open};
 use serde_json::json;
@@ -9,10 +9,10 @@ use crate::gate::{self, now_ns};
 use crate::latency::{Pace, Stamped};
 use crate::stats;
 
-/// As much as the broker sets aside at a time.
+/// The broker's preallocation step.
 const SET_ASIDE_BYTES: u64 = 64 << 20;
 
-/// `file= rate= seconds= record_bytes=`: write and sync at the pace of `ack`.
+/// `file= rate= seconds= record_bytes=`: writes and syncs at the same rate as `ack`.
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let request = Stamped::of("versus-ack", args.number("record_bytes", 1024)?)?;
     let batch = request.stamper.batch_of(&request.frame).to_vec();

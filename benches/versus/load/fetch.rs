@@ -8,7 +8,7 @@ use crate::wire::{self, Connection, FETCH, Reader};
 /// A pre-encoded Fetch request whose offsets can be updated in place.
 pub(crate) struct FetchFrame {
     frame: Vec<u8>,
-    /// Where each partition's offset stands.
+    /// The position of each partition's fetch offset in the frame.
     places: BTreeMap<i32, usize>,
     isolation_at: usize,
 }
@@ -30,7 +30,7 @@ impl FetchLimits {
     };
 }
 
-/// Where these partitions end now.
+/// Returns the current high watermarks of these partitions.
 pub(crate) fn high_watermarks(
     connection: &mut Connection,
     topic: &str,
@@ -49,7 +49,7 @@ pub(crate) fn high_watermarks(
     })?;
     match ends.len() == partitions.len() {
         true => Ok(ends),
-        false => Err("not every partition was answered".into()),
+        false => Err("the response lacks a partition".into()),
     }
 }
 
@@ -105,14 +105,14 @@ impl FetchFrame {
     }
 }
 
-/// One partition of an answer.
+/// One partition of a Fetch response.
 pub(crate) struct Fetched<'a> {
     pub(crate) partition: i32,
     pub(crate) high_watermark: i64,
     pub(crate) records: &'a [u8],
 }
 
-/// Calls `each` for every partition of an answer.
+/// Calls `each` for every partition of a Fetch response.
 pub(crate) fn read_response<'a>(
     answer: &'a [u8],
     mut each: impl FnMut(Fetched<'a>) -> Result<(), Failure>,

@@ -23,7 +23,7 @@ use crate::gate;
 use crate::wire::{self, Connection, PRODUCE, Reader, TIMEOUT};
 
 const LISTENER: usize = usize::MAX;
-/// As much as the broker sets aside at a time.
+/// The broker's preallocation step.
 const SET_ASIDE_BYTES: u64 = 64 << 20;
 
 /// `dir=`: prints its port and serves until its standard input ends.
@@ -58,7 +58,7 @@ pub(crate) fn serve(args: &Args) -> Result<(), Failure> {
 
 struct Floor {
     directory: PathBuf,
-    /// Files are those of one topic: the next topic starts anew.
+    /// The topic that the files belong to. A different topic resets them.
     topic: Vec<u8>,
     files: HashMap<i32, Partition>,
     answers: Vec<u8>,
@@ -190,12 +190,15 @@ impl Floor {
             };
             self.files.insert(number, partition);
         }
-        Ok(self.files.get_mut(&number).expect("it was just put there"))
+        Ok(self
+            .files
+            .get_mut(&number)
+            .expect("the entry was just inserted"))
     }
 }
 
 impl Partition {
-    /// Writes a batch under its offset in one call; the offset.
+    /// Writes a batch with its base offset in one system call, and returns that offset.
     fn append(&mut self, batch: &[u8]) -> Result<i64, Failure> {
         let length = batch.len() as u64;
         if self.end + length > self.set_aside {
@@ -216,7 +219,7 @@ impl Partition {
         ];
         let written = rustix::io::pwritev(&self.file, &slices, self.end)?;
         if written != batch.len() {
-            return Err("a write that was cut short".into());
+            return Err("a short write".into());
         }
         self.batches.push((base_offset, self.end));
         let records = i32::from_be_bytes(batch[57..61].try_into()?);
@@ -225,7 +228,7 @@ impl Partition {
         Ok(base_offset)
     }
 
-    /// Whole batches from this offset on that fit, at least one.
+    /// Returns the range of complete batches from `offset` that fit in `bytes_max`, at least one.
     fn range(&self, offset: i64, bytes_max: u64) -> (u64, u64) {
         if offset >= self.next_offset {
             return (self.end, self.end);
@@ -245,7 +248,7 @@ impl Partition {
     }
 }
 
-/// The correlation id of a request; the reader then stands at its body.
+/// Skips a request header and returns its correlation id.
 fn skip_head(reader: &mut Reader<'_>) -> Result<i32, Failure> {
     reader.skip(4)?;
     let correlation = reader.i32()?;
@@ -261,7 +264,7 @@ fn send_file(mut socket: &TcpStream, file: &File, from: u64, to: u64) -> Result<
     while at < to {
         let length = usize::try_from(to - at)?;
         match rustix::fs::sendfile(socket, file, Some(&mut at), length) {
-            Ok(0) => return Err("the file is shorter than it was".into()),
+            Ok(0) => return Err("the file was truncated".into()),
             Ok(_) | Err(Errno::INTR) => {}
             Err(Errno::AGAIN) => {
                 rustix::event::poll(&mut [PollFd::new(socket, PollFlags::OUT)], None)?;

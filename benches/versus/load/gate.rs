@@ -9,10 +9,7 @@ use serde_json::Value;
 use crate::Failure;
 
 /// Returns the nanoseconds since the first call.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "a measuring program is where time is read"
-)]
+#[expect(clippy::disallowed_methods, reason = "benchmarks read the clock")]
 pub(crate) fn now_ns() -> u64 {
     static FIRST: OnceLock<Instant> = OnceLock::new();
     let elapsed = FIRST.get_or_init(Instant::now).elapsed();
@@ -36,7 +33,7 @@ pub(crate) fn result(value: &Value) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Ends this process when the caller is gone: a server must not stay behind.
+/// Exits when the parent process does, so that no server is left running.
 pub(crate) fn end_with_caller() {
     std::thread::spawn(|| {
         let mut line = String::new();

@@ -20,13 +20,14 @@ use crate::stats;
 use crate::wire::Connection;
 
 const MEMBERS: usize = 3;
-/// Groups that become stable together, well within their sessions.
+/// The number of groups formed per wave, small enough to finish within the session timeout.
 const AT_ONCE: usize = 900;
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// `groups=10000 per_connection=30 interval_ms=3000 seconds=20`.
 ///
-/// Four parts between marks: connections, groups, heartbeats each alone, heartbeats of a connection together.
+/// Four sections are measured between marks: connecting, forming the groups, single heartbeats, and
+/// heartbeats batched per connection.
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let (groups, each) = (
         args.number("groups", 10_000usize)?,
@@ -78,7 +79,7 @@ fn raise_open_files() {
 }
 
 struct Beats {
-    /// Heartbeats of a connection that are sent with one call.
+    /// The number of a connection's heartbeats that are sent in one write.
     together: usize,
     interval_ns: u64,
     seconds: u64,
@@ -86,21 +87,22 @@ struct Beats {
 
 struct Crowd {
     pool: ConnectionPool,
-    /// Members of a connection.
+    /// Members per connection.
     each: usize,
-    /// Connections of a set.
+    /// Connections per set.
     set: usize,
     /// Three for each group.
     members: Vec<Member>,
 }
 
 impl Crowd {
-    /// The connection of a member: a set for the first members, one for the second, one for the third.
+    /// Returns a member's connection. The first, second and third members of the groups each use
+    /// their own set of connections.
     fn place(&self, member: usize) -> usize {
         member % MEMBERS * self.set + member / MEMBERS / self.each
     }
 
-    /// Takes the groups of these numbers from unknown to stable.
+    /// Creates the groups in this range and completes their rebalances.
     fn settle(&mut self, first: usize, last: usize) -> Result<(), Failure> {
         for group in first..last {
             let member = Member::of(&format!("versus-idle-{group}"));
@@ -181,7 +183,7 @@ impl Crowd {
                 break;
             }
             if elapsed > 3 * beats.seconds * 1_000_000_000 + 60_000_000_000 {
-                return Err(format!("{} heartbeats were not answered", sent - answered).into());
+                return Err(format!("{} heartbeats got no response", sent - answered).into());
             }
             self.pool.answers(POLL_INTERVAL, |place, answer| {
                 // Correlation id, tags, throttle time, error.

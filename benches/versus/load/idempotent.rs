@@ -16,24 +16,24 @@ use crate::classic::expect;
 use crate::gate::now_ns;
 use crate::wire::{self, Connection, TIMEOUT};
 
-/// From the start of a batch.
+/// Byte positions relative to the start of a batch.
 const ATTRIBUTES_AT: usize = 21;
 const PRODUCER_AT: usize = 43;
 const TRANSACTIONAL: u8 = 0x10;
-/// What clients of Kafka 4 send, whose epoch changes with each transaction.
+/// The versions that Kafka 4 clients send. The producer epoch changes with each transaction.
 pub(crate) const INIT: i16 = 5;
 pub(crate) const END: i16 = 5;
-/// The previous transaction is ending.
+/// `CONCURRENT_TRANSACTIONS`: the previous transaction is still completing.
 pub(crate) const CONCURRENT: i16 = 51;
 /// Retriable errors: a new topic whose metadata has not propagated, a coordinator that is loading,
 /// unavailable or moved, and a transaction that is still completing.
 const RETRIABLE: [i16; 6] = [3, 6, 14, 15, 16, CONCURRENT];
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// A finished Produce whose batches can be signed.
+/// An encoded Produce request whose producer id, epoch and sequences can be updated in place.
 pub(crate) struct SignedFrame {
     pub(crate) frame: Vec<u8>,
-    /// Partition, place in the frame, and records of each batch.
+    /// The partition, byte range in the frame and record count of each batch.
     batches: Vec<(i32, Range<usize>, i32)>,
 }
 
@@ -44,7 +44,8 @@ impl SignedFrame {
         batches: &[(i32, &[u8])],
     ) -> SignedFrame {
         let frame = wire::produce_frame_of(transactional_id, topic, batches);
-        // From the end: two empty sets of tags, and before each partition's own its batch.
+        // Walk backwards: the frame ends with two empty tag sections, and each batch precedes its
+        // partition's tags.
         let mut end = frame.len() - 2;
         let mut places = Vec::new();
         for (partition, batch) in batches.iter().rev() {
@@ -122,7 +123,7 @@ impl Producer {
         self.sequences.clear();
     }
 
-    /// The request that ends its transaction.
+    /// Builds the EndTxn request for the current transaction.
     pub(crate) fn ending(&self, committed: bool) -> EndTxnRequest {
         message!(EndTxnRequest {
             transactional_id: self.transactional_id.as_deref().unwrap_or_default().into(),
@@ -140,7 +141,7 @@ impl Producer {
         Ok(())
     }
 
-    /// Ends its transaction at the coordinator.
+    /// Commits or aborts the current transaction.
     pub(crate) fn end(
         &mut self,
         coordinator: &mut Connection,
@@ -179,7 +180,11 @@ pub(crate) fn find_coordinator(
     });
     let found = with_retries("FindCoordinator", || {
         let answer: FindCoordinatorResponse = connection.ask(4, &request)?;
-        let found = answer.coordinators.into_iter().next().ok_or("no answer")?;
+        let found = answer
+            .coordinators
+            .into_iter()
+            .next()
+            .ok_or("no coordinator")?;
         Ok((found.error_code, found))
     })?;
     Ok(format!("{}:{}", found.host, found.port).parse()?)

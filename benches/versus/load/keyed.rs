@@ -1,4 +1,4 @@
-//! Many producers with small keyed batches, each with one request in flight, as fast as they are answered.
+//! Many unthrottled producers of small keyed batches, each with one request in flight.
 
 use serde_json::json;
 
@@ -42,7 +42,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     }))
 }
 
-/// Keeps one request of each connection in flight until all are answered.
+/// Keeps one request in flight on each connection until all requests have completed.
 fn drive(
     poll: &Poll,
     connections: &mut [(Connection, u64)],

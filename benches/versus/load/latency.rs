@@ -1,4 +1,4 @@
-//! From send to receipt at a steady rate, and from send to acknowledgement.
+//! Measures end-to-end latency and produce latency at a steady rate.
 
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -15,21 +15,21 @@ use crate::produce::warm_up;
 use crate::stats;
 use crate::wire::{self, Connection};
 
-/// Samples of this first part are not counted.
+/// Samples from this initial period are discarded.
 const WARM_UP_SECONDS: f64 = 1.0;
 
-/// When each of a steady stream of requests is due.
+/// The send schedule of a fixed-rate request stream.
 pub(crate) struct Pace {
     first_ns: u64,
     every_ns: f64,
     next: u64,
     pub(crate) count: u64,
-    /// Requests of the warm-up.
+    /// The number of warm-up requests.
     pub(crate) uncounted: u64,
 }
 
 impl Pace {
-    /// `rate=` a second for `seconds=`, after a second of warm-up.
+    /// Schedules `rate=` requests per second for `seconds=`, after one second of warm-up.
     pub(crate) fn of(args: &Args) -> Result<Pace, Failure> {
         let (rate, seconds) = (args.number("rate", 1000.0)?, args.number("seconds", 5.0)?);
         Ok(Pace {
@@ -41,17 +41,17 @@ impl Pace {
         })
     }
 
-    /// The first is due now.
+    /// Starts the schedule now.
     pub(crate) fn begin(&mut self) {
         self.first_ns = now_ns();
     }
 
-    /// When the last one is due.
+    /// Returns the time at which the last request is due.
     pub(crate) fn end_ns(&self) -> u64 {
         self.first_ns + (self.count as f64 * self.every_ns) as u64
     }
 
-    /// Sleeps until the next is due; its number, or none after the last.
+    /// Sleeps until the next request is due and returns its number, or `None` after the last.
     pub(crate) fn wait(&mut self) -> Option<u64> {
         let number = self.next;
         if number >= self.count {
@@ -67,7 +67,7 @@ impl Pace {
     }
 }
 
-/// A finished request of one batch of one record that carries when it left.
+/// An encoded Produce request with one record that carries its send time.
 pub(crate) struct Stamped {
     pub(crate) frame: Vec<u8>,
     pub(crate) stamper: Stamper,
@@ -87,7 +87,7 @@ impl Stamped {
     }
 }
 
-/// `topic= rate= seconds= record_bytes=`: one record a request; a consumer waits in a long poll.
+/// `topic= rate= seconds= record_bytes=`: sends one record per request to a long-polling consumer.
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let (address, topic) = (args.address()?, args.text("topic")?.to_owned());
     let mut request = Stamped::of(&topic, args.number("record_bytes", 100)?)?;
@@ -105,7 +105,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let (mut acknowledged, begun) = (0, now_ns());
     pace.begin();
     while pace.wait().is_some() {
-        // Acknowledgements are taken in passing: a thread that wakes for each would be in the way.
+        // Drain responses here: a thread that woke for each one would disturb the measurement.
         while let Some(answer) = producer.poll()? {
             wire::expect_produced(answer)?;
             acknowledged += 1;
@@ -130,7 +130,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     }))
 }
 
-/// How long each record travelled, in the order of the log.
+/// Returns the end-to-end latency of each record, in log order.
 fn receive(
     address: SocketAddr,
     topic: &str,
@@ -158,7 +158,7 @@ fn receive(
     Ok(waits)
 }
 
-/// `topic= rate= seconds= record_bytes=`: each request is sent when the one before was answered.
+/// `topic= rate= seconds= record_bytes=`: measures produce latency with one request in flight.
 pub(crate) fn acknowledged(args: &Args) -> Result<(), Failure> {
     let mut request = Stamped::of(args.text("topic")?, args.number("record_bytes", 1024)?)?;
     let mut producer = Connection::open(args.address()?, 1 << 16)?;
@@ -181,7 +181,7 @@ pub(crate) fn acknowledged(args: &Args) -> Result<(), Failure> {
     }))
 }
 
-/// A stream that is ready to be read and written at once.
+/// Opens a TCP stream with `TCP_NODELAY` and a read timeout.
 pub(crate) fn open_plain(address: SocketAddr) -> Result<TcpStream, Failure> {
     let stream = TcpStream::connect(address)?;
     stream.set_nodelay(true)?;

@@ -87,7 +87,7 @@ fn main() -> ExitCode {
     let mut words = std::env::args().skip(1);
     let name = words.next().unwrap_or_default();
     let Some((_, command)) = COMMANDS.iter().find(|(known, _)| *known == name) else {
-        // `cargo bench` comes this way too: on its own this program measures nothing.
+        // `cargo bench` also runs this binary. Without a command it only prints its usage.
         let known: Vec<&str> = COMMANDS.iter().map(|(name, _)| *name).collect();
         println!(
             "versus-load COMMAND key=value…, called by benches/versus/run; commands: {}",

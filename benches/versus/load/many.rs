@@ -25,7 +25,7 @@ use crate::wire::{self, Connection, TIMEOUT};
 
 /// The interval at which the stop flag is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Samples of this first part are not counted.
+/// Samples from this initial period are discarded.
 const WARM_UP_NS: u64 = 2_000_000_000;
 
 /// The target partitions and the stop flag, shared by all clients.
@@ -58,7 +58,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let consuming = std::thread::spawn(move || tail.follow(&over).map(|()| tail));
     gate::mark(args.gated(), "begin")?;
     let produced = producers.drive(args.number("seconds", 20u64)?);
-    // Records on their way still arrive.
+    // Let records in flight arrive.
     std::thread::sleep(Duration::from_millis(500));
     crowd.over.store(true, Ordering::Relaxed);
     gate::mark(args.gated(), "end")?;
@@ -143,7 +143,7 @@ impl Producers {
         })
     }
 
-    /// Each producer sends in turn, when its turn is due, whether the one before was answered or not.
+    /// Sends from each producer in turn on a fixed schedule, without waiting for earlier responses.
     fn drive(&mut self, seconds: u64) -> Result<(), Failure> {
         let begun = now_ns();
         let end = begun + seconds * 1_000_000_000 + WARM_UP_NS;
@@ -153,7 +153,7 @@ impl Producers {
         while answered < last {
             let now = now_ns();
             if now > end + u64::try_from(TIMEOUT.as_nanos())? {
-                return Err(format!("{} requests were not answered", last - answered).into());
+                return Err(format!("{} requests got no response", last - answered).into());
             }
             while self.requests < last && due(self.requests, self.rate) <= now {
                 self.send_next(due(self.requests, self.rate))?;
@@ -173,7 +173,7 @@ impl Producers {
     fn send_next(&mut self, due: u64) -> Result<(), Failure> {
         let count = self.clients.len() as u64;
         let (client, round) = (self.requests % count, self.requests / count);
-        // Keys of one producer go everywhere.
+        // Spread each producer's requests over all partitions.
         let frame = (client * 7 + round * 13) as usize % self.frames.len();
         let producer = &mut self.clients[client as usize];
         producer.connection.send(self.frames[frame].stamp())?;
@@ -193,7 +193,7 @@ impl Producers {
             let due = producer
                 .in_flight
                 .pop_front()
-                .ok_or("an answer to no request")?;
+                .ok_or("unexpected response")?;
             if due >= counted_from {
                 producer.waits.push(now_ns() - due);
             }
@@ -216,7 +216,7 @@ struct Tail {
 }
 
 impl Tail {
-    /// Every consumer has its share of the partitions, from their ends on.
+    /// Divides the partitions among the consumers, which start at the log end.
     fn open(crowd: &Crowd, consumers: usize) -> Result<Tail, Failure> {
         let (poll, mut clients) = (Poll::new()?, Vec::new());
         for number in 0..consumers {
@@ -271,7 +271,7 @@ impl Tail {
     }
 }
 
-/// Reads all partitions from their start to where they ended when it began, again and again.
+/// Repeatedly reads all partitions from their start to their initial end offsets.
 pub(crate) fn scan(crowd: &Crowd, bytes_per_second: u64, laps_max: u64) -> Result<Value, Failure> {
     let mut connection = Connection::open(crowd.address, 8 << 20)?;
     let ends = fetch::high_watermarks(&mut connection, &crowd.topic, &crowd.partitions)?;
@@ -304,7 +304,7 @@ pub(crate) fn scan(crowd: &Crowd, bytes_per_second: u64, laps_max: u64) -> Resul
         fetch::read_response(answer, |fetched| {
             let offset = offsets
                 .get_mut(&fetched.partition)
-                .ok_or("a partition not asked for")?;
+                .ok_or("unexpected partition")?;
             let next = skim(fetched.records, *offset);
             records += next - *offset;
             *offset = next;

@@ -1,4 +1,4 @@
-//! Start to first answer of a broker inside this process, with its data in memory.
+//! Measures start to first response for an in-process broker with in-memory storage.
 
 use std::sync::Arc;
 

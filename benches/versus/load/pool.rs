@@ -18,7 +18,7 @@ use crate::wire::{Connection, TIMEOUT};
 /// Large enough for a group member's request and its response.
 const BUFFER_BYTES: usize = 1024;
 
-/// Connections by number.
+/// Connections, indexed by number.
 pub(crate) struct ConnectionPool {
     poll: Poll,
     connections: Vec<Connection>,
@@ -85,17 +85,17 @@ impl ConnectionPool {
                 Ok(())
             })?;
             if now_ns() - heard > u64::try_from(TIMEOUT.as_nanos())? {
-                return Err(format!("{missing} of {} were not answered", requests.len()).into());
+                return Err(format!("{missing} of {} got no response", requests.len()).into());
             }
         }
         Ok(answers.into_iter().flatten().collect())
     }
 }
 
-/// A connection and the frames it sends again and again.
+/// A connection and the frames that it sends repeatedly.
 struct Lane {
     frames: Vec<Bytes>,
-    /// The first answer of each frame behind its correlation id; all others have to be the same.
+    /// The first response to each frame, without its correlation id. Later ones must be identical.
     expected: Vec<Option<Bytes>>,
     next: usize,
     in_flight: VecDeque<(usize, u64)>,
@@ -162,7 +162,7 @@ impl Stream {
                 Ok(())
             })?;
             if waits.len() == before && !self.pool.poll.wait(TIMEOUT)?.is_empty() {
-                continue; // a part of an answer
+                continue; // an incomplete response
             }
             if waits.len() == before {
                 return Err("timed out waiting for responses".into());

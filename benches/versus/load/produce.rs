@@ -12,14 +12,15 @@ use crate::gate::{self, now_ns};
 use crate::stats;
 use crate::wire::{self, Connection};
 
-/// Different batches that are sent in turn, so that the bytes do not come out of one core's cache.
+/// The size of the ring of distinct batches, large enough not to fit in one core's cache.
 const RING_MIB: usize = 16;
 const RING_MAX: usize = 512;
-/// How often a batch is sent again while a new topic is not known everywhere.
+/// The retry limit while a new topic's metadata propagates.
 const WARM_UP_TRIES: usize = 500;
 
 /// `topic= records= record_bytes= batch_bytes= [inflight=5] [partitions=1] [codec=] [values=text]
-/// [keys=yes keys_max=] [ring_mib=16]`; `ring_mib` of different batches are made, and sent in turn.
+/// [keys=yes keys_max=] [ring_mib=16]`: builds `ring_mib` MiB of distinct batches and sends them in
+/// rotation.
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let mut load = Load::of(args)?;
     let records = args.number("records", 100_000u64)?;
@@ -39,7 +40,7 @@ struct Prepared {
     records: u64,
 }
 
-/// Finished requests, sent in turn.
+/// Pre-encoded requests, sent in rotation.
 pub(crate) struct Load {
     ring: Vec<Prepared>,
     in_flight_max: usize,
@@ -68,7 +69,7 @@ impl Load {
         })
     }
 
-    /// Requests that were made elsewhere, with how many records each has.
+    /// Builds a load from encoded requests and their record counts.
     pub(crate) fn of_frames(frames: Vec<(Vec<u8>, u64)>, in_flight_max: usize) -> Load {
         let ring = frames.into_iter();
         Load {
@@ -80,7 +81,7 @@ impl Load {
         }
     }
 
-    /// Sends at least this many records, in whole batches, and waits for the last answer.
+    /// Sends at least this many records, in whole batches, and waits for the last response.
     pub(crate) fn send(
         &mut self,
         connection: &mut Connection,
@@ -103,9 +104,9 @@ impl Load {
                 continue;
             }
             let answer = connection.receive()?;
-            let (id, since) = in_flight.pop_front().ok_or("an answer to no request")?;
+            let (id, since) = in_flight.pop_front().ok_or("unexpected response")?;
             if wire::Reader(answer).i32()? != id {
-                return Err("answers out of order".into());
+                return Err("responses out of order".into());
             }
             wire::expect_produced(answer)?;
             waits.push(now_ns() - since);
@@ -118,7 +119,7 @@ impl Load {
     }
 }
 
-/// Sends until it is taken: a topic that was just made is not known everywhere at once.
+/// Retries a request until it succeeds, because a new topic's metadata takes time to propagate.
 pub(crate) fn warm_up(connection: &mut Connection, frame: &mut [u8]) -> Result<(), Failure> {
     let mut refused = 0;
     for _ in 0..WARM_UP_TRIES {
@@ -142,7 +143,7 @@ pub(crate) fn run_beside(
     load.send(&mut connection, records)
 }
 
-/// Sends one batch and tells how many records it had.
+/// Sends one batch and returns its record count.
 pub(crate) fn send_first(address: SocketAddr, load: &mut Load) -> Result<u64, Failure> {
     let mut connection = Connection::open(address, 1 << 16)?;
     warm_up(&mut connection, &mut load.ring[0].frame)?;

@@ -47,7 +47,7 @@ fn within_timeout(since: u64) -> Result<(), Failure> {
     }
 }
 
-/// Two members and one that comes and goes, each with its connection.
+/// Two permanent members and one that joins and leaves, each with its own connection.
 struct Classic {
     connections: Vec<Connection>,
     members: Vec<classic::Member>,
@@ -76,7 +76,8 @@ impl Classic {
         Ok(stats::summary(&mut waits))
     }
 
-    /// From the first JoinGroup, which only gives an id, to the assignment of this member, behind those before it.
+    /// Adds a member to the existing ones, from the first JoinGroup (which only assigns a member
+    /// id) to its assignment.
     fn enter(&mut self, newest: usize) -> Result<(), Failure> {
         let group = self.members[0].group.to_string();
         self.members[newest] = classic::Member::of(&group);
@@ -92,7 +93,7 @@ impl Classic {
         self.rejoin(newest, newest + 1)
     }
 
-    /// The first member's heartbeat.
+    /// Sends the first member's heartbeat and returns the error code.
     fn reports(&mut self) -> Result<i16, Failure> {
         let request = self.members[0].heartbeat();
         let answer: HeartbeatResponse = self.connections[0].ask(classic::HEARTBEAT, &request)?;
@@ -192,8 +193,8 @@ impl Consumer {
         Ok(told)
     }
 
-    /// The newest first, each of the first `count` reports in turn until all have their share; how often the newest
-    /// did until it had its own.
+    /// Sends heartbeats for the first `count` members in turn, newest first, until all own their
+    /// share. Returns how many the newest member needed to get its own.
     fn settle(&mut self, count: usize) -> Result<u64, Failure> {
         let (begun, mut turns, mut newest) = (now_ns(), 0, 0);
         loop {

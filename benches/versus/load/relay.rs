@@ -1,4 +1,4 @@
-//! The floor of latency: a process that hands bytes from one socket to another, and nothing else.
+//! The latency baseline: a process that only forwards bytes from one socket to another.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -12,7 +12,7 @@ use crate::latency::{Pace, Stamped, open_plain};
 use crate::stats;
 use crate::wire::Connection;
 
-/// Prints its port, then hands what the first connection sends to the second.
+/// Prints the port, then forwards data from the first connection to the second.
 pub(crate) fn serve(_: &Args) -> Result<(), Failure> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     gate::end_with_caller();
@@ -44,7 +44,7 @@ pub(crate) fn latency(args: &Args) -> Result<(), Failure> {
         while (waits.len() as u64) < expected {
             let frame = connection.receive()?;
             let now = now_ns();
-            // Places are counted with the size in front.
+            // The stamper's positions include the size prefix.
             let stamp = stamper.read_behind_size(frame).ok_or("a short frame")?;
             waits.push(now.saturating_sub(stamp));
         }

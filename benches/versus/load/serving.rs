@@ -16,12 +16,12 @@ use crate::wire::{self, Connection};
 
 /// Partitions in one request.
 const AT_ONCE: i32 = 100;
-/// Between two tries.
+/// The retry backoff.
 const PAUSE: Duration = Duration::from_millis(2);
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// `topic= [topics=] partitions= record_bytes=`: the clock begins at the mark `begin`, at which the
-/// caller starts the broker. Partitions must hold records.
+/// `topic= [topics=] partitions= record_bytes=`: timing starts at the `begin` mark, where the
+/// caller starts the broker. The partitions must contain records.
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let (address, partitions) = (args.address()?, args.number("partitions", 1)?);
     let shape = Shape {
@@ -58,7 +58,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     }))
 }
 
-/// Room for a batch of each, at least.
+/// Large enough for at least one batch from each partition.
 const PROBE_LIMITS: FetchLimits = FetchLimits {
     wait_ms: 0,
     bytes_max: 52_428_800,
@@ -87,12 +87,12 @@ impl Server {
         now_ns() - self.begun
     }
 
-    /// Any failure is one of a broker that is not there yet: a new connection, and again.
+    /// Reconnects and retries after any failure, assuming that the broker is not ready yet.
     fn until_done(
         &mut self,
         mut ask: impl FnMut(&mut Asked) -> Result<bool, Failure>,
     ) -> Result<(), Failure> {
-        let mut last: Failure = "it was not tried".into();
+        let mut last: Failure = "no attempt was made".into();
         while self.taken_ns() < u64::try_from(TIMEOUT.as_nanos())? {
             if self.connection.is_none() {
                 match Connection::open(self.address, 1 << 20) {
@@ -111,7 +111,7 @@ impl Server {
             }
             std::thread::sleep(PAUSE);
         }
-        Err(format!("it does not serve: {last}").into())
+        Err(format!("the broker is not serving: {last}").into())
     }
 }
 
@@ -127,7 +127,7 @@ impl Asked {
         Ok(wire::produce_error(self.0.receive()?)? == 0)
     }
 
-    /// Whether every partition gave something by now.
+    /// Fetches once and returns whether every partition has returned records by now.
     fn fetch(&mut self, frame: &FetchFrame, missing: &mut BTreeSet<i32>) -> Result<bool, Failure> {
         self.0.send(frame.bytes())?;
         fetch::read_response(self.0.receive()?, |fetched| {

@@ -17,8 +17,9 @@ const AT_ONCE: i32 = 50;
 /// The load fails if the broker is not killed within this time.
 const UNDER_LOAD_MAX: Duration = Duration::from_secs(60);
 
-/// `topic= [topics=] partitions= mib= record_bytes= batch_bytes= [on_mb_per_second=0]`: with the last
-/// one, it goes on at that rate behind the second mark until the connection breaks.
+/// `topic= [topics=] partitions= mib= record_bytes= batch_bytes= [on_mb_per_second=0]`: with
+/// `on_mb_per_second`, keeps producing at that rate after the second mark until the connection
+/// breaks.
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let mut frames = frames(args)?;
     let mut connection = Connection::open(args.address()?, 1 << 16)?;
@@ -40,7 +41,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     gate::result(&result)
 }
 
-/// A finished request for each so many partitions, with how many records it has.
+/// Encodes one request per `AT_ONCE` partitions, and returns each with its record count.
 fn frames(args: &Args) -> Result<Vec<(Vec<u8>, u64)>, Failure> {
     let (shape, partitions) = (Shape::of(args)?, args.number("partitions", 1)?);
     let (mut frames, mut seed) = (Vec::new(), Seed::new(1));
@@ -61,7 +62,7 @@ fn frames(args: &Args) -> Result<Vec<(Vec<u8>, u64)>, Failure> {
     Ok(frames)
 }
 
-/// Sends request by request at a steady rate until the server is gone; how many were answered.
+/// Sends requests at a steady rate until the server exits. Returns how many were acknowledged.
 fn go_on(
     load: &mut Load,
     connection: &mut Connection,

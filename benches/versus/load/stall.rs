@@ -21,15 +21,15 @@ use crate::pool::ConnectionPool;
 use crate::stats;
 use crate::wire::Connection;
 
-/// Partitions of the offsets topic unless configured otherwise.
+/// The default partition count of the offsets topic.
 const SHARDS: i32 = 50;
 const PACE_NS: u64 = 1_000_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum number of heartbeat rounds until the group must be stable.
 const TURNS_MAX: usize = 2_000;
 
-/// `topic= partitions=10000 members=1000 connections=20 joins=5 quiet_seconds=4 tag=`. Two parts
-/// between marks: quiet, and the joins.
+/// `topic= partitions=10000 members=1000 connections=20 joins=5 quiet_seconds=4 tag=`. Two sections
+/// are measured between marks: the idle phase and the joins.
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let address = args.address()?;
     let group = format!("versus-large-{}", args.word("tag", "0"));
@@ -46,7 +46,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     large.grow(args.number("members", 1000)?)?;
     let formed_ms = (now_ns() - begun) as f64 / 1e6;
     let quiet = Duration::from_secs(args.number("quiet_seconds", 4)?);
-    // An assignment is due at once after a pause.
+    // After this pause, the next assignment is computed without delay.
     std::thread::sleep(Duration::from_secs(2));
     gate::mark(args.gated(), "begin")?;
     let since = now_ns();
@@ -123,7 +123,7 @@ impl Large {
             .collect()
     }
 
-    /// Only reports for so long.
+    /// Sends only regular heartbeats for the given time.
     fn quiet(&mut self, time: Duration) -> Result<(), Failure> {
         let since = now_ns();
         while now_ns() - since < u64::try_from(time.as_nanos())? {
@@ -132,7 +132,7 @@ impl Large {
         Ok(())
     }
 
-    /// A fiftieth of the members reports, so that all do every five seconds.
+    /// Sends heartbeats for a fiftieth of the members, so that each sends one every five seconds.
     fn glance(&mut self) -> Result<(), Failure> {
         let (slot, count) = (
             now_ns() / u64::try_from(POLL_INTERVAL.as_nanos())? % 50,
@@ -151,7 +151,8 @@ impl Large {
         Ok(())
     }
 
-    /// Members join, one after the other; how long each time until the group is stable, and all heartbeats.
+    /// Adds members one at a time. Returns the time until the group was stable after each join, and
+    /// the total heartbeat count.
     fn joins(&mut self, count: u64) -> Result<(Vec<u64>, u64), Failure> {
         let (mut waits, mut heartbeats) = (Vec::new(), 0);
         for _ in 0..count {
@@ -190,7 +191,8 @@ fn watched<T>(
     Ok((found, json!({"near": told[0], "far": told[1]})))
 }
 
-/// One heartbeat a millisecond until it is over, late ones counted from when they were due.
+/// Sends one heartbeat per millisecond until `over` is set. Latency counts from the scheduled send
+/// time.
 fn report(address: SocketAddr, group: &str, over: &AtomicBool) -> Result<Value, Failure> {
     let mut connection = Connection::open(address, 1 << 12)?;
     let mut member = classic::Member::of(group);
@@ -209,7 +211,7 @@ fn report(address: SocketAddr, group: &str, over: &AtomicBool) -> Result<Value, 
     Ok(stats::summary(&mut waits))
 }
 
-/// The offsets partition of a group: Java's hash of its name.
+/// Returns a group's offsets partition, derived from the Java hash code of its name.
 fn shard(group: &str) -> i32 {
     let hash = group.bytes().fold(0i32, |hash, byte| {
         hash.wrapping_mul(31).wrapping_add(i32::from(byte))

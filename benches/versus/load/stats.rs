@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-/// The sample below which this part (0 to 1) of all lie; 0 of none. Sorts.
+/// Sorts the samples and returns the quantile `part` (0 to 1), or 0 if there are none.
 pub(crate) fn percentile(samples: &mut [u64], part: f64) -> u64 {
     if samples.is_empty() {
         return 0;
@@ -13,7 +13,7 @@ pub(crate) fn percentile(samples: &mut [u64], part: f64) -> u64 {
     samples[place.min(last)]
 }
 
-/// Count, p50, p99, p99.9 and the largest, in microseconds.
+/// Returns the count, and the p50, p99, p99.9 and maximum in microseconds.
 pub(crate) fn summary(samples: &mut [u64]) -> Value {
     let mut at = |part| percentile(samples, part) as f64 / 1e3;
     let (p50, p99, p999, max) = (at(0.5), at(0.99), at(0.999), at(1.0));

@@ -1,4 +1,4 @@
-//! Producing and reading at the tail at a steady rate, alone or beside a reader that catches up.
+//! Measures tail read latency at a steady produce rate, with or without a catch-up reader.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,9 +22,9 @@ use crate::wire::{self, Connection};
 const UNKNOWN: u64 = u64::MAX;
 const MEGA: u64 = 1_000_000;
 
-/// `topic= rate= seconds= record_bytes= [batch_records=1] [readers=1]`, and beside it, with
-/// `scan=yes`, one reader of `old=` with `old_partitions=`, at most `scan_mb_per_second=`, which makes
-/// `laps=` (then it ends with them) or reads until the seconds are over.
+/// `topic= rate= seconds= record_bytes= [batch_records=1] [readers=1]`. With `scan=yes`, a catch-up
+/// reader scans the topic `old=` with `old_partitions=`, limited to `scan_mb_per_second=`. The load
+/// ends after `laps=` scans if that is given, and otherwise after `seconds=`.
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let (address, topic) = (args.address()?, args.text("topic")?.to_owned());
     let batch_records = args.number("batch_records", 1)?;
@@ -83,7 +83,7 @@ fn stamped(topic: &str, count: usize, record_bytes: usize) -> Result<Stamped, Fa
     Ok(Stamped { frame, stamper })
 }
 
-/// Whose records are read from the start, if any.
+/// Returns the partitions that the catch-up reader scans, if any.
 fn old(args: &Args) -> Result<Option<Crowd>, Failure> {
     if args.word("scan", "no") != "yes" {
         return Ok(None);
@@ -96,7 +96,8 @@ fn old(args: &Args) -> Result<Option<Crowd>, Failure> {
     }))
 }
 
-/// Sends when it is due until the time or the reader is at its end; how many requests were answered.
+/// Sends on schedule until the time is up or the catch-up reader finishes. Returns the number of
+/// acknowledged requests.
 fn produce(
     producer: &mut Connection,
     request: &mut Stamped,

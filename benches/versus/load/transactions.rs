@@ -25,14 +25,14 @@ use crate::pool::{ConnectionPool, Stream};
 use crate::stats;
 use crate::wire::{self, Connection, TIMEOUT};
 
-/// Different batches that are sent in turn.
+/// The size of the ring of distinct batches that are sent in rotation.
 const RING_MIB: usize = 16;
 const IN_FLIGHT: usize = 5;
-/// Transactions that are not counted.
+/// The number of unmeasured warm-up transactions.
 const WARM_UP: u64 = 100;
 
-/// `topic= partitions=10 transactions=`: one producer writes a record to each partition and commits,
-/// again and again. A commit is from EndTxn to its answer.
+/// `topic= partitions=10 transactions=`: one producer repeatedly writes a record to each partition
+/// and commits. Commit latency is the EndTxn round trip.
 pub(crate) fn commits(args: &Args) -> Result<(), Failure> {
     let (topic, partitions) = (args.text("topic")?, args.number("partitions", 10)?);
     let transactions = args.number("transactions", 1000u64)?;
@@ -142,7 +142,8 @@ impl Small {
     }
 }
 
-/// `topic= partitions= producers=50 transactions=`: each writes one batch and commits, as fast as it is answered.
+/// `topic= partitions= producers=50 transactions=`: each producer repeatedly writes one batch and
+/// commits, unthrottled.
 pub(crate) fn small(args: &Args) -> Result<(), Failure> {
     let (topic, partitions) = (args.text("topic")?, args.number("partitions", 10)?);
     let (address, total) = (args.address()?, args.number("transactions", 10_000usize)?);
@@ -193,7 +194,7 @@ fn drive(
             }
             if has_ended && begun >= total {
                 running -= 1;
-                // It was signed for nothing.
+                // The prepared request will not be sent.
                 producer.producer.forget();
                 return Ok(());
             }
@@ -208,8 +209,9 @@ fn drive(
     Ok(waits)
 }
 
-/// `kind=plain|idempotent|transactional topic= records= record_bytes= batch_bytes= [commit_batches=]
-/// [aborted=one in so many]`: one producer with five requests in flight, whose transactions have so many batches.
+/// `kind=plain|idempotent|transactional topic= records= record_bytes= batch_bytes=
+/// [commit_batches=] [aborted=N]`: one producer with five requests in flight. Each transaction has
+/// `commit_batches` batches, and one in `N` is aborted.
 pub(crate) fn written(args: &Args) -> Result<(), Failure> {
     let topic = args.text("topic")?;
     let records = args.number("records", 100_000u64)?;
@@ -256,13 +258,14 @@ struct Writer {
     ring: Vec<SignedFrame>,
     turn: usize,
     commit_batches: usize,
-    /// One transaction in so many is aborted.
+    /// One in this many transactions is aborted.
     aborted: u64,
     ended: u64,
 }
 
 impl Writer {
-    /// Sends at least this many records, in whole transactions; how many, and in how many requests.
+    /// Sends at least `records` records, in whole transactions. Returns the record and request
+    /// counts.
     fn send(&mut self, connection: &mut Connection, records: u64) -> Result<(u64, u64), Failure> {
         let (mut sent, mut requests) = (0, 0);
         while sent < records {
@@ -274,7 +277,7 @@ impl Writer {
                 let next = self.next();
                 sent += next.records();
                 requests += 1;
-                // Only the first one can come too early.
+                // Only the first batch can arrive while the previous transaction is completing.
                 if batch == 0 {
                     send_first(connection, &next.frame)?;
                     continue;
@@ -319,12 +322,12 @@ fn idle_id(number: usize) -> String {
     format!("lies-still-{number}")
 }
 
-/// `ids=`: so many transactional ids are made, over four connections.
+/// `ids=`: initializes that many transactional ids over four connections.
 pub(crate) fn ids(args: &Args) -> Result<(), Failure> {
     let (address, ids) = (args.address()?, args.number("ids", 1000usize)?);
     let mut connection = Connection::open(address, 1 << 12)?;
     find_coordinator(&mut connection, &idle_id(0))?;
-    // Enough of them to find every partition of the new topic loaded.
+    // Use enough ids to make sure that every partition of the transaction topic is loaded.
     for number in 0..ids.min(500) {
         Producer::begin(&mut connection, Some(&idle_id(number)))?;
     }

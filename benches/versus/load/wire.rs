@@ -12,12 +12,12 @@ use milena::protocol::{decode_response, encode_request};
 
 use crate::Failure;
 
-/// Nothing here waits longer than this for a server.
+/// The timeout of every wait for the server.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 const CLIENT_ID: &str = "versus";
-/// From the start of a frame, behind its size.
+/// The position of the correlation id in a frame, counting the size prefix.
 const CORRELATION_AT: usize = 8;
-/// Frames from here on are read one by one.
+/// Frames of at least this size are read one at a time.
 const LARGE_FRAME_BYTES: usize = 1 << 16;
 const FRAME_BYTES_MAX: usize = 256 << 20;
 
@@ -25,10 +25,10 @@ const FRAME_BYTES_MAX: usize = 256 << 20;
 pub(crate) struct Connection {
     pub(crate) stream: TcpStream,
     buffer: Vec<u8>,
-    /// Where bytes that were not handed out begin and end in the buffer.
+    /// The start and end of the unconsumed bytes in the buffer.
     start: usize,
     filled: usize,
-    /// Bytes of it that were handed out last.
+    /// The length of the frame that was returned last.
     taken: usize,
 }
 
@@ -51,7 +51,7 @@ impl Connection {
         }
     }
 
-    /// Sends a frame; on a socket that does not block it waits for room by itself.
+    /// Sends a frame. On a non-blocking socket, waits until the socket accepts all of it.
     pub(crate) fn send(&mut self, mut frame: &[u8]) -> Result<(), Failure> {
         while !frame.is_empty() {
             match self.stream.write(frame) {
@@ -65,15 +65,15 @@ impl Connection {
         Ok(())
     }
 
-    /// The next frame without its size.
+    /// Returns the next frame without its size prefix.
     pub(crate) fn receive(&mut self) -> Result<&[u8], Failure> {
         match self.try_receive()? {
             Some(range) => Ok(&self.buffer[range]),
-            None => Err("the server did not answer in time".into()),
+            None => Err("timed out waiting for a response".into()),
         }
     }
 
-    /// The next frame, if it is there or (on a blocking socket) comes.
+    /// Returns the next frame if one is available. On a blocking socket, waits for it.
     pub(crate) fn poll(&mut self) -> Result<Option<&[u8]>, Failure> {
         Ok(self.try_receive()?.map(|range| &self.buffer[range]))
     }
@@ -87,7 +87,7 @@ impl Connection {
                 return Ok(Some(self.start + 4..self.start + wanted));
             }
             self.make_room(wanted);
-            // The rest of a large frame and no more, so that the next one needs no moving.
+            // Read only to the end of a large frame, so that the next frame need not be moved.
             let until = match wanted {
                 ..=LARGE_FRAME_BYTES => self.buffer.len(),
                 _ => self.start + wanted,
@@ -102,7 +102,8 @@ impl Connection {
         }
     }
 
-    /// Bytes of the next frame with its size, or those of a size.
+    /// Returns the next frame's length with its size prefix, or the prefix length if that is
+    /// unread.
     fn wanted(&self) -> Result<usize, Failure> {
         match self.buffer[self.start..self.filled].first_chunk::<4>() {
             Some(size) => Ok(frame_size(*size)? + 4),
@@ -110,7 +111,7 @@ impl Connection {
         }
     }
 
-    /// Whether a whole frame is here already.
+    /// Returns whether a complete frame is buffered.
     pub(crate) fn has_frame(&self) -> bool {
         let rest = &self.buffer[self.start + self.taken..self.filled];
         let size = rest
@@ -159,7 +160,7 @@ fn frame_size(size: [u8; 4]) -> Result<usize, Failure> {
     }
 }
 
-/// A length or count of the flexible versions: one more than it is.
+/// Writes a compact length or count, which is encoded as the value plus one.
 pub(crate) fn put_compact(out: &mut Vec<u8>, length: usize) {
     let mut rest = length + 1;
     while rest >= 0x80 {
@@ -174,7 +175,7 @@ pub(crate) fn put_compact_string(out: &mut Vec<u8>, text: &str) {
     out.extend(text.as_bytes());
 }
 
-/// Size (to be set by [`finish`]) and header of a flexible version.
+/// Encodes a size placeholder (set by [`finish`]) and the request header of a flexible version.
 pub(crate) fn head(api_key: i16, version: i16) -> Vec<u8> {
     let mut out = vec![0; 4];
     out.extend(api_key.to_be_bytes());
@@ -199,7 +200,7 @@ pub(crate) fn set_correlation(frame: &mut [u8], id: i32) {
 pub(crate) const PRODUCE: i16 = 0;
 pub(crate) const FETCH: i16 = 1;
 
-/// A Produce 9 of these batches with acks=all.
+/// Encodes a Produce v9 request for these batches with acks=all.
 pub(crate) fn produce_frame(topic: &str, batches: &[(i32, &[u8])]) -> Vec<u8> {
     produce_frame_of(None, topic, batches)
 }
@@ -261,7 +262,7 @@ pub(crate) fn produce_error(answer: &[u8]) -> Result<i16, Failure> {
     Ok(0)
 }
 
-/// Fails if the answer is an error.
+/// Fails if a Produce response contains an error.
 pub(crate) fn expect_produced(answer: &[u8]) -> Result<(), Failure> {
     match produce_error(answer)? {
         0 => Ok(()),
@@ -269,12 +270,12 @@ pub(crate) fn expect_produced(answer: &[u8]) -> Result<(), Failure> {
     }
 }
 
-/// A place in a frame.
+/// A cursor over a frame.
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {
     pub(crate) fn bytes(&mut self, count: usize) -> Result<&'a [u8], Failure> {
-        let (taken, rest) = self.0.split_at_checked(count).ok_or("a short answer")?;
+        let (taken, rest) = self.0.split_at_checked(count).ok_or("a short response")?;
         self.0 = rest;
         Ok(taken)
     }
@@ -311,7 +312,7 @@ impl<'a> Reader<'a> {
         Err("a varint of more than five bytes".into())
     }
 
-    /// A length or count of the flexible versions, null being none.
+    /// Reads a compact length or count. Null is read as zero.
     pub(crate) fn compact(&mut self) -> Result<usize, Failure> {
         Ok(self.varint()?.saturating_sub(1))
     }
