@@ -131,15 +131,15 @@ class Broker(Process):
 
 class Milena(Broker):
     name = "milena"
-    # Settings that are tried out; a comparison has none.
-    overrides = ()
+    # The settings of `run --override`. They apply to every instance and take precedence over its own `overrides`.
+    extra_overrides = ()
 
     @staticmethod
     def binary():
         return servers.Milena.install("dist")
 
     def command(self):
-        tried = [word for override in self.overrides for word in ("--override", override)]
+        tried = [word for override in [*self.overrides, *self.extra_overrides] for word in ("--override", override)]
         return [str(self.binary()), "serve", "--override", f"listeners=PLAINTEXT://{self.address}",
                 "--override", f"log.dirs={self.data}", *tried]
 
