@@ -1,6 +1,6 @@
 //! `milena transactions`, the equivalent of `kafka-transactions.sh`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use chrono::Utc;
@@ -8,8 +8,8 @@ use clap::{Args, Subcommand};
 
 use super::session::{self, Done, Failure, Session, SessionArguments};
 use super::table::Table;
-use milena_client::{AbortTransactionSpec, ProducerState, TransactionFilter};
-use milena_wire::model::{BrokerId, Offset, TopicPartition};
+use milena_client::{ProducerState, TransactionFilter};
+use milena_wire::model::{BrokerId, Offset, Timestamp, TopicPartition};
 
 /// The columns of this command's tables that are numbers in JSON.
 const NUMERIC_COLUMNS: &[&str] = &[
@@ -275,23 +275,17 @@ async fn describe_producers(
 }
 
 async fn abort(session: &Session, tp: TopicPartition, start: Offset) -> Done {
-    let active = producers(session, tp.clone(), None).await?;
-    let producer = active
-        .into_iter()
-        .find(|producer| producer.transaction_start_offset == Some(start));
-    let producer = producer.ok_or_else(|| {
-        let name = format!("{}-{}", tp.topic, tp.partition);
-        format!("no open transaction in {name} starts at offset {start}; run describe-producers to list them")
-    })?;
-    let epoch = i16::try_from(producer.producer_epoch).unwrap_or(i16::MAX);
-    let spec = AbortTransactionSpec {
-        partition: tp,
-        producer_id: producer.producer_id,
-        producer_epoch: epoch,
-        // Without an earlier marker, use epoch 0, which cannot fence any coordinator.
-        coordinator_epoch: producer.coordinator_epoch.unwrap_or(0),
-    };
-    Ok(session.admin.abort_transaction(spec).await?)
+    if session
+        .admin
+        .abort_transaction_at(tp.clone(), start)
+        .await?
+    {
+        return Ok(());
+    }
+    Err(format!(
+        "no open transaction in {tp} starts at offset {start}; run describe-producers to list them"
+    )
+    .into())
 }
 
 /// Returns the partitions to search for hanging transactions.
@@ -329,15 +323,11 @@ async fn find_hanging(
     broker: Option<BrokerId>,
     age_ms: i64,
 ) -> Done {
-    let mut open = Vec::new();
-    for (tp, producers) in session.admin.describe_producers(partitions, broker).await? {
-        let old = producers?.into_iter().filter(|item| {
-            let is_open = item.transaction_start_offset.is_some();
-            is_open && now().saturating_sub(item.last_timestamp) > age_ms
-        });
-        open.extend(old.map(|item| (tp.clone(), item)));
-    }
-    let coordinated = coordinated(session, &open).await?;
+    let idle_since = Timestamp(now().saturating_sub(age_ms));
+    let hanging = session
+        .admin
+        .find_hanging_transactions(partitions, broker, idle_since)
+        .await?;
     let mut table = Table::new(&[
         ("Topic", 0),
         ("Partition", 0),
@@ -348,11 +338,7 @@ async fn find_hanging(
         ("LastTimestamp", 0),
         ("Duration(min)", 0),
     ]);
-    for (tp, item) in open {
-        let known = coordinated.get(&item.producer_id);
-        if known.is_some_and(|partitions| partitions.contains(&tp)) {
-            continue;
-        }
+    for (tp, item) in hanging {
         table.row([
             tp.topic.to_string(),
             tp.partition.to_string(),
@@ -368,35 +354,4 @@ async fn find_hanging(
     }
     session.print_records(&table, NUMERIC_COLUMNS);
     Ok(())
-}
-
-/// Returns, for each producer id, the partitions in its transaction according to the coordinator.
-async fn coordinated(
-    session: &Session,
-    open: &[(TopicPartition, ProducerState)],
-) -> Result<BTreeMap<i64, BTreeSet<TopicPartition>>, Failure> {
-    if open.is_empty() {
-        return Ok(BTreeMap::new());
-    }
-    let producers: BTreeSet<i64> = open.iter().map(|(_, item)| item.producer_id).collect();
-    let filter = TransactionFilter {
-        producer_ids: producers.into_iter().collect(),
-        ..TransactionFilter::default()
-    };
-    let mut ids = BTreeMap::new();
-    for found in session.admin.list_transactions(filter).await?.into_values() {
-        // Fail if any broker does not respond: it could be the coordinator, and a live transaction
-        // must not be reported as hanging.
-        let found = found?.into_iter();
-        ids.extend(found.map(|item| (item.transactional_id, item.producer_id)));
-    }
-    let described = session
-        .admin
-        .describe_transactions(ids.keys().cloned().collect())
-        .await?;
-    let described = described.into_iter().filter_map(|(id, described)| {
-        let producer = ids.get(&id)?;
-        Some((*producer, described.ok()?.partitions))
-    });
-    Ok(described.collect())
 }

@@ -15,12 +15,16 @@ mod admin;
 mod builders;
 pub(crate) mod cluster;
 mod consumer;
+#[doc(hidden)]
+pub mod deserializer;
 mod error;
 mod group_offsets;
 #[doc(hidden)]
 pub mod internal_records;
 #[doc(hidden)]
 pub mod keys;
+#[doc(hidden)]
+pub mod offset_reset;
 mod producer;
 pub(crate) mod settings;
 mod thread;

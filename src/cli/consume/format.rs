@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use serde_json::{Value, json};
 
+use milena_client::deserializer::Deserializer;
 use milena_client::internal_records::{Decoded, Fields, InternalTopic};
 use milena_wire::model::{LeaderEpoch, shown};
 use milena_wire::record::ConsumerRecord;
@@ -13,18 +14,6 @@ const CHARS_MAX: usize = 1 << 16;
 
 /// An internal topic and the record types to print from it.
 type Internal = (InternalTopic, &'static [i16]);
-
-/// How a key or value is decoded.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum Deserializer {
-    #[default]
-    Text,
-    Short,
-    Integer,
-    Long,
-    Float,
-    Double,
-}
 
 /// The output format for records.
 #[derive(Debug, Clone)]
@@ -266,20 +255,6 @@ fn deserializer(class: &str) -> Result<Deserializer, String> {
             ));
         }
     })
-}
-
-impl Deserializer {
-    /// Decodes `bytes` as a number. Returns `None` for text, or if the length does not match.
-    fn number(self, bytes: &[u8]) -> Option<String> {
-        match self {
-            Deserializer::Text => None,
-            Deserializer::Short => Some(i16::from_be_bytes(bytes.try_into().ok()?).to_string()),
-            Deserializer::Integer => Some(i32::from_be_bytes(bytes.try_into().ok()?).to_string()),
-            Deserializer::Long => Some(i64::from_be_bytes(bytes.try_into().ok()?).to_string()),
-            Deserializer::Float => Some(f32::from_be_bytes(bytes.try_into().ok()?).to_string()),
-            Deserializer::Double => Some(f64::from_be_bytes(bytes.try_into().ok()?).to_string()),
-        }
-    }
 }
 
 #[cfg(test)]

@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 use super::{GroupsArguments, chosen, offsets_csv, partitions};
 use crate::cli::session::{Done, Failure, Session, read_file};
 use crate::cli::table::Table;
-use milena_client::{IsolationLevel, OffsetAndMetadata, OffsetSpec};
+use milena_client::offset_reset::{Offsets, ResetError, ResetPlan, ResetTarget};
+use milena_client::{OffsetAndMetadata, OffsetSpec};
 use milena_wire::model::{ErrorCode, Offset, Timestamp, TopicPartition};
 
 /// The options of `--reset-offsets`.
@@ -54,8 +55,6 @@ pub(super) struct ResetArguments {
     #[arg(long, group = "to", value_name = "FILE")]
     from_file: Option<PathBuf>,
 }
-
-type Offsets = BTreeMap<TopicPartition, Offset>;
 
 /// Resets the offsets of the selected groups.
 pub(super) async fn reset(session: &Session, arguments: &GroupsArguments) -> Done {
@@ -167,7 +166,7 @@ async fn plan(
                 path.display()
             ));
         }
-        return clamped(session, wanted).await;
+        return report(session, session.admin.clamp_offsets(wanted).await);
     }
     let committed = session
         .admin
@@ -184,82 +183,37 @@ async fn plan(
         (_, false) => partitions(session, &arguments.topic).await?,
         _ => return Err("no topic specified; add --topic NAME or --all-topics".into()),
     };
-    if let Some(offset) = reset.to_offset {
-        let wanted = all.into_iter().map(|tp| (tp, Offset(offset)));
-        return clamped(session, wanted.collect()).await;
-    }
-    if let Some(count) = reset.shift_by {
-        let shifted = all.into_iter().map(|tp| match committed.get(&tp) {
-            Some(offset) => Ok((tp, *offset + count)),
-            None => Err(Failure::from(format!(
-                "{}-{} cannot be shifted: the group has no committed offset for it",
-                tp.topic, tp.partition
-            ))),
-        });
-        return clamped(session, shifted.collect::<Result<_, _>>()?).await;
-    }
-    if reset.to_current {
-        let (known, unknown) = all.into_iter().partition(|tp| committed.contains_key(tp));
-        let mut plan = find(session, unknown, OffsetSpec::Latest).await?;
-        plan.extend(
-            committed
-                .into_iter()
-                .filter(|(tp, _)| BTreeSet::contains(&known, tp)),
-        );
-        return Ok(plan);
-    }
-    let ago = |ms: i64| Timestamp(Utc::now().timestamp_millis().saturating_sub(ms));
-    let since = reset.to_datetime.or(reset.by_duration.map(ago));
-    match (reset.to_earliest, reset.to_latest, since) {
-        (true, ..) => find(session, all, OffsetSpec::Earliest).await,
-        (_, true, _) => find(session, all, OffsetSpec::Latest).await,
-        (.., Some(time)) => find(session, all, OffsetSpec::ForTimestamp(time)).await,
-        _ => Err("no reset target specified; add --to-earliest, --to-latest, --to-offset, --shift-by, --to-datetime, --by-duration, --to-current or --from-file".into()),
+    let target = reset.target().ok_or("no reset target specified; add --to-earliest, --to-latest, --to-offset, --shift-by, --to-datetime, --by-duration, --to-current or --from-file")?;
+    let plan = session.admin.plan_offset_reset(all, &committed, target);
+    report(session, plan.await)
+}
+
+impl ResetArguments {
+    fn target(&self) -> Option<ResetTarget> {
+        let ago = |ms: i64| Timestamp(Utc::now().timestamp_millis().saturating_sub(ms));
+        let since = self.to_datetime.or(self.by_duration.map(ago));
+        let lookup = since
+            .map(OffsetSpec::ForTimestamp)
+            .or(self.to_earliest.then_some(OffsetSpec::Earliest))
+            .or(self.to_latest.then_some(OffsetSpec::Latest));
+        lookup
+            .map(ResetTarget::Lookup)
+            .or(self.to_offset.map(Offset).map(ResetTarget::Offset))
+            .or(self.shift_by.map(ResetTarget::Shift))
+            .or(self.to_current.then_some(ResetTarget::Current))
     }
 }
 
-/// Looks up an offset in each partition, falling back to the latest offset if no record matches.
-async fn find(
-    session: &Session,
-    partitions: BTreeSet<TopicPartition>,
-    spec: OffsetSpec,
-) -> Result<Offsets, Failure> {
-    let requested = partitions.into_iter().map(|tp| (tp, spec)).collect();
-    let listed = session
-        .admin
-        .list_offsets(requested, IsolationLevel::default());
-    let mut found = Offsets::new();
-    let mut without = BTreeSet::new();
-    for (tp, listed) in listed.await? {
-        let name = format!("{}-{}", tp.topic, tp.partition);
-        let listed = listed.map_err(|error| format!("{name}: {error}"))?;
-        match listed.offset {
-            Some(offset) => drop(found.insert(tp, offset)),
-            None => drop(without.insert(tp)),
-        }
+/// Prints the notes of a plan and returns its offsets.
+fn report(session: &Session, plan: Result<ResetPlan, ResetError>) -> Result<Offsets, Failure> {
+    let plan = plan.map_err(|error| match error {
+        ResetError::Client(error) => Failure::from(error),
+        error => Failure::from(error.to_string()),
+    })?;
+    for note in &plan.clamped {
+        session.note(&format!("note: {note}"));
     }
-    if !without.is_empty() && spec != OffsetSpec::Latest {
-        found.extend(Box::pin(find(session, without, OffsetSpec::Latest)).await?);
-    }
-    Ok(found)
-}
-
-/// Clamps each offset to its partition's range.
-async fn clamped(session: &Session, wanted: Offsets) -> Result<Offsets, Failure> {
-    let all: BTreeSet<TopicPartition> = wanted.keys().cloned().collect();
-    let first = find(session, all.clone(), OffsetSpec::Earliest).await?;
-    let end = find(session, all, OffsetSpec::Latest).await?;
-    let clamped = wanted.into_iter().map(|(tp, offset)| {
-        let first = first.get(&tp).copied().unwrap_or(offset);
-        let end = end.get(&tp).copied().unwrap_or(offset).max(first);
-        let nearest = offset.clamp(first, end);
-        if nearest != offset {
-            let name = format!("{}-{}", tp.topic, tp.partition);
-            session.note(&format!("note: offset {offset} is outside the range of {name} ({first} to {end}); using {nearest}"));
-        }
-        (tp, nearest)
-    });
-    Ok(clamped.collect())
+    Ok(plan.offsets)
 }
 
 fn date_time(text: &str) -> Result<Timestamp, String> {

@@ -148,6 +148,16 @@ impl Admin {
         self.call(describe).await
     }
 
+    /// Describes a classic group of any protocol type, such as the workers of Kafka Connect.
+    #[doc(hidden)]
+    pub async fn describe_classic_group(
+        &self,
+        group_id: String,
+    ) -> Result<ConsumerGroupDescription, ClientError> {
+        self.call(async move |call| describe_classic(&call, group_id, Protocols::Any).await)
+            .await
+    }
+
     /// Deletes empty groups and their committed offsets.
     ///
     /// # Errors
@@ -242,14 +252,24 @@ async fn describe(call: Call, group_id: String) -> Result<ConsumerGroupDescripti
         )
     };
     match described {
-        Err(error) if is_classic(&error) => describe_classic(&call, group_id).await,
+        Err(error) if is_classic(&error) => {
+            describe_classic(&call, group_id, Protocols::ConsumerOnly).await
+        }
         described => described,
     }
+}
+
+/// The protocol types that a description of a classic group accepts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Protocols {
+    ConsumerOnly,
+    Any,
 }
 
 async fn describe_classic(
     call: &Call,
     group_id: String,
+    protocols: Protocols,
 ) -> Result<ConsumerGroupDescription, ClientError> {
     let name = group_id.clone();
     let build = move |_| {
@@ -265,7 +285,8 @@ async fn describe_classic(
         .await?;
     let group = response.groups.into_iter().next().unwrap_or_default();
     ClientError::check_response(group.error_code, group.error_message.as_deref())?;
-    if !group.protocol_type.is_empty() && &*group.protocol_type != CONSUMER {
+    let is_consumer_group = group.protocol_type.is_empty() || &*group.protocol_type == CONSUMER;
+    if !is_consumer_group && protocols == Protocols::ConsumerOnly {
         let kind = &group.protocol_type;
         return Err(ClientError::Refused {
             code: ErrorCode::InvalidGroupId,
@@ -282,7 +303,11 @@ async fn describe_classic(
         coordinator: node(call, broker),
         group_epoch: None,
         target_assignment_epoch: None,
-        members: group.members.into_iter().map(classic_member).collect(),
+        members: group
+            .members
+            .into_iter()
+            .map(|member| classic_member(member, is_consumer_group))
+            .collect(),
     })
 }
 
@@ -291,9 +316,16 @@ fn node(call: &Call, id: BrokerId) -> Node {
     Node::of(id, view.brokers.get(&id))
 }
 
-fn classic_member(member: describe_groups_response::DescribedGroupMember) -> MemberDescription {
+fn classic_member(
+    member: describe_groups_response::DescribedGroupMember,
+    is_consumer: bool,
+) -> MemberDescription {
     // The assignment cannot be parsed for a non-consumer member, and is empty during a rebalance.
-    let assignment = MemberAssignment::parse(&member.member_assignment);
+    let assignment = MemberAssignment::parse(if is_consumer {
+        &member.member_assignment
+    } else {
+        &[]
+    });
     let partitions = assignment.map(|found| found.partitions).unwrap_or_default();
     let partitions = partitions.into_iter().flat_map(|(topic, numbers)| {
         let tp = move |number| TopicPartition::new(Arc::clone(&topic), number);

@@ -12,6 +12,7 @@ mod delegation_tokens;
 mod explanations;
 mod features;
 mod groups;
+mod hanging_transactions;
 mod log_dirs;
 mod offsets;
 mod quorum;

@@ -1,0 +1,222 @@
+//! Rates, sizes and lag derived from the brokers' reports, and their history over the last hour.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::time::Duration;
+
+use crate::host::{NodeReport, TopicLag, Verdict};
+use milena_wire::model::{BrokerId, Timestamp};
+
+pub(crate) const HISTORY_MS: i64 = 3_600_000;
+/// The maximum number of topics, and of groups, that have a history.
+const SERIES_MAX: usize = 500;
+const POINTS_MAX: usize = 720;
+/// Above this number of report entries, the brokers are sampled less often.
+const LARGE_CLUSTER: usize = 2_000;
+
+/// The samples of `N` related measurements, oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct Series<const N: usize>(pub(crate) VecDeque<(Timestamp, [f32; N])>);
+
+impl<const N: usize> Series<N> {
+    fn push(&mut self, now: Timestamp, values: [f64; N]) {
+        let is_old = |(at, _): &(Timestamp, _)| now.0 - at.0 > HISTORY_MS;
+        while self.0.len() >= POINTS_MAX || self.0.front().is_some_and(is_old) {
+            self.0.pop_front();
+        }
+        self.0.push_back((now, values.map(|value| value as f32)));
+    }
+
+    fn is_active(&self, now: Timestamp) -> bool {
+        self.0.iter().rev().any(|(at, values)| {
+            now.0 - at.0 <= HISTORY_MS && values.iter().any(|value| *value > 0.0)
+        })
+    }
+}
+
+/// The rates per second and the sizes of a topic or of the cluster.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(crate) struct Load {
+    pub(crate) bytes_in: f64,
+    pub(crate) bytes_out: f64,
+    pub(crate) records_in: f64,
+    pub(crate) local_bytes: u64,
+    pub(crate) tiered_bytes: u64,
+}
+
+impl Load {
+    pub(crate) fn add(&mut self, other: &Load) {
+        self.bytes_in += other.bytes_in;
+        self.bytes_out += other.bytes_out;
+        self.records_in += other.records_in;
+        self.local_bytes = self.local_bytes.saturating_add(other.local_bytes);
+        self.tiered_bytes = self.tiered_bytes.saturating_add(other.tiered_bytes);
+    }
+}
+
+/// A broker's counters of bytes in, bytes out and records in, by topic.
+type Counters = HashMap<String, [u64; 3]>;
+
+#[derive(Default)]
+pub(crate) struct Activity {
+    counters: HashMap<BrokerId, (Timestamp, Counters)>,
+    pub(crate) topics: HashMap<String, Load>,
+    pub(crate) groups: BTreeMap<String, Vec<TopicLag>>,
+    /// The brokers that did not respond to the last sample.
+    pub(crate) unresponsive: Vec<BrokerId>,
+    pub(crate) problems: Vec<(BrokerId, String)>,
+    pub(crate) throughput: Series<2>,
+    pub(crate) lag: Series<1>,
+    pub(crate) topic_throughput: HashMap<String, Series<2>>,
+    pub(crate) group_lag: HashMap<String, Series<1>>,
+}
+
+impl Activity {
+    pub(crate) fn interval(&self) -> Duration {
+        let is_large = self.topics.len() + self.groups.len() > LARGE_CLUSTER;
+        Duration::from_secs(if is_large { 30 } else { 5 })
+    }
+
+    pub(crate) fn load(&self, topic: &str) -> Load {
+        self.topics.get(topic).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn record(&mut self, reports: Vec<(BrokerId, Option<NodeReport>)>, now: Timestamp) {
+        self.topics.clear();
+        self.groups.clear();
+        self.unresponsive.clear();
+        self.problems.clear();
+        self.counters
+            .retain(|id, _| reports.iter().any(|(broker, _)| broker == id));
+        for (broker, report) in reports {
+            match report {
+                Some(report) => self.add_report(broker, report, now),
+                None => self.unresponsive.push(broker),
+            }
+        }
+        let mut total = Load::default();
+        self.topic_throughput
+            .retain(|_, series| series.is_active(now));
+        for (topic, load) in &self.topics {
+            total.add(load);
+            extend(
+                &mut self.topic_throughput,
+                topic,
+                now,
+                [load.bytes_in, load.bytes_out],
+            );
+        }
+        self.throughput.push(now, [total.bytes_in, total.bytes_out]);
+        let mut total_lag = 0.0;
+        self.group_lag.retain(|_, series| series.is_active(now));
+        for (group, lags) in &self.groups {
+            let lag = summarize(lags).map_or(0.0, |(lag, _)| lag as f64);
+            total_lag += lag;
+            extend(&mut self.group_lag, group, now, [lag]);
+        }
+        self.lag.push(now, [total_lag]);
+    }
+
+    fn add_report(&mut self, broker: BrokerId, report: NodeReport, now: Timestamp) {
+        let previous = self.counters.remove(&broker).filter(|(at, _)| at.0 < now.0);
+        let mut counters = Counters::new();
+        for topic in report.topics {
+            let current = [topic.bytes_in, topic.bytes_out, topic.records_in];
+            let rate = |index: usize| {
+                previous.as_ref().map_or(0.0, |(at, counters)| {
+                    let before = counters.get(&topic.topic).map_or(0, |values| values[index]);
+                    // A counter decreases when its broker restarts.
+                    current[index].saturating_sub(before) as f64 * 1000.0 / (now.0 - at.0) as f64
+                })
+            };
+            self.topics
+                .entry(topic.topic.clone())
+                .or_default()
+                .add(&Load {
+                    bytes_in: rate(0),
+                    bytes_out: rate(1),
+                    records_in: rate(2),
+                    local_bytes: topic.local_bytes,
+                    tiered_bytes: topic.tiered_bytes,
+                });
+            counters.insert(topic.topic, current);
+        }
+        self.counters.insert(broker, (now, counters));
+        for lag in report.lags {
+            self.groups.entry(lag.group.clone()).or_default().push(lag);
+        }
+        self.problems
+            .extend(report.problem.map(|problem| (broker, problem)));
+    }
+}
+
+/// Appends a sample. A history starts at the first value that is not zero.
+fn extend<const N: usize>(
+    histories: &mut HashMap<String, Series<N>>,
+    name: &str,
+    now: Timestamp,
+    values: [f64; N],
+) {
+    if let Some(series) = histories.get_mut(name) {
+        series.push(now, values);
+    } else if histories.len() < SERIES_MAX && values.iter().any(|value| *value > 0.0) {
+        histories
+            .entry(name.to_owned())
+            .or_default()
+            .push(now, values);
+    }
+}
+
+/// Returns the total lag and the worst verdict, or `None` if there are no entries.
+pub(crate) fn summarize<'a>(
+    lags: impl IntoIterator<Item = &'a TopicLag>,
+) -> Option<(u64, Verdict)> {
+    lags.into_iter()
+        .map(|entry| (entry.lag, entry.verdict))
+        .reduce(|a, b| (a.0.saturating_add(b.0), a.1.max(b.1)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::host::TopicActivity;
+
+    fn report(broker: i32, topics: usize, bytes_in: u64) -> (BrokerId, Option<NodeReport>) {
+        let topic = |index| TopicActivity {
+            topic: format!("t{index}"),
+            bytes_in,
+            ..TopicActivity::default()
+        };
+        let topics = (0..topics).map(topic).collect();
+        (
+            BrokerId(broker),
+            Some(NodeReport {
+                topics,
+                ..NodeReport::default()
+            }),
+        )
+    }
+
+    #[test]
+    fn rates_have_no_spike_after_a_restart_or_a_missed_sample() {
+        let mut activity = Activity::default();
+        let mut rate = |seconds: i64, reports| {
+            activity.record(reports, Timestamp(seconds * 1000));
+            activity.load("t0").bytes_in
+        };
+        assert_eq!(rate(0, vec![report(1, 1, 9_000), report(2, 1, 0)]), 0.0);
+        assert_eq!(rate(10, vec![report(1, 1, 9_100), report(2, 1, 100)]), 20.0);
+        assert_eq!(rate(20, vec![report(1, 1, 5), (BrokerId(2), None)]), 0.0);
+        assert_eq!(rate(30, vec![report(1, 1, 5), report(2, 1, 300)]), 10.0);
+    }
+
+    #[test]
+    fn history_is_bounded() {
+        let mut activity = Activity::default();
+        for minute in 0..100 {
+            let reports = vec![report(1, SERIES_MAX + 10, minute * 100)];
+            activity.record(reports, Timestamp(minute as i64 * 60_000));
+        }
+        assert_eq!(activity.topic_throughput.len(), SERIES_MAX);
+        assert_eq!(activity.throughput.0.len(), 61);
+    }
+}

@@ -1,0 +1,169 @@
+//! The interface between the console and the node that serves it.
+
+use std::future::Future;
+use std::net::IpAddr;
+use std::pin::Pin;
+
+use milena_client::{Client, ClientError};
+use milena_security::acl::{AclOperation, ResourceType};
+use milena_security::principal::Principal;
+use milena_wire::model::{BrokerId, Timestamp};
+
+/// A future that runs on the console's thread.
+pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+/// The services that the console needs from its node. All methods are called on the console's
+/// thread.
+///
+/// [`Host::topics`] and [`Host::reports`] are not filtered by ACLs. The console filters them with
+/// [`Host::permits`], and sends every other read and every change through [`Host::client`].
+pub trait Host {
+    /// Returns the wall-clock time.
+    fn now(&self) -> Timestamp;
+
+    /// Returns random bytes that are suitable for a session id.
+    fn random(&self) -> [u8; 16];
+
+    /// Checks a password against the broker's users. Returns `None` if it is wrong.
+    fn authenticate<'a>(
+        &'a self,
+        user: &'a str,
+        password: &'a str,
+    ) -> LocalFuture<'a, Option<Login>>;
+
+    /// Returns whether the credential of a login still exists and is unchanged.
+    fn is_current(&self, login: &Login) -> bool;
+
+    /// Creates a client that has the caller's rights on every broker.
+    ///
+    /// # Errors
+    /// Fails if the node is not serving.
+    fn client(&self, caller: &Caller) -> Result<Client, ClientError>;
+
+    /// Evaluates the ACLs for one action, without logging a denial.
+    fn permits(
+        &self,
+        caller: &Caller,
+        operation: AclOperation,
+        resource: ResourceType,
+        name: &str,
+    ) -> bool;
+
+    /// Returns a broker's advertised `host:port` addresses. The addresses that [`Host::client`] sees
+    /// are internal to the process.
+    fn addresses(&self, broker: BrokerId) -> Vec<String>;
+
+    /// Summarizes all topics in the current metadata image, in any order.
+    fn topics(&self) -> Vec<TopicSummary>;
+
+    /// Collects a report from every registered broker, within a few seconds. The report of a broker
+    /// that did not respond is `None`.
+    fn reports(&self) -> LocalFuture<'_, Vec<(BrokerId, Option<NodeReport>)>>;
+}
+
+/// The console's configuration.
+#[derive(Debug, Clone, Default)]
+pub struct Settings {
+    /// The id of the node that serves the console.
+    pub node_id: i32,
+    /// Whether all changes are rejected.
+    pub is_read_only: bool,
+    /// Whether users must sign in. Otherwise they act as `User:ANONYMOUS`.
+    pub requires_login: bool,
+    /// Whether browsers use HTTPS, directly or through a proxy.
+    pub is_https: bool,
+    /// The host names that are accepted in addition to `localhost` and IP addresses.
+    pub host_names: Vec<String>,
+}
+
+/// The identity with which a request is served.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Caller {
+    /// The signed-in user, or `User:ANONYMOUS`.
+    pub principal: Principal,
+    /// The address of the browser.
+    pub address: IpAddr,
+}
+
+/// A successful login.
+#[derive(Clone)]
+pub struct Login {
+    /// The authenticated user.
+    pub principal: Principal,
+    /// An opaque value from which [`Host::is_current`] detects a changed credential.
+    pub credential: Vec<u8>,
+}
+
+/// The replication state of a topic.
+#[derive(Debug, Clone, Default)]
+pub struct TopicSummary {
+    /// The topic's name.
+    pub name: String,
+    /// The number of partitions.
+    pub partitions: usize,
+    /// The number of replicas of the first partition.
+    pub replication_factor: usize,
+    /// The partitions without a leader.
+    pub offline: Vec<i32>,
+    /// The partitions that have a leader, and a replica outside the ISR.
+    pub under_replicated: Vec<i32>,
+    /// The number of partitions that have a leader other than their first replica.
+    pub not_preferred: usize,
+}
+
+/// The measurements of one broker.
+#[derive(Debug, Clone, Default)]
+pub struct NodeReport {
+    /// The topics that have a replica on the broker.
+    pub topics: Vec<TopicActivity>,
+    /// The lag of the groups that the broker coordinates, one entry per group and topic.
+    pub lags: Vec<TopicLag>,
+    /// The reason why the broker is not ready, if any.
+    pub problem: Option<String>,
+}
+
+/// The traffic and size of a topic on one broker. Counters start at zero when the broker starts.
+#[derive(Debug, Clone, Default)]
+pub struct TopicActivity {
+    /// The topic's name.
+    pub topic: String,
+    /// The bytes received from producers.
+    pub bytes_in: u64,
+    /// The bytes sent to consumers.
+    pub bytes_out: u64,
+    /// The records received from producers.
+    pub records_in: u64,
+    /// The local size of the partitions that the broker leads.
+    pub local_bytes: u64,
+    /// The size in remote storage of the partitions that the broker leads.
+    pub tiered_bytes: u64,
+}
+
+/// The lag of a group on one topic.
+#[derive(Debug, Clone)]
+pub struct TopicLag {
+    /// The group's id.
+    pub group: String,
+    /// The topic's name.
+    pub topic: String,
+    /// The sum of the lag of all partitions, in records.
+    pub lag: u64,
+    /// The worst verdict of all partitions.
+    pub verdict: Verdict,
+}
+
+/// The evaluation of a group's lag, from best to worst.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Verdict {
+    /// The group keeps up.
+    #[default]
+    Ok,
+    /// The group commits, but its lag grows.
+    Warning,
+    /// The group lags and no longer commits.
+    Stop,
+    /// The group lags and keeps committing the same offset.
+    Stall,
+    /// The committed offset moved backwards.
+    Rewind,
+}

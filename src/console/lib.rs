@@ -1,0 +1,98 @@
+//! The web console: server-rendered pages for inspecting and managing a cluster.
+//!
+//! The node's HTTP server passes requests to [`Console::handle`]. The console reaches the cluster
+//! through the clients of a [`Host`], so the brokers authorize its requests like any others.
+//! Pages are built with `maud`, which escapes all text; this crate never bypasses the escaping.
+
+#![warn(missing_docs)]
+
+mod activity;
+mod chart;
+mod context;
+mod error;
+mod format;
+mod guard;
+mod host;
+mod layout;
+mod pages;
+mod params;
+mod record_text;
+mod response;
+mod routes;
+mod scan;
+mod sessions;
+mod widgets;
+
+use std::cell::RefCell;
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hyper::{Request, Response};
+use tokio::sync::Semaphore;
+
+use self::activity::Activity;
+use self::context::ClientCache;
+use self::sessions::Sessions;
+pub use host::{
+    Caller, Host, LocalFuture, Login, NodeReport, Settings, TopicActivity, TopicLag, TopicSummary,
+    Verdict,
+};
+pub use response::Body;
+
+/// The maximum size of a request body.
+pub const REQUEST_BYTES_MAX: usize = 4 << 20;
+/// The maximum number of concurrent live tails and exports.
+const STREAMS_MAX: usize = 8;
+/// The maximum number of concurrent record searches.
+const SCANS_MAX: usize = 4;
+
+/// The console of one node. It must run on a thread with a tokio `LocalSet`.
+#[derive(Clone)]
+pub struct Console(Rc<State>);
+
+struct State {
+    host: Rc<dyn Host>,
+    settings: Settings,
+    sessions: RefCell<Sessions>,
+    clients: RefCell<ClientCache>,
+    activity: RefCell<Activity>,
+    streams: Arc<Semaphore>,
+    scans: Semaphore,
+}
+
+impl Console {
+    /// Creates a console. Spawn [`Console::sample`] to fill its charts.
+    pub fn new(host: Rc<dyn Host>, settings: Settings) -> Console {
+        Console(Rc::new(State {
+            host,
+            settings,
+            sessions: RefCell::default(),
+            clients: RefCell::default(),
+            activity: RefCell::default(),
+            streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+            scans: Semaphore::new(SCANS_MAX),
+        }))
+    }
+
+    /// Periodically collects the brokers' reports. Never returns.
+    pub async fn sample(self) {
+        let state = self.0;
+        loop {
+            let reports = state.host.reports().await;
+            let now = state.host.now();
+            state.activity.borrow_mut().record(reports, now);
+            state.clients.borrow_mut().expire(now);
+            let interval = state.activity.borrow().interval();
+            tokio::time::sleep(interval).await;
+        }
+    }
+
+    /// Serves one request from the browser at `peer`.
+    pub async fn handle(&self, request: Request<Bytes>, peer: IpAddr) -> Response<Body> {
+        let mut response = Box::pin(routes::serve(&self.0, &request, peer)).await;
+        guard::add_security_headers(response.headers_mut());
+        response
+    }
+}

@@ -1,0 +1,230 @@
+//! The list of groups, and a group's members and lag.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use maud::{Markup, html};
+
+use crate::context::Context;
+use crate::error::{PageError, Result, single};
+use crate::host::Verdict;
+use crate::layout::Page;
+use crate::params::link;
+use crate::widgets::{self, name, stat, table};
+use crate::{activity, chart, format, scan};
+use milena_client::{ConsumerGroupDescription, GroupFilter, MemberDescription, OffsetSpec};
+use milena_security::acl::{AclOperation, ResourceType};
+use milena_wire::model::TopicPartition;
+
+const SHOWN_MEMBERS_MAX: usize = 500;
+
+/// Returns a group's sampled lag and verdict on the topics that the caller may describe.
+pub(super) fn visible_lag(cx: &Context, group: &str) -> Option<(u64, Verdict)> {
+    let activity = cx.state.activity.borrow();
+    activity::summarize(
+        activity
+            .groups
+            .get(group)?
+            .iter()
+            .filter(|lag| cx.sees_topic(&lag.topic)),
+    )
+}
+
+pub(crate) async fn list(cx: &Context) -> Result<Page> {
+    let (mut groups, notices) =
+        widgets::merge(cx.admin()?.list_groups(GroupFilter::default()).await?);
+    let matches = widgets::search_filter(cx);
+    groups.retain(|group| matches(&group.group_id));
+    groups.sort_unstable();
+    if cx.params.get("sort") == "lag" {
+        groups.sort_by_cached_key(|group| Reverse(visible_lag(cx, &group.group_id)));
+    }
+    let (page, pager) = widgets::paginate(cx, &groups);
+    let rows = html! { @for group in page { tr {
+        td.wrap { (widgets::group_link(&group.group_id)) }
+        td { (widgets::state(&group.state)) }
+        td { (name(&group.group_type)) @if !group.is_consumer_group() { " (" (name(&group.protocol_type)) ")" } }
+        @match visible_lag(cx, &group.group_id) {
+            Some((lag, verdict)) => { td { (widgets::verdict(verdict)) } td.number { (format::count(lag)) } },
+            None => { td { "–" } td.number { "–" } },
+        }
+    } } };
+    let body = html! { (notices) section.card {
+        (widgets::search(cx, "Search groups", &[], &widgets::sort_select(cx, &[("", "name"), ("lag", "lag")])))
+        @if !groups.is_empty() { (table(&["Group", "State", "Type", "Verdict", "#Lag"], &rows)) (pager) }
+        @else if cx.params.has("q") { (widgets::no_match()) }
+        @else { (widgets::empty("No groups to show", &html! { "A group appears when a consumer with a " code { "group.id" } " joins or commits an offset." })) }
+    } };
+    Ok(Page::new("Groups", body)
+        .subtitle(html! { (format::plural(groups.len(), "group")) })
+        .live())
+}
+
+/// Returns a link to a page of the group in the `group` parameter.
+pub(super) fn url(cx: &Context, path: &str) -> String {
+    link(path, &[("group", cx.params.get("group"))])
+}
+
+/// Creates a page with the heading and tabs of a group.
+pub(super) fn tabbed(cx: &Context, body: Markup) -> Page {
+    let id = cx.params.get("group");
+    let actions = html! {
+        @if cx.offers(AclOperation::Read, ResourceType::Group, id) { a.button href=(url(cx, "/group/reset")) { "Reset offsets" } }
+        @if cx.offers(AclOperation::Delete, ResourceType::Group, id) { a.button.destructive href=(url(cx, "/group/delete")) { "Delete group" } }
+    };
+    Page::new(id, body)
+        .actions(actions)
+        .tabs(vec![
+            ("Overview", url(cx, "/group")),
+            ("Why", url(cx, "/group/why")),
+        ])
+        .live()
+}
+
+pub(super) async fn describe(cx: &Context) -> Result<ConsumerGroupDescription> {
+    let id = cx.params.required("group")?.to_owned();
+    let admin = cx.admin()?;
+    let group = match single(admin.describe_consumer_groups(vec![id.clone()]).await?) {
+        // The group has another protocol type than `consumer`.
+        Err(PageError::Invalid(_)) => admin.describe_classic_group(id).await?,
+        described => described?,
+    };
+    if group.state == "Dead" {
+        return Err(PageError::NotFound("The group does not exist.".to_owned()));
+    }
+    Ok(group)
+}
+
+pub(super) async fn committed(cx: &Context) -> Result<BTreeMap<TopicPartition, i64>> {
+    let id = cx.params.required("group")?.to_owned();
+    let offsets = single(cx.admin()?.list_consumer_group_offsets(vec![id]).await?)?;
+    Ok(offsets
+        .into_iter()
+        .map(|(partition, committed)| (partition, committed.offset.0))
+        .collect())
+}
+
+pub(crate) async fn detail(cx: &Context) -> Result<Page> {
+    let (group, committed) = tokio::try_join!(describe(cx), committed(cx))?;
+    let owners: BTreeMap<&TopicPartition, &MemberDescription> = group
+        .members
+        .iter()
+        .flat_map(|member| {
+            member
+                .assignment
+                .iter()
+                .map(move |partition| (partition, member))
+        })
+        .collect();
+    let partitions: BTreeSet<&TopicPartition> =
+        committed.keys().chain(owners.keys().copied()).collect();
+    let partitions: Vec<_> = partitions.into_iter().collect();
+    let (page, pager) = widgets::paginate(cx, &partitions);
+    let ends = scan::offsets(cx, page.iter().copied().cloned(), OffsetSpec::Latest)
+        .await
+        .unwrap_or_default();
+    let lag_of = |partition: &TopicPartition| {
+        Some(
+            ends.get(partition)?
+                .saturating_sub(*committed.get(partition)?)
+                .max(0),
+        )
+    };
+    let number = |number: Option<i64>| html! { td.number { (number.map_or("–".to_owned(), format::count)) } };
+    let rows = html! { @for partition in page { tr {
+        td.wrap { (widgets::topic_link(&partition.topic)) }
+        td.number { (partition.partition) }
+        (number(committed.get(*partition).copied())) (number(ends.get(*partition).copied())) (number(lag_of(partition)))
+        td.wrap { @match owners.get(partition) { Some(member) => (name(&member.client_id)), None => "–" } }
+    } } };
+    // With a single page, the total is the sum of the rows and not the last sample.
+    let sampled = visible_lag(cx, &group.group_id);
+    let lag = if page.len() == partitions.len() && ends.len() == page.len() {
+        Some(
+            page.iter()
+                .filter_map(|partition| lag_of(partition))
+                .fold(0, i64::saturating_add)
+                .unsigned_abs(),
+        )
+    } else {
+        sampled.map(|(lag, _)| lag)
+    };
+    let (_, verdict, meaning) = sampled.map_or(
+        (widgets::Tone::Plain, "–", "not evaluated yet"),
+        |(_, verdict)| widgets::describe_verdict(verdict),
+    );
+    let assignor = Some(&*group.partition_assignor).filter(|assignor| !assignor.is_empty());
+    let body = html! {
+        dl.stats {
+            (stat("State", &group.state, format_args!("{} protocol", group.group_type.to_lowercase())))
+            (stat("Members", group.members.len(), format_args!("{} assignor", assignor.unwrap_or("no"))))
+            (stat("Lag", lag.map_or("–".to_owned(), format::count), "records"))
+            (stat("Verdict", verdict, meaning))
+        }
+        (lag_history(cx, &group.group_id))
+        (widgets::card("Offsets", &html! { @if partitions.is_empty() {
+            (widgets::empty("No offsets", &html! { "The group has no committed offsets and no assigned partitions." }))
+        } @else { (table(&["Topic", "#Partition", "#Committed", "#End offset", "#Lag", "Consumer"], &rows)) (pager) } }))
+        (widgets::card("Members", &members(&group)))
+    };
+    Ok(tabbed(cx, body).subtitle(html! { "Coordinated by broker " (group.coordinator.id) }))
+}
+
+/// The history is a sum over all topics, so it is shown only if the caller may describe them all.
+fn lag_history(cx: &Context, group: &str) -> Markup {
+    let activity = cx.state.activity.borrow();
+    let is_visible = activity
+        .groups
+        .get(group)
+        .is_some_and(|lags| lags.iter().all(|lag| cx.sees_topic(&lag.topic)));
+    html! { @if let Some(series) = activity.group_lag.get(group).filter(|_| is_visible) { (chart::lag(Some(series), cx.now())) } }
+}
+
+fn members(group: &ConsumerGroupDescription) -> Markup {
+    if group.members.is_empty() {
+        return widgets::empty(
+            "No active members",
+            &html! { "The committed offsets are kept until they expire or the group is deleted." },
+        );
+    }
+    let rows = html! { @for member in group.members.iter().take(SHOWN_MEMBERS_MAX) { tr {
+        td.wrap { (name(&member.client_id)) }
+        td.wrap { code { (name(&member.member_id)) } @if let Some(id) = &member.group_instance_id { br; "Instance " (name(id)) } }
+        td { (name(member.host.trim_start_matches('/'))) }
+        td.wrap { (assignment(&member.assignment)) }
+    } } };
+    html! {
+        (table(&["Client", "Member ID", "Host", "Assignment"], &rows))
+        @if group.members.len() > SHOWN_MEMBERS_MAX { p.notice.plain { "Only the first " (SHOWN_MEMBERS_MAX) " members are shown." } }
+    }
+}
+
+pub(super) fn assignment(partitions: &BTreeSet<TopicPartition>) -> Markup {
+    let mut topics: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for partition in partitions {
+        topics
+            .entry(&partition.topic)
+            .or_default()
+            .push(partition.partition.to_string());
+    }
+    html! {
+        @if topics.is_empty() { "–" }
+        @for (topic, indexes) in topics { div { (widgets::topic_link(topic)) " [" (name(indexes.join(", "))) "]" } }
+    }
+}
+
+pub(crate) fn delete_form(cx: &Context) -> Result<Page> {
+    let id = cx.params.required("group")?;
+    let text = html! { p {
+        "This permanently deletes " strong { (name(id)) } " and its committed offsets. Consumers that use this ID later start at their "
+        code { "auto.offset.reset" } " position. The group must have no active members."
+    } };
+    let form = widgets::confirmation(&text, "Delete group", &url(cx, "/group"));
+    Ok(Page::new("Delete group", form).parent(id, url(cx, "/group")))
+}
+
+pub(crate) async fn delete(cx: &Context) -> Result<String> {
+    let id = cx.params.required("group")?.to_owned();
+    single(cx.admin()?.delete_consumer_groups(vec![id]).await?)?;
+    Ok("/groups?done=deleted".to_owned())
+}

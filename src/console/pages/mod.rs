@@ -1,0 +1,20 @@
+//! The pages and changes of the console, one module per subject.
+
+pub(crate) mod acls;
+pub(crate) mod brokers;
+pub(crate) mod configs;
+pub(crate) mod groups;
+pub(crate) mod login;
+pub(crate) mod offset_reset;
+pub(crate) mod overview;
+pub(crate) mod produce;
+pub(crate) mod quotas;
+pub(crate) mod reassignments;
+pub(crate) mod record;
+pub(crate) mod record_streams;
+pub(crate) mod records;
+pub(crate) mod topic_changes;
+pub(crate) mod topics;
+pub(crate) mod transactions;
+pub(crate) mod users;
+pub(crate) mod why;

@@ -1,0 +1,139 @@
+//! Resetting a group's offsets. The preview's form carries the exact offsets that are committed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use maud::{Markup, html};
+
+use super::groups::{self, url};
+use crate::context::Context;
+use crate::error::{PageError, Result, all_applied};
+use crate::format;
+use crate::layout::Page;
+use crate::params::link;
+use crate::widgets::{self, field, table};
+use milena_client::offset_reset::{ResetError, ResetTarget};
+use milena_client::{OffsetAndMetadata, OffsetSpec};
+use milena_wire::model::{Offset, TopicPartition};
+
+pub(crate) async fn form(cx: &Context) -> Result<Page> {
+    let (group, committed) = tokio::try_join!(groups::describe(cx), groups::committed(cx))?;
+    let topics: BTreeSet<&str> = committed
+        .keys()
+        .map(|partition| &*partition.topic)
+        .collect();
+    let topics = [("", "All topics")]
+        .into_iter()
+        .chain(topics.into_iter().map(|topic| (topic, topic)));
+    let targets = [
+        ("earliest", "Earliest"),
+        ("latest", "Latest"),
+        ("time", "Time"),
+        ("offset", "Offset"),
+        ("shift", "Shift"),
+    ];
+    let is_empty = group.state == "Empty";
+    let body = html! {
+        @if !is_empty { p.notice.warn { "The group has active members. Stop its consumers before you reset its offsets." } }
+        section.card {
+            form.toolbar {
+                (widgets::hidden(cx, &["group"]))
+                (field(cx, "topic", "Topic").select(topics))
+                (field(cx, "to", "Reset to").select(targets))
+                (field(cx, "time", "Time (UTC)").input("datetime-local"))
+                (field(cx, "offset", "Offset").input("number"))
+                (field(cx, "shift", "Records (negative rewinds)").input("number"))
+                button { "Preview" }
+            }
+            @if committed.is_empty() {
+                (widgets::empty("No offsets to reset", &html! { "The group has not committed any offsets." }))
+            } @else if cx.params.has("to") {
+                (preview(cx, &committed, is_empty).await.unwrap_or_else(|error| widgets::error_notice(&error)))
+            } @else {
+                (widgets::empty("Choose a position", &html! { "You will see the new offsets before anything is changed." }))
+            }
+        }
+    };
+    Ok(Page::new("Reset offsets", body).parent(&group.group_id, url(cx, "/group")))
+}
+
+fn target(cx: &Context) -> Result<ResetTarget> {
+    Ok(match cx.params.get("to") {
+        "earliest" => ResetTarget::Lookup(OffsetSpec::Earliest),
+        "latest" => ResetTarget::Lookup(OffsetSpec::Latest),
+        "time" => ResetTarget::Lookup(OffsetSpec::ForTimestamp(cx.params.time("time")?)),
+        "offset" => ResetTarget::Offset(Offset(cx.params.number("offset")?)),
+        "shift" => ResetTarget::Shift(cx.params.number("shift")?),
+        _ => return Err(PageError::invalid("Choose the position to reset to.")),
+    })
+}
+
+async fn preview(
+    cx: &Context,
+    committed: &BTreeMap<TopicPartition, i64>,
+    is_empty: bool,
+) -> Result<Markup> {
+    let topic = cx.params.get("topic");
+    let partitions = committed
+        .keys()
+        .filter(|partition| topic.is_empty() || *partition.topic == *topic);
+    let current = committed
+        .iter()
+        .map(|(partition, offset)| (partition.clone(), Offset(*offset)))
+        .collect();
+    let plan = cx
+        .admin()?
+        .plan_offset_reset(partitions.cloned().collect(), &current, target(cx)?)
+        .await;
+    let plan = plan.map_err(|error| match error {
+        ResetError::Client(error) | ResetError::Partition(_, error) => error.into(),
+        ResetError::NotCommitted(_) => PageError::invalid(error.to_string()),
+    })?;
+    let rows = html! { @for (partition, offset) in &plan.offsets {
+        @let current = committed.get(partition).copied().unwrap_or_default();
+        tr {
+            td.wrap { (partition.topic) input type="hidden" name="commit" value={ (partition.topic) ":" (partition.partition) ":" (offset) }; }
+            td.number { (partition.partition) }
+            td.number { (format::count(current)) }
+            td.number { strong { (format::count(offset)) } }
+            td { @match offset.0.saturating_sub(current) {
+                0 => span.muted { "No change" },
+                change @ 1.. => { "Skips " (format::count(change)) },
+                change => { "Rereads " (format::count(change.unsigned_abs())) },
+            } }
+        }
+    } };
+    Ok(html! { form method="post" {
+        @if !plan.clamped.is_empty() {
+            p.notice.plain { "The position is outside the log of " (format::plural(plan.clamped.len(), "partition")) ", so the nearest offset is used there." }
+        }
+        (table(&["Topic", "#Partition", "#Committed", "#New offset", "Effect"], &rows))
+        div.pager { a.button href=(url(cx, "/group")) { "Cancel" } button.danger disabled[!is_empty] { "Reset offsets" } }
+    } })
+}
+
+pub(crate) async fn commit(cx: &Context) -> Result<String> {
+    let parse = |text: &str| {
+        let mut parts = text.split(':');
+        let partition = TopicPartition::new(parts.next()?, parts.next()?.parse().ok()?);
+        let offset = parts.next()?.parse().ok().filter(|offset| *offset >= 0)?;
+        Some((partition, OffsetAndMetadata::from(Offset(offset))))
+    };
+    let offsets: Option<BTreeMap<_, _>> = cx.params.all("commit").map(parse).collect();
+    let offsets = offsets.filter(|offsets| !offsets.is_empty());
+    let offsets = offsets.ok_or_else(|| PageError::invalid("Preview the new offsets first."))?;
+    let group = groups::describe(cx).await?;
+    if group.state != "Empty" {
+        return Err(PageError::invalid(
+            "The group has active members. Nothing was changed.",
+        ));
+    }
+    all_applied(
+        cx.admin()?
+            .alter_consumer_group_offsets(&group.group_id, offsets)
+            .await?,
+    )?;
+    Ok(link(
+        "/group",
+        &[("group", &group.group_id), ("done", "reset")],
+    ))
+}

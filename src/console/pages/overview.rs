@@ -1,0 +1,193 @@
+//! The start page: the health of the cluster, its problems, and charts of the last hour.
+
+use maud::{Markup, html};
+
+use super::brokers::Cluster;
+use super::groups::visible_lag;
+use crate::activity::Load;
+use crate::context::Context;
+use crate::error::Result;
+use crate::host::TopicSummary;
+use crate::layout::Page;
+use crate::params::link;
+use crate::widgets::{self, Tone, badge, stat};
+use crate::{chart, format};
+use milena_security::acl::{AclOperation, ResourceType};
+use milena_wire::model::{TopicPartition, is_internal, shown};
+
+const PROBLEMS_SHOWN: usize = 8;
+const DISK_FULL_PERCENT: u64 = 90;
+
+struct Problem {
+    tone: Tone,
+    text: String,
+    /// The page that explains the problem.
+    link: String,
+}
+
+pub(crate) async fn page(cx: &Context) -> Result<Page> {
+    let cluster = Cluster::load(cx).await?;
+    let topics = cx.visible_topics();
+    let mut problems = broker_problems(cx, &cluster);
+    problems.extend(topics.iter().flat_map(topic_problems));
+    problems.extend(group_problems(cx));
+    problems.sort_by_key(|problem| problem.tone);
+    let health = match problems.first() {
+        None => badge(Tone::Good, "Healthy"),
+        Some(worst) => badge(worst.tone, format::plural(problems.len(), "problem")),
+    };
+    let activity = cx.state.activity.borrow();
+    let body = html! {
+        @if !problems.is_empty() { (problem_list(&problems)) }
+        (stats(cx, &cluster, &topics))
+        @if topics.iter().all(|topic| is_internal(&topic.name)) { (first_steps(cx, &cluster)) }
+        @if cx.sees_cluster() { div.columns {
+            (chart::throughput(Some(&activity.throughput), cx.now()))
+            (chart::lag(Some(&activity.lag), cx.now()))
+        } }
+        (cluster.broker_table(cx))
+    };
+    let subtitle =
+        html! { (health) span { "Cluster " code { (shown(&cluster.description.cluster_id)) } } };
+    Ok(Page::new("Overview", body).subtitle(subtitle).live())
+}
+
+fn stats(cx: &Context, cluster: &Cluster, topics: &[TopicSummary]) -> Markup {
+    let activity = cx.state.activity.borrow();
+    let mut load = Load::default();
+    for topic in topics {
+        load.add(&activity.load(&topic.name));
+    }
+    let own = || topics.iter().filter(|topic| !is_internal(&topic.name));
+    let partitions = own().map(|topic| topic.partitions).sum();
+    let nodes = &cluster.description.nodes;
+    let online = nodes
+        .iter()
+        .filter(|node| cluster.status(cx, node).0 == Tone::Good)
+        .count();
+    let quorum = cluster.quorum.as_ref().map_or_else(
+        || "online".to_owned(),
+        |quorum| format!("online · quorum of {}", quorum.voters.len()),
+    );
+    let tiered = match load.tiered_bytes {
+        0 => "before replication".to_owned(),
+        bytes => format!("and {} tiered", format::bytes(bytes)),
+    };
+    html! { dl.stats {
+        (stat("Brokers", format_args!("{online} of {}", nodes.len()), quorum))
+        (stat("Topics", format::count(own().count()), format::plural(partitions, "partition")))
+        (stat("Records in", format_args!("{}/s", format::compact(load.records_in)), format::byte_rate(load.bytes_in)))
+        (stat("Stored", format::bytes(load.local_bytes), tiered))
+    } }
+}
+
+fn first_steps(cx: &Context, cluster: &Cluster) -> Markup {
+    html! { section.card { div.empty {
+        h3 { "No topics to show yet" }
+        @if let Some(address) = cluster.description.nodes.iter().flat_map(|node| cx.state.host.addresses(node.id)).next() {
+            p { "Connect any Kafka client with " code { "bootstrap.servers=" (shown(address)) } "." }
+        }
+        @if cx.offers_on_cluster(AclOperation::Create) {
+            a.button.primary href="/topics/create" { "Create a topic" }
+        } @else if cx.is_writable() {
+            p { "Only the topics that your ACLs let you describe are shown." }
+        }
+    } } }
+}
+
+fn problem_list(problems: &[Problem]) -> Markup {
+    let list = html! { ul.problems {
+        @for problem in problems.iter().take(PROBLEMS_SHOWN) { li {
+            (badge(problem.tone, if problem.tone == Tone::Bad { "Critical" } else { "Warning" }))
+            span { (problem.text) }
+            a href=(problem.link) { "Explain" }
+        } }
+        @if problems.len() > PROBLEMS_SHOWN { li { span.muted {
+            (format::count(problems.len() - PROBLEMS_SHOWN)) " more. See "
+            a href="/topics?sort=health" { "topics" } " and " a href="/groups?sort=lag" { "groups" } "."
+        } } }
+    } };
+    widgets::card("Current problems", &list)
+}
+
+fn broker_problems(cx: &Context, cluster: &Cluster) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let mut add = |tone, text| {
+        problems.push(Problem {
+            tone,
+            text,
+            link: "/brokers".to_owned(),
+        })
+    };
+    for node in &cluster.description.nodes {
+        let (tone, _, reason) = cluster.status(cx, node);
+        if tone != Tone::Good {
+            add(tone, format!("Broker {} {reason}.", node.id));
+        }
+    }
+    if cx.sees_cluster() && cluster.quorum.is_none() {
+        add(Tone::Bad, "The metadata quorum did not respond.".to_owned());
+    }
+    for (broker, directory) in cluster.directories() {
+        let name = format!(
+            "Log directory {} of broker {broker}",
+            shown(&directory.path)
+        );
+        if directory.error.is_some() {
+            add(Tone::Bad, format!("{name} is offline."));
+        } else if let Some(percent) = super::brokers::used_percent(directory)
+            && percent >= DISK_FULL_PERCENT
+        {
+            add(
+                Tone::Warn,
+                format!("{name} is on a disk that is {percent}% full."),
+            );
+        }
+    }
+    problems
+}
+
+fn topic_problems(topic: &TopicSummary) -> impl Iterator<Item = Problem> {
+    let kinds = [
+        (Tone::Bad, &topic.offline, "without a leader"),
+        (
+            Tone::Warn,
+            &topic.under_replicated,
+            "with a replica outside the ISR",
+        ),
+    ];
+    kinds
+        .into_iter()
+        .filter_map(|(tone, partitions, condition)| {
+            let index = *partitions.first()?;
+            let first = TopicPartition::new(topic.name.as_str(), index);
+            let count = format::plural(partitions.len(), "partition");
+            let text = format!("Topic {} has {count} {condition}.", topic.name);
+            Some(Problem {
+                tone,
+                text,
+                link: widgets::partition_url("/topic/why", &first),
+            })
+        })
+}
+
+fn group_problems(cx: &Context) -> Vec<Problem> {
+    let activity = cx.state.activity.borrow();
+    let groups = activity.groups.keys();
+    groups
+        .filter(|group| cx.permits(AclOperation::Describe, ResourceType::Group, group))
+        .filter_map(|group| {
+            let (lag, verdict) = visible_lag(cx, group)?;
+            let (tone, _, meaning) = widgets::describe_verdict(verdict);
+            (tone != Tone::Good).then(|| Problem {
+                tone: Tone::Warn,
+                text: format!(
+                    "Group {} {meaning} (lag {}).",
+                    shown(group),
+                    format::count(lag)
+                ),
+                link: link("/group/why", &[("group", group)]),
+            })
+        })
+        .collect()
+}

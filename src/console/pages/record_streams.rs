@@ -1,0 +1,225 @@
+//! The streamed responses: the live tail as server-sent events, and the export as JSON Lines.
+
+use std::collections::VecDeque;
+use std::fmt::Write as _;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::header::CONTENT_DISPOSITION;
+use hyper::{Response, StatusCode};
+use serde_json::json;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::task::spawn_local;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::records::{self, Selection};
+use crate::context::Context;
+use crate::error::{PageError, Result};
+use crate::record_text;
+use crate::response::{self, Body};
+use crate::scan::{self, Cursor, Filter, RangeReader};
+use milena_wire::model::shown;
+
+/// The time after which a stream ends. The browser then resumes a tail at its last position.
+const STREAM_TIME: Duration = Duration::from_secs(600);
+/// The time for which the browser or a partition may make no progress.
+const STALL_TIME: Duration = Duration::from_secs(20);
+const TAIL_INTERVAL: Duration = Duration::from_millis(500);
+/// The limits of a tail in each interval. Older records are skipped and counted.
+const TAIL_ROWS: usize = 25;
+const TAIL_RECORDS: i64 = 2_000;
+
+fn stream_permit(cx: &Context) -> Result<OwnedSemaphorePermit> {
+    let permit = Arc::clone(&cx.state.streams).try_acquire_owned();
+    permit.map_err(|_| {
+        PageError::Throttled("Too many live tails and exports are running on this node.")
+    })
+}
+
+/// Sends a chunk. Returns `false` if the browser has disconnected or stopped reading.
+async fn send(sender: &mpsc::Sender<Bytes>, chunk: String) -> bool {
+    matches!(
+        timeout(STALL_TIME, sender.send(chunk.into())).await,
+        Ok(Ok(()))
+    )
+}
+
+fn check_session(cx: &Context) -> Result<()> {
+    let ended = || PageError::Denied("The session has ended.".to_owned());
+    cx.is_session_valid().then_some(()).ok_or_else(ended)
+}
+
+pub(crate) async fn tail(cx: &Rc<Context>, last_event: Option<&str>) -> Result<Response<Body>> {
+    let permit = stream_permit(cx)?;
+    let topic = cx.topic().await?;
+    let selection = Selection::of(cx, &topic).await?;
+    let given = scan::parse_cursor(last_event.unwrap_or(cx.params.get("cursor")))?;
+    let position = |index: &i32, end: i64| {
+        given
+            .get(index)
+            .map_or(end, |offset| (*offset).clamp(0, end))
+    };
+    let mut tail = Tail {
+        cursor: selection
+            .ranges
+            .iter()
+            .map(|(index, range)| (*index, position(index, range.end)))
+            .collect(),
+        reader: RangeReader::new(cx, &topic.name)?,
+        filter: Filter::of(cx)?,
+        topic: topic.name,
+    };
+    let cx = Rc::clone(cx);
+    let (sender, receiver) = mpsc::channel(1);
+    spawn_local(async move {
+        let _permit = permit;
+        let started = Instant::now();
+        while started.elapsed() < STREAM_TIME {
+            let stalled = |_| {
+                Err(PageError::Unavailable(
+                    "A partition did not respond.".to_owned(),
+                ))
+            };
+            match timeout(STALL_TIME, tail.next_event(&cx))
+                .await
+                .unwrap_or_else(stalled)
+            {
+                Ok(event) => {
+                    if !send(&sender, event).await {
+                        return;
+                    }
+                }
+                Err(error) => {
+                    send(
+                        &sender,
+                        format!("event: failure\ndata: {}\n\n", shown(error)),
+                    )
+                    .await;
+                    return;
+                }
+            }
+            sleep(TAIL_INTERVAL).await;
+        }
+    });
+    Ok(response::new(
+        StatusCode::OK,
+        "text/event-stream",
+        Body::Stream(receiver),
+    ))
+}
+
+struct Tail {
+    topic: String,
+    cursor: Cursor,
+    reader: RangeReader,
+    filter: Filter,
+}
+
+impl Tail {
+    /// Returns an event whose data is the number of skipped records, followed by the new rows.
+    async fn next_event(&mut self, cx: &Context) -> Result<String> {
+        check_session(cx)?;
+        let partitions: Vec<i32> = self.cursor.keys().copied().collect();
+        let mut ranges = scan::log_ranges(cx, &self.topic, &partitions).await?;
+        let share = (TAIL_RECORDS / ranges.len().max(1) as i64).max(1);
+        let mut skipped = 0;
+        for (index, range) in &mut ranges {
+            let position = self.cursor.insert(*index, range.end).unwrap_or(range.end);
+            let first = position.clamp(range.start, range.end);
+            range.start = first.max(range.end - share);
+            skipped += range.start - first;
+        }
+        self.reader.start(ranges).await?;
+        let mut rows = VecDeque::new();
+        while !self.reader.pending.is_empty() {
+            for record in self.reader.poll().await? {
+                if self.filter.matches(&record) {
+                    rows.push_back(record);
+                }
+                if rows.len() > TAIL_ROWS {
+                    rows.pop_front();
+                    skipped += 1;
+                }
+            }
+        }
+        rows.make_contiguous()
+            .sort_by_key(|record| record.timestamp.0);
+        let mut event = format!(
+            "id: {}\ndata: {skipped}\n",
+            scan::format_cursor(&self.cursor)
+        );
+        for record in &rows {
+            let _ = writeln!(event, "data: {}", records::row(record).into_string());
+        }
+        Ok(event + "\n")
+    }
+}
+
+pub(crate) async fn export(cx: &Rc<Context>) -> Result<Response<Body>> {
+    let permit = stream_permit(cx)?;
+    let topic = cx.topic().await?;
+    let selection = Selection::of(cx, &topic).await?;
+    if let Some(index) = selection.unavailable.first() {
+        let message =
+            format!("Partition {index} is unavailable, so the export would be incomplete.");
+        return Err(PageError::Unavailable(message));
+    }
+    let filter = Filter::of(cx)?;
+    let mut reader = RangeReader::new(cx, &topic.name)?;
+    reader.start(selection.ranges).await?;
+    let cx = Rc::clone(cx);
+    let (sender, receiver) = mpsc::channel(1);
+    spawn_local(async move {
+        let _permit = permit;
+        let result = timeout(
+            STREAM_TIME,
+            write_records(&cx, &mut reader, &filter, &sender),
+        )
+        .await;
+        let timed_out = |_| {
+            Err(PageError::Unavailable(
+                "The export reached its time limit.".to_owned(),
+            ))
+        };
+        if let Err(error) = result.unwrap_or_else(timed_out) {
+            let line = json!({ "error": format!("The export is incomplete. {error}") });
+            send(&sender, format!("{line}\n")).await;
+        }
+    });
+    let response = response::new(StatusCode::OK, "application/jsonl", Body::Stream(receiver));
+    let disposition = format!("attachment; filename=\"{}.jsonl\"", topic.name);
+    Ok(response::with_header(
+        response,
+        CONTENT_DISPOSITION,
+        &disposition,
+    ))
+}
+
+async fn write_records(
+    cx: &Context,
+    reader: &mut RangeReader,
+    filter: &Filter,
+    sender: &mpsc::Sender<Bytes>,
+) -> Result<()> {
+    let mut last_progress = Instant::now();
+    while !reader.pending.is_empty() {
+        check_session(cx)?;
+        let records = reader.poll().await?;
+        let matching = records.iter().filter(|record| filter.matches(record));
+        let lines: String = matching.map(record_text::export_line).collect();
+        if sender.is_closed() || !(lines.is_empty() || send(sender, lines).await) {
+            return Err(PageError::Unavailable("The download stalled.".to_owned()));
+        }
+        if !records.is_empty() {
+            last_progress = Instant::now();
+        } else if last_progress.elapsed() > STALL_TIME {
+            return Err(PageError::Unavailable(
+                "A partition did not respond.".to_owned(),
+            ));
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(())
+}

@@ -1,0 +1,254 @@
+//! Checks each request and dispatches it to a page, a download or a change.
+//!
+//! A GET never changes anything. A change is a POST to the path of its form; it redirects on
+//! success, and shows the form again with the error on failure.
+
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::header::ALLOW;
+use hyper::{Method, Request, Response, StatusCode};
+use tokio::time::timeout;
+
+use crate::context::Context;
+use crate::error::{PageError, Result};
+use crate::host::Caller;
+use crate::layout::{self, Page};
+use crate::pages::{
+    acls, brokers, configs, groups, login, offset_reset, overview, produce, quotas, reassignments,
+    record, record_streams, records, topic_changes, topics, transactions, users, why,
+};
+use crate::params::{Params, link};
+use crate::response::{self, Body};
+use crate::{State, guard};
+use milena_security::Principal;
+use milena_wire::model::shown;
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+pub(crate) async fn serve(
+    state: &Rc<State>,
+    request: &Request<Bytes>,
+    peer: IpAddr,
+) -> Response<Body> {
+    if let Some(response) = rejection(state, request).or_else(|| asset(request.uri().path())) {
+        return response;
+    }
+    let is_post = request.method() == Method::POST;
+    let form: &[u8] = if is_post { request.body() } else { &[] };
+    let session = login::session(state, request.headers());
+    let (session, principal) = session.unzip();
+    let cx = Context {
+        state: Rc::clone(state),
+        caller: Caller {
+            principal: principal.unwrap_or_else(Principal::anonymous),
+            address: peer,
+        },
+        session,
+        path: request.uri().path().to_owned(),
+        params: Params::parse(request.uri().query().unwrap_or_default(), form),
+    };
+    match cx.path.as_str() {
+        "/login" => login::serve(&cx, is_post).await,
+        "/logout" if is_post => login::sign_out(&cx),
+        _ if state.settings.requires_login && cx.session.is_none() => {
+            response::redirect(&link("/login", &[("next", &cx.link_with(&[]))]))
+        }
+        _ if is_post => post(&cx).await,
+        _ => get(Rc::new(cx), request).await,
+    }
+}
+
+fn rejection(state: &State, request: &Request<Bytes>) -> Option<Response<Body>> {
+    let host = guard::header(request.headers(), "host").unwrap_or_default();
+    if !guard::is_known_host(host, &state.settings.host_names) {
+        let message = format!(
+            "The console does not accept the host name {}. Add it to milena.console.hosts.",
+            shown(host)
+        );
+        return Some(response::text(StatusCode::FORBIDDEN, &message));
+    }
+    match *request.method() {
+        Method::GET | Method::HEAD => None,
+        Method::POST if guard::is_same_origin(request.headers()) => None,
+        Method::POST => Some(response::text(
+            StatusCode::FORBIDDEN,
+            "The console accepts changes only from its own pages.",
+        )),
+        _ => {
+            let response = response::text(StatusCode::METHOD_NOT_ALLOWED, "Method not allowed.");
+            Some(response::with_header(response, ALLOW, "GET, HEAD, POST"))
+        }
+    }
+}
+
+fn asset(path: &str) -> Option<Response<Body>> {
+    let (content_type, text) = match path {
+        "/assets/console.css" => (
+            "text/css; charset=utf-8",
+            include_str!("assets/console.css"),
+        ),
+        "/assets/console.js" => (
+            "text/javascript; charset=utf-8",
+            include_str!("assets/console.js"),
+        ),
+        "/assets/logo.svg" => ("image/svg+xml", include_str!("assets/logo.svg")),
+        _ => return None,
+    };
+    Some(response::new(
+        StatusCode::OK,
+        content_type,
+        Body::Full(text.into()),
+    ))
+}
+
+async fn get(cx: Rc<Context>, request: &Request<Bytes>) -> Response<Body> {
+    let last_event = guard::header(request.headers(), "last-event-id");
+    let serve = async {
+        match cx.path.as_str() {
+            "/topic/tail" => record_streams::tail(&cx, last_event).await,
+            "/topic/export" => record_streams::export(&cx).await,
+            "/topic/record/download" => record::download(&cx).await,
+            _ => Ok(layout::render(&cx, &Box::pin(page(&cx)).await?, None)),
+        }
+    };
+    let result = timeout(TIMEOUT, serve).await;
+    let timed_out = |_| Err(PageError::Unavailable("The request timed out.".to_owned()));
+    result
+        .unwrap_or_else(timed_out)
+        .unwrap_or_else(|error| layout::render_error(&cx, &error))
+}
+
+async fn post(cx: &Context) -> Response<Body> {
+    if !cx.is_writable() {
+        let message = "This console is read-only (milena.console=read-only).";
+        return layout::render_error(cx, &PageError::Denied(message.to_owned()));
+    }
+    let result = timeout(TIMEOUT, Box::pin(change(cx))).await;
+    let timed_out = |_| {
+        Err(PageError::UnknownOutcome(
+            "the request timed out".to_owned(),
+        ))
+    };
+    let result = result.unwrap_or_else(timed_out);
+    log_change(cx, &result);
+    match result {
+        Ok(location) => response::redirect(&location),
+        Err(error) => match timeout(TIMEOUT / 4, Box::pin(page(cx))).await {
+            Ok(Ok(form)) => layout::render(cx, &form, Some(&error)),
+            _ => layout::render_error(cx, &error),
+        },
+    }
+}
+
+/// Logs who changed what. Passwords, record contents and configuration values are omitted.
+fn log_change(cx: &Context, result: &Result<String>) {
+    const LOGGED: [&str; 17] = [
+        "topic",
+        "partition",
+        "offset",
+        "partitions",
+        "replicas",
+        "group",
+        "config",
+        "user",
+        "client",
+        "ip",
+        "quota",
+        "principal",
+        "permission",
+        "operation",
+        "resource",
+        "pattern",
+        "name",
+    ];
+    let subject: String = LOGGED
+        .iter()
+        .filter(|name| cx.params.has(name))
+        .map(|name| format!(" {name}={}", shown(cx.params.get(name))))
+        .collect();
+    log::info!(
+        "console: {} at {} requested {}{subject}: {}",
+        shown(&cx.caller.principal),
+        cx.caller.address,
+        shown(&cx.path),
+        result.as_ref().map_or_else(PageError::title, |_| "applied"),
+    );
+}
+
+async fn page(cx: &Context) -> Result<Page> {
+    match cx.path.as_str() {
+        "/" => overview::page(cx).await,
+        "/brokers" => brokers::list(cx).await,
+        "/broker" => configs::of_broker(cx).await,
+        "/topics" => Ok(topics::list(cx)),
+        "/topics/create" => Ok(topic_changes::create_form(cx)),
+        "/topic" => topics::partitions(cx).await,
+        "/topic/groups" => topics::consumers(cx).await,
+        "/topic/configs" => configs::of_topic(cx).await,
+        "/topic/configs/edit" => configs::edit_form(cx).await,
+        "/topic/add-partitions" => topic_changes::add_partitions_form(cx).await,
+        "/topic/delete-records" => topic_changes::delete_records_form(cx).await,
+        "/topic/delete" => topic_changes::delete_form(cx).await,
+        "/topic/records" => records::page(cx).await,
+        "/topic/record" => record::page(cx).await,
+        "/topic/produce" => produce::form(cx).await,
+        "/groups" => groups::list(cx).await,
+        "/group" => groups::detail(cx).await,
+        "/group/why" => why::group(cx).await,
+        "/group/reset" => offset_reset::form(cx).await,
+        "/group/delete" => groups::delete_form(cx),
+        "/topic/why" => why::partition(cx).await,
+        "/transactions" => transactions::list(cx).await,
+        "/transaction" => why::transaction(cx).await,
+        "/transaction/abort" => transactions::abort_form(cx),
+        "/transactions/hanging" => transactions::hanging(cx).await,
+        "/transactions/hanging/abort" => transactions::abort_hanging_form(cx),
+        "/reassignments" => reassignments::list(cx).await,
+        "/reassignments/start" => reassignments::start_form(cx).await,
+        "/reassignments/cancel" => reassignments::cancel_form(cx),
+        "/reassignments/elect" => Ok(reassignments::elect_form()),
+        "/acls" => acls::list(cx).await,
+        "/acls/create" => Ok(acls::create_form(cx)),
+        "/acls/delete" => acls::delete_form(cx),
+        "/users" => users::list(cx).await,
+        "/users/set" => Ok(users::set_form(cx)),
+        "/users/delete" => users::delete_form(cx),
+        "/quotas" => quotas::list(cx).await,
+        "/quotas/set" => Ok(quotas::set_form(cx)),
+        "/quotas/delete" => quotas::delete_form(cx),
+        _ => Err(no_such_page()),
+    }
+}
+
+/// Applies a change and returns the location to show next.
+async fn change(cx: &Context) -> Result<String> {
+    match cx.path.as_str() {
+        "/topics/create" => topic_changes::create(cx).await,
+        "/topic/configs/edit" => configs::edit(cx).await,
+        "/topic/add-partitions" => topic_changes::add_partitions(cx).await,
+        "/topic/delete-records" => topic_changes::delete_records(cx).await,
+        "/topic/delete" => topic_changes::delete(cx).await,
+        "/topic/produce" => produce::send(cx).await,
+        "/group/reset" => offset_reset::commit(cx).await,
+        "/group/delete" => groups::delete(cx).await,
+        "/transaction/abort" => transactions::abort(cx).await,
+        "/transactions/hanging/abort" => transactions::abort_hanging(cx).await,
+        "/reassignments/start" => reassignments::start(cx).await,
+        "/reassignments/cancel" => reassignments::cancel(cx).await,
+        "/reassignments/elect" => reassignments::elect(cx).await,
+        "/acls/create" => acls::create(cx).await,
+        "/acls/delete" => acls::delete(cx).await,
+        "/users/set" => users::set(cx).await,
+        "/users/delete" => users::delete(cx).await,
+        "/quotas/set" => quotas::set(cx).await,
+        "/quotas/delete" => quotas::delete(cx).await,
+        _ => Err(no_such_page()),
+    }
+}
+
+fn no_such_page() -> PageError {
+    PageError::NotFound("The console has no page at this address.".to_owned())
+}

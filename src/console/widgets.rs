@@ -1,0 +1,281 @@
+//! The components that pages are made of.
+
+use std::fmt::Display;
+
+use maud::{Markup, html};
+
+use crate::context::Context;
+use crate::error::PageError;
+use crate::format;
+use crate::host::Verdict;
+use crate::params::link;
+use milena_client::Each;
+use milena_wire::model::{BrokerId, TopicPartition, shown};
+
+const PAGE_ROWS: usize = 50;
+
+/// The colour of a badge.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Tone {
+    Bad,
+    Warn,
+    Good,
+    Plain,
+}
+
+impl Tone {
+    pub(crate) fn class(self) -> &'static str {
+        match self {
+            Tone::Bad => "bad",
+            Tone::Warn => "warn",
+            Tone::Good => "good",
+            Tone::Plain => "plain",
+        }
+    }
+}
+
+/// Shows text that a client chose: truncated, with invisible characters escaped, and isolated from
+/// the direction of the surrounding text.
+pub(crate) fn name(text: impl Display) -> Markup {
+    html! { bdi { (shown(text)) } }
+}
+
+pub(crate) fn icon(path: &str) -> Markup {
+    html! { svg.icon viewBox="0 0 24 24" aria-hidden="true" { path d=(path) {} } }
+}
+
+pub(crate) fn badge(tone: Tone, text: impl Display) -> Markup {
+    html! { span class={ "badge " (tone.class()) } { (shown(text)) } }
+}
+
+/// Shows the state of a group or transaction.
+pub(crate) fn state(state: &str) -> Markup {
+    let tone = match state {
+        "Stable" | "CompleteCommit" => Tone::Good,
+        "Empty" | "Dead" | "CompleteAbort" => Tone::Plain,
+        _ => Tone::Warn,
+    };
+    badge(tone, state)
+}
+
+/// Returns the tone, the label and the meaning of a lag verdict.
+pub(crate) fn describe_verdict(verdict: Verdict) -> (Tone, &'static str, &'static str) {
+    match verdict {
+        Verdict::Ok => (Tone::Good, "OK", "is not falling behind"),
+        Verdict::Warning => (
+            Tone::Warn,
+            "Falling behind",
+            "commits, but its lag keeps growing",
+        ),
+        Verdict::Stop => (Tone::Bad, "Stopped", "has lag and no longer commits"),
+        Verdict::Stall => (
+            Tone::Bad,
+            "Stalled",
+            "has lag and keeps committing the same offset",
+        ),
+        Verdict::Rewind => (Tone::Warn, "Rewound", "moved its offsets backwards"),
+    }
+}
+
+pub(crate) fn verdict(verdict: Verdict) -> Markup {
+    let (tone, label, meaning) = describe_verdict(verdict);
+    html! { span title={ "The group " (meaning) "." } { (badge(tone, label)) } }
+}
+
+pub(crate) fn topic_link(topic: &str) -> Markup {
+    html! { a href=(link("/topic", &[("topic", topic)])) { (name(topic)) } }
+}
+
+pub(crate) fn group_link(group: &str) -> Markup {
+    html! { a href=(link("/group", &[("group", group)])) { (name(group)) } }
+}
+
+pub(crate) fn partition_url(path: &str, partition: &TopicPartition) -> String {
+    link(
+        path,
+        &[
+            ("topic", &partition.topic),
+            ("partition", &partition.partition.to_string()),
+        ],
+    )
+}
+
+pub(crate) fn stat(label: &str, value: impl Display, detail: impl Display) -> Markup {
+    html! { div.card.stat { dt { (label) } dd { strong { (value) } span { (shown(detail)) } } } }
+}
+
+/// A table. A heading that starts with `#` belongs to a right-aligned column of numbers.
+pub(crate) fn table(headings: &[&str], rows: &Markup) -> Markup {
+    html! { div.scroll tabindex="0" { table {
+        thead { tr { @for heading in headings {
+            th.number[heading.starts_with('#')] scope="col" { (heading.trim_start_matches('#')) }
+        } } }
+        tbody { (rows) }
+    } } }
+}
+
+pub(crate) fn card(title: &str, body: &Markup) -> Markup {
+    html! { section.card { header { h2 { (title) } } (body) } }
+}
+
+pub(crate) fn empty(title: &str, help: &Markup) -> Markup {
+    html! { div.empty { h3 { (title) } p { (help) } } }
+}
+
+pub(crate) fn no_match() -> Markup {
+    empty(
+        "Nothing matches your search",
+        &html! { "Try a shorter search text." },
+    )
+}
+
+pub(crate) fn error_notice(error: &PageError) -> Markup {
+    html! { p.notice.bad role="alert" { strong { (error.title()) ". " } (shown(error).up_to(2_000)) } }
+}
+
+/// Merges the lists that the brokers returned, with a notice for each broker that failed.
+pub(crate) fn merge<T>(lists: Each<BrokerId, Vec<T>>) -> (Vec<T>, Markup) {
+    let notices = html! { @for (broker, list) in &lists { @if let Err(error) = list {
+        p.notice.warn { "This list is incomplete. Broker " (broker) " did not respond: " (shown(error)) }
+    } } };
+    (lists.into_values().flatten().flatten().collect(), notices)
+}
+
+/// A search form that keeps the parameters in `keep`.
+pub(crate) fn search(cx: &Context, label: &str, keep: &[&str], more: &Markup) -> Markup {
+    html! { form.toolbar role="search" {
+        (hidden(cx, keep))
+        input type="search" name="q" value=(cx.params.get("q")) placeholder=(label) aria-label=(label);
+        (more)
+        button { "Search" }
+    } }
+}
+
+/// Returns a case-insensitive test for the text of the search form.
+pub(crate) fn search_filter(cx: &Context) -> impl Fn(&str) -> bool + use<> {
+    let query = cx.params.get("q").trim().to_lowercase();
+    move |text| query.is_empty() || text.to_lowercase().contains(&query)
+}
+
+/// Returns the items of the requested page, and the links to the other pages.
+pub(crate) fn paginate<'a, T>(cx: &Context, items: &'a [T]) -> (&'a [T], Markup) {
+    let pages = items.len().div_ceil(PAGE_ROWS).max(1);
+    let page = cx.params.get("page").parse().unwrap_or(1).clamp(1, pages);
+    let start = (page - 1) * PAGE_ROWS;
+    let end = items.len().min(start + PAGE_ROWS);
+    let to = |page: usize| cx.link_with(&[("page", &page.to_string())]);
+    let pager = html! { @if pages > 1 { nav.pager aria-label="Pages" {
+        span { (format::count(start + 1)) "–" (format::count(end)) " of " (format::count(items.len())) }
+        @if page > 1 { a.button.small rel="prev" href=(to(page - 1)) { "Previous" } }
+        @if page < pages { a.button.small rel="next" href=(to(page + 1)) { "Next" } }
+    } } };
+    (&items[start..end], pager)
+}
+
+pub(crate) fn hidden(cx: &Context, names: &[&str]) -> Markup {
+    html! { @for name in names { input type="hidden" name=(name) value=(cx.params.get(name)); } }
+}
+
+/// A labelled form control. It shows the submitted value again after an error.
+pub(crate) struct Field<'a> {
+    name: &'a str,
+    label: &'a str,
+    value: &'a str,
+    hint: &'a str,
+    is_required: bool,
+}
+
+pub(crate) fn field<'a>(cx: &'a Context, name: &'a str, label: &'a str) -> Field<'a> {
+    Field {
+        name,
+        label,
+        value: cx.params.get(name),
+        hint: "",
+        is_required: false,
+    }
+}
+
+impl<'a> Field<'a> {
+    pub(crate) fn hint(self, hint: &'a str) -> Self {
+        Field { hint, ..self }
+    }
+
+    pub(crate) fn required(self) -> Self {
+        Field {
+            is_required: true,
+            ..self
+        }
+    }
+
+    /// Sets the value to show if none was submitted.
+    pub(crate) fn initial(self, value: &'a str) -> Self {
+        if self.value.is_empty() {
+            Field { value, ..self }
+        } else {
+            self
+        }
+    }
+
+    /// Renders an `input` of the given type. A password is never sent back.
+    pub(crate) fn input(self, kind: &str) -> Markup {
+        let is_password = kind == "password";
+        self.labelled(&html! {
+            input #(self.name) type=(kind) name=(self.name) value=[(!is_password).then_some(self.value)]
+                required[self.is_required] step=[(kind == "datetime-local").then_some("1")]
+                autocomplete=(if is_password { "new-password" } else { "off" })
+                autocapitalize="off" spellcheck="false" aria-describedby=[self.hint_id()];
+        })
+    }
+
+    pub(crate) fn text_area(self, rows: u8) -> Markup {
+        // HTML drops the first line break of a text area.
+        self.labelled(&html! {
+            textarea #(self.name) name=(self.name) rows=(rows) spellcheck="false" aria-describedby=[self.hint_id()] { "\n" (self.value) }
+        })
+    }
+
+    /// Renders a `select` from pairs of value and label.
+    pub(crate) fn select<V: AsRef<str>>(self, options: impl IntoIterator<Item = (V, V)>) -> Markup {
+        self.labelled(&html! { select #(self.name) name=(self.name) aria-describedby=[self.hint_id()] {
+            @for (value, label) in options {
+                option value=(value.as_ref()) selected[value.as_ref() == self.value] { (label.as_ref()) }
+            }
+        } })
+    }
+
+    fn hint_id(&self) -> Option<String> {
+        (!self.hint.is_empty()).then(|| format!("{}-hint", self.name))
+    }
+
+    fn labelled(&self, control: &Markup) -> Markup {
+        html! { div.field data-field=(self.name) {
+            label for=(self.name) { (self.label) }
+            (control)
+            @if let Some(id) = self.hint_id() { small #(id) { (self.hint) } }
+        } }
+    }
+}
+
+/// A form that posts to the current page.
+pub(crate) fn form(fields: &Markup, submit: &str, cancel: &str) -> Markup {
+    post_form(fields, submit, "primary", cancel)
+}
+
+/// A form that asks the user to confirm a destructive change.
+pub(crate) fn confirmation(fields: &Markup, submit: &str, cancel: &str) -> Markup {
+    post_form(fields, submit, "danger", cancel)
+}
+
+fn post_form(fields: &Markup, submit: &str, class: &str, cancel: &str) -> Markup {
+    html! { form.card.form method="post" {
+        (fields)
+        div.actions { button class=(class) { (submit) } a.button href=(cancel) { "Cancel" } }
+    } }
+}
+
+/// The control of a search form that selects the order of a list.
+pub(crate) fn sort_select(cx: &Context, orders: &[(&str, &str)]) -> Markup {
+    html! { select name="sort" aria-label="Order" { @for (value, label) in orders {
+        option value=(value) selected[*value == cx.params.get("sort")] { "Sort by " (label) }
+    } } }
+}
