@@ -97,19 +97,6 @@ impl Authorizer for OwnResources {
     }
 }
 
-#[test]
-fn the_authorizer_in_the_docs_is_the_tested_one() {
-    let source = include_str!("embedded_security.rs");
-    let start = source
-        .find("/// User `alice` owns")
-        .expect("the start of the snippet");
-    let length = source[start..]
-        .find("#[test]")
-        .expect("the end of the snippet");
-    let docs = include_str!("../../docs/embedding.md");
-    assert!(docs.contains(source[start..start + length].trim_end()));
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_custom_authorizer_decides_access() {
     let environment = Environment {

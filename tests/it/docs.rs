@@ -1,0 +1,150 @@
+//! Tests the manual: runs the shell blocks of the introductory pages, and checks all links.
+//!
+//! The Rust blocks are doctests, which `src/lib.rs` includes.
+
+use std::fmt::Write;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::binary::TIMEOUT;
+use crate::workspace::{MILENA, Outcome, Workspace};
+
+/// Returns each line of a page with the info string of its code block, or `None` outside one.
+fn lines(page: &str) -> Vec<(Option<&str>, &str)> {
+    let mut block = None;
+    let mut lines = Vec::new();
+    for line in page.lines() {
+        match line.trim_start().strip_prefix("```") {
+            Some(info) if block.is_none() => block = Some(info),
+            Some(_) => block = None,
+            None => lines.push((block, line)),
+        }
+    }
+    lines
+}
+
+fn read(path: impl AsRef<Path>) -> String {
+    let path = path.as_ref();
+    fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+/// Runs the shell blocks of a page in order, in a temporary directory, against a new broker.
+///
+/// The test starts the broker itself, on a free port. It therefore skips the lines that build or
+/// start one, and passes the address to every `milena` command.
+fn run_shell_blocks(page: &str) -> Outcome {
+    let workspace = Workspace::new();
+    let server = workspace
+        .start("--override listeners=PLAINTEXT://127.0.0.1:0 --override milena.http.listener=");
+    let mut script = String::from(
+        "set -euo pipefail\n\
+         milena() { timeout \"$SECONDS_MAX\" \"$BINARY\" \"$@\" --bootstrap-server \"$ADDRESS\"; }\n",
+    );
+    for (block, line) in lines(&read(page)) {
+        if block == Some("sh") && !line.starts_with("cargo ") && line != "milena" {
+            writeln!(script, "{line}").expect("write to a string");
+        }
+    }
+    workspace.write("page.sh", script);
+    let outcome = Outcome::of(
+        workspace
+            .command("bash", "-x page.sh")
+            .env("PATH", std::env::var_os("PATH").expect("PATH is set"))
+            .env("BINARY", MILENA)
+            .env("ADDRESS", server.address("PLAINTEXT").to_string())
+            .env("SECONDS_MAX", TIMEOUT.as_secs().to_string()),
+    );
+    server.stop();
+    outcome.expect(0, &[])
+}
+
+#[test]
+fn the_readme_commands_produce_and_consume_a_record() {
+    assert_eq!(run_shell_blocks("README.md").stdout, "dear Milena\n");
+}
+
+#[test]
+fn the_getting_started_commands_do_what_the_page_says() {
+    let output = run_shell_blocks("docs/getting-started.md").stdout;
+    for record in ["coffee", "tea", "cake"] {
+        assert!(output.lines().any(|line| line == record), "{output}");
+    }
+    // Each `groups --describe` prints a table whose sixth column is the lag.
+    let total_lags: Vec<i64> = output
+        .split(" LAG ")
+        .skip(1)
+        .map(|table| {
+            table
+                .lines()
+                .skip(1)
+                .take_while(|row| row.starts_with("billing "))
+                .filter_map(|row| row.split_whitespace().nth(5)?.parse::<i64>().ok())
+                .sum()
+        })
+        .collect();
+    assert_eq!(total_lags, [0, 3], "{output}");
+}
+
+/// Returns the Markdown files of the manual.
+fn pages() -> Vec<PathBuf> {
+    [".", "docs", "docs/internals", "tests/clients"]
+        .iter()
+        .flat_map(|directory| fs::read_dir(directory).expect("list the directory"))
+        .map(|entry| entry.expect("read the entry").path())
+        .filter(|path| path.extension().is_some_and(|extension| extension == "md"))
+        .collect()
+}
+
+/// Whether a page has a heading from which GitHub derives this anchor.
+fn has_anchor(page: &str, anchor: &str) -> bool {
+    lines(page)
+        .into_iter()
+        .filter(|(block, line)| block.is_none() && line.starts_with('#'))
+        .any(|(_, line)| {
+            let title = line.trim_start_matches('#').trim().to_lowercase();
+            let kept = title.replace(|c: char| !c.is_alphanumeric() && !" -_".contains(c), "");
+            kept.replace(' ', "-") == anchor
+        })
+}
+
+#[test]
+fn every_link_leads_to_an_existing_file_and_heading() {
+    let mut broken = Vec::new();
+    for path in pages() {
+        let page = read(&path);
+        let links = lines(&page)
+            .into_iter()
+            .filter(|(block, _)| block.is_none())
+            .flat_map(|(_, line)| line.split("](").skip(1))
+            .filter_map(|rest| rest.split(')').next())
+            .filter(|link| !link.contains("://"));
+        for link in links {
+            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let target = match file {
+                "" => path.clone(),
+                _ => path.with_file_name(file),
+            };
+            if !target.exists() || !(anchor.is_empty() || has_anchor(&read(&target), anchor)) {
+                broken.push(format!("{}: {link}", path.display()));
+            }
+        }
+    }
+    assert!(broken.is_empty(), "\n{}", broken.join("\n"));
+}
+
+#[test]
+fn every_page_with_rust_blocks_is_a_doctest() {
+    let library = read("src/lib.rs");
+    for path in pages() {
+        let page = read(&path);
+        let has_rust = lines(&page)
+            .iter()
+            .any(|(block, _)| block.is_some_and(|info| info.starts_with("rust")));
+        let relative = path.strip_prefix(".").unwrap_or(&path);
+        let include = format!("include_str!(\"../{}\")", relative.display());
+        assert!(
+            !has_rust || library.contains(&include),
+            "src/lib.rs lacks {include}"
+        );
+    }
+}
