@@ -96,28 +96,28 @@ fn throttled_replicas_must_be_pairs_or_a_wildcard() {
 
 #[test]
 fn unsupported_values_are_rejected_with_a_reason() {
-    let message = validate("remote.storage.enable", "true");
-    assert!(message.starts_with("Invalid value true for configuration remote.storage.enable: "));
-    assert!(message.contains("not implemented"), "{message}");
+    let brokers = broker_table();
+    let (key, reason) = brokers
+        .iter()
+        .find_map(|key| match key.allowed {
+            Allowed::Only("", reason) if key.config_type == ConfigType::Class => {
+                Some((key, reason))
+            }
+            _ => None,
+        })
+        .expect("a key that names a Java class");
+    let expected = format!("Invalid value x for configuration {}: {reason}", key.name);
+    assert_eq!(check_value(key, "x").unwrap_err().0, expected);
 }
 
 #[test]
-fn tiered_storage_cannot_be_enabled_but_its_tuning_keys_are_accepted() {
-    let message = validate("remote.storage.enable", "true");
-    assert!(message.contains("not implemented yet"), "{message}");
+fn the_topic_keys_of_tiered_storage_are_accepted() {
+    assert_eq!(validate("remote.storage.enable", "true"), "fits");
     assert_eq!(validate("remote.log.copy.disable", "true"), "fits");
     for name in ["local.retention.ms", "local.retention.bytes"] {
         assert_eq!(validate(name, "1000"), "fits", "{name}");
         assert!(validate(name, "-3").ends_with("at least -2"), "{name}");
     }
-    let brokers = broker_table();
-    // The other `remote.` keys have no effect while tiered storage is off.
-    let remote: Vec<_> = brokers
-        .iter()
-        .filter(|key| key.name.starts_with("remote."))
-        .collect();
-    assert!(remote.len() > 20);
-    assert!(remote.iter().all(|key| key.deviation.is_some()));
 }
 
 fn validate_broker(before: &[(&str, &str)], after: &[(&str, &str)]) -> Result<(), String> {

@@ -100,7 +100,7 @@ pub fn next_copy_step(
     local: &LocalLog,
     now: Timestamp,
 ) -> Option<CopyStep> {
-    if manifest.end > remote.end {
+    if remote.end == Offset::ZERO && manifest.end > Offset::ZERO {
         return Some(CopyStep::Discard);
     }
     let settings = settings?;

@@ -91,8 +91,13 @@ fn unpacked(fixture: &str) -> TempDir {
 
 async fn start(directory: &Path) -> BrokerHandle {
     let log_dirs = format!("{0}/a,{0}/b", directory.display());
+    // Only the fixtures of format 5 and later have a remote tier.
+    let tier = directory.join("tier");
+    let has_tier = tier.exists().to_string();
     let config = ServerConfig::embedded(&[
         ("log.dirs", log_dirs.as_str()),
+        ("remote.log.storage.system.enable", &has_tier),
+        ("milena.tier.directory", &tier.display().to_string()),
         ("log.message.timestamp.after.max.ms", "9223372036854775807"),
         // Groups and transactional ids are as old as the fixture.
         ("offsets.retention.minutes", "2147483647"),
@@ -363,7 +368,7 @@ async fn opens(fixture: &str) {
 }
 
 /// One release per storage format, as listed in ARCHITECTURE.md.
-const RELEASES: [&str; 4] = ["ec3d493", "9bd3411", "7509321", "be1a398"];
+const RELEASES: [&str; 5] = ["ec3d493", "9bd3411", "7509321", "be1a398", "8612658"];
 
 #[tokio::test]
 async fn data_of_cleanly_stopped_releases_is_readable_across_two_restarts() {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use milena::broker::{BrokerHandle, EmbeddedCluster, Environment, PartitionHandle};
-use milena::client::NewTopic;
+use milena::client::{AlterConfigOp, ConfigResource, ConfigResourceType, NewTopic};
 use milena::metadata::PartitionImage;
 use milena::model::{
     BrokerId, Offset, ProducerEpoch, ProducerId, RemoteLog, Timestamp, TopicPartition,
@@ -18,8 +18,9 @@ use milena::record::BatchBuilder;
 use milena::storage::disk::{Disk, FaultyDisk, MemoryDisk, MountedDisk};
 
 const TOPIC: &str = "tiered";
+const LOG_DIRS: [&str; 2] = ["/data", "/spare"];
 const BROKER_SETTINGS: &[(&str, &str)] = &[
-    ("log.dirs", "/data"),
+    ("log.dirs", "/data,/spare"),
     ("milena.data.threads", "1"),
     ("remote.log.storage.system.enable", "true"),
     ("milena.tier.directory", "/bucket/tier"),
@@ -180,9 +181,10 @@ impl Fixture {
     /// Returns the base offset of a broker's first segment.
     fn local_start(&self, broker: BrokerId) -> Option<i64> {
         let disk = &self.disks[usize::try_from(broker.0 - 1).unwrap()];
-        let directory = format!("/data/broker-{broker}/{TOPIC}-0");
-        let entries = disk.list(Path::new(&directory)).ok()?.into_iter();
-        entries
+        LOG_DIRS
+            .iter()
+            .map(|parent| format!("{parent}/broker-{broker}/{TOPIC}-0"))
+            .flat_map(|directory| disk.list(Path::new(&directory)).unwrap_or_default())
             .filter_map(|entry| entry.name.strip_suffix(".log")?.parse().ok())
             .min()
     }
@@ -204,6 +206,15 @@ impl Fixture {
             .map(|(key, value)| (*key, Some(*value)))
             .collect();
         self.any().alter_topic(TOPIC, &configs).await.unwrap();
+    }
+
+    async fn set_copy_rate(&self, operation: AlterConfigOp) {
+        let admin = self.any().client(&[]).unwrap().admin().unwrap();
+        let key = "remote.log.manager.copy.max.bytes.per.second".to_owned();
+        let all_brokers = ConfigResource::new(ConfigResourceType::Broker, "");
+        let changes = [(all_brokers, [(key, operation)].into())].into();
+        let results = admin.incremental_alter_configs(changes, false).await;
+        assert!(results.unwrap().values().all(Result::is_ok));
     }
 
     async fn reassign(&self, replicas: &[BrokerId]) {
@@ -397,5 +408,77 @@ async fn disabling_deletes_the_tier_and_enabling_starts_a_new_one() {
     fixture.alter(&[("remote.storage.enable", "true")]).await;
     fixture.until_local_start(BrokerId(1), 60).await;
     fixture.check_log(30..65).await;
+    fixture.cluster.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn an_unclean_leader_discards_records_that_contradict_the_tier() {
+    let mut fixture = Fixture::start(3, 2).await;
+    let PartitionImage {
+        leader: first,
+        replicas,
+        ..
+    } = fixture.partition();
+    let second = *replicas.iter().find(|id| **id != first).unwrap();
+    fixture.write(0..5).await;
+    let freeze = [
+        ("remote.log.copy.disable", "true"),
+        ("local.retention.bytes", "-2"),
+    ];
+    fixture.alter(&freeze).await;
+    fixture.cluster.stop_broker(second.0).await.unwrap();
+    let leader = fixture.leader().await;
+    for other in 1005..1075 {
+        leader.append(batch(other)).await.unwrap();
+    }
+
+    fixture.cluster.kill_broker(first.0).await;
+    fixture.cluster.start_broker(second.0).await.unwrap();
+    fixture.write(5..55).await;
+    fixture.alter(&[("remote.log.copy.disable", "false")]).await;
+    until("the closed segments are copied", async || {
+        fixture.remote().end == Offset(50)
+    })
+    .await;
+
+    fixture.cluster.kill_broker(second.0).await;
+    fixture.cluster.start_broker(first.0).await.unwrap();
+    fixture.check_log(0..50).await;
+    fixture.write(50..55).await;
+    fixture.cluster.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_throttled_copy_survives_a_move_to_another_log_directory() {
+    let fixture = Fixture::start(1, 1).await;
+    let broker = BrokerId(1);
+    // The first segment uses up the rate for several minutes.
+    fixture
+        .set_copy_rate(AlterConfigOp::Set("1".to_owned()))
+        .await;
+    fixture.write(0..55).await;
+    fixture.until_local_start(broker, 10).await;
+
+    let admin = fixture.any().client(&[]).unwrap().admin().unwrap();
+    for parent in LOG_DIRS {
+        let target = format!("{parent}/broker-1");
+        let moves = [((broker, TopicPartition::new(TOPIC, 0)), target.clone())];
+        let results = admin.alter_replica_log_dirs(moves.into()).await;
+        assert!(results.unwrap().values().all(Result::is_ok));
+        let directory = Path::new(&target).join(format!("{TOPIC}-0"));
+        until("the log has moved", async || {
+            fixture.disks[0].exists(&directory).unwrap()
+        })
+        .await;
+    }
+    fixture.check_log(0..55).await;
+    assert_eq!(
+        (fixture.remote().end, fixture.local_start(broker)),
+        (Offset(10), Some(10))
+    );
+
+    fixture.set_copy_rate(AlterConfigOp::Delete).await;
+    fixture.until_local_start(broker, 50).await;
+    fixture.check_log(0..55).await;
     fixture.cluster.stop().await.unwrap();
 }

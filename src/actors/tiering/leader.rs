@@ -18,7 +18,7 @@ use milena_replication::tiering::{
     next_retention_step,
 };
 use milena_telemetry::tier_metrics::{TierCount, TierGauge, TierOperation};
-use milena_tier::{Manifest, ManifestChange, SegmentSource, Sweep};
+use milena_tier::{Manifest, ManifestChange, SegmentSource, Sweep, TierError};
 use milena_wire::model::{
     BrokerId, CopiedSegment, LeaderEpoch, Offset, RemoteLog, RemoteLogChange,
 };
@@ -259,7 +259,12 @@ impl Leader {
         let (_, epoch) = self.leadership;
         let uploaded = store
             .upload_segment(base, epoch, source, &*replica.tiering)
-            .await?;
+            .await;
+        if let Err(TierError::DamagedSource(_)) = uploaded {
+            // Once the damaged range is known, it can be repaired, and retries upload nothing.
+            replica.reader.suspect(segment.base_offset);
+        }
+        let uploaded = uploaded?;
         let info = uploaded.info;
         replica.metrics.add(TierCount::CopyBytes, info.size);
         log::debug!(
