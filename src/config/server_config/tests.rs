@@ -657,6 +657,7 @@ fn the_tables_have_as_many_keys_as_a_kafka_4_4_broker_describes() {
     // Kafka has the keys named here but does not describe them.
     let ours = |name: &str| {
         name.starts_with("milena.")
+            || name.starts_with("rsm.config.")
             || name == "log.initial.task.delay.ms"
             || name == "producer.id.expiration.check.interval.ms"
             || name == "internal.segment.bytes"
