@@ -11,6 +11,7 @@ import subprocess
 import sys
 
 import kafka
+import minio
 
 HERE = pathlib.Path(__file__).resolve().parent
 SUITES_DIR = HERE / "suites"
@@ -28,7 +29,7 @@ QUICK_GROUPS = ["group.initial.rebalance.delay.ms=0", "group.consumer.min.sessio
 OPEN_AUTHORIZER = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found=true"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
 FOR_CLUSTERS = ["failover", "rolling", "membership"]
-FOR_ONE_BROKER = ["ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console"]
+FOR_ONE_BROKER = ["ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering"]
 OVERRIDES = {
     **dict.fromkeys(["groups", "java", "franz-go", "sarama", "kafkajs", "kafka-python", "aiokafka"], QUICK_GROUPS),
     "durability": ["log.segment.bytes=1048576"],
@@ -225,6 +226,16 @@ def copiers():
     return command, {**environment, "SUITE_CLASSES": java_classes("suites/java"), "GO_SUITE": copier[0]}
 
 
+def tiering() -> tuple[list[str], dict[str, str]]:
+    debian("curl")
+    try:
+        minio.installed()
+    except RuntimeError as error:
+        raise Missing(str(error)) from None
+    command, environment = with_jars("tiering")()
+    return command, {**environment, "SUITE_CLASSES": java_classes("suites/java")}
+
+
 def tls():
     needs("keytool")
     needs("openssl")
@@ -262,6 +273,7 @@ SUITES = {
     "durability": with_jars("durability"),
     "logins": logins,
     "console": console,
+    "tiering": tiering,
     "quotas": with_jars("quotas"),
     "java": java,
     "compaction": with_jars("compaction"),
