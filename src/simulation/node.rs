@@ -22,6 +22,7 @@ use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::disk_threads::{Pace, ThreadSource};
 use milena_storage::disk::Call;
 use milena_storage::disk::seeded::{Fault, SeededDisk};
+use milena_tier::ObjectStore;
 use milena_wire::random::SplitMix64;
 
 tokio::task_local! {
@@ -45,6 +46,8 @@ pub struct Node {
     clock_ahead_ms: &'static AtomicI64,
     broker_task: Option<JoinHandle<()>>,
     pause: Pause,
+    /// Replaces the store that the broker's configuration names.
+    pub(super) object_store: Option<Arc<dyn ObjectStore>>,
 }
 
 impl Node {
@@ -61,6 +64,7 @@ impl Node {
             clock_ahead_ms,
             broker_task: None,
             pause: Pause::default(),
+            object_store: None,
         }
     }
 
@@ -218,7 +222,7 @@ impl Node {
             threads: ThreadSource::Simulated(self.pace()),
             one_thread: true,
             first_records: Arc::default(),
-            object_store: None,
+            object_store: self.object_store.clone(),
         }
     }
 

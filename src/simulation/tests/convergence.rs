@@ -210,7 +210,11 @@ impl Machines {
             if COMPACTED.contains(&topic) {
                 compare_keys(&name, copies.collect(), offsets.end);
             } else {
-                compare_bytes(&name, copies.collect(), &offsets);
+                // Each replica applies retention itself, and a failed DeleteRecords may have reached
+                // only some.
+                let starts_differ =
+                    self.plan.is_tiered() || ["passing", "trimmed"].contains(&topic);
+                compare_bytes(&name, copies.collect(), &offsets, starts_differ);
             }
         }
     }
@@ -237,13 +241,18 @@ fn stored<'f>(
     std::cmp::max_by_key(stored_in("/one"), stored_in("/two"), Vec::len)
 }
 
-/// Checks that the batches that overlap `offsets` are identical on all replicas.
-fn compare_bytes(name: &str, mut replicas: Vec<Replica<'_>>, offsets: &Range<Offset>) {
+/// Checks that the batches that overlap `offsets` are identical on all replicas. With
+/// `starts_differ`, the comparison begins at the highest local start offset.
+fn compare_bytes(
+    name: &str,
+    mut replicas: Vec<Replica<'_>>,
+    offsets: &Range<Offset>,
+    starts_differ: bool,
+) {
     for (_, batches) in &mut replicas {
         batches.retain(|(it, _)| it.last_offset() >= offsets.start && it.base_offset < offsets.end);
     }
-    // Each replica applies retention itself, and a failed DeleteRecords may have reached only some.
-    if name.starts_with("passing") || name.starts_with("trimmed") {
+    if starts_differ {
         replicas.retain(|(_, batches)| !batches.is_empty());
         let common = replicas
             .iter()

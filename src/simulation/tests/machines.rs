@@ -94,6 +94,7 @@ impl Machine {
         if self.is_down() {
             reach.durability.borrow_mut().record_start(self.id);
             let config = plan.config(self.id, &plan.voters());
+            self.node.object_store = plan.object_store();
             self.process = Process::Starting(self.node.launch(config).await);
         }
     }
@@ -194,6 +195,7 @@ impl Machines {
         };
         if plan.layout == Layout::Grown {
             let first = &mut machines.machines[0].node;
+            first.object_store = plan.object_store();
             let alone = first.start(plan.config(1, &[1])).await.unwrap();
             write_history(simulation, plan.metadata_history).await;
             alone.stop().await.unwrap();

@@ -34,6 +34,7 @@ mod scenario;
 mod seeds;
 mod stale_names;
 mod throttling;
+mod tiering;
 mod topic_churn;
 mod transactional_client;
 mod transactions;

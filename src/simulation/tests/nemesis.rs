@@ -34,6 +34,7 @@ impl Machines {
             self.wait(0..2000).await;
             self.state.has_faults.set(true);
             self.run_round().await;
+            self.repair_store();
             self.recover_all().await;
             self.state.has_faults.set(false);
             if self.plan.layout == Layout::Single {
@@ -68,6 +69,7 @@ impl Machines {
         let simulation = self.simulation.clone();
         let mut victims: Vec<usize> = Vec::new();
         for _ in 0..=simulation.below(STEPS_PER_ROUND_MAX) {
+            self.draw_store_faults();
             let target = self.wait_for_target(victims.last().copied()).await;
             self.refresh().await;
             let id = target.unwrap_or_else(|| choose(&simulation, &self.ids()));

@@ -5,10 +5,14 @@
 //! events fills a whole trial. Invariant: no plan combines faults under which Kafka's contract
 //! allows the loss of acknowledged records.
 
+use std::sync::Arc;
+
 use super::faults::Fault;
+use super::tiering;
 use crate::config::ServerConfig;
 use crate::simulation::Simulation;
 use milena_actors::runtime::probe::Point;
+use milena_tier::{ObjectStore, SeededStore};
 
 type Setting = (&'static str, &'static str);
 
@@ -130,6 +134,8 @@ pub(super) struct Plan {
     has_racks: bool,
     /// One list for all nodes, or several, of which each node takes one.
     unusual: Vec<Vec<Setting>>,
+    /// The store that all nodes share, if the topics are tiered.
+    pub(super) store: Option<SeededStore>,
 }
 
 /// Picks one of `items` at random.
@@ -179,6 +185,20 @@ impl Plan {
         plan
     }
 
+    /// Adds tiered storage to the plan.
+    pub(super) fn tiered(mut self, simulation: &Simulation) -> Plan {
+        self.store = Some(SeededStore::new(simulation.number()));
+        self
+    }
+
+    pub(super) fn is_tiered(&self) -> bool {
+        self.store.is_some()
+    }
+
+    pub(super) fn object_store(&self) -> Option<Arc<dyn ObjectStore>> {
+        Some(Arc::new(self.store.clone()?))
+    }
+
     fn draw(simulation: &Simulation, layout: Layout) -> Plan {
         let variants = choose(simulation, &[1, 4]);
         let unusual = (0..variants).map(|_| subset(simulation, UNUSUAL, 3));
@@ -192,6 +212,7 @@ impl Plan {
             replication_factor: choose(simulation, &["2", "3"]),
             has_racks: simulation.below(3) == 0,
             unusual: unusual.collect(),
+            store: None,
         }
     }
 
@@ -244,6 +265,9 @@ impl Plan {
         let mut settings: Vec<(&str, &str)> = unusual.iter().copied().chain(flush).collect();
         let is_overridden = |key| unusual.iter().any(|(unusual, _)| *unusual == key);
         settings.extend(COMMON.iter().filter(|(key, _)| !is_overridden(*key)));
+        if self.is_tiered() {
+            settings.extend(tiering::BROKER_SETTINGS);
+        }
         if self.layout == Layout::Single {
             settings.push(("listeners", "PLAINTEXT://broker-1:9092"));
             return ServerConfig::embedded(&settings).unwrap();

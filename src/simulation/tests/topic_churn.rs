@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::client::{Client, Topic, read};
+use super::tiering::TOPIC_SETTINGS;
 use super::trial::Trial;
 use milena_wire::message;
 use milena_wire::model::Timestamp;
-use milena_wire::protocol::messages::create_topics_request::CreatableTopic;
+use milena_wire::protocol::messages::create_topics_request::{
+    CreatableTopic, CreatableTopicConfig,
+};
 use milena_wire::protocol::messages::delete_topics_request::DeleteTopicState;
 use milena_wire::protocol::messages::metadata_request::MetadataRequestTopic;
 use milena_wire::protocol::messages::{
@@ -76,10 +79,20 @@ async fn create(
             trial.sleep_random(2000).await;
             continue;
         }
+        let configs = TOPIC_SETTINGS
+            .into_iter()
+            .filter(|_| trial.plan.is_tiered())
+            .map(|(key, value)| {
+                message!(CreatableTopicConfig {
+                    name: key.into(),
+                    value: Some(value.into()),
+                })
+            });
         let topic = message!(CreatableTopic {
             name: name.into(),
             num_partitions: partitions,
             replication_factor: trial.draw_replication_factor(),
+            configs: configs.collect(),
         });
         let request = message!(CreateTopicsRequest {
             topics: vec![topic],

@@ -31,7 +31,7 @@ use milena_wire::protocol::messages::{
 };
 use milena_wire::record::BatchBuilder;
 
-const TOPIC: &str = "moves";
+pub(super) const TOPIC: &str = "moves";
 const PARTITIONS: i32 = 3;
 const OUT_OF_ORDER: i16 = 45;
 

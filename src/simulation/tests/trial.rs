@@ -19,6 +19,7 @@ use super::machines::{ClusterState, Machines};
 use super::plan::{Layout, Plan, Workload, choose, host};
 use super::producers::{produce, produce_at_risk, produce_keys};
 use super::reach::ReachReport;
+use super::tiering::{enable_tiering, reread};
 use super::topic_churn::churn_topic;
 use super::transactions::TransactionWorkload;
 use crate::broker::BrokerHandle;
@@ -186,7 +187,7 @@ async fn create_topics(broker: &BrokerHandle) -> Topics {
 }
 
 /// Reads one partition of `kept` from offset 0, until the trial ends or to the end of the log.
-async fn consume(trial: &Trial, name: &str, partition: i32, to_the_end: bool) {
+pub(super) async fn consume(trial: &Trial, name: &str, partition: i32, to_the_end: bool) {
     let client = trial.client(name);
     let process = trial.new_process();
     let key = u32::try_from(partition).unwrap();
@@ -330,11 +331,17 @@ async fn run_plan(simulation: Simulation, plan: Plan, duration: Duration) -> Tri
         transactions =
             Some(TransactionWorkload::begin(&simulation, machines.first(), &[true; 2], 5000).await);
     }
+    if trial.plan.is_tiered() {
+        enable_tiering(machines.first()).await;
+    }
     let workloads = start_workloads(&trial);
     machines.run_faults(duration).await;
     trial.is_stopping.set(true);
     for workload in workloads {
         workload.await.unwrap();
+    }
+    if trial.plan.is_tiered() {
+        machines.wait_for_tier().await;
     }
     if let Some(transactions) = transactions {
         transactions.end().await;
@@ -414,6 +421,7 @@ fn start_workloads(trial: &Rc<Trial>) -> Vec<JoinHandle<()>> {
             churn_topic(trial, ["churn-a", "churn-b"][number]).await;
         }));
     }
+    tasks.extend(trial.plan.is_tiered().then(|| spawn(trial, reread)));
     let once = |workload| instances(workload, 1);
     tasks.extend(once(Workload::DeleteRecords).map(|_| spawn(trial, trim)));
     tasks.extend(once(Workload::Reassignments).map(|_| spawn(trial, move_replicas)));

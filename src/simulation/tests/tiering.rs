@@ -1,0 +1,130 @@
+//! Trials with tiered topics, on an object store that delays, fails and repeats requests.
+//!
+//! The usual workloads and checks apply unchanged, because clients must see one log. This module
+//! adds the store's faults, consumers of cold records, and a check that the tier was used.
+
+use std::time::Duration;
+
+use super::machines::Machines;
+use super::plan::{Plan, choose};
+use super::seeds::try_seeds;
+use super::trial::{PARTITIONS, Trial, UNCLEAN_TOPIC, consume};
+use super::{CLUSTER_MINUTES, transactions};
+use crate::broker::BrokerHandle;
+use milena_tier::StoreFaults;
+
+/// The trial's store replaces the directory.
+pub(super) const BROKER_SETTINGS: &[(&str, &str)] = &[
+    ("remote.log.storage.system.enable", "true"),
+    ("milena.tier.directory", "/tier"),
+    ("remote.log.manager.task.interval.ms", "1000"),
+    ("log.initial.task.delay.ms", "0"),
+];
+
+/// A record is cold about 20 seconds after it was written.
+pub(super) const TOPIC_SETTINGS: [(&str, &str); 3] = [
+    ("remote.storage.enable", "true"),
+    ("local.retention.ms", "1000"),
+    ("segment.ms", "5000"),
+];
+
+const TIERED_TOPICS: [&str; 5] = [
+    "kept",
+    "passing",
+    "trimmed",
+    UNCLEAN_TOPIC,
+    transactions::TOPIC,
+];
+
+/// How long uploads and deletions may take to catch up after the last fault.
+const CATCH_UP_SECONDS: u32 = 120;
+
+/// Enables tiering for the topics of a trial that are not compacted.
+pub(super) async fn enable_tiering(broker: &BrokerHandle) {
+    let settings = TOPIC_SETTINGS.map(|(key, value)| (key, Some(value)));
+    for name in TIERED_TOPICS {
+        if broker.image().topic(name).is_some() {
+            broker.alter_topic(name, &settings).await.unwrap();
+        }
+    }
+}
+
+/// Repeatedly reads a partition of `kept` from offset 0, across the border of the tier.
+pub(super) async fn reread(trial: &Trial) {
+    while trial.is_running() {
+        trial.sleep_random_while_running(20_000).await;
+        let partition = trial.simulation.below(PARTITIONS as u64) as i32;
+        consume(trial, "rereader", partition, true).await;
+    }
+}
+
+impl Machines {
+    /// Replaces the faults of the store with random ones, if the trial has a store.
+    pub(super) fn draw_store_faults(&self) {
+        let Some(store) = &self.plan.store else {
+            return;
+        };
+        let simulation = &self.simulation;
+        let faults = StoreFaults {
+            delay_max: Duration::from_millis(choose(simulation, &[20, 20, 300, 3000])),
+            fail_percent: choose(simulation, &[0, 0, 10, 30, 100]),
+            lost_response_percent: choose(simulation, &[0, 0, 20]),
+            repeat_percent: choose(simulation, &[0, 50]),
+            corrupt_percent: choose(simulation, &[0, 0, 10]),
+            read_only: simulation.below(10) == 0,
+            full: simulation.below(10) == 0,
+        };
+        log::info!("{faults:?}");
+        store.set_faults(faults);
+    }
+
+    pub(super) fn repair_store(&self) {
+        if let Some(store) = &self.plan.store {
+            store.set_faults(StoreFaults::default());
+        }
+    }
+
+    /// Waits until the first records of `kept` exist only in the tier, so that the final checks
+    /// read them from there, and until the objects of deleted topics are removed.
+    pub(super) async fn wait_for_tier(&self) {
+        for _ in 0..CATCH_UP_SECONDS {
+            if self.first_local_segment().is_none()
+                && self.first().image().remote_deletions.is_empty()
+            {
+                return;
+            }
+            self.simulation.pass(Duration::from_secs(1)).await;
+        }
+        panic!(
+            "tiering is stuck: local segment {:?}, pending deletions {:?}",
+            self.first_local_segment(),
+            self.first().image().remote_deletions
+        );
+    }
+
+    /// Describes a replica of `kept` that still has the segment at offset 0.
+    fn first_local_segment(&self) -> Option<String> {
+        let image = self.first().image();
+        let partitions = &image.topic("kept").unwrap().partitions;
+        self.machines.iter().find_map(|machine| {
+            let files = machine.node.files();
+            partitions
+                .iter()
+                .zip(0..)
+                .filter(|(it, _)| it.replicas.iter().any(|id| id.0 as usize == machine.id))
+                .map(|(_, index)| format!("kept-{index}/{:020}.log", 0))
+                .find(|name| files.keys().any(|path| path.ends_with(name)))
+                .map(|name| format!("{name} on node {}", machine.id))
+        })
+    }
+}
+
+#[test]
+fn a_broker_keeps_tiered_records_under_faults() {
+    try_seeds(|it| Plan::for_single_broker(it).tiered(it), 1, 3);
+}
+
+#[test]
+fn a_cluster_keeps_tiered_records_under_faults() {
+    try_seeds(|it| Plan::for_cluster(it).tiered(it), 3, CLUSTER_MINUTES);
+}
