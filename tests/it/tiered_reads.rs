@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena::broker::{BrokerHandle, EmbeddedCluster, Environment, ProducerRecord, ReadError};
-use milena::client::{IsolationLevel, OffsetSpec};
+use milena::client::{Admin, IsolationLevel, OffsetSpec};
 use milena::message;
 use milena::model::{
     BrokerId, ErrorCode, Explained, LeaderEpoch, Offset, Timestamp, TopicPartition,
@@ -104,12 +104,17 @@ impl Fixture {
         self.cluster.broker(leader).expect("the leader")
     }
 
+    fn admin(&self) -> Admin {
+        let client = self.broker().client(&[]).expect("a client");
+        client.admin().expect("an admin client")
+    }
+
     /// Moves partition 0 to one broker, and waits until that broker serves it.
     async fn move_to(&self, broker: i32) {
-        let admin = self.broker().client(&[]).unwrap().admin().unwrap();
+        let admin = self.admin();
         let target = [(TopicPartition::new(TOPIC, 0), Some(vec![BrokerId(broker)]))];
         let results = admin.alter_partition_reassignments(target.into(), true);
-        assert!(results.await.unwrap().values().all(Result::is_ok));
+        assert!(results.await.expect("reassign").values().all(Result::is_ok));
         let has_moved = |handle: &BrokerHandle| {
             let image = handle.image();
             let topic = image.topic(TOPIC);
@@ -198,17 +203,18 @@ impl Fixture {
     }
 
     fn leader_epoch(&self) -> LeaderEpoch {
-        self.broker().image().topic(TOPIC).unwrap().partitions[0].leader_epoch
+        let image = self.broker().image();
+        image.topic(TOPIC).expect("the topic").partitions[0].leader_epoch
     }
 
     async fn why(&self) -> String {
-        let admin = self.broker().client(&[]).unwrap().admin().unwrap();
+        let admin = self.admin();
         let subject = Explained::Partition(TOPIC.to_owned(), 0);
-        admin.explain(subject).await.unwrap().present
+        admin.explain(subject).await.expect("explain").present
     }
 
     async fn stop(self) {
-        self.cluster.stop().await.unwrap();
+        self.cluster.stop().await.expect("stop the cluster");
     }
 }
 
@@ -240,12 +246,12 @@ fn fetch_from(offsets: &[i64]) -> FetchRequest {
 fn offsets(partition: &PartitionData) -> Vec<i64> {
     assert_eq!(partition.error_code, 0);
     let records = partition.records.as_deref().unwrap_or_default();
-    let headers = batches(records).map(|batch| batch.unwrap().0);
+    let headers = batches(records).map(|batch| batch.expect("whole batches").0);
     headers.map(|header| header.base_offset.0).collect()
 }
 
 fn files_below(disk: &dyn Disk, directory: &Path) -> Vec<(PathBuf, u64)> {
-    let entries = disk.list(directory).unwrap().into_iter();
+    let entries = disk.list(directory).expect("a directory").into_iter();
     entries
         .flat_map(|entry| {
             let path = directory.join(entry.name);
@@ -286,7 +292,7 @@ async fn deleted_records_are_out_of_range_even_if_they_are_cached() {
     let fixture = Fixture::with_cold_records(1, &[WAIT_FOREVER]).await;
     let fetch = async |offset| fixture.fetch(fetch_from(&[offset])).await.remove(0);
     assert_eq!(offsets(&fetch(3).await), [3, 4, 5]);
-    let admin = fixture.broker().client(&[]).unwrap().admin().unwrap();
+    let admin = fixture.admin();
     let before = [(TopicPartition::new(TOPIC, 0), Offset(4))];
     let deleted = admin.delete_records(before.into()).await.unwrap();
     assert!(deleted.values().all(Result::is_ok));
@@ -407,7 +413,7 @@ async fn a_damaged_object_is_never_served() {
 #[tokio::test]
 async fn list_offsets_reports_the_borders_of_the_tier() {
     let fixture = Fixture::start(1, &[]).await;
-    let admin = fixture.broker().client(&[]).unwrap().admin().unwrap();
+    let admin = fixture.admin();
     let list = async |spec| {
         let request = [(TopicPartition::new(TOPIC, 0), spec)].into();
         let listed = admin.list_offsets(request, IsolationLevel::default()).await;

@@ -7,7 +7,7 @@
 
 use std::collections::HashSet;
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
 use super::partition_queries::{find_named, partition_views, target};
@@ -35,6 +35,10 @@ const EARLIEST_PENDING_UPLOAD: i64 = -6;
 const CONSUMER_REPLICA_ID: i32 = -1;
 /// The replica id of tools that compare replicas. Followers respond to it too.
 const DEBUGGING_REPLICA_ID: i32 = -2;
+
+/// The number of lookups in tiered partitions that one request runs at a time. Each also searches
+/// the local log, on the threads that flush it.
+const TIERED_LOOKUPS_MAX: usize = 32;
 
 /// The request parameters that apply to all partitions.
 #[derive(Clone, Copy)]
@@ -170,7 +174,8 @@ async fn find_all(
             Err(error) => Err(error),
         });
     }
-    for (at, place) in join_all(tiered).await {
+    let mut results = stream::iter(tiered).buffer_unordered(TIERED_LOOKUPS_MAX);
+    while let Some((at, place)) = results.next().await {
         places[at] = place;
     }
     places
