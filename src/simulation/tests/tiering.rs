@@ -120,11 +120,11 @@ impl Machines {
 }
 
 #[test]
-fn a_broker_keeps_tiered_records_under_faults() {
+fn tiered_records_survive_faults_on_one_broker() {
     try_seeds(|it| Plan::for_single_broker(it).tiered(it), 1, 3);
 }
 
 #[test]
-fn a_cluster_keeps_tiered_records_under_faults() {
+fn tiered_records_survive_faults_in_a_cluster() {
     try_seeds(|it| Plan::for_cluster(it).tiered(it), 3, CLUSTER_MINUTES);
 }

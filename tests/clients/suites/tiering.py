@@ -114,7 +114,7 @@ class Deployment:
         expected = partition.expected(start, isolation)
         for client in self.clients:
             found = client.read(partition, start, end, isolation)
-            difference = next((pair for pair in zip(found, expected) if pair[0] != pair[1]), None)
+            difference = next((pair for pair in zip(found, expected, strict=False) if pair[0] != pair[1]), None)
             equal((len(found), difference), (len(expected), None),
                   f"{client.name}, {isolation} from offset {start}: the count and first difference")
 
@@ -274,7 +274,7 @@ class Deployment:
         consumer.close()
         described = self.milena("topics", "--bootstrap-server", first.bootstrap, "--describe", "--topic", "events")
         true("local.retention.bytes=1" in described, f"the topic lost its configuration: {described}")
-        for client, partition, border in zip(self.clients, self.events, borders):
+        for client, partition, border in zip(self.clients, self.events, borders, strict=True):
             partition.records = [record for record in partition.records if record.offset < border]
             client.write(partition, 1, ["plain"])
             equal(partition.records[-1].offset, border, "the offset of the first new record")
