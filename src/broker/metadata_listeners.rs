@@ -1,5 +1,5 @@
 //! Starts the components that react to metadata changes: the hosts of partitions, groups and
-//! transactions, the cleaner and the replica fetchers.
+//! transactions, the cleaner, the replica fetchers and the connection limits.
 //!
 //! They start before the quorum, so that they miss no change. Invariant: partitions receive a
 //! change before the components that write to them or read from them.
@@ -43,6 +43,8 @@ pub(super) struct MetadataListeners {
 }
 
 impl MetadataListeners {
+    /// Starts the components during broker startup. The hosts and the fetchers are spread over the
+    /// arbiters in `places`.
     pub(super) fn start(
         config: &ServerConfig,
         environment: &Environment,

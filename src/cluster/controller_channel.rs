@@ -2,8 +2,9 @@
 //! `NodeToControllerChannelManager`).
 //!
 //! In a cluster, components use this in place of the local controller's mailbox. Invariants: a
-//! reply is returned only after this node has published the change, or after a timeout. A request
-//! that may have taken effect is never sent twice.
+//! reply is returned only after this node has published the change, or after a timeout; only a
+//! rejected registration is returned at once. A request that may have taken effect is never sent
+//! twice.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +47,8 @@ pub(crate) struct ControllerChannel {
 type Outcome = Result<Reply, ControllerUnavailable>;
 
 impl ControllerChannel {
+    /// Sends a request to the local controller, and forwards it if another node is the leader.
+    /// Retries for up to [`LEADER_TIMEOUT`] while the outcome is `NotController`.
     pub(super) async fn send_request(self, request: Request) -> Outcome {
         let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {

@@ -180,8 +180,8 @@ impl QuorumNode {
         }
     }
 
-    /// Another node responded at the address of `node`. If that address was learned, perhaps
-    /// through a stale name, the one in the metadata log replaces it.
+    /// Discards a learned address of `node` at which another node responded, and falls back to the
+    /// address in the metadata log.
     pub(super) fn forget_address(&self, node: BrokerId, address: &Address) {
         let mut state = self.state();
         if state.addresses.get(&node) != Some(address) {
@@ -206,9 +206,10 @@ impl QuorumNode {
         }
     }
 
-    /// Why this node takes no part in the quorum at the moment, if so. An active controller whose
-    /// disk hangs could otherwise stay the leader without committing anything. One that cannot be
-    /// replaced keeps accepting heartbeats.
+    /// Returns the reason if this node has withdrawn from the quorum because its metadata disk
+    /// hangs. An active controller could otherwise stay the leader without committing anything.
+    /// A node that the quorum needs for a majority does not withdraw, and keeps accepting
+    /// heartbeats.
     pub(super) fn withdrawal(&self) -> Option<String> {
         let state = self.state();
         let withdraws = state.is_dispensable && state.stalled.includes_metadata();

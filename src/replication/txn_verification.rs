@@ -77,8 +77,8 @@ impl<T> TxnVerification<T> {
         matches!(self.states.get(&(producer, epoch.0)), Some(State::Open))
     }
 
-    /// Completes a verification and returns the writes that waited for it, in order. Returns none
-    /// if the transaction has ended in the meantime.
+    /// Completes a verification and returns the writes that waited for it, in order. The list is
+    /// empty if the transaction has ended in the meantime.
     pub fn handle_response(
         &mut self,
         (producer, epoch): (ProducerId, ProducerEpoch),

@@ -344,7 +344,7 @@ async fn a_partition_whose_directory_is_marked_as_gone_is_recreated_empty() {
         wait_for_assignment(&broker, "t", index, 1).await;
     }
     broker.stop().await.expect("stop the broker");
-    // The disk was replaced. The operator confirms that further below.
+    // Replace the disk. The partition stays offline until the directory is marked as `gone`.
     machine
         .disk
         .remove_dir_all(Path::new("/b"))

@@ -30,6 +30,7 @@ pub struct Node {
 }
 
 impl Node {
+    /// Describes broker `id` from its cached metadata, or with an empty address if there is none.
     pub(super) fn of(id: BrokerId, found: Option<&cluster::Node>) -> Node {
         let host = found.map(|node| node.host.clone());
         Node {

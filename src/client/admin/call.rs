@@ -95,7 +95,7 @@ impl Call {
     }
 
     /// Sends a mutating request to any broker, which forwards it to the controller. Retries on
-    /// NOT_CONTROLLER; `error` extracts the error code of the response's first item.
+    /// NOT_CONTROLLER; `error` extracts the response's top-level error code, or its first item's.
     pub(super) async fn mutate<R: RequestResponsePair>(
         &self,
         build: impl FnOnce(i16) -> R + Clone + Send + 'static,

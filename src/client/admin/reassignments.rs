@@ -45,6 +45,9 @@ impl Admin {
     /// Reassigns partitions to new replica lists, with the preferred leader first. `None` cancels a
     /// reassignment in progress.
     ///
+    /// If `allow_replication_factor_change` is false, the controller rejects a list that changes
+    /// the replication factor. The flag has no effect with brokers that predate KIP-860.
+    ///
     /// # Errors
     /// The call fails if no broker is reachable or the whole request is rejected. A partition fails
     /// if it, or one of the brokers, does not exist.

@@ -12,7 +12,7 @@ use milena_wire::model::{Offset, Timestamp};
 
 use super::{LogConfig, LogReader};
 
-/// The cleanable range of a log, from which the cleaner chooses the log to compact.
+/// The cleanable range of a log. The cleaner compares these to choose the next log to compact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cleanable {
     /// The offset below which the log is clean. Records from here on go into the offset map.
@@ -27,7 +27,7 @@ pub struct Cleanable {
     pub overdue_ms: Option<i64>,
     /// Whether the checkpoint was out of range and should be reset to [`Self::first_dirty_offset`].
     pub checkpoint_reset: bool,
-    /// The caller's upper bound, the last stable offset.
+    /// The lower of the high watermark and the last stable offset.
     pub(super) upper: Offset,
     /// Whether the active segment holds overdue records and must be rolled.
     pub(super) rolls: bool,

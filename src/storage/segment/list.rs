@@ -22,7 +22,7 @@ pub(crate) struct SegmentList {
 struct Aggregates {
     /// The running maximum of the segments' largest timestamps.
     maxima: Vec<Timestamp>,
-    /// The positions of those among the first `aborted_upto` segments with a transaction index.
+    /// The positions, below `aborted_upto`, of the segments that have a transaction index.
     with_aborted: Vec<usize>,
     aborted_upto: usize,
     /// The total size of the first `bytes_upto` segments.

@@ -47,7 +47,7 @@ async fn run(controller: Addr<ControllerActor>, slices: Vec<Request>) -> Indexed
     let undecided = ControllerUnavailable::Undecided;
     let mut merged: Option<(u64, Reply)> = None;
     for request in slices {
-        // A slice that writes nothing may be answered without waiting for the disk or the network.
+        // Let other tasks run: a slice that writes nothing may complete without any I/O.
         tokio::task::yield_now().await;
         let (reply_tx, outcome) = oneshot::channel();
         controller.do_send(RemoteControllerRequest { request, reply_tx });

@@ -47,8 +47,8 @@ pub(super) fn bytes_awaited(
 
 /// Whether a fetch that waits for `bytes_awaited` can complete with `found`.
 pub(super) fn is_due(found: &[PartitionRead], bytes_awaited: usize) -> bool {
-    // Unknown partitions do not complete a fetch early. Otherwise a consumer of a deleted topic and
-    // an idle one would fetch in a busy loop.
+    // Unknown partitions do not complete a fetch early. Otherwise a consumer that reads both a
+    // deleted topic and an idle topic would fetch in a busy loop.
     let mut none_known = true;
     let mut available = 0_usize;
     for found in found.iter().filter(|found| found.is_known) {

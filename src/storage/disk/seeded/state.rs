@@ -16,6 +16,7 @@ pub(super) struct State {
     pub(super) names: Namespace,
     pub(super) faults: Faults,
     pub(super) random: SplitMix64,
+    /// The number of process restarts so far. Calls on files opened in an earlier run fail.
     pub(super) run: u64,
     /// The number of power losses so far.
     pub(super) boots: u64,
@@ -34,16 +35,19 @@ impl State {
         }
     }
 
+    /// Simulates a process restart, which invalidates open files and releases file locks.
     pub(super) fn restart_process(&mut self) {
         self.run += 1;
         self.faults.restart_process();
         self.locks.clear();
     }
 
+    /// Decides whether a disk call succeeds or suffers an injected fault.
     pub(super) fn check_call(&mut self, call: Call, path: &Path) -> Outcome {
         self.faults.check_call(call, path, &mut self.random)
     }
 
+    /// Returns the file at `path`, creating or truncating it as `mode` requires.
     pub(super) fn open(&mut self, path: &Path, mode: OpenMode) -> Result<Inode, StorageError> {
         match (self.names.get(path), mode) {
             (Some(Node::Directory(_)), _) => {
@@ -69,6 +73,7 @@ impl State {
         }
     }
 
+    /// Releases the disk space of a file that is deleted or replaced.
     pub(super) fn forget(&mut self, node: &Node) {
         if let Node::File(inode) = node {
             self.faults.release_space(lock(inode).visible.len());
