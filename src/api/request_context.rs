@@ -80,7 +80,7 @@ impl Connection {
 
     /// The connection of an in-process client of another node, relayed over that node's connection.
     /// It has the same listener and host as on the client's own broker.
-    pub(super) fn impersonated(principal: Principal, node: &Connection) -> Connection {
+    pub(super) fn impersonated(principal: Principal, host: &str, node: &Connection) -> Connection {
         Connection {
             principal: RefCell::new(principal),
             impersonator: Some(Impersonator {
@@ -88,7 +88,7 @@ impl Connection {
                 host: Arc::clone(&node.client_host),
             }),
             by_token: node.by_token.clone(),
-            ..Connection::anonymous(IN_PROCESS, IN_PROCESS)
+            ..Connection::anonymous(IN_PROCESS, host)
         }
     }
 

@@ -308,8 +308,8 @@ impl Handler<InProcessConnection> for ConnectionAcceptor {
     type Result = ();
 
     fn handle(&mut self, entered: InProcessConnection, _: &mut Context<Self>) {
-        let connection = Connection::anonymous(IN_PROCESS, IN_PROCESS);
-        connection.authenticate(entered.principal);
+        let connection = Connection::anonymous(IN_PROCESS, entered.identity.host);
+        connection.authenticate(entered.identity.principal);
         let name = "connection from inside the process".to_owned();
         self.serve(
             Transport::Pipe(entered.pipe).into(),

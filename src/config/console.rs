@@ -15,8 +15,9 @@ use super::values::{Place, StaticValues};
 use milena_net::tls::{TlsError, TlsSettings};
 
 pub(super) const LISTENER: &str = "milena.console.listener";
-/// The default port minus the port of the first listener: 9504 for 9092.
-pub(super) const PORT_DISTANCE: u16 = 412;
+/// The default port minus the port of the first listener: 9555 for 9092. Its difference from the
+/// distance of the metrics port is an odd 151, so that brokers with a usual spacing do not collide.
+pub(super) const PORT_DISTANCE: u16 = 463;
 /// The name under which `listener.name.NAME.ssl.*` keys apply to the console.
 pub(super) const TLS_NAME: &str = "console";
 
@@ -147,8 +148,8 @@ ssl.client.auth=required\n";
     #[test]
     fn the_address_is_derived_for_servers_and_explicit_otherwise() {
         for (text, expected) in [
-            ("node.id=1", Some("127.0.0.1:9504")),
-            ("listeners=PLAINTEXT://:9094", Some("127.0.0.1:9506")),
+            ("node.id=1", Some("127.0.0.1:9555")),
+            ("listeners=PLAINTEXT://:9094", Some("127.0.0.1:9557")),
             ("listeners=PLAINTEXT://127.0.0.1:0", None),
             ("listeners=PLAINTEXT://127.0.0.1:65500", None),
             ("milena.console.listener=0.0.0.0:80", Some("0.0.0.0:80")),

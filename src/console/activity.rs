@@ -63,6 +63,8 @@ pub(crate) struct Activity {
     pub(crate) groups: BTreeMap<String, Vec<TopicLag>>,
     /// The brokers that did not respond to the last sample.
     pub(crate) unresponsive: Vec<BrokerId>,
+    /// The brokers that run a release without reports.
+    pub(crate) outdated: Vec<BrokerId>,
     pub(crate) problems: Vec<(BrokerId, String)>,
     pub(crate) throughput: Series<2>,
     pub(crate) lag: Series<1>,
@@ -84,11 +86,13 @@ impl Activity {
         self.topics.clear();
         self.groups.clear();
         self.unresponsive.clear();
+        self.outdated.clear();
         self.problems.clear();
         self.counters
             .retain(|id, _| reports.iter().any(|(broker, _)| broker == id));
         for (broker, report) in reports {
             match report {
+                Some(report) if report.is_unsupported => self.outdated.push(broker),
                 Some(report) => self.add_report(broker, report, now),
                 None => self.unresponsive.push(broker),
             }

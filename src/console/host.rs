@@ -120,6 +120,8 @@ pub struct NodeReport {
     pub lags: Vec<TopicLag>,
     /// The reason why the broker is not ready, if any.
     pub problem: Option<String>,
+    /// Whether the broker runs an older release, which responds but reports no measurements.
+    pub is_unsupported: bool,
 }
 
 /// The traffic and size of a topic on one broker. Counters start at zero when the broker starts.

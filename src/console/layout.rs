@@ -197,6 +197,7 @@ fn frame(cx: &Context, page: &Page, error: Option<&PageError>) -> Markup {
     let confirmation = CONFIRMATIONS
         .iter()
         .find(|(key, _)| *key == cx.params.get("done"));
+    let outdated = cx.state.activity.borrow().outdated.clone();
     let unresponsive = cx.state.activity.borrow().unresponsive.clone();
     let body = html! {
         a.skip href="#main" { "Skip to content" }
@@ -231,6 +232,9 @@ fn frame(cx: &Context, page: &Page, error: Option<&PageError>) -> Markup {
                     "No response from " @if unresponsive.len() == 1 { "broker " } @else { "brokers " }
                     (format::broker_ids(&unresponsive)) ". Rates, sizes and lag may be incomplete."
                 }
+            }
+            @if page.is_live && !outdated.is_empty() {
+                p.notice.plain { "Rates, sizes and lag omit the brokers that run an older release: " (format::broker_ids(&outdated)) "." }
             }
             (page.body)
         }

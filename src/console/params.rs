@@ -10,6 +10,9 @@ use crate::error::{PageError, Result};
 use milena_wire::model::{Timestamp, shown};
 
 const PARAMS_MAX: usize = 50_000;
+/// The parameters that are ignored in a query. A form posts to its own URL, so a link could otherwise
+/// add changes that the page does not show, or fill in a confirmation.
+const FORM_ONLY: [&str; 4] = ["commit", "confirm", "inherit", "password"];
 
 /// The parameters of a request. A submitted form takes precedence over the query.
 #[derive(Default)]
@@ -22,6 +25,7 @@ impl Params {
     pub(crate) fn parse(query: &str, form: &[u8]) -> Params {
         let parse = |bytes| form_urlencoded::parse(bytes).into_owned().take(PARAMS_MAX);
         let mut pairs: Vec<_> = parse(query.as_bytes()).collect();
+        pairs.retain(|(name, _)| !FORM_ONLY.contains(&name.as_str()));
         let query_len = pairs.len();
         pairs.extend(parse(form));
         Params { pairs, query_len }
@@ -116,6 +120,13 @@ pub(crate) fn link(path: &str, query: &[(&str, &str)]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_link_cannot_add_to_a_change() {
+        let params = Params::parse("group=g&commit=b:0:0&confirm=t", b"commit=a:0:1");
+        assert_eq!(params.all("commit").collect::<Vec<_>>(), ["a:0:1"]);
+        assert!(!params.has("confirm"));
+    }
 
     #[test]
     fn links_round_trip_any_id_and_omit_the_form() {

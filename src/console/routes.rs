@@ -126,6 +126,10 @@ async fn post(cx: &Context) -> Response<Body> {
         let message = "This console is read-only (milena.console=read-only).";
         return layout::render_error(cx, &PageError::Denied(message.to_owned()));
     }
+    let mut audit = AuditEntry {
+        cx,
+        outcome: "the browser disconnected, so the outcome is unknown",
+    };
     let result = timeout(TIMEOUT, Box::pin(change(cx))).await;
     let timed_out = |_| {
         Err(PageError::UnknownOutcome(
@@ -133,7 +137,8 @@ async fn post(cx: &Context) -> Response<Body> {
         ))
     };
     let result = result.unwrap_or_else(timed_out);
-    log_change(cx, &result);
+    audit.outcome = result.as_ref().map_or_else(PageError::title, |_| "applied");
+    drop(audit);
     match result {
         Ok(location) => response::redirect(&location),
         Err(error) => match timeout(TIMEOUT / 4, Box::pin(page(cx))).await {
@@ -143,9 +148,22 @@ async fn post(cx: &Context) -> Response<Body> {
     }
 }
 
+/// Logs a change when it is dropped. A disconnect cancels the request, but not a change that was
+/// already sent to a broker.
+struct AuditEntry<'a> {
+    cx: &'a Context,
+    outcome: &'static str,
+}
+
+impl Drop for AuditEntry<'_> {
+    fn drop(&mut self) {
+        log_change(self.cx, self.outcome);
+    }
+}
+
 /// Logs who changed what. Passwords, record contents and configuration values are omitted.
-fn log_change(cx: &Context, result: &Result<String>) {
-    const LOGGED: [&str; 17] = [
+fn log_change(cx: &Context, outcome: &str) {
+    const LOGGED: [&str; 21] = [
         "topic",
         "partition",
         "offset",
@@ -163,18 +181,24 @@ fn log_change(cx: &Context, result: &Result<String>) {
         "resource",
         "pattern",
         "name",
+        "host",
+        "limit",
+        "mechanism",
+        "commit",
     ];
     let subject: String = LOGGED
         .iter()
         .filter(|name| cx.params.has(name))
-        .map(|name| format!(" {name}={}", shown(cx.params.get(name))))
+        .map(|name| {
+            let values: Vec<_> = cx.params.all(name).collect();
+            format!(" {name}={}", shown(values.join(",")))
+        })
         .collect();
     log::info!(
-        "console: {} at {} requested {}{subject}: {}",
+        "console: {} at {} requested {}{subject}: {outcome}",
         shown(&cx.caller.principal),
         cx.caller.address,
         shown(&cx.path),
-        result.as_ref().map_or_else(PageError::title, |_| "applied"),
     );
 }
 

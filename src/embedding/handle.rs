@@ -111,7 +111,7 @@ impl BrokerHandle {
     /// # Errors
     /// The same as for [`BrokerHandle::connect`].
     pub fn connect_as(&self, principal: Principal) -> Result<DuplexStream, ConnectError> {
-        self.in_process.pipe(principal)
+        self.in_process.pipe(principal.into())
     }
 
     /// Returns a Kafka client that reaches this broker without a socket, for example
@@ -138,7 +138,7 @@ impl BrokerHandle {
         principal: Principal,
         settings: &[(&str, &str)],
     ) -> Result<Client, ClientError> {
-        self.in_process.client(principal, settings)
+        self.in_process.client(principal.into(), settings)
     }
 
     /// Returns a handle for appending to and reading from a partition without a connection. The

@@ -31,6 +31,23 @@ const BOOTSTRAP_SERVER: &str = "in-process:9092";
 /// The buffer size of an in-process connection, per direction.
 const PIPE_BYTES: usize = 256 << 10;
 
+/// The principal and the host that ACLs match for an in-process client.
+#[derive(Clone)]
+pub(crate) struct Identity {
+    pub(crate) principal: Principal,
+    /// The browser's address for the web console, and otherwise [`IN_PROCESS`].
+    pub(crate) host: Arc<str>,
+}
+
+impl From<Principal> for Identity {
+    fn from(principal: Principal) -> Identity {
+        Identity {
+            principal,
+            host: IN_PROCESS.into(),
+        }
+    }
+}
+
 /// Opens in-process connections to one broker.
 pub(crate) struct InProcess {
     pub(crate) broker: BrokerId,
@@ -48,22 +65,22 @@ pub(crate) struct InProcess {
 }
 
 impl InProcess {
-    /// Creates a client that is `principal` on every broker.
+    /// Creates a client that has `identity` on every broker.
     pub(crate) fn client(
         self: &Arc<Self>,
-        principal: Principal,
+        identity: Identity,
         settings: &[(&str, &str)],
     ) -> Result<Client, ClientError> {
         let settings = [&[("bootstrap.servers", BOOTSTRAP_SERVER)], settings].concat();
         let network = InProcessNetwork {
             in_process: Arc::clone(self),
-            principal,
+            identity,
         };
         Client::over(Arc::new(network), &settings)
     }
 
-    /// Opens a connection to this broker that is authenticated as `principal`.
-    pub(crate) fn pipe(&self, principal: Principal) -> Result<DuplexStream, ConnectError> {
+    /// Opens a connection to this broker that is authenticated as `identity`.
+    pub(crate) fn pipe(&self, identity: Identity) -> Result<DuplexStream, ConnectError> {
         if self.shutdown.is_begun() {
             return Err(ConnectError::Stopped);
         }
@@ -75,7 +92,7 @@ impl InProcess {
         acceptor.do_send(InProcessConnection {
             pipe,
             slot,
-            principal,
+            identity,
         });
         Ok(ours)
     }
@@ -99,8 +116,8 @@ impl InProcess {
 /// The [`Network`] of one in-process client.
 pub(crate) struct InProcessNetwork {
     pub(crate) in_process: Arc<InProcess>,
-    /// The principal of the client on every broker.
-    pub(crate) principal: Principal,
+    /// The identity of the client on every broker.
+    pub(crate) identity: Identity,
 }
 
 impl Network for InProcessNetwork {
@@ -116,10 +133,10 @@ impl Network for InProcessNetwork {
         let inside = &self.in_process;
         if let Some(endpoint) = inside.remote_endpoint(host) {
             let connecting = inside.network.connect(&endpoint.host, endpoint.port);
-            let principal = self.principal.clone();
+            let identity = self.identity.clone();
             return Box::pin(switch_principal(
                 connecting,
-                principal,
+                identity,
                 inside.has_authorizer,
             ));
         }
@@ -128,7 +145,7 @@ impl Network for InProcessNetwork {
             return Box::pin(std::future::ready(Err(io::Error::other(unknown))));
         }
         let pipe = inside
-            .pipe(self.principal.clone())
+            .pipe(self.identity.clone())
             .map(Transport::Pipe)
             .map_err(io::Error::other);
         Box::pin(std::future::ready(pipe))
@@ -144,11 +161,12 @@ impl Network for InProcessNetwork {
 /// Switches a new connection to another broker from the node's principal to the client's.
 async fn switch_principal(
     connecting: Connecting,
-    principal: Principal,
+    identity: Identity,
     has_authorizer: bool,
 ) -> io::Result<Transport> {
+    let Identity { principal, host } = identity;
     let mut transport = connecting.await?;
-    match impersonate(&mut transport, &principal).await {
+    match impersonate(&mut transport, &principal, &host).await {
         Ok(()) => Ok(transport),
         // Without an authorizer the node has no more permissions than any other principal.
         Err(ImpersonationError::Unsupported) if !has_authorizer => Ok(transport),
@@ -165,8 +183,7 @@ async fn switch_principal(
 pub(crate) struct InProcessConnection {
     pub(crate) pipe: DuplexStream,
     pub(crate) slot: ConnectionSlot,
-    /// The principal that the host program chose for the connection.
-    pub(crate) principal: Principal,
+    pub(crate) identity: Identity,
 }
 
 /// Returns the host name under which in-process clients see a broker.
@@ -187,7 +204,8 @@ mod tests {
         let response = [&[0, 0, 0, 6, 0, 0, 0, 0][..], &code.code().to_be_bytes()].concat();
         theirs.write_all(&response).await.unwrap();
         let connecting = Box::pin(std::future::ready(Ok(Transport::Pipe(ours))));
-        let switched = switch_principal(connecting, Principal::user("alice"), has_authorizer);
+        let switched =
+            switch_principal(connecting, Principal::user("alice").into(), has_authorizer);
         switched.await.is_ok()
     }
 

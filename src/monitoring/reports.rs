@@ -56,6 +56,9 @@ pub(crate) struct Report {
     pub(crate) lags: Vec<GroupTopicLag>,
     /// The reason why the broker is not ready.
     pub(crate) problem: Option<String>,
+    /// Whether the broker runs a release without reports. The other fields are then empty.
+    #[serde(skip)]
+    pub(crate) is_unsupported: bool,
     pub(super) group: Option<Vec<PartitionLag>>,
     pub(super) end_offsets: Vec<(i32, i64)>,
     /// The partitions of `__consumer_offsets` whose groups were measured.
@@ -291,6 +294,12 @@ async fn request(broker: BrokerId, connector: &Connector, query: &Query) -> Opti
     let response = connector.send_encoded(request, TIMEOUT).await;
     let response = response.inspect_err(|error| log(error)).ok()?;
     let body = read_node_response(response.body);
+    if matches!(&body, Err(refused) if refused.code == ErrorCode::UnsupportedVersion) {
+        return Some(Report {
+            is_unsupported: true,
+            ..Report::default()
+        });
+    }
     let body = body.inspect_err(|refused| log(&refused.reason)).ok()?;
     serde_json::from_slice(&body)
         .inspect_err(|error| log(error))

@@ -30,6 +30,10 @@ The web console has its own address: milena.console.listener.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of concurrent scrapes, including those blocked on a disk.
 const SCRAPES_MAX: usize = 4;
+/// The maximum number of concurrent Burrow requests, and how long a further one waits. They run
+/// beside the quorum, and share the report threads with the consoles.
+const BURROW_REQUESTS_MAX: usize = 2;
+const BURROW_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many chunks a scrape may render ahead of the client.
 const PIECES_AHEAD: usize = 2;
 
@@ -42,6 +46,7 @@ pub(super) struct BrokerSite {
     recent: Arc<Mutex<RecentTimes>>,
     rates: Arc<Mutex<Rates>>,
     scraping: Arc<Semaphore>,
+    burrow_requests: Semaphore,
 }
 
 impl BrokerSite {
@@ -54,6 +59,7 @@ impl BrokerSite {
             recent: Arc::default(),
             rates: Arc::default(),
             scraping: Arc::new(Semaphore::new(SCRAPES_MAX)),
+            burrow_requests: Semaphore::new(BURROW_REQUESTS_MAX),
         }
     }
 
@@ -123,6 +129,10 @@ impl BrokerSite {
             }
             "/burrow/admin/ready" => unavailable("STARTING".to_owned()),
             path if path.starts_with(burrow::PREFIX) => {
+                let permit = self.burrow_requests.acquire();
+                let Ok(_permit) = tokio::time::timeout(BURROW_QUEUE_TIMEOUT, permit).await else {
+                    return unavailable("too many Burrow requests are in progress\n".to_owned());
+                };
                 let view = self.node.view.load_full();
                 burrow::respond(view.as_deref(), &self.reports, path).await
             }

@@ -111,6 +111,35 @@ async fn plain_and_scram_users_log_in_and_a_new_password_ends_the_session() {
 }
 
 #[tokio::test]
+async fn an_acl_for_the_address_of_the_browser_applies_to_changes() {
+    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let broker = builder()
+        .set("authorizer.class.name", authorizer)
+        .set("allow.everyone.if.no.acl.found", "true")
+        .spawn()
+        .await
+        .unwrap();
+    broker.create_topic("letters", 1, &[]).await.unwrap();
+    let address = broker.console_address().unwrap();
+    for acl in [
+        "permission=Allow&operation=ALL&host=*",
+        "permission=Deny&operation=DELETE&host=127.0.0.1",
+    ] {
+        let form = format!("principal=User:*&resource=Topic&name=letters&{acl}");
+        let response = send(connect(address), "POST /acls/create", "", &form);
+        assert!(response.starts_with("HTTP/1.1 303 "), "{response}");
+    }
+    wait_until("the broker applies the ACLs", || {
+        let page = send(connect(address), "GET /acls", "", "");
+        page.contains("permission=Deny").then_some(())
+    });
+    let form = "topic=letters&confirm=letters";
+    let response = send(connect(address), "POST /topic/delete-records", "", form);
+    assert!(response.starts_with("HTTP/1.1 403 "), "{response}");
+    broker.stop().await.unwrap();
+}
+
+#[tokio::test]
 async fn the_console_is_served_over_tls_and_needs_a_key_for_that() {
     let https = builder().set("milena.console.https", "on");
     let error = https.clone().spawn().await.unwrap_err().to_string();

@@ -4,7 +4,7 @@
 //! `BrokerHandle::client_as` sends this request first on every connection to another broker. It
 //! needs ClusterAction on the cluster, like Kafka's Envelope request. The request is a version of
 //! [`NODE_REQUEST`], so a broker that does not know it returns UNSUPPORTED_VERSION. Its body is the
-//! principal's type and name.
+//! principal's type and name, and the host that ACLs match.
 //!
 //! Invariant: impersonation never adds a permission. Each later request must be authorized for both
 //! the impersonated principal and the node, and the connection cannot switch principals again.
@@ -34,13 +34,14 @@ pub enum ImpersonationError {
     Failed(String),
 }
 
-/// Requests that the broker treat all further requests on this connection as those of `principal`. The
-/// caller sets the deadline.
+/// Requests that the broker treat all further requests on this connection as those of `principal` at
+/// `host`. The caller sets the deadline.
 pub async fn impersonate(
     transport: &mut Transport,
     principal: &Principal,
+    host: &str,
 ) -> Result<(), ImpersonationError> {
-    let response = round_trip(transport, encode(principal)?).await;
+    let response = round_trip(transport, encode(principal, host)?).await;
     let mut response = response.map_err(ImpersonationError::Failed)?;
     // Skips the correlation id.
     response.advance(response.len().min(4));
@@ -53,10 +54,10 @@ pub async fn impersonate(
     }
 }
 
-fn encode(principal: &Principal) -> Result<Bytes, ImpersonationError> {
+fn encode(principal: &Principal, host: &str) -> Result<Bytes, ImpersonationError> {
     let too_long = || ImpersonationError::Failed("the principal is too long".to_owned());
     let mut body = BytesMut::new();
-    for text in [&principal.kind, &principal.name] {
+    for text in [&*principal.kind, &*principal.name, host] {
         body.put_u16(u16::try_from(text.len()).map_err(|_| too_long())?);
         body.put_slice(text.as_bytes());
     }
@@ -66,7 +67,7 @@ fn encode(principal: &Principal) -> Result<Bytes, ImpersonationError> {
         .into())
 }
 
-fn decode(mut body: &[u8]) -> Option<Principal> {
+fn decode(mut body: &[u8]) -> Option<(Principal, &str)> {
     let mut text = || {
         let (length, rest) = body.split_first_chunk()?;
         let (text, rest) = rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))?;
@@ -77,7 +78,8 @@ fn decode(mut body: &[u8]) -> Option<Principal> {
         kind: text()?.into(),
         name: text()?.into(),
     };
-    body.is_empty().then_some(principal)
+    let host = text()?;
+    body.is_empty().then_some((principal, host))
 }
 
 /// Whether this frame, without its size, is an impersonation request.
@@ -105,8 +107,8 @@ pub(crate) fn accept(context: &RequestContext, body: &[u8]) -> Result<Connection
             ),
         });
     }
-    let principal = decode(body).ok_or_else(|| invalid("the principal is malformed"))?;
-    Ok(Connection::impersonated(principal, node))
+    let (principal, host) = decode(body).ok_or_else(|| invalid("the principal is malformed"))?;
+    Ok(Connection::impersonated(principal, host, node))
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::*;
 use crate::dispatch::Dispatcher;
 use crate::fixture_tests::Fixture;
+use crate::request_context::IN_PROCESS;
 use milena_metadata::controller::Request as ControllerRequest;
 use milena_net::{Reply, Service};
 use milena_security::{Acl, AclPattern, Permission};
@@ -79,7 +80,11 @@ impl Client {
     }
 
     fn impersonate(&self, user: &str) -> Result<(), ErrorCode> {
-        self.send_raw(encode(&Principal::user(user)).unwrap().slice(4..))
+        self.impersonate_at(user, IN_PROCESS)
+    }
+
+    fn impersonate_at(&self, user: &str, host: &str) -> Result<(), ErrorCode> {
+        self.send_raw(encode(&Principal::user(user), host).unwrap().slice(4..))
     }
 
     fn topics(&self) -> Vec<String> {
@@ -114,6 +119,28 @@ fn a_node_switches_to_a_principal_once() {
 }
 
 #[test]
+fn acls_match_the_host_of_the_impersonated_client() {
+    let fixture = broker().with_acls("root");
+    let (resource, name) = Resource::Topic("a").named();
+    let acls = vec![Acl {
+        resource,
+        pattern: AclPattern::Literal(name.to_owned()),
+        principal: "User:alice".to_owned(),
+        host: "192.0.2.1".to_owned(),
+        operation: Operation::Describe,
+        permission: Permission::Deny,
+    }];
+    fixture
+        .controller
+        .plan(ControllerRequest::CreateAcls { acls });
+    for (host, topics) in [("192.0.2.1", 0), ("192.0.2.2", 1)] {
+        let client = Client::of(&fixture);
+        assert_eq!(client.impersonate_at("alice", host), Ok(()));
+        assert_eq!(client.topics().len(), topics, "{host}");
+    }
+}
+
+#[test]
 fn a_user_without_cluster_action_cannot_impersonate() {
     let client = Client::of(&broker().with_acls("alice"));
     let denied = Err(ErrorCode::ClusterAuthorizationFailed);
@@ -137,7 +164,9 @@ fn impersonating_a_super_user_adds_no_permission() {
 #[test]
 fn a_malformed_principal_is_rejected() {
     let client = Client::of(&broker().with_acls("root"));
-    let frame = encode(&Principal::user("alice")).unwrap().slice(4..);
+    let frame = encode(&Principal::user("alice"), IN_PROCESS)
+        .unwrap()
+        .slice(4..);
     let truncated = (8..frame.len()).map(|length| frame.slice(..length));
     let extended = Bytes::from([&frame[..], b"x"].concat());
     for frame in truncated.chain([extended]) {
@@ -159,6 +188,6 @@ async fn a_broker_that_does_not_know_the_request_is_recognized() {
     };
     let mut transport = Transport::Pipe(ours);
     let alice = Principal::user("alice");
-    let (result, ()) = tokio::join!(impersonate(&mut transport, &alice), old_broker);
+    let (result, ()) = tokio::join!(impersonate(&mut transport, &alice, IN_PROCESS), old_broker);
     assert!(matches!(result, Err(ImpersonationError::Unsupported)));
 }

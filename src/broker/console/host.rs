@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use super::logins::Logins;
 use crate::broker::connection_acceptor::{AcceptorParts, authenticators};
-use crate::embedding::InProcess;
+use crate::embedding::{Identity, InProcess};
 use crate::monitoring::{ClusterReports, Query, Report};
 use milena_actors::runtime::clock::Clock;
 use milena_api::authorization::{Authorization, DenialLogging};
+use milena_api::request_context::IN_PROCESS;
 use milena_client::{Client, ClientError};
 use milena_console::{
     Caller, Host, LocalFuture, Login, NodeReport, TopicActivity, TopicLag, TopicSummary, Verdict,
@@ -70,8 +71,11 @@ impl Host for BrokerHost {
     }
 
     fn client(&self, caller: &Caller) -> Result<Client, ClientError> {
-        self.in_process
-            .client(caller.principal.clone(), CLIENT_SETTINGS)
+        let identity = Identity {
+            principal: caller.principal.clone(),
+            host: caller.address.to_string().into(),
+        };
+        self.in_process.client(identity, CLIENT_SETTINGS)
     }
 
     fn permits(
@@ -91,6 +95,22 @@ impl Host for BrokerHost {
             };
             authorization.allows(&action, "Console", DenialLogging::Silent)
         })
+    }
+
+    fn addresses(&self, broker: BrokerId) -> Vec<String> {
+        let image = self.in_process.image.load();
+        let broker = image.brokers.get(&broker).into_iter();
+        broker
+            .flat_map(|broker| &broker.endpoints)
+            .filter(|endpoint| endpoint.listener != IN_PROCESS)
+            .map(|endpoint| {
+                if endpoint.host.contains(':') {
+                    format!("[{}]:{}", endpoint.host, endpoint.port)
+                } else {
+                    format!("{}:{}", endpoint.host, endpoint.port)
+                }
+            })
+            .collect()
     }
 
     fn topics(&self) -> Vec<TopicSummary> {
@@ -154,5 +174,6 @@ fn node_report(report: Report) -> NodeReport {
         topics: topics.collect(),
         lags: lags.collect(),
         problem: report.problem,
+        is_unsupported: report.is_unsupported,
     }
 }

@@ -323,6 +323,11 @@ impl Partitions {
                 self.start(&ticket.partition, Start::At(position));
                 None
             }
+            // This is routine, and is often followed by a seek, so it is not logged.
+            None if self.reset != ResetPolicy::Fail => {
+                self.start(&ticket.partition, Start::Reset);
+                None
+            }
             None => self.reset_position(&ticket.partition, "no committed offset"),
         }
     }

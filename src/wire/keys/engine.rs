@@ -83,8 +83,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .one_of(&["on", "read-only", "off"])
         .doc("Whether the web console is served, and whether it can change anything.")
         .deviates(MILENA_SPECIFIC),
-    string("milena.console.listener", "127.0.0.1:9504")
-        .doc("The `host:port` of the web console; empty disables it. By default its port is that of the first listener plus 412. If a listener uses SASL, the console requires a login; otherwise everybody who can reach it acts as `User:ANONYMOUS`. If the port cannot be bound, the broker logs that, keeps running and retries. An embedded broker serves the console only if this key is set.")
+    string("milena.console.listener", "127.0.0.1:9555")
+        .doc("The `host:port` of the web console; empty disables it. By default its port is that of the first listener plus 463. If a listener uses SASL, the console requires a login; otherwise everybody who can reach it acts as `User:ANONYMOUS`. If the port cannot be bound, the broker logs that, keeps running and retries. An embedded broker serves the console only if this key is set.")
         .deviates(MILENA_SPECIFIC),
     list("milena.console.hosts", "")
         .doc("The host names under which the web console may be opened, in addition to `localhost` and IP addresses. Other names are rejected, which prevents DNS rebinding.")
