@@ -254,6 +254,15 @@ impl PartitionActor {
     /// Returns the aborted transactions that overlap the planned range.
     fn aborted(&self, from: Offset, plan: &ReadPlan) -> Result<Vec<AbortedTransaction>, ReadError> {
         let aborted = self.reader.aborted_transactions(from, plan.next_offset())?;
+        // Retention may have deleted the planned segment meanwhile, with its transaction index.
+        let (log_start_offset, log_end_offset) = self.reader.bounds();
+        if from < log_start_offset {
+            return Err(ReadError::OffsetOutOfRange {
+                offset: from,
+                log_start_offset,
+                log_end_offset,
+            });
+        }
         let converted = aborted.iter().map(|transaction| AbortedTransaction {
             producer_id: transaction.producer_id,
             first_offset: transaction.first_offset,

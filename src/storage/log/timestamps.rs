@@ -110,18 +110,26 @@ impl LogReader {
         from: Offset,
         upper: Offset,
     ) -> Result<Vec<AbortedTransaction>, StorageError> {
-        let mut at = self.shared.view().segment_at(from).unwrap_or(0);
+        // Retention shifts the positions of segments, so progress is kept as a base offset.
+        let mut searched: Option<Offset> = None;
         let mut found = Vec::new();
         loop {
-            let next = self.shared.view().segments.next_with_aborted(at);
-            let Some((index_at, segment)) = next else {
+            let next = {
+                let mut view = self.shared.view();
+                let at = match searched {
+                    Some(base) => view.segments.partition_point(|it| it.base_offset <= base),
+                    None => view.segment_at(from).unwrap_or(0),
+                };
+                view.segments.next_with_aborted(at)
+            };
+            let Some((_, segment)) = next else {
                 return Ok(found);
             };
             let index = self.transaction_index(segment.base_offset)?;
             if index.collect(from, upper, &mut found) {
                 return Ok(found);
             }
-            at = index_at + 1;
+            searched = Some(segment.base_offset);
         }
     }
 
