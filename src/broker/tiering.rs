@@ -37,6 +37,9 @@ pub(super) fn create(
         tier: disks.tier.get(),
         clock,
         interval: file.millis("remote.log.manager.task.interval.ms"),
+        retention_delay: file
+            .millis("log.initial.task.delay.ms")
+            .min(file.millis("log.retention.check.interval.ms")),
         copiers: file.read("remote.log.manager.copier.thread.pool.size"),
         copy_rate: Arc::new(copy_rate),
         metrics: environment.metrics.tier.clone(),

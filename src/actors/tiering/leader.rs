@@ -14,7 +14,7 @@ use super::replica::Replica;
 use super::{TieringError, manifest_id};
 use crate::log::gauges::PartitionGauges;
 use milena_replication::tiering::{
-    CopyStep, LocalLog, LocalSegment, RetentionStep, TierSettings, next_copy_step,
+    CopyStep, Limits, LocalLog, LocalSegment, RetentionStep, TierSettings, next_copy_step,
     next_retention_step,
 };
 use milena_telemetry::tier_metrics::{TierCount, TierGauge, TierOperation};
@@ -129,14 +129,17 @@ impl Leader {
     }
 
     async fn retention_step(&self) -> Result<bool, TieringError> {
-        let Some(settings) = &self.settings else {
+        let Some(mut settings) = self.settings else {
             return Ok(false);
         };
         let replica = &self.replica;
+        if !replica.tiering.applies_retention() {
+            settings.retention = Limits::default();
+        }
         let remote = replica.remote();
         let local = self.local_log(&remote, RETENTION_SEGMENTS_MAX).await?;
         let now = replica.tiering.clock.wall();
-        let change = match next_retention_step(settings, &remote, &local, now) {
+        let change = match next_retention_step(&settings, &remote, &local, now) {
             None => return Ok(false),
             Some(RetentionStep::Commit(change)) => change,
             Some(RetentionStep::SearchManifest {

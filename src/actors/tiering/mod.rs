@@ -29,7 +29,7 @@ use milena_metadata::controller::{Reply, Request};
 use milena_storage::StorageError;
 use milena_telemetry::tier_metrics::TierMetrics;
 use milena_tier::{BoxFuture, Manifest, ManifestRef, ObjectId, Throttle, Tier, TierError};
-use milena_wire::model::{ManifestId, RemoteLog, Timestamp};
+use milena_wire::model::{ManifestId, Moment, RemoteLog, Timestamp};
 
 /// The delay before a request is sent again when no controller has responded.
 const CONTROLLER_BACKOFF: Duration = Duration::from_millis(200);
@@ -41,6 +41,8 @@ pub struct TieringParts {
     pub clock: Clock,
     /// `remote.log.manager.task.interval.ms`.
     pub interval: Duration,
+    /// The time after startup during which retention deletes no records.
+    pub retention_delay: Duration,
     /// `remote.log.manager.copier.thread.pool.size`: the maximum number of concurrent uploads.
     pub copiers: usize,
     /// `remote.log.manager.copy.max.bytes.per.second`.
@@ -53,6 +55,8 @@ pub struct Tiering {
     tier: Option<Tier>,
     clock: Clock,
     interval: Duration,
+    started: Moment,
+    retention_delay: Duration,
     copiers: Semaphore,
     throttle: ByteThrottle,
     metrics: TierMetrics,
@@ -88,6 +92,8 @@ impl Tiering {
             tier: parts.tier,
             clock: parts.clock,
             interval: parts.interval,
+            started: parts.clock.now(),
+            retention_delay: parts.retention_delay,
             copiers: Semaphore::new(parts.copiers.clamp(1, Semaphore::MAX_PERMITS)),
             throttle: ByteThrottle::new(parts.clock, parts.copy_rate),
             metrics: parts.metrics,
@@ -103,6 +109,11 @@ impl Tiering {
     /// Sets the recipient of commits. Call this once, before the broker registers.
     pub fn connect(&self, controller: WeakRecipient<ControllerRequest>) {
         self.controller.get_or_init(|| controller);
+    }
+
+    /// Whether the broker has been running long enough to apply retention.
+    fn applies_retention(&self) -> bool {
+        self.clock.now().since(self.started) >= self.retention_delay
     }
 
     /// Sends an idempotent request until a controller accepts or rejects it.
@@ -125,6 +136,7 @@ impl Default for Tiering {
             tier: None,
             clock: Clock::system(),
             interval: Duration::from_secs(30),
+            retention_delay: Duration::ZERO,
             copiers: 1,
             copy_rate: Arc::new(|| u64::MAX),
             metrics: TierMetrics::default(),
