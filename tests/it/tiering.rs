@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use milena::broker::{BrokerHandle, EmbeddedCluster, Environment, PartitionHandle};
-use milena::client::{AlterConfigOp, ConfigResource, ConfigResourceType, NewTopic};
+use milena::client::{Admin, AlterConfigOp, ConfigResource, ConfigResourceType, NewTopic};
 use milena::metadata::PartitionImage;
 use milena::model::{
     BrokerId, Offset, ProducerEpoch, ProducerId, RemoteLog, Timestamp, TopicPartition,
@@ -113,7 +113,7 @@ impl Fixture {
         let topic = TOPIC_SETTINGS
             .iter()
             .fold(topic, |topic, (key, value)| topic.config(*key, *value));
-        let admin = fixture.any().client(&[]).unwrap().admin().unwrap();
+        let admin = fixture.admin();
         admin.create_topic(topic).await.expect("create the topic");
         until("all brokers know the topic", async || {
             let mut brokers = fixture.cluster.running();
@@ -127,10 +127,17 @@ impl Fixture {
         self.cluster.running().next().expect("a running broker")
     }
 
+    fn admin(&self) -> Admin {
+        let client = self.any().client(&[]).expect("a client");
+        client.admin().expect("an admin client")
+    }
+
     fn partition(&self) -> PartitionImage {
         let images = self.cluster.running().map(BrokerHandle::image);
-        let newest = images.max_by_key(|image| image.version).unwrap();
-        newest.topic(TOPIC).unwrap().partitions[0].clone()
+        let newest = images
+            .max_by_key(|image| image.version)
+            .expect("a running broker");
+        newest.topic(TOPIC).expect("the topic").partitions[0].clone()
     }
 
     fn remote(&self) -> RemoteLog {
@@ -149,13 +156,16 @@ impl Fixture {
             }
         })
         .await;
-        found.unwrap()
+        found.expect("a leader")
     }
 
     async fn write(&self, offsets: Range<i64>) {
         let leader = self.leader().await;
         for offset in offsets {
-            assert_eq!(leader.append(batch(offset)).await.unwrap(), Offset(offset));
+            assert_eq!(
+                leader.append(batch(offset)).await.expect("append"),
+                Offset(offset)
+            );
         }
     }
 
@@ -169,10 +179,10 @@ impl Fixture {
         .await;
         let mut next = offsets.start;
         while next < offsets.end {
-            let fetched = leader.read(Offset(next), 1 << 20).await.unwrap();
-            for record in fetched.records().unwrap() {
+            let fetched = leader.read(Offset(next), 1 << 20).await.expect("read");
+            for record in fetched.records().expect("valid records") {
                 assert_eq!(record.offset, Offset(next));
-                assert_eq!(record.value.unwrap(), format!("record {next}"));
+                assert_eq!(record.value.expect("a value"), format!("record {next}"));
                 next += 1;
             }
         }
@@ -180,7 +190,7 @@ impl Fixture {
 
     /// Returns the base offset of a broker's first segment.
     fn local_start(&self, broker: BrokerId) -> Option<i64> {
-        let disk = &self.disks[usize::try_from(broker.0 - 1).unwrap()];
+        let disk = &self.disks[usize::try_from(broker.0 - 1).expect("a broker id")];
         LOG_DIRS
             .iter()
             .map(|parent| format!("{parent}/broker-{broker}/{TOPIC}-0"))
@@ -205,25 +215,28 @@ impl Fixture {
             .iter()
             .map(|(key, value)| (*key, Some(*value)))
             .collect();
-        self.any().alter_topic(TOPIC, &configs).await.unwrap();
+        self.any()
+            .alter_topic(TOPIC, &configs)
+            .await
+            .expect("alter the topic");
     }
 
     async fn set_copy_rate(&self, operation: AlterConfigOp) {
-        let admin = self.any().client(&[]).unwrap().admin().unwrap();
+        let admin = self.admin();
         let key = "remote.log.manager.copy.max.bytes.per.second".to_owned();
         let all_brokers = ConfigResource::new(ConfigResourceType::Broker, "");
         let changes = [(all_brokers, [(key, operation)].into())].into();
         let results = admin.incremental_alter_configs(changes, false).await;
-        assert!(results.unwrap().values().all(Result::is_ok));
+        assert!(results.expect("a response").values().all(Result::is_ok));
     }
 
     async fn reassign(&self, replicas: &[BrokerId]) {
-        let admin = self.any().client(&[]).unwrap().admin().unwrap();
+        let admin = self.admin();
         let target = [(TopicPartition::new(TOPIC, 0), Some(replicas.to_vec()))];
         let results = admin
             .alter_partition_reassignments(target.into(), true)
             .await;
-        assert!(results.unwrap().values().all(Result::is_ok));
+        assert!(results.expect("a response").values().all(Result::is_ok));
         until("the reassignment ends", async || {
             let partition = self.partition();
             *partition.replicas == *replicas && partition.isr.len() == replicas.len()
@@ -329,7 +342,7 @@ async fn deleted_records_and_deleted_topics_leave_the_store() {
         .until_local_start(fixture.partition().leader, 100)
         .await;
 
-    let admin = fixture.any().client(&[]).unwrap().admin().unwrap();
+    let admin = fixture.admin();
     let name = TopicPartition::new(TOPIC, 0);
     let deleted = admin
         .delete_records([(name.clone(), Offset(25))].into())
@@ -459,7 +472,7 @@ async fn a_throttled_copy_survives_a_move_to_another_log_directory() {
     fixture.write(0..55).await;
     fixture.until_local_start(broker, 10).await;
 
-    let admin = fixture.any().client(&[]).unwrap().admin().unwrap();
+    let admin = fixture.admin();
     for parent in LOG_DIRS {
         let target = format!("{parent}/broker-1");
         let moves = [((broker, TopicPartition::new(TOPIC, 0)), target.clone())];

@@ -413,18 +413,7 @@ impl PartitionOpener {
             dir, name, config, ..
         } = site.log;
         let rules = site.config;
-        // A tiered replica takes its role only after it has compared its log with the tier.
-        let (assignment, reassign) = match site.tier {
-            None => (site.assignment, None),
-            tier => (
-                without_leader(site.assignment.clone()),
-                Some(Reassign {
-                    assignment: site.assignment,
-                    config: rules,
-                    tier,
-                }),
-            ),
-        };
+        let (assignment, reassign) = first_assignment(site.assignment, rules, site.tier);
         let now = self.clock.now();
         let machine = machine::load(
             &mut log,
@@ -502,6 +491,25 @@ fn config(rules: &TopicConfig, partition: &PartitionImage) -> PartitionConfig {
     rules
         .partition
         .protecting_eligible_leaders(partition.isr.len(), eligible)
+}
+
+/// Returns the assignment with which a replica starts, and the message that must follow. A tiered
+/// replica takes its role only after it has compared its log with the tier.
+fn first_assignment(
+    assignment: Assignment,
+    config: PartitionConfig,
+    tier: Option<Box<TierAssignment>>,
+) -> (Assignment, Option<Reassign>) {
+    if tier.is_none() {
+        return (assignment, None);
+    }
+    let first = without_leader(assignment.clone());
+    let reassign = Reassign {
+        assignment,
+        config,
+        tier,
+    };
+    (first, Some(reassign))
 }
 
 /// Returns the tiering metadata of a partition that is tiered or has a manifest.
