@@ -7,7 +7,7 @@ use bytes::Bytes;
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId};
 
 use crate::codec::{self, Kind};
-use crate::keys::PartitionKeys;
+use crate::keys::{PartitionKeys, parse_offset_and_id};
 use crate::manifest::{PageInfo, Root};
 use crate::store::Listing;
 use crate::tier::Page;
@@ -54,6 +54,20 @@ impl PartitionTier {
             Some(id) => self.read_manifest(id, None).await.map(Some),
             None => Ok(None),
         }
+    }
+
+    /// Returns whether the store has a segment that was uploaded on the basis of a manifest. If it
+    /// has no manifest then, the manifests are lost or the topic is being deleted.
+    pub async fn had_manifest(&self) -> Result<bool, TierError> {
+        let prefix = self.keys.segments();
+        let mut listing = Listing::new(self.tier.store(), &prefix);
+        while let Some(objects) = listing.next_page().await? {
+            let mut segments = objects.iter().filter_map(|it| parse_offset_and_id(&it.key));
+            if segments.any(|(_, id)| id.sequence > 1) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     async fn read_manifest(
