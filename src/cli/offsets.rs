@@ -139,12 +139,12 @@ async fn print_offsets(
     session: &session::Session,
     requested: BTreeMap<TopicPartition, OffsetSpec>,
 ) -> Done {
-    let told = session
+    let listing = session
         .admin
         .list_offsets(requested, IsolationLevel::default());
     let mut text = String::new();
     let mut json = Vec::new();
-    for (tp, listed) in told.await? {
+    for (tp, listed) in listing.await? {
         let listed = match listed {
             Ok(listed) => listed,
             Err(error) => {

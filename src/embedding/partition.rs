@@ -50,7 +50,7 @@ impl PartitionContext {
     pub(super) fn ask<M, T>(
         &self,
         key: PartitionKey,
-        question: impl FnOnce(Slot<T>) -> M,
+        make_request: impl FnOnce(Slot<T>) -> M,
     ) -> impl Future<Output = Option<T>>
     where
         M: PartitionRequest,
@@ -58,8 +58,8 @@ impl PartitionContext {
         <PartitionActor as Actor>::Context: ToEnvelope<PartitionActor, M>,
     {
         let (mut slots, gathered) = gather(1);
-        let question = slots.pop().map(|slot| (key, question(slot)));
-        self.router.send(question.into_iter().collect());
+        let request = slots.pop().map(|slot| (key, make_request(slot)));
+        self.router.send(request.into_iter().collect());
         async { gathered.all().await.pop().flatten() }
     }
 }

@@ -11,7 +11,7 @@ use crate::Transport;
 use crate::listener::{ListenOptions, Listener};
 use crate::{Connecting, NetError};
 
-/// Answers each connection with the next response. Without one it never responds.
+/// Serves each connection the next response. Without one it never responds.
 #[derive(Default)]
 pub(crate) struct ScriptedServer {
     responses: Mutex<VecDeque<String>>,

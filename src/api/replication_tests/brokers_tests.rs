@@ -64,7 +64,7 @@ pub(super) struct TestController {
     pub(super) clock: Clock,
     /// How many actors panicked.
     pub(super) panics: Arc<AtomicUsize>,
-    told: RefCell<BTreeMap<BrokerId, mpsc::UnboundedSender<Arc<Image>>>>,
+    subscribers: RefCell<BTreeMap<BrokerId, mpsc::UnboundedSender<Arc<Image>>>>,
 }
 
 impl TestController {
@@ -73,20 +73,20 @@ impl TestController {
         for id in 1..=brokers {
             fixture.register(id, &[("PLAINTEXT", PORT)]);
         }
-        let told = RefCell::default();
+        let subscribers = RefCell::default();
         let clock = Clock::simulated(Timestamp(1_700_000_000_000));
         Rc::new(TestController {
             fixture,
             clock,
             panics: Arc::default(),
-            told,
+            subscribers,
         })
     }
 
     pub(super) fn decide(&self, request: Request) -> Reply {
         let reply = self.fixture.controller.plan(request);
         let image = self.image();
-        self.told
+        self.subscribers
             .borrow_mut()
             .retain(|_, broker| broker.send(Arc::clone(&image)).is_ok());
         reply
@@ -183,9 +183,9 @@ impl Broker {
 
     pub(super) async fn start(&mut self, simulation: &Simulation, controller: &Rc<TestController>) {
         let (images, to_come) = mpsc::unbounded_channel();
-        let (started, told) = oneshot::channel();
+        let (started, started_rx) = oneshot::channel();
         images.send(controller.image()).unwrap();
-        controller.told.borrow_mut().insert(self.id, images);
+        controller.subscribers.borrow_mut().insert(self.id, images);
         let process = BrokerProcess {
             id: self.id,
             disk: Arc::new(self.disk.clone()),
@@ -198,7 +198,7 @@ impl Broker {
         let tasks = LocalSet::new();
         tasks.spawn_local(process.run(to_come, started));
         let tasks = tokio::task::spawn_local(tasks);
-        let (router, fetchers) = told.await.unwrap();
+        let (router, fetchers) = started_rx.await.unwrap();
         self.process = Some((tasks, router, fetchers));
     }
 
@@ -324,12 +324,12 @@ impl BrokerProcess {
             metrics: Default::default(),
             random,
         };
-        let told = Arc::clone(&opening.latest_image);
+        let latest = Arc::clone(&opening.latest_image);
         let controller = ToController(Rc::clone(&self.controller)).start();
         let id = self.id;
         actix_rt::spawn(async move {
             let weak = Recipient::from(controller.clone()).downgrade();
-            send_isr_changes(id, told, weak, wanted).await;
+            send_isr_changes(id, latest, weak, wanted).await;
         });
         (opening, taken.lock)
     }
