@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::machines::Machines;
 use super::plan::{Plan, choose};
 use super::seeds::try_seeds;
-use super::trial::{PARTITIONS, Trial, UNCLEAN_TOPIC, consume};
+use super::trial::{PARTITIONS, ReadMode, Trial, UNCLEAN_TOPIC, consume};
 use super::{CLUSTER_MINUTES, transactions};
 use crate::broker::BrokerHandle;
 use milena_tier::StoreFaults;
@@ -54,7 +54,7 @@ pub(super) async fn reread(trial: &Trial) {
     while trial.is_running() {
         trial.sleep_random_while_running(20_000).await;
         let partition = trial.simulation.below(PARTITIONS as u64) as i32;
-        consume(trial, "rereader", partition, true).await;
+        consume(trial, "rereader", partition, ReadMode::CatchUp).await;
     }
 }
 

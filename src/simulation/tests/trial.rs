@@ -186,8 +186,20 @@ async fn create_topics(broker: &BrokerHandle) -> Topics {
     }
 }
 
-/// Reads one partition of `kept` from offset 0, until the trial ends or to the end of the log.
-pub(super) async fn consume(trial: &Trial, name: &str, partition: i32, to_the_end: bool) {
+/// How a consumer of `kept` reads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReadMode {
+    /// Follows the end of the log until the trial ends.
+    Tail,
+    /// Reads to the end of the log during faults.
+    CatchUp,
+    /// Reads to the end of the log after the last fault.
+    Final,
+}
+
+/// Reads one partition of `kept` from offset 0.
+pub(super) async fn consume(trial: &Trial, name: &str, partition: i32, mode: ReadMode) {
+    let to_the_end = mode != ReadMode::Tail;
     let client = trial.client(name);
     let process = trial.new_process();
     let key = u32::try_from(partition).unwrap();
@@ -205,8 +217,16 @@ pub(super) async fn consume(trial: &Trial, name: &str, partition: i32, to_the_en
             high_watermark: fetched.high_watermark,
             log_end: None,
         };
-        trial.record(process, Outcome::Ok, Action::Offsets(key, offsets));
         let (records, next_offset) = read(fetched.records.as_ref(), next);
+        // As in Kafka, a new leader serves older records while its high watermark is still stale.
+        // The high watermark of such a response is not compared with that of other responses.
+        let may_be_stale = mode == ReadMode::CatchUp && !records.is_empty();
+        let observer = if may_be_stale {
+            trial.new_process()
+        } else {
+            process
+        };
+        trial.record(observer, Outcome::Ok, Action::Offsets(key, offsets));
         next = next_offset;
         if !records.is_empty() {
             let reads = records
@@ -364,7 +384,7 @@ async fn run_plan(simulation: Simulation, plan: Plan, duration: Duration) -> Tri
 /// Compares the final contents of the cluster with the responses that the clients received.
 async fn verify(trial: &Trial) {
     for partition in 0..PARTITIONS {
-        consume(trial, "judge", partition, true).await;
+        consume(trial, "judge", partition, ReadMode::Final).await;
     }
     check_compaction(trial).await;
     check_retention(trial).await;
@@ -398,7 +418,13 @@ fn start_workloads(trial: &Rc<Trial>) -> Vec<JoinHandle<()>> {
     }
     for partition in 0..PARTITIONS {
         tasks.push(spawn(trial, async move |trial| {
-            consume(trial, &format!("consumer-{partition}"), partition, false).await;
+            consume(
+                trial,
+                &format!("consumer-{partition}"),
+                partition,
+                ReadMode::Tail,
+            )
+            .await;
         }));
     }
     for number in instances(Workload::CompactionAndRetention, 2) {
