@@ -175,6 +175,23 @@ impl RangeReader {
         Ok(())
     }
 
+    /// Passes each record to `visit`, until all ranges are read or the deadline is reached.
+    async fn read_until(
+        &mut self,
+        deadline: Instant,
+        mut visit: impl FnMut(&ConsumerRecord),
+    ) -> Result<()> {
+        while !self.pending.is_empty() && Instant::now() < deadline {
+            // A cancelled poll may lose records, but it leaves their partitions pending.
+            let Ok(records) = timeout_at(deadline, self.poll()).await else {
+                break;
+            };
+            records?.iter().for_each(&mut visit);
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
     /// Returns the next records within the ranges. The result is empty if none arrived in time.
     pub(crate) async fn poll(&mut self) -> Result<Vec<ConsumerRecord>> {
         let mut records = self.consumer.poll(POLL_TIME).await?;
@@ -256,15 +273,7 @@ pub(crate) async fn scan<T>(
     let mut width = (FIRST_ROUND_RECORDS / count).clamp(1, PAGE_RECORDS as i64);
     let mut partitions: BTreeMap<i32, PartitionScan<T>> = ranges
         .into_iter()
-        .map(|(index, unread)| {
-            (
-                index,
-                PartitionScan {
-                    unread,
-                    matches: VecDeque::new(),
-                },
-            )
-        })
+        .map(|(index, unread)| (index, PartitionScan::new(unread)))
         .collect();
     let mut scan = Scan {
         items: Vec::new(),
@@ -280,67 +289,77 @@ pub(crate) async fn scan<T>(
             .collect();
         reader.start(windows.clone()).await?;
         let mut found: BTreeMap<i32, VecDeque<Match<T>>> = BTreeMap::new();
-        while !reader.pending.is_empty() && started.elapsed() < READ_TIME {
-            let Ok(records) = timeout_at(started + READ_TIME, reader.poll()).await else {
-                break;
-            };
-            for record in records? {
-                scan.records_read += 1;
-                scan.bytes_read += record_bytes(&record);
-                if filter.matches(&record) {
-                    let item = Match {
-                        offset: record.offset.0,
-                        timestamp: record.timestamp,
-                        item: convert(&record),
-                    };
-                    let matches = found.entry(record.partition).or_default();
-                    match direction {
-                        Direction::OldestFirst => matches.push_back(item),
-                        Direction::NewestFirst => matches.push_front(item),
-                    }
-                    matches.truncate(PAGE_RECORDS + 1);
-                }
-            }
-            tokio::task::yield_now().await;
-        }
-        scan.timed_out = reader.pending.keys().copied().collect();
-        for (index, partition) in &mut partitions {
-            if !scan.timed_out.contains(index) {
-                partition.advance(
-                    &windows[index],
-                    found.remove(index).unwrap_or_default(),
+        let collect = |record: &ConsumerRecord| {
+            scan.records_read += 1;
+            scan.bytes_read += record_bytes(record);
+            if filter.matches(record) {
+                keep_match(
+                    found.entry(record.partition).or_default(),
+                    record,
+                    convert(record),
                     direction,
                 );
             }
+        };
+        reader.read_until(started + READ_TIME, collect).await?;
+        scan.timed_out = reader.pending.keys().copied().collect();
+        for (index, partition) in &mut partitions {
+            if !scan.timed_out.contains(index) {
+                let matches = found.remove(index).unwrap_or_default();
+                partition.advance(&windows[index], matches, direction);
+            }
         }
-        let matches: usize = partitions
-            .values()
-            .map(|partition| partition.matches.len())
-            .sum();
-        let is_exhausted = partitions
-            .values()
-            .all(|partition| partition.unread.is_empty());
-        if is_exhausted
-            || matches >= PAGE_RECORDS
-            || scan.bytes_read >= SEARCH_BYTES
-            || started.elapsed() >= SEARCH_TIME
-        {
+        let matches: usize = partitions.values().map(|it| it.matches.len()).sum();
+        let is_exhausted = partitions.values().all(|it| it.unread.is_empty());
+        let is_over_budget = scan.bytes_read >= SEARCH_BYTES || started.elapsed() >= SEARCH_TIME;
+        if is_exhausted || is_over_budget || matches >= PAGE_RECORDS {
             (scan.items, scan.next) = take_page(partitions, direction);
             return Ok(scan);
         }
-        // Limit the next round by the average record size. Gaps from compaction cost nothing.
-        let affordable =
-            (SEARCH_BYTES / 4 / (scan.bytes_read / scan.records_read.max(1)).max(1)) as i64;
-        let limit = if scan.records_read == 0 {
-            i64::MAX
-        } else {
-            ROUND_RECORDS.min(affordable) / count
-        };
-        width = width.saturating_mul(4).min(limit).max(1);
+        width = width
+            .saturating_mul(4)
+            .min(scan.round_records_max() / count)
+            .max(1);
+    }
+}
+
+/// Adds a record that was read in offset order, keeping the matches that come first in the scan.
+fn keep_match<T>(
+    matches: &mut VecDeque<Match<T>>,
+    record: &ConsumerRecord,
+    item: T,
+    direction: Direction,
+) {
+    let found = Match {
+        offset: record.offset.0,
+        timestamp: record.timestamp,
+        item,
+    };
+    match direction {
+        Direction::OldestFirst => matches.push_back(found),
+        Direction::NewestFirst => matches.push_front(found),
+    }
+    matches.truncate(PAGE_RECORDS + 1);
+}
+
+impl<T> Scan<T> {
+    /// Limits the next round by the average record size. Gaps from compaction cost nothing.
+    fn round_records_max(&self) -> i64 {
+        let average = self.bytes_read.checked_div(self.records_read);
+        average.map_or(i64::MAX, |bytes| {
+            ROUND_RECORDS.min((SEARCH_BYTES / 4 / bytes.max(1)) as i64)
+        })
     }
 }
 
 impl<T> PartitionScan<T> {
+    fn new(unread: Range<i64>) -> Self {
+        PartitionScan {
+            unread,
+            matches: VecDeque::new(),
+        }
+    }
+
     fn window(&self, width: i64, direction: Direction) -> Range<i64> {
         let Range { start, end } = self.unread;
         match direction {
