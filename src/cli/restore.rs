@@ -49,6 +49,12 @@ async fn restore(config: ServerConfig, execute: bool) -> Result<String, RestoreE
     if !execute {
         return Ok("dry run: stop all nodes of the old cluster, then add --execute\n".to_owned());
     }
+    let seconds = bucket.quiet_period(&contents).as_secs();
+    if seconds > 0 {
+        super::print(&format!(
+            "waiting {seconds} s to confirm that the old cluster has stopped\n"
+        ));
+    }
     bucket.restore(&contents).await?;
     Ok(format!(
         "restored as cluster {}, with one replica of each partition on node {node}. Start this \

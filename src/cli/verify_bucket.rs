@@ -108,7 +108,9 @@ async fn verify(config: ServerConfig, depth: Depth) -> Result<Tally, RestoreErro
         let topic = topic.unwrap_or_else(|| topic_id.to_string());
         for index in tier.partitions(topic_id).await? {
             let name = format!("{}-{index}", shown(&topic));
-            verify_partition(&tier.partition(topic_id, index), &name, depth, &mut tally).await?;
+            let partition = tier.partition(topic_id, index);
+            let is_in_backup = names.contains_key(&topic_id);
+            verify_partition(&partition, &name, is_in_backup, depth, &mut tally).await?;
         }
     }
     Ok(tally)
@@ -139,12 +141,18 @@ async fn verify_backups(
 async fn verify_partition(
     partition: &PartitionTier,
     name: &str,
+    is_in_backup: bool,
     depth: Depth,
     tally: &mut Tally,
 ) -> Result<(), TierError> {
     tally.partitions += 1;
     let manifest = match partition.load_newest_manifest().await {
         Ok(Some(manifest)) => manifest,
+        Ok(None) if is_in_backup && partition.had_manifest().await? => {
+            let key = "the manifest of its segments".to_owned();
+            tally.report(name, &TierError::NotFound { key });
+            return Ok(());
+        }
         Ok(None) => {
             super::warn(&format!(
                 "{name} has objects but no manifest, which is normal only during its first upload \

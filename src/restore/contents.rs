@@ -71,6 +71,13 @@ async fn read_manifests(
             partition: format!("{}-{index}", topic.name),
             source,
         })?;
+        // The first upload to an empty partition would delete these segments as abandoned.
+        if manifest.is_none() && partition.had_manifest().await? {
+            return Err(RestoreError::NoManifest {
+                partition: format!("{}-{index}", topic.name),
+                prefix: format!("topics/{}/{index}/", topic.id),
+            });
+        }
         manifests.extend(manifest.map(|manifest| (index, manifest)));
     }
     Ok(manifests)

@@ -11,18 +11,21 @@ mod records;
 mod tests;
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{fs, io};
 
-use crate::backup::BackupError;
+use crate::backup::{self, BackupError, ClusterBackup};
 use crate::broker::object_store::TierRuntime;
 use crate::broker::{BrokerHandle, Environment, StartError, StopError, World, spawn_with_metadata};
 use crate::config::{ConfigError, ServerConfig};
 pub(crate) use contents::{Contents, TopicContents};
+use milena_actors::runtime::clock::Clock;
 use milena_client::ClientError;
+use milena_metadata::EffectiveConfig;
 use milena_storage::StorageError;
 use milena_storage::disk::{Disk as _, SystemDisk};
 use milena_storage::log_dir::{MetaProperties, QUORUM_DIRECTORY, write_meta_properties};
-use milena_tier::{Tier, TierError};
+use milena_tier::{BackupKind, Tier, TierError};
 use milena_wire::model::{Uuid, shown};
 
 /// The prefixes of the keys that the temporary broker takes from the user's configuration. It has
@@ -30,8 +33,6 @@ use milena_wire::model::{Uuid, shown};
 const INHERITED_KEYS: &[&str] = &[
     "node.id",
     "log.dir",
-    "log.retention.",
-    "log.local.retention.",
     "metadata.log.dir",
     "offsets.topic.num.partitions",
     "offsets.topic.segment.bytes",
@@ -53,9 +54,22 @@ pub(crate) enum RestoreError {
     NoBackup(String),
     #[error("no cluster has used {0}; check the bucket name and rsm.config.key.prefix")]
     Unused(String),
+    #[error(
+        "the old cluster is still writing backups to {0}; stop all of its nodes, or rehearse the \
+         restore on a copy of the store"
+    )]
+    StillRunning(String),
     #[error("{} is not empty; a restore needs empty log directories", .0.display())]
     NotEmpty(PathBuf),
-    #[error("the manifest of {partition} is unreadable: {source}")]
+    #[error(
+        "{partition} has segments but no manifest; put back a copy of the manifest, or move \
+         {prefix} out of the store to restore the partition without records"
+    )]
+    NoManifest { partition: String, prefix: String },
+    #[error(
+        "the manifest of {partition} is unreadable: {source}; if it is damaged, put back a copy, or \
+         move the partition's objects out of the store to restore it without records"
+    )]
     Manifest {
         partition: String,
         source: TierError,
@@ -104,6 +118,17 @@ impl Bucket {
         })
     }
 
+    /// Returns how much longer a restore waits for the next backup, which would show that the old
+    /// cluster is still running.
+    pub(crate) fn quiet_period(&self, contents: &Contents) -> Duration {
+        let tables = self.config.tables();
+        let interval = EffectiveConfig::of_file(&tables).millis("milena.tier.backup.interval.ms");
+        let now = Clock::system().wall();
+        let age_ms = u64::try_from(now.0.saturating_sub(contents.backup.time_ms)).unwrap_or(0);
+        let period = interval.saturating_mul(2);
+        period.saturating_sub(Duration::from_millis(age_ms))
+    }
+
     /// Creates the cluster in the configured log directories.
     pub(crate) async fn restore(&self, contents: &Contents) -> Result<(), RestoreError> {
         let mut directories = self.config.log_dirs.absolute();
@@ -115,6 +140,7 @@ impl Bucket {
                 return Err(RestoreError::NotEmpty(directory.clone()));
             }
         }
+        tokio::time::sleep(self.quiet_period(contents)).await;
         let created = self.create(&directories, contents).await;
         if created.is_err() {
             for directory in &directories {
@@ -147,6 +173,11 @@ impl Bucket {
         let committed = commit_offsets(&broker, contents).await;
         broker.stop().await?;
         committed?;
+        let newest: Option<ClusterBackup> =
+            backup::read(&self.tier, BackupKind::Cluster, &mut Vec::new()).await?;
+        if newest.is_some_and(|newest| newest.time_ms != contents.backup.time_ms) {
+            return Err(RestoreError::StillRunning(self.tier.location()));
+        }
         Ok(self.tier.take_ownership().await?)
     }
 
@@ -158,7 +189,9 @@ impl Bucket {
             .map(|(key, value)| (key.as_str(), value.as_str()))
             .collect();
         pairs.push(("milena.tier.backup.interval.ms", "0"));
+        // Retention must not run, because the records may have outlived it.
         pairs.push(("log.initial.task.delay.ms", "2000000000"));
+        pairs.push(("log.retention.check.interval.ms", "2000000000"));
         ServerConfig::embedded(&pairs)
     }
 }

@@ -24,6 +24,8 @@ fn config(root: &Path, log_dir: &str) -> ServerConfig {
         ("milena.tier.backup.interval.ms", "50"),
         ("remote.log.manager.task.interval.ms", "20"),
         ("offsets.topic.num.partitions", "2"),
+        ("log.initial.task.delay.ms", "3600000"),
+        ("log.retention.check.interval.ms", "3600000"),
     ])
     .unwrap()
 }
@@ -119,6 +121,61 @@ async fn restored_cluster_has_topics_records_and_offsets_and_fences_the_old_one(
         let committed = &offsets[&TopicPartition::new("cold", 0)];
         assert_eq!((committed.offset, &*committed.metadata), (offset, "note"));
     }
+    broker.stop().await.unwrap();
+}
+
+#[actix::test]
+async fn expired_records_are_restored_and_kept_until_the_first_retention_check() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    fill_store(root).await;
+    let bucket = Bucket::open(config(root, "new")).unwrap();
+    let mut contents = Contents::read(&bucket.tier).await.unwrap();
+    let configs = &mut contents.topics[0].topic.configs;
+    configs.insert("retention.ms".to_owned(), "1".to_owned());
+    bucket.restore(&contents).await.unwrap();
+
+    let broker = Broker::spawn(config(root, "new"), Environment::system());
+    let broker = broker.await.unwrap();
+    let cold = broker.partition("cold", 0);
+    let end = Offset(RECORDS - 1);
+    eventually(async || cold.offsets().await.ok().filter(|it| it.end == end)).await;
+    let first = cold.stream(Offset::ZERO).next().await.unwrap().unwrap();
+    assert_eq!(first.offset, Offset::ZERO);
+    broker.stop().await.unwrap();
+}
+
+#[actix::test]
+async fn partition_that_lost_its_manifests_is_not_restored_as_empty() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    fill_store(root).await;
+    let bucket = Bucket::open(config(root, "new")).unwrap();
+    let contents = Contents::read(&bucket.tier).await.unwrap();
+    let id = contents.topics[0].topic.id;
+    fs::remove_dir_all(root.join(format!("tier/topics/{id}/0/manifests"))).unwrap();
+    let refused = Contents::read(&bucket.tier).await;
+    assert!(matches!(refused, Err(RestoreError::NoManifest { .. })));
+}
+
+#[actix::test]
+async fn store_of_a_running_cluster_is_not_taken_over() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    let broker = Broker::spawn(config(root, "old"), Environment::system());
+    let broker = broker.await.unwrap();
+    let bucket = Bucket::open(config(root, "new")).unwrap();
+    let contents = eventually(async || Contents::read(&bucket.tier).await.ok()).await;
+    eventually(async || {
+        let newer = Contents::read(&bucket.tier).await.ok()?;
+        (newer.backup.time_ms != contents.backup.time_ms).then_some(())
+    })
+    .await;
+    let refused = bucket.restore(&contents).await;
+    assert!(matches!(refused, Err(RestoreError::StillRunning(_))));
+    let owner = bucket.tier.owner().await.unwrap();
+    assert_eq!(owner.as_deref(), Some(broker.cluster_id()));
+    assert_eq!(entries(&root.join("new")).unwrap(), []);
     broker.stop().await.unwrap();
 }
 
