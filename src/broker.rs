@@ -243,14 +243,13 @@ impl Broker {
         services.connect(&quorum, &parts.router);
         tiering::connect(&quorum, &parts.opening);
         forward_isr_changes(&quorum, &parts.opening, parts.isr_wanted);
-        let registration = startup::registration(&config, incarnation, &disks, &bound);
         let mut running = Running {
+            registration: startup::registration(&config, incarnation, &disks, &bound),
             image,
             authorization,
             shutdown: Shutdown::new(),
             quota: parts.quota,
             is_broker: config.is_broker(),
-            registration,
             router: parts.router,
             groups: parts.groups,
             transactions: parts.transactions,
@@ -271,9 +270,8 @@ impl Broker {
         };
         let settings = only_settings(parts.opening);
         running.start_monitoring(&config, &environment, &world);
-        let running = running
-            .enter(&metadata, fatal.clone(), &config, &environment)
-            .await?;
+        let entering = running.enter(&metadata, fatal.clone(), &config, &environment);
+        let running = entering.await?;
         Ok(running.serve(&config, &environment, world, bound, settings, fatal))
     }
 }
