@@ -31,6 +31,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) type BootstrapUser = (String, ScramMechanism, ScramCredential);
 
 /// Writes the credentials for the next start, replacing any written before.
+#[cfg_attr(not(feature = "cli"), allow(dead_code))]
 pub(crate) fn write(
     disk: &dyn Disk,
     metadata: &Path,

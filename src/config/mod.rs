@@ -41,6 +41,7 @@ pub use server_config::{
     EngineConfig, LimitsConfig, LogDirsConfig, NodeConfig, QuorumConfig, ServerConfig,
     SocketConfig, TopicsConfig, UpkeepConfig,
 };
+#[cfg(feature = "cli")]
 pub(crate) use sources::ProcessSettings;
 pub use sources::Sources;
 pub use values::{Place, StaticValue, StaticValues};

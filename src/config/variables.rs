@@ -34,6 +34,7 @@ pub fn variables(environment: impl IntoIterator<Item = (String, String)>) -> Vec
 }
 
 /// Returns the defaults of a container image: `MILENA_DEFAULT_LOG_DIRS` is the default of `log.dirs`.
+#[cfg(feature = "cli")]
 pub(crate) fn defaults(environment: impl IntoIterator<Item = (String, String)>) -> Vec<Variable> {
     environment
         .into_iter()

@@ -16,7 +16,8 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 
 
 # Below the kernel's ephemeral range, so that no outgoing connection takes the port of a server that is restarting.
-PORTS = range(20000, 32000, 2)
+# The step keeps the default ports of metrics (+312) and the console (+463) away from these.
+PORTS = range(20000, 32000, 10)
 _claims: list[socket.socket] = []
 
 
