@@ -73,14 +73,18 @@ impl WrittenCredential {
                 })?,
         };
         let name = parts.remove("name").map(str::to_owned);
-        match parts.into_keys().next() {
-            Some(other) => Err(wrong(format!("{other} is not known"))),
-            None => Ok(WrittenCredential {
-                name,
-                password: password.to_owned(),
-                iterations,
-            }),
+        // An unknown key can be the tail of an unquoted password, so the error does not name it.
+        if !parts.is_empty() {
+            return Err(wrong(
+                "an unknown key was given; put a password that contains a comma in double quotes"
+                    .to_owned(),
+            ));
         }
+        Ok(WrittenCredential {
+            name,
+            password: password.to_owned(),
+            iterations,
+        })
     }
 }
 
@@ -110,6 +114,7 @@ mod tests {
             "[password=secret,iterations=4095]",
             "[password=secret,iterations=x]",
             "[password=secret,salt=x]",
+            "[password=a,secret=b]",
             "[password=\"secret]",
             "[password=\"secret\"x]",
             "secret",
