@@ -83,12 +83,7 @@ impl Authorization {
     }
 
     /// Whether the action is allowed. `request` is the request name for the log.
-    pub fn allows(
-        &self,
-        action: &Action<'_>,
-        request: &str,
-        logging: DenialLogging,
-    ) -> bool {
+    pub fn allows(&self, action: &Action<'_>, request: &str, logging: DenialLogging) -> bool {
         let (allowed, rule) = match &self.backend {
             Backend::Acls(authorizer, image) => {
                 authorizer.judge(&image.load().security.acl_index, action)

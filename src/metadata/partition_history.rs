@@ -3,7 +3,7 @@
 //!
 //! Each broker keeps its own history: `actors::quorum::metadata` passes in each record before
 //! replaying it. A change is attributed to a broker event in the same log entry, and otherwise to
-//! the partition's leader. Invariant: at most [`CHANGES_MAX`] changes are kept across all
+//! the partition's leader. Invariant: at most `CHANGES_MAX` changes are kept across all
 //! partitions.
 
 use std::collections::{BTreeMap, VecDeque};

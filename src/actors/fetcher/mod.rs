@@ -2,7 +2,7 @@
 //! `ReplicaFetcherManager`).
 //!
 //! It receives each metadata change after the partition hosts. Each leader has up to
-//! `num.replica.fetchers` [`ReplicaFetcher`]s with one connection each, and a partition always maps
+//! `num.replica.fetchers` `ReplicaFetcher`s with one connection each, and a partition always maps
 //! to the same one. A fetcher exists only while it has partitions, so a broker that follows nothing
 //! opens no connection. A fetcher that panics is restarted.
 

@@ -2,7 +2,7 @@
 //! that this broker leads, and one actor per group.
 //!
 //! `api` maps a group id to a partition and uses the [`router`] to reach its [`shard`], which
-//! forwards to the [`group`]. A shard and its groups run on the arbiter of their partition.
+//! forwards to the `group`. A shard and its groups run on the arbiter of their partition.
 //!
 //! Invariant: replies reflect only committed records. A request that can no longer be served is
 //! dropped, which the handler reports as NOT_COORDINATOR.

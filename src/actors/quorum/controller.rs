@@ -2,7 +2,7 @@
 //!
 //! Requests come from `api` and `broker`; committed entries come from the quorum actor. Invariant:
 //! a local caller gets its reply only after this node has published the change, or after
-//! [`PUBLICATION_DEADLINE`].
+//! `PUBLICATION_DEADLINE`.
 
 mod liveness;
 mod sliced_requests;

@@ -3,7 +3,7 @@
 //! It replays each committed entry, computes the delta and delivers it stage by stage: log
 //! directories, then partitions, then the components that use partitions. Entries committed during
 //! a delivery are coalesced into the next one, which does not wait for work that listeners started,
-//! such as opening logs. [`publications`] decides when an image becomes visible to `api`.
+//! such as opening logs. `publications` decides when an image becomes visible to `api`.
 //!
 //! Invariants: listeners receive every change, in order. Everything before this incarnation's
 //! registration is delivered as one change.

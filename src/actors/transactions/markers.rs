@@ -1,9 +1,9 @@
 //! Writes the commit or abort markers of a transaction to its partitions (Kafka's
 //! `TransactionMarkerChannelManager`).
 //!
-//! A shard submits a [`Job`] once the prepare record is committed, and is notified when every
+//! A shard submits a `Job` once the prepare record is committed, and is notified when every
 //! partition has its marker. Local partitions are written directly, and remote ones through their
-//! leaders ([`marker_requests`](super::marker_requests)). Deleted partitions need no marker.
+//! leaders (`marker_requests`). Deleted partitions need no marker.
 //!
 //! Invariant: an unacknowledged marker is retried until the shard stops, and then by the next
 //! coordinator.

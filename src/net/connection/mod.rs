@@ -9,7 +9,7 @@
 //! - A request that cannot be pipelined starts only after all earlier requests have completed.
 //! - Reading pauses while a complete frame is waiting to start, and no request starts while too
 //!   many response bytes are unsent. The memory of a connection is therefore bounded.
-//! - A connection runs for at most one [`Turn`] before it yields to the others on its thread.
+//! - A connection runs for at most one `Turn` before it yields to the others on its thread.
 
 mod close_reason;
 mod deadlines;

@@ -20,8 +20,8 @@
 //! # }
 //! ```
 //!
-//! [`calls`] tracks the requests, [`connection`] does the I/O of one connection, [`versions`]
-//! negotiates API versions, [`backoff`] delays reconnects, and [`task`] drives them all.
+//! `calls` tracks the requests, `connection` does the I/O of one connection, `versions`
+//! negotiates API versions, `backoff` delays reconnects, and `task` drives them all.
 //! Invariants: every call completes by its deadline, and queued and in-flight requests are bounded
 //! by [`ConnectorOptions`].
 
@@ -43,8 +43,8 @@ use tokio::time::Instant;
 
 use self::calls::Call;
 pub use self::peer_check::PeerCheck;
-pub use self::versions::NODE_REPORT;
 use self::task::{Peer, Task};
+pub use self::versions::NODE_REPORT;
 use super::network::Network;
 use milena_wire::protocol::messages::{Request, RequestResponsePair};
 use milena_wire::protocol::{ProtocolError, decode_body, encode_body, supported_versions};

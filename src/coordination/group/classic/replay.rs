@@ -100,7 +100,7 @@ impl ClassicGroup {
         step
     }
 
-    /// Rolls back the pending [`Plan`] after a failed append. The actor has already failed that
+    /// Rolls back the pending `Plan` after a failed append. The actor has already failed that
     /// step's replies.
     pub fn handle_append_failed(&mut self, now: Now) -> Step {
         match self.plan.take() {

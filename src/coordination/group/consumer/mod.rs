@@ -4,7 +4,7 @@
 //! bump the group epoch. When the group epoch is ahead of the target assignment, a new target is
 //! computed. Each member is then reconciled with its target during its own heartbeats.
 //!
-//! Invariants: the hard state ([`state`]) changes only in [`ConsumerGroup::replay`], and a
+//! Invariants: the hard state (`state`) changes only in [`ConsumerGroup::replay`], and a
 //! partition has at most one owner.
 
 mod classic_members;

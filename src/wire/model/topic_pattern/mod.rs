@@ -1,9 +1,9 @@
 //! Topic name patterns in the syntax of RE2/J, which Kafka's brokers use (KIP-848).
 //!
 //! Used by the group coordinator for regex subscriptions, and by consumers that resolve a pattern
-//! themselves. A pattern is translated in one pass ([`translate`]) and matched by the `regex` crate
+//! themselves. A pattern is translated in one pass (`translate`) and matched by the `regex` crate
 //! in time linear in the name. Topic names use only 65 ASCII characters, so every class is reduced
-//! to a subset of these ([`characters`]), however large it is in Unicode.
+//! to a subset of these (`characters`), however large it is in Unicode.
 
 mod characters;
 mod escape;
@@ -65,10 +65,10 @@ pub enum PatternError {
     /// `a\`.
     #[error("trailing backslash at end of expression")]
     TrailingBackslash,
-    /// Longer than [`BYTES_MAX`].
+    /// Longer than `BYTES_MAX`.
     #[error("it is longer than {BYTES_MAX} bytes")]
     TooLong,
-    /// Beyond [`REPEATED_BYTES_MAX`] or [`NESTING_MAX`].
+    /// Beyond `REPEATED_BYTES_MAX` or `NESTING_MAX`.
     #[error("it has too many repetitions or nested groups to be matched; simplify it")]
     TooLarge,
 }
