@@ -11,6 +11,8 @@ mod log_ids;
 mod provider_reference;
 mod recent;
 mod remote_log;
+#[doc(hidden)]
+pub mod share;
 mod shown;
 mod time;
 mod topic_name;
@@ -34,6 +36,6 @@ pub use remote_log::{CopiedSegment, ManifestId, RemoteLog, RemoteLogChange};
 pub use shown::{is_hidden, shown, shown_path};
 pub use time::{Moment, Timestamp};
 pub use topic_name::{
-    CONSUMER_OFFSETS, InvalidTopicName, TRANSACTION_STATE, TopicPartition, collision_key,
-    has_collision_characters, is_internal, validate_topic_name,
+    CONSUMER_OFFSETS, InvalidTopicName, SHARE_GROUP_STATE, TRANSACTION_STATE, TopicPartition,
+    collision_key, has_collision_characters, is_internal, validate_topic_name,
 };

@@ -7,6 +7,8 @@ use std::sync::Arc;
 pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 /// The internal topic that stores transaction metadata.
 pub const TRANSACTION_STATE: &str = "__transaction_state";
+/// The internal topic that stores the delivery state of share groups.
+pub const SHARE_GROUP_STATE: &str = "__share_group_state";
 
 const LENGTH_MAX: usize = 249;
 
@@ -78,7 +80,10 @@ pub fn collision_key(name: &str) -> String {
 
 /// Whether a topic is internal. Clients may read internal topics but not write to them.
 pub fn is_internal(name: &str) -> bool {
-    name == CONSUMER_OFFSETS || name == TRANSACTION_STATE
+    matches!(
+        name,
+        CONSUMER_OFFSETS | TRANSACTION_STATE | SHARE_GROUP_STATE
+    )
 }
 
 #[cfg(test)]

@@ -178,6 +178,10 @@ pub const DESCRIBE_SHARE_GROUP_OFFSETS: i16 = 90;
 pub const ALTER_SHARE_GROUP_OFFSETS: i16 = 91;
 /// DeleteShareGroupOffsets.
 pub const DELETE_SHARE_GROUP_OFFSETS: i16 = 92;
+/// StreamsGroupTopologyDescriptionUpdate.
+pub const STREAMS_GROUP_TOPOLOGY_DESCRIPTION_UPDATE: i16 = 93;
+/// UnregisterController.
+pub const UNREGISTER_CONTROLLER: i16 = 94;
 
 /// The Milena-specific request behind `milena why` (see [`explanation`](super::explanation)).
 /// ApiVersions does not list it.

@@ -1,0 +1,146 @@
+//! The durable delivery state of share groups (KIP-932).
+//!
+//! A *share-partition* is one partition as one share group sees it. Its leader decides the state of
+//! each record, and the share coordinator stores it. The group coordinator creates and deletes it.
+
+use std::fmt;
+use std::sync::Arc;
+
+use super::{ErrorCode, LeaderEpoch, Offset, TopicId, shown};
+
+/// Identifies a share-partition.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SharePartitionKey {
+    /// The group id.
+    pub group: Arc<str>,
+    /// The topic's id.
+    pub topic_id: TopicId,
+    /// The partition's index.
+    pub partition: i32,
+}
+
+impl SharePartitionKey {
+    /// Returns `group:topicId:partition`, the key of FindCoordinator. Its hash selects the
+    /// partition of `__share_group_state`.
+    pub fn coordinator_key(&self) -> String {
+        format!("{}:{}:{}", self.group, self.topic_id, self.partition)
+    }
+}
+
+impl fmt::Display for SharePartitionKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let group = shown(&self.group);
+        write!(f, "{group}:{}:{}", self.topic_id, self.partition)
+    }
+}
+
+/// The state of a record in a share-partition (Kafka's `RecordState`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(i8)]
+pub enum DeliveryState {
+    /// The record can be delivered.
+    Available = 0,
+    /// A member holds the record's lock. This state is not stored.
+    Acquired = 1,
+    /// A member accepted the record.
+    Acknowledged = 2,
+    /// The record is being written to the dead-letter topic (KIP-1191).
+    Archiving = 3,
+    /// The record will not be delivered again.
+    Archived = 4,
+}
+
+impl DeliveryState {
+    /// Returns the state's number in requests and records.
+    pub const fn code(self) -> i8 {
+        self as i8
+    }
+
+    /// Returns the state with this number, if Kafka defines one.
+    pub const fn from_code(code: i8) -> Option<DeliveryState> {
+        match code {
+            0 => Some(DeliveryState::Available),
+            1 => Some(DeliveryState::Acquired),
+            2 => Some(DeliveryState::Acknowledged),
+            3 => Some(DeliveryState::Archiving),
+            4 => Some(DeliveryState::Archived),
+            _ => None,
+        }
+    }
+}
+
+/// A range of offsets with the same state and delivery count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StateBatch {
+    /// The first offset of the range.
+    pub first_offset: Offset,
+    /// The last offset of the range, inclusive.
+    pub last_offset: Offset,
+    /// The state of the records.
+    pub state: DeliveryState,
+    /// How often the records have been delivered.
+    pub delivery_count: i16,
+}
+
+/// The stored state of a share-partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ShareState {
+    /// Increases when the group coordinator initializes the state again.
+    pub state_epoch: i32,
+    /// All records before this offset are finished. `None` until the leader has applied
+    /// `share.auto.offset.reset` and written the result.
+    pub start_offset: Option<Offset>,
+    /// Sorted, disjoint and not before the start offset. Offsets between batches have no stored
+    /// state, and are available.
+    pub batches: Vec<StateBatch>,
+}
+
+/// A change to the stored state of a share-partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StateWrite {
+    /// The epoch that the leader read. An older one than the stored epoch is fenced.
+    pub state_epoch: i32,
+    /// The partition's leader epoch. An older one than the stored epoch is fenced.
+    pub leader_epoch: LeaderEpoch,
+    /// The new start offset, or `None` to keep the stored one.
+    pub start_offset: Option<Offset>,
+    /// The number of acknowledged and archived records from the start offset on (KIP-1226), or -1
+    /// if it is unknown.
+    pub delivery_complete_count: i32,
+    /// The changed ranges. Where they overlap the stored state, the higher delivery count wins, and
+    /// then the higher state.
+    pub batches: Vec<StateBatch>,
+}
+
+/// The stored state of a share-partition without its batches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StateSummary {
+    /// See [`ShareState::state_epoch`]. 0 if there is no state.
+    pub state_epoch: i32,
+    /// The newest leader epoch that has read or written the state.
+    pub leader_epoch: LeaderEpoch,
+    /// `None` if there is no state, or no start offset yet.
+    pub start_offset: Option<Offset>,
+    /// See [`StateWrite::delivery_complete_count`].
+    pub delivery_complete_count: i32,
+}
+
+/// The reason why a request to the share coordinator did not succeed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum ShareStateError {
+    /// The request did not take effect, and never will.
+    #[error("the share coordinator did not apply the request: {0}")]
+    Rejected(ErrorCode),
+    /// The request may have taken effect, or may still do so. The code is the last attempt's.
+    #[error("the outcome of a request to the share coordinator is unknown: {0}")]
+    Unknown(ErrorCode),
+}
+
+impl ShareStateError {
+    /// Returns the error code of the last attempt.
+    pub const fn code(self) -> ErrorCode {
+        match self {
+            ShareStateError::Rejected(code) | ShareStateError::Unknown(code) => code,
+        }
+    }
+}
