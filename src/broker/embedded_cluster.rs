@@ -110,8 +110,8 @@ impl EmbeddedCluster {
         let mut voters = Vec::new();
         let mut clients = Vec::new();
         for (id, ports) in (1..).zip(&ports) {
-            voters.push(format!("{id}@{}", ports.controllers.address()?));
-            clients.push(ports.clients.address()?.to_string());
+            voters.push(format!("{id}@{}", ports.controllers.address()));
+            clients.push(ports.clients.address().to_string());
         }
         let voters = voters.join(",");
         let mut members = Vec::new();
@@ -280,8 +280,8 @@ fn config(
 ) -> Result<ServerConfig, EmbeddedClusterError> {
     let listeners = format!(
         "PLAINTEXT://{},CONTROLLER://{}",
-        ports.clients.address()?,
-        ports.controllers.address()?
+        ports.clients.address(),
+        ports.controllers.address()
     );
     let replicas = brokers.clamp(1, REPLICAS);
     let min_isr = replicas.saturating_sub(1).max(1);

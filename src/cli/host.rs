@@ -1,9 +1,7 @@
-//! Access to the process environment: host name, resource limits, variables and signal
+//! Access to the process environment: host name, variables and signal
 //! dispositions.
 
 use std::ffi::OsString;
-
-use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 
 /// Returns the host name, which is advertised for a listener bound to all addresses.
 pub(super) fn name() -> String {
@@ -14,26 +12,10 @@ pub(super) fn name() -> String {
     }
 }
 
-/// Raises the soft limit on open files to the hard limit, as the JVM does for Kafka. Returns the
-/// resulting limit, or `None` if unlimited.
-pub(super) fn raise_open_files() -> Option<u64> {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit {
-        current: limit.maximum,
-        maximum: limit.maximum,
-    };
-    match setrlimit(Resource::Nofile, raised) {
-        Ok(()) => limit.maximum,
-        Err(_) => limit.current,
-    }
-}
-
 /// Arranges for this process to receive SIGTERM when its parent exits for any reason.
 pub(super) fn end_with_parent() {
-    if let Err(error) = rustix::process::set_parent_process_death_signal(Some(Signal::TERM)) {
-        log::warn!(
-            "cannot set the parent death signal; this process may outlive its parent: {error}"
-        );
+    if let Err(error) = milena_platform::process::end_with_parent() {
+        log::warn!("cannot watch the parent process; this process may outlive it: {error}");
     }
 }
 

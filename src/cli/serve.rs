@@ -94,7 +94,7 @@ fn log_notices(notices: &[Notice]) {
 /// Caps `max.connections` so that connections cannot exhaust the file descriptors that logs need.
 /// Any client can open connections, and a partition that cannot open its files goes offline.
 fn reserve_files_for_logs(config: &mut ServerConfig) {
-    let Some(files) = host::raise_open_files() else {
+    let Some(files) = milena_platform::process::raise_open_files() else {
         return;
     };
     let is_explicit = config.values.get_set("max.connections").is_some();

@@ -3,7 +3,6 @@
 //! Used by `serve`. systemd passes a socket in NOTIFY_SOCKET to units with `Type=notify`; without
 //! it, notifications do nothing. A failed notification never stops the broker.
 
-use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use rustix::time::{ClockId, clock_gettime};
@@ -58,7 +57,7 @@ impl ServiceManager {
 /// Connects to a socket path, or to an abstract socket if the name starts with `@`.
 fn connect(name: &str) -> std::io::Result<UnixDatagram> {
     let address = match name.strip_prefix('@') {
-        Some(name) => SocketAddr::from_abstract_name(name)?,
+        Some(name) => milena_platform::socket::abstract_address(name)?,
         None => SocketAddr::from_pathname(name)?,
     };
     let socket = UnixDatagram::unbound()?;

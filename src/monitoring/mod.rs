@@ -51,9 +51,6 @@ use milena_net::{Network, Shutdown};
 use milena_telemetry::metrics::Metrics;
 use milena_wire::model::{BrokerId, ClusterId, Uuid};
 
-/// The niceness of monitoring threads. Each step costs about a tenth of their CPU share.
-const NICE: i32 = 5;
-
 /// The parts of an assembled broker that metrics and health checks read.
 pub(crate) struct BrokerView {
     pub(crate) broker: BrokerId,
@@ -202,8 +199,7 @@ pub(crate) fn spawn_low_priority(
     work: impl FnOnce() + Send + 'static,
 ) -> std::io::Result<std::thread::JoinHandle<()>> {
     std::thread::Builder::new().name(name.to_owned()).spawn(|| {
-        // On Linux this affects only the calling thread.
-        let _ = rustix::process::setpriority_process(None, NICE);
+        milena_platform::process::lower_thread_priority();
         work();
     })
 }

@@ -7,8 +7,13 @@ use tokio::net::TcpSocket;
 
 /// A bound port that is not listening. The operating system does not assign it to other sockets,
 /// but a listener can bind it explicitly. Dropping the value releases the port.
+///
+/// Outside Linux the socket would block the listener, so the port is only chosen and not held.
 #[derive(Debug)]
-pub struct ReservedPort(TcpSocket);
+pub struct ReservedPort {
+    address: SocketAddr,
+    _socket: Option<TcpSocket>,
+}
 
 impl ReservedPort {
     /// Reserves a free loopback port.
@@ -20,15 +25,15 @@ impl ReservedPort {
         // Listeners also set SO_REUSEADDR, which lets several sockets bind while one listens.
         socket.set_reuseaddr(true)?;
         socket.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
-        Ok(ReservedPort(socket))
+        Ok(ReservedPort {
+            address: socket.local_addr()?,
+            _socket: milena_platform::socket::can_listen_on_bound_port().then_some(socket),
+        })
     }
 
     /// The reserved address.
-    ///
-    /// # Errors
-    /// If the operating system cannot report the socket's address.
-    pub fn address(&self) -> io::Result<SocketAddr> {
-        self.0.local_addr()
+    pub fn address(&self) -> SocketAddr {
+        self.address
     }
 }
 
@@ -42,7 +47,7 @@ mod tests {
     #[tokio::test]
     async fn a_reserved_port_can_be_listened_on_repeatedly() {
         let port = ReservedPort::on_loopback().unwrap();
-        let address = port.address().unwrap();
+        let address = port.address();
         for _ in 0..2 {
             assert!(TcpStream::connect(address).is_err());
             let listener = Listener::bind(address, &ListenOptions::default()).unwrap();

@@ -1,20 +1,19 @@
 //! The byte stream of a connection: a TCP socket, an in-memory pipe for embedding and tests, or a
 //! custom stream.
 //!
-//! Only a plain socket supports sendfile(2); on other transports, file ranges are read into memory.
+//! Only a plain socket on Linux supports sendfile(2); otherwise, file ranges are read into memory.
 //! Readiness can be polled without a buffer, so that an idle connection holds none.
 
 use std::fmt::Debug;
 use std::future::Future;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsFd as _, BorrowedFd};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
 use bytes::BytesMut;
-use rustix::io::Errno;
-use rustix::net::SendFlags;
+use milena_platform::socket;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, DuplexStream, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -135,7 +134,7 @@ impl Transport {
 
     /// Whether the transport supports sendfile(2).
     pub(crate) fn sends_files(&self) -> bool {
-        matches!(self, Transport::Tcp(_))
+        matches!(self, Transport::Tcp(_)) && socket::can_send_files()
     }
 
     /// Sends part of a file range with sendfile(2). Returns 0 at end of file.
@@ -152,8 +151,7 @@ impl Transport {
         loop {
             ready!(stream.poll_write_ready(cx))?;
             let sent = stream.try_io(Interest::WRITABLE, || {
-                let mut at = position;
-                retry(|| rustix::fs::sendfile(&*stream, file, Some(&mut at), length))
+                socket::send_file(stream.as_fd(), file, position, length)
             });
             match sent {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -230,16 +228,6 @@ impl AsyncWrite for Transport {
     }
 }
 
-/// Repeats a call that a signal interrupted.
-fn retry(mut call: impl FnMut() -> rustix::io::Result<usize>) -> io::Result<usize> {
-    loop {
-        match call() {
-            Err(Errno::INTR) => {}
-            result => return Ok(result?),
-        }
-    }
-}
-
 /// Sends with MSG_MORE, so that the kernel combines these bytes with the next write.
 fn poll_send_more(
     stream: &TcpStream,
@@ -249,7 +237,7 @@ fn poll_send_more(
     loop {
         ready!(stream.poll_write_ready(cx))?;
         let sent = stream.try_io(Interest::WRITABLE, || {
-            retry(|| rustix::net::send(stream, slice, SendFlags::MORE | SendFlags::NOSIGNAL))
+            socket::send_more(stream.as_fd(), slice)
         });
         match sent {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}

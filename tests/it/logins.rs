@@ -85,7 +85,7 @@ fn client_users_of_a_shared_jaas_section_cannot_log_in_as_nodes() {
     let users = "username=node password=n user_node=n user_admin=s user_alice=a";
     workspace.write("jaas.conf", format!("KafkaServer {{ {PLAIN} {users}; }};"));
     let port = milena::net::ReservedPort::on_loopback().expect("a port");
-    let controller = port.address().expect("bound");
+    let controller = port.address();
     let server = start(
         &workspace,
         &format!(

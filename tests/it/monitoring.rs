@@ -174,7 +174,7 @@ async fn a_broker_that_serves_is_alive_and_ready() {
 fn a_voter_without_a_quorum_is_alive_and_reports_why_it_is_not_ready() {
     let dir = tempdir().unwrap();
     let ports = [(); 3].map(|()| ReservedPort::on_loopback().expect("a free port"));
-    let port = |port: &ReservedPort| port.address().expect("bound").port();
+    let port = |port: &ReservedPort| port.address().port();
     let [own, other, http] = ports.each_ref().map(port);
     let listeners = format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{own}");
     let voters = format!("controller.quorum.voters=1@127.0.0.1:{own},2@127.0.0.1:{other}");

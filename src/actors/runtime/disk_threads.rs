@@ -71,9 +71,6 @@ impl ThreadSource {
     }
 }
 
-/// The nice value of low-priority threads. Each step costs about a tenth of the CPU share.
-const NICE: i32 = 5;
-
 /// A pool of named threads. Cheap to clone; the threads exit when the last clone is dropped.
 #[derive(Clone)]
 pub struct DiskThreads {
@@ -144,11 +141,7 @@ impl DiskThreads {
     /// # Errors
     /// As [`DiskThreads::start`].
     pub fn start_low_priority(name: &str, count: usize) -> std::io::Result<DiskThreads> {
-        // On Linux this applies to the calling thread. If it fails, the priority stays normal.
-        let lower_priority = || {
-            let _ = rustix::process::setpriority_process(None, NICE);
-        };
-        DiskThreads::start_with(name, count, lower_priority)
+        DiskThreads::start_with(name, count, milena_platform::process::lower_thread_priority)
     }
 
     fn start_with(name: &str, count: usize, begin: fn()) -> std::io::Result<DiskThreads> {

@@ -7,9 +7,11 @@
 #[cfg(any(test, feature = "test-support"))]
 #[doc(hidden)]
 pub mod counting;
+mod directory_lock;
 mod faulty;
 mod memory;
 mod mounted;
+mod recent_writes;
 #[cfg(any(test, feature = "simulation"))]
 #[doc(hidden)]
 pub mod seeded;

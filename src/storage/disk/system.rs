@@ -1,10 +1,10 @@
 //! The [`Disk`] implementation for the operating system's file system.
 //!
-//! It uses buffered positional I/O: pwritev(2), pread(2), fallocate(2) with `KEEP_SIZE`, and
-//! fdatasync(2). Files are not memory-mapped, so a bad sector causes an error instead of a signal.
+//! It uses buffered positional I/O: pwritev(2), pread(2), and fdatasync(2) or, on macOS,
+//! `F_FULLFSYNC`. Files are not memory-mapped, so a bad sector causes an error instead of a signal.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, IoSlice, IoSliceMut};
+use std::io::{self, IoSlice};
 use std::num::NonZeroU64;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, PermissionsExt};
@@ -12,13 +12,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rustix::fs::{
-    Advice, FallocateFlags, FlockOperation, fadvise, fallocate, fcntl_lock, fdatasync, flock,
-    fstat, stat, statvfs, syncfs,
-};
-use rustix::io::{Errno, ReadWriteFlags, preadv2, pwritev};
+use milena_platform::file as platform;
+use rustix::fs::{fstat, stat, statvfs};
+use rustix::io::{Errno, pwritev};
 
-use super::{DirectoryEntry, Disk, DiskFile, OpenMode, Space};
+use super::recent_writes::RecentWrites;
+use super::{DirectoryEntry, Disk, DiskFile, OpenMode, Space, directory_lock};
 use crate::StorageError;
 use milena_wire::model::Timestamp;
 
@@ -111,10 +110,7 @@ impl Disk for SystemDisk {
 
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Arc<dyn DiskFile>, StorageError> {
         let file = with_context("open", path, open(path, mode))?;
-        Ok(Arc::new(SystemFile {
-            file,
-            path: path.to_owned(),
-        }))
+        Ok(SystemFile::shared(file, path))
     }
 
     fn exists(&self, path: &Path) -> Result<bool, StorageError> {
@@ -180,33 +176,20 @@ impl Disk for SystemDisk {
         with_context("flush", path, directory.sync_all())
     }
 
-    /// Returns Linux's boot id. Other systems have none.
     fn boot_id(&self) -> Option<String> {
-        let line = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-        Some(line.trim_end().to_owned())
+        platform::boot_id()
     }
 
-    /// syncfs(2) reports write-back errors only since Linux 5.8.
     fn can_sync_all(&self) -> bool {
-        let uname = rustix::system::uname();
-        let release = uname.release().to_string_lossy();
-        let mut numbers = release.split('.').map(str::parse::<u32>);
-        matches!(
-            (numbers.next(), numbers.next()),
-            (Some(Ok(major)), Some(Ok(minor))) if (major, minor) >= (5, 8)
-        )
+        platform::can_sync_file_system()
     }
 
     fn sync_all(&self, open: &dyn DiskFile) -> Result<(), StorageError> {
         let flushed = match open.descriptor() {
-            Some(descriptor) => syncfs(descriptor),
-            None => Err(Errno::BADF),
+            Some(descriptor) => platform::sync_file_system(descriptor),
+            None => Err(Errno::BADF.into()),
         };
-        with_context(
-            "sync the file system of",
-            open.path(),
-            flushed.map_err(Into::into),
-        )
+        with_context("sync the file system of", open.path(), flushed)
     }
 
     fn space(&self, path: &Path) -> Result<Space, StorageError> {
@@ -223,17 +206,8 @@ impl Disk for SystemDisk {
 
     fn lock(&self, path: &Path) -> Result<Option<Arc<dyn DiskFile>>, StorageError> {
         let file = with_context("open", path, open(path, OpenMode::Create))?;
-        // flock excludes other Milena brokers, even in the same process. The fcntl lock excludes
-        // Apache Kafka.
-        let lock = FlockOperation::NonBlockingLockExclusive;
-        match flock(&file, lock).and_then(|()| fcntl_lock(&file, lock)) {
-            Ok(()) => Ok(Some(Arc::new(SystemFile {
-                file,
-                path: path.to_owned(),
-            }))),
-            Err(Errno::WOULDBLOCK | Errno::ACCESS) => Ok(None),
-            Err(error) => Err(StorageError::from_io("lock", path, error.into())),
-        }
+        let is_locked = with_context("lock", path, directory_lock::try_lock(&file))?;
+        Ok(is_locked.then(|| SystemFile::shared(file, path)))
     }
 }
 
@@ -242,6 +216,7 @@ impl Disk for SystemDisk {
 struct SystemFile {
     file: File,
     path: PathBuf,
+    recent_writes: RecentWrites,
 }
 
 /// Returns the positions to probe to estimate whether a range is in the page cache.
@@ -253,22 +228,20 @@ fn probes(position: u64, length: usize) -> impl Iterator<Item = u64> {
 }
 
 impl SystemFile {
+    fn shared(file: File, path: &Path) -> Arc<dyn DiskFile> {
+        Arc::new(SystemFile {
+            file,
+            path: path.to_owned(),
+            recent_writes: RecentWrites::default(),
+        })
+    }
+
     fn with_context<T>(
         &self,
         operation: &'static str,
         result: io::Result<T>,
     ) -> Result<T, StorageError> {
         with_context(operation, &self.path, result)
-    }
-
-    /// Returns whether a byte is in the page cache. Assumes so if `RWF_NOWAIT` is unsupported.
-    fn has_cached(&self, position: u64) -> bool {
-        let mut byte = [0u8];
-        let buffers = &mut [IoSliceMut::new(&mut byte)];
-        !matches!(
-            preadv2(&self.file, buffers, position, ReadWriteFlags::NOWAIT),
-            Err(Errno::AGAIN)
-        )
     }
 
     /// Completes a short vectored write. This is rare, so one call per slice is acceptable.
@@ -314,23 +287,25 @@ impl DiskFile for SystemFile {
 
     /// Probes one byte per 128 KiB, the granularity of read-ahead.
     fn is_cached(&self, position: u64, length: usize) -> bool {
-        probes(position, length).all(|at| self.has_cached(at))
+        probes(position, length).all(|at| {
+            platform::is_cached(&self.file, at).unwrap_or_else(|| self.recent_writes.contain(at))
+        })
     }
 
     fn read_aside(&self, buffer: &mut [u8], position: u64) -> Result<usize, StorageError> {
-        // These are hints. If they fail, the data only stays in the page cache for longer.
-        let _ = fadvise(&self.file, 0, None, Advice::Random);
-        let in_use = probes(position, buffer.len()).any(|at| self.has_cached(at));
+        platform::disable_read_ahead(&self.file);
+        let is_unused = |at| platform::is_cached(&self.file, at) == Some(false);
+        let was_unused = probes(position, buffer.len()).all(is_unused);
         let read = self.read_at(buffer, position)?;
-        if !in_use {
-            let length = NonZeroU64::new(read as u64);
-            let _ = length.map(|_| fadvise(&self.file, position, length, Advice::DontNeed));
+        if was_unused && let Some(length) = NonZeroU64::new(read as u64) {
+            platform::evict(&self.file, position, length);
         }
         Ok(read)
     }
 
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> Result<(), StorageError> {
         let total: usize = slices.iter().map(|slice| slice.len()).sum();
+        self.recent_writes.record(position, total);
         let written = loop {
             match pwritev(&self.file, slices, position) {
                 Ok(written) => break written,
@@ -349,15 +324,17 @@ impl DiskFile for SystemFile {
     }
 
     fn allocate(&self, position: u64, length: u64) -> Result<(), StorageError> {
-        match fallocate(&self.file, FallocateFlags::KEEP_SIZE, position, length) {
-            Err(Errno::IO) => self.with_context("allocate", Err(Errno::IO.into())),
+        match platform::preallocate(&self.file, position, length) {
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => {
+                self.with_context("allocate", Err(error))
+            }
             // Unsupported, or out of space. A later write reports the latter if it matters.
             Ok(()) | Err(_) => Ok(()),
         }
     }
 
     fn sync_data(&self) -> Result<(), StorageError> {
-        self.with_context("flush", fdatasync(&self.file).map_err(Into::into))
+        self.with_context("flush", self.file.sync_data())
     }
 
     fn set_modified(&self, modified: Timestamp) -> Result<(), StorageError> {

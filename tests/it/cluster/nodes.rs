@@ -63,7 +63,7 @@ impl Nodes {
         let mut ports = Vec::new();
         let mut reserve = || {
             let port = ReservedPort::on_loopback().expect("a free port");
-            let address = port.address().expect("bound");
+            let address = port.address();
             ports.push(port);
             address
         };

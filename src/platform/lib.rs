@@ -1,0 +1,31 @@
+//! The system calls that only Linux has, each with a fallback for other Unix systems.
+//!
+//! Invariant: no other crate contains code that is conditional on the operating system. In a debug
+//! build, the environment variable `MILENA_TEST_PORTABLE` selects the fallbacks on Linux too, so
+//! that the tests can run against them.
+
+/// Returns the value of the block from the enclosing function, unless the fallbacks are in use.
+macro_rules! on_linux {
+    ($body:block) => {
+        #[cfg(target_os = "linux")]
+        if crate::is_linux() {
+            return $body;
+        }
+    };
+}
+
+// The fallbacks ignore some of their arguments.
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
+pub mod file;
+pub mod process;
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
+pub mod socket;
+
+use std::sync::LazyLock;
+
+/// Returns whether Linux's system calls are in use, instead of the fallbacks.
+pub fn is_linux() -> bool {
+    static IS_PORTABLE: LazyLock<bool> =
+        LazyLock::new(|| std::env::var_os("MILENA_TEST_PORTABLE").is_some());
+    cfg!(target_os = "linux") && !(cfg!(debug_assertions) && *IS_PORTABLE)
+}
