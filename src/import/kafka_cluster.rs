@@ -226,7 +226,7 @@ fn validate_config(
         ResourceKind::Topic => &tables.topic,
         ResourceKind::Broker => &tables.broker,
         ResourceKind::Group => &tables.group,
-        ResourceKind::ClientMetrics => return Err("client metrics are not supported".to_owned()),
+        ResourceKind::ClientMetrics => &tables.client_metrics,
     };
     let key = table.get(key).ok_or("unknown configuration key")?;
     check_value(key, value).map_err(|error| error.to_string())

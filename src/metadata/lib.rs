@@ -4,6 +4,7 @@
 //! and `actors::quorum::metadata` replays them into an [`Image`] that it publishes to all readers.
 //! Invariant: this crate uses no actors, files or clocks.
 
+pub mod client_metrics;
 pub mod config_check;
 pub mod config_layers;
 pub mod controller;
@@ -16,6 +17,7 @@ pub mod min_isr;
 pub mod partition_history;
 pub mod partition_status;
 pub mod records;
+pub mod recovery;
 pub mod refusal;
 pub mod security_image;
 pub mod special_replicas;

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use super::Planner;
 use super::requests::{ConfigOperation, Operation};
 use super::topics::invalid_name;
+use crate::client_metrics::Subscription;
 use crate::config_check::{
     CORDONED_LOG_DIRS, VALUE_BYTES_MAX, VALUES_PER_RESOURCE_MAX, check_amount, check_broker,
     check_cordoned, check_group, check_known, check_topic, check_value,
@@ -369,8 +370,10 @@ fn validate_operations(operations: &[ConfigOperation]) -> Result<(), Refusal> {
     )))
 }
 
-/// Validates a subscription's `interval.ms`, for which Kafka has a specific message (KIP-714).
+/// Validates a subscription's `match` and `interval.ms`, for which Kafka has specific errors
+/// (KIP-714).
 fn validate_subscription(values: &ConfigValues) -> Result<(), Refusal> {
+    Subscription::parse(values).map_err(|error| Refusal::InvalidConfig(error.to_string()))?;
     let Some(text) = values.get("interval.ms") else {
         return Ok(());
     };

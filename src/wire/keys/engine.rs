@@ -97,6 +97,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(10)
         .doc("How often consumer group lag is sampled for the metrics and the web console, in milliseconds. Whether a group is reported as stopped or stalled is decided from the last ten commits that were observed.")
         .deviates(MILENA_SPECIFIC),
+    int("milena.metrics.client.series.max", "50000")
+        .at_least(0)
+        .doc("The maximum number of series that the broker keeps of the metrics that clients push (KIP-714). `milena_client_series_dropped_total` counts the omitted ones.")
+        .deviates(MILENA_SPECIFIC),
     int("milena.metrics.partitions.max", "20000")
         .at_least(0)
         .doc("The maximum number of partitions, of topics, and of committed group offsets that get metric series of their own. `milena_metrics_left_out` counts the omitted ones. Lower it to reduce the cardinality of a scrape.")

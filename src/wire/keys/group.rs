@@ -105,14 +105,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
 pub(super) const CLIENT_METRICS: &[ConfigKey] = &[
     int("interval.ms", "300000")
         .between(100, 3_600_000)
-        .doc("How often clients push their metrics, in milliseconds.")
-        .deviates(NO_TELEMETRY),
+        .doc("How often clients push their metrics, in milliseconds."),
     list("match", "")
-        .doc("Selects the clients of the subscription: `property=pattern`, comma-separated.")
-        .deviates(NO_TELEMETRY),
+        .doc("Selects the clients of the subscription: `property=pattern`, comma-separated. A client must match all entries.")
+        .deviates("Patterns with backreferences, look-around or Unicode classes are rejected."),
     list("metrics", "")
-        .doc("The name prefixes of the metrics that clients are to push.")
-        .deviates(NO_TELEMETRY),
+        .doc("The name prefixes of the metrics that clients are to push, or `*` for all metrics."),
 ];
-
-const NO_TELEMETRY: &str = "Without effect: client telemetry is not implemented yet.";

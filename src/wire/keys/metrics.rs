@@ -1,4 +1,4 @@
-//! Keys of Kafka's metrics reporters and of client telemetry. All are accepted and ignored.
+//! Keys of Kafka's metrics reporters, which are accepted and ignored, and of client telemetry.
 
 use super::entry::{int, list, long, string};
 use crate::model::config_key::ConfigKey;
@@ -33,6 +33,5 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates(OWN_METRICS),
     int("telemetry.max.bytes", "1048576")
         .at_least(1)
-        .doc("The maximum size of the metrics that a client pushes in one request, in bytes.")
-        .deviates("Without effect: client telemetry is not implemented yet."),
+        .doc("The maximum size of the metrics that a client pushes in one request, in bytes, before and after decompression."),
 ];

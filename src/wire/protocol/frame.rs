@@ -88,6 +88,9 @@ pub(super) fn flexibility(api_key: i16, api_version: i16) -> Option<bool> {
 }
 
 fn descriptor(api_key: i16) -> Option<&'static ApiDescriptor> {
+    if api_key == api_key::UNREGISTER_CONTROLLER {
+        return Some(&super::unregister_controller::DESCRIPTOR);
+    }
     let place = API_DESCRIPTORS
         .binary_search_by_key(&ApiKey::new(api_key), |api| api.api_key)
         .ok()?;

@@ -125,6 +125,8 @@ pub use kafka_wire::{
 };
 pub use kafka_wire_core::{StrBytes, Uuid};
 
+pub use super::unregister_controller::{UnregisterControllerRequest, UnregisterControllerResponse};
+
 use crate::model;
 
 /// Converts an id to the codec's UUID type.

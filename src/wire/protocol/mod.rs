@@ -25,6 +25,7 @@ mod response;
 mod sample_tests;
 mod topics;
 pub mod transaction_state;
+mod unregister_controller;
 mod writer;
 
 pub use error::ProtocolError;

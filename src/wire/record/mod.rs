@@ -45,6 +45,8 @@ pub use batches::{Batches, batches};
 pub use builder::{BatchBuilder, BuildError};
 pub use checksum::BatchChecksum;
 pub use closed_batch::{ClosedBatch, produced_again};
+#[doc(hidden)]
+pub use compression::{DecompressError, decompress};
 pub use consumer_record::{ConsumerRecord, ConsumerRecords};
 pub use control::{ControlError, ControlType, EndTransactionMarker};
 pub use producer_record::{Payload, ProducerRecord};

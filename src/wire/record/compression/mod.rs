@@ -11,6 +11,7 @@ mod zstd_stream;
 
 pub(super) use compressor::Compressor;
 
+use std::borrow::Cow;
 use std::io::Read;
 
 use flate2::bufread::MultiGzDecoder;
@@ -98,6 +99,47 @@ impl<'a> Decompressor<'a> {
             Decompressor::Lz4(lz4) => lz4.read(out).map_err(|error| fault(Codec::Lz4, error)),
             Decompressor::Zstd(zstd) => zstd.read(out).map_err(|error| fault(Codec::Zstd, error)),
         }
+    }
+}
+
+/// Why [`decompress`] failed.
+#[derive(Debug, thiserror::Error)]
+#[doc(hidden)]
+pub enum DecompressError {
+    #[error("the decompressed data exceeds the limit")]
+    TooLarge,
+    #[error(transparent)]
+    Corrupt(#[from] RecordFault),
+}
+
+/// Decompresses data that is not a record batch, such as client metrics.
+///
+/// # Errors
+/// Fails if the input is corrupt, or as soon as the output exceeds `bytes_max`.
+#[doc(hidden)]
+pub fn decompress(
+    codec: Codec,
+    input: &[u8],
+    bytes_max: usize,
+) -> Result<Cow<'_, [u8]>, DecompressError> {
+    let mut scratch = CodecScratch::default();
+    let Some(mut stream) = Decompressor::new(codec, input, bytes_max, &mut scratch) else {
+        let is_within_limit = input.len() <= bytes_max;
+        return is_within_limit
+            .then_some(Cow::Borrowed(input))
+            .ok_or(DecompressError::TooLarge);
+    };
+    let mut output = Vec::new();
+    let mut chunk = [0; 4096];
+    loop {
+        let length = stream.read(&mut chunk)?;
+        if length == 0 {
+            return Ok(Cow::Owned(output));
+        }
+        if length > bytes_max - output.len() {
+            return Err(DecompressError::TooLarge);
+        }
+        output.extend_from_slice(&chunk[..length]);
     }
 }
 
