@@ -18,7 +18,7 @@ use milena::coordination::messages::{
     Client, CommitOffset, CommitOffsets, ConsumerHeartbeat, Identity, Join, Reply, Request, Sync,
 };
 use milena::coordination::topics::{TopicMetadata, Topics};
-use milena::coordination::{Now, Step, Ticket};
+use milena::coordination::{GroupStep, Now, Ticket};
 use milena::model::{LeaderEpoch, Moment, Offset, Timestamp, TopicId, Uuid};
 use milena::protocol::consumer_offsets::{Assignment, Decoder, OffsetValue, Record, encode};
 use milena::record::{BatchBuilder, BatchHeader, Scratch, records};
@@ -95,9 +95,9 @@ impl Driven {
         self.store(step)
     }
 
-    fn store(&mut self, step: Step) -> Vec<(Ticket, Reply)> {
+    fn store(&mut self, step: GroupStep) -> Vec<(Ticket, Reply)> {
         for record in &step.records {
-            black_box(encode(record).expect("the names are short"));
+            black_box(record.encode().expect("the names are short"));
             self.group.replay(record);
         }
         step.replies
@@ -378,7 +378,7 @@ fn load(batches: &[Bytes]) -> HashMap<Arc<str>, Group> {
         let mut reader =
             records(&header, batch, BYTES_MAX, &mut scratch).expect("the batch was built here");
         while let Ok(Some(view)) = reader.next() {
-            let decoded = decoder.decode(view.key.unwrap_or_default(), view.value);
+            let decoded = decoder.decode_any(view.key.unwrap_or_default(), view.value);
             let record = decoded.expect("encoded here").expect("of a known schema");
             let id = record.group();
             match groups.get_mut(id) {

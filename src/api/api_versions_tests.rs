@@ -80,6 +80,8 @@ fn every_version_lists_the_table_and_the_features_it_can_represent() {
                 ("group.version", 0, 1),
                 ("metadata.version", 7, 33),
                 ("milena.metadata.version", 1, 3),
+                ("share.version", 0, 2),
+                ("streams.version", 0, 1),
                 ("transaction.version", 0, 2),
             ];
             let readable = all.iter().filter(|(_, min, _)| version >= 4 || *min > 0);
@@ -91,6 +93,8 @@ fn every_version_lists_the_table_and_the_features_it_can_represent() {
                     ("group.version", 1, 1),
                     ("metadata.version", 33, 33),
                     ("milena.metadata.version", 3, 3),
+                    ("share.version", 2, 2),
+                    ("streams.version", 1, 1),
                     ("transaction.version", 2, 2)
                 ]
             );

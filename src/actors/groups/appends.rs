@@ -7,7 +7,7 @@ use super::shard::GroupShardActor;
 use crate::coordinator::append_queue::NextAppend;
 use crate::coordinator::shard_log::AppendFailure;
 use milena_wire::model::Offset;
-use milena_wire::protocol::consumer_offsets::{EncodedRecord, encode};
+use milena_wire::protocol::consumer_offsets::{EncodedRecord, GroupRecord};
 
 impl GroupShardActor {
     /// Queues a step for appending, or rejects it if it can never be appended.
@@ -19,7 +19,8 @@ impl GroupShardActor {
             return reject(step, StepError::TransactionEnded);
         }
         self.track_transaction(&step);
-        let encoded: Result<Vec<EncodedRecord>, _> = step.records.iter().map(encode).collect();
+        let encoded: Result<Vec<EncodedRecord>, _> =
+            step.records.iter().map(GroupRecord::encode).collect();
         let Ok(encoded) = encoded else {
             return reject(step, StepError::NameTooLong);
         };

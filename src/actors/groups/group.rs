@@ -5,7 +5,7 @@
 //! Invariants:
 //! - The state machine gets no input while an append is in flight, so it never plans on a state
 //!   that the log may reject.
-//! - A reply is sent only after all records appended before it are committed.
+//! - A reply is sent, and requested work is started, only after all records appended before it are committed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -27,9 +27,10 @@ use milena_coordination::group::Group;
 use milena_coordination::group::offsets::CommittedOffsets;
 use milena_coordination::messages::{GroupError, Reply, Request, TransactionalProducer};
 use milena_coordination::transaction::messages::TransactionError;
-use milena_coordination::{Step, Ticket};
+use milena_coordination::work::Work;
+use milena_coordination::{GroupStep, Step, Ticket};
 use milena_wire::model::{CONSUMER_OFFSETS, Explanation, Moment, Offset};
-use milena_wire::protocol::consumer_offsets::Record;
+use milena_wire::protocol::consumer_offsets::{GroupRecord, Record};
 
 /// Replies that wait for a commit.
 struct Held {
@@ -71,6 +72,8 @@ pub(super) struct GroupActor {
     committed: Offset,
     /// Oldest first.
     held: VecDeque<Held>,
+    /// Work that waits for the high watermark to reach an offset, oldest first.
+    held_work: VecDeque<(Offset, Work)>,
     /// The actor's single timer, and when it fires.
     timer: Option<(Moment, SpawnHandle)>,
     _permit: QuotaPermit,
@@ -91,6 +94,7 @@ impl GroupActor {
             appended: parts.appended,
             committed: parts.committed,
             held: VecDeque::new(),
+            held_work: VecDeque::new(),
             timer: None,
             _permit: parts.permit,
             _watch: PanicWatch::new("group", on_panic),
@@ -109,13 +113,15 @@ impl GroupActor {
     /// committed.
     ///
     /// The mailbox is suspended during the append, but not while waiting for the commit.
-    fn apply_step(&mut self, step: Step, ctx: &mut Context<Self>) {
+    fn apply_step(&mut self, step: GroupStep, ctx: &mut Context<Self>) {
         let Step {
             records,
             transaction,
             replies,
+            work,
         } = step;
         if records.is_empty() {
+            self.hold_work(work);
             self.send_replies(replies);
             return self.after_step(ctx);
         }
@@ -128,7 +134,12 @@ impl GroupActor {
         }));
         let stored = stored.into_actor(self);
         ctx.wait(stored.map(move |outcome, actor, ctx| match outcome {
-            Ok(Ok(stored)) => actor.handle_appended(&stored, transaction, replies, ctx),
+            Ok(Ok(stored)) => {
+                actor.replay_appended(&stored, transaction);
+                actor.send_replies(replies);
+                actor.hold_work(work);
+                actor.after_step(ctx);
+            }
             // This broker is no longer the coordinator. Stopping drops all reply slots.
             Ok(Err(StepError::NotLeader)) | Err(_) => ctx.stop(),
             Ok(Err(why)) => actor.handle_append_failure(why, replies, ctx),
@@ -155,13 +166,7 @@ impl GroupActor {
         self.shard.do_send(FromGroup { load, event });
     }
 
-    fn handle_appended(
-        &mut self,
-        stored: &Appended,
-        transaction: Option<TransactionalProducer>,
-        replies: Vec<(Ticket, Reply)>,
-        ctx: &mut Context<Self>,
-    ) {
+    fn replay_appended(&mut self, stored: &Appended, transaction: Option<TransactionalProducer>) {
         let count = i64::try_from(stored.records.len()).unwrap_or(i64::MAX);
         for (record, at) in stored.records.iter().zip(-count..) {
             self.count_rebalance(record);
@@ -172,16 +177,47 @@ impl GroupActor {
         }
         self.appended = stored.end;
         self.commit(stored.high_watermark);
-        self.send_replies(replies);
-        self.after_step(ctx);
+    }
+
+    /// Holds work until all records appended so far are committed.
+    fn hold_work(&mut self, work: Vec<Work>) {
+        let until = self.appended;
+        self.held_work
+            .extend(work.into_iter().map(|work| (until, work)));
+    }
+
+    /// Starts the work whose records are committed. Its outcome is the input of a later step.
+    fn start_work(&mut self, ctx: &mut Context<Self>) {
+        let committed = self.committed;
+        let due = self
+            .held_work
+            .iter()
+            .take_while(|(until, _)| *until <= committed)
+            .count();
+        let due: Vec<_> = self.held_work.drain(..due).collect();
+        for (_, work) in due {
+            let outcome =
+                super::work::perform(Rc::clone(&self.context), Arc::clone(&self.id), work);
+            ctx.spawn(outcome.into_actor(self).map(|outcome, actor, ctx| {
+                let now = actor.context.now();
+                let step = actor
+                    .group
+                    .handle_outcome(now, outcome, &actor.context.topics());
+                actor.apply_step(step, ctx);
+            }));
+        }
     }
 
     /// Counts a record that stores the result of a rebalance.
-    fn count_rebalance(&self, record: &Record) {
+    fn count_rebalance(&self, record: &GroupRecord) {
         let outcomes = &self.context.settings.metrics.outcomes;
         let counter = match record {
-            Record::ClassicGroup { value: Some(_), .. } => &outcomes.classic_rebalances,
-            Record::TargetEpoch { value: Some(_), .. } => &outcomes.consumer_rebalances,
+            GroupRecord::Base(Record::ClassicGroup { value: Some(_), .. }) => {
+                &outcomes.classic_rebalances
+            }
+            GroupRecord::Base(Record::TargetEpoch { value: Some(_), .. }) => {
+                &outcomes.consumer_rebalances
+            }
             _ => return,
         };
         counter.inc();
@@ -265,8 +301,10 @@ impl GroupActor {
             .collect()
     }
 
-    /// Runs after every step: reschedules the timer, and notifies the shard if the group is gone.
+    /// Runs after every step: starts work, reschedules the timer, and notifies the shard if the
+    /// group is gone.
     fn after_step(&mut self, ctx: &mut Context<Self>) {
+        self.start_work(ctx);
         self.reschedule_timer(ctx);
         // Uncommitted tombstones may be truncated, so the shard must not report the group as
         // missing yet.
@@ -346,6 +384,7 @@ impl Handler<ForwardedRequest> for GroupActor {
         let mut step = self.group.handle(now, request, ticket, &topics);
         // Fast path: a request that is answered immediately, such as a heartbeat, skips the map.
         if step.records.is_empty()
+            && step.work.is_empty()
             && step.replies.len() == 1
             && self.committed >= self.appended
             && let Some((_, reply)) = step.replies.pop_if(|(answered, _)| *answered == ticket)

@@ -58,9 +58,9 @@ impl GroupLoader {
 impl Replay for GroupLoader {
     fn record(&mut self, raw: LogRecord<'_>) -> Result<(), String> {
         self.records += 1;
-        let record = match self.decoder.decode(raw.key, raw.value) {
+        let record = match self.decoder.decode_any(raw.key, raw.value) {
             Ok(Some(record)) => record,
-            // A record of a group type that this broker does not support.
+            // An obsolete or unknown record type.
             Ok(None) => return Ok(()),
             Err(error) => {
                 self.skip(raw.offset, &error.to_string());

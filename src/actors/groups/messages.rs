@@ -9,7 +9,7 @@ use crate::runtime::gather::Slot;
 use milena_coordination::config::GroupConfig;
 use milena_coordination::messages::{GroupError, Reply, Request, Summary, TransactionalProducer};
 use milena_wire::model::{Offset, ProducerId};
-use milena_wire::protocol::consumer_offsets::Record;
+use milena_wire::protocol::consumer_offsets::GroupRecord;
 
 /// A request for one group. A dropped reply slot means that this broker is not its coordinator.
 #[derive(Message)]
@@ -84,7 +84,7 @@ pub(super) enum GroupEvent {
 
 /// The records of one step.
 pub(super) struct AppendRecords {
-    pub(super) records: Vec<Record>,
+    pub(super) records: Vec<GroupRecord>,
     /// The producer whose transaction the records belong to.
     pub(super) transaction: Option<TransactionalProducer>,
     /// Notified when the records are committed.
@@ -96,7 +96,7 @@ pub(super) struct AppendRecords {
 #[derive(Debug)]
 pub(super) struct Appended {
     /// The records, for replay.
-    pub(super) records: Vec<Record>,
+    pub(super) records: Vec<GroupRecord>,
     /// The offset after the last of them.
     pub(super) end: Offset,
     pub(super) high_watermark: Offset,

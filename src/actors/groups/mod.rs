@@ -22,6 +22,7 @@ pub mod shard;
 pub mod topics;
 mod txn_verification;
 mod uncommitted_markers;
+mod work;
 
 #[cfg(test)]
 mod tests;

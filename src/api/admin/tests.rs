@@ -200,7 +200,7 @@ fn an_upgrade_to_a_release_skips_unsupported_features() {
     let fixture = Fixture::new();
     let release = [
         (METADATA_VERSION, 33),
-        ("share.version", 1),
+        ("kraft.version", 1),
         (GROUP_VERSION, 1),
     ];
     let update = |features: &[(&str, i16)]| {
@@ -228,6 +228,8 @@ fn an_upgrade_to_a_release_skips_unsupported_features() {
             GROUP_VERSION,
             METADATA_VERSION,
             RECORDS_VERSION,
+            "share.version",
+            "streams.version",
             "transaction.version"
         ]
     );

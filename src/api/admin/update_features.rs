@@ -22,7 +22,7 @@ const FIRST_WITH_UPGRADE_TYPE: i16 = 1;
 const LAST_WITH_RESULTS: i16 = 1;
 
 /// The features of Kafka 4.4 that Milena lacks.
-const UNSUPPORTED: &[&str] = &["kraft.version", "share.version", "streams.version"];
+const UNSUPPORTED: &[&str] = &["kraft.version"];
 
 pub(crate) async fn handle(
     gateway: &Gateway,

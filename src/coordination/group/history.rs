@@ -5,7 +5,7 @@
 use super::Group;
 use super::decisions::{Decision, MemberLabel, RequestKind, TimeoutKind, rejection_reason};
 use crate::messages::{GroupError, Reply};
-use crate::{Now, Step};
+use crate::{GroupStep, Now};
 use milena_wire::model::{Explanation, RECENT_MAX, RecentCount, Timestamp};
 
 /// How long after a failure the explanation still gives advice about it.
@@ -28,10 +28,9 @@ impl Group {
         if !self.exists() && self.decisions.iter().next().is_none() {
             return Err(self.not_found("group"));
         }
-        let (present, advice) = match (&self.consumer, &self.classic) {
-            (Some(consumer), _) => consumer.explain(),
-            (None, Some(classic)) => classic.explain(now),
-            (None, None) => ("no members".to_owned(), None),
+        let (present, advice) = match self.kinds.current() {
+            Some(kind) => kind.explain(now),
+            None => ("no members".to_owned(), None),
         };
         Ok(Explanation {
             known_since: self.known_since(),
@@ -86,9 +85,7 @@ impl Group {
 
     /// Moves the decisions of the step that was just planned into the history.
     pub(super) fn collect_decisions(&mut self, now: Now) {
-        let classic = self.classic.as_mut().map(|it| it.take_decisions());
-        let consumer = self.consumer.as_mut().map(|it| it.take_decisions());
-        for decision in classic.into_iter().chain(consumer).flatten() {
+        for decision in self.kinds.all_mut().flat_map(|kind| kind.take_decisions()) {
             self.decisions.note(now.wall, decision);
         }
     }
@@ -122,7 +119,7 @@ impl Group {
         &mut self,
         now: Now,
         label: impl FnOnce() -> MemberLabel,
-        step: &Step,
+        step: &GroupStep,
     ) {
         let error = match step.replies.last() {
             Some((_, Reply::Join(Err(refused)))) => &refused.error,

@@ -7,10 +7,14 @@ use crate::messages::{
     ConsumerHeartbeat, GroupError, Identity, Join, JoinError, LeavingMember, Reply, Sync,
 };
 use crate::topics::Topics;
-use crate::{Now, Step, Ticket};
+use crate::{GroupStep, Now, Step, Ticket};
 use milena_wire::model::CONSUMER_OFFSETS;
 
 use super::Group;
+use super::classic::ClassicGroup;
+use super::consumer::ConsumerGroup;
+use super::epochs::JOINING;
+use super::kind::Kind;
 
 /// The maximum number of protocols per member. Clients send only a few, and each is compared with
 /// those of every other member.
@@ -62,37 +66,38 @@ impl Group {
         join: Join,
         ticket: Ticket,
         topics: &dyn Topics,
-    ) -> Step {
+    ) -> GroupStep {
         if let Err(error) = check_size(&join, self.config.batch_bytes_max) {
             let member_id = join.member_id;
             let refused = Err(JoinError { error, member_id });
             return Step::reply(ticket, Reply::Join(refused));
         }
-        if let Some(consumer) = &mut self.consumer
+        if let Some(consumer) = self.kinds.get_mut::<ConsumerGroup>()
             && !consumer.is_empty()
         {
             let step = consumer.handle_join(now, &self.config, &join, ticket, topics);
             self.take_planned_downgrade();
-            return step;
+            return step.widen();
         }
-        let config = Arc::clone(&self.config);
-        let step = self
-            .classic_or_new()
-            .handle_join(now, &config, join, ticket);
-        self.replace_empty_consumer_group(step)
+        let classic = self
+            .kinds
+            .switch_to(|| ClassicGroup::new(Arc::clone(&self.id)));
+        let step = classic.handle_join(now, &self.config, join, ticket);
+        self.kinds.with_replaced_deleted(step.widen())
     }
 
-    /// Prepends the tombstones of an empty consumer group to a step that makes the group classic.
-    fn replace_empty_consumer_group(&self, step: Step) -> Step {
-        let stays = self.classic.as_ref().is_some_and(|it| it.is_known());
-        match &self.consumer {
-            Some(consumer) if stays || !step.records.is_empty() => Step {
-                records: consumer.tombstones(),
-                ..Step::default()
-            }
-            .then(step),
-            _ => step,
+    /// Restores the previous type if the failed append was to make the group classic. Unlike the
+    /// other types, a classic group can have members before it has a record.
+    pub(super) fn cancel_change_to_classic(&mut self) -> Step {
+        if self.kinds.is_changing()
+            && let Some(classic) = self.kinds.get_mut::<ClassicGroup>()
+            && !classic.is_stored()
+        {
+            let step = classic.release_parked(&GroupError::CoordinatorNotAvailable);
+            self.kinds.remove::<ClassicGroup>();
+            return step;
         }
+        Step::none()
     }
 
     pub(super) fn sync(
@@ -102,20 +107,20 @@ impl Group {
         ticket: Ticket,
         topics: &dyn Topics,
     ) -> Step {
-        if let Some(consumer) = &mut self.consumer {
+        if let Some(consumer) = self.kinds.get_mut::<ConsumerGroup>() {
             return consumer.handle_sync(now, &self.config, &sync, ticket, topics);
         }
-        match &mut self.classic {
+        match self.kinds.get_mut::<ClassicGroup>() {
             Some(classic) => classic.handle_sync(now, sync, ticket),
             None => Step::reply(ticket, Reply::Sync(Err(GroupError::UnknownMemberId))),
         }
     }
 
     pub(super) fn heartbeat(&mut self, now: Now, identity: Identity, ticket: Ticket) -> Step {
-        if let Some(consumer) = &mut self.consumer {
+        if let Some(consumer) = self.kinds.get_mut::<ConsumerGroup>() {
             return consumer.handle_classic_heartbeat(now, &self.config, &identity, ticket);
         }
-        match &mut self.classic {
+        match self.kinds.get_mut::<ClassicGroup>() {
             Some(classic) => classic.handle_heartbeat(now, &identity, ticket),
             None => Step::reply(ticket, Reply::Heartbeat(Err(GroupError::UnknownMemberId))),
         }
@@ -128,12 +133,12 @@ impl Group {
         ticket: Ticket,
         topics: &dyn Topics,
     ) -> Step {
-        if let Some(consumer) = &mut self.consumer {
+        if let Some(consumer) = self.kinds.get_mut::<ConsumerGroup>() {
             let step = consumer.handle_leave(now, &self.config, &leaving, ticket, topics);
             self.take_planned_downgrade();
             return step;
         }
-        match &mut self.classic {
+        match self.kinds.get_mut::<ClassicGroup>() {
             Some(classic) => classic.handle_leave(now, &leaving, ticket),
             // Kafka returns UNKNOWN_MEMBER_ID for each member instead of a top-level error.
             None => {
@@ -149,27 +154,24 @@ impl Group {
         heartbeat: &ConsumerHeartbeat,
         ticket: Ticket,
         topics: &dyn Topics,
-    ) -> Step {
-        let joins = heartbeat.member_epoch == 0;
-        if self.consumer.is_none() && !joins {
-            let error = self.not_found("consumer group");
-            return Step::reply(ticket, Reply::ConsumerHeartbeat(Err(error)));
-        }
-        if self.consumer.is_none() && self.classic.as_ref().is_some_and(|it| !it.is_empty()) {
-            return self.upgrade(now, heartbeat, ticket, topics);
-        }
-        let config = Arc::clone(&self.config);
-        let step = self
-            .consumer_or_new()
-            .handle_heartbeat(now, &config, heartbeat, ticket, topics);
-        self.take_planned_downgrade();
-        match self.classic_tombstone() {
-            Some(tombstone) if !step.records.is_empty() => Step {
-                records: vec![tombstone],
-                ..Step::default()
+    ) -> GroupStep {
+        let joins = heartbeat.member_epoch == JOINING;
+        match self.kinds.kind() {
+            Some(Kind::Consumer(_)) => {}
+            Some(Kind::Classic(classic)) if joins && !classic.is_empty() => {
+                return self.upgrade(now, heartbeat, ticket, topics).widen();
             }
-            .then(step),
-            _ => step,
+            Some(Kind::Classic(_)) | None if joins => {}
+            _ => {
+                let error = self.not_found("consumer group");
+                return Step::reply(ticket, Reply::ConsumerHeartbeat(Err(error)));
+            }
         }
+        let consumer = self
+            .kinds
+            .switch_to(|| ConsumerGroup::new(Arc::clone(&self.id)));
+        let step = consumer.handle_heartbeat(now, &self.config, heartbeat, ticket, topics);
+        self.take_planned_downgrade();
+        self.kinds.with_replaced_deleted(step.widen())
     }
 }

@@ -37,7 +37,7 @@ impl Group {
         topics: &dyn Topics,
     ) -> Step {
         let refused = |error| Step::reply(ticket, Reply::ConsumerHeartbeat(Err(error)));
-        let Some(classic) = &mut self.classic else {
+        let Some(classic) = self.kinds.get_mut::<ClassicGroup>() else {
             return refused(GroupError::UnknownMemberId);
         };
         if let Err(error) = check_upgrade(&self.id, &self.config, classic) {
@@ -75,29 +75,34 @@ impl Group {
         .then(released)
     }
 
-    /// Creates the consumer group that records are replayed into, from the planned upgrade if there
-    /// is one.
-    pub(super) fn new_consumer_group(&mut self) -> ConsumerGroup {
-        match self.migration.upgrade.take() {
-            Some(planned) => {
-                // A classic group that was never stored gets no tombstone, so drop it here.
-                self.classic = None;
-                ConsumerGroup::from_planned(*planned)
-            }
-            None => ConsumerGroup::new(Arc::clone(&self.id)),
+    /// Applies a record of a consumer group. The first one completes a planned upgrade.
+    pub(super) fn replay_consumer(&mut self, record: &Record) {
+        let is_tombstone = record.is_tombstone();
+        let planned = self.migration.upgrade.take_if(|_| !is_tombstone);
+        if planned.is_some() {
+            // A classic group that was never stored gets no tombstone, so drop it here.
+            self.kinds.remove::<ClassicGroup>();
         }
+        let create = || match planned {
+            Some(planned) => ConsumerGroup::from_planned(*planned),
+            None => ConsumerGroup::new(Arc::clone(&self.id)),
+        };
+        self.kinds
+            .replay(is_tombstone, create, |consumer| consumer.replay(record));
     }
 
     /// Picks up a planned downgrade. Called after each step of the consumer group.
     pub(super) fn take_planned_downgrade(&mut self) {
-        let downgrade = self.consumer.as_mut().and_then(|it| it.take_downgrade());
+        let downgrade = self.kinds.get_mut().and_then(ConsumerGroup::take_downgrade);
         self.migration.downgrade = downgrade;
     }
 
     /// Completes a planned downgrade after the classic group's record was replayed.
     pub(super) fn finish_downgrade(&mut self) {
-        let (Some(downgrade), Some(classic)) = (self.migration.downgrade.take(), &mut self.classic)
-        else {
+        let (Some(downgrade), Some(classic)) = (
+            self.migration.downgrade.take(),
+            self.kinds.get_mut::<ClassicGroup>(),
+        ) else {
             return;
         };
         self.decisions
@@ -116,7 +121,10 @@ impl Group {
     /// Cancels a migration whose append failed. The group keeps its previous protocol.
     pub(super) fn drop_migration(&mut self, now: Now) -> Step {
         self.migration.downgrade = None;
-        match (self.migration.upgrade.take(), &mut self.classic) {
+        match (
+            self.migration.upgrade.take(),
+            self.kinds.get_mut::<ClassicGroup>(),
+        ) {
             // Members whose pending joins were rejected need a session timer again.
             (Some(_), Some(classic)) => classic.handle_loaded(now, &self.config),
             _ => Step::none(),

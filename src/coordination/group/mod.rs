@@ -1,4 +1,4 @@
-//! The state machine of one group: its members, in either protocol, and its committed offsets.
+//! The state machine of one group: its members, whatever its type, and its committed offsets.
 //!
 //! `actors::groups::group` drives a [`Group`], which dispatches each request to [`classic`],
 //! [`consumer`] or [`offsets`] and migrates between the two protocols (KIP-848). Invariant: hard
@@ -7,23 +7,28 @@
 pub mod classic;
 pub mod consumer;
 mod decisions;
+mod epochs;
 mod history;
+mod kind;
 mod membership;
 mod migration;
 mod offset_requests;
 pub mod offsets;
 mod removals;
+mod sessions;
 #[cfg(test)]
 mod tests;
+mod topic_cache;
 
 use std::sync::Arc;
 
 use milena_wire::model::{Moment, Offset, ProducerId, Recent, Timestamp};
-use milena_wire::protocol::consumer_offsets::Record;
+use milena_wire::protocol::consumer_offsets::{GroupRecord, Record};
 
 use classic::ClassicGroup;
 use consumer::ConsumerGroup;
 use decisions::{Decision, MemberLabel};
+use kind::{Kind, Kinds, Membership};
 use migration::Migration;
 use offsets::CommittedOffsets;
 use removals::Removals;
@@ -31,18 +36,15 @@ use removals::Removals;
 use super::config::GroupConfig;
 use super::messages::{ClassicDescription, GroupError, Reply, Request, Summary};
 use super::topics::Topics;
-use super::{Now, Step, Ticket};
+use super::work::Outcome;
+use super::{GroupStep, Now, Step, Ticket};
 
-/// A group of either protocol. A group without members, offsets or records ([`Group::is_gone`]) is
+/// A group of any type. A group without members, offsets or records ([`Group::is_gone`]) is
 /// equivalent to one that never existed.
 pub struct Group {
     id: Arc<str>,
     config: Arc<GroupConfig>,
-    /// Present while the log has a record of the classic group, or members are joining it.
-    classic: Option<Box<ClassicGroup>>,
-    /// Likewise for the consumer group. Both are present only until a step is stored, and then this
-    /// one takes precedence.
-    consumer: Option<Box<ConsumerGroup>>,
+    kinds: Kinds,
     migration: Migration,
     offsets: CommittedOffsets,
     /// Deletions that span several steps.
@@ -59,8 +61,7 @@ impl Group {
         Group {
             id,
             config,
-            classic: None,
-            consumer: None,
+            kinds: Kinds::default(),
             migration: Migration::default(),
             offsets: CommittedOffsets::default(),
             removals: Removals::default(),
@@ -84,7 +85,7 @@ impl Group {
         request: Request,
         ticket: Ticket,
         topics: &dyn Topics,
-    ) -> Step {
+    ) -> GroupStep {
         let step = match request {
             Request::Join(join) => {
                 let id = join.member_id.clone();
@@ -94,25 +95,25 @@ impl Group {
                 self.record_rejected_join(now, label, &step);
                 step
             }
-            Request::Sync(sync) => self.sync(now, sync, ticket, topics),
-            Request::Heartbeat(identity) => self.heartbeat(now, identity, ticket),
-            Request::Leave(leaving) => self.leave(now, leaving, ticket, topics),
+            Request::Sync(sync) => self.sync(now, sync, ticket, topics).widen(),
+            Request::Heartbeat(identity) => self.heartbeat(now, identity, ticket).widen(),
+            Request::Leave(leaving) => self.leave(now, leaving, ticket, topics).widen(),
             Request::ConsumerHeartbeat(heartbeat) => {
                 let step = self.consumer_heartbeat(now, &heartbeat, ticket, topics);
                 let label = || MemberLabel::new(&heartbeat.member_id, &heartbeat.client);
                 self.record_rejected_join(now, label, &step);
                 step
             }
-            Request::CommitOffsets(request) => self.commit_offsets(now, &request, ticket),
+            Request::CommitOffsets(request) => self.commit_offsets(now, &request, ticket).widen(),
             Request::FetchOffsets(request) => {
                 Step::reply(ticket, Reply::FetchOffsets(self.fetch_offsets(&request)))
             }
-            Request::DeleteOffsets(requested) => self.delete_offsets(&requested, ticket),
+            Request::DeleteOffsets(requested) => self.delete_offsets(&requested, ticket).widen(),
             Request::DescribeClassic => {
                 Step::reply(ticket, Reply::DescribeClassic(self.describe_classic()))
             }
             Request::DescribeConsumer => {
-                let description = match &self.consumer {
+                let description = match self.kinds.get::<ConsumerGroup>() {
                     Some(consumer) => Ok(consumer.describe(&self.config)),
                     None => Err(self.not_found("consumer group")),
                 };
@@ -122,35 +123,39 @@ impl Group {
             Request::Delete => self.delete(now, ticket),
             Request::Explain => Step::reply(ticket, Reply::Explain(self.explain(now))),
         };
+        self.finish_step(now, step)
+    }
+
+    /// Handles the outcome of work that an earlier step requested.
+    pub fn handle_outcome(&mut self, now: Now, outcome: Outcome, topics: &dyn Topics) -> GroupStep {
+        let step = match self.kinds.current_mut() {
+            Some(kind) => kind.handle_outcome(now, &self.config, outcome, topics),
+            None => Step::none(),
+        };
+        self.finish_step(now, step)
+    }
+
+    fn finish_step(&mut self, now: Now, step: GroupStep) -> GroupStep {
         self.collect_decisions(now);
-        // A newly created protocol state stays empty until the step's records are replayed.
+        // The state of a new type stays empty until the step's records are replayed.
         if step.records.is_empty() {
-            self.drop_blank();
+            self.kinds.drop_gone();
         }
         step
     }
 
     /// Handles one expired deadline. If more are due, [`Group::next_timeout`] is still at or before
     /// `now` afterwards.
-    pub fn handle_timeout(&mut self, now: Now, topics: &dyn Topics) -> Step {
+    pub fn handle_timeout(&mut self, now: Now, topics: &dyn Topics) -> GroupStep {
         let is_due = |at: Option<Moment>| at.is_some_and(|at| at <= now.moment);
-        if let Some(consumer) = &mut self.consumer
-            && is_due(consumer.next_timeout())
-        {
-            let step = consumer.handle_timeout(now, &self.config, topics);
-            self.collect_decisions(now);
+        let due = self
+            .kinds
+            .all_mut()
+            .find(|kind| is_due(kind.next_timeout()));
+        if let Some(kind) = due {
+            let step = kind.handle_timeout(now, &self.config, topics);
             self.take_planned_downgrade();
-            return step;
-        }
-        if let Some(classic) = &mut self.classic
-            && is_due(classic.next_timeout())
-        {
-            let step = classic.handle_timeout(now);
-            self.collect_decisions(now);
-            if step.records.is_empty() {
-                self.drop_blank();
-            }
-            return step;
+            return self.finish_step(now, step);
         }
         if is_due(self.removals.next_timeout()) {
             self.remove_more(now, topics)
@@ -166,10 +171,10 @@ impl Group {
         now: Now,
         topics: &dyn Topics,
         deleted: &[Arc<str>],
-    ) -> Step {
+    ) -> GroupStep {
         self.queue_deleted_topics(now, deleted);
-        let step = match &mut self.consumer {
-            Some(consumer) => consumer.handle_topics_changed(now, &self.config, topics),
+        let step = match self.kinds.current_mut() {
+            Some(kind) => kind.handle_topics_changed(now, &self.config, topics),
             None => Step::none(),
         };
         self.collect_decisions(now);
@@ -177,14 +182,12 @@ impl Group {
     }
 
     /// Starts the members' sessions. Called once all records are loaded.
-    pub fn handle_loaded(&mut self, now: Now) -> Step {
-        let mut step = Step::none();
+    pub fn handle_loaded(&mut self, now: Now) -> GroupStep {
         self.loaded = self.exists().then_some(now.wall);
-        if let Some(classic) = &mut self.classic {
-            step = step.then(classic.handle_loaded(now, &self.config));
-        }
-        if let Some(consumer) = &mut self.consumer {
-            step = step.then(consumer.handle_loaded(now, &self.config));
+        // A release that skipped the records of an unknown type may have reused their group id.
+        let mut step = Step::append(self.kinds.replaced_tombstones());
+        if let Some(kind) = self.kinds.current_mut() {
+            step = step.then(kind.handle_loaded(now, &self.config));
         }
         self.collect_decisions(now);
         step
@@ -192,62 +195,58 @@ impl Group {
 
     /// Rolls back the soft state of the last step after its append failed. Pending requests get a
     /// retriable error.
-    pub fn handle_append_failed(&mut self, now: Now) -> Step {
+    pub fn handle_append_failed(&mut self, now: Now) -> GroupStep {
         self.record_append_failure(now);
         let mut step = self.removals.handle_append_failed(now);
-        step = step.then(self.drop_migration(now));
-        if let Some(classic) = &mut self.classic {
-            step = step.then(classic.handle_append_failed(now));
-        }
-        if let Some(consumer) = &mut self.consumer {
-            step = step.then(consumer.handle_append_failed(now, &self.config));
+        step = step.then(self.drop_migration(now).widen());
+        if let Some(kind) = self.kinds.current_mut() {
+            step = step.then(kind.handle_append_failed(now, &self.config));
         }
         self.collect_decisions(now);
-        self.drop_blank();
+        step = step.then(self.cancel_change_to_classic().widen());
+        self.kinds.drop_gone();
         step
     }
 
     /// Returns when [`Group::handle_timeout`] must be called next.
     pub fn next_timeout(&self) -> Option<Moment> {
-        let classic = self.classic.as_ref().and_then(|it| it.next_timeout());
-        let consumer = self.consumer.as_ref().and_then(|it| it.next_timeout());
-        let removals = self.removals.next_timeout();
-        [classic, consumer, removals].into_iter().flatten().min()
+        let kinds = self.kinds.all().filter_map(Membership::next_timeout);
+        kinds.chain(self.removals.next_timeout()).min()
     }
 
     /// Applies a record to the hard state. The record must belong to this group.
-    pub fn replay(&mut self, record: &Record) {
+    pub fn replay(&mut self, record: &GroupRecord) {
+        let id = &self.id;
+        let is_tombstone = record.is_tombstone();
         match record {
-            Record::Offset {
+            GroupRecord::Base(Record::Offset {
                 topic,
                 partition,
                 value,
                 ..
-            } => self.offsets.replay(topic, *partition, value.as_ref()),
-            Record::ClassicGroup { value, .. } => {
-                if value.is_some() {
-                    self.classic_or_new();
-                }
-                if let Some(classic) = &mut self.classic {
-                    classic.replay(value.as_ref());
-                }
-                if value.is_some() {
+            }) => self.offsets.replay(topic, *partition, value.as_ref()),
+            GroupRecord::Base(Record::ClassicGroup { value, .. }) => {
+                let create = || ClassicGroup::new(Arc::clone(id));
+                self.kinds.replay(is_tombstone, create, |classic| {
+                    classic.replay(value.as_ref())
+                });
+                if !is_tombstone {
                     self.finish_downgrade();
                 }
-                self.drop_blank_classic();
             }
-            consumer => self.replay_consumer(consumer),
+            GroupRecord::Base(record) => self.replay_consumer(record),
+            GroupRecord::Share(_) => {}
         }
     }
 
     /// Applies a transactional record at log offset `at`. Only offset commits can be transactional.
-    pub fn replay_in(&mut self, producer: ProducerId, at: Offset, record: &Record) {
-        if let Record::Offset {
+    pub fn replay_in(&mut self, producer: ProducerId, at: Offset, record: &GroupRecord) {
+        if let GroupRecord::Base(Record::Offset {
             topic,
             partition,
             value,
             ..
-        } = record
+        }) = record
         {
             let partition = (topic, *partition);
             self.offsets
@@ -267,10 +266,7 @@ impl Group {
 
     /// Whether the group has no stored or pending state, so that its actor may stop.
     pub fn is_gone(&self) -> bool {
-        self.classic.is_none()
-            && self.consumer.is_none()
-            && self.offsets.is_empty()
-            && self.removals.is_idle()
+        self.kinds.kind().is_none() && self.offsets.is_empty() && self.removals.is_idle()
     }
 
     /// Returns a snapshot of the hard state for comparison.
@@ -279,52 +275,14 @@ impl Group {
         (
             self.offsets.to_records(&self.id),
             self.offsets.pending(),
-            self.classic.as_ref().and_then(|it| it.to_record()),
-            self.consumer.as_ref().map(|it| it.hard_state()),
+            self.kinds.find().and_then(ClassicGroup::to_record),
+            self.kinds.find().map(ConsumerGroup::hard_state),
         )
-    }
-
-    fn replay_consumer(&mut self, record: &Record) {
-        if !record.is_tombstone() && self.consumer.is_none() {
-            self.consumer = Some(Box::new(self.new_consumer_group()));
-        }
-        if let Some(consumer) = &mut self.consumer {
-            consumer.replay(record);
-        }
-        self.drop_blank_consumer();
-    }
-
-    fn classic_or_new(&mut self) -> &mut ClassicGroup {
-        self.classic
-            .get_or_insert_with(|| Box::new(ClassicGroup::new(Arc::clone(&self.id))))
-    }
-
-    fn consumer_or_new(&mut self) -> &mut ConsumerGroup {
-        self.consumer
-            .get_or_insert_with(|| Box::new(ConsumerGroup::new(Arc::clone(&self.id))))
-    }
-
-    /// Drops the state of a protocol that has nothing stored and nothing pending.
-    fn drop_blank(&mut self) {
-        self.drop_blank_classic();
-        self.drop_blank_consumer();
-    }
-
-    fn drop_blank_classic(&mut self) {
-        if self.classic.as_ref().is_some_and(|it| !it.is_known()) {
-            self.classic = None;
-        }
-    }
-
-    fn drop_blank_consumer(&mut self) {
-        if self.consumer.as_ref().is_some_and(|it| it.is_gone()) {
-            self.consumer = None;
-        }
     }
 
     /// Whether the group exists in Kafka's sense, which includes groups that only have offsets.
     fn exists(&self) -> bool {
-        self.classic.is_some() || self.consumer.is_some() || !self.offsets.is_empty()
+        self.kinds.kind().is_some() || !self.offsets.is_empty()
     }
 
     fn not_found(&self, what: &str) -> GroupError {
@@ -336,24 +294,22 @@ impl Group {
     }
 
     fn describe_classic(&self) -> Result<ClassicDescription, GroupError> {
-        match (&self.consumer, &self.classic) {
-            (Some(_), _) => Err(self.not_found("classic group")),
-            (None, Some(classic)) => Ok(classic.describe()),
-            (None, None) if self.exists() => Ok(ClassicDescription {
+        match self.kinds.kind() {
+            Some(Kind::Classic(classic)) => Ok(classic.describe()),
+            None if self.exists() => Ok(ClassicDescription {
                 state: "Empty",
                 protocol_type: Arc::default(),
                 protocol: Arc::default(),
                 members: Vec::new(),
             }),
-            (None, None) => Err(self.not_found("classic group")),
+            _ => Err(self.not_found("classic group")),
         }
     }
 
     fn summary(&self) -> Option<Summary> {
-        match (&self.consumer, &self.classic) {
-            (Some(consumer), _) => Some(consumer.summary()),
-            (None, Some(classic)) => Some(classic.summary()),
-            (None, None) => self.exists().then(|| Summary {
+        match self.kinds.current() {
+            Some(kind) => Some(kind.summary()),
+            None => self.exists().then(|| Summary {
                 group_id: Arc::clone(&self.id),
                 protocol_type: Arc::default(),
                 state: "Empty",
@@ -363,20 +319,7 @@ impl Group {
     }
 
     /// Returns the tombstones for the group metadata, excluding offsets.
-    fn own_tombstones(&self) -> Vec<Record> {
-        let mut records = match &self.consumer {
-            Some(consumer) => consumer.tombstones(),
-            None => Vec::new(),
-        };
-        records.extend(self.classic_tombstone());
-        records
-    }
-
-    fn classic_tombstone(&self) -> Option<Record> {
-        let classic = self.classic.as_ref()?;
-        classic.is_stored().then(|| Record::ClassicGroup {
-            group: Arc::clone(&self.id),
-            value: None,
-        })
+    fn own_tombstones(&self) -> Vec<GroupRecord> {
+        self.kinds.all().flat_map(Membership::tombstones).collect()
     }
 }

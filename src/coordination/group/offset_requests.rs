@@ -8,7 +8,9 @@ use crate::{Now, Step, Ticket};
 use milena_wire::model::Timestamp;
 
 use super::Group;
+use super::classic::ClassicGroup;
 use super::decisions::RequestKind;
+use super::kind::Membership;
 use super::offsets::{CommittedOffsets, Expiry, Planned};
 
 /// The first versions of OffsetCommit and TxnOffsetCommit that return GROUP_ID_NOT_FOUND for an
@@ -38,11 +40,8 @@ impl Group {
     }
 
     fn check_commit(&mut self, now: Now, request: &CommitOffsets) -> Result<(), GroupError> {
-        if let Some(consumer) = &self.consumer {
-            return consumer.check_commit(request);
-        }
-        if let Some(classic) = &mut self.classic {
-            return classic.check_commit(now, request);
+        if let Some(kind) = self.kinds.current_mut() {
+            return kind.check_commit(now, request);
         }
         if request.identity.generation < 0 {
             return Ok(());
@@ -60,8 +59,8 @@ impl Group {
         &self,
         request: &FetchOffsets,
     ) -> Result<Vec<FetchedOffset>, GroupError> {
-        if let (Some(consumer), Some((member_id, epoch))) = (&self.consumer, &request.member) {
-            consumer.check_fetch(member_id, *epoch)?;
+        if let Some(kind) = self.kinds.current() {
+            kind.check_fetch(request.member.as_ref().map(|(id, epoch)| (&**id, *epoch)))?;
         }
         Ok(self.offsets.fetch(request))
     }
@@ -83,26 +82,22 @@ impl Group {
         if !self.exists() {
             return Err(self.not_found("group"));
         }
-        match &self.classic {
-            Some(classic) if self.consumer.is_none() => classic.check_delete_offsets(),
-            _ => Ok(()),
-        }
+        self.kinds
+            .current()
+            .map_or(Ok(()), Membership::check_delete_offsets)
     }
 
     /// Whether any member subscribes to the topic.
     pub(super) fn is_subscribed_to(&self, topic: &str) -> bool {
-        match (&self.consumer, &self.classic) {
-            (Some(consumer), _) => consumer.is_subscribed_to(topic),
-            (None, Some(classic)) => classic.is_subscribed_to(topic),
-            (None, None) => false,
-        }
+        self.kinds
+            .current()
+            .is_some_and(|kind| kind.is_subscribed_to(topic))
     }
 
     /// Returns when the retention period of offsets starts (Kafka's `offsetExpirationCondition`).
     pub(super) fn offset_expiry(&self) -> Expiry {
-        let classic = match (&self.consumer, &self.classic) {
-            (None, Some(classic)) => classic,
-            _ => return Expiry::SinceCommit,
+        let Some(classic) = self.kinds.get::<ClassicGroup>() else {
+            return Expiry::SinceCommit;
         };
         if classic.protocol_type().is_none() {
             return Expiry::SinceCommit;

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use crate::messages::{GroupError, Reply};
 use crate::topics::Topics;
-use crate::{Now, Step, Ticket};
+use crate::{GroupStep, Now, Step, Ticket};
 use milena_wire::model::Moment;
-use milena_wire::protocol::consumer_offsets::Record;
+use milena_wire::protocol::consumer_offsets::GroupRecord;
 
 use super::Group;
 use super::offsets::BatchSpace;
@@ -48,7 +48,7 @@ impl Removals {
     }
 
     /// Fails pending DeleteGroups requests and schedules a retry of the background deletions.
-    pub(super) fn handle_append_failed(&mut self, now: Now) -> Step {
+    pub(super) fn handle_append_failed(&mut self, now: Now) -> GroupStep {
         let deleting = std::mem::take(&mut self.deleting);
         if self.due.is_some() {
             self.reschedule(Now {
@@ -78,33 +78,29 @@ fn delete_replies(tickets: Vec<Ticket>, result: &Result<(), GroupError>) -> Vec<
 
 impl Group {
     /// Handles DeleteGroups. The reply is sent with the last batch of tombstones.
-    pub(super) fn delete(&mut self, now: Now, ticket: Ticket) -> Step {
+    pub(super) fn delete(&mut self, now: Now, ticket: Ticket) -> GroupStep {
         self.removals.deleting.push(ticket);
         self.delete_more(now)
     }
 
-    fn delete_more(&mut self, now: Now) -> Step {
+    fn delete_more(&mut self, now: Now) -> GroupStep {
         if let Err(error) = self.check_delete() {
             return self.reject_deletion(now, error);
         }
         let mut space = BatchSpace::new(self.config.batch_bytes_max);
-        let mut removal = self.offsets.plan_all(&self.id, &mut space);
+        let removal = self.offsets.plan_all(&self.id, &mut space);
         if removal.has_more && removal.records.is_empty() {
             return self.reject_deletion(now, GroupError::TooLarge);
         }
-        let mut replies = Vec::new();
-        if !removal.has_more && self.add_own_tombstones(&mut removal.records, &mut space) {
-            replies = delete_replies(std::mem::take(&mut self.removals.deleting), &Ok(()));
+        let mut step = Step::append(removal.records).widen();
+        if !removal.has_more && self.add_own_tombstones(&mut step.records, &mut space) {
+            step.replies = delete_replies(std::mem::take(&mut self.removals.deleting), &Ok(()));
         }
         self.removals.reschedule(now);
-        Step {
-            records: removal.records,
-            replies,
-            ..Step::default()
-        }
+        step
     }
 
-    fn reject_deletion(&mut self, now: Now, error: GroupError) -> Step {
+    fn reject_deletion(&mut self, now: Now, error: GroupError) -> GroupStep {
         let tickets = std::mem::take(&mut self.removals.deleting);
         self.removals.reschedule(now);
         Step {
@@ -126,16 +122,12 @@ impl Group {
 
     /// Whether the group has members or a rebalance in progress.
     fn has_members(&self) -> bool {
-        match (&self.consumer, &self.classic) {
-            (Some(consumer), _) => !consumer.is_empty(),
-            (None, Some(classic)) => !classic.is_empty(),
-            (None, None) => false,
-        }
+        self.kinds.current().is_some_and(|kind| !kind.is_empty())
     }
 
     /// Appends the tombstones of the group metadata, which are few because the group is empty.
     /// Returns `false` if they need a batch of their own.
-    fn add_own_tombstones(&self, records: &mut Vec<Record>, space: &mut BatchSpace) -> bool {
+    fn add_own_tombstones(&self, records: &mut Vec<GroupRecord>, space: &mut BatchSpace) -> bool {
         let own = self.own_tombstones();
         let fits = own
             .iter()
@@ -149,9 +141,9 @@ impl Group {
 
     /// Enforces `offsets.retention.minutes`: removes expired offsets, and the group itself once it
     /// has neither members nor offsets.
-    pub fn handle_expiry(&mut self, now: Now) -> Step {
+    pub fn handle_expiry(&mut self, now: Now) -> GroupStep {
         let mut space = BatchSpace::new(self.config.batch_bytes_max);
-        let mut removal = self.offsets.plan_expiry(
+        let removal = self.offsets.plan_expiry(
             &self.id,
             self.offset_expiry(),
             self.config.offsets_retention,
@@ -159,17 +151,15 @@ impl Group {
             &|topic| self.is_subscribed_to(topic),
             &mut space,
         );
+        let mut step = Step::append(removal.records).widen();
         let mut has_more = removal.has_more;
         if !has_more && !removal.keeps_some && !self.has_members() {
-            has_more = !self.add_own_tombstones(&mut removal.records, &mut space);
+            has_more = !self.add_own_tombstones(&mut step.records, &mut space);
         }
         // A tombstone that fits in no batch is retried at the next periodic check.
-        self.removals.expiring = has_more && !removal.records.is_empty();
+        self.removals.expiring = has_more && !step.records.is_empty();
         self.removals.reschedule(now);
-        Step {
-            records: removal.records,
-            ..Step::default()
-        }
+        step
     }
 
     /// Schedules the removal of offsets whose topic was deleted while no coordinator had the group
@@ -190,7 +180,7 @@ impl Group {
     }
 
     /// Plans the next batch of the remaining deletions.
-    pub(super) fn remove_more(&mut self, now: Now, topics: &dyn Topics) -> Step {
+    pub(super) fn remove_more(&mut self, now: Now, topics: &dyn Topics) -> GroupStep {
         if self.removals.is_deleting() {
             return self.delete_more(now);
         }
@@ -204,7 +194,7 @@ impl Group {
         }
     }
 
-    fn remove_deleted_topic_offsets(&mut self, now: Now, topics: &dyn Topics) -> Step {
+    fn remove_deleted_topic_offsets(&mut self, now: Now, topics: &dyn Topics) -> GroupStep {
         let mut space = BatchSpace::new(self.config.batch_bytes_max);
         let removal = self.offsets.plan_topics_gone(
             &self.id,
@@ -217,9 +207,6 @@ impl Group {
             self.removals.topics.clear();
         }
         self.removals.reschedule(now);
-        Step {
-            records: removal.records,
-            ..Step::default()
-        }
+        Step::append(removal.records).widen()
     }
 }

@@ -1,5 +1,4 @@
-//! Finalized features: `metadata.version`, `group.version` and `transaction.version` (KIP-584,
-//! KIP-778, KIP-848, KIP-890).
+//! Finalized features, such as `metadata.version` and `group.version` (KIP-584, KIP-778).
 //!
 //! The ranges and levels match a Kafka 4.4 cluster, so that Kafka's tools recognise them. A new
 //! cluster starts at the highest levels; a cluster created by an earlier release keeps its levels
@@ -27,6 +26,36 @@ pub const GROUP_VERSION: &str = "group.version";
 /// The feature that bumps the producer epoch after each transaction at level 2.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
+/// The feature that enables share groups (KIP-932) at level 1, and their dead-letter topics
+/// (KIP-1191) at level 2.
+pub const SHARE_VERSION: &str = "share.version";
+const SHARE_VERSION_MAX: i16 = 2;
+
+/// The feature that enables streams groups (KIP-1071) at level 1.
+pub const STREAMS_VERSION: &str = "streams.version";
+const STREAMS_VERSION_MAX: i16 = 1;
+
+/// The level of [`RECORDS_VERSION`] of the first release with share and streams groups.
+const RECORDS_LEVEL_WITH_GROUP_TYPES: i16 = 4;
+
+/// Returns the level of [`SHARE_VERSION`].
+pub fn share_level(image: &Image) -> i16 {
+    image
+        .features
+        .get(SHARE_VERSION)
+        .copied()
+        .unwrap_or_default()
+}
+
+/// Returns the level of [`STREAMS_VERSION`].
+pub fn streams_level(image: &Image) -> i16 {
+    image
+        .features
+        .get(STREAMS_VERSION)
+        .copied()
+        .unwrap_or_default()
+}
+
 /// Eligible leader replicas (KIP-966). The controller tracks them at every level, so the feature
 /// can be enabled but not disabled.
 const ELR_VERSION: &str = "eligible.leader.replicas.version";
@@ -52,6 +81,8 @@ pub const FEATURES: &[(&str, i16, i16)] = &[
     (GROUP_VERSION, 0, 1),
     (METADATA_VERSION, METADATA_VERSION_MIN, METADATA_VERSION_MAX),
     (RECORDS_VERSION, 1, RECORDS_VERSION_MAX),
+    (SHARE_VERSION, 0, SHARE_VERSION_MAX),
+    (STREAMS_VERSION, 0, STREAMS_VERSION_MAX),
     (TRANSACTION_VERSION, 0, 2),
 ];
 
@@ -60,16 +91,22 @@ impl Planner<'_, '_> {
     ///
     /// A new cluster gets the highest levels. An existing cluster keeps its levels, except that
     /// [`RECORDS_VERSION`] is raised where that is safe: to the maximum on a single node, and to 1
-    /// otherwise, because releases below level 1 supported only one node.
+    /// otherwise, because releases below level 1 supported only one node. A single node also
+    /// enables share and streams groups, once, when it first runs a release that has them.
     pub(super) fn finalize_features(&mut self) {
         let is_new = !self.image().features.contains_key(METADATA_VERSION);
         let is_alone = self.config().is_alone && self.image().brokers.len() == 1;
         let readable = if is_alone { RECORDS_VERSION_MAX } else { 1 };
         let records = (!is_new && records_level(self.image()) < readable)
             .then_some((RECORDS_VERSION, readable));
+        let gains_group_types = is_alone
+            && records.is_some()
+            && records_level(self.image()) < RECORDS_LEVEL_WITH_GROUP_TYPES;
         let levels = FEATURES
             .iter()
-            .filter(|_| is_new)
+            .filter(|(name, ..)| {
+                is_new || gains_group_types && [SHARE_VERSION, STREAMS_VERSION].contains(name)
+            })
             .map(|(name, _, highest)| (*name, *highest))
             .chain(records);
         for (name, level) in levels {

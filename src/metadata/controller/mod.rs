@@ -31,7 +31,8 @@ mod unclean_elections;
 
 pub use features::{
     FEATURES, GROUP_VERSION, METADATA_VERSION, METADATA_VERSION_MAX, METADATA_VERSION_MIN,
-    RECORDS_VERSION, RECORDS_VERSION_MAX, TRANSACTION_VERSION, records_level,
+    RECORDS_VERSION, RECORDS_VERSION_MAX, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION,
+    records_level, share_level, streams_level,
 };
 pub use pipeline::{ControllerUnavailable, Leadership, Pipeline, ProposeError, Step};
 pub use requests::{

@@ -20,6 +20,7 @@ mod join;
 mod leave;
 mod member;
 mod members;
+mod membership;
 mod new_member;
 mod rebalance;
 mod replay;

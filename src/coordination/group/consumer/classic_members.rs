@@ -12,12 +12,13 @@ use bytes::Bytes;
 
 use super::heartbeat::{Outcome, Progress, ResolvedMember};
 use super::plan::Plan;
-use super::sessions::{Deadline, milliseconds};
+use super::sessions::Deadline;
 use super::state::Member;
 use super::{ConsumerGroup, session_timeout};
 use crate::config::{GroupConfig, MigrationPolicy};
 use crate::group::classic::own_protocols;
 use crate::group::decisions::Decision;
+use crate::group::sessions::milliseconds;
 use crate::messages::{
     GroupError, Identity, Join, JoinError, Joined, LeavingMember, Reply, Sync, Synced,
 };

@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
-use super::sessions::{Deadline, milliseconds};
+use super::sessions::Deadline;
 use super::state::Member;
 use super::{ConsumerGroup, session_timeout};
 use crate::config::GroupConfig;
 use crate::group::decisions::{Decision, MemberLabel, MemberList, TimeoutKind};
 use crate::group::history::CurrentStatus;
+use crate::group::sessions::milliseconds;
 use crate::messages::Client;
 use milena_wire::protocol::consumer_offsets::{MemberState, MemberValue};
 

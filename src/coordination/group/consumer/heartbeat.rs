@@ -8,16 +8,11 @@ use super::plan::Plan;
 use super::reconcile::Reconciliation;
 use super::state::{Member, regex_of};
 use crate::group::decisions::Decision;
+use crate::group::epochs::check_member_epoch;
+pub(super) use crate::group::epochs::{JOINING, LEAVING, LEAVING_STATIC};
 use crate::messages::{ConsumerHeartbeat, ConsumerHeartbeatReply, GroupError};
 use milena_wire::model::TopicId;
 use milena_wire::protocol::consumer_offsets::{Assignment, MemberState, MemberValue, Record};
-
-/// The member epoch of a join.
-pub(super) const JOINING: i32 = 0;
-/// The member epoch of a leave.
-pub(super) const LEAVING: i32 = -1;
-/// The member epoch of a static member that leaves temporarily.
-pub(super) const LEAVING_STATIC: i32 = -2;
 
 /// Validates the request fields (Kafka's `throwIfConsumerGroupHeartbeatRequestIsInvalid`).
 pub(super) fn validate(
@@ -406,21 +401,7 @@ fn check_epoch(member: &Member, request: &ConsumerHeartbeat) -> Result<(), Group
                 .as_ref()
                 .is_some_and(|owned| member.assigned.includes(owned))
     };
-    if received == JOINING || received == member.epoch {
-        return Ok(());
-    }
-    let order = if received > member.epoch {
-        "greater"
-    } else {
-        "smaller"
-    };
-    if received < member.epoch && missed_a_response() {
-        return Ok(());
-    }
-    Err(GroupError::FencedMemberEpoch(format!(
-        "The consumer group member has a {order} member epoch ({received}) than the one known by the group coordinator ({}). The member must abandon all its partitions and rejoin.",
-        member.epoch
-    )))
+    check_member_epoch("consumer", received, member.epoch, missed_a_response)
 }
 
 /// Applies the fields of a heartbeat to a member's metadata.

@@ -13,6 +13,7 @@ mod downgrade;
 mod explain;
 mod fencing;
 mod heartbeat;
+mod membership;
 mod owned;
 mod permission_check;
 mod permissions;
@@ -22,7 +23,6 @@ mod regexes;
 mod sessions;
 mod state;
 mod target;
-mod topic_cache;
 mod upgrade;
 
 #[cfg(test)]
@@ -38,14 +38,15 @@ pub use self::upgrade::CannotUpgrade;
 use self::heartbeat::{LEAVING, LEAVING_STATIC, Outcome};
 use self::permissions::Permissions;
 use self::plan::{Context, Plan};
-use self::sessions::{Deadline, Sessions, milliseconds};
+use self::sessions::Deadline;
 use self::state::{Member, State, regex_of};
-use self::topic_cache::TopicCache;
 use super::super::config::GroupConfig;
 use super::super::messages::{ConsumerHeartbeat, ConsumerHeartbeatReply, GroupError, Reply};
 use super::super::topics::Topics;
 use super::super::{Now, Step, Ticket};
 use super::decisions::Decision;
+use super::sessions::{Sessions, as_milliseconds, milliseconds};
+use super::topic_cache::TopicCache;
 use milena_wire::model::Moment;
 use milena_wire::protocol::consumer_offsets::{MemberState, Record};
 
@@ -54,7 +55,7 @@ use milena_wire::protocol::consumer_offsets::{MemberState, Record};
 pub struct ConsumerGroup {
     id: Arc<str>,
     state: State,
-    sessions: Sessions,
+    sessions: Sessions<Deadline>,
     known: TopicCache,
     permissions: Permissions,
     /// Whether the subscribed topics may have changed since their hash was stored.
@@ -427,7 +428,7 @@ fn session_timeout(config: &GroupConfig, member: &Member) -> Duration {
 }
 
 fn interval_ms(config: &GroupConfig) -> i32 {
-    i32::try_from(config.consumer_heartbeat_interval.as_millis()).unwrap_or(i32::MAX)
+    as_milliseconds(config.consumer_heartbeat_interval)
 }
 
 /// Returns the time remaining until a wall-clock timestamp.

@@ -14,8 +14,9 @@ use super::plan::Plan;
 use super::state::{Member, State, regex_of};
 use crate::config::GroupConfig;
 use crate::group::decisions::{Decision, MemberList};
+use crate::group::epochs::may_compute_assignment;
 use milena_wire::assignment::{Assignor, SubscribedTopic, Subscriber, Subscriptions};
-use milena_wire::model::{Timestamp, TopicId};
+use milena_wire::model::TopicId;
 use milena_wire::protocol::consumer_offsets::{Assignment, MemberValue, Record, TargetEpochValue};
 
 /// A member's target assignment and its epoch.
@@ -38,19 +39,15 @@ pub(super) fn preferred_assignor<'a>(
         .max_by_key(|name| votes.get(*name).copied().unwrap_or(0))
 }
 
-fn may_compute(state: &State, config: &GroupConfig, now: Timestamp) -> bool {
-    let interval = i64::try_from(config.consumer_assignment_interval.as_millis());
-    let since = now.0.saturating_sub(state.target_computed.0);
-    // A negative difference means that the clock was set back, which must not stall the group.
-    state.target_computed.0 == 0 || since < 0 || since >= interval.unwrap_or(i64::MAX)
-}
-
 impl Plan<'_> {
     /// Returns the member's target, recomputing it if it is outdated and the interval has elapsed.
     pub(super) fn target(&mut self, id: &Arc<str>, member: &Member) -> Target {
         let state = self.context.state;
         let is_current = state.target_epoch >= self.epoch;
-        if !is_current && may_compute(state, self.context.config, self.context.now.wall) {
+        let interval = self.context.config.consumer_assignment_interval;
+        if !is_current
+            && may_compute_assignment(state.target_computed, interval, self.context.now.wall)
+        {
             return self.compute_target(id, member);
         }
         let source = self.replaced.as_ref().unwrap_or(id);

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use super::ConsumerGroup;
 use super::owned::OwnedPartitions;
 use super::state::{Counts, Member, count};
-use super::topic_cache::TopicCache;
 use crate::Now;
 use crate::config::GroupConfig;
 use crate::group::classic::{ClassicGroup, Member as ClassicMember};
+use crate::group::topic_cache::TopicCache;
 use crate::topics::Topics;
 use milena_wire::model::Timestamp;
 use milena_wire::protocol::consumer_offsets::{

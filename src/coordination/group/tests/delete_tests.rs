@@ -5,12 +5,12 @@ use std::sync::Arc;
 use super::harness::{GROUP, Harness, commit_by};
 use crate::config::GroupConfig;
 use crate::messages::{GroupError, Reply, Request};
-use crate::{Step, Ticket};
+use crate::{GroupStep, Ticket};
 use milena_wire::model::Timestamp;
-use milena_wire::protocol::consumer_offsets::{ClassicGroupValue, Record};
+use milena_wire::protocol::consumer_offsets::{ClassicGroupValue, GroupRecord, Record};
 
-fn empty_group_record() -> Record {
-    Record::ClassicGroup {
+fn empty_group_record() -> GroupRecord {
+    GroupRecord::Base(Record::ClassicGroup {
         group: Arc::from(GROUP),
         value: Some(ClassicGroupValue {
             protocol_type: Arc::from("consumer"),
@@ -20,7 +20,7 @@ fn empty_group_record() -> Record {
             state_since: Timestamp(1),
             members: Vec::new(),
         }),
-    }
+    })
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn large_group() -> Harness {
 }
 
 /// Handles DeleteGroups without running the follow-up steps.
-fn begin(group: &mut Harness, ticket: u64) -> Step {
+fn begin(group: &mut Harness, ticket: u64) -> GroupStep {
     let now = group.now();
     let ticket = Ticket(ticket);
     group

@@ -39,7 +39,7 @@ fn load_empty(group: &mut Harness, protocol_type: &str, since: Timestamp) {
             members: Vec::new(),
         }),
     };
-    group.log.push(record);
+    group.log.push(record.into());
     group.reload();
 }
 
@@ -79,7 +79,7 @@ fn offsets_of_an_emptied_group_expire_from_when_it_became_empty() {
         group: Arc::from(GROUP),
         value: None,
     };
-    assert_eq!(group.log.last(), Some(&tombstone));
+    assert_eq!(group.log.last(), Some(&tombstone.into()));
     group.assert_state_matches_log();
 }
 

@@ -205,7 +205,7 @@ fn empty_classic_group_becomes_a_consumer_group_and_keeps_its_offsets() {
         group: Arc::from(GROUP),
         value: None,
     };
-    assert_eq!(group.log[before], tombstone);
+    assert_eq!(group.log[before], tombstone.into());
     assert_eq!(topics(&mut group), ["read"]);
     match group.call(Request::Summarize) {
         Reply::Summarize(Some(summary)) => assert_eq!(summary.group_type, "consumer"),

@@ -12,9 +12,9 @@ use crate::messages::{
     CommitOffset, CommitOffsets, FetchOffsets, FetchedOffset, GroupError, Identity, Reply, Request,
 };
 use crate::topics::{TopicMetadata, Topics};
-use crate::{Now, Step, Ticket};
+use crate::{GroupStep, Now, Ticket};
 use milena_wire::model::{LeaderEpoch, Moment, Offset, ProducerId, Timestamp, TopicId, Uuid};
-use milena_wire::protocol::consumer_offsets::{Record, decode, encode};
+use milena_wire::protocol::consumer_offsets::{Decoder, GroupRecord};
 
 /// Topic metadata that a test can change.
 #[derive(Debug, Default)]
@@ -70,7 +70,7 @@ pub(crate) struct Harness {
     pub(crate) group: Group,
     pub(crate) config: Arc<GroupConfig>,
     pub(crate) cluster: Cluster,
-    pub(crate) log: Vec<Record>,
+    pub(crate) log: Vec<GroupRecord>,
     /// The producers of transactional records, by log index.
     transactions: BTreeMap<usize, ProducerId>,
     /// Transaction markers: the log index they precede, the producer, and whether they commit.
@@ -147,7 +147,7 @@ impl Harness {
     }
 
     /// Fails the append of a step's records.
-    pub(crate) fn fail_append(&mut self, step: Step) {
+    pub(crate) fn fail_append(&mut self, step: GroupStep) {
         if step.records.is_empty() {
             return self.store(step);
         }
@@ -222,7 +222,7 @@ impl Harness {
     }
 
     /// Appends and replays a step's records, and delivers its replies.
-    pub(crate) fn store(&mut self, step: Step) {
+    pub(crate) fn store(&mut self, step: GroupStep) {
         if self.fail_next_append && !step.records.is_empty() {
             self.fail_next_append = false;
             return self.fail_append(step);
@@ -230,8 +230,10 @@ impl Harness {
         for record in step.records {
             let at = self.log.len();
             // The decoded record must equal the one that is replayed directly.
-            let encoded = encode(&record).unwrap();
-            let read = decode(&encoded.key, encoded.value.as_deref()).unwrap();
+            let encoded = record.encode().unwrap();
+            let read = Decoder::default()
+                .decode_any(&encoded.key, encoded.value.as_deref())
+                .unwrap();
             assert_eq!(read.as_ref(), Some(&record));
             match step.transaction {
                 Some(producer) => {
@@ -281,7 +283,7 @@ impl Harness {
     /// Asserts that the hard state equals a replay of the log, and of the compacted log with and
     /// without its tombstones.
     pub(crate) fn assert_state_matches_log(&self) {
-        let of = |log: &[Record]| replayed(log, &self.config).hard_state();
+        let of = |log: &[GroupRecord]| replayed(log, &self.config).hard_state();
         let state = self.group.hard_state();
         let replayed = self.replayed().hard_state();
         assert_eq!(state, replayed, "the log is {:#?}", self.log);
@@ -352,18 +354,18 @@ pub(crate) fn commit_by(
     }
 }
 
-pub(crate) fn replayed(log: &[Record], config: &Arc<GroupConfig>) -> Group {
+pub(crate) fn replayed(log: &[GroupRecord], config: &Arc<GroupConfig>) -> Group {
     let mut group = Group::new(Arc::from(GROUP), Arc::clone(config));
     log.iter().for_each(|record| group.replay(record));
     group
 }
 
 /// Keeps the last record of each key, in log order.
-fn compact(log: &[Record]) -> Vec<Record> {
+fn compact(log: &[GroupRecord]) -> Vec<GroupRecord> {
     let last: BTreeMap<_, usize> = log
         .iter()
         .enumerate()
-        .map(|(at, record)| (encode(record).unwrap().key, at))
+        .map(|(at, record)| (record.encode().unwrap().key, at))
         .collect();
     let kept: BTreeSet<usize> = last.into_values().collect();
     kept.into_iter().map(|at| log[at].clone()).collect()

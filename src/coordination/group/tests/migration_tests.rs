@@ -13,7 +13,7 @@ use crate::messages::{
 };
 
 use milena_wire::model::Uuid;
-use milena_wire::protocol::consumer_offsets::{Assignment, Record};
+use milena_wire::protocol::consumer_offsets::{Assignment, GroupRecord, Record};
 use milena_wire::protocol::consumer_protocol::{MemberAssignment, Subscription};
 
 const FOO: Uuid = Uuid([1; 16]);
@@ -615,7 +615,9 @@ fn mixed_group_survives_a_coordinator_change() {
 
 fn world_epoch(world: &Harness) -> i32 {
     let mut generations = world.log.iter().rev().filter_map(|record| match record {
-        Record::ClassicGroup { value, .. } => value.as_ref().map(|value| value.generation),
+        GroupRecord::Base(Record::ClassicGroup { value, .. }) => {
+            value.as_ref().map(|value| value.generation)
+        }
         _ => None,
     });
     generations.next().unwrap()

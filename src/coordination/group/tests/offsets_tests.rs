@@ -195,7 +195,7 @@ fn offset_delete_removes_offsets_and_ignores_missing_ones() {
         partition: 0,
         value: None,
     };
-    assert_eq!(group.log[2..], [tombstone]);
+    assert_eq!(group.log[2..], [tombstone.into()]);
     assert_eq!(group.fetch_all(), [("t".to_owned(), 1, 2)]);
     group.call(Request::DeleteOffsets(vec![(Arc::from("t"), vec![1])]));
     assert!(group.group.is_gone());

@@ -17,7 +17,7 @@ use crate::messages::{
     Request, Sync,
 };
 use milena_wire::model::Uuid;
-use milena_wire::protocol::consumer_offsets::{Assignment, Record};
+use milena_wire::protocol::consumer_offsets::{Assignment, GroupRecord, Record};
 use milena_wire::protocol::consumer_protocol::{MemberAssignment, Subscription};
 
 const CLIENTS: usize = 3;
@@ -394,12 +394,12 @@ impl World {
         let mut generation = -1;
         for record in &self.group.log {
             match record {
-                Record::ConsumerGroup { value, .. } => {
+                GroupRecord::Base(Record::ConsumerGroup { value, .. }) => {
                     let next = value.map_or(-1, |value| value.epoch);
                     assert!(next == -1 || next > epoch, "{:#?}", self.group.log);
                     epoch = next;
                 }
-                Record::ClassicGroup { value, .. } => {
+                GroupRecord::Base(Record::ClassicGroup { value, .. }) => {
                     let next = value.as_ref().map_or(-1, |value| value.generation);
                     assert!(next == -1 || next >= generation, "{:#?}", self.group.log);
                     generation = next;

@@ -46,7 +46,7 @@ fn each_incarnation_gets_a_higher_epoch_and_the_first_finalizes_features() {
     assert_eq!(cluster.image().features.get(RECORDS_VERSION), Some(&3));
     assert_eq!(
         cluster.image().features.len(),
-        5,
+        7,
         "unsupported features are not finalized"
     );
     assert_eq!(

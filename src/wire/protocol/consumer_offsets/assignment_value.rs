@@ -86,7 +86,9 @@ pub(super) fn put_current(
 
 /// Parses the partitions by topic, and the assignment epochs of the topics that have them. As in
 /// Kafka, the last occurrence of a duplicate topic or partition wins.
-fn parse_topics(reader: &mut Reader<'_>) -> Result<(Assignment, Assignment), ProtocolError> {
+pub(super) fn parse_topics(
+    reader: &mut Reader<'_>,
+) -> Result<(Assignment, Assignment), ProtocolError> {
     let mut assignment = Assignment::new();
     let mut epochs_by_topic = Assignment::new();
     for _ in 0..reader.count(true, TOPIC_BYTES_MIN)? {
@@ -136,7 +138,7 @@ fn in_order(partitions: Vec<i32>, epochs: Option<Vec<i32>>) -> (Vec<i32>, Option
     }
 }
 
-fn put_topics(
+pub(super) fn put_topics(
     buffer: &mut BytesMut,
     assignment: &Assignment,
     epochs: &BTreeMap<TopicId, Vec<i32>>,
@@ -157,7 +159,7 @@ fn put_topics(
     Ok(())
 }
 
-fn put_numbers(buffer: &mut BytesMut, numbers: &[i32]) -> Result<(), ProtocolError> {
+pub(super) fn put_numbers(buffer: &mut BytesMut, numbers: &[i32]) -> Result<(), ProtocolError> {
     put_count(buffer, true, numbers.len())?;
     numbers.iter().for_each(|number| buffer.put_i32(*number));
     Ok(())

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use super::key::{self, Key};
-use super::{Record, assignment_value, classic_value, consumer_value, offset_value};
+use super::share::{self, ShareRecord};
+use super::{GroupRecord, Record, assignment_value, classic_value, consumer_value, offset_value};
 use crate::protocol::{EncodedRecord, ProtocolError};
 
 /// The capacity of the decoder's name cache, which is cleared when it is full.
@@ -18,13 +19,33 @@ const NAMES_MAX: usize = 65_536;
 /// Encodes a record in the versions that Kafka 4.3 writes. Fails if a string exceeds the format's
 /// limit (32,767 bytes in keys and in the values of classic groups).
 pub fn encode(record: &Record) -> Result<EncodedRecord, ProtocolError> {
+    encode_with(Key::of(record), record.is_tombstone(), |buffer| {
+        put_value(buffer, record)
+    })
+}
+
+impl GroupRecord {
+    /// Encodes the record; see [`encode`].
+    pub fn encode(&self) -> Result<EncodedRecord, ProtocolError> {
+        encode_with(self.key(), self.is_tombstone(), |buffer| match self {
+            GroupRecord::Base(record) => put_value(buffer, record),
+            GroupRecord::Share(record) => record.put_value(buffer),
+        })
+    }
+}
+
+fn encode_with(
+    key: Key<'_>,
+    is_tombstone: bool,
+    put_value: impl FnOnce(&mut BytesMut) -> Result<(), ProtocolError>,
+) -> Result<EncodedRecord, ProtocolError> {
     let mut buffer = BytesMut::with_capacity(128);
-    Key::of(record).put(&mut buffer)?;
+    key.put(&mut buffer)?;
     let key = buffer.split().freeze();
-    if record.is_tombstone() {
+    if is_tombstone {
         return Ok(EncodedRecord { key, value: None });
     }
-    put_value(&mut buffer, record)?;
+    put_value(&mut buffer)?;
     Ok(EncodedRecord {
         key,
         value: Some(buffer.freeze()),
@@ -50,7 +71,7 @@ fn put_value(buffer: &mut BytesMut, record: &Record) -> Result<(), ProtocolError
     }
 }
 
-fn put_some<Value>(
+pub(super) fn put_some<Value>(
     buffer: &mut BytesMut,
     value: &Option<Value>,
     put: impl FnOnce(&mut BytesMut, &Value) -> Result<(), ProtocolError>,
@@ -81,24 +102,45 @@ impl Decoder {
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<Option<Record>, ProtocolError> {
-        Ok(match Key::parse(key)? {
+        Ok(match self.decode_any(key, value)? {
+            Some(GroupRecord::Base(record)) => Some(record),
+            _ => None,
+        })
+    }
+
+    /// Like [`Decoder::decode`], for the records of every group type.
+    #[doc(hidden)]
+    pub fn decode_any(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<Option<GroupRecord>, ProtocolError> {
+        let (id, group, second) = match Key::parse(key)? {
             Some(Key::Offset {
                 group,
                 topic,
                 partition,
-            }) => Some(Record::Offset {
-                group: self.name(group),
-                topic: self.name(topic),
-                partition,
-                value: value.map(offset_value::parse).transpose()?,
-            }),
-            Some(Key::Group { id, group }) => Some(decode_group(id, self.name(group), value)?),
-            Some(Key::Part { id, group, second }) => {
-                let group = self.name(group);
-                Some(decode_part(id, group, Arc::from(second), value)?)
+            }) => {
+                return Ok(Some(GroupRecord::Base(Record::Offset {
+                    group: self.name(group),
+                    topic: self.name(topic),
+                    partition,
+                    value: value.map(offset_value::parse).transpose()?,
+                })));
             }
-            None => None,
-        })
+            Some(Key::Group { id, group }) => (id, self.name(group), None),
+            Some(Key::Part { id, group, second }) => {
+                (id, self.name(group), Some(Arc::from(second)))
+            }
+            None => return Ok(None),
+        };
+        Ok(Some(match (id, second) {
+            (share::MEMBER..=share::STATE_PARTITIONS, member) => {
+                ShareRecord::decode(id, group, member.unwrap_or_default(), value)?.into()
+            }
+            (_, None) => decode_group(id, group, value)?.into(),
+            (_, Some(second)) => decode_part(id, group, second, value)?.into(),
+        }))
     }
 
     fn name(&mut self, name: &str) -> Arc<str> {

@@ -98,7 +98,7 @@ pub(super) fn parse_member(bytes: &[u8]) -> Result<MemberValue, ProtocolError> {
     Ok(value)
 }
 
-fn parse_names(reader: &mut Reader<'_>) -> Result<Vec<Arc<str>>, ProtocolError> {
+pub(super) fn parse_names(reader: &mut Reader<'_>) -> Result<Vec<Arc<str>>, ProtocolError> {
     let count = reader.count(true, 1)?;
     (0..count)
         .map(|_| reader.str(true).map(super::text))
@@ -145,7 +145,7 @@ pub(super) fn put_member(buffer: &mut BytesMut, value: &MemberValue) -> Result<(
     }
 }
 
-fn put_names(buffer: &mut BytesMut, names: &[Arc<str>]) -> Result<(), ProtocolError> {
+pub(super) fn put_names(buffer: &mut BytesMut, names: &[Arc<str>]) -> Result<(), ProtocolError> {
     put_count(buffer, true, names.len())?;
     names
         .iter()

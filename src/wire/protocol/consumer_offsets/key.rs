@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::Record;
+use super::{Record, share};
 use crate::protocol::ProtocolError;
 use crate::protocol::reader::Reader;
 use crate::protocol::writer::put_string;
@@ -38,7 +38,7 @@ pub(super) enum Key<'a> {
 
 impl<'a> Key<'a> {
     /// Parses a key. Returns `None` for unsupported types: the subscription metadata of Kafka
-    /// before 4.1 (4), share groups (9 to 15), streams groups (17 and up) and unknown ids.
+    /// before 4.1 (4) and unknown ids.
     pub(super) fn parse(bytes: &'a [u8]) -> Result<Option<Key<'a>>, ProtocolError> {
         let mut reader = Reader::for_record(bytes);
         let id = reader.i16()?;
@@ -48,11 +48,22 @@ impl<'a> Key<'a> {
                 topic: reader.str(false)?,
                 partition: reader.i32()?,
             },
-            CLASSIC_GROUP | CONSUMER_GROUP | TARGET_EPOCH => Key::Group {
+            CLASSIC_GROUP
+            | CONSUMER_GROUP
+            | TARGET_EPOCH
+            | share::GROUP
+            | share::TARGET_EPOCH
+            | share::STATE_PARTITIONS => Key::Group {
                 id,
                 group: reader.str(false)?,
             },
-            MEMBER | TARGET_MEMBER | CURRENT_MEMBER | REGULAR_EXPRESSION => Key::Part {
+            MEMBER
+            | TARGET_MEMBER
+            | CURRENT_MEMBER
+            | REGULAR_EXPRESSION
+            | share::MEMBER
+            | share::TARGET_MEMBER
+            | share::CURRENT_MEMBER => Key::Part {
                 id,
                 group: reader.str(false)?,
                 second: reader.str(false)?,
@@ -93,6 +104,16 @@ impl<'a> Key<'a> {
                 group, expression, ..
             } => part(REGULAR_EXPRESSION, group, expression),
         }
+    }
+
+    /// Returns a close upper bound for the size of the encoded key, in bytes.
+    pub(super) fn bytes_max(&self) -> usize {
+        let (group, second) = match self {
+            Key::Offset { group, topic, .. } => (group, topic.len() + 4),
+            Key::Group { group, .. } => (group, 0),
+            Key::Part { group, second, .. } => (group, second.len()),
+        };
+        2 + 2 + group.len() + 2 + second
     }
 
     /// Writes the key. Fails when a name has more than 32,767 bytes.

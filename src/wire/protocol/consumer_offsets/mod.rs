@@ -10,8 +10,11 @@ mod assignment_value;
 mod classic_value;
 mod codec;
 mod consumer_value;
+mod group_record;
 mod key;
 mod offset_value;
+#[doc(hidden)]
+pub mod share;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +24,8 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 
 pub use codec::{Decoder, decode, encode};
+#[doc(hidden)]
+pub use group_record::GroupRecord;
 
 pub use super::EncodedRecord;
 
@@ -29,7 +34,7 @@ use super::reader::Reader;
 use super::writer::{put_count, put_varint};
 use crate::model::{LeaderEpoch, Offset, Timestamp, TopicId};
 
-/// A group coordinator record. `value: None` is a tombstone, which deletes the key.
+/// A committed offset, or a record of a classic or consumer group. `value: None` is a tombstone, which deletes the key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {
     /// A committed offset (keys 0 and 1).
@@ -133,15 +138,7 @@ impl Record {
 
     /// Returns a close upper bound for the size of the encoded key, in bytes.
     pub fn key_bytes_max(&self) -> usize {
-        let second = match self {
-            Record::Offset { topic, .. } => topic.len() + 4,
-            Record::Member { member, .. }
-            | Record::TargetMember { member, .. }
-            | Record::CurrentMember { member, .. } => member.len(),
-            Record::RegularExpression { expression, .. } => expression.len(),
-            _ => 0,
-        };
-        2 + 2 + self.group().len() + 2 + second
+        key::Key::of(self).bytes_max()
     }
 }
 

@@ -1,0 +1,12 @@
+//! Performs the work that groups request from other components.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::context::GroupContext;
+use milena_coordination::work::{Outcome, Work};
+
+/// Performs one piece of work for `group`. Every kind of work has a deadline.
+pub(super) async fn perform(_context: Rc<GroupContext>, _group: Arc<str>, work: Work) -> Outcome {
+    match work {}
+}

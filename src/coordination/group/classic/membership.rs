@@ -1,0 +1,72 @@
+//! Implements [`Membership`] for classic groups.
+
+use std::sync::Arc;
+
+use super::ClassicGroup;
+use crate::config::GroupConfig;
+use crate::group::decisions::Decision;
+use crate::group::history::CurrentStatus;
+use crate::group::kind::Membership;
+use crate::messages::{CommitOffsets, GroupError, Summary};
+use crate::topics::Topics;
+use crate::{GroupStep, Now};
+use milena_wire::model::Moment;
+use milena_wire::protocol::consumer_offsets::{GroupRecord, Record};
+
+impl Membership for ClassicGroup {
+    fn is_gone(&self) -> bool {
+        !self.is_known()
+    }
+
+    fn is_empty(&self) -> bool {
+        ClassicGroup::is_empty(self)
+    }
+
+    fn is_subscribed_to(&self, topic: &str) -> bool {
+        ClassicGroup::is_subscribed_to(self, topic)
+    }
+
+    fn summary(&self) -> Summary {
+        ClassicGroup::summary(self)
+    }
+
+    fn explain(&self, now: Now) -> CurrentStatus {
+        ClassicGroup::explain(self, now)
+    }
+
+    fn take_decisions(&mut self) -> Vec<Decision> {
+        ClassicGroup::take_decisions(self)
+    }
+
+    fn tombstones(&self) -> Vec<GroupRecord> {
+        let tombstone = self.is_stored().then(|| Record::ClassicGroup {
+            group: Arc::clone(&self.id),
+            value: None,
+        });
+        tombstone.into_iter().map(GroupRecord::Base).collect()
+    }
+
+    fn check_commit(&mut self, now: Now, request: &CommitOffsets) -> Result<(), GroupError> {
+        ClassicGroup::check_commit(self, now, request)
+    }
+
+    fn check_delete_offsets(&self) -> Result<(), GroupError> {
+        ClassicGroup::check_delete_offsets(self)
+    }
+
+    fn next_timeout(&self) -> Option<Moment> {
+        ClassicGroup::next_timeout(self)
+    }
+
+    fn handle_timeout(&mut self, now: Now, _: &GroupConfig, _: &dyn Topics) -> GroupStep {
+        ClassicGroup::handle_timeout(self, now).widen()
+    }
+
+    fn handle_loaded(&mut self, now: Now, config: &GroupConfig) -> GroupStep {
+        ClassicGroup::handle_loaded(self, now, config).widen()
+    }
+
+    fn handle_append_failed(&mut self, now: Now, _: &GroupConfig) -> GroupStep {
+        ClassicGroup::handle_append_failed(self, now).widen()
+    }
+}

@@ -1,0 +1,245 @@
+//! The types of group, the interface that they share, and changes from one type to another.
+//!
+//! A group has one current type. The state of a previous type is kept until its tombstones are
+//! replayed, so that each record is applied to the state of its own type in whatever order
+//! compaction leaves them (KAFKA-19862, KAFKA-20254). Invariant: the current type is that of the
+//! last record that is not a tombstone, or of a planned step that changes the type.
+
+use super::classic::ClassicGroup;
+use super::consumer::ConsumerGroup;
+use super::decisions::Decision;
+use super::history::CurrentStatus;
+use crate::config::GroupConfig;
+use crate::messages::{CommitOffsets, GroupError, Summary};
+use crate::topics::Topics;
+use crate::work::Outcome;
+use crate::{GroupStep, Now, Step};
+use milena_wire::model::Moment;
+use milena_wire::protocol::consumer_offsets::GroupRecord;
+
+/// The operations that [`super::Group`] needs from every type of group.
+pub(super) trait Membership {
+    /// Whether nothing is stored and nothing is pending, so that the state can be dropped.
+    fn is_gone(&self) -> bool;
+
+    /// Whether the group has no members and no rebalance in progress.
+    fn is_empty(&self) -> bool;
+
+    /// Whether any member subscribes to the topic, which protects its committed offsets.
+    fn is_subscribed_to(&self, topic: &str) -> bool;
+
+    /// Returns the group's ListGroups entry.
+    fn summary(&self) -> Summary;
+
+    /// Describes the current state for `milena why group`.
+    fn explain(&self, now: Now) -> CurrentStatus;
+
+    /// Returns the decisions made since the last call.
+    fn take_decisions(&mut self) -> Vec<Decision>;
+
+    /// Returns tombstones for all stored records, in the order that Kafka's replay requires.
+    fn tombstones(&self) -> Vec<GroupRecord>;
+
+    /// Validates the committer of an OffsetCommit or TxnOffsetCommit.
+    fn check_commit(&mut self, now: Now, request: &CommitOffsets) -> Result<(), GroupError>;
+
+    /// Validates an OffsetFetch, which may contain a member id and epoch.
+    fn check_fetch(&self, _member: Option<(&str, i32)>) -> Result<(), GroupError> {
+        Ok(())
+    }
+
+    /// Validates an OffsetDelete.
+    fn check_delete_offsets(&self) -> Result<(), GroupError> {
+        Ok(())
+    }
+
+    /// Returns when [`Membership::handle_timeout`] must be called next.
+    fn next_timeout(&self) -> Option<Moment>;
+
+    /// Handles expired deadlines.
+    fn handle_timeout(&mut self, now: Now, config: &GroupConfig, topics: &dyn Topics) -> GroupStep;
+
+    /// Handles created, expanded or deleted topics.
+    fn handle_topics_changed(&mut self, _: Now, _: &GroupConfig, _: &dyn Topics) -> GroupStep {
+        Step::none()
+    }
+
+    /// Handles the outcome of requested work. The work may have been requested by an earlier group
+    /// with the same id, even by one of another type.
+    fn handle_outcome(&mut self, _: Now, _: &GroupConfig, _: Outcome, _: &dyn Topics) -> GroupStep {
+        Step::none()
+    }
+
+    /// Starts the sessions and resumes unfinished work, once all records are loaded.
+    fn handle_loaded(&mut self, now: Now, config: &GroupConfig) -> GroupStep;
+
+    /// Rolls back the soft state of a step whose append failed. Only the replies of the returned
+    /// step are used.
+    fn handle_append_failed(&mut self, now: Now, config: &GroupConfig) -> GroupStep;
+}
+
+/// The state machine of one type of group.
+pub(super) trait Typed: Sized {
+    fn of(kind: &Kind) -> Option<&Self>;
+    fn of_mut(kind: &mut Kind) -> Option<&mut Self>;
+    fn into_kind(self) -> Kind;
+}
+
+/// Declares [`Kind`], and implements [`Typed`] for each of its state machines.
+macro_rules! kinds {
+    ($($variant:ident($machine:ty),)*) => {
+        /// The state of a group that depends on its type.
+        pub(super) enum Kind {
+            $($variant(Box<$machine>),)*
+        }
+
+        impl Kind {
+            fn membership(&self) -> &dyn Membership {
+                match self {
+                    $(Kind::$variant(machine) => &**machine,)*
+                }
+            }
+
+            fn membership_mut(&mut self) -> &mut dyn Membership {
+                match self {
+                    $(Kind::$variant(machine) => &mut **machine,)*
+                }
+            }
+        }
+
+        $(impl Typed for $machine {
+            fn of(kind: &Kind) -> Option<&Self> {
+                match kind {
+                    Kind::$variant(machine) => Some(machine),
+                    _ => None,
+                }
+            }
+
+            fn of_mut(kind: &mut Kind) -> Option<&mut Self> {
+                match kind {
+                    Kind::$variant(machine) => Some(machine),
+                    _ => None,
+                }
+            }
+
+            fn into_kind(self) -> Kind {
+                Kind::$variant(Box::new(self))
+            }
+        })*
+    };
+}
+
+kinds! {
+    Classic(ClassicGroup),
+    Consumer(ConsumerGroup),
+}
+
+/// The current type of a group, and the types that it replaces.
+#[derive(Default)]
+pub(super) struct Kinds {
+    /// At most one entry per type. The last is the current one.
+    stack: Vec<Kind>,
+}
+
+impl Kinds {
+    /// Returns the current type, or `None` if the group has at most committed offsets.
+    pub(super) fn kind(&self) -> Option<&Kind> {
+        self.stack.last()
+    }
+
+    pub(super) fn kind_mut(&mut self) -> Option<&mut Kind> {
+        self.stack.last_mut()
+    }
+
+    pub(super) fn current(&self) -> Option<&dyn Membership> {
+        self.kind().map(Kind::membership)
+    }
+
+    pub(super) fn current_mut(&mut self) -> Option<&mut dyn Membership> {
+        self.kind_mut().map(Kind::membership_mut)
+    }
+
+    /// Returns the state machine if `T` is the current type.
+    pub(super) fn get<T: Typed>(&self) -> Option<&T> {
+        self.kind().and_then(T::of)
+    }
+
+    pub(super) fn get_mut<T: Typed>(&mut self) -> Option<&mut T> {
+        self.kind_mut().and_then(T::of_mut)
+    }
+
+    /// Makes `T` the current type, and creates its state machine if there is none.
+    ///
+    /// A request that causes this must pass its step through [`Kinds::with_replaced_deleted`].
+    pub(super) fn switch_to<T: Typed>(&mut self, create: impl FnOnce() -> T) -> &mut T {
+        match self.stack.iter().position(|kind| T::of(kind).is_some()) {
+            Some(at) => self.stack[at..].rotate_left(1),
+            None => {
+                self.stack.reserve_exact(1);
+                self.stack.push(create().into_kind());
+            }
+        }
+        self.get_mut().expect("the last entry has type T")
+    }
+
+    /// Applies a record of type `T`. A tombstone never changes the type by itself.
+    pub(super) fn replay<T: Typed>(
+        &mut self,
+        is_tombstone: bool,
+        create: impl FnOnce() -> T,
+        apply: impl FnOnce(&mut T),
+    ) {
+        if !is_tombstone {
+            apply(self.switch_to(create));
+        } else if let Some(machine) = self.stack.iter_mut().find_map(T::of_mut) {
+            apply(machine);
+        }
+        self.drop_gone();
+    }
+
+    /// Drops the state of type `T`.
+    pub(super) fn remove<T: Typed>(&mut self) {
+        self.stack.retain(|kind| T::of(kind).is_none());
+    }
+
+    /// Drops the state of every type that has nothing stored and nothing pending.
+    pub(super) fn drop_gone(&mut self) {
+        self.stack.retain(|kind| !kind.membership().is_gone());
+    }
+
+    /// Returns the state machines of the replaced types, followed by the current one.
+    pub(super) fn all(&self) -> impl Iterator<Item = &dyn Membership> {
+        self.stack.iter().map(Kind::membership)
+    }
+
+    pub(super) fn all_mut(&mut self) -> impl Iterator<Item = &mut dyn Membership> {
+        self.stack.iter_mut().map(Kind::membership_mut)
+    }
+
+    /// Whether the state of a replaced type is still present.
+    pub(super) fn is_changing(&self) -> bool {
+        self.stack.len() > 1
+    }
+
+    /// Returns the tombstones of the replaced types.
+    pub(super) fn replaced_tombstones(&self) -> Vec<GroupRecord> {
+        let replaced = self.all().take(self.stack.len().saturating_sub(1));
+        replaced.flat_map(Membership::tombstones).collect()
+    }
+
+    /// Prepends the tombstones of the replaced types to a step of the current type, unless the
+    /// step left the current type without any state.
+    pub(super) fn with_replaced_deleted(&self, step: GroupStep) -> GroupStep {
+        let is_rejected = step.records.is_empty() && self.current().is_none_or(Membership::is_gone);
+        if !self.is_changing() || is_rejected {
+            return step;
+        }
+        Step::append(self.replaced_tombstones()).then(step)
+    }
+
+    /// Returns the state machine of type `T`, whether or not it is the current one.
+    #[cfg(test)]
+    pub(super) fn find<T: Typed>(&self) -> Option<&T> {
+        self.stack.iter().find_map(T::of)
+    }
+}
