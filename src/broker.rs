@@ -199,6 +199,18 @@ impl Broker {
         BrokerThread::begin(config, environment)?.finish().await
     }
 
+    /// Like [`Broker::spawn`], subject to a test's faults.
+    pub(crate) async fn spawn_with_faults(
+        config: ServerConfig,
+        environment: Environment,
+        faults: &milena_api::faults::Faults,
+    ) -> Result<BrokerHandle, StartError> {
+        let world = World::with_faults(faults.of_node(config.node.id.0));
+        BrokerThread::begin_in(world, config, environment)?
+            .finish()
+            .await
+    }
+
     async fn begin(
         world: World,
         config: ServerConfig,
@@ -395,6 +407,7 @@ impl Running {
         fatal: watch::Receiver<Option<Fatal>>,
     ) -> Started {
         let mut parts = self.acceptor_parts(config, environment, world.clock, settings.clone());
+        parts.faults.clone_from(&world.faults);
         parts.token_keys = jwks::begin(
             &config.sasl,
             &config.listeners.open,

@@ -32,17 +32,30 @@ use crate::config::ServerConfig;
 mod cluster;
 
 pub use cluster::TestCluster;
+#[cfg(feature = "cli")]
+pub(crate) use cluster::{leader, reachable, spawn_cluster};
+pub use milena_api::faults::{FaultError, Faults, RequestFailure};
 
-/// Defaults for tests: an ephemeral port, fast rebalances and a short shutdown timeout.
-const SETTINGS: &[(&str, &str)] = &[
+/// Defaults for tests: fast rebalances, small internal topics and a short shutdown timeout.
+pub(crate) const SETTINGS: &[(&str, &str)] = &[
     // No such directory exists; the name only appears in log messages.
     ("log.dirs", "/in-memory"),
-    ("listeners", "PLAINTEXT://127.0.0.1:0"),
     ("group.initial.rebalance.delay.ms", "0"),
     ("group.min.session.timeout.ms", "1"),
     ("group.consumer.min.heartbeat.interval.ms", "100"),
     ("group.consumer.heartbeat.interval.ms", "100"),
+    ("group.consumer.assignment.interval.ms", "0"),
+    ("group.share.min.heartbeat.interval.ms", "100"),
+    ("group.share.heartbeat.interval.ms", "100"),
+    ("group.share.assignment.interval.ms", "0"),
+    ("group.share.min.record.lock.duration.ms", "1000"),
+    ("group.streams.min.heartbeat.interval.ms", "100"),
+    ("group.streams.heartbeat.interval.ms", "100"),
+    ("group.streams.assignment.interval.ms", "0"),
+    ("group.streams.initial.rebalance.delay.ms", "0"),
     ("offsets.topic.num.partitions", "1"),
+    ("transaction.state.log.num.partitions", "1"),
+    ("share.coordinator.state.topic.num.partitions", "1"),
     ("milena.data.threads", "1"),
     ("milena.shutdown.timeout.ms", "1000"),
 ];
@@ -78,6 +91,7 @@ const SETTINGS: &[(&str, &str)] = &[
 pub struct TestBroker {
     broker: BrokerHandle,
     bootstrap_servers: String,
+    faults: Faults,
 }
 
 impl TestBroker {
@@ -100,10 +114,20 @@ impl TestBroker {
     /// # Panics
     /// If a setting is invalid, a port cannot be bound or a thread cannot be spawned.
     pub fn with(settings: &[(&str, &str)]) -> TestBroker {
-        let settings = [SETTINGS, settings].concat();
+        let settings = [
+            SETTINGS,
+            &[("listeners", "PLAINTEXT://127.0.0.1:0")],
+            settings,
+        ]
+        .concat();
         let config = ServerConfig::embedded(&settings).unwrap_or_else(|error| panic!("{error}"));
-        let broker = block_on(Broker::spawn(config, Environment::in_memory()))
-            .unwrap_or_else(|error| panic!("{error}"));
+        let faults = Faults::default();
+        let broker = block_on(Broker::spawn_with_faults(
+            config,
+            Environment::in_memory(),
+            &faults,
+        ))
+        .unwrap_or_else(|error| panic!("{error}"));
         // If the settings make this fail, the first consumer retries FindCoordinator itself.
         let _ = block_on(find_coordinator(&broker));
         let addresses: Vec<_> = broker
@@ -114,12 +138,28 @@ impl TestBroker {
         TestBroker {
             broker,
             bootstrap_servers: addresses.join(","),
+            faults,
         }
     }
 
     /// Returns the value for a client's `bootstrap.servers`.
     pub fn bootstrap_servers(&self) -> &str {
         &self.bootstrap_servers
+    }
+
+    /// Returns the handle for injecting faults. The broker's node id is 1, unless `node.id` is set.
+    ///
+    /// ```
+    /// use milena::model::ErrorCode;
+    /// use milena::testing::{RequestFailure, TestBroker};
+    ///
+    /// let broker = TestBroker::start();
+    /// let failure = RequestFailure::new("Produce", ErrorCode::NotEnoughReplicas).times(3);
+    /// broker.faults().fail(failure).unwrap();
+    /// assert_eq!(broker.faults().pending_failures(), 3);
+    /// ```
+    pub fn faults(&self) -> &Faults {
+        &self.faults
     }
 
     /// Creates a topic. Use [`BrokerHandle::create_topic`] to set topic configurations.
@@ -143,6 +183,7 @@ impl Deref for TestBroker {
 impl Drop for TestBroker {
     /// Blocks until the threads have ended and the ports are released.
     fn drop(&mut self) {
+        self.faults.clear();
         // The data was only in memory, so a failed shutdown does not matter.
         let _ = block_on(self.broker.shutdown());
     }
@@ -150,7 +191,7 @@ impl Drop for TestBroker {
 
 /// Sends a FindCoordinator request so that the broker creates `__consumer_offsets`. Otherwise the
 /// first consumer gets a retriable error and backs off for 100 ms.
-async fn find_coordinator(broker: &BrokerHandle) -> io::Result<()> {
+pub(crate) async fn find_coordinator(broker: &BrokerHandle) -> io::Result<()> {
     /// FindCoordinator version 0, correlation id 0, no client id, empty group id.
     const REQUEST: [u8; 16] = [0, 0, 0, 12, 0, 10, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 0, 0];
     let mut connection = broker.connect().map_err(io::Error::other)?;

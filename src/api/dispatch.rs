@@ -11,6 +11,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::api_versions;
+use super::faults::ConnectionFaults;
 use super::gateway::Gateway;
 use super::handler::{Row, refused, respond};
 use super::node_report;
@@ -29,6 +30,8 @@ pub struct Dispatcher {
     connection: Rc<Connection>,
     /// Replaces `connection` once a node has switched to the principal of one of its clients.
     impersonated: OnceCell<Rc<Connection>>,
+    /// Present only in test brokers.
+    faults: Option<ConnectionFaults>,
 }
 
 impl Dispatcher {
@@ -37,7 +40,20 @@ impl Dispatcher {
             gateway,
             connection: connection.into(),
             impersonated: OnceCell::new(),
+            faults: None,
         }
+    }
+
+    /// Subjects the connection to a test's faults.
+    pub fn with_faults(mut self, faults: Option<ConnectionFaults>) -> Dispatcher {
+        self.faults = faults;
+        self
+    }
+
+    fn is_isolated(&self) -> bool {
+        self.faults
+            .as_ref()
+            .is_some_and(ConnectionFaults::is_isolated)
     }
 
     /// The state of the connection, ignoring impersonation.
@@ -84,7 +100,7 @@ impl Service for Dispatcher {
     /// Only Produce is pipelined: its batches are sent to the partitions immediately, although the
     /// response comes later. Nothing is pipelined while the connection is throttled.
     fn may_pipeline(&self, frame: &[u8]) -> bool {
-        key_of(frame) == Some(api_key::PRODUCE) && !self.is_throttled()
+        key_of(frame) == Some(api_key::PRODUCE) && !self.is_throttled() && !self.is_isolated()
     }
 
     /// Fetch, JoinGroup and SyncGroup may wait for minutes, and a disconnected client retries them.
@@ -95,7 +111,7 @@ impl Service for Dispatcher {
             key_of(frame),
             Some(api_key::FETCH | api_key::JOIN_GROUP | api_key::SYNC_GROUP)
         );
-        waits || self.is_throttled()
+        waits || self.is_throttled() || self.is_isolated()
     }
 
     fn on_request_blocked(&self) {
@@ -129,7 +145,10 @@ impl Service for Dispatcher {
         }
         let gateway = Rc::clone(&self.gateway);
         let connection = Rc::clone(self.current());
-        dispatch(gateway, connection, frame)
+        match &self.faults {
+            Some(faults) => faults.serve(frame, |frame| dispatch(gateway, connection, frame)),
+            None => dispatch(gateway, connection, frame),
+        }
     }
 }
 

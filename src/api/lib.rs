@@ -17,6 +17,7 @@ mod data;
 pub mod data_path;
 pub mod dispatch;
 pub mod errors;
+pub mod faults;
 pub mod fetch_session;
 pub mod gateway;
 mod groups;

@@ -33,6 +33,7 @@ use milena_actors::transactions::router::TransactionRouter;
 use milena_api::authorization::Authorization;
 use milena_api::data_path::{DataLimits, DataPath};
 use milena_api::dispatch::Dispatcher;
+use milena_api::faults::{ConnectionFaults, NodeFaults};
 use milena_api::fetch_session::FetchSessions;
 use milena_api::gateway::{
     Controller, Directories, Gateway, Groups, Levels, QuorumState, StaticConfig, Transactions,
@@ -91,6 +92,7 @@ pub(super) struct AcceptorParts {
     pub(super) sasl: BTreeMap<String, Arc<Rules>>,
     /// The OAUTHBEARER keys of each listener that accepts tokens.
     pub(super) token_keys: BTreeMap<String, Arc<TokenKeys>>,
+    pub(super) faults: Option<NodeFaults>,
 }
 
 pub(super) fn data_limits(config: &ServerConfig) -> DataLimits {
@@ -161,6 +163,7 @@ pub(super) struct ConnectionAcceptor {
     authenticators: BTreeMap<String, Rc<Authenticator>>,
     context: ConnectionContext,
     on_panic: OnPanic,
+    faults: Option<NodeFaults>,
 }
 
 impl ConnectionAcceptor {
@@ -231,6 +234,7 @@ impl ConnectionAcceptor {
             authenticators,
             context: parts.context,
             on_panic: parts.on_panic,
+            faults: parts.faults,
         }
     }
 }
@@ -294,13 +298,20 @@ impl Handler<NewConnection> for ConnectionAcceptor {
         let host = accepted.peer.ip().to_string();
         let connection = Rc::new(Connection::anonymous(message.listener, host));
         let name = format!("connection of {}", accepted.peer);
+        let faults = self.faults.clone().and_then(|node| {
+            Some(ConnectionFaults::new(
+                node,
+                accepted.peer,
+                transport.local_address()?,
+            ))
+        });
         let opening = opening(
             message.tls,
             transport,
             Rc::clone(&connection),
             &self.context,
         );
-        self.serve(opening, connection, name, accepted.slot);
+        self.serve(opening, connection, name, accepted.slot, faults);
     }
 }
 
@@ -316,6 +327,7 @@ impl Handler<InProcessConnection> for ConnectionAcceptor {
             Rc::new(connection),
             name,
             entered.slot,
+            None,
         );
     }
 }
@@ -327,9 +339,10 @@ impl ConnectionAcceptor {
         connection: Rc<Connection>,
         name: String,
         slot: ConnectionSlot,
+        faults: Option<ConnectionFaults>,
     ) {
         let authenticator = self.authenticators.get(&*connection.listener).cloned();
-        let service = Dispatcher::new(Rc::clone(&self.gateway), connection);
+        let service = Dispatcher::new(Rc::clone(&self.gateway), connection).with_faults(faults);
         let connection = Rc::clone(service.connection());
         let service = Authenticated::new(service, authenticator, move |entered| {
             connection.log_in(&entered.login);

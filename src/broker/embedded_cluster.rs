@@ -9,8 +9,9 @@ use std::path::Path;
 use std::task::Poll;
 
 use super::broker_thread::BrokerThread;
-use super::{BrokerHandle, Environment, StartError, StopError};
+use super::{BrokerHandle, Environment, StartError, StopError, World};
 use crate::config::{ConfigError, ServerConfig};
+use milena_api::faults::Faults;
 use milena_net::ReservedPort;
 
 /// The default replication factor, if there are enough brokers.
@@ -66,6 +67,7 @@ pub struct EmbeddedCluster {
 struct Member {
     config: ServerConfig,
     environment: Environment,
+    faults: Option<Faults>,
     running: Option<BrokerHandle>,
     _ports: Ports,
 }
@@ -104,6 +106,42 @@ impl EmbeddedCluster {
         settings: &[(&str, &str)],
         environment: impl Fn() -> Environment,
     ) -> Result<EmbeddedCluster, EmbeddedClusterError> {
+        EmbeddedCluster::spawn_with_faults(brokers, settings, environment, None).await
+    }
+
+    /// Starts one in-memory broker without a controller listener. Unlike a member of a cluster, it
+    /// takes its `listeners` from the settings, and by default keeps one port across restarts.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn spawn_standalone(
+        settings: &[(&str, &str)],
+        faults: &Faults,
+    ) -> Result<EmbeddedCluster, EmbeddedClusterError> {
+        let ports = Ports::reserve()?;
+        let listeners = format!("PLAINTEXT://{}", ports.clients.address());
+        let settings = [&[("listeners", listeners.as_str())], settings].concat();
+        let mut cluster = EmbeddedCluster {
+            members: vec![Member {
+                config: ServerConfig::embedded(&settings)?,
+                environment: Environment::in_memory(),
+                faults: Some(faults.clone()),
+                running: None,
+                _ports: ports,
+            }],
+            bootstrap_servers: String::new(),
+        };
+        cluster.start_all().await?;
+        let first = cluster.running().flat_map(BrokerHandle::listening).next();
+        cluster.bootstrap_servers = first.map(|(_, at)| at.to_string()).unwrap_or_default();
+        Ok(cluster)
+    }
+
+    /// Like [`EmbeddedCluster::spawn`], subject to a test's faults.
+    pub(crate) async fn spawn_with_faults(
+        brokers: usize,
+        settings: &[(&str, &str)],
+        environment: impl Fn() -> Environment,
+        faults: Option<&Faults>,
+    ) -> Result<EmbeddedCluster, EmbeddedClusterError> {
         let ports: Vec<Ports> = (0..brokers.max(1))
             .map(|_| Ports::reserve())
             .collect::<io::Result<_>>()?;
@@ -119,6 +157,7 @@ impl EmbeddedCluster {
             members.push(Member {
                 config: config(id, &ports, &voters, brokers, settings)?,
                 environment: environment(),
+                faults: faults.cloned(),
                 running: None,
                 _ports: ports,
             });
@@ -131,16 +170,18 @@ impl EmbeddedCluster {
         Ok(cluster)
     }
 
-    /// Starts the brokers concurrently, because each waits for the others. The first failure stops
-    /// all of them.
-    async fn start_all(&mut self) -> Result<(), EmbeddedClusterError> {
+    /// Starts the brokers that are not running. They start concurrently, because each waits for the
+    /// others. The first failure stops all brokers.
+    pub(crate) async fn start_all(&mut self) -> Result<(), EmbeddedClusterError> {
         let failed = |broker| move |source| EmbeddedClusterError::Start { broker, source };
         let mut pending = (1..)
             .zip(&self.members)
+            .filter(|(_, member)| member.running.is_none())
             .map(|(broker, member)| member.begin().map_err(failed(broker)))
             .collect::<Result<Vec<_>, _>>()?;
         let starting = (1..)
             .zip(&mut self.members)
+            .filter(|(_, member)| member.running.is_none())
             .zip(&mut pending)
             .map(|((broker, member), pending)| async move {
                 member.running = Some(pending.finish().await.map_err(failed(broker))?);
@@ -267,7 +308,11 @@ async fn try_join_all<E>(tasks: Vec<impl Future<Output = Result<(), E>>>) -> Res
 
 impl Member {
     fn begin(&self) -> Result<BrokerThread, StartError> {
-        BrokerThread::begin(self.config.clone(), self.environment.clone())
+        let world = match &self.faults {
+            Some(faults) => World::with_faults(faults.of_node(self.config.node.id.0)),
+            None => World::system(),
+        };
+        BrokerThread::begin_in(world, self.config.clone(), self.environment.clone())
     }
 }
 

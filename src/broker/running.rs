@@ -286,6 +286,7 @@ impl Running {
             on_panic: Arc::new(move |_| metrics.actor_panicked("connection")),
             sasl: config.sasl.listeners.clone(),
             token_keys: BTreeMap::new(),
+            faults: None,
         }
     }
 

@@ -11,6 +11,7 @@ use super::data_threads::DataThreads;
 use crate::config::ServerConfig;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::disk_threads::ThreadSource;
+use milena_api::faults::NodeFaults;
 use milena_metadata::MetadataRecord;
 use milena_net::{Network, SaslNetwork, SystemNetwork};
 use milena_security::sasl::ClientLogin;
@@ -31,6 +32,8 @@ pub(crate) struct World {
     pub(crate) first_records: Arc<[MetadataRecord]>,
     /// An object store that replaces the configured one.
     pub(crate) object_store: Option<Arc<dyn ObjectStore>>,
+    /// The faults that a test injects.
+    pub(crate) faults: Option<NodeFaults>,
 }
 
 impl World {
@@ -44,6 +47,16 @@ impl World {
             one_thread: false,
             first_records: Arc::default(),
             object_store: None,
+            faults: None,
+        }
+    }
+
+    /// Returns the real clock, network and threads, subject to a test's faults.
+    pub(crate) fn with_faults(faults: NodeFaults) -> World {
+        World {
+            network: faults.network(),
+            faults: Some(faults),
+            ..World::system()
         }
     }
 

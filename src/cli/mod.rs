@@ -15,6 +15,7 @@ mod delegation_tokens;
 mod delete_records;
 mod dump_log;
 mod elect_leaders;
+mod ephemeral;
 mod features;
 mod format;
 mod groups;
@@ -245,6 +246,13 @@ struct ServeArguments {
     /// Run in the background and log to $LOG_DIR/kafkaServer.out
     #[arg(long)]
     daemon: bool,
+    /// Run in memory on free ports, for tests: print the addresses as JSON when ready, accept
+    /// injected faults, and exit with the parent process
+    #[arg(long, conflicts_with_all = ["file", "config", "env", "daemon"])]
+    ephemeral: bool,
+    /// Number of nodes of an ephemeral cluster [default: 1]
+    #[arg(long, value_name = "COUNT", requires = "ephemeral", value_parser = clap::value_parser!(u8).range(1..=9))]
+    nodes: Option<u8>,
     /// Stop when the parent process exits
     #[arg(long, hide = true)]
     with_parent: bool,

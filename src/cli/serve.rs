@@ -33,6 +33,9 @@ const KAFKA_READY_MESSAGES: &str = "Transitioning from RECOVERY to RUNNING; Kafk
 
 /// Runs a broker until it receives a stop signal or fails.
 pub(super) fn run(arguments: &ServeArguments) -> ExitCode {
+    if arguments.ephemeral {
+        return super::ephemeral::run(arguments);
+    }
     if arguments.daemon && !daemon::detach() {
         return daemon::start(&arguments.sources);
     }

@@ -117,7 +117,7 @@ fn read_file(path: &Path) -> Result<Vec<u8>, String> {
     })
 }
 
-fn split_override(text: &str) -> Result<(String, String), String> {
+pub(super) fn split_override(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or_else(|| {
         "an --override is not key=value; expected for example --override node.id=1".to_owned()
     })?;

@@ -223,6 +223,7 @@ impl Node {
             one_thread: true,
             first_records: Arc::default(),
             object_store: self.object_store.clone(),
+            faults: None,
         }
     }
 

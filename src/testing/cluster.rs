@@ -3,8 +3,8 @@
 use std::thread;
 use std::time::Duration;
 
-use super::{SETTINGS, block_on, find_coordinator};
-use crate::broker::{BrokerHandle, EmbeddedCluster, Environment};
+use super::{Faults, SETTINGS, block_on, find_coordinator};
+use crate::broker::{BrokerHandle, EmbeddedCluster, EmbeddedClusterError, Environment};
 
 /// Defaults for fail-over tests: a dead broker is fenced within a second.
 const CLUSTER_SETTINGS: &[(&str, &str)] = &[
@@ -31,7 +31,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// cluster.start_again(leader); // with the same data and port
 /// ```
 #[derive(Debug)]
-pub struct TestCluster(EmbeddedCluster);
+pub struct TestCluster {
+    cluster: EmbeddedCluster,
+    faults: Faults,
+}
 
 impl TestCluster {
     /// Starts three brokers.
@@ -47,33 +50,38 @@ impl TestCluster {
     /// # Panics
     /// If a setting is invalid, a port cannot be bound or a thread cannot be spawned.
     pub fn with(brokers: usize, settings: &[(&str, &str)]) -> TestCluster {
-        let settings = [SETTINGS, CLUSTER_SETTINGS, settings].concat();
-        let cluster = EmbeddedCluster::spawn(brokers, &settings, Environment::in_memory);
+        let faults = Faults::default();
+        let cluster = spawn_cluster(brokers, settings, &faults);
         let cluster = block_on(cluster).unwrap_or_else(|error| panic!("{error}"));
         if let Some(broker) = cluster.running().next() {
             // If the settings make this fail, the first consumer retries FindCoordinator itself.
             let _ = block_on(find_coordinator(broker));
         }
-        TestCluster(cluster)
+        TestCluster { cluster, faults }
+    }
+
+    /// Returns the handle for isolating brokers, delaying their responses and failing requests.
+    pub fn faults(&self) -> &Faults {
+        &self.faults
     }
 
     /// Returns the value for a client's `bootstrap.servers`.
     pub fn bootstrap_servers(&self) -> &str {
-        self.0.bootstrap_servers()
+        self.cluster.bootstrap_servers()
     }
 
-    /// Creates a topic and waits until it is in the metadata of every running broker.
+    /// Creates a topic and waits until it is in the metadata of every reachable broker.
     ///
     /// # Panics
-    /// If the topic already exists, the arguments are invalid or no broker is running.
+    /// If the topic already exists, the arguments are invalid or no broker is reachable.
     pub fn topic(&self, name: &str, partitions: i32) {
-        let broker = self.0.running().next().expect("no broker is running");
+        let brokers = reachable(&self.cluster, &self.faults);
+        let broker = brokers.first().expect("no broker is reachable");
         block_on(broker.create_topic(name, partitions, &[]))
             .unwrap_or_else(|error| panic!("{error}"));
-        while !self
-            .0
-            .running()
-            .all(|other| other.image().topic(name).is_some())
+        while brokers
+            .iter()
+            .any(|other| other.image().topic(name).is_none())
         {
             thread::sleep(POLL_INTERVAL);
         }
@@ -84,7 +92,7 @@ impl TestCluster {
     /// # Panics
     /// If that broker is not running.
     pub fn broker(&self, id: i32) -> &BrokerHandle {
-        self.0
+        self.cluster
             .broker(id)
             .unwrap_or_else(|| panic!("broker {id} is not running"))
     }
@@ -94,17 +102,13 @@ impl TestCluster {
     /// # Panics
     /// If no running broker has the partition in its metadata.
     pub fn leader(&self, topic: &str, partition: i32) -> i32 {
-        let leader = self.0.running().find_map(|broker| {
-            let image = broker.image();
-            let partition = image.topic(topic)?.partition(partition)?;
-            Some(partition.leader.0)
-        });
-        leader.unwrap_or_else(|| panic!("there is no partition {partition} of {topic}"))
+        leader(&self.cluster, topic, partition)
+            .unwrap_or_else(|| panic!("there is no partition {partition} of {topic}"))
     }
 
     /// Kills a broker as `kill -9` does: its connections break, without a controlled shutdown.
     pub fn kill(&mut self, id: i32) {
-        block_on(self.0.kill_broker(id));
+        block_on(self.cluster.kill_broker(id));
     }
 
     /// Stops a broker with a controlled shutdown, as in a rolling upgrade.
@@ -112,7 +116,7 @@ impl TestCluster {
     /// # Panics
     /// If the broker cannot close its logs.
     pub fn stop(&mut self, id: i32) {
-        block_on(self.0.stop_broker(id)).unwrap_or_else(|error| panic!("{error}"));
+        block_on(self.cluster.stop_broker(id)).unwrap_or_else(|error| panic!("{error}"));
     }
 
     /// Restarts a killed or stopped broker with the same data and port, and waits until it is
@@ -121,14 +125,43 @@ impl TestCluster {
     /// # Panics
     /// If the broker fails to start.
     pub fn start_again(&mut self, id: i32) {
-        block_on(self.0.start_broker(id)).unwrap_or_else(|error| panic!("{error}"));
+        block_on(self.cluster.start_broker(id)).unwrap_or_else(|error| panic!("{error}"));
     }
+}
+
+/// Starts an in-memory cluster with the defaults for tests.
+pub(crate) async fn spawn_cluster(
+    brokers: usize,
+    settings: &[(&str, &str)],
+    faults: &Faults,
+) -> Result<EmbeddedCluster, EmbeddedClusterError> {
+    let settings = [SETTINGS, CLUSTER_SETTINGS, settings].concat();
+    EmbeddedCluster::spawn_with_faults(brokers, &settings, Environment::in_memory, Some(faults))
+        .await
+}
+
+/// Returns a partition's leader according to the newest metadata, because that of an isolated
+/// broker is stale.
+pub(crate) fn leader(cluster: &EmbeddedCluster, topic: &str, partition: i32) -> Option<i32> {
+    let images = cluster.running().map(BrokerHandle::image);
+    let image = images.max_by_key(|image| image.version)?;
+    Some(image.topic(topic)?.partition(partition)?.leader.0)
+}
+
+/// Returns the running brokers that are not isolated.
+pub(crate) fn reachable<'a>(
+    cluster: &'a EmbeddedCluster,
+    faults: &Faults,
+) -> Vec<&'a BrokerHandle> {
+    let is_reachable = |broker: &&BrokerHandle| !faults.is_isolated(broker.in_process.broker.0);
+    cluster.running().filter(is_reachable).collect()
 }
 
 impl Drop for TestCluster {
     /// Blocks until the threads have ended and the ports are released.
     fn drop(&mut self) {
+        self.faults.clear();
         // The data was only in memory, so a failed shutdown does not matter.
-        let _ = block_on(self.0.stop_all());
+        let _ = block_on(self.cluster.stop_all());
     }
 }

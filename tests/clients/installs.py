@@ -29,7 +29,7 @@ QUICK_GROUPS = ["group.initial.rebalance.delay.ms=0", "group.consumer.min.sessio
 OPEN_AUTHORIZER = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found=true"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
 FOR_CLUSTERS = ["failover", "rolling", "membership"]
-FOR_ONE_BROKER = ["ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering"]
+FOR_ONE_BROKER = ["ephemeral", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering"]
 OVERRIDES = {
     **dict.fromkeys(["groups", "java", "franz-go", "sarama", "kafkajs", "kafka-python", "aiokafka"], QUICK_GROUPS),
     "durability": ["log.segment.bytes=1048576"],
@@ -169,14 +169,18 @@ def java():
     return ["java", "-Xmx512m", f"-Dlog4j2.configurationFile={log4j}", "-cp", classpath, "JavaSuite"], {}
 
 
+def go_environment() -> dict[str, str]:
+    needs("go")
+    home = CACHE / "go"
+    home.mkdir(parents=True, exist_ok=True)
+    return {"GOMODCACHE": str(home / "modules"), "GOCACHE": str(home / "build"),
+            "GOFLAGS": "-mod=readonly -modcacherw", "CGO_ENABLED": "0"}
+
+
 def go(name):
     def suite():
-        needs("go")
-        home = CACHE / "go"
-        home.mkdir(parents=True, exist_ok=True)
-        environment = {"GOMODCACHE": str(home / "modules"), "GOCACHE": str(home / "build"),
-                       "GOFLAGS": "-mod=readonly -modcacherw", "CGO_ENABLED": "0"}
-        binary = home / name
+        environment = go_environment()
+        binary = CACHE / "go" / name
         quiet(["go", "mod", "download"], cwd=SUITES_DIR / name, env={**os.environ, **environment})
         build(["go", "build", "-o", str(binary), "."], cwd=SUITES_DIR / name, env={**os.environ, **environment})
         return [str(binary)], {}
@@ -192,6 +196,15 @@ def kafkajs():
         quiet(["npm", "install", "--silent", "--no-audit", "--no-fund", "--prefix", str(home), f"kafkajs@{KAFKAJS}"])
     return ["node", str(SUITES_DIR / "kafkajs.js")], {"NODE_PATH": str(home / "node_modules"),
                                                       "KAFKAJS_NO_PARTITIONER_WARNING": "1"}
+
+
+def ephemeral() -> tuple[list[str], dict[str, str]]:
+    needs("mvn")
+    _, of_node = kafkajs()
+    interpreter = python("pytest", [PYTHON_PACKAGES[0], "pytest==8.4.2"])
+    binary = os.path.abspath(os.environ.get("MILENA_BIN", HERE.parents[1] / "target/release/milena"))
+    return [interpreter, str(SUITES_DIR / "ephemeral.py")], {"PYTHONPATH": str(SUITES_DIR), "MILENA_BIN": binary,
+                                                             **of_node, **go_environment()}
 
 
 def ask():
@@ -291,6 +304,7 @@ SUITES = {
     "connect": connect,
     "sarama": go("sarama"),
     "copiers": copiers,
+    "ephemeral": ephemeral,
     "kcat": kcat,
     "kafka-python": script("kafka_python_suite"),
     "aiokafka": script("aiokafka_suite"),

@@ -28,7 +28,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("src/simulation", &["broker", "config"]),
     (
         "src/cli",
-        &["backup", "broker", "config", "import", "restore"],
+        &["backup", "broker", "config", "import", "restore", "testing"],
     ),
 ];
 

@@ -22,6 +22,7 @@ mod embedded_leaks;
 mod embedded_records;
 mod embedded_security;
 mod embedded_topics;
+mod ephemeral;
 mod groups;
 mod history;
 mod kill;
