@@ -12,6 +12,7 @@ pub mod config;
 pub mod group;
 pub mod lag;
 pub mod messages;
+pub mod share_partition;
 pub mod timers;
 pub mod topic_access;
 pub mod topics;

@@ -9,6 +9,7 @@ use super::config_layers::{ConfigLayers, ConfigTables};
 use super::effective_config::entries;
 use super::image::ConfigValues;
 use milena_security::redaction::{KEY_INSTEAD_OF_PATH, is_key_material};
+use milena_wire::model::ShareOffsetReset;
 use milena_wire::model::config_key::{
     Allowed, ConfigKey, ConfigTable, ConfigType, InvalidConfigValue,
 };
@@ -66,7 +67,7 @@ pub fn check_value(key: &ConfigKey, text: &str) -> Result<(), InvalidConfigValue
         let reason = "Value must be between 1 and 9 or equal to -1";
         return Err(invalid(text, reason));
     }
-    if key.name == SHARE_OFFSET_RESET && !is_offset_reset(text) {
+    if key.name == SHARE_OFFSET_RESET && text.parse::<ShareOffsetReset>().is_err() {
         let reason = "Value must be earliest, latest or by_duration: and an ISO 8601 duration";
         return Err(invalid(text, reason));
     }
@@ -74,21 +75,6 @@ pub fn check_value(key: &ConfigKey, text: &str) -> Result<(), InvalidConfigValue
         return check_list(key, text).map_err(|(entry, reason)| invalid(&entry, &reason));
     }
     check_allowed(key.allowed, text).map_err(|reason| invalid(text, &reason))
-}
-
-/// Whether `text` is a valid offset reset strategy of a share group: `earliest`, `latest` or
-/// `by_duration:PnDTnHnMn.nS`.
-fn is_offset_reset(text: &str) -> bool {
-    let is_duration = |text: &str| {
-        let parts = text.strip_prefix('P').unwrap_or_default();
-        parts.starts_with(|first: char| first.is_ascii_digit() || first == 'T')
-            && parts.ends_with(['D', 'H', 'M', 'S'])
-            && parts
-                .chars()
-                .all(|letter| letter.is_ascii_digit() || "DTHMS.".contains(letter))
-    };
-    matches!(text, "earliest" | "latest")
-        || text.strip_prefix("by_duration:").is_some_and(is_duration)
 }
 
 fn check_type(config_type: ConfigType, text: &str) -> Result<(), &'static str> {

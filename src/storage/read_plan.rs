@@ -14,7 +14,9 @@ use milena_wire::model::Offset;
 
 use super::StorageError;
 use super::disk::DiskFile;
+use super::segment::scan::HeaderScan;
 use milena_wire::protocol::{FileRange, RangeSource};
+use milena_wire::record::BatchHeader;
 
 /// The size of each read that loads a range into the page cache.
 const WARM_UP_CHUNK: usize = 256 << 10;
@@ -136,6 +138,36 @@ impl ReadPlan {
     /// Returns the log end offset at the time of planning.
     pub fn log_end_offset(&self) -> Offset {
         self.log_end_offset
+    }
+
+    /// Iterates over the headers of the batches, each with its position relative to the start of
+    /// the range. The headers are read on demand. The caller must stop at the first error.
+    #[doc(hidden)]
+    pub fn headers(
+        &self,
+    ) -> impl Iterator<Item = Result<(usize, BatchHeader), StorageError>> + use<> {
+        let mut scan = self.range.as_ref().map(|(file, start)| {
+            let end = start + self.length as u64;
+            (HeaderScan::new(Arc::clone(file), *start, end), *start)
+        });
+        std::iter::from_fn(move || {
+            let (scan, start) = scan.as_mut()?;
+            let located = scan.next().transpose()?;
+            Some(located.map(|batch| ((batch.position - *start) as usize, batch.header)))
+        })
+    }
+
+    /// Returns a plan for some of the batches. `bytes` is relative to the start of the range, and
+    /// only the location of the new plan is meaningful.
+    #[doc(hidden)]
+    pub fn slice(&self, bytes: Range<usize>) -> ReadPlan {
+        debug_assert!(bytes.end <= self.length);
+        let mut part = self.clone();
+        if let Some((_, position)) = &mut part.range {
+            *position += bytes.start as u64;
+        }
+        part.length = bytes.len();
+        part
     }
 
     /// Appends the range to `buffer`.

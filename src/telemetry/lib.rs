@@ -16,6 +16,8 @@ pub mod quota_metrics;
 pub mod record_metrics;
 pub mod replication_metrics;
 pub mod request_metrics;
+#[doc(hidden)]
+pub mod share_metrics;
 pub mod tier_metrics;
 pub mod topic_metrics;
 pub mod warnings;

@@ -18,6 +18,7 @@ use super::quota_metrics::QuotaMetrics;
 use super::record_metrics::RecordMetrics;
 use super::replication_metrics::ReplicationMetrics;
 use super::request_metrics::{RequestMetrics, RequestTimes};
+use super::share_metrics::ShareMetrics;
 use super::tier_metrics::TierMetrics;
 use super::topic_metrics::TopicMetrics;
 
@@ -36,6 +37,9 @@ pub struct Metrics {
     /// Rebalances, ended transactions and failed requests.
     #[doc(hidden)]
     pub outcomes: OutcomeMetrics,
+    /// The delivery of records to share groups.
+    #[doc(hidden)]
+    pub shares: ShareMetrics,
     /// Records and requests per topic.
     pub topics: TopicMetrics,
     /// Cached incremental fetch sessions.
@@ -76,6 +80,7 @@ impl Default for Metrics {
             quotas: QuotaMetrics::default(),
             records: RecordMetrics::default(),
             outcomes: OutcomeMetrics::default(),
+            shares: ShareMetrics::default(),
             topics: TopicMetrics::default(),
             fetch_sessions: Gauge::default(),
             partitions: Gauge::default(),
@@ -120,6 +125,7 @@ impl Metrics {
         self.quotas.register(&mut registry);
         self.records.register(&mut registry);
         self.outcomes.register(&mut registry);
+        self.shares.register(&mut registry);
         self.register_broker(&mut registry);
         self.cleaner.register(&mut registry);
         self.replication.register(&mut registry);

@@ -13,6 +13,7 @@ use crate::cli::session::{Done, Failure, Session, read_file};
 use crate::cli::table::Table;
 use milena_client::offset_reset::{Offsets, ResetError, ResetPlan, ResetTarget};
 use milena_client::{OffsetAndMetadata, OffsetSpec};
+use milena_wire::model::parse_iso_duration;
 use milena_wire::model::{ErrorCode, Offset, Timestamp, TopicPartition};
 
 /// The options of `--reset-offsets`.
@@ -227,45 +228,14 @@ fn date_time(text: &str) -> Result<Timestamp, String> {
 
 /// Parses an ISO 8601 duration of days, hours, minutes and seconds into milliseconds.
 fn duration(text: &str) -> Result<i64, String> {
-    let invalid = || "expected an ISO 8601 duration such as P1DT2H3M4S".to_owned();
-    let (days, time) = text.split_once('T').unwrap_or((text, ""));
-    let mut rest = days.strip_prefix('P').ok_or_else(invalid)?.to_owned();
-    rest.push_str(time);
-    let units = if time.is_empty() {
-        &[('D', 86_400.0)][..]
-    } else {
-        &[('D', 86_400.0), ('H', 3_600.0), ('M', 60.0), ('S', 1.0)]
-    };
-    let mut seconds = 0.0;
-    let mut rest = rest.as_str();
-    for (unit, length) in units {
-        if let Some((number, after)) = rest.split_once(*unit) {
-            let number: f64 = number.parse().map_err(|_| invalid())?;
-            seconds += number * length;
-            rest = after;
-        }
-    }
-    if !(rest.is_empty() && !text.ends_with(['P', 'T']) && seconds >= 0.0) {
-        return Err(invalid());
-    }
-    // The cast saturates, which is fine for a duration that long.
-    #[allow(clippy::cast_possible_truncation)]
-    Ok((seconds * 1000.0) as i64)
+    let duration =
+        parse_iso_duration(text).ok_or("expected an ISO 8601 duration such as P1DT2H3M4S")?;
+    Ok(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn iso_8601_durations_are_parsed() {
-        assert_eq!(duration("P1DT2H3M4S"), Ok(93_784_000));
-        assert_eq!(duration("PT0.5S"), Ok(500));
-        assert_eq!(duration("P2D"), Ok(172_800_000));
-        for invalid in ["P", "1D", "PT", "PT5", "P5M", "PTxS", "P-1D"] {
-            assert!(duration(invalid).is_err(), "{invalid}");
-        }
-    }
 
     #[test]
     fn a_time_without_a_zone_is_utc() {

@@ -8,6 +8,7 @@ mod ids;
 #[doc(hidden)]
 pub mod java_regex;
 mod log_ids;
+mod offset_reset;
 mod provider_reference;
 mod recent;
 mod remote_log;
@@ -27,6 +28,8 @@ pub use ids::{
     Uuid,
 };
 pub use log_ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+#[doc(hidden)]
+pub use offset_reset::{InvalidOffsetReset, ShareOffsetReset, parse_iso_duration};
 #[doc(hidden)]
 pub use provider_reference::ProviderReference;
 pub use recent::{RECENT_MAX, Recent, RecentCount};

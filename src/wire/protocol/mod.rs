@@ -23,6 +23,8 @@ mod reader;
 mod response;
 #[cfg(test)]
 mod sample_tests;
+#[doc(hidden)]
+pub mod share_fetch;
 mod topics;
 pub mod transaction_state;
 mod unregister_controller;

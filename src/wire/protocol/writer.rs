@@ -128,17 +128,26 @@ pub(crate) fn put_endpoints_field(
         return Ok(());
     }
     let mut field = BytesMut::with_capacity(64 * endpoints.len());
-    put_count(&mut field, true, endpoints.len())?;
-    for endpoint in endpoints {
-        field.put_i32(endpoint.node_id.0);
-        put_string(&mut field, true, &endpoint.host)?;
-        field.put_i32(endpoint.port);
-        put_nullable_string(&mut field, true, endpoint.rack.as_deref())?;
-        field.put_u8(0);
-    }
+    put_endpoints(&mut field, endpoints)?;
     buffer.put_u8(1);
     buffer.put_u8(0);
     put_varint(buffer, length(field.len())?);
     buffer.put_slice(&field);
+    Ok(())
+}
+
+/// Writes an array of endpoints in the flexible encoding.
+pub(crate) fn put_endpoints(
+    buffer: &mut BytesMut,
+    endpoints: &[NodeEndpoint],
+) -> Result<(), ProtocolError> {
+    put_count(buffer, true, endpoints.len())?;
+    for endpoint in endpoints {
+        buffer.put_i32(endpoint.node_id.0);
+        put_string(buffer, true, &endpoint.host)?;
+        buffer.put_i32(endpoint.port);
+        put_nullable_string(buffer, true, endpoint.rack.as_deref())?;
+        buffer.put_u8(0);
+    }
     Ok(())
 }

@@ -49,7 +49,7 @@ impl ConsumerRecord {
 
 /// Tracks aborted transactions while batches are read in offset order.
 #[derive(Debug, Default)]
-struct AbortedTransactions {
+pub struct AbortedTransactions {
     /// Aborted transactions that start after the current position, in descending order of first
     /// offset.
     upcoming: Vec<(ProducerId, Offset)>,
@@ -58,8 +58,17 @@ struct AbortedTransactions {
 }
 
 impl AbortedTransactions {
+    /// Tracks these aborted transactions, given as producer id and first offset.
+    pub fn new(mut aborted: Vec<(ProducerId, Offset)>) -> AbortedTransactions {
+        aborted.sort_unstable_by_key(|(_, first)| std::cmp::Reverse(*first));
+        AbortedTransactions {
+            upcoming: aborted,
+            open: Vec::new(),
+        }
+    }
+
     /// Whether a batch belongs to an aborted transaction. Must be called for every batch, in order.
-    fn is_aborted(&mut self, header: &BatchHeader) -> bool {
+    pub fn is_aborted(&mut self, header: &BatchHeader) -> bool {
         let last_offset = header.last_offset();
         while let Some((producer, _)) = self.upcoming.pop_if(|(_, first)| *first <= last_offset) {
             self.open.push(producer);
@@ -123,9 +132,8 @@ impl ConsumerRecords {
 
     /// Skips the records of these aborted transactions, given as producer id and first offset.
     #[doc(hidden)]
-    pub fn without_aborted(mut self, mut aborted: Vec<(ProducerId, Offset)>) -> Self {
-        aborted.sort_unstable_by_key(|(_, first)| std::cmp::Reverse(*first));
-        self.aborted.upcoming = aborted;
+    pub fn without_aborted(mut self, aborted: Vec<(ProducerId, Offset)>) -> Self {
+        self.aborted = AbortedTransactions::new(aborted);
         self
     }
 

@@ -47,6 +47,8 @@ pub use checksum::BatchChecksum;
 pub use closed_batch::{ClosedBatch, produced_again};
 #[doc(hidden)]
 pub use compression::{DecompressError, decompress};
+#[doc(hidden)]
+pub use consumer_record::AbortedTransactions;
 pub use consumer_record::{ConsumerRecord, ConsumerRecords};
 pub use control::{ControlError, ControlType, EndTransactionMarker};
 pub use producer_record::{Payload, ProducerRecord};

@@ -1,0 +1,255 @@
+//! The share sessions of one broker (KIP-932).
+//!
+//! A session belongs to a member of a group, and lists the partitions that the member fetches from
+//! this broker. It ends with its final request, or with the connection that opened it. Invariant:
+//! a rejected request changes no session.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use milena_wire::model::TopicId;
+
+/// The epoch of the request that opens a session.
+pub const INITIAL_EPOCH: i32 = 0;
+/// The epoch of the request that closes a session.
+pub const FINAL_EPOCH: i32 = -1;
+/// The maximum number of partitions in all share sessions of a broker.
+pub const SESSION_PARTITIONS_MAX: usize = 1_000_000;
+
+/// A topic id and a partition index.
+type Partition = (TopicId, i32);
+
+/// Identifies a share session.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SessionKey {
+    pub group: Arc<str>,
+    pub member: Arc<str>,
+}
+
+/// Identifies a connection that has opened sessions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ConnectionId(u64);
+
+/// The reason why a request does not fit a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum ShareSessionError {
+    #[error("the share session does not exist")]
+    NotFound,
+    #[error("the share session epoch is not the expected one")]
+    WrongEpoch,
+    #[error("the broker has too many share sessions, or they have too many partitions")]
+    LimitReached,
+}
+
+/// The partitions of a session after a ShareFetch request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SessionPartitions {
+    /// All partitions, sorted.
+    pub all: Arc<[Partition]>,
+    /// The partitions that the request added, sorted.
+    pub added: Vec<Partition>,
+}
+
+#[derive(Debug)]
+struct Session {
+    /// The epoch of the next request.
+    epoch: i32,
+    connection: ConnectionId,
+    /// Sorted.
+    partitions: Arc<[Partition]>,
+}
+
+/// The open sessions.
+#[derive(Debug)]
+pub struct ShareSessions {
+    sessions: BTreeMap<SessionKey, Session>,
+    sessions_max: usize,
+    partition_count: usize,
+    connection_count: u64,
+}
+
+impl ShareSessions {
+    /// `sessions_max` is `group.share.max.share.sessions`.
+    pub fn new(sessions_max: usize) -> ShareSessions {
+        ShareSessions {
+            sessions: BTreeMap::new(),
+            sessions_max,
+            partition_count: 0,
+            connection_count: 0,
+        }
+    }
+
+    /// Returns the number of open sessions.
+    pub fn count(&self) -> usize {
+        self.sessions.len()
+    }
+
+    /// Returns an id that no other connection has.
+    pub fn new_connection_id(&mut self) -> ConnectionId {
+        self.connection_count += 1;
+        ConnectionId(self.connection_count)
+    }
+
+    /// Opens a session. It replaces the member's previous one, whose records the member keeps.
+    ///
+    /// # Errors
+    /// [`ShareSessionError::LimitReached`].
+    pub fn open(
+        &mut self,
+        key: &SessionKey,
+        connection: ConnectionId,
+        partitions: &BTreeSet<Partition>,
+    ) -> Result<SessionPartitions, ShareSessionError> {
+        let replaced = self.sessions.get(key).map(|it| it.partitions.len());
+        let total = self.partition_count - replaced.unwrap_or(0) + partitions.len();
+        let is_full = replaced.is_none() && self.sessions.len() >= self.sessions_max;
+        if is_full || total > SESSION_PARTITIONS_MAX {
+            return Err(ShareSessionError::LimitReached);
+        }
+        let added: Vec<Partition> = partitions.iter().copied().collect();
+        let all: Arc<[Partition]> = added.as_slice().into();
+        let session = Session {
+            epoch: next_epoch(INITIAL_EPOCH),
+            connection,
+            partitions: Arc::clone(&all),
+        };
+        self.sessions.insert(key.clone(), session);
+        self.partition_count = total;
+        Ok(SessionPartitions { all, added })
+    }
+
+    /// Continues a session: checks the epoch, adds the `requested` partitions and removes the
+    /// `forgotten` ones.
+    ///
+    /// # Errors
+    /// If there is no such session, the epoch is wrong, or there would be too many partitions.
+    pub fn advance(
+        &mut self,
+        key: &SessionKey,
+        epoch: i32,
+        requested: &BTreeSet<Partition>,
+        forgotten: &BTreeSet<Partition>,
+    ) -> Result<SessionPartitions, ShareSessionError> {
+        let session = self.sessions.get_mut(key);
+        let session = session.ok_or(ShareSessionError::NotFound)?;
+        if session.epoch != epoch {
+            return Err(ShareSessionError::WrongEpoch);
+        }
+        let added: Vec<Partition> = requested
+            .difference(forgotten)
+            .filter(|partition| session.partitions.binary_search(partition).is_err())
+            .copied()
+            .collect();
+        if !added.is_empty() || !forgotten.is_empty() {
+            let mut all = [&*session.partitions, added.as_slice()].concat();
+            all.retain(|partition| !forgotten.contains(partition));
+            all.sort_unstable();
+            let total = self.partition_count - session.partitions.len() + all.len();
+            if total > SESSION_PARTITIONS_MAX {
+                return Err(ShareSessionError::LimitReached);
+            }
+            self.partition_count = total;
+            session.partitions = all.into();
+        }
+        session.epoch = next_epoch(epoch);
+        Ok(SessionPartitions {
+            all: Arc::clone(&session.partitions),
+            added,
+        })
+    }
+
+    /// Closes a session and returns its partitions.
+    ///
+    /// # Errors
+    /// [`ShareSessionError::NotFound`].
+    pub fn close(&mut self, key: &SessionKey) -> Result<Arc<[Partition]>, ShareSessionError> {
+        let session = self.sessions.remove(key);
+        let session = session.ok_or(ShareSessionError::NotFound)?;
+        self.partition_count -= session.partitions.len();
+        Ok(session.partitions)
+    }
+
+    /// Closes the sessions that a connection has opened, and returns them with their partitions.
+    pub fn close_connection(&mut self, id: ConnectionId) -> Vec<(SessionKey, Arc<[Partition]>)> {
+        let mut closed = Vec::new();
+        self.sessions.retain(|key, session| {
+            if session.connection == id {
+                self.partition_count -= session.partitions.len();
+                closed.push((key.clone(), Arc::clone(&session.partitions)));
+            }
+            session.connection != id
+        });
+        closed
+    }
+}
+
+/// Returns the following epoch. After the highest one comes 1.
+fn next_epoch(epoch: i32) -> i32 {
+    epoch.checked_add(1).unwrap_or(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use milena_wire::model::Uuid;
+
+    fn key(member: &str) -> SessionKey {
+        SessionKey {
+            group: "g".into(),
+            member: member.into(),
+        }
+    }
+
+    fn set(indexes: impl IntoIterator<Item = i32>) -> BTreeSet<Partition> {
+        indexes.into_iter().map(|it| (Uuid([1; 16]), it)).collect()
+    }
+
+    fn indexes(partitions: &[Partition]) -> Vec<i32> {
+        partitions.iter().map(|(_, index)| *index).collect()
+    }
+
+    #[test]
+    fn a_session_changes_only_with_the_expected_epoch() {
+        let mut sessions = ShareSessions::new(1);
+        let connection = sessions.new_connection_id();
+        let unknown = sessions.advance(&key("a"), 1, &set([]), &set([]));
+        assert_eq!(unknown, Err(ShareSessionError::NotFound));
+        sessions.open(&key("a"), connection, &set([2, 5])).unwrap();
+        let stale = sessions.advance(&key("a"), 2, &set([9]), &set([2]));
+        assert_eq!(stale, Err(ShareSessionError::WrongEpoch));
+        let after = sessions.advance(&key("a"), 1, &set([0, 2]), &set([5]));
+        let after = after.unwrap();
+        assert_eq!(indexes(&after.all), [0, 2]);
+        assert_eq!(indexes(&after.added), [0]);
+        assert_eq!(indexes(&sessions.close(&key("a")).unwrap()), [0, 2]);
+        assert_eq!(sessions.partition_count, 0);
+    }
+
+    #[test]
+    fn a_full_broker_lets_a_member_replace_its_session() {
+        let mut sessions = ShareSessions::new(1);
+        let old = sessions.new_connection_id();
+        let new = sessions.new_connection_id();
+        sessions.open(&key("a"), old, &set([0])).unwrap();
+        let other = sessions.open(&key("b"), new, &set([0]));
+        assert_eq!(other, Err(ShareSessionError::LimitReached));
+        sessions.open(&key("a"), new, &set([1])).unwrap();
+        assert_eq!(sessions.close_connection(old), []);
+        assert_eq!(sessions.close_connection(new).len(), 1);
+        assert_eq!((sessions.count(), sessions.partition_count), (0, 0));
+    }
+
+    #[test]
+    fn the_partitions_of_all_sessions_are_limited() {
+        let mut sessions = ShareSessions::new(9);
+        let connection = sessions.new_connection_id();
+        sessions.partition_count = SESSION_PARTITIONS_MAX - 2;
+        sessions.open(&key("a"), connection, &set(0..2)).unwrap();
+        let opened = sessions.open(&key("b"), connection, &set([0]));
+        assert_eq!(opened, Err(ShareSessionError::LimitReached));
+        let grown = sessions.advance(&key("a"), 1, &set([2]), &set([]));
+        assert_eq!(grown, Err(ShareSessionError::LimitReached));
+        let swapped = sessions.advance(&key("a"), 1, &set([2]), &set([0]));
+        assert_eq!(indexes(&swapped.unwrap().all), [1, 2]);
+    }
+}

@@ -1,0 +1,67 @@
+//! Metrics of the delivery of records to share groups.
+//!
+//! Part of [`Metrics`](super::metrics::Metrics). The share-partitions update them once per request.
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+/// The metrics of the share-partitions that a broker leads. Clones share their values.
+#[derive(Debug, Clone, Default)]
+pub struct ShareMetrics {
+    /// Open share sessions.
+    pub sessions: Gauge,
+    /// Share-partitions in memory.
+    pub partitions: Gauge,
+    /// Deliveries of records, including redeliveries.
+    pub delivered: Counter,
+    /// Deliveries of records after their first.
+    pub redelivered: Counter,
+    /// Records that consumers accepted.
+    pub accepted: Counter,
+    /// Records that consumers released.
+    pub released: Counter,
+    /// Records that consumers rejected.
+    pub rejected: Counter,
+    /// Records whose lock consumers renewed.
+    pub renewed: Counter,
+    /// Records whose lock expired.
+    pub expired: Counter,
+    /// Records that reached the delivery count limit.
+    pub exhausted: Counter,
+    /// Records written to dead-letter topics.
+    pub dead_letters: Counter,
+    /// Records archived without a dead letter, because the topic cannot be used.
+    pub dead_letters_dropped: Counter,
+    /// Writes to the share coordinator that failed or timed out.
+    pub failed_writes: Counter,
+}
+
+impl ShareMetrics {
+    pub(super) fn register(&self, to: &mut Registry) {
+        let to = to.sub_registry_with_prefix("share");
+        to.register("sessions", "Open share sessions", self.sessions.clone());
+        let help = "Share-partitions in memory";
+        to.register("partitions", help, self.partitions.clone());
+        let mut add = |name: &str, help: &str, counter: &Counter| {
+            to.register(name, help, counter.clone());
+        };
+        let help = "Deliveries of records to share groups";
+        add("records_delivered", help, &self.delivered);
+        let help = "Deliveries of records after their first";
+        add("records_redelivered", help, &self.redelivered);
+        add("records_accepted", "Records accepted", &self.accepted);
+        add("records_released", "Records released", &self.released);
+        add("records_rejected", "Records rejected", &self.rejected);
+        add("locks_renewed", "Record locks renewed", &self.renewed);
+        add("locks_expired", "Record locks that expired", &self.expired);
+        let help = "Records that reached the delivery count limit";
+        add("records_exhausted", help, &self.exhausted);
+        let help = "Records written to dead-letter topics";
+        add("dead_letters", help, &self.dead_letters);
+        let help = "Records archived without a dead letter because the topic cannot be used";
+        add("dead_letters_dropped", help, &self.dead_letters_dropped);
+        let help = "Writes to the share coordinator that failed or timed out";
+        add("failed_state_writes", help, &self.failed_writes);
+    }
+}
