@@ -75,8 +75,8 @@ def test_settings_reach_the_broker(kafka: milena.Cluster) -> None:
 
 def test_a_failed_request_has_no_effect(kafka: milena.Cluster) -> None:
     producer = producer_of(kafka)
-    kafka.fail_next("Produce", "TOPIC_AUTHORIZATION_FAILED")
-    assert send(producer, b"refused").code() == KafkaError.TOPIC_AUTHORIZATION_FAILED
+    kafka.fail_next("Produce", "INVALID_RECORD")
+    assert send(producer, b"refused").code() == KafkaError.INVALID_RECORD
     kafka.fail_next("Produce", KafkaError.NOT_ENOUGH_REPLICAS, count=2)
     assert send(producer, b"retried") is None
     assert kafka.pending_failures() == 0

@@ -28,9 +28,11 @@ mod offsets;
 mod partition_files;
 mod perf;
 mod produce;
+mod profiles;
 mod quorum;
 mod quotas;
 mod reassign;
+mod record_json;
 mod restore;
 mod selection;
 mod serve;
@@ -109,7 +111,7 @@ enum Command {
     Offsets(Box<offsets::OffsetsArguments>),
     /// Delete the records before a given offset.
     DeleteRecords(Box<delete_records::DeleteRecordsArguments>),
-    /// Produce records from lines of standard input.
+    /// Produce records from standard input.
     Produce(Box<produce::ProduceArguments>),
     /// Consume records and print them to standard output.
     Consume(Box<consume::ConsumeArguments>),
@@ -142,6 +144,8 @@ enum Command {
     Why(Box<why::WhyArguments>),
     /// Print the contents of log segment, index and snapshot files.
     DumpLog(Box<dump_log::DumpLogArguments>),
+    /// Save the address and login of a cluster under a name.
+    Profiles(profiles::ProfilesArguments),
     /// Generate a shell completion script.
     ///
     /// To enable completion in bash, run: source <(milena completions bash)
@@ -313,6 +317,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Some(Command::Shell(arguments)) => shell::run(&arguments),
         Some(Command::Why(arguments)) => why::run(&arguments),
         Some(Command::DumpLog(arguments)) => dump_log::run(&arguments),
+        Some(Command::Profiles(arguments)) => profiles::run(&arguments),
         Some(Command::Completions { shell }) => complete(shell),
         Some(Command::ManPages { directory }) => write_man_pages(&directory),
         Some(Command::LinkScripts { directory }) => kafka_scripts::link_scripts(&directory),

@@ -19,7 +19,7 @@ use clap::{Args, ValueEnum};
 
 use super::table::Table;
 use super::terminal::{HEADER, styled};
-use super::{fail, java_options, warn};
+use super::{fail, java_options, profiles, warn};
 use crate::config::properties;
 use milena_client::{Admin, Client, ClientError, keys};
 use milena_security::sasl::Mechanism;
@@ -41,7 +41,8 @@ const UNDECIDED: u8 = 3;
 /// The options that all client commands share.
 #[derive(Debug, Args)]
 pub(super) struct SessionArguments {
-    /// Comma-separated broker addresses to connect to [default: localhost:9092]
+    /// Comma-separated broker addresses to connect to [default: $MILENA_BOOTSTRAP_SERVER, the profile's,
+    /// or localhost:9092]
     #[arg(
         long,
         value_name = "HOST:PORT",
@@ -49,6 +50,14 @@ pub(super) struct SessionArguments {
         global = true
     )]
     bootstrap_server: Option<String>,
+    /// Use the address and login of this profile; see `milena profiles`
+    #[arg(
+        long,
+        value_name = "NAME",
+        help_heading = "Client options",
+        global = true
+    )]
+    profile: Option<String>,
     /// Properties file with Kafka client settings, such as TLS and SASL options
     #[arg(long, aliases = ["producer.config", "consumer.config", "admin.config"], value_name = "FILE", help_heading = "Client options", global = true)]
     command_config: Option<PathBuf>,
@@ -186,7 +195,7 @@ pub(super) fn warn_about_ignored(settings: &[(String, String)]) {
     }
 }
 
-fn last_value<'a>(settings: &'a [(String, String)], key: &str) -> Option<&'a str> {
+pub(super) fn last_value<'a>(settings: &'a [(String, String)], key: &str) -> Option<&'a str> {
     let last = settings.iter().rfind(|(name, _)| name == key);
     last.map(|(_, value)| value.trim())
         .filter(|value| !value.is_empty())
@@ -214,12 +223,13 @@ impl SessionArguments {
     /// Returns the client settings. Later entries override earlier ones.
     fn settings(&self) -> Result<Vec<(String, String)>, String> {
         let (key, server) = BOOTSTRAP_SERVER;
-        let mut settings = vec![(key.to_owned(), server.to_owned())];
         let file = self.command_config.as_deref();
-        settings.extend(properties_of(file, &self.command_property)?);
+        let mut settings = properties_of(file, &self.command_property)?;
         if let Some(server) = &self.bootstrap_server {
             settings.push((key.to_owned(), server.clone()));
         }
+        let mut settings = profiles::complete(self.profile.as_deref(), settings)?;
+        settings.insert(0, (key.to_owned(), server.to_owned()));
         warn_about_ignored(&settings);
         add_jaas_file_login(&mut settings)?;
         Ok(settings)

@@ -34,6 +34,7 @@ mod metrics;
 mod monitoring;
 mod oauth;
 mod old_data;
+mod record_commands;
 mod retention;
 mod scripts;
 mod server;

@@ -2,8 +2,11 @@
 
 use std::io::{self, Write};
 
+use chrono::{DateTime, SecondsFormat};
 use serde_json::{Value, json};
 
+use super::template::{self, Part};
+use crate::cli::record_json;
 use milena_client::deserializer::Deserializer;
 use milena_client::internal_records::{Decoded, Fields, InternalTopic};
 use milena_wire::model::{LeaderEpoch, shown};
@@ -20,6 +23,8 @@ type Internal = (InternalTopic, &'static [i16]);
 pub(super) struct Formatter {
     prints: Prints,
     internal: Option<Internal>,
+    /// The format string, which replaces the `print.*` properties.
+    template: Option<Vec<Part>>,
     key_separator: String,
     line_separator: String,
     headers_separator: String,
@@ -57,6 +62,7 @@ impl Formatter {
                 value: true,
             },
             internal: None,
+            template: None,
             key_separator: "\t".to_owned(),
             line_separator: "\n".to_owned(),
             headers_separator: ",".to_owned(),
@@ -88,6 +94,12 @@ impl Formatter {
                 ));
             }
         };
+        Ok(())
+    }
+
+    /// Sets the format string.
+    pub(super) fn set_template(&mut self, format: &str) -> Result<(), String> {
+        self.template = Some(template::parse(format)?);
         Ok(())
     }
 
@@ -125,6 +137,11 @@ impl Formatter {
         }
         if self.is_json {
             return writeln!(to, "{}", self.json(record));
+        }
+        if let Some(parts) = &self.template {
+            return parts
+                .iter()
+                .try_for_each(|part| self.write_part(*part, record, to));
         }
         let mut is_first = true;
         let mut field = |to: &mut dyn Write, bytes: &[u8]| {
@@ -166,6 +183,35 @@ impl Formatter {
         to.write_all(self.line_separator.as_bytes())
     }
 
+    fn write_part(
+        &self,
+        part: Part,
+        record: &ConsumerRecord,
+        to: &mut impl Write,
+    ) -> io::Result<()> {
+        let length =
+            |bytes: Option<&[u8]>| bytes.map_or("-1".to_owned(), |bytes| bytes.len().to_string());
+        match part {
+            Part::Text(character) => write!(to, "{character}"),
+            Part::Topic => write!(to, "{}", record.topic),
+            Part::Partition => write!(to, "{}", record.partition),
+            Part::Offset => write!(to, "{}", record.offset),
+            Part::Key => to.write_all(&self.bytes(record.key.as_deref(), self.key)),
+            Part::KeyLength => write!(to, "{}", length(record.key.as_deref())),
+            Part::Value => to.write_all(&self.bytes(record.value.as_deref(), self.value)),
+            Part::ValueLength => write!(to, "{}", length(record.value.as_deref())),
+            Part::Headers if record.headers.is_empty() => Ok(()),
+            Part::Headers => to.write_all(&self.headers(record)),
+            Part::Timestamp => write!(to, "{}", record.timestamp.0),
+            Part::Date => match DateTime::from_timestamp_millis(record.timestamp.0) {
+                Some(time) if record.timestamp.0 >= 0 => {
+                    write!(to, "{}", time.to_rfc3339_opts(SecondsFormat::Millis, true))
+                }
+                _ => write!(to, "{}", record.timestamp.0),
+            },
+        }
+    }
+
     fn headers(&self, record: &ConsumerRecord) -> Vec<u8> {
         if record.headers.is_empty() {
             return b"NO_HEADERS".to_vec();
@@ -201,24 +247,20 @@ impl Formatter {
     }
 
     fn json(&self, record: &ConsumerRecord) -> Value {
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let field = |bytes: Option<&[u8]>, deserializer: Deserializer| {
-            let bytes = bytes?;
-            Some(deserializer.number(bytes).unwrap_or_else(|| text(bytes)))
-        };
-        let headers = record
-            .headers
-            .iter()
-            .map(|(name, value)| json!([name, value.as_deref().map(text)]));
-        json!({
-            "topic": &*record.topic,
-            "partition": record.partition,
-            "offset": record.offset.0,
-            "timestamp": record.timestamp.0,
-            "key": field(record.key.as_deref(), self.key),
-            "value": field(record.value.as_deref(), self.value),
-            "headers": headers.collect::<Vec<_>>(),
-        })
+        let mut json = record_json::to_json(record);
+        let fields = [
+            ("key", &record.key, self.key),
+            ("value", &record.value, self.value),
+        ];
+        for (name, bytes, deserializer) in fields {
+            if let Some(number) = bytes
+                .as_deref()
+                .and_then(|bytes| deserializer.number(bytes))
+            {
+                json[name] = number.into();
+            }
+        }
+        json
     }
 }
 

@@ -4,7 +4,9 @@
 //! Without a group it assigns all partitions manually and commits nothing. With a group, it never
 //! commits a record that it has not printed.
 
+mod bounds;
 mod format;
+mod template;
 
 use std::io::{BufWriter, IsTerminal as _, Write as _};
 use std::path::PathBuf;
@@ -13,12 +15,14 @@ use std::time::Duration;
 
 use clap::Args;
 
+use self::bounds::{END_CHECK_INTERVAL, Ends};
 use self::format::Formatter;
 use super::selection::{missing, select};
 use super::session::{self, Done, Failure, Session, SessionArguments, properties_of};
 use super::signals::StopSignals;
-use milena_client::Consumer;
-use milena_wire::model::{Offset, TopicPartition};
+use milena_client::{ClientError, Consumer};
+use milena_wire::model::{ErrorCode, Offset, Timestamp, TopicPartition};
+use milena_wire::record::ConsumerRecord;
 
 /// The poll timeout without `--timeout-ms`. The command polls again when it expires.
 const POLL: Duration = Duration::from_secs(60);
@@ -54,6 +58,20 @@ pub(super) struct ConsumeArguments {
         conflicts_with = "from_beginning"
     )]
     offset: Option<String>,
+    /// Start at a time: an age such as 15m, 2h or 7d, a time such as 2026-01-31T12:00:00 (UTC
+    /// unless it has an offset), or milliseconds since 1970
+    #[arg(long, value_name = "TIME", value_parser = bounds::parse_since, conflicts_with_all = ["group", "from_beginning", "offset"])]
+    since: Option<Timestamp>,
+    /// Print the newest COUNT records and exit
+    #[arg(long, value_name = "COUNT", conflicts_with_all = ["group", "from_beginning", "offset", "since"])]
+    last: Option<usize>,
+    /// Exit at the current end of the partitions. Without another start, implies --from-beginning
+    #[arg(long)]
+    until_end: bool,
+    /// Print each record with a format string, such as '%o %k %s\n': %t topic, %p partition, %o
+    /// offset, %k key, %s value, %K and %S their lengths, %h headers, %T timestamp, %d date
+    #[arg(long, value_name = "FORMAT", conflicts_with = "formatter")]
+    format: Option<String>,
     /// Exit after this many records
     #[arg(long, value_name = "COUNT")]
     max_messages: Option<u64>,
@@ -81,7 +99,7 @@ pub(super) struct ConsumeArguments {
     /// Value deserializer: String, Short, Integer, Long, Float or Double
     #[arg(long, value_name = "CLASS")]
     value_deserializer: Option<String>,
-    /// Keep polling after an error instead of exiting
+    /// Skip corrupt records and keep polling after other errors, instead of exiting
     #[arg(long)]
     skip_message_on_error: bool,
     #[command(flatten)]
@@ -92,14 +110,21 @@ pub(super) struct ConsumeArguments {
 pub(super) fn run(arguments: &ConsumeArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         let formatter = arguments.formatter(session)?;
-        // With --partition, no group's offsets are changed, even if the config file sets
+        // With an explicit start, no group's offsets are changed, even if the config file sets
         // `group.id`.
-        let has_group = arguments.group.is_some()
-            || session.has_setting("group.id") && arguments.partition.is_none();
+        let has_start =
+            arguments.partition.is_some() || arguments.since.is_some() || arguments.last.is_some();
+        let has_group = arguments.group.is_some() || session.has_setting("group.id") && !has_start;
         let consumer = session.client.consumer(&arguments.settings(has_group))?;
         arguments.begin(session, &consumer, has_group).await?;
         let mut count = 0;
-        let result = arguments.print(&consumer, &formatter, &mut count).await;
+        let reader = Reader {
+            arguments,
+            consumer: &consumer,
+            formatter: &formatter,
+            has_group,
+        };
+        let result = reader.print(session, &mut count).await;
         // Closing commits the printed records. After a closed pipe or an error, records may be
         // unread, so do not commit.
         match &result {
@@ -125,6 +150,12 @@ impl ConsumeArguments {
             }
         }
         formatter.emulate(&self.formatter)?;
+        if let Some(format) = &self.format {
+            if session.is_json() {
+                return Err("--format cannot be combined with --output json".to_owned());
+            }
+            formatter.set_template(format)?;
+        }
         formatter.is_terminal = std::io::stdout().is_terminal();
         formatter.is_json = session.is_json();
         Ok(formatter)
@@ -140,10 +171,11 @@ impl ConsumeArguments {
         // A group commits everything that a poll returned, so poll one record at a time to avoid
         // exceeding --max-messages.
         let counts = has_group && self.max_messages.is_some();
+        let from_beginning = self.from_beginning || self.until_end || self.last.is_some();
         let settings = [
             (
                 "auto.offset.reset",
-                end.or(self.from_beginning.then_some("earliest")),
+                end.or(from_beginning.then_some("earliest")),
             ),
             ("isolation.level", self.isolation_level.as_deref()),
             (
@@ -177,7 +209,10 @@ impl ConsumeArguments {
         }
         let partitions = self.partitions(session).await?;
         let first = partitions.first().cloned();
-        consumer.assign(partitions).await?;
+        consumer.assign(partitions.clone()).await?;
+        if let Some(time) = self.since {
+            bounds::seek_to_time(consumer, &partitions, time).await?;
+        }
         let offset = self.offset.as_deref().unwrap_or("latest");
         if let (Some(tp), false) = (first, matches!(offset, "earliest" | "latest")) {
             let offset = offset
@@ -213,48 +248,114 @@ impl ConsumeArguments {
             _ => Ok(partitions),
         }
     }
+}
 
-    /// Prints records until a limit is reached. Returns `false` if standard output was closed.
-    async fn print(
-        &self,
-        consumer: &Consumer,
-        formatter: &Formatter,
-        count: &mut u64,
-    ) -> Result<bool, Failure> {
+/// Polls a consumer and prints its records.
+struct Reader<'a> {
+    arguments: &'a ConsumeArguments,
+    consumer: &'a Consumer,
+    formatter: &'a Formatter,
+    has_group: bool,
+}
+
+impl Reader<'_> {
+    /// Prints records until a limit is reached or a signal arrives. Returns `false` if standard
+    /// output was closed.
+    async fn print(&self, session: &Session, count: &mut u64) -> Result<bool, Failure> {
         let mut signals = StopSignals::listen()
             .map_err(|error| format!("cannot install signal handlers: {error}"))?;
-        let mut output = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
-        let wait = self.timeout_ms.map_or(POLL, Duration::from_millis);
-        let limit = self.max_messages.unwrap_or(u64::MAX);
-        while *count < limit {
-            let records = tokio::select! {
-                biased;
-                (_, status) = signals.next() => return Err(Failure::stopped(status)),
-                records = consumer.poll(wait) => records,
-            };
-            let records = match records {
+        tokio::select! {
+            biased;
+            (_, status) = signals.next() => Err(Failure::stopped(status)),
+            result = self.print_all(session, count) => result,
+        }
+    }
+
+    /// Invariant: there is no `await` between a poll and the printing of its records, so a signal
+    /// cannot leave records unprinted that the group then commits.
+    async fn print_all(&self, session: &Session, count: &mut u64) -> Result<bool, Failure> {
+        let arguments = self.arguments;
+        if let Some(last) = arguments.last {
+            return self.write(&bounds::last_records(self.consumer, last).await?, count);
+        }
+        let mut ends = None;
+        let timeout = arguments.timeout_ms.map(Duration::from_millis);
+        let mut wait = timeout.unwrap_or(POLL);
+        if arguments.until_end {
+            let partitions = arguments.partitions(session).await?;
+            ends = Some(Ends(self.consumer.end_offsets(&partitions).await?));
+            wait = wait.min(END_CHECK_INTERVAL);
+        }
+        let mut idle = Duration::ZERO;
+        while *count < arguments.max_messages.unwrap_or(u64::MAX) {
+            let mut records = match self.consumer.poll(wait).await {
                 Ok(records) => records,
-                Err(_) if self.skip_message_on_error => continue,
+                Err(error) if arguments.skip_message_on_error => {
+                    self.skip(&error).await?;
+                    continue;
+                }
                 Err(error) => return Err(error.into()),
             };
-            if records.is_empty() && self.timeout_ms.is_some() {
-                return Ok(true);
+            idle = if records.is_empty() {
+                idle + wait
+            } else {
+                Duration::ZERO
+            };
+            let is_timed_out = records.is_empty() && timeout.is_some_and(|timeout| idle >= timeout);
+            let may_be_at_end = ends
+                .as_ref()
+                .is_some_and(|ends| ends.may_be_reached(&records));
+            if let Some(ends) = ends.as_ref().filter(|_| !self.has_group) {
+                records.retain(|record| ends.admit(record));
             }
-            for record in records {
-                if *count == limit {
-                    break;
-                }
-                let written = formatter.write(&record, &mut output);
-                if !is_still_open(written)? {
-                    return Ok(false);
-                }
-                *count += 1;
-            }
-            if !is_still_open(output.flush())? {
+            if !self.write(&records, count)? {
                 return Ok(false);
+            }
+            let is_at_end = match &mut ends {
+                Some(ends) => may_be_at_end && ends.are_reached(self.consumer).await?,
+                None => false,
+            };
+            if is_at_end || is_timed_out {
+                break;
             }
         }
         Ok(true)
+    }
+
+    /// Writes records up to `--max-messages`. Returns `false` if standard output was closed.
+    fn write(&self, records: &[ConsumerRecord], count: &mut u64) -> Result<bool, Failure> {
+        let mut output = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
+        for record in records {
+            if Some(*count) == self.arguments.max_messages {
+                break;
+            }
+            if !is_still_open(self.formatter.write(record, &mut output))? {
+                return Ok(false);
+            }
+            *count += 1;
+        }
+        Ok(is_still_open(output.flush())?)
+    }
+
+    /// Reports an error. If it names a partition with a corrupt record, moves past that offset.
+    async fn skip(&self, error: &ClientError) -> Done {
+        super::warn(&error.to_string());
+        let ClientError::Refused {
+            code: ErrorCode::CorruptMessage,
+            message: Some(message),
+        } = error
+        else {
+            return Ok(());
+        };
+        for partition in self.consumer.assignment().await? {
+            if message.starts_with(&format!("{partition}: ")) {
+                let position = self.consumer.position(&partition).await?;
+                self.consumer
+                    .seek(&partition, Offset(position.0 + 1))
+                    .await?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -2,7 +2,7 @@
 
 mod describe;
 mod offsets_csv;
-mod reset;
+pub(super) mod reset;
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;

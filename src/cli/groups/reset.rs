@@ -217,7 +217,7 @@ fn report(session: &Session, plan: Result<ResetPlan, ResetError>) -> Result<Offs
     Ok(plan.offsets)
 }
 
-fn date_time(text: &str) -> Result<Timestamp, String> {
+pub(in crate::cli) fn date_time(text: &str) -> Result<Timestamp, String> {
     let in_utc = format!("{text}Z");
     let found = DateTime::parse_from_rfc3339(text)
         .or_else(|_| DateTime::parse_from_rfc3339(&in_utc))

@@ -1,4 +1,5 @@
-//! Splits standard input into lines as Java's `BufferedReader` does: at LF, CR or CRLF.
+//! Reads standard input whole, or splits it into lines as Java's `BufferedReader` does: at LF, CR
+//! or CRLF.
 //!
 //! Invariant: memory use is bounded by the line limit, however long a line is.
 
@@ -18,6 +19,8 @@ pub(super) enum InputError {
         "the line is longer than max.request.size={0}; it and the lines after it were not sent"
     )]
     LineTooLong(usize),
+    #[error("the input is larger than max.request.size={0}; raise it with --command-property")]
+    TooLarge(usize),
     #[error("cannot read standard input: {0}")]
     Io(#[from] std::io::Error),
 }
@@ -25,12 +28,33 @@ pub(super) enum InputError {
 /// Consecutive lines without their endings.
 pub(super) type Lines = Result<Vec<Vec<u8>>, InputError>;
 
-/// Reads standard input on a separate thread, which ends with the process.
-pub(super) fn read_ahead(line_bytes_max: usize) -> mpsc::Receiver<Lines> {
+/// Reads all of standard input as a single item, on a separate thread.
+pub(super) fn read_whole(bytes_max: usize) -> mpsc::Receiver<Lines> {
+    let (sender, receiver) = mpsc::channel(1);
+    std::thread::spawn(move || {
+        let mut bytes = Vec::new();
+        let read = std::io::stdin()
+            .take(bytes_max as u64 + 1)
+            .read_to_end(&mut bytes);
+        let _ = sender.blocking_send(match read {
+            Ok(length) if length > bytes_max => Err(InputError::TooLarge(bytes_max)),
+            Ok(_) => Ok(vec![bytes]),
+            Err(error) => Err(error.into()),
+        });
+    });
+    receiver
+}
+
+/// Reads the lines of standard input on a separate thread, which ends with the process. A line may
+/// be `expansion` times as long as the record that it encodes.
+pub(super) fn read_ahead(request_bytes_max: usize, expansion: usize) -> mpsc::Receiver<Lines> {
     let (sender, receiver) = mpsc::channel(2);
     std::thread::spawn(move || {
         let is_terminal = std::io::stdin().is_terminal();
-        let mut input = Input::new(std::io::stdin(), line_bytes_max);
+        let mut input = Input::new(
+            std::io::stdin(),
+            request_bytes_max.saturating_mul(expansion),
+        );
         loop {
             if is_terminal {
                 crate::cli::print(">");
@@ -43,6 +67,10 @@ pub(super) fn read_ahead(line_bytes_max: usize) -> mpsc::Receiver<Lines> {
             match result {
                 Ok(true) => {}
                 Ok(false) => return,
+                Err(InputError::LineTooLong(_)) => {
+                    let error = InputError::LineTooLong(request_bytes_max);
+                    return drop(sender.blocking_send(Err(error)));
+                }
                 Err(error) => return drop(sender.blocking_send(Err(error))),
             }
         }

@@ -1,5 +1,5 @@
-//! `milena produce`, the equivalent of `kafka-console-producer.sh`: sends each line of standard
-//! input as a record.
+//! `milena produce`, the equivalent of `kafka-console-producer.sh`: sends standard input as
+//! records, by default one for each line.
 //!
 //! [`input`] reads the lines and [`lines`] parses them. Exit status 0 guarantees that every line
 //! was stored. Each line that failed is reported by its number.
@@ -7,17 +7,34 @@
 mod input;
 mod lines;
 
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::mpsc;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 use self::lines::LineReader;
+use super::record_json::JsonRecord;
 use super::session::{self, Done, Failure, Session, SessionArguments, properties_of};
 use super::signals::StopSignals;
-use milena_client::{ClientError, Producer};
+use milena_client::{Admin, ClientError, Destination, Producer};
 use milena_wire::record::ProducerRecord;
+
+/// The maximum number of JSON characters for one byte, as in `\u0000`.
+const JSON_EXPANSION: usize = 6;
+
+/// How standard input is divided into records.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+enum InputFormat {
+    /// Each line is a record
+    #[default]
+    Lines,
+    /// Each line is a record in the form of `milena consume --output json`
+    Json,
+    /// All of the input is the value of one record
+    Whole,
+}
 
 /// The arguments of `milena produce`.
 #[derive(Debug, Args)]
@@ -25,6 +42,15 @@ pub(super) struct ProduceArguments {
     /// Topic to produce to; created on first use if the brokers allow it
     #[arg(long, value_name = "NAME")]
     topic: String,
+    /// Format of standard input
+    #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
+    input: InputFormat,
+    /// Key of the records that have none in the input
+    #[arg(long, value_name = "KEY")]
+    key: Option<String>,
+    /// With --input json, choose partitions by key instead of keeping those in the input
+    #[arg(long)]
+    ignore_partitions: bool,
     /// Line parsing property, such as parse.key=true, key.separator=:, parse.headers=true or
     /// null.marker=NULL (repeatable)
     #[arg(long, alias = "property", value_name = "KEY=VALUE")]
@@ -103,11 +129,15 @@ pub(super) fn run(arguments: &ProduceArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         let file = arguments.reader_config.as_deref();
         let properties = properties_of(file, &arguments.reader_property)?;
+        if arguments.input != InputFormat::Lines && !properties.is_empty() {
+            return Err("reader properties apply only to --input lines".into());
+        }
         let reader = LineReader::new(&properties)?;
         let producer = session.client.producer(&arguments.settings())?;
         let sender = LineSender {
-            topic: &arguments.topic,
-            is_sync: arguments.sync,
+            arguments,
+            admin: &session.admin,
+            partitions: Cell::new(1),
             reader,
             failures: mpsc::channel(),
         };
@@ -117,8 +147,10 @@ pub(super) fn run(arguments: &ProduceArguments) -> ExitCode {
 
 /// Sends lines and collects their failures.
 struct LineSender<'a> {
-    topic: &'a str,
-    is_sync: bool,
+    arguments: &'a ProduceArguments,
+    admin: &'a Admin,
+    /// The number of partitions that the topic is known to have.
+    partitions: Cell<usize>,
     reader: LineReader,
     /// The numbers of the lines that failed, with their errors.
     failures: (Failures, mpsc::Receiver<(u64, ClientError)>),
@@ -132,7 +164,12 @@ impl LineSender<'_> {
     async fn run(self, session: &Session, producer: Producer) -> Done {
         let mut signals = StopSignals::listen()
             .map_err(|error| format!("cannot install signal handlers: {error}"))?;
-        let mut lines = input::read_ahead(producer.max_request_size());
+        let limit = producer.max_request_size();
+        let mut lines = match self.arguments.input {
+            InputFormat::Lines => input::read_ahead(limit, 1),
+            InputFormat::Json => input::read_ahead(limit, JSON_EXPANSION),
+            InputFormat::Whole => input::read_whole(limit),
+        };
         let mut number = 0;
         let mut stopped = None;
         let input_error = loop {
@@ -185,27 +222,78 @@ impl LineSender<'_> {
     async fn send(&self, producer: &Producer, lines: &[Vec<u8>], number: &mut u64) -> Done {
         for line in lines {
             *number += 1;
+            if self.arguments.input == InputFormat::Json {
+                self.send_json(producer, line, *number).await?;
+                continue;
+            }
             let line = self.reader.read(line);
             let line = line.map_err(|why| format!("line {number}: {why}"))?;
             let mut record = ProducerRecord::new(line.value).key(line.key);
             for (name, value) in &line.headers {
                 record = record.header(name, *value);
             }
-            producer.ready().await?;
-            let failures = self.failures.0.clone();
-            let number = *number;
-            if self.is_sync {
-                if let Err(error) = producer.send(self.topic, record).await {
-                    let _ = failures.send((number, error));
-                }
-                continue;
+            self.send_record(producer, None, record, *number).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_json(&self, producer: &Producer, line: &[u8], number: u64) -> Done {
+        let parsed = JsonRecord::parse(line).map_err(|error| format!("line {number}: {error}"))?;
+        let Some(parsed) = parsed else {
+            return Ok(());
+        };
+        let topic = &self.arguments.topic;
+        let partition = parsed
+            .partition
+            .filter(|_| !self.arguments.ignore_partitions);
+        let index = partition
+            .and_then(|index| usize::try_from(index).ok())
+            .unwrap_or(0);
+        if index >= self.partitions.get() {
+            let described = self.admin.describe_topics(vec![topic.clone()]).await?;
+            let found = described.into_iter().find_map(|(_, topic)| topic.ok());
+            self.partitions
+                .set(found.map_or(0, |topic| topic.partitions.len()));
+        }
+        if index >= self.partitions.get() {
+            return Err(format!(
+                "line {number}: topic {topic} has no partition {index}; create the topic with more partitions, or pass --ignore-partitions. This line and those after it were not sent"
+            )
+            .into());
+        }
+        self.send_record(producer, partition, parsed.record(), number)
+            .await
+    }
+
+    async fn send_record(
+        &self,
+        producer: &Producer,
+        partition: Option<i32>,
+        mut record: ProducerRecord<'_>,
+        number: u64,
+    ) -> Done {
+        let topic = self.arguments.topic.as_str();
+        let to: Destination<'_> = partition.map_or(topic.into(), |index| (topic, index).into());
+        if let Some(key) = self
+            .arguments
+            .key
+            .clone()
+            .filter(|_| record.key.as_bytes().is_none())
+        {
+            record = record.key(key);
+        }
+        producer.ready().await?;
+        let failures = self.failures.0.clone();
+        let report = move |stored: Result<_, ClientError>| {
+            if let Err(error) = stored {
+                // The receiver is drained after the producer has closed.
+                let _ = failures.send((number, error));
             }
-            producer.send_with(self.topic, record, move |stored| {
-                if let Err(error) = stored {
-                    // The receiver is drained after the producer has closed.
-                    let _ = failures.send((number, error));
-                }
-            });
+        };
+        if self.arguments.sync {
+            report(producer.send(to, record).await);
+        } else {
+            producer.send_with(to, record, report);
         }
         Ok(())
     }

@@ -1,0 +1,221 @@
+//! Tests of the bounds and formats of `consume`, the inputs of `produce`, and profiles.
+
+use std::io::Write as _;
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+
+use milena::client::{Client, ProducerRecord};
+use milena::testing::TestBroker;
+
+/// Runs a command with these environment variables and this standard input.
+fn run(variables: &[(&str, &str)], line: &str, input: &[u8]) -> Output {
+    let mut child = Command::new(env!("CARGO_BIN_EXE_milena"))
+        .args(line.split(' '))
+        .envs(variables.iter().copied())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("run the command");
+    // A command that fails may exit without reading.
+    let _ = child.stdin.take().expect("piped").write_all(input);
+    child.wait_with_output().expect("wait for the command")
+}
+
+fn succeed(output: Output) -> Vec<u8> {
+    assert!(output.status.success(), "{output:?}");
+    output.stdout
+}
+
+fn error(output: &Output) -> String {
+    assert!(!output.status.success(), "{output:?}");
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+fn on(broker: &TestBroker, line: &str, input: &[u8]) -> Output {
+    run(
+        &[("MILENA_BOOTSTRAP_SERVER", broker.bootstrap_servers())],
+        line,
+        input,
+    )
+}
+
+fn text(broker: &TestBroker, line: &str) -> String {
+    String::from_utf8(succeed(on(broker, line, b""))).expect("text")
+}
+
+const LETTERS: &str = r#"{"headers":[["from",{"base64":"/w=="}],["from",null]],"key":{"base64":"gAA="},"offset":0,"partition":0,"timestamp":1700000001000,"topic":"letters","value":"a\nb"}
+{"headers":[],"key":"","offset":1,"partition":0,"timestamp":1700000004000,"topic":"letters","value":null}
+{"headers":[],"key":null,"offset":0,"partition":1,"timestamp":1700000002000,"topic":"letters","value":"c"}
+{"headers":[],"key":"k","offset":1,"partition":1,"timestamp":1700000003000,"topic":"letters","value":"d"}
+"#;
+
+fn broker_with_letters() -> TestBroker {
+    let broker = TestBroker::with(&[("log.retention.ms", "-1")]);
+    broker.topic("letters", 3);
+    succeed(on(
+        &broker,
+        "produce --topic letters --input json",
+        LETTERS.as_bytes(),
+    ));
+    broker
+}
+
+fn sorted(text: &str) -> Vec<&str> {
+    let mut lines: Vec<&str> = text.lines().collect();
+    lines.sort_unstable();
+    lines
+}
+
+#[test]
+fn a_topic_survives_a_round_trip_through_json() {
+    let broker = broker_with_letters();
+    let saved = text(&broker, "consume --topic letters --until-end --output json");
+    assert_eq!(sorted(&saved), sorted(LETTERS));
+
+    broker.topic("small", 1);
+    let copy = "produce --topic small --input json";
+    let refused = error(&on(&broker, copy, LETTERS.as_bytes()));
+    assert!(
+        refused.contains("line 3") && refused.contains("--ignore-partitions"),
+        "{refused}"
+    );
+    succeed(on(
+        &broker,
+        &format!("{copy} --ignore-partitions"),
+        LETTERS.as_bytes(),
+    ));
+    assert_eq!(
+        text(&broker, "consume --topic small --last 1 --format %o"),
+        "5"
+    );
+}
+
+#[test]
+fn a_whole_input_is_one_record() {
+    let broker = TestBroker::start();
+    let file = b"\x89PNG\r\n\x1a\n\0";
+    succeed(on(
+        &broker,
+        "produce --topic files --input whole --key a.png",
+        file,
+    ));
+    let read = succeed(on(
+        &broker,
+        "consume --topic files --until-end --format %k:%S:%s",
+        b"",
+    ));
+    assert_eq!(read, [b"a.png:9:", &file[..]].concat());
+
+    let large = "produce --topic files --input whole --command-property max.request.size=100";
+    assert!(error(&on(&broker, large, &[0; 101])).contains("max.request.size=100"));
+}
+
+#[test]
+fn consume_starts_at_a_time_or_with_the_last_records() {
+    let broker = broker_with_letters();
+    let read = |options: &str| {
+        text(
+            &broker,
+            &format!(r"consume --topic letters --format %p@%o\n {options}"),
+        )
+    };
+    assert_eq!(read("--last 3"), "1@0\n1@1\n0@1\n");
+    assert_eq!(read("--last 100").lines().count(), 4);
+    assert_eq!(read("--last 1 --partition 1"), "1@1\n");
+    assert_eq!(
+        sorted(&read("--since 2023-11-14T22:13:23Z --until-end")),
+        ["0@1", "1@1"]
+    );
+    assert_eq!(read("--since 1h --until-end"), "");
+    assert_eq!(read("--group readers --until-end").lines().count(), 4);
+    assert_eq!(read("--group readers --until-end"), "");
+    assert_eq!(
+        text(
+            &broker,
+            "consume --topic letters --last 1 --format %t|%d|%T|%K|%S|%%"
+        ),
+        "letters|2023-11-14T22:13:24.000Z|1700000004000|0|-1|%"
+    );
+    assert!(error(&on(&broker, "consume --topic letters --format %x", b"")).contains("%x"));
+}
+
+#[tokio::test]
+async fn markers_and_aborted_records_at_the_end_are_passed() {
+    let broker = TestBroker::start();
+    broker.topic("letters", 1);
+    let client = Client::new(broker.bootstrap_servers()).expect("valid");
+    let producer = client
+        .producer(&[("transactional.id", "writer")])
+        .expect("valid");
+    producer.init_transactions().await.expect("initialized");
+    for value in ["a", "b", "aborted", "aborted", "aborted"] {
+        producer.begin_transaction().expect("begun");
+        producer
+            .send("letters", ProducerRecord::new(value))
+            .await
+            .expect("stored");
+        match value {
+            "aborted" => producer.abort_transaction().await.expect("aborted"),
+            _ => producer.commit_transaction().await.expect("committed"),
+        }
+    }
+    let read = "consume --topic letters --isolation-level read_committed";
+    assert_eq!(text(&broker, &format!("{read} --until-end")), "a\nb\n");
+    assert_eq!(text(&broker, &format!("{read} --last 1")), "b\n");
+}
+
+#[test]
+fn a_login_comes_from_a_profile_or_the_environment() {
+    const PASSWORD: &str = r#"a"b\c=d"#;
+    let users = r#"org.apache.kafka.common.security.plain.PlainLoginModule required username="admin" password="admin" user_admin="admin" user_franz="a\"b\\c=d";"#;
+    let secured = TestBroker::with(&[
+        ("listeners", "SASL_PLAINTEXT://127.0.0.1:0"),
+        ("inter.broker.listener.name", "SASL_PLAINTEXT"),
+        ("sasl.enabled.mechanisms", "PLAIN"),
+        ("sasl.mechanism.inter.broker.protocol", "PLAIN"),
+        ("listener.name.sasl_plaintext.plain.sasl.jaas.config", users),
+    ]);
+    secured.topic("secret", 1);
+    let open = TestBroker::start();
+    open.topic("public", 1);
+    let home = tempfile::tempdir().expect("a directory");
+    let home = home.path().to_str().expect("UTF-8");
+    let milena = |line: &str, variables: &[(&str, &str)]| {
+        run(
+            &[&[("XDG_CONFIG_HOME", home)], variables].concat(),
+            line,
+            b"",
+        )
+    };
+    let list = "topics --list --exclude-internal";
+    let address = secured.bootstrap_servers();
+    let login = "security.protocol=SASL_PLAINTEXT sasl.mechanism=PLAIN sasl.username=franz";
+    succeed(milena(
+        &format!("profiles set work bootstrap.servers={address} {login}"),
+        &[],
+    ));
+
+    let with_profile = format!("{list} --profile work");
+    assert!(error(&milena(&with_profile, &[])).contains("MILENA_SASL_PASSWORD"));
+    let password = [("MILENA_SASL_PASSWORD", PASSWORD)];
+    assert_eq!(succeed(milena(&with_profile, &password)), b"secret\n");
+
+    succeed(milena(
+        &format!("profiles set work sasl.password={PASSWORD}"),
+        &[],
+    ));
+    succeed(milena("profiles use work", &[]));
+    assert_eq!(succeed(milena(list, &[])), b"secret\n");
+    // The default profile's login would fail on this broker.
+    let elsewhere = format!("{list} --bootstrap-server {}", open.bootstrap_servers());
+    assert_eq!(succeed(milena(&elsewhere, &[])), b"public\n");
+
+    let file = Path::new(home).join("milena/profiles/work.properties");
+    let mode = std::os::unix::fs::MetadataExt::mode(&file.metadata().expect("saved"));
+    assert_eq!(mode & 0o077, 0);
+    assert!(error(&milena(list, &[("MILENA_PROFILE", "wrok")])).contains("work"));
+    assert!(error(&milena("profiles set ../x a=b", &[])).contains("not a profile name"));
+    succeed(milena("profiles delete work", &[]));
+    assert!(succeed(milena("profiles", &[])).starts_with(b"there are no profiles"));
+}
