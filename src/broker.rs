@@ -76,6 +76,7 @@ mod metadata_listeners;
 pub(crate) mod object_store;
 mod quorum;
 mod running;
+mod share_state;
 mod startup;
 mod tier_reader;
 mod tiering;
@@ -255,6 +256,7 @@ impl Broker {
         services.connect(&quorum, &parts.router);
         tiering::connect(&quorum, &parts.opening);
         forward_isr_changes(&quorum, &parts.opening, parts.isr_wanted);
+        actix_rt::spawn(parts.share_state_topic.run(quorum.controller.downgrade()));
         let mut running = Running {
             registration: startup::registration(&config, incarnation, &disks, &bound),
             image,
@@ -265,6 +267,7 @@ impl Broker {
             router: parts.router,
             groups: parts.groups,
             transactions: parts.transactions,
+            share_state: parts.share_state,
             cleaner: parts.cleaner,
             fetchers: parts.fetchers,
             quorum,

@@ -97,10 +97,14 @@ impl Dispatcher {
 }
 
 impl Service for Dispatcher {
-    /// Only Produce is pipelined: its batches are sent to the partitions immediately, although the
-    /// response comes later. Nothing is pipelined while the connection is throttled.
+    /// Only Produce and WriteShareGroupState are pipelined: their records are appended immediately,
+    /// although the response comes later. Nothing is pipelined while the connection is throttled.
     fn may_pipeline(&self, frame: &[u8]) -> bool {
-        key_of(frame) == Some(api_key::PRODUCE) && !self.is_throttled() && !self.is_isolated()
+        let appends = matches!(
+            key_of(frame),
+            Some(api_key::PRODUCE | api_key::WRITE_SHARE_GROUP_STATE)
+        );
+        appends && !self.is_throttled() && !self.is_isolated()
     }
 
     /// Fetch, JoinGroup and SyncGroup may wait for minutes, and a disconnected client retries them.

@@ -323,6 +323,10 @@ impl Fixture {
             log_dirs: Rc::clone(&node) as Rc<dyn LogDirClient>,
             groups: Rc::clone(&groups) as Rc<dyn GroupClient>,
             transactions: Rc::new(FakeTransactions::default()),
+            share_state: crate::gateway::ShareStateAccess {
+                client: milena_actors::share_state::ShareStateClient::in_memory(),
+                router: Default::default(),
+            },
             loggers: Rc::clone(&node) as Rc<dyn Loggers>,
             listeners: Rc::new(NoListenerSettings),
             warnings: Arc::new(milena_telemetry::warnings::RateLimitedWarnings::new(

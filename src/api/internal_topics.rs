@@ -1,12 +1,12 @@
-//! Creates `__consumer_offsets` and `__transaction_state` on the first FindCoordinator or Metadata
-//! request that needs them (`DefaultAutoTopicCreationManager`).
+//! Creates the coordinators' internal topics when a request first needs them
+//! (`DefaultAutoTopicCreationManager`).
 
 use std::time::Duration;
 
-use super::gateway::{Gateway, StaticConfig};
+use super::gateway::{ControllerClient, Gateway};
 use milena_metadata::controller::{NewTopic, Reply, Request};
-use milena_metadata::{EffectiveConfig, Refusal};
-use milena_wire::model::TRANSACTION_STATE;
+use milena_metadata::{ConfigTables, EffectiveConfig, Image, Refusal};
+use milena_wire::model::{SHARE_GROUP_STATE, TRANSACTION_STATE};
 
 /// How long a request waits for the topic to be created.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,7 +20,8 @@ pub(super) async fn ensure_exists(gateway: &Gateway, topic: &str) {
     if gateway.image.load().topic(topic).is_some() {
         return;
     }
-    if let Err(error) = create(gateway, topic).await {
+    let definition = definition(topic, &gateway.config.tables, &gateway.image.load());
+    if let Err(error) = create(&*gateway.controller, definition).await {
         gateway.warnings.warn(format_args!(
             "no coordinator is available because {topic} could not be created: {error}"
         ));
@@ -28,13 +29,15 @@ pub(super) async fn ensure_exists(gateway: &Gateway, topic: &str) {
 }
 
 /// Creates the topic. On success, including a concurrent creation, the topic and its shards exist.
-async fn create(gateway: &Gateway, topic: &str) -> Result<(), String> {
+///
+/// # Errors
+/// Returns the reason for the log.
+pub async fn create(controller: &dyn ControllerClient, topic: NewTopic) -> Result<(), String> {
     let request = Request::CreateTopics {
-        topics: vec![definition(topic, gateway)],
+        topics: vec![topic],
         validate_only: false,
     };
-    let reply = gateway
-        .controller
+    let reply = controller
         .send(request, CREATION_TIMEOUT)
         .await
         .map_err(|unavailable| unavailable.to_string())?;
@@ -49,23 +52,23 @@ async fn create(gateway: &Gateway, topic: &str) -> Result<(), String> {
 }
 
 /// The partition count, replication factor and configuration of an internal topic.
-pub(super) fn definition(topic: &str, gateway: &Gateway) -> NewTopic {
-    let static_config = &gateway.config;
-    let brokers = gateway.image.load().alive_brokers().count();
+pub fn definition(topic: &str, tables: &ConfigTables, image: &Image) -> NewTopic {
+    let brokers = image.alive_brokers().count();
     let replicas = i16::try_from(brokers)
         .unwrap_or(i16::MAX)
         .clamp(1, REPLICAS);
     match topic {
-        TRANSACTION_STATE => transactions(static_config, replicas),
-        topic => offsets(topic, static_config, replicas),
+        TRANSACTION_STATE => transactions(tables, replicas),
+        SHARE_GROUP_STATE => share_state(tables, replicas),
+        topic => offsets(topic, tables, replicas),
     }
 }
 
 /// Returns the configured value of a key. A node that names only itself as a voter has none by
 /// default, although other brokers may have joined it, so `fallback` must depend on the size of the
 /// cluster.
-fn configured_or(static_config: &StaticConfig, key: &str, fallback: i16) -> i16 {
-    let file = static_config.tables.static_broker.load();
+fn configured_or(tables: &ConfigTables, key: &str, fallback: i16) -> i16 {
+    let file = tables.static_broker.load();
     file.get(key)
         .and_then(|text| text.trim().parse().ok())
         .unwrap_or(fallback)
@@ -76,16 +79,12 @@ fn config(key: &str, value: impl Into<String>) -> (String, Option<String>) {
 }
 
 /// Defines the offsets topic as in `GroupCoordinatorService.groupMetadataTopicConfigs`.
-fn offsets(name: &str, static_config: &StaticConfig, replicas: i16) -> NewTopic {
-    let file = EffectiveConfig::of_file(&static_config.tables);
+fn offsets(name: &str, tables: &ConfigTables, replicas: i16) -> NewTopic {
+    let file = EffectiveConfig::of_file(tables);
     NewTopic {
         name: name.to_owned(),
         partitions: file.read("offsets.topic.num.partitions"),
-        replication_factor: configured_or(
-            static_config,
-            "offsets.topic.replication.factor",
-            replicas,
-        ),
+        replication_factor: configured_or(tables, "offsets.topic.replication.factor", replicas),
         configs: vec![
             config("cleanup.policy", "compact"),
             config("compression.type", "producer"),
@@ -99,16 +98,13 @@ fn offsets(name: &str, static_config: &StaticConfig, replicas: i16) -> NewTopic 
 }
 
 /// Defines the transaction topic as in `TransactionStateManager.transactionStateTopicConfigs`.
-fn transactions(static_config: &StaticConfig, replicas: i16) -> NewTopic {
-    let file = EffectiveConfig::of_file(&static_config.tables);
+fn transactions(tables: &ConfigTables, replicas: i16) -> NewTopic {
+    let file = EffectiveConfig::of_file(tables);
     let text = |key| file.read::<String>(key);
-    let replication_factor = configured_or(
-        static_config,
-        "transaction.state.log.replication.factor",
-        replicas,
-    );
+    let replication_factor =
+        configured_or(tables, "transaction.state.log.replication.factor", replicas);
     let min_isr = if replication_factor >= REPLICAS { 2 } else { 1 };
-    let min_isr = configured_or(static_config, "transaction.state.log.min.isr", min_isr);
+    let min_isr = configured_or(tables, "transaction.state.log.min.isr", min_isr);
     NewTopic {
         name: TRANSACTION_STATE.to_owned(),
         partitions: file.read("transaction.state.log.num.partitions"),
@@ -119,6 +115,32 @@ fn transactions(static_config: &StaticConfig, replicas: i16) -> NewTopic {
             config("unclean.leader.election.enable", "false"),
             config("min.insync.replicas", min_isr.to_string()),
             config("segment.bytes", text("transaction.state.log.segment.bytes")),
+        ],
+        ..NewTopic::default()
+    }
+}
+
+/// Defines the share state topic as in `ShareCoordinatorService.shareGroupStateTopicConfigs`. It has
+/// no retention, because the coordinator deletes obsolete records itself.
+fn share_state(tables: &ConfigTables, replicas: i16) -> NewTopic {
+    let file = EffectiveConfig::of_file(tables);
+    let key = |name| format!("share.coordinator.state.topic.{name}");
+    let replication_factor = configured_or(tables, &key("replication.factor"), replicas);
+    let min_isr = if replication_factor >= REPLICAS { 2 } else { 1 };
+    let min_isr = configured_or(tables, &key("min.isr"), min_isr);
+    NewTopic {
+        name: SHARE_GROUP_STATE.to_owned(),
+        partitions: file.read(&key("num.partitions")),
+        replication_factor,
+        configs: vec![
+            config("cleanup.policy", "delete"),
+            config("compression.type", "producer"),
+            config("min.insync.replicas", min_isr.to_string()),
+            config("retention.ms", "-1"),
+            config("segment.bytes", file.read::<String>(&key("segment.bytes"))),
+            // Kafka leaves these two to the broker's defaults, which could discard live state.
+            config("retention.bytes", "-1"),
+            config("unclean.leader.election.enable", "false"),
         ],
         ..NewTopic::default()
     }

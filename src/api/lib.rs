@@ -22,7 +22,7 @@ pub mod fetch_session;
 pub mod gateway;
 mod groups;
 mod handler;
-mod internal_topics;
+pub mod internal_topics;
 pub mod node_report;
 mod node_request;
 mod quotas;

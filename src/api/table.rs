@@ -80,6 +80,11 @@ macro_rules! served_requests {
             DescribeTopicPartitionsRequest      0..=0  admin::describe_topic_partitions::handle;
             AddRaftVoterRequest                 0..=1  admin::raft_voters::add;
             RemoveRaftVoterRequest              0..=0  admin::raft_voters::remove;
+            InitializeShareGroupStateRequest    0..=0  groups::share_state::initialize;
+            ReadShareGroupStateRequest          0..=0  groups::share_state::read;
+            WriteShareGroupStateRequest         0..=1  groups::share_state::write;
+            DeleteShareGroupStateRequest        0..=0  groups::share_state::delete;
+            ReadShareGroupStateSummaryRequest   0..=1  groups::share_state::read_summary;
         }
     };
 }
@@ -96,6 +101,21 @@ macro_rules! with_throttle_time {
         with_throttle_time!(omitted, $response, $throttle_ms)
     };
     (SaslAuthenticateRequest, $response:ident, $throttle_ms:ident) => {
+        with_throttle_time!(omitted, $response, $throttle_ms)
+    };
+    (InitializeShareGroupStateRequest, $response:ident, $throttle_ms:ident) => {
+        with_throttle_time!(omitted, $response, $throttle_ms)
+    };
+    (ReadShareGroupStateRequest, $response:ident, $throttle_ms:ident) => {
+        with_throttle_time!(omitted, $response, $throttle_ms)
+    };
+    (WriteShareGroupStateRequest, $response:ident, $throttle_ms:ident) => {
+        with_throttle_time!(omitted, $response, $throttle_ms)
+    };
+    (DeleteShareGroupStateRequest, $response:ident, $throttle_ms:ident) => {
+        with_throttle_time!(omitted, $response, $throttle_ms)
+    };
+    (ReadShareGroupStateSummaryRequest, $response:ident, $throttle_ms:ident) => {
         with_throttle_time!(omitted, $response, $throttle_ms)
     };
     (omitted, $response:ident, $throttle_ms:ident) => {{

@@ -82,10 +82,11 @@ fn a_client_without_an_id_is_served() {
 }
 
 #[test]
-fn only_produce_is_pipelined() {
+fn only_produce_and_share_state_writes_are_pipelined() {
     let gateway = Rc::clone(&Fixture::new().gateway);
     let fixture = Dispatcher::new(gateway, Connection::anonymous("PLAINTEXT", "127.0.0.1"));
     assert!(fixture.may_pipeline(&[0, 0, 0, 9]));
+    assert!(fixture.may_pipeline(&[0, 85, 0, 1]));
     assert!(!fixture.may_pipeline(&[0, 1, 0, 9]));
     assert!(!fixture.may_pipeline(&[0]) && !fixture.may_pipeline(&[]));
 }

@@ -36,7 +36,8 @@ use milena_api::dispatch::Dispatcher;
 use milena_api::faults::{ConnectionFaults, NodeFaults};
 use milena_api::fetch_session::FetchSessions;
 use milena_api::gateway::{
-    Controller, Directories, Gateway, Groups, Levels, QuorumState, StaticConfig, Transactions,
+    Controller, Directories, Gateway, Groups, Levels, QuorumState, ShareStateAccess, StaticConfig,
+    Transactions,
 };
 use milena_api::request_context::{Connection, IN_PROCESS};
 use milena_api::sasl::{Authenticated, Authenticator, ClusterUsers, TokenKeys};
@@ -80,6 +81,7 @@ pub(super) struct AcceptorParts {
     pub(super) router: PartitionRouter,
     pub(super) groups: GroupRouter,
     pub(super) transactions: TransactionRouter,
+    pub(super) share_state: ShareStateAccess,
     pub(super) clock: Clock,
     pub(super) limits: DataLimits,
     pub(super) settings: SettingsSource,
@@ -221,6 +223,7 @@ impl ConnectionAcceptor {
             }),
             groups: Rc::new(groups),
             transactions: Rc::new(transactions),
+            share_state: parts.share_state,
             loggers: Rc::new(Levels(parts.log_levels)),
             listeners: Rc::new(listeners),
             warnings: Arc::clone(&parts.context.warnings),

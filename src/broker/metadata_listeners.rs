@@ -1,5 +1,5 @@
-//! Starts the components that react to metadata changes: the hosts of partitions, groups and
-//! transactions, the cleaner, the replica fetchers and the connection limits.
+//! Starts the components that react to metadata changes: the hosts of partitions, groups,
+//! transactions and share state, the cleaner, the replica fetchers and the connection limits.
 //!
 //! They start before the quorum, so that they miss no change. Invariant: partitions receive a
 //! change before the components that write to them or read from them.
@@ -10,7 +10,9 @@ use tokio::sync::mpsc;
 use super::connection_limits::ConnectionLimitUpdater;
 use super::disks::Disks;
 use super::world::World;
-use super::{Environment, cleaner, connection_acceptor, fetchers, groups, startup, transactions};
+use super::{
+    Environment, cleaner, connection_acceptor, fetchers, groups, share_state, startup, transactions,
+};
 use crate::config::ServerConfig;
 use milena_actors::cleaner::CleanerActor;
 use milena_actors::fetcher::ReplicaFetchers;
@@ -21,6 +23,7 @@ use milena_actors::partition::opener::PartitionOpener;
 use milena_actors::quorum::metadata::MetadataChanged;
 use milena_actors::runtime::placement::Placement;
 use milena_actors::transactions::router::TransactionRouter;
+use milena_api::gateway::ShareStateAccess;
 use milena_net::ConnectionQuota;
 use milena_wire::model::Uuid;
 
@@ -30,6 +33,8 @@ pub(super) struct MetadataListeners {
     pub(super) router: PartitionRouter,
     pub(super) groups: GroupRouter,
     pub(super) transactions: TransactionRouter,
+    pub(super) share_state: ShareStateAccess,
+    pub(super) share_state_topic: share_state::TopicCreator,
     pub(super) cleaner: Addr<CleanerActor>,
     pub(super) fetchers: Addr<ReplicaFetchers>,
     /// The connection limits, which follow the dynamic configuration.
@@ -66,6 +71,14 @@ impl MetadataListeners {
             &transactions,
         );
         opening.verifier = Some(verifier);
+        let (share_state, share_state_topic) = share_state::start_client(
+            config,
+            environment,
+            world,
+            &disks.cluster_id,
+            &opening.latest_image,
+            &places,
+        );
         let lease = startup::leader_lease(&tables, &opening);
         let reader = super::tier_reader::start(config, environment, disks, &opening.latest_image);
         let router = startup::start_hosts(&places, &opening)
@@ -83,6 +96,8 @@ impl MetadataListeners {
             (&router, &transactions),
             &places,
         );
+        let routers = (&router, &share_state.router);
+        let share_hosts = share_state::start_hosts(config, clock, &settings, routers, &places);
         let cleaner = cleaner::start(config, environment, disks, world, &tables);
         let fetchers = fetchers::start(
             config,
@@ -109,11 +124,16 @@ impl MetadataListeners {
             opening,
             groups: groups.router,
             transactions,
+            share_state,
+            share_state_topic,
             cleaner,
             fetchers,
             quota,
             incarnation: settings.incarnation,
-            stages: vec![hosts, [groups.listeners, coordinators, others].concat()],
+            stages: vec![
+                hosts,
+                [groups.listeners, coordinators, share_hosts, others].concat(),
+            ],
             router,
             isr_wanted,
         }

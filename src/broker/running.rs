@@ -41,7 +41,7 @@ use milena_actors::runtime::probe::{self, Point};
 use milena_actors::transactions::router::TransactionRouter;
 use milena_api::alter_replica_log_dirs::replica_here;
 use milena_api::authorization::Authorization;
-use milena_api::gateway::StaticConfig;
+use milena_api::gateway::{ShareStateAccess, StaticConfig};
 use milena_api::throttling::ClientQuotas;
 use milena_metadata::Image;
 use milena_metadata::controller::BrokerRegistration;
@@ -62,6 +62,7 @@ pub(super) struct Running {
     pub(super) router: PartitionRouter,
     pub(super) groups: GroupRouter,
     pub(super) transactions: TransactionRouter,
+    pub(super) share_state: ShareStateAccess,
     pub(super) cleaner: Addr<CleanerActor>,
     pub(super) fetchers: Addr<ReplicaFetchers>,
     pub(super) quorum: Quorum,
@@ -272,6 +273,7 @@ impl Running {
             router: self.router.clone(),
             groups: self.groups.clone(),
             transactions: self.transactions.clone(),
+            share_state: self.share_state.clone(),
             clock,
             limits: connection_acceptor::data_limits(config),
             settings,

@@ -13,6 +13,7 @@ pub mod group;
 pub mod lag;
 pub mod messages;
 pub mod share_partition;
+pub mod share_state;
 pub mod timers;
 pub mod topic_access;
 pub mod topics;

@@ -18,6 +18,7 @@ pub mod replication_metrics;
 pub mod request_metrics;
 #[doc(hidden)]
 pub mod share_metrics;
+pub mod share_state_metrics;
 pub mod tier_metrics;
 pub mod topic_metrics;
 pub mod warnings;

@@ -19,6 +19,7 @@ use super::record_metrics::RecordMetrics;
 use super::replication_metrics::ReplicationMetrics;
 use super::request_metrics::{RequestMetrics, RequestTimes};
 use super::share_metrics::ShareMetrics;
+use super::share_state_metrics::ShareStateMetrics;
 use super::tier_metrics::TierMetrics;
 use super::topic_metrics::TopicMetrics;
 
@@ -40,6 +41,9 @@ pub struct Metrics {
     /// The delivery of records to share groups.
     #[doc(hidden)]
     pub shares: ShareMetrics,
+    /// Share coordinator metrics.
+    #[doc(hidden)]
+    pub share_state: ShareStateMetrics,
     /// Records and requests per topic.
     pub topics: TopicMetrics,
     /// Cached incremental fetch sessions.
@@ -81,6 +85,7 @@ impl Default for Metrics {
             records: RecordMetrics::default(),
             outcomes: OutcomeMetrics::default(),
             shares: ShareMetrics::default(),
+            share_state: ShareStateMetrics::default(),
             topics: TopicMetrics::default(),
             fetch_sessions: Gauge::default(),
             partitions: Gauge::default(),
@@ -126,6 +131,7 @@ impl Metrics {
         self.records.register(&mut registry);
         self.outcomes.register(&mut registry);
         self.shares.register(&mut registry);
+        self.share_state.register(&mut registry);
         self.register_broker(&mut registry);
         self.cleaner.register(&mut registry);
         self.replication.register(&mut registry);

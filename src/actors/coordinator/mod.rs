@@ -1,4 +1,4 @@
-//! The runtime that the group coordinator and the transaction coordinator share.
+//! The runtime that the group, transaction and share coordinators have in common.
 //!
 //! A coordinator's state is sharded by the partitions of an internal topic. A *shard* is the actor
 //! for one partition that this broker leads, for one leader epoch.
@@ -8,6 +8,7 @@
 //! | `shards` | starts and stops shards as partition leadership changes |
 //! | [`router`] | routes requests to shards |
 //! | `shard_log` | a shard's life cycle and its access to the partition |
+//! | `shard_metadata` | the metadata image, and the limits of the internal topic |
 //! | `log_replay` | reads the log when a shard loads |
 //! | `append_queue` | batches a shard's records |
 //! | [`peers`] | connections to other brokers |
@@ -24,4 +25,5 @@ pub mod peers;
 pub mod quota;
 pub mod router;
 pub(crate) mod shard_log;
+pub(crate) mod shard_metadata;
 pub(crate) mod shards;

@@ -49,7 +49,7 @@ impl Actor for TransactionHost {
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.run_interval(RESTART_CHECK_INTERVAL, |host, _| {
             if host.shards.has_stopped_shard() {
-                host.reconcile(&host.context.image());
+                host.reconcile(&host.context.metadata.image());
             }
         });
     }

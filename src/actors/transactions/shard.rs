@@ -80,7 +80,7 @@ impl TransactionShardActor {
         let name = format!("shard of {}", log.name());
         TransactionShardActor {
             ids: BTreeMap::new(),
-            appends: AppendQueue::new(Codec::None, context.bytes_max()),
+            appends: AppendQueue::new(Codec::None, context.metadata.bytes_max()),
             appended: Offset::ZERO,
             held: BTreeMap::new(),
             log,
@@ -250,7 +250,11 @@ impl TransactionShardActor {
             }
         };
         // Fail fast, instead of appending a record that may be committed much later.
-        if !self.context.has_enough_replicas(self.log.partition()) {
+        if !self
+            .context
+            .metadata
+            .has_enough_replicas(self.log.partition())
+        {
             return self.reject(step, TransactionError::CoordinatorNotAvailable, ctx);
         }
         let is_open = |state| state == TransactionState::Ongoing;

@@ -255,7 +255,7 @@ async fn create_missing(
 /// Internal topics have their own settings; all others get the broker's defaults.
 fn new_topic(gateway: &Gateway, name: &str) -> NewTopic {
     if is_internal(name) {
-        return internal_topics::definition(name, gateway);
+        return internal_topics::definition(name, &gateway.config.tables, &gateway.image.load());
     }
     TopicDefaults::of_file(&gateway.config.tables).automatic_topic(name)
 }

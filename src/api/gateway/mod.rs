@@ -10,6 +10,7 @@ mod listeners;
 mod log_dirs;
 mod loggers;
 mod quorum;
+mod share_state;
 mod transactions;
 
 use std::rc::Rc;
@@ -38,6 +39,7 @@ pub use listeners::{ListenerSettings, NoListenerSettings};
 pub use log_dirs::{Directories, LogDirClient, LogDirReplica, LogDirReport};
 pub use loggers::{Levels, Loggers};
 pub use quorum::{QuorumClient, QuorumState};
+pub use share_state::ShareStateAccess;
 pub use transactions::{CoordinatorRequest, TransactionClient, Transactions};
 
 /// Everything that a request handler can access.
@@ -60,6 +62,8 @@ pub struct Gateway {
     pub groups: Rc<dyn GroupClient>,
     /// The transaction coordinator.
     pub transactions: Rc<dyn TransactionClient>,
+    /// The share coordinator.
+    pub share_state: ShareStateAccess,
     pub loggers: Rc<dyn Loggers>,
     pub listeners: Rc<dyn ListenerSettings>,
     /// The rate-limited log for warnings that clients cause.

@@ -1,10 +1,8 @@
-//! FindCoordinator: returns the coordinator of a group or transactional id
+//! FindCoordinator: returns the coordinator of a group, a transactional id or a share-partition
 //! (`KafkaApis.getCoordinator`).
 //!
-//! As in Kafka, the first request creates `__consumer_offsets` or `__transaction_state`. Unlike in
-//! Kafka, it waits for the topic, so the client need not retry. There is no share coordinator, and
-//! Kafka has no error code for that. Clients would retry codes 15 and 16 forever, so share groups
-//! get INVALID_REQUEST (42), which no client retries, with a message.
+//! As in Kafka, the first request creates the coordinator's internal topic. Unlike in Kafka, it
+//! waits for the topic, so the client need not retry.
 
 use super::common::bounded;
 use crate::cluster_view::ClusterView;
@@ -16,7 +14,9 @@ use milena_actors::coordinator::router::partition_of;
 use milena_actors::partition::leader_lease::LeaderLease;
 use milena_metadata::{Endpoint, Image};
 use milena_wire::message;
-use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, ErrorCode, TRANSACTION_STATE, shown};
+use milena_wire::model::{
+    BrokerId, CONSUMER_OFFSETS, ErrorCode, SHARE_GROUP_STATE, TRANSACTION_STATE, TopicId, shown,
+};
 use milena_wire::protocol::messages::find_coordinator_response::Coordinator;
 use milena_wire::protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse, StrBytes};
 
@@ -24,6 +24,8 @@ use milena_wire::protocol::messages::{FindCoordinatorRequest, FindCoordinatorRes
 const FIRST_WITH_MANY_KEYS: i16 = 4;
 /// The first version with an error message.
 const FIRST_WITH_MESSAGE: i16 = 1;
+/// The first version with the share coordinator (KIP-932).
+const FIRST_WITH_SHARE: i16 = 6;
 const NO_NODE: i32 = -1;
 
 pub(crate) async fn handle(
@@ -37,7 +39,7 @@ pub(crate) async fn handle(
     } else {
         bounded(gateway, request.coordinator_keys)
     };
-    let kind = kind(request.key_type);
+    let kind = kind(request.key_type, version);
     let check = |key: &StrBytes| {
         let kind = kind.clone()?;
         kind.allow(context, key)?;
@@ -68,6 +70,7 @@ pub(crate) async fn handle(
 enum Kind {
     Group,
     Transaction,
+    Share,
 }
 
 impl Kind {
@@ -76,10 +79,12 @@ impl Kind {
         match self {
             Kind::Group => CONSUMER_OFFSETS,
             Kind::Transaction => TRANSACTION_STATE,
+            Kind::Share => SHARE_GROUP_STATE,
         }
     }
 
-    /// Checks Describe permission on the group or transactional id.
+    /// Checks Describe permission on the group or transactional id. Only brokers may look up a share
+    /// coordinator.
     fn allow(self, context: &RequestContext, id: &str) -> Result<(), ErrorCode> {
         let (resource, error) = match self {
             Kind::Group => (Resource::Group(id), ErrorCode::GroupAuthorizationFailed),
@@ -87,17 +92,36 @@ impl Kind {
                 Resource::TransactionalId(id),
                 ErrorCode::TransactionalIdAuthorizationFailed,
             ),
+            Kind::Share if !authorize(context, Operation::ClusterAction, Resource::Cluster) => {
+                return Err(ErrorCode::ClusterAuthorizationFailed);
+            }
+            Kind::Share => {
+                return is_share_key(id)
+                    .then_some(())
+                    .ok_or(ErrorCode::InvalidRequest);
+            }
         };
         let may = authorize(context, Operation::Describe, resource);
         may.then_some(()).ok_or(error)
     }
 }
 
-fn kind(key_type: i8) -> Result<Kind, ApiError> {
+/// Whether a key has the form `group:topicId:partition`.
+fn is_share_key(key: &str) -> bool {
+    let mut parts = key.rsplitn(3, ':');
+    parts
+        .next()
+        .is_some_and(|index| index.parse::<i32>().is_ok())
+        && parts.next().is_some_and(|id| id.parse::<TopicId>().is_ok())
+        && parts.next().is_some_and(|group| !group.trim().is_empty())
+}
+
+fn kind(key_type: i8, version: i16) -> Result<Kind, ApiError> {
     let message = match key_type {
         0 => return Ok(Kind::Group),
         1 => return Ok(Kind::Transaction),
-        2 => "Milena has no share coordinator yet: share groups cannot be used.",
+        2 if version >= FIRST_WITH_SHARE => return Ok(Kind::Share),
+        2 => "The share coordinator needs version 6 of FindCoordinator.",
         _ => "Unknown coordinator type.",
     };
     Err(ApiError::new(ErrorCode::InvalidRequest, message))

@@ -64,6 +64,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(1)
         .doc("The maximum number of transactional ids that this broker coordinates; further ids are rejected. Unused ids expire after `transactional.id.expiration.ms`.")
         .deviates(MILENA_SPECIFIC),
+    long("milena.share.state.prune.interval.ms", "60000")
+        .at_least(1)
+        .doc("How often the share coordinator snapshots idle share-partitions and deletes obsolete records from `__share_group_state`, in milliseconds.")
+        .deviates(MILENA_SPECIFIC),
     long("milena.scrub.max.bytes.per.second", "8388608")
         .at_least(0)
         .doc("The read rate of the scrubber per log directory, in bytes per second. The scrubber verifies the checksums of closed segments to detect corruption while another replica still has the data, and does not fill the page cache. The default verifies 1 TB in a day and a half and uses a few percent of a hard disk's bandwidth. 0 disables scrubbing.")

@@ -2,7 +2,7 @@
 //!
 //! Share groups are not implemented yet, so the keys are only validated, with Kafka's bounds.
 
-use super::entry::{NO_GROUPS, boolean, int, list, short, string};
+use super::entry::{NO_GROUPS, NO_POOL, boolean, int, list, short, string};
 use crate::model::config_key::ConfigKey;
 
 pub(super) const KEYS: &[ConfigKey] = &[
@@ -100,50 +100,44 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates(NO_GROUPS),
     int("share.coordinator.state.topic.num.partitions", "50")
         .at_least(1)
-        .doc("The number of partitions of `__share_group_state`. Do not change it after the topic has been created.")
-        .deviates(NO_GROUPS),
+        .doc("The number of partitions of `__share_group_state`. Do not change it after the topic has been created."),
     short("share.coordinator.state.topic.replication.factor", "1")
         .at_least(1)
         .doc("The replication factor of `__share_group_state`.")
-        .deviates("Without effect: share and streams groups are not implemented yet. Defaults to 1, as in Kafka's quick-start file; Kafka's default is 3."),
+        .deviates("Defaults to 3, as in Kafka, if the configuration names other nodes; otherwise to 1, as in Kafka's quick-start file."),
     short("share.coordinator.state.topic.min.isr", "1")
         .at_least(1)
         .doc("The `min.insync.replicas` of `__share_group_state`.")
-        .deviates("Without effect: share and streams groups are not implemented yet. Defaults to 1, as in Kafka's quick-start file; Kafka's default is 2."),
+        .deviates("Defaults to 2, as in Kafka, if the configuration names other nodes; otherwise to 1, as in Kafka's quick-start file."),
     int("share.coordinator.state.topic.segment.bytes", "104857600")
         .at_least(1)
-        .doc("The segment size of `__share_group_state`, in bytes.")
-        .deviates(NO_GROUPS),
+        .doc("The segment size of `__share_group_state`, in bytes."),
     int("share.coordinator.state.topic.compression.codec", "0")
         .between(0, 4)
-        .doc("The id of the compression codec for writes to `__share_group_state`.")
-        .deviates(NO_GROUPS),
+        .doc("The id of the compression codec for writes to `__share_group_state`."),
     int("share.coordinator.threads", "1")
         .at_least(1)
         .doc("In Kafka, the number of share coordinator threads.")
-        .deviates(NO_GROUPS),
+        .deviates(NO_POOL),
     int("share.coordinator.append.linger.ms", "-1")
         .at_least(-1)
         .doc("How long the share coordinator accumulates writes into one batch, in milliseconds; -1 adapts to the load.")
-        .deviates(NO_GROUPS),
+        .deviates("Without effect: writes that arrive during another write are batched together, as with -1."),
     int("share.coordinator.cached.buffer.max.bytes", "1048588")
         .at_least(524_288)
         .cluster_wide()
         .doc("The maximum size of a write buffer that the share coordinator keeps for reuse, in bytes.")
-        .deviates(NO_GROUPS),
+        .deviates("Without effect: write buffers are not cached."),
     int("share.coordinator.load.buffer.size", "5242880")
         .at_least(1)
-        .doc("The size of each read, in bytes, when a share coordinator loads its state.")
-        .deviates(NO_GROUPS),
+        .doc("The size of each read, in bytes, when a share coordinator loads its state."),
     int(
         "share.coordinator.snapshot.update.records.per.snapshot",
         "500",
     )
     .between(0, 500)
-    .doc("The number of update records that the share coordinator writes between two snapshots.")
-    .deviates(NO_GROUPS),
+    .doc("The number of update records that the share coordinator writes between two snapshots."),
     int("share.coordinator.write.timeout.ms", "5000")
         .at_least(1)
-        .doc("How long a write of the share coordinator waits for the in-sync replicas, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("How long a write of the share coordinator waits for the in-sync replicas, in milliseconds."),
 ];

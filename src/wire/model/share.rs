@@ -98,7 +98,7 @@ pub struct ShareState {
 /// A change to the stored state of a share-partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateWrite {
-    /// The epoch that the leader read. An older one than the stored epoch is fenced.
+    /// The epoch that the leader read. Any other than the stored epoch is fenced.
     pub state_epoch: i32,
     /// The partition's leader epoch. An older one than the stored epoch is fenced.
     pub leader_epoch: LeaderEpoch,
@@ -107,8 +107,8 @@ pub struct StateWrite {
     /// The number of acknowledged and archived records from the start offset on (KIP-1226), or -1
     /// if it is unknown.
     pub delivery_complete_count: i32,
-    /// The changed ranges. Where they overlap the stored state, the higher delivery count wins, and
-    /// then the higher state.
+    /// The changed ranges. Where they overlap the stored state, a finished record stays finished.
+    /// Otherwise the higher delivery count wins, and then the higher state.
     pub batches: Vec<StateBatch>,
 }
 

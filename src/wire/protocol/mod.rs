@@ -25,6 +25,8 @@ mod response;
 mod sample_tests;
 #[doc(hidden)]
 pub mod share_fetch;
+#[doc(hidden)]
+pub mod share_group_state;
 mod topics;
 pub mod transaction_state;
 mod unregister_controller;

@@ -1,0 +1,465 @@
+//! The actor for one partition of `__share_group_state`. It plans requests with its state machine,
+//! appends their records, and prunes the log.
+//!
+//! Invariants:
+//! - A share-partition has at most one record on its way to the log. Its other requests wait.
+//! - No response is sent until all records appended before it are committed.
+//! - Records are pruned only after the snapshots that replace them are committed.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::prelude::*;
+
+use super::exists;
+use crate::coordinator::append_queue::{AppendQueue, NextAppend};
+use crate::coordinator::log_replay::{LogRecord, Replay, ReplayLimits};
+use crate::coordinator::shard_log::{Loaded, ShardLog, ShardState};
+use crate::coordinator::shard_metadata::ShardMetadata;
+use crate::coordinator::shards::{Resign, ShardArgs};
+use crate::partition::host::PartitionRouter;
+use crate::partition::messages::{DeleteRecords, HighWatermarkMoved};
+use crate::runtime::clock::Clock;
+use crate::runtime::gather::Slot;
+use crate::runtime::panic_watch::{OnPanic, PanicWatch};
+use milena_coordination::share_state::ShareStates;
+use milena_coordination::share_state::messages::{Request, Response, StateError};
+use milena_telemetry::share_state_metrics::ShareStateMetrics;
+use milena_wire::model::share::SharePartitionKey;
+use milena_wire::model::{Moment, Offset, SHARE_GROUP_STATE};
+use milena_wire::protocol::share_group_state::{Change, Record, decode, encode};
+use milena_wire::record::Codec;
+
+/// How often a shard with pending requests checks their deadlines.
+const DEADLINE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The outcome of a [`StateCall`].
+pub type StateResult = Result<Response, StateError>;
+
+/// A request for one share-partition. It is answered within `share.coordinator.write.timeout.ms`. A
+/// dropped reply slot means [`StateError::NotCoordinator`].
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct StateCall {
+    pub key: SharePartitionKey,
+    pub request: Request,
+    pub slot: Slot<StateResult>,
+}
+
+/// The latest image lacks topics that the previous one had.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct TopicsDeleted;
+
+/// Shared by the shards of one arbiter. See `ShareStateSettings`.
+pub(super) struct ShardContext {
+    pub(super) clock: Clock,
+    pub(super) partitions: PartitionRouter,
+    pub(super) metadata: ShardMetadata,
+    pub(super) codec: Codec,
+    pub(super) replay_limits: ReplayLimits,
+    pub(super) updates_per_snapshot: u32,
+    pub(super) write_timeout: Duration,
+    pub(super) prune_interval: Duration,
+    pub(super) metrics: ShareStateMetrics,
+    pub(super) on_panic: OnPanic,
+}
+
+impl Replay for ShareStates {
+    /// An undecodable record fails the load, because it may contain acknowledgements.
+    fn record(&mut self, record: LogRecord<'_>) -> Result<(), String> {
+        match decode(record.key, record.value).map_err(|error| error.to_string())? {
+            Some(decoded) => self.replay(decoded, record.offset),
+            None => log::warn!(
+                "{SHARE_GROUP_STATE}: skipped a record of unknown type at offset {}",
+                record.offset
+            ),
+        }
+        Ok(())
+    }
+}
+
+/// A result that is not sent yet.
+struct PendingReply {
+    deadline: Moment,
+    slot: Slot<StateResult>,
+    result: StateResult,
+}
+
+/// The requests of a share-partition whose record is being appended.
+#[derive(Default)]
+struct Appending {
+    /// The reply for that record. Snapshots and tombstones of the shard's own have none.
+    reply: Option<PendingReply>,
+    /// Later requests with their deadlines, oldest first.
+    waiting: VecDeque<(Moment, StateCall)>,
+}
+
+/// The state of the log at the previous pruning round.
+#[derive(Clone, Copy, Default)]
+struct PruneMark {
+    first_needed: Offset,
+    log_end: Offset,
+}
+
+/// The coordinator for the share-partitions of one partition.
+pub struct ShareStateShard {
+    context: Rc<ShardContext>,
+    states: ShareStates,
+    appends: AppendQueue<Record>,
+    appending: BTreeMap<SharePartitionKey, Appending>,
+    /// The offset after the last appended or loaded record.
+    log_end: Offset,
+    /// Replies with the offset that the high watermark must reach, in ascending order.
+    uncommitted: VecDeque<(Offset, PendingReply)>,
+    checks_deadlines: bool,
+    mark: PruneMark,
+    /// The log start offset that this shard requested last.
+    pruned: Offset,
+    /// This shard's part of the gauge of share-partitions.
+    reported: i64,
+    log: ShardLog,
+    _watch: PanicWatch,
+}
+
+impl ShareStateShard {
+    pub(super) fn new(args: ShardArgs, context: Rc<ShardContext>) -> ShareStateShard {
+        let partitions = context.partitions.clone();
+        let log = ShardLog::new(SHARE_GROUP_STATE, module_path!(), args, partitions);
+        let name = format!("shard of {}", log.name());
+        ShareStateShard {
+            states: ShareStates::new(context.updates_per_snapshot),
+            appends: AppendQueue::new(context.codec, context.metadata.bytes_max()),
+            appending: BTreeMap::new(),
+            log_end: Offset::ZERO,
+            uncommitted: VecDeque::new(),
+            checks_deadlines: false,
+            mark: PruneMark::default(),
+            pruned: Offset::ZERO,
+            reported: 0,
+            log,
+            _watch: PanicWatch::new(name, Arc::clone(&context.on_panic)),
+            context,
+        }
+    }
+
+    fn load(&mut self, ctx: &mut Context<Self>) {
+        let states = ShareStates::new(self.context.updates_per_snapshot);
+        let limits = self.context.replay_limits;
+        let load = self
+            .log
+            .load(states, limits, ctx.address().recipient(), None);
+        ctx.spawn(
+            load.into_actor(self)
+                .map(|result, shard, ctx| match result {
+                    _ if shard.log.is_resigned() => {}
+                    Ok(loaded) => shard.serve(loaded, ctx),
+                    Err(error) => {
+                        ctx.run_later(shard.log.load_failed(&error), ShareStateShard::load);
+                    }
+                }),
+        );
+    }
+
+    fn serve(&mut self, loaded: Loaded<ShareStates>, ctx: &mut Context<Self>) {
+        self.log.start_serving(&loaded);
+        self.states = loaded.state;
+        self.log_end = loaded.end;
+        self.report_size();
+        if self.reported > 0 {
+            let name = self.log.name();
+            log::info!("{name}: loaded {} share-partitions", self.reported);
+        }
+        self.delete_orphans();
+        self.append_next(ctx);
+        ctx.run_interval(self.context.prune_interval, |shard, ctx| {
+            if shard.log.is_serving() {
+                shard.prune();
+                shard.delete_orphans();
+                shard.append_next(ctx);
+            }
+        });
+    }
+
+    fn report_size(&mut self) {
+        let size = i64::try_from(self.states.keys().len()).unwrap_or(i64::MAX);
+        if size != self.reported {
+            self.context.metrics.partitions.inc_by(size - self.reported);
+            self.reported = size;
+        }
+    }
+
+    /// Plans a request, or queues it behind the record of its share-partition.
+    fn process(&mut self, deadline: Moment, call: StateCall) {
+        if let Some(appending) = self.appending.get_mut(&call.key) {
+            return appending.waiting.push_back((deadline, call));
+        }
+        let StateCall { key, request, slot } = call;
+        let exists = exists(&self.context.metadata.image(), &key);
+        let now = self.context.clock.wall();
+        let (change, result) = match self.states.plan(&key, request, exists, now) {
+            Ok(plan) => (plan.change, Ok(plan.response)),
+            Err(error) => (None, Err(error)),
+        };
+        let reply = PendingReply {
+            deadline,
+            slot,
+            result,
+        };
+        match change {
+            Some(change) => self.store(Record { key, change }, Some(reply)),
+            None => self.reply_once_committed(reply),
+        }
+    }
+
+    /// Queues a record for appending. A record without a reply is dropped if its share-partition is
+    /// busy or the ISR is too small; the next pruning round plans it again.
+    fn store(&mut self, record: Record, reply: Option<PendingReply>) {
+        // Fail fast, instead of appending a record that may be committed much later.
+        let can_append = !self.appending.contains_key(&record.key)
+            && self
+                .context
+                .metadata
+                .has_enough_replicas(self.log.partition());
+        let encoded = encode(&record).ok().filter(|_| can_append);
+        let Some(encoded) = encoded else {
+            return fail(reply);
+        };
+        let appending = Appending {
+            reply,
+            waiting: VecDeque::new(),
+        };
+        self.appending.insert(record.key.clone(), appending);
+        let now = self.context.clock.wall();
+        self.appends.push(record, &[encoded], None, now);
+    }
+
+    fn append_next(&mut self, ctx: &mut Context<Self>) {
+        let batch = match self.appends.pop() {
+            None => return,
+            Some(NextAppend::Batch(batch)) => batch,
+            Some(NextAppend::Invalid(records)) => {
+                self.append_failed(records);
+                return self.append_next(ctx);
+            }
+        };
+        let deadline = self.context.clock.now() + self.context.write_timeout;
+        let append = self.log.append(batch, deadline);
+        ctx.spawn(append.into_actor(self).map(|result, shard, ctx| {
+            if shard.log.is_resigned() {
+                return ctx.stop();
+            }
+            if let Ok(base_offset) = result {
+                shard.replay_appended(base_offset);
+            } else {
+                let records = shard.appends.failed();
+                shard.append_failed(records);
+            }
+            shard.append_next(ctx);
+        }));
+    }
+
+    fn replay_appended(&mut self, base_offset: Offset) {
+        for (record, end) in self.appends.appended(base_offset) {
+            let appending = self.appending.remove(&record.key).unwrap_or_default();
+            self.states.replay(record, end + -1);
+            self.log_end = end;
+            self.context.metrics.writes.inc();
+            if let Some(reply) = appending.reply {
+                self.reply_once_committed(reply);
+            }
+            for (deadline, call) in appending.waiting {
+                self.process(deadline, call);
+            }
+        }
+        self.report_size();
+    }
+
+    fn append_failed(&mut self, records: Vec<Record>) {
+        for record in records {
+            let appending = self.appending.remove(&record.key).unwrap_or_default();
+            fail(appending.reply);
+            for (deadline, call) in appending.waiting {
+                self.process(deadline, call);
+            }
+        }
+    }
+
+    fn reply_once_committed(&mut self, reply: PendingReply) {
+        if self.log_end <= self.log.high_watermark() {
+            return reply.slot.reply(reply.result);
+        }
+        self.uncommitted.push_back((self.log_end, reply));
+    }
+
+    /// Fails overdue requests periodically for as long as any request is pending. Their records may
+    /// still be committed later.
+    fn check_deadlines(&mut self, ctx: &mut Context<Self>) {
+        if self.checks_deadlines || (self.appending.is_empty() && self.uncommitted.is_empty()) {
+            return;
+        }
+        self.checks_deadlines = true;
+        ctx.run_later(DEADLINE_CHECK_INTERVAL, |shard, ctx| {
+            let now = shard.context.clock.now();
+            for appending in shard.appending.values_mut() {
+                fail(appending.reply.take_if(|reply| reply.deadline <= now));
+                let overdue = appending.waiting.partition_point(|(due, _)| *due <= now);
+                for (_, call) in appending.waiting.drain(..overdue) {
+                    call.slot.reply(Err(StateError::NotAvailable));
+                }
+            }
+            for (offset, reply) in std::mem::take(&mut shard.uncommitted) {
+                if reply.deadline <= now {
+                    fail(Some(reply));
+                } else {
+                    shard.uncommitted.push_back((offset, reply));
+                }
+            }
+            shard.checks_deadlines = false;
+            shard.check_deadlines(ctx);
+        });
+    }
+
+    /// Deletes the state of share-partitions whose topic has been deleted. State is created only
+    /// for topics in the coordinator's image, and no later coordinator has an older image.
+    fn delete_orphans(&mut self) {
+        let image = self.context.metadata.image();
+        let orphans: Vec<SharePartitionKey> = self
+            .states
+            .keys()
+            .filter(|key| image.topic_by_id(&key.topic_id).is_none())
+            .cloned()
+            .collect();
+        for key in orphans {
+            let change = Change::Tombstone;
+            self.store(Record { key, change }, None);
+        }
+    }
+
+    /// Deletes the records that were obsolete at the previous round, and snapshots the
+    /// share-partitions that have had no snapshot since then. The delay of one round lets the
+    /// snapshots reach the disk before the records that they replace are deleted.
+    fn prune(&mut self) {
+        let previous = self.mark;
+        if previous.first_needed > self.pruned && previous.log_end <= self.log.high_watermark() {
+            self.delete_records(previous.first_needed);
+        }
+        self.mark = PruneMark {
+            first_needed: self.states.first_needed_offset().unwrap_or(self.log_end),
+            log_end: self.log_end,
+        };
+        let now = self.context.clock.wall();
+        for record in self
+            .states
+            .plan_idle_snapshots(previous.log_end, self.log_end, now)
+        {
+            self.store(record, None);
+        }
+    }
+
+    /// Advances the log start offset. A failure only leaves records for the next advance.
+    fn delete_records(&mut self, before: Offset) {
+        self.pruned = before;
+        let name = self.log.name();
+        let prunes = self.context.metrics.prunes.clone();
+        let delete = DeleteRecords {
+            before: Some(before),
+            deadline: self.context.clock.now() + self.context.write_timeout,
+            slot: Slot::calling(move |result| match result {
+                Some(Ok(_)) => {
+                    prunes.inc();
+                }
+                Some(Err(error)) => log::debug!("{name}: cannot prune before {before}: {error}"),
+                None => {}
+            }),
+        };
+        let key = self.log.leadership().key;
+        self.context.partitions.send(vec![(key, delete)]);
+    }
+
+    /// Whether another broker may have become the coordinator without this one knowing.
+    fn is_suspended(&self) -> bool {
+        let lease = self.context.partitions.lease();
+        lease.is_expired()
+            && lease.suspends_key(&self.context.metadata.image(), &self.log.leadership().key)
+    }
+}
+
+fn fail(reply: Option<PendingReply>) {
+    if let Some(reply) = reply {
+        reply.slot.reply(Err(StateError::NotAvailable));
+    }
+}
+
+impl Drop for ShareStateShard {
+    fn drop(&mut self) {
+        self.context.metrics.partitions.dec_by(self.reported);
+    }
+}
+
+impl Actor for ShareStateShard {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        self.load(ctx);
+    }
+}
+
+impl Handler<StateCall> for ShareStateShard {
+    type Result = ();
+
+    fn handle(&mut self, call: StateCall, ctx: &mut Context<Self>) {
+        let error = match self.log.state() {
+            ShardState::Serving if !self.is_suspended() => {
+                self.process(self.context.clock.now() + self.context.write_timeout, call);
+                self.append_next(ctx);
+                return self.check_deadlines(ctx);
+            }
+            ShardState::Serving | ShardState::Resigned => StateError::NotCoordinator,
+            ShardState::Loading => StateError::LoadInProgress,
+            ShardState::Unavailable => StateError::NotAvailable,
+        };
+        call.slot.reply(Err(error));
+    }
+}
+
+impl Handler<HighWatermarkMoved> for ShareStateShard {
+    type Result = ();
+
+    fn handle(&mut self, moved: HighWatermarkMoved, _: &mut Context<Self>) {
+        self.log.advance_high_watermark(moved.0);
+        let committed = self
+            .uncommitted
+            .partition_point(|(offset, _)| *offset <= moved.0);
+        for (_, reply) in self.uncommitted.drain(..committed) {
+            reply.slot.reply(reply.result);
+        }
+    }
+}
+
+impl Handler<TopicsDeleted> for ShareStateShard {
+    type Result = ();
+
+    fn handle(&mut self, _: TopicsDeleted, ctx: &mut Context<Self>) {
+        if self.log.is_serving() {
+            self.delete_orphans();
+            self.append_next(ctx);
+        }
+    }
+}
+
+impl Handler<Resign> for ShareStateShard {
+    type Result = ();
+
+    fn handle(&mut self, _: Resign, ctx: &mut Context<Self>) {
+        self.log.resign();
+        self.appending.clear();
+        self.uncommitted.clear();
+        self.appends.clear(drop);
+        if !self.appends.is_in_flight() {
+            ctx.stop();
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! The requests, responses and errors of the share coordinator.
+
+use milena_wire::model::share::{ShareState, StateSummary, StateWrite};
+use milena_wire::model::{ErrorCode, LeaderEpoch, Offset};
+
+/// A request for one share-partition. An epoch of -1 is never fenced.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Request {
+    /// Creates the state, or replaces the state of an older epoch.
+    Initialize {
+        state_epoch: i32,
+        start_offset: Option<Offset>,
+    },
+    /// Returns the state, and fences older leaders.
+    Read(LeaderEpoch),
+    Write(StateWrite),
+    Delete,
+    ReadSummary,
+}
+
+/// The result of a successful [`Request`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Response {
+    /// The result of `Initialize`, `Write` and `Delete`.
+    Done,
+    State(ShareState),
+    Summary(StateSummary),
+}
+
+/// The reason why a request failed. The messages are those of Kafka where it has one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum StateError {
+    #[error("The partition id cannot be a negative number.")]
+    NegativePartition,
+    #[error("The group id is empty or too long.")]
+    InvalidGroupId,
+    #[error("A state batch has a negative offset or count, an unknown state, or no offsets.")]
+    InvalidBatch,
+    #[error("The share partition has too many state batches.")]
+    TooManyBatches,
+    #[error("This partition of __share_group_state has too many share partitions.")]
+    TooManyPartitions,
+    #[error("Read operation on uninitialized share partition not allowed.")]
+    ReadUninitialized,
+    #[error("Write operation on uninitialized share partition not allowed.")]
+    WriteUninitialized,
+    #[error("The leader epoch in the request is older than the epoch on the broker.")]
+    FencedLeaderEpoch,
+    #[error(
+        "The share coordinator rejected the request because the share-group state epoch did not match."
+    )]
+    FencedStateEpoch,
+    #[error("This server does not host this topic-partition.")]
+    UnknownPartition,
+    #[error("The coordinator is loading and hence can't process requests.")]
+    LoadInProgress,
+    /// The request may have taken effect.
+    #[error("The coordinator is not available.")]
+    NotAvailable,
+    /// The request may have taken effect.
+    #[error("This is not the correct coordinator.")]
+    NotCoordinator,
+}
+
+impl StateError {
+    /// Returns Kafka's error code. Callers on the same broker see the same code as remote ones.
+    pub fn code(self) -> ErrorCode {
+        match self {
+            StateError::NegativePartition
+            | StateError::InvalidGroupId
+            | StateError::InvalidBatch
+            | StateError::TooManyBatches
+            | StateError::TooManyPartitions
+            | StateError::ReadUninitialized
+            | StateError::WriteUninitialized => ErrorCode::InvalidRequest,
+            StateError::FencedLeaderEpoch => ErrorCode::FencedLeaderEpoch,
+            StateError::FencedStateEpoch => ErrorCode::FencedStateEpoch,
+            StateError::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
+            StateError::LoadInProgress => ErrorCode::CoordinatorLoadInProgress,
+            StateError::NotAvailable => ErrorCode::CoordinatorNotAvailable,
+            StateError::NotCoordinator => ErrorCode::NotCoordinator,
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! Tests of the share coordinator's state machine.
+
+use super::batches::rank;
+use super::*;
+use milena_wire::model::Uuid;
+use milena_wire::model::share::DeliveryState::{self, Acknowledged, Archived, Available};
+use milena_wire::model::share::StateBatch;
+use milena_wire::protocol::share_group_state::{decode, encode};
+use milena_wire::random::SplitMix64;
+
+const NOW: Timestamp = Timestamp(1_000);
+
+/// A state machine with its log.
+struct Shard {
+    states: ShareStates,
+    log: Vec<Record>,
+}
+
+impl Shard {
+    fn new(updates_per_snapshot: u32) -> Shard {
+        Shard {
+            states: ShareStates::new(updates_per_snapshot),
+            log: Vec::new(),
+        }
+    }
+
+    fn end(&self) -> Offset {
+        Offset(self.log.len() as i64)
+    }
+
+    fn append(&mut self, record: Record) {
+        self.states.replay(record.clone(), self.end());
+        self.log.push(record);
+    }
+
+    fn send(&mut self, partition: i32, request: Request) -> Result<Response, StateError> {
+        let key = key(partition);
+        let plan = self.states.plan(&key, request, true, NOW)?;
+        if let Some(change) = plan.change {
+            self.append(Record { key, change });
+        }
+        Ok(plan.response)
+    }
+
+    fn state(&mut self) -> ShareState {
+        match self.send(0, Request::Read(LeaderEpoch::NONE)) {
+            Ok(Response::State(state)) => state,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn snapshot_idle(&mut self, before: Offset) -> usize {
+        let records = self.states.plan_idle_snapshots(before, self.end(), NOW);
+        let count = records.len();
+        records.into_iter().for_each(|record| self.append(record));
+        count
+    }
+}
+
+fn key(partition: i32) -> SharePartitionKey {
+    SharePartitionKey {
+        group: "g".into(),
+        topic_id: Uuid([1; 16]),
+        partition,
+    }
+}
+
+fn batch(first: i64, last: i64, state: DeliveryState, delivery_count: i16) -> StateBatch {
+    StateBatch {
+        first_offset: Offset(first),
+        last_offset: Offset(last),
+        state,
+        delivery_count,
+    }
+}
+
+fn initialize(state_epoch: i32, start: Option<i64>) -> Request {
+    Request::Initialize {
+        state_epoch,
+        start_offset: start.map(Offset),
+    }
+}
+
+fn write(state_epoch: i32, leader_epoch: i32, start: i64, batches: &[StateBatch]) -> Request {
+    Request::Write(StateWrite {
+        state_epoch,
+        leader_epoch: LeaderEpoch(leader_epoch),
+        start_offset: Some(Offset(start)),
+        delivery_complete_count: 0,
+        batches: batches.to_vec(),
+    })
+}
+
+fn random_batches(random: &mut SplitMix64) -> Vec<StateBatch> {
+    (0..random.below(6))
+        .map(|_| {
+            let first = random.below(30) as i64;
+            let state = [Available, Acknowledged, Archived][random.below(3) as usize];
+            let last = first + random.below(10) as i64;
+            batch(first, last, state, random.below(3) as i16)
+        })
+        .collect()
+}
+
+#[test]
+fn combining_gives_each_offset_its_most_advanced_state() {
+    let mut random = SplitMix64::new(1);
+    for _ in 0..2_000 {
+        let old = random_batches(&mut random);
+        let new = random_batches(&mut random);
+        let start = Offset(random.below(10) as i64);
+        let combined = combine(&combine(&[], &old, None), &new, Some(start));
+        for offset in (0..45).map(Offset) {
+            let covers = |b: &&StateBatch| (b.first_offset..=b.last_offset).contains(&offset);
+            let expected = old.iter().chain(&new).filter(covers).map(rank).max();
+            let actual: Vec<_> = combined.iter().filter(covers).map(rank).collect();
+            assert_eq!(actual, Vec::from_iter(expected.filter(|_| offset >= start)));
+        }
+        assert!(combined.is_sorted_by(|a, b| {
+            a.last_offset + i64::from(rank(a) == rank(b)) < b.first_offset
+        }));
+    }
+    let all = [batch(0, i64::MAX, Archived, 1)];
+    assert_eq!(combine(&all, &all, None), all);
+}
+
+#[test]
+fn a_read_fences_older_leaders_even_after_a_new_initialization() {
+    let mut shard = Shard::new(500);
+    shard.send(0, initialize(1, None)).unwrap();
+    shard.send(0, Request::Read(LeaderEpoch(4))).unwrap();
+    let fenced = Err(StateError::FencedLeaderEpoch);
+    assert_eq!(shard.send(0, write(1, 3, 5, &[])), fenced);
+    shard.send(0, initialize(2, None)).unwrap();
+    assert_eq!(shard.send(0, Request::Read(LeaderEpoch(3))), fenced);
+    assert_eq!(shard.send(0, write(2, 4, 5, &[])), Ok(Response::Done));
+}
+
+#[test]
+fn a_new_state_epoch_discards_the_state_and_fences_other_epochs() {
+    let mut shard = Shard::new(500);
+    shard.send(0, initialize(1, None)).unwrap();
+    let accepted = [batch(12, 13, Acknowledged, 1)];
+    shard.send(0, write(1, 0, 10, &accepted)).unwrap();
+    shard.send(0, initialize(2, Some(3))).unwrap();
+    for stale in [
+        initialize(1, None),
+        write(1, 0, 20, &[]),
+        write(3, 0, 20, &[]),
+    ] {
+        assert_eq!(shard.send(0, stale), Err(StateError::FencedStateEpoch));
+    }
+    let expected = ShareState {
+        state_epoch: 2,
+        start_offset: Some(Offset(3)),
+        batches: Vec::new(),
+    };
+    assert_eq!(shard.state(), expected);
+}
+
+#[test]
+fn delayed_copies_of_requests_do_not_undo_progress() {
+    let mut shard = Shard::new(2);
+    let requests = [
+        initialize(1, Some(0)),
+        write(1, 0, 2, &[batch(2, 9, Available, 2)]),
+        write(1, 0, 5, &[batch(7, 8, Acknowledged, 1)]),
+    ];
+    for request in requests.iter().chain(requests.iter().rev()) {
+        shard.send(0, request.clone()).unwrap();
+    }
+    let state = shard.state();
+    assert_eq!(state.start_offset, Some(Offset(5)));
+    let expected = [
+        batch(5, 6, Available, 2),
+        batch(7, 8, Acknowledged, 1),
+        batch(9, 9, Available, 2),
+    ];
+    assert_eq!(state.batches, expected);
+}
+
+#[test]
+fn invalid_requests_write_nothing() {
+    let mut shard = Shard::new(500);
+    shard.send(0, initialize(1, None)).unwrap();
+    let many: Vec<_> = (0..=BATCHES_MAX as i64)
+        .map(|index| batch(2 * index, 2 * index, Archived, 1))
+        .collect();
+    let reversed = [batch(5, 4, Archived, 1)];
+    for (partition, request, error) in [
+        (-1, Request::Delete, StateError::NegativePartition),
+        (1, write(1, 0, 0, &[]), StateError::WriteUninitialized),
+        (
+            1,
+            Request::Read(LeaderEpoch(0)),
+            StateError::ReadUninitialized,
+        ),
+        (0, write(1, 0, 0, &reversed), StateError::InvalidBatch),
+        (0, write(1, 0, 0, &many), StateError::TooManyBatches),
+    ] {
+        assert_eq!(shard.send(partition, request), Err(error));
+    }
+    let unknown = shard.states.plan(&key(1), initialize(1, None), false, NOW);
+    assert_eq!(unknown, Err(StateError::UnknownPartition));
+    assert_eq!(shard.log.len(), 1);
+}
+
+#[test]
+fn idle_snapshots_let_pruning_advance_and_then_stop() {
+    let mut shard = Shard::new(3);
+    shard.send(0, initialize(1, None)).unwrap();
+    shard.send(1, initialize(1, None)).unwrap();
+    for start in 0..8 {
+        shard.send(1, write(1, 0, start, &[])).unwrap();
+    }
+    assert_eq!(shard.states.first_needed_offset(), Some(Offset(0)));
+    assert_eq!(shard.snapshot_idle(Offset(2)), 1);
+    assert_eq!(shard.states.first_needed_offset(), Some(Offset(9)));
+    assert_eq!(shard.snapshot_idle(shard.end()), 0);
+}
+
+#[test]
+fn the_pruned_log_restores_the_same_state() {
+    for seed in 0..100 {
+        let mut random = SplitMix64::new(seed);
+        let mut shard = Shard::new(random.below(4) as u32);
+        for step in 0..120 {
+            let epoch = step / 40;
+            let request = match random.below(20) {
+                0 => Request::Delete,
+                1..=3 => initialize(epoch, None),
+                4 => Request::Read(LeaderEpoch(step)),
+                5 => {
+                    shard.snapshot_idle(shard.end() + -5);
+                    continue;
+                }
+                _ => write(-1, -1, i64::from(step / 8), &random_batches(&mut random)),
+            };
+            let _ = shard.send(random.below(3) as i32, request);
+        }
+        // A load may also begin earlier, in the middle of another key's updates.
+        let needed = shard.states.first_needed_offset().unwrap_or(shard.end());
+        let start = random.below(needed.0 as u64 + 1) as usize;
+        let mut loaded = ShareStates::new(shard.states.updates_per_snapshot);
+        for (offset, record) in shard.log.iter().enumerate().skip(start) {
+            let encoded = encode(record).unwrap();
+            let decoded = decode(&encoded.key, encoded.value.as_deref()).unwrap();
+            loaded.replay(decoded.unwrap(), Offset(offset as i64));
+        }
+        assert_eq!(format!("{loaded:?}"), format!("{:?}", shard.states));
+    }
+}

@@ -1,0 +1,298 @@
+//! The records of `__share_group_state`, in Kafka's schema (`ShareSnapshotValue.json`,
+//! `ShareUpdateValue.json`).
+//!
+//! A snapshot has the complete state of a share-partition, and the updates after it have changes.
+//! `coordination::share_state` plans and replays them. Invariant: everything that Kafka writes can
+//! be read, and Kafka can read everything that is written here.
+
+use std::sync::Arc;
+
+use bytes::{BufMut, BytesMut};
+
+use super::reader::Reader;
+use super::writer::{put_count, put_string};
+use super::{EncodedRecord, ProtocolError};
+use crate::model::share::{DeliveryState, SharePartitionKey, StateBatch};
+use crate::model::{LeaderEpoch, Offset, Timestamp};
+
+const SNAPSHOT_KEY: i16 = 0;
+const UPDATE_KEY: i16 = 1;
+const VALUE_VERSION: i16 = 0;
+const DELIVERY_COMPLETE_COUNT_TAG: u8 = 0;
+/// The encoded size of a [`StateBatch`].
+const BATCH_BYTES: usize = 20;
+/// An upper bound on the size of a record without its group id and its batches.
+const FIXED_BYTES: usize = 80;
+
+/// The delivery complete count of a share-partition whose count is unknown.
+pub const UNKNOWN_COUNT: i32 = -1;
+
+/// A share coordinator record.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Record {
+    /// The share-partition.
+    pub key: SharePartitionKey,
+    /// The change to its state.
+    pub change: Change,
+}
+
+/// The content of a record.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Change {
+    /// Replaces the state.
+    Snapshot(Snapshot),
+    /// Is merged into the state.
+    Update(Progress),
+    /// Deletes the state.
+    Tombstone,
+}
+
+/// The complete state of a share-partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Snapshot {
+    /// The epoch with which the group coordinator initialized the state.
+    pub state_epoch: i32,
+    /// When this state was first written.
+    pub created: Timestamp,
+    /// When this record was written. It is later than `created` in a copy of an idle state.
+    pub written: Timestamp,
+    /// The delivery state.
+    pub progress: Progress,
+}
+
+/// The fields that snapshots and updates have in common.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Progress {
+    /// Counts the snapshots of the share-partition.
+    pub snapshot_epoch: i32,
+    /// The newest leader epoch that has read the state.
+    pub leader_epoch: LeaderEpoch,
+    /// `None` in an update leaves the start offset unchanged.
+    pub start_offset: Option<Offset>,
+    /// The number of finished records from the start offset on, or [`UNKNOWN_COUNT`].
+    pub delivery_complete_count: i32,
+    /// The states of offset ranges.
+    pub batches: Vec<StateBatch>,
+}
+
+/// Converts a start offset from its form in requests and records, where -1 means none.
+pub fn start_offset(offset: i64) -> Option<Offset> {
+    (offset >= 0).then_some(Offset(offset))
+}
+
+/// Encodes a record as Kafka 4.4 does.
+///
+/// # Errors
+/// If the group id is longer than 32,767 bytes.
+pub fn encode(record: &Record) -> Result<EncodedRecord, ProtocolError> {
+    let (kind, snapshot, progress) = match &record.change {
+        Change::Snapshot(snapshot) => (SNAPSHOT_KEY, Some(snapshot), Some(&snapshot.progress)),
+        Change::Update(progress) => (UPDATE_KEY, None, Some(progress)),
+        Change::Tombstone => (SNAPSHOT_KEY, None, None),
+    };
+    let batches = progress.map_or(0, |progress| progress.batches.len());
+    let mut buffer =
+        BytesMut::with_capacity(FIXED_BYTES + record.key.group.len() + batches * BATCH_BYTES);
+    buffer.put_i16(kind);
+    put_string(&mut buffer, false, &record.key.group)?;
+    buffer.put_slice(&record.key.topic_id.0);
+    buffer.put_i32(record.key.partition);
+    let key = buffer.split().freeze();
+    let Some(progress) = progress else {
+        return Ok(EncodedRecord { key, value: None });
+    };
+    put_value(&mut buffer, snapshot, progress)?;
+    let value = Some(buffer.freeze());
+    Ok(EncodedRecord { key, value })
+}
+
+fn put_value(
+    buffer: &mut BytesMut,
+    snapshot: Option<&Snapshot>,
+    progress: &Progress,
+) -> Result<(), ProtocolError> {
+    buffer.put_i16(VALUE_VERSION);
+    buffer.put_i32(progress.snapshot_epoch);
+    if let Some(snapshot) = snapshot {
+        buffer.put_i32(snapshot.state_epoch);
+    }
+    buffer.put_i32(progress.leader_epoch.0);
+    buffer.put_i64(progress.start_offset.unwrap_or(Offset::NONE).0);
+    if let Some(snapshot) = snapshot {
+        buffer.put_i64(snapshot.created.0);
+        buffer.put_i64(snapshot.written.0);
+    }
+    put_count(buffer, true, progress.batches.len())?;
+    for batch in &progress.batches {
+        buffer.put_i64(batch.first_offset.0);
+        buffer.put_i64(batch.last_offset.0);
+        buffer.put_i8(batch.state.code());
+        buffer.put_i16(batch.delivery_count);
+        buffer.put_u8(0);
+    }
+    if progress.delivery_complete_count == UNKNOWN_COUNT {
+        buffer.put_u8(0);
+    } else {
+        // One tagged field of four bytes.
+        buffer.put_slice(&[1, DELIVERY_COMPLETE_COUNT_TAG, 4]);
+        buffer.put_i32(progress.delivery_complete_count);
+    }
+    Ok(())
+}
+
+/// Decodes a record. Returns `None` for an unknown key type, which the caller should skip.
+///
+/// # Errors
+/// If the bytes violate their schema.
+pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, ProtocolError> {
+    let mut reader = Reader::for_record(key);
+    let kind = reader.i16()?;
+    if kind != SNAPSHOT_KEY && kind != UPDATE_KEY {
+        return Ok(None);
+    }
+    let key = SharePartitionKey {
+        group: Arc::from(reader.str(false)?),
+        topic_id: reader.uuid()?,
+        partition: reader.i32()?,
+    };
+    let change = match value {
+        Some(value) => decode_value(value, kind == SNAPSHOT_KEY)?,
+        None if kind == SNAPSHOT_KEY => Change::Tombstone,
+        None => return Err(reader.malformed("an update without a value")),
+    };
+    Ok(Some(Record { key, change }))
+}
+
+fn decode_value(bytes: &[u8], is_snapshot: bool) -> Result<Change, ProtocolError> {
+    let mut reader = Reader::for_record(bytes);
+    let version = reader.i16()?;
+    if version != VALUE_VERSION {
+        return Err(reader.malformed(&format!("value version {version}")));
+    }
+    let snapshot_epoch = reader.i32()?;
+    let state_epoch = is_snapshot.then(|| reader.i32()).transpose()?;
+    let leader_epoch = LeaderEpoch(reader.i32()?);
+    let start_offset = start_offset(reader.i64()?);
+    let snapshot = match state_epoch {
+        Some(epoch) => Some((epoch, Timestamp(reader.i64()?), Timestamp(reader.i64()?))),
+        None => None,
+    };
+    let count = reader.count(true, BATCH_BYTES)?;
+    let mut progress = Progress {
+        snapshot_epoch,
+        leader_epoch,
+        start_offset,
+        delivery_complete_count: UNKNOWN_COUNT,
+        batches: (0..count)
+            .map(|_| decode_batch(&mut reader))
+            .collect::<Result<_, _>>()?,
+    };
+    reader.tagged_fields(|tag, field| {
+        if tag == u32::from(DELIVERY_COMPLETE_COUNT_TAG) {
+            progress.delivery_complete_count = field.i32()?;
+        }
+        Ok(())
+    })?;
+    Ok(match snapshot {
+        Some((state_epoch, created, written)) => Change::Snapshot(Snapshot {
+            state_epoch,
+            created,
+            written,
+            progress,
+        }),
+        None => Change::Update(progress),
+    })
+}
+
+fn decode_batch(reader: &mut Reader<'_>) -> Result<StateBatch, ProtocolError> {
+    let first_offset = Offset(reader.i64()?);
+    let last_offset = Offset(reader.i64()?);
+    let code = reader.i8()?;
+    let state = DeliveryState::from_code(code)
+        .ok_or_else(|| reader.malformed(&format!("delivery state {code}")))?;
+    let delivery_count = reader.i16()?;
+    reader.skip_tagged_fields()?;
+    Ok(StateBatch {
+        first_offset,
+        last_offset,
+        state,
+        delivery_count,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::Uuid;
+
+    fn records() -> [Record; 3] {
+        let progress = Progress {
+            snapshot_epoch: 1,
+            leader_epoch: LeaderEpoch(3),
+            start_offset: Some(Offset(5)),
+            delivery_complete_count: 2,
+            batches: vec![StateBatch {
+                first_offset: Offset(6),
+                last_offset: Offset(7),
+                state: DeliveryState::Acknowledged,
+                delivery_count: 1,
+            }],
+        };
+        let update = Progress {
+            start_offset: None,
+            delivery_complete_count: UNKNOWN_COUNT,
+            ..progress.clone()
+        };
+        let snapshot = Snapshot {
+            state_epoch: 2,
+            created: Timestamp(8),
+            written: Timestamp(9),
+            progress,
+        };
+        let key = SharePartitionKey {
+            group: "g".into(),
+            topic_id: Uuid([0xaa; 16]),
+            partition: 4,
+        };
+        [
+            Change::Snapshot(snapshot),
+            Change::Update(update),
+            Change::Tombstone,
+        ]
+        .map(|change| Record {
+            key: key.clone(),
+            change,
+        })
+    }
+
+    #[test]
+    fn records_have_the_layout_of_kafkas_schemas() {
+        let hex = |bytes: &[u8]| -> String { bytes.iter().map(|b| format!("{b:02x}")).collect() };
+        let key = "0001 67 aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa 00000004";
+        let batches = "02 0000000000000006 0000000000000007 02 0001 00";
+        let times = "0000000000000008 0000000000000009";
+        let expected = [
+            format!(
+                "0000 {key} = 0000 00000001 00000002 00000003 0000000000000005 {times} {batches} 01 00 04 00000002"
+            ),
+            format!("0001 {key} = 0000 00000001 00000003 ffffffffffffffff {batches} 00"),
+            format!("0000 {key} ="),
+        ];
+        for (record, expected) in records().into_iter().zip(expected) {
+            let EncodedRecord { key, value } = encode(&record).unwrap();
+            let actual = format!("{}={}", hex(&key), hex(value.as_deref().unwrap_or(&[])));
+            assert_eq!(actual, expected.replace(' ', ""));
+            assert_eq!(decode(&key, value.as_deref()).unwrap(), Some(record));
+        }
+    }
+
+    #[test]
+    fn a_truncated_value_is_an_error_and_an_unknown_key_type_is_skipped() {
+        let EncodedRecord { key, value } = encode(&records()[0]).unwrap();
+        let value = value.unwrap();
+        for length in 0..value.len() {
+            assert!(decode(&key, Some(&value[..length])).is_err(), "{length}");
+        }
+        assert_eq!(decode(&[0, 2], None).unwrap(), None);
+    }
+}
