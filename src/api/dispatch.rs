@@ -16,6 +16,7 @@ use super::gateway::Gateway;
 use super::handler::{Row, refused, respond};
 use super::node_report;
 use super::node_request;
+use super::node_status;
 use super::request_context::{Connection, RequestContext};
 use super::security::impersonation;
 use super::table;
@@ -144,6 +145,13 @@ impl Service for Dispatcher {
             let context = self.node_context("NodeReport");
             return match parse_request(frame) {
                 Ok(head) => node_report::serve(&self.gateway, &context, head),
+                Err(error) => Box::pin(std::future::ready(refused(&error))),
+            };
+        }
+        if node_status::is_request(&frame) {
+            let context = self.node_context("NodeStatus");
+            return match parse_request(frame) {
+                Ok(head) => node_status::serve(&self.gateway, &context, &head),
                 Err(error) => Box::pin(std::future::ready(refused(&error))),
             };
         }

@@ -25,6 +25,7 @@ mod handler;
 pub mod internal_topics;
 pub mod node_report;
 mod node_request;
+mod node_status;
 mod quotas;
 pub mod request_context;
 pub mod sasl;

@@ -5,21 +5,36 @@
 //! UNSUPPORTED_VERSION. Both bodies are opaque here. Invariant: the report is not filtered by ACLs,
 //! so the request needs ClusterAction on the cluster.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use crate::gateway::Gateway;
 use crate::node_request::respond;
 pub use crate::node_request::{Refused, read_node_response};
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
+use milena_metadata::health::BrokerStatus;
 use milena_net::connector::NODE_REPORT;
 use milena_net::{LocalBoxFuture, Reply};
-use milena_wire::model::ErrorCode;
+use milena_wire::model::health::StatusRequest;
+use milena_wire::model::{BrokerId, ErrorCode};
 use milena_wire::protocol::RequestHead;
 
 /// The source of this broker's reports.
 pub trait ReportSource: Send + Sync {
     /// Returns the encoded report for an encoded query.
     fn report(&self, query: Bytes) -> LocalBoxFuture<'static, Result<Vec<u8>, Refused>>;
+
+    /// Returns the encoded response to a client's status request.
+    fn status(&self, request: StatusRequest) -> LocalBoxFuture<'static, Result<Vec<u8>, Refused>>;
+
+    /// Queries these brokers about their replica of a partition, and returns the status of those
+    /// that respond. Returns `None` if they could not be queried.
+    fn replicas(
+        &self,
+        brokers: Vec<BrokerId>,
+        partition: (String, i32),
+    ) -> LocalBoxFuture<'_, Option<BTreeMap<BrokerId, BrokerStatus>>>;
 }
 
 /// Whether this frame, without its size, is a report request.

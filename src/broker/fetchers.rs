@@ -11,12 +11,12 @@ use super::disks::Disks;
 use super::world::World;
 use crate::config::ServerConfig;
 use milena_actors::fetcher::{
-    FetcherCount, FetcherParts, Repairer, RepairerParts, ReplicaFetchers,
+    CatchUpParts, FetcherCount, FetcherParts, Repairer, RepairerParts, ReplicaFetchers,
 };
 use milena_actors::partition::host::PartitionRouter;
 use milena_actors::partition::throttles::{Rates, Throttles};
 use milena_actors::runtime::placement::Placement;
-use milena_metadata::{ConfigTables, EffectiveConfig, Image};
+use milena_metadata::{ConfigTables, EffectiveConfig, Image, min_isr};
 use milena_replication::fetcher::FetchLimits;
 use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::BrokerId;
@@ -56,6 +56,7 @@ pub(super) fn start(
             Duration::from_secs(1),
         )),
         throttles: (Arc::clone(throttles), rates(tables, config.node.id)),
+        catch_up: catch_up(tables, config.node.id),
         lag_records: metrics.replication.lag_records.clone(),
         on_panic: Arc::new(move |_| metrics.actor_panicked("replica fetcher")),
     };
@@ -82,6 +83,18 @@ fn fetcher_count(tables: &ConfigTables, node: BrokerId) -> FetcherCount {
     Arc::new(move |image| {
         EffectiveConfig::of_broker(image, &tables, node).read("num.replica.fetchers")
     })
+}
+
+fn catch_up(tables: &ConfigTables, node: BrokerId) -> CatchUpParts {
+    let for_rate = tables.clone();
+    let tables = tables.clone();
+    CatchUpParts {
+        shared: Arc::default(),
+        rate: Arc::new(move |image| {
+            EffectiveConfig::of_broker(image, &for_rate, node).read("milena.replica.catch.up.rate")
+        }),
+        min_isr: Arc::new(move |image, topic| min_isr::of_topic(image, &tables, node, topic)),
+    }
 }
 
 /// Returns a function that reads the leader and follower throttle rates from an image.

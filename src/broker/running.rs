@@ -227,6 +227,8 @@ impl Running {
             lease: Arc::clone(self.router.lease()),
             stalled: self.disks.watchdog.stalled.clone(),
             quorum: self.quorum.own_status(),
+            leader_quorum: self.quorum.status.clone(),
+            clock: world.clock,
             token_keys: Default::default(),
             peers: Peers {
                 cluster_id: self.disks.cluster_id.clone(),

@@ -79,5 +79,6 @@ async fn list(session: &Session, with_fenced: bool) -> Done {
     } else {
         session.print_table(&table)
     }
+    session.warn_if_stale().await;
     Ok(())
 }

@@ -11,11 +11,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::mpsc;
 
 use super::fail;
+use super::health::{self, HealthArguments};
 use super::serve::CONSOLE_AT;
 use super::signals::StopSignals;
 use crate::config::properties::parse;
@@ -33,7 +34,10 @@ const LOG_LEVEL: &str = "info,milena::cli=warn";
 
 /// The arguments of `milena cluster`.
 #[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub(super) struct ClusterArguments {
+    #[command(subcommand)]
+    action: Option<Action>,
     /// Number of brokers [default: the number already in DIR, or 3]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=99))]
     nodes: Option<u16>,
@@ -48,8 +52,25 @@ pub(super) struct ClusterArguments {
     log_level: String,
 }
 
-/// Runs the cluster until a stop signal arrives or all brokers have exited.
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Check the partitions, the quorum and the disks of a cluster, or whether a broker is safe to
+    /// stop.
+    ///
+    /// The exit status is 0 if the check passes, 1 if it fails, and 2 if no broker is reachable.
+    Health(HealthArguments),
+}
+
+/// Runs `milena cluster`.
 pub(super) fn run(arguments: &ClusterArguments) -> ExitCode {
+    match &arguments.action {
+        Some(Action::Health(arguments)) => health::run(arguments),
+        None => run_local(arguments),
+    }
+}
+
+/// Runs the cluster until a stop signal arrives or all brokers have exited.
+fn run_local(arguments: &ClusterArguments) -> ExitCode {
     let files = match find_files(arguments) {
         Ok(files) if files.is_empty() => create_files(arguments),
         found => found,

@@ -6,6 +6,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::session::{self, Done, Session, SessionArguments};
+use super::strays::StrayArguments;
 use super::table::{NOTHING, Table};
 use milena_client::LogDirDescription;
 use milena_wire::model::BrokerId;
@@ -23,6 +24,8 @@ pub(super) struct LogDirsArguments {
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     topic_list: Vec<String>,
     #[command(flatten)]
+    strays: StrayArguments,
+    #[command(flatten)]
     session: SessionArguments,
 }
 
@@ -35,6 +38,9 @@ pub(super) fn run(arguments: &LogDirsArguments) -> ExitCode {
             .map(|id| BrokerId(*id))
             .collect();
         let brokers = Some(brokers).filter(|brokers| !brokers.is_empty());
+        if arguments.strays.is_selected() {
+            return arguments.strays.run(session, brokers).await;
+        }
         let mut found = Vec::new();
         for (broker, directories) in session.admin.describe_log_dirs(brokers).await? {
             match directories {

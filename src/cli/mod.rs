@@ -19,6 +19,7 @@ mod ephemeral;
 mod features;
 mod format;
 mod groups;
+mod health;
 mod host;
 mod import;
 mod java_options;
@@ -43,6 +44,7 @@ mod signals;
 mod sources;
 mod storage;
 mod storage_info;
+mod strays;
 mod table;
 mod terminal;
 mod topics;
@@ -86,15 +88,12 @@ enum Command {
         #[command(flatten)]
         serve: ServeArguments,
     },
-    /// Run a multi-broker cluster on this machine.
+    /// Run a multi-broker cluster on this machine, or check the health of any cluster.
     ///
     /// Each broker runs in its own process. The first start chooses free ports and writes a
     /// properties file for each broker, and later starts reuse those files. To run one of the
     /// brokers on its own: milena milena-cluster/broker-2.properties
-    Cluster {
-        #[command(flatten)]
-        cluster: cluster::ClusterArguments,
-    },
+    Cluster(Box<cluster::ClusterArguments>),
     /// List brokers, print the cluster ID, or unregister a broker.
     Brokers(Box<brokers::BrokersArguments>),
     /// List, create, describe, alter and delete topics.
@@ -126,7 +125,7 @@ enum Command {
     VerifiableProducer(Box<verifiable::producer::VerifiableProducerArguments>),
     /// Consume in a group and report each event as JSON, for system tests.
     VerifiableConsumer(Box<verifiable::consumer::VerifiableConsumerArguments>),
-    /// Show the log directories of brokers and the size of each replica.
+    /// Show the log directories of brokers and the size of each replica, or remove stray directories.
     LogDirs(Box<log_dirs::LogDirsArguments>),
     /// Trigger preferred or unclean leader elections.
     ElectLeaders(Box<elect_leaders::ElectLeadersArguments>),
@@ -293,7 +292,7 @@ fn run(arguments: Arguments) -> ExitCode {
     match arguments.command {
         None => serve::run(&arguments.serve),
         Some(Command::Serve { serve }) => serve::run(&serve),
-        Some(Command::Cluster { cluster }) => cluster::run(&cluster),
+        Some(Command::Cluster(arguments)) => cluster::run(&arguments),
         Some(Command::Brokers(arguments)) => brokers::run(&arguments),
         Some(Command::DelegationTokens(arguments)) => delegation_tokens::run(&arguments),
         Some(Command::Topics(arguments)) => topics::run(&arguments),

@@ -237,15 +237,15 @@ impl SessionArguments {
 
     /// Creates a client with `more` applied on top of the settings, and waits until a broker
     /// responds.
-    async fn connect(&self, more: &[(&str, String)]) -> Result<Session, Failure> {
+    async fn connect(&self, more: &[(&str, String)], wait: Duration) -> Result<Session, Failure> {
         let given = self.settings()?;
         let mut settings: Vec<(&str, &str)> = given.iter().map(|(k, v)| (&**k, &**v)).collect();
         settings.extend(more.iter().map(|(key, value)| (*key, &**value)));
         let client = Client::with(&settings)?;
         let admin = client.admin()?;
-        admin.connect(CONNECT_TIMEOUT).await.map_err(|error| {
+        admin.connect(wait).await.map_err(|error| {
             let status = status(&error);
-            let tried = CONNECT_TIMEOUT.as_secs();
+            let tried = wait.as_secs();
             let message = match status {
                 UNREACHABLE => format!("{error}; tried for {tried} seconds"),
                 _ => error.to_string(),
@@ -283,6 +283,16 @@ pub(super) fn run(
     more: &[(&str, String)],
     command: impl AsyncFnOnce(&Session) -> Done,
 ) -> ExitCode {
+    run_waiting(arguments, more, CONNECT_TIMEOUT, command)
+}
+
+/// Like [`run`], but waits for the first broker for `wait` if that is longer than usual.
+pub(super) fn run_waiting(
+    arguments: &SessionArguments,
+    more: &[(&str, String)],
+    wait: Duration,
+    command: impl AsyncFnOnce(&Session) -> Done,
+) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
@@ -291,7 +301,7 @@ pub(super) fn run(
         Err(error) => return fail(&format!("cannot start the async runtime: {error}")),
     };
     let ended = runtime.block_on(async {
-        let session = arguments.connect(more).await?;
+        let session = arguments.connect(more, wait.max(CONNECT_TIMEOUT)).await?;
         let done = command(&session).await;
         done.map_err(|failure| session.adjust_status(failure))?;
         Ok(session.status.get())
@@ -316,6 +326,17 @@ impl Session {
             failure.status = FAILED;
         }
         failure
+    }
+
+    /// Prints a warning if the metadata that the command has shown may be outdated.
+    pub(super) async fn warn_if_stale(&self) {
+        // Apache Kafka and older releases do not support the request.
+        if let Ok(Some(reason)) = self.admin.staleness().await {
+            let reason = shown(reason);
+            warn(&format!(
+                "{reason}; this is its last known state. Run `milena cluster health`"
+            ));
+        }
     }
 
     /// Returns whether the user has set this client property.

@@ -32,6 +32,18 @@ fn supports_escapes(stream: &impl IsTerminal) -> bool {
     stream.is_terminal() && std::env::var_os("TERM").is_none_or(|name| name != "dumb")
 }
 
+/// Asks a yes-or-no question on standard error. Returns false without asking if there is no
+/// terminal.
+pub(super) fn confirm(question: &str) -> bool {
+    if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+        return false;
+    }
+    let mut answer = String::new();
+    write!(std::io::stderr().lock(), "{question} [y/N] ").is_ok()
+        && std::io::stdin().read_line(&mut answer).is_ok()
+        && matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes")
+}
+
 /// A progress bar on standard error, erased on drop.
 pub(super) struct Progress {
     total: u64,

@@ -110,7 +110,9 @@ pub(super) fn run(arguments: &TopicsArguments) -> ExitCode {
         }
         let is_named = arguments.topic.is_some() || arguments.topic_id.is_some();
         if arguments.describe || is_named && !arguments.list {
-            return describe(session, arguments).await;
+            describe(session, arguments).await?;
+            session.warn_if_stale().await;
+            return Ok(());
         }
         let names = chosen(session, arguments).await?;
         if session.is_json() {

@@ -66,6 +66,8 @@ pub(crate) struct Activity {
     /// The brokers that run a release without reports.
     pub(crate) outdated: Vec<BrokerId>,
     pub(crate) problems: Vec<(BrokerId, String)>,
+    /// Why this node's metadata was outdated at the last sample.
+    pub(crate) staleness: Option<String>,
     pub(crate) throughput: Series<2>,
     pub(crate) lag: Series<1>,
     pub(crate) topic_throughput: HashMap<String, Series<2>>,

@@ -27,6 +27,13 @@ pub(crate) fn plural(number: usize, noun: &str) -> String {
     )
 }
 
+/// Turns a message into a sentence, with a capital letter and a full stop.
+pub(crate) fn sentence(message: &str) -> String {
+    let mut chars = message.chars();
+    let first = chars.next().map(|first| first.to_ascii_uppercase());
+    first.into_iter().chain(chars).chain(['.']).collect()
+}
+
 fn scaled(mut value: f64, base: f64, units: &[&str]) -> String {
     let mut unit = 0;
     while value >= base && unit + 1 < units.len() {

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use milena_client::{Client, ClientError};
 use milena_security::acl::{AclOperation, ResourceType};
 use milena_security::principal::Principal;
+use milena_wire::model::health::ClusterHealth;
 use milena_wire::model::{BrokerId, Timestamp};
 
 /// A future that runs on the console's thread.
@@ -15,8 +16,9 @@ pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 /// The services that the console needs from its node. All methods are called on the console's
 /// thread.
 ///
-/// [`Host::topics`] and [`Host::reports`] are not filtered by ACLs. The console filters them with
-/// [`Host::permits`], and sends every other read and every change through [`Host::client`].
+/// [`Host::topics`], [`Host::reports`] and [`Host::health`] are not filtered by ACLs. The console
+/// filters them with [`Host::permits`], and sends every other read and every change through
+/// [`Host::client`].
 pub trait Host {
     /// Returns the wall-clock time.
     fn now(&self) -> Timestamp;
@@ -59,6 +61,12 @@ pub trait Host {
     /// Collects a report from every registered broker, within a few seconds. The report of a broker
     /// that did not respond is `None`.
     fn reports(&self) -> LocalFuture<'_, Vec<(BrokerId, Option<NodeReport>)>>;
+
+    /// Runs a health check, within a few seconds. Returns `None` if the node is overloaded.
+    fn health(&self) -> LocalFuture<'_, Option<ClusterHealth>>;
+
+    /// Returns why the node's metadata may be outdated, if it may.
+    fn staleness(&self) -> LocalFuture<'_, Option<String>>;
 }
 
 /// The console's configuration.

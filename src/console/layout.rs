@@ -27,6 +27,11 @@ const NAVIGATION: [(&str, &[Section]); 3] = [
         &[
             section("Overview", "/", "M3 12h4l3-7 4 14 3-7h4"),
             section(
+                "Health",
+                "/health",
+                "M12 3a9 9 0 100 18 9 9 0 000-18zM8 12l3 3 5-6",
+            ),
+            section(
                 "Topics",
                 "/topics",
                 "M12 3l9 5-9 5-9-5zM3 12.5l9 5 9-5M3 16.5l9 5 9-5",
@@ -199,6 +204,7 @@ fn frame(cx: &Context, page: &Page, error: Option<&PageError>) -> Markup {
         .find(|(key, _)| *key == cx.params.get("done"));
     let outdated = cx.state.activity.borrow().outdated.clone();
     let unresponsive = cx.state.activity.borrow().unresponsive.clone();
+    let staleness = cx.state.activity.borrow().staleness.clone();
     let body = html! {
         a.skip href="#main" { "Skip to content" }
         (sidebar(cx))
@@ -226,6 +232,9 @@ fn frame(cx: &Context, page: &Page, error: Option<&PageError>) -> Markup {
                 (widgets::error_notice(error))
             } @else if let Some((_, text)) = confirmation {
                 p.notice.good role="status" { (text) }
+            }
+            @if let Some(reason) = &staleness {
+                p.notice.bad { (format::sentence(reason)) " This page shows its last known state. " a href="/health" { "Health" } }
             }
             @if page.is_live && !unresponsive.is_empty() {
                 p.notice.warn {

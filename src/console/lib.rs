@@ -80,7 +80,8 @@ impl Console {
     pub async fn sample(self) {
         let state = self.0;
         loop {
-            let reports = state.host.reports().await;
+            let (reports, staleness) = tokio::join!(state.host.reports(), state.host.staleness());
+            state.activity.borrow_mut().staleness = staleness;
             let now = state.host.now();
             state.activity.borrow_mut().record(reports, now);
             state.clients.borrow_mut().expire(now);

@@ -17,8 +17,9 @@ use crate::error::{PageError, Result};
 use crate::host::Caller;
 use crate::layout::{self, Page};
 use crate::pages::{
-    acls, brokers, configs, groups, login, offset_reset, overview, produce, quotas, reassignments,
-    record, record_streams, records, topic_changes, topics, transactions, users, why,
+    acls, brokers, configs, groups, health, login, offset_reset, overview, produce, quotas,
+    reassignments, record, record_streams, records, topic_changes, topics, transactions, users,
+    why,
 };
 use crate::params::{Params, link};
 use crate::response::{self, Body};
@@ -163,7 +164,9 @@ impl Drop for AuditEntry<'_> {
 
 /// Logs who changed what. Passwords, record contents and configuration values are omitted.
 fn log_change(cx: &Context, outcome: &str) {
-    const LOGGED: [&str; 21] = [
+    const LOGGED: &[&str] = &[
+        "broker",
+        "path",
         "topic",
         "partition",
         "offset",
@@ -205,6 +208,9 @@ fn log_change(cx: &Context, outcome: &str) {
 async fn page(cx: &Context) -> Result<Page> {
     match cx.path.as_str() {
         "/" => overview::page(cx).await,
+        "/health" => health::page(cx).await,
+        "/health/strays" => health::strays(cx).await,
+        "/health/strays/delete" => health::delete_stray_form(cx),
         "/brokers" => brokers::list(cx).await,
         "/broker" => configs::of_broker(cx).await,
         "/topics" => Ok(topics::list(cx)),
@@ -250,6 +256,7 @@ async fn page(cx: &Context) -> Result<Page> {
 /// Applies a change and returns the location to show next.
 async fn change(cx: &Context) -> Result<String> {
     match cx.path.as_str() {
+        "/health/strays/delete" => health::delete_stray(cx).await,
         "/topics/create" => topic_changes::create(cx).await,
         "/topic/configs/edit" => configs::edit(cx).await,
         "/topic/add-partitions" => topic_changes::add_partitions(cx).await,

@@ -11,6 +11,7 @@ pub mod controller;
 pub mod delta;
 pub mod dynamic_limits;
 pub mod effective_config;
+pub mod health;
 pub mod image;
 pub mod listener_keys;
 pub mod min_isr;

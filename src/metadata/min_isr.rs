@@ -4,9 +4,11 @@
 //! the dynamic default of all brokers (KIP-966). Configuration files only provide its initial
 //! value.
 
-use super::config_layers::ConfigTables;
+use super::config_layers::{ConfigLayers, ConfigTables};
+use super::effective_config::EffectiveConfig;
 use super::image::Image;
 use super::records::ResourceKind;
+use milena_wire::model::BrokerId;
 
 pub const MIN_ISR: &str = "min.insync.replicas";
 
@@ -14,6 +16,12 @@ pub const MIN_ISR: &str = "min.insync.replicas";
 pub fn dynamic_value(image: &Image, broker: &str) -> Option<i32> {
     let values = image.config(ResourceKind::Broker, broker)?;
     values.get(MIN_ISR)?.trim().parse().ok()
+}
+
+/// Returns the value that applies to a topic on `broker`.
+pub fn of_topic(image: &Image, tables: &ConfigTables, broker: BrokerId, topic: &str) -> usize {
+    let layers = ConfigLayers::of_topic(image, tables, broker, topic);
+    EffectiveConfig::of_topic(&layers, tables).read(MIN_ISR)
 }
 
 /// Returns the value in this node's configuration file.

@@ -1,11 +1,68 @@
-//! Describes the current state of a partition in one sentence: its leader, its ISR, and why other
-//! replicas are out of sync.
+//! Describes the current state of a partition in one sentence: its leader, its ISR, and the fault of
+//! each replica that has one.
 //!
-//! Called for `milena why partition` with the published image.
+//! Called for `milena why partition` with the published image and the status of the replicas'
+//! brokers.
 
+use std::collections::BTreeMap;
+
+use super::health::{BrokerStatus, DirectoryState};
 use super::image::{Image, PartitionImage, TopicImage};
 use super::partition_history::{Brokers, Listed};
-use milena_wire::model::BrokerId;
+use milena_wire::model::{BrokerId, shown};
+
+/// The status of each broker that has responded, or `None` if the brokers were not queried.
+type Statuses<'a> = Option<&'a BTreeMap<BrokerId, BrokerStatus>>;
+
+/// The cause of a replica's problem, in the order in which the advice is given.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fault {
+    Stalled,
+    Fenced,
+    Unresponsive,
+    OfflineDirectory,
+    Full,
+    Unregistered,
+    Lagging,
+}
+
+impl Fault {
+    fn description(self) -> &'static str {
+        match self {
+            Fault::Stalled => "has a directory that hangs",
+            Fault::Fenced => "is fenced",
+            Fault::Unresponsive => "does not respond",
+            Fault::OfflineDirectory => "has its replica in an offline log directory",
+            Fault::Full => "has its replica on a full disk",
+            Fault::Unregistered => "is not registered",
+            Fault::Lagging => "is lagging",
+        }
+    }
+
+    fn advice(self, brokers: &Brokers<'_>) -> String {
+        match self {
+            Fault::Stalled => format!(
+                "check the device and the mount of {brokers}; the broker gives up its leaderships until the write completes"
+            ),
+            Fault::Fenced => {
+                format!("start {brokers}, or check why no heartbeats reach the controller")
+            }
+            Fault::Unresponsive => format!(
+                "check whether the process or the disk of {brokers} hangs; the controller fences a broker when its heartbeats stop"
+            ),
+            Fault::OfflineDirectory => {
+                format!("repair the offline log directory of {brokers}; the broker's log names it")
+            }
+            Fault::Full => format!(
+                "free space on the disk of {brokers}, or enlarge it; writes resume automatically"
+            ),
+            Fault::Unregistered => format!("start {brokers}, or reassign the partition"),
+            Fault::Lagging => format!(
+                "wait for {brokers} to catch up; if the lag does not shrink, check the follower's log, its disk, the network and the replication throttles"
+            ),
+        }
+    }
+}
 
 /// Returns the partition's state and, if there is one, the action that repairs it. `min_isr` is the
 /// topic's `min.insync.replicas`.
@@ -14,6 +71,7 @@ pub fn describe_status(
     topic: &TopicImage,
     index: i32,
     min_isr: usize,
+    statuses: Statuses<'_>,
 ) -> Option<(String, Option<String>)> {
     let partition = topic.partition(index)?;
     let PartitionImage {
@@ -22,24 +80,20 @@ pub fn describe_status(
         replicas,
         ..
     } = partition;
-    let others = replicas.iter().filter(|id| !isr.contains(id));
-    let mut faults: Vec<(BrokerId, &str)> = Vec::new();
     let mut sentence = match *leader {
-        BrokerId::NONE => {
-            faults.extend(isr.iter().map(|id| (*id, fault(image, partition, *id))));
-            format!("offline: no leader, last ISR [{}]", Listed(isr))
-        }
-        leader if isr.len() == replicas.len() => {
-            format!(
-                "leader {leader}, ISR [{}]; all replicas are in sync",
-                Listed(isr)
-            )
-        }
+        BrokerId::NONE => format!("offline: no leader, last ISR [{}]", Listed(isr)),
         leader => format!("leader {leader}, ISR [{}]", Listed(isr)),
     };
-    faults.extend(others.map(|id| (*id, fault(image, partition, *id))));
-    for (id, fault) in &faults {
-        sentence += &format!("; broker {id} {fault}");
+    let mut faults: BTreeMap<Fault, Vec<BrokerId>> = BTreeMap::new();
+    let others = replicas.iter().filter(|id| !isr.contains(id));
+    for id in isr.iter().chain(others) {
+        if let Some((fault, detail)) = fault(image, partition, *id, statuses) {
+            sentence += &format!("; broker {id} {}{detail}", fault.description());
+            faults.entry(fault).or_default().push(*id);
+        }
+    }
+    if faults.is_empty() && *leader != BrokerId::NONE {
+        sentence += "; all replicas are in sync";
     }
     let needed = min_isr.min(replicas.len());
     if *leader != BrokerId::NONE && isr.len() < needed {
@@ -58,46 +112,71 @@ pub fn describe_status(
     Some((sentence, advice))
 }
 
-const FENCED: &str = "is fenced";
-const UNREGISTERED: &str = "is not registered";
-const OFFLINE: &str = "has its replica in an offline log directory";
-const BEHIND: &str = "is lagging";
-
-/// Returns why a replica is not the leader or not in the ISR.
-fn fault(image: &Image, partition: &PartitionImage, id: BrokerId) -> &'static str {
-    match image.brokers.get(&id) {
-        None => UNREGISTERED,
-        Some(broker) if broker.fenced => FENCED,
-        Some(_) if image.is_in_offline_directory(partition, id) => OFFLINE,
-        Some(_) => BEHIND,
+/// Returns the fault of a replica, and a detail that follows its description.
+fn fault(
+    image: &Image,
+    partition: &PartitionImage,
+    id: BrokerId,
+    statuses: Statuses<'_>,
+) -> Option<(Fault, String)> {
+    let plain = |fault| Some((fault, String::new()));
+    let Some(broker) = image.brokers.get(&id) else {
+        return plain(Fault::Unregistered);
+    };
+    let status_of = |id: BrokerId| statuses?.get(&id);
+    let replica_of = |id: BrokerId| status_of(id)?.replica.as_ref();
+    let directories = || status_of(id).into_iter().flat_map(|it| &it.directories);
+    // Any directory that hangs makes the controller fence the broker.
+    if let Some(stalled) = directories().find(|it| it.state == DirectoryState::Stalled) {
+        return Some((Fault::Stalled, format!(" ({})", shown(&stalled.path))));
+    }
+    if broker.fenced {
+        return plain(Fault::Fenced);
+    }
+    if image.is_in_offline_directory(partition, id) {
+        return plain(Fault::OfflineDirectory);
+    }
+    if statuses.is_some() && status_of(id).is_none() {
+        return plain(Fault::Unresponsive);
+    }
+    // A full disk can also prevent the creation of the log.
+    let full = directories().find(|it| {
+        it.state == DirectoryState::Full
+            && replica_of(id).is_none_or(|replica| replica.directory == it.path)
+    });
+    if let Some(full) = full {
+        return Some((Fault::Full, format!(" ({})", shown(&full.path))));
+    }
+    if partition.leader != BrokerId::NONE && partition.isr.contains(&id) {
+        return None;
+    }
+    let lag = replica_of(partition.leader)
+        .zip(replica_of(id))
+        .map(|(leader, own)| leader.log_end_offset.0.saturating_sub(own.log_end_offset.0));
+    match lag {
+        Some(lag @ 2..) => Some((Fault::Lagging, format!(" by {lag} offsets"))),
+        _ => plain(Fault::Lagging),
     }
 }
 
 fn advice(
     partition: &PartitionImage,
-    faults: &[(BrokerId, &str)],
+    faults: &BTreeMap<Fault, Vec<BrokerId>>,
     topic: &TopicImage,
     index: i32,
 ) -> Option<String> {
-    let with = |fault: &str| {
-        let ids: Vec<BrokerId> = faults
-            .iter()
-            .filter(|(_, one)| *one == fault)
-            .map(|(id, _)| *id)
-            .collect();
-        (!ids.is_empty()).then(|| Brokers(&ids).to_string())
-    };
-    let start = with(FENCED)
-        .map(|ids| format!("start {ids}, or check why no heartbeats reach the controller"));
-    let repair = with(OFFLINE)
-        .map(|ids| format!("repair the offline log directory of {ids}; the broker's log names it"));
-    let advice = start.or(repair)?;
-    let is_behind = |(_, fault): &(BrokerId, &str)| *fault == BEHIND;
-    if partition.leader != BrokerId::NONE || !faults.iter().any(is_behind) {
-        return Some(advice);
+    let is_offline = partition.leader == BrokerId::NONE;
+    // A replica cannot catch up without a leader.
+    let mut steps: Vec<String> = faults
+        .iter()
+        .filter(|(fault, _)| !is_offline || **fault != Fault::Lagging)
+        .map(|(fault, ids)| fault.advice(&Brokers(ids)))
+        .collect();
+    if is_offline && faults.contains_key(&Fault::Lagging) {
+        steps.push(format!(
+            "as a last resort, `milena elect-leaders --election-type unclean --topic {} --partition {index}` elects another replica and loses the records that it lacks",
+            topic.name
+        ));
     }
-    Some(format!(
-        "{advice}; as a last resort, `milena elect-leaders --election-type unclean --topic {} --partition {index}` elects another replica and loses the records that it lacks",
-        topic.name
-    ))
+    (!steps.is_empty()).then(|| steps.join("; "))
 }

@@ -118,7 +118,7 @@ fn of_quorum(text: &mut Exposition, node: BrokerId, quorum: &QuorumDescription) 
     let families = [
         (
             "current_leader",
-            "The leader of the metadata quorum",
+            "The leader of the metadata quorum, or -1 if this node cannot reach one",
             Some(i64::from(leader.0)),
         ),
         (
@@ -144,8 +144,15 @@ fn of_quorum(text: &mut Exposition, node: BrokerId, quorum: &QuorumDescription) 
             text.value("", value);
         }
     }
+    text.family(
+        "milena_metadata_stale",
+        Kind::Gauge,
+        "1 if this node cannot reach an active controller, so that its metadata may be outdated",
+    );
+    text.value("", u8::from(quorum.leader.is_none()));
     let state = match own {
         _ if quorum.leader == Some(node) => "leader",
+        Some(_) if quorum.leader.is_none() => "unattached",
         Some(_) => "follower",
         None => "observer",
     };

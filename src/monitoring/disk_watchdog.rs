@@ -38,6 +38,10 @@ impl StalledDirectories {
         self.paths().first().cloned()
     }
 
+    pub(super) fn all(&self) -> BTreeSet<PathBuf> {
+        self.paths().clone()
+    }
+
     /// Whether the directory of the metadata log is stalled.
     pub(crate) fn includes_metadata(&self) -> bool {
         self.paths().contains(&self.metadata)

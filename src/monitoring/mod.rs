@@ -10,6 +10,7 @@ mod cluster_families;
 mod disk_watchdog;
 mod end_offsets;
 mod health;
+mod health_routes;
 mod kafka_families;
 mod lag;
 mod partition_families;
@@ -19,6 +20,8 @@ mod rates;
 mod reports;
 mod routes;
 mod scrape;
+mod status;
+mod status_requests;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -29,6 +32,7 @@ use std::time::Duration;
 use actix::Recipient;
 use arc_swap::ArcSwap;
 use tokio::runtime::RuntimeMetrics;
+use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 pub(crate) use self::disk_watchdog::{DiskWatchdog, StalledDirectories};
@@ -66,6 +70,9 @@ pub(crate) struct BrokerView {
     pub(crate) stalled: StalledDirectories,
     /// The local quorum actor.
     pub(crate) quorum: Recipient<QuorumStatus>,
+    /// Forwards to the leader of the quorum.
+    pub(crate) leader_quorum: Recipient<QuorumStatus>,
+    pub(crate) clock: Clock,
     /// The OAUTHBEARER keys of each listener that accepts tokens.
     pub(crate) token_keys: OnceLock<BTreeMap<String, Arc<TokenKeys>>>,
     pub(crate) peers: Peers,
@@ -81,7 +88,10 @@ pub(crate) struct Monitoring {
     pub(crate) reporter: Reporter,
     shutdown: Shutdown,
     server_task: Option<JoinHandle<()>>,
-    lag_task: Option<JoinHandle<()>>,
+    /// Measures the lag of groups, and collects the status of other brokers.
+    watch_task: Option<JoinHandle<()>>,
+    /// Held until that task starts.
+    collections: Option<mpsc::Receiver<status::Collect>>,
 }
 
 impl Monitoring {
@@ -93,13 +103,15 @@ impl Monitoring {
         network: &Arc<dyn Network>,
     ) -> Monitoring {
         let health = Arc::<Health>::default();
+        let (collector, collections) = mpsc::channel(status::COLLECTIONS_MAX);
         let mut monitoring = Monitoring {
-            reporter: Reporter::new(Arc::clone(&health), metrics.clone()),
+            reporter: Reporter::new(Arc::clone(&health), metrics.clone(), collector),
             health,
             address: Arc::default(),
             shutdown: Shutdown::new(),
             server_task: None,
-            lag_task: None,
+            watch_task: None,
+            collections: Some(collections),
         };
         if let Some(address) = &config.monitoring.http {
             let reporter = monitoring.reporter.clone();
@@ -144,11 +156,18 @@ impl Monitoring {
             LagMonitor::new(view, parts).run(report).await;
         };
         let shutdown = self.shutdown.clone();
-        self.lag_task = Some(actix_rt::spawn(async move {
+        let reporter = self.reporter.clone();
+        let collections = self.collections.take();
+        let collect = async move {
+            if let Some(collections) = collections {
+                status::run_collector(reporter, collections).await;
+            }
+        };
+        self.watch_task = Some(actix_rt::spawn(async move {
             tokio::select! {
                 biased;
                 () = shutdown.begun() => {}
-                () = measure => {}
+                _ = async { tokio::join!(biased; measure, collect) } => {}
             }
         }));
     }
@@ -163,7 +182,7 @@ impl Monitoring {
     /// Closes the port and releases the references to the broker.
     pub(crate) async fn close(&mut self) {
         self.shutdown.begin();
-        for task in [self.server_task.take(), self.lag_task.take()]
+        for task in [self.server_task.take(), self.watch_task.take()]
             .into_iter()
             .flatten()
         {

@@ -2,8 +2,9 @@
 //! console and in Burrow's routes.
 //!
 //! A broker reports on the partitions that it leads and the groups that it coordinates. Queries and
-//! reports are JSON, so that a release can add fields. Invariant: a report is computed on a
-//! low-priority thread, and a collection ends within [`TIMEOUT`].
+//! reports are JSON, so that a release can add fields. Invariant: a report that covers all
+//! partitions or groups is computed on a low-priority thread, and a collection ends within its
+//! timeout.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -13,20 +14,23 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::lag::{LagReport, PartitionLag, SerializedStatus, total_lag, worst_status};
 use super::peers::PeerConnections;
-use super::{BrokerView, Health, spawn_low_priority};
+use super::status::{Collect, Statuses};
+use super::{BrokerView, Health, spawn_low_priority, status_requests};
 use milena_api::node_report::{Refused, ReportSource, read_node_response};
 use milena_coordination::lag::LagStatus;
+use milena_metadata::health::BrokerStatus;
 use milena_net::LocalBoxFuture;
 use milena_net::connector::{Connector, EncodedRequest, NODE_REPORT};
 use milena_telemetry::metrics::Metrics;
 use milena_telemetry::tier_metrics::TierGauge;
 use milena_telemetry::topic_metrics::TopicCount;
+use milena_wire::model::health::StatusRequest;
 use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
 
 /// The timeout for the report of one broker.
@@ -46,6 +50,8 @@ pub(crate) enum Query {
     Group(String),
     /// Fills `end_offsets` for a topic.
     EndOffsets(String),
+    /// Fills `status`, with the replica of a partition if one is given.
+    Status(Option<(String, i32)>),
 }
 
 /// One broker's response to a [`Query`].
@@ -56,13 +62,14 @@ pub(crate) struct Report {
     pub(crate) lags: Vec<GroupTopicLag>,
     /// The reason why the broker is not ready.
     pub(crate) problem: Option<String>,
-    /// Whether the broker runs a release without reports. The other fields are then empty.
+    /// Whether the broker runs a release without this kind of report. The other fields are then empty.
     #[serde(skip)]
     pub(crate) is_unsupported: bool,
     pub(super) group: Option<Vec<PartitionLag>>,
     pub(super) end_offsets: Vec<(i32, i64)>,
     /// The partitions of `__consumer_offsets` whose groups were measured.
     pub(super) shards: Vec<usize>,
+    pub(super) status: BrokerStatus,
 }
 
 /// The traffic of a topic on one broker, and the size of the partitions that the broker leads.
@@ -97,31 +104,54 @@ pub(crate) struct Reporter {
     /// Starts the lag measurement on a broker that does not need it for itself.
     pub(super) lag_wanted: Arc<Notify>,
     pub(super) metrics: Metrics,
+    /// Reaches the task that collects the status of brokers.
+    pub(super) collector: mpsc::Sender<Collect>,
     threads: Arc<Semaphore>,
 }
 
 impl Reporter {
-    pub(super) fn new(health: Arc<Health>, metrics: Metrics) -> Reporter {
+    pub(super) fn new(
+        health: Arc<Health>,
+        metrics: Metrics,
+        collector: mpsc::Sender<Collect>,
+    ) -> Reporter {
         Reporter {
             health,
             view: Arc::default(),
             lag: Arc::default(),
             lag_wanted: Arc::default(),
             metrics,
+            collector,
             threads: Arc::new(Semaphore::new(THREADS_MAX)),
         }
     }
 
-    /// Computes a report and passes it to `finish`, both on another thread.
+    /// Computes a report and passes it to `finish`.
     async fn compute<T: Send + 'static>(self, query: Query, finish: fn(Report) -> T) -> Option<T> {
+        let view = self.view.load_full()?;
+        if let Query::Status(partition) = query {
+            return Some(finish(Report {
+                status: self.own_status(&view, partition).await,
+                ..Report::default()
+            }));
+        }
         self.lag_wanted.notify_one();
+        let reporter = self.clone();
+        self.run_aside(move || finish(reporter.read(&view, &query)))
+            .await
+    }
+
+    /// Runs `work` on a low-priority thread. Returns `None` after [`TIMEOUT`].
+    pub(super) async fn run_aside<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
         let computed = async {
             let permit = Arc::clone(&self.threads).acquire_owned().await.ok()?;
-            let view = self.view.load_full()?;
             let (sender, result) = oneshot::channel();
             let work = move || {
                 // The caller may have timed out.
-                let _ = sender.send(finish(self.read(&view, &query)));
+                let _ = sender.send(work());
                 drop(permit);
             };
             spawn_low_priority("milena-report", work).ok()?;
@@ -145,6 +175,8 @@ impl Reporter {
             Query::Lags => report.lags = lags_by_topic(&lag),
             Query::Group(group) => report.group = lag.groups.get(group.as_str()).cloned(),
             Query::EndOffsets(topic) => report.end_offsets = end_offsets(view, topic),
+            // `compute` serves it without a thread.
+            Query::Status(_) => {}
         }
         report
     }
@@ -231,6 +263,18 @@ impl ReportSource for Reporter {
             encoded.await.flatten().ok_or_else(timed_out)
         })
     }
+
+    fn status(&self, request: StatusRequest) -> LocalBoxFuture<'static, Result<Vec<u8>, Refused>> {
+        Box::pin(status_requests::execute(self.clone(), request))
+    }
+
+    fn replicas(
+        &self,
+        brokers: Vec<BrokerId>,
+        partition: (String, i32),
+    ) -> LocalBoxFuture<'_, Option<Statuses>> {
+        Box::pin(self.statuses(brokers, Some(partition)))
+    }
 }
 
 /// Collects the reports of all brokers. Its connections belong to the thread that uses it.
@@ -254,32 +298,56 @@ impl ClusterReports {
             return Vec::new();
         };
         let image = view.image.load_full();
+        let queried: Vec<BrokerId> = image
+            .brokers
+            .values()
+            .filter(|broker| broker.id == view.broker || !broker.fenced)
+            .map(|broker| broker.id)
+            .collect();
+        let mut reports = self.collect_from(&queried, query, TIMEOUT).await;
+        let report = |id: &BrokerId| (*id, reports.remove(id).flatten());
+        image.brokers.keys().map(report).collect()
+    }
+
+    /// Returns the reports of these brokers, or `None` for one that did not respond `within` the
+    /// given time. Closes the connections to brokers that are no longer registered.
+    pub(super) async fn collect_from(
+        &self,
+        brokers: &[BrokerId],
+        query: &Query,
+        within: Duration,
+    ) -> BTreeMap<BrokerId, Option<Report>> {
         let mut reports = BTreeMap::new();
+        let Some(view) = self.reporter.view.load_full() else {
+            return reports;
+        };
+        let image = view.image.load_full();
         let mut pending = JoinSet::new();
         self.connections
             .borrow_mut()
-            .retain(|id| image.brokers.get(id).is_some_and(|broker| !broker.fenced));
-        for broker in image.brokers.values() {
-            let id = broker.id;
+            .retain(|id| image.brokers.contains_key(id));
+        for id in brokers.iter().copied() {
             let query = query.clone();
-            reports.insert(id, None);
             if id == view.broker {
                 let report = self.reporter.clone().compute(query, |report| report);
                 pending.spawn_local(async move { (id, report.await) });
-            } else if !broker.fenced
-                && let Some(peer) = self.connections.borrow_mut().get(&view.peers, &image, id)
-            {
-                pending.spawn_local(async move { (id, request(id, &peer, &query).await) });
+            } else if let Some(peer) = self.connections.borrow_mut().get(&view.peers, &image, id) {
+                pending.spawn_local(async move { (id, request(id, &peer, &query, within).await) });
             }
         }
         while let Some(finished) = pending.join_next().await {
             reports.extend(finished.ok());
         }
-        reports.into_iter().collect()
+        reports
     }
 }
 
-async fn request(broker: BrokerId, connector: &Connector, query: &Query) -> Option<Report> {
+async fn request(
+    broker: BrokerId,
+    connector: &Connector,
+    query: &Query,
+    within: Duration,
+) -> Option<Report> {
     let log = |error: &dyn std::fmt::Display| {
         log::debug!("broker {broker} sent no monitoring report: {error}");
     };
@@ -291,10 +359,12 @@ async fn request(broker: BrokerId, connector: &Connector, query: &Query) -> Opti
         bytes: body.len(),
         body: Box::new(move |_| Ok(vec![body])),
     };
-    let response = connector.send_encoded(request, TIMEOUT).await;
+    let response = connector.send_encoded(request, within).await;
     let response = response.inspect_err(|error| log(error)).ok()?;
     let body = read_node_response(response.body);
-    if matches!(&body, Err(refused) if refused.code == ErrorCode::UnsupportedVersion) {
+    // An older release rejects either the request or the query.
+    let unsupported = [ErrorCode::UnsupportedVersion, ErrorCode::InvalidRequest];
+    if matches!(&body, Err(refused) if unsupported.contains(&refused.code)) {
         return Some(Report {
             is_unsupported: true,
             ..Report::default()

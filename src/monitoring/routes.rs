@@ -7,11 +7,12 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 
 use super::health::NO_CONTROLLER;
+use super::health_routes::HealthRoutes;
 use super::rates::Rates;
 use super::reports::{ClusterReports, Reporter};
 use super::scrape::Scrape;
 use super::{BrokerView, burrow, spawn_low_priority};
-use milena_actors::quorum::{QuorumDescription, QuorumStatus};
+use milena_actors::quorum::QuorumDescription;
 use milena_actors::runtime::clock::Clock;
 use milena_net::LocalBoxFuture;
 use milena_net::http::{self, Body, Method, Request, Response, Site, StatusCode, header, text};
@@ -19,15 +20,16 @@ use milena_telemetry::exposition::Format;
 use milena_telemetry::request_metrics::RecentTimes;
 
 const INDEX: &str = "\
-/metrics         metrics in the Prometheus format
-/health/live     whether the process is responding
-/health/ready    whether the broker can serve clients, and if not, why
-/v3/kafka        consumer lag in the format of Burrow
+/metrics               metrics in the Prometheus format
+/health/live           whether the process is responding
+/health/ready          whether the broker can serve clients, and if not, why
+/health/synced         whether it is ready, and its replicas have caught up since it started
+/health/safe-to-stop   whether it can be stopped without an interruption
+/health/cluster        whether the cluster is healthy, and if not, why
+/v3/kafka              consumer lag in the format of Burrow
 
 The web console has its own address: milena.console.listener.
 ";
-/// The timeout for the quorum's status. Without it, the scrape omits the quorum's metrics.
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of concurrent scrapes, including those blocked on a disk.
 const SCRAPES_MAX: usize = 4;
 /// The maximum number of concurrent Burrow requests, and how long a further one waits. They run
@@ -41,6 +43,7 @@ const PIECES_AHEAD: usize = 2;
 pub(super) struct BrokerSite {
     node: Reporter,
     reports: ClusterReports,
+    checks: HealthRoutes,
     clock: Clock,
     partitions_max: usize,
     recent: Arc<Mutex<RecentTimes>>,
@@ -53,6 +56,7 @@ impl BrokerSite {
     pub(super) fn new(node: Reporter, clock: Clock, partitions_max: usize) -> BrokerSite {
         BrokerSite {
             reports: ClusterReports::new(node.clone()),
+            checks: HealthRoutes::new(node.clone()),
             node,
             clock,
             partitions_max,
@@ -123,6 +127,9 @@ impl BrokerSite {
             "/metrics" => self.metrics(&request).await,
             "/health/live" => text(StatusCode::OK, "alive\n"),
             "/health/ready" => self.ready(),
+            "/health/synced" => self.checks.synced().await,
+            "/health/safe-to-stop" => self.checks.safe_to_stop().await,
+            "/health/cluster" => self.checks.cluster().await,
             "/burrow/admin" => text(StatusCode::OK, "GOOD"),
             "/burrow/admin/ready" if self.ready().status().is_success() => {
                 text(StatusCode::OK, "READY")
@@ -149,13 +156,14 @@ fn unavailable(message: String) -> Response {
     text(StatusCode::SERVICE_UNAVAILABLE, message)
 }
 
-/// Returns this node's view of the quorum.
+/// Returns this node's view of the quorum. It names a leader only if a majority confirms one.
 async fn quorum(view: Option<&BrokerView>) -> Option<QuorumDescription> {
-    let request = view?.quorum.send(QuorumStatus);
-    tokio::time::timeout(QUORUM_TIMEOUT, request)
-        .await
-        .ok()?
-        .ok()
+    let view = view?;
+    let (confirmed, local) = tokio::join!(view.confirmed_quorum(), view.local_quorum());
+    Some(QuorumDescription {
+        leader: confirmed.and_then(|quorum| quorum.leader),
+        ..local?
+    })
 }
 
 impl Site for BrokerSite {

@@ -39,6 +39,8 @@ enum State {
         until: Moment,
         position: Option<Position>,
     },
+    /// Not fetched until [`Fetcher::resume`] is called.
+    Paused(Position),
     /// The next fetch sends this position.
     Ready(Position),
     /// The leader's fetch session has this position.
@@ -73,6 +75,7 @@ impl Queues {
         match followed.state {
             State::Busy { since, .. } => self.busy.insert((since, key)),
             State::Delayed { until, .. } => self.delayed.insert((until, key)),
+            State::Paused(_) => true,
             State::Ready(_) => self.ready.insert((followed.last_served, key)),
             State::InSession(_) => {
                 self.in_session += 1;
@@ -85,6 +88,7 @@ impl Queues {
         match followed.state {
             State::Busy { since, .. } => self.busy.remove(&(since, key)),
             State::Delayed { until, .. } => self.delayed.remove(&(until, key)),
+            State::Paused(_) => true,
             State::Ready(_) => self.ready.remove(&(followed.last_served, key)),
             State::InSession(_) => {
                 self.in_session -= 1;
@@ -204,6 +208,20 @@ impl Fetcher {
         if let Some(State::Ready(position)) = state {
             let position = Some(position);
             self.set_state(key, State::Delayed { until, position });
+        }
+    }
+
+    /// Stops fetching a ready partition until [`Self::resume`] is called.
+    pub fn pause(&mut self, key: PartitionKey) {
+        if let Some(State::Ready(position)) = self.followed.get(&key).map(|it| it.state) {
+            self.set_state(key, State::Paused(position));
+        }
+    }
+
+    /// Makes a partition ready again if it is paused.
+    pub fn resume(&mut self, key: PartitionKey) {
+        if let Some(State::Paused(position)) = self.followed.get(&key).map(|it| it.state) {
+            self.set_state(key, State::Ready(position));
         }
     }
 

@@ -39,9 +39,11 @@ impl Follower {
     fn record_fetch(&mut self, fetch: &FollowerFetch, leader_end: Offset, now: Moment) {
         let (before, end_before) = self.last_fetch;
         // A follower that reaches the log end of its previous fetch was caught up at that time.
+        // That says nothing about one that returns after an absence: the high watermark would wait
+        // while it copies everything that it has missed.
         let caught_up = match fetch.offset {
             offset if offset >= leader_end => Some(now),
-            offset if offset >= end_before => Some(before),
+            offset if offset >= end_before && !self.is_inactive => Some(before),
             _ => None,
         };
         self.caught_up_at = self.caught_up_at.max(caught_up);

@@ -241,6 +241,18 @@ fn a_follower_that_left_the_isr_is_ignored_until_it_reaches_the_new_log_end() {
 }
 
 #[test]
+fn the_high_watermark_does_not_wait_for_a_follower_that_returns_far_behind() {
+    let mut leader = leader(&[1, 2]);
+    fetched(&mut leader, 2, 10, SECOND);
+    leader.handle_assignment(assignment(2, &[1]), Moment(2 * SECOND), &mut Vec::new());
+    leader.handle_appended(Offset(10), Offset(5000), false, None, &mut Vec::new());
+    // The follower returns within replica.lag.time.max.ms, at the log end of its departure.
+    assert_eq!(fetched(&mut leader, 2, 10, 5 * SECOND), None);
+    leader.handle_appended(Offset(5000), Offset(5001), false, None, &mut Vec::new());
+    assert_eq!(leader.high_watermark(), Offset(5001));
+}
+
+#[test]
 fn a_reader_diverges_if_its_epoch_is_unknown_or_ended_before_its_offset() {
     let found = (LeaderEpoch(3), Offset(40));
     let diverging = |epoch, offset| diverging_epoch(LeaderEpoch(epoch), Offset(offset), found);

@@ -4,6 +4,7 @@
 //! `actors::partition` drives [`Partition`], and `actors::fetcher` drives [`fetcher::Fetcher`]. A
 //! replication factor of one has no code path of its own: it is an ISR of size one.
 
+pub mod catch_up;
 #[cfg(test)]
 mod cluster_tests;
 pub mod data_loss;

@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use actix::prelude::*;
 
-pub use self::parts::{FetcherCount, FetcherParts};
+pub use self::parts::{CatchUpParts, FetcherCount, FetcherParts};
 pub use self::repairer::{Repairer, RepairerParts};
 use self::replica_fetcher::{Address, Change, Follow, Leader, ReplicaFetcher, Stop};
 use super::partition::host::Share;
@@ -101,6 +101,15 @@ impl ReplicaFetchers {
             && partition.replicas.contains(&self.parts.broker);
         let is_known = follows && self.address_of(image, leader).is_some();
         is_known.then_some((leader, partition.leader_epoch))
+    }
+
+    /// Whether the catch-up throttle applies to this broker's replica. It does not while the
+    /// partition needs the replica to accept writes.
+    fn is_catching_up(&self, image: &Image, key: &PartitionKey) -> bool {
+        find(image, key).is_some_and(|(topic, partition)| {
+            let min_isr = || (self.parts.catch_up.min_isr)(image, &topic.name);
+            !partition.isr.contains(&self.parts.broker) && partition.isr.len() >= min_isr()
+        })
     }
 
     fn address_of(&self, image: &Image, leader: BrokerId) -> Option<Address> {
@@ -250,7 +259,12 @@ impl ReplicaFetchers {
         for key in keys {
             let leader = self.leader_of(image, &key);
             let before = self.followed.get(&key).copied();
-            // An ISR change alone does not concern the follower.
+            if let Some((leader, _)) = leader {
+                let change = changes.entry(self.fetcher_of(leader, &key)).or_default();
+                change
+                    .catching_up
+                    .push((key, self.is_catching_up(image, &key)));
+            }
             if leader == before {
                 continue;
             }
@@ -324,6 +338,8 @@ impl Handler<MetadataChanged> for ReplicaFetchers {
         self.image = Arc::clone(image);
         let (throttles, rates) = &self.parts.throttles;
         throttles.follow(self.parts.broker, image, &changed.delta, rates);
+        let catch_up = &self.parts.catch_up;
+        catch_up.shared.set((catch_up.rate)(image));
         let keys = self.changed(&changed.delta, image);
         let count = (self.parts.fetchers_per_leader)(image);
         if count == self.fetchers_per_leader {

@@ -13,12 +13,25 @@ use crate::runtime::placement::Placement;
 use milena_metadata::Image;
 use milena_net::Network;
 use milena_net::connector::Random;
+use milena_replication::catch_up::CatchUpRate;
 use milena_replication::fetcher::FetchLimits;
 use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::{BrokerId, ClusterId};
 
 /// Returns `num.replica.fetchers` under a metadata image.
 pub type FetcherCount = Arc<dyn Fn(&Image) -> usize + Send + Sync>;
+
+/// Returns the `min.insync.replicas` of a topic under a metadata image.
+type MinIsr = Arc<dyn Fn(&Image, &str) -> usize + Send + Sync>;
+
+/// The throttle for followers that are catching up, and the sources of its settings.
+#[derive(Clone)]
+pub struct CatchUpParts {
+    pub shared: Arc<CatchUpRate>,
+    /// Returns `milena.replica.catch.up.rate` under a metadata image.
+    pub rate: Arc<dyn Fn(&Image) -> u64 + Send + Sync>,
+    pub min_isr: MinIsr,
+}
 
 /// The dependencies and settings of the replica fetchers.
 #[derive(Clone)]
@@ -44,6 +57,7 @@ pub struct FetcherParts {
     pub warnings: Arc<RateLimitedWarnings>,
     /// The replication throttles, and the source of their rates.
     pub throttles: (Arc<Throttles>, Rates),
+    pub catch_up: CatchUpParts,
     /// The gauge for the total replica lag.
     pub lag_records: Gauge,
     pub on_panic: OnPanic,

@@ -23,6 +23,7 @@ use crate::partition::messages::{FetchingReplica, LogStartMoved, PartitionKey};
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
 use milena_net::connector::{Connector, ConnectorOptions, PeerCheck};
+use milena_replication::catch_up::{Appended, CatchUp};
 use milena_replication::fetcher::{Fetch, FetchOutcome, Fetcher, Position, Step, Task};
 use milena_wire::model::{BrokerId, LeaderEpoch, Moment};
 use milena_wire::record::BatchHeader;
@@ -51,6 +52,8 @@ pub(super) struct Follow {
 pub(super) struct Change {
     pub(super) unfollow: Vec<PartitionKey>,
     pub(super) follow: Vec<Follow>,
+    /// Whether the catch-up throttle applies to each partition whose metadata has changed.
+    pub(super) catching_up: Vec<(PartitionKey, bool)>,
 }
 
 /// Stops the fetcher.
@@ -68,6 +71,8 @@ struct Fetched(Result<DecodedFetch, String>);
 #[rtype(result = "()")]
 struct Done {
     task: Task,
+    /// The size of the records that the task has appended.
+    bytes: usize,
     position: Result<Position, String>,
 }
 
@@ -83,6 +88,7 @@ pub(super) struct ReplicaFetcher {
     connector: Connector,
     broker_epoch: Arc<AtomicI64>,
     fetcher: Fetcher,
+    catch_up: CatchUp,
     /// The topic name of each followed partition, for ListOffsets, throttles and log lines.
     topics: BTreeMap<PartitionKey, Arc<str>>,
     lags: Lags,
@@ -117,6 +123,10 @@ impl ReplicaFetcher {
         ReplicaFetcher {
             connector: Connector::start_checked(network, (&host, port), check, options, random),
             fetcher: Fetcher::new(parts.limits),
+            catch_up: CatchUp::new(
+                Arc::clone(&parts.catch_up.shared),
+                parts.limits.partition_bytes_max,
+            ),
             leader: leader.id,
             lags: Lags::new(parts.lag_records.clone()),
             parts,
@@ -148,6 +158,9 @@ impl ReplicaFetcher {
             self.throttled_until.pop_first();
             self.apply_throttle(&key, now);
         }
+        for key in self.catch_up.due(now) {
+            self.fetcher.resume(key);
+        }
         if let Some(fetch) = self.fetcher.next_fetch(now) {
             self.fetch(&fetch, ctx);
         } else if self.fetcher.should_wake_fetch(now) {
@@ -165,7 +178,7 @@ impl ReplicaFetcher {
     }
 
     fn fetch(&self, fetch: &Fetch, ctx: &mut Context<Self>) {
-        let request = requests::fetch(fetch, &self.parts.limits, self.replica());
+        let request = requests::fetch(fetch, &self.parts.limits, &self.catch_up, self.replica());
         let connector = self.connector.clone();
         let fetcher = ctx.address();
         let timeout = self.parts.limits.wait_max + self.parts.timeout;
@@ -192,7 +205,11 @@ impl ReplicaFetcher {
         let fetcher = ctx.address();
         let slot = Slot::calling(move |position: Option<_>| {
             let position = position.unwrap_or_else(|| Err(GONE.to_owned()));
-            fetcher.do_send(Done { task, position });
+            fetcher.do_send(Done {
+                task,
+                bytes: 0,
+                position,
+            });
         });
         actix_rt::spawn(async move { slot.reply(copy.run(&task).await) });
     }
@@ -208,6 +225,7 @@ impl ReplicaFetcher {
             return None;
         };
         let fetcher = ctx.address();
+        let length = bytes.len();
         Some(Replicate {
             bytes,
             epoch: task.epoch,
@@ -215,7 +233,11 @@ impl ReplicaFetcher {
             log_start_offset: log_start,
             slot: Slot::calling(move |reply| {
                 let position = task_result(reply);
-                fetcher.do_send(Done { task, position });
+                fetcher.do_send(Done {
+                    task,
+                    bytes: length,
+                    position,
+                });
             }),
         })
     }
@@ -255,7 +277,8 @@ impl ReplicaFetcher {
     /// Ensures that the timer fires no later than the state machine's next deadline. A timer that
     /// fires early finds nothing due and is re-armed.
     fn rearm(&mut self, ctx: &mut Context<Self>) {
-        let Some(at) = self.fetcher.next_timeout() else {
+        let timeouts = [self.fetcher.next_timeout(), self.catch_up.next_timeout()];
+        let Some(at) = timeouts.into_iter().flatten().min() else {
             return;
         };
         if let Some((armed, timer)) = self.timer {
@@ -282,6 +305,7 @@ impl Handler<Change> for ReplicaFetcher {
     fn handle(&mut self, change: Change, ctx: &mut Context<Self>) {
         for key in &change.unfollow {
             self.fetcher.unfollow(key);
+            self.catch_up.end(key);
             self.topics.remove(key);
             self.logged_errors.remove(key);
             self.lags.set(*key, 0);
@@ -291,6 +315,14 @@ impl Handler<Change> for ReplicaFetcher {
             self.topics.insert(key, topic);
             let task = self.fetcher.follow(key, epoch, now);
             self.start_task(task, ctx);
+        }
+        for (key, is_catching_up) in change.catching_up {
+            if is_catching_up {
+                self.catch_up.start(key, now);
+            } else {
+                self.catch_up.end(&key);
+                self.fetcher.resume(key);
+            }
         }
         self.advance(ctx);
     }
@@ -339,7 +371,15 @@ impl Handler<Fetched> for ReplicaFetcher {
 impl Handler<Done> for ReplicaFetcher {
     type Result = ();
 
-    fn handle(&mut self, Done { task, position }: Done, ctx: &mut Context<Self>) {
+    fn handle(
+        &mut self,
+        Done {
+            task,
+            bytes,
+            position,
+        }: Done,
+        ctx: &mut Context<Self>,
+    ) {
         let now = self.parts.clock.now();
         let position = position
             .map_err(|error| self.log_error(task.key, error))
@@ -351,7 +391,17 @@ impl Handler<Done> for ReplicaFetcher {
             self.logged_errors.remove(&task.key);
             self.lags
                 .set(task.key, high_watermark.0 - position.log_end.0);
-            self.apply_throttle(&task.key, now);
+            let appended = Appended {
+                bytes,
+                log_end: position.log_end,
+                high_watermark,
+            };
+            // A throttle that an operator has set replaces the default one.
+            if self.is_throttled(&task.key) {
+                self.apply_throttle(&task.key, now);
+            } else if self.catch_up.handle_appended(task.key, appended, now) {
+                self.fetcher.pause(task.key);
+            }
         }
         self.advance(ctx);
     }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::partition::messages::{FetchingReplica, PartitionKey};
 use milena_net::connector::{CallError, Connector, EncodedRequest, EncodedResponse};
+use milena_replication::catch_up::CatchUp;
 use milena_replication::fetcher::{Fetch, FetchLimits, FetchOutcome, PartitionResponse};
 use milena_wire::message;
 use milena_wire::model::{ErrorCode, LeaderEpoch, Offset};
@@ -24,10 +25,11 @@ const NO_SESSION: i32 = -1;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
-/// Encodes a follower's fetch request.
+/// Encodes a follower's fetch request. `catch_up` limits the bytes of each partition.
 pub(super) fn fetch(
     fetch: &Fetch,
     limits: &FetchLimits,
+    catch_up: &CatchUp,
     replica: FetchingReplica,
 ) -> EncodedRequest {
     let partitions = &fetch.partitions;
@@ -36,15 +38,15 @@ pub(super) fn fetch(
         .chunk_by(|(a, ..), (b, ..)| a.0 == b.0)
         .filter_map(|partitions| {
             let ((topic, _), ..) = partitions.first()?;
-            let partitions = partitions.iter().map(|((_, index), epoch, position)| {
+            let partitions = partitions.iter().map(|(key, epoch, position)| {
                 let last_epoch = position.last_epoch.unwrap_or(LeaderEpoch::NONE);
                 message!(FetchPartition {
-                    partition: *index,
+                    partition: key.1,
                     current_leader_epoch: epoch.0,
                     fetch_offset: position.log_end.0,
                     last_fetched_epoch: last_epoch.0,
                     log_start_offset: position.log_start.0,
-                    partition_max_bytes: limits.partition_bytes_max,
+                    partition_max_bytes: catch_up.fetch_bytes(key),
                 })
             });
             Some(message!(FetchTopic {

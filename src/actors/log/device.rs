@@ -158,6 +158,15 @@ impl Device {
         self.is_full.store(true, Ordering::Relaxed);
     }
 
+    /// Whether the last write was rejected for lack of space, and that was recent.
+    pub fn rejects_writes(&self, now: Moment) -> bool {
+        // While writes are rejected, `logged_at` advances with every interval.
+        let recent = Duration::from_millis(2 * FULL_LOG_INTERVAL_MS);
+        let full = lock(&self.full);
+        full.as_ref()
+            .is_some_and(|it| now.since(it.logged_at) < recent)
+    }
+
     /// Records a successful write, which ends the full state.
     pub fn note_written(&self) {
         if self.is_full.load(Ordering::Relaxed) {

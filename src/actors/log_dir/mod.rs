@@ -16,6 +16,7 @@ pub mod reporter;
 pub mod scrubber;
 pub mod setup;
 pub mod startup;
+pub mod stray_removal;
 mod strays;
 mod suspects;
 

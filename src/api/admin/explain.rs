@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
+use futures_util::future::join3;
+use tokio::time::timeout;
 
 use super::explain_tier::{describe_contents, describe_failures};
 use crate::errors::{ApiError, transaction_code};
@@ -23,15 +25,16 @@ use milena_coordination::messages::{Reply as GroupReply, Request as GroupRequest
 use milena_coordination::transaction::messages::{
     Reply as TransactionReply, Request as TransactionRequest,
 };
+use milena_metadata::health::Staleness;
 use milena_metadata::{ConfigLayers, PartitionChanges, TopicSettings, partition_status};
 use milena_net::{LocalBoxFuture, Reply};
-use milena_wire::model::{ErrorCode, Explained, Explanation, TopicPartition};
+use milena_wire::model::{ErrorCode, Explained, Explanation, TopicId, TopicPartition};
 use milena_wire::protocol::explanation::{VERSIONS, read_question, write_answer};
 use milena_wire::protocol::{ProtocolError, RequestHead, Response, Segment, api_key};
 
-/// The timeout for the partition's history. Without the history, the current state is still
-/// returned.
-const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout for a partition's history, the quorum and the replicas. The response omits what is
+/// missing by then, because released clients wait only two seconds.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(1_800);
 
 /// The table row of this request. It is not part of the table of Kafka's requests.
 pub(crate) static ROW: Row = Row {
@@ -134,7 +137,7 @@ async fn explain_transaction(
 }
 
 /// Combines the partition's state in the metadata image with the history that this broker has
-/// observed.
+/// observed, and with the status of the replicas.
 async fn explain_partition(
     gateway: &Gateway,
     name: &str,
@@ -150,38 +153,34 @@ async fn explain_partition(
         ConfigLayers::of_topic(&image, &static_config.tables, static_config.broker_id, name);
     let settings = TopicSettings::from_layers(&layers, &static_config.tables);
     let min_isr = usize::try_from(settings.min_insync_replicas).unwrap_or(1);
-    let present = partition_status::describe_status(&image, topic, index, min_isr);
-    let (mut present, mut advice) = present.ok_or_else(|| {
+    let missing = || {
         let count = topic.partitions.len();
         unknown(format!(
             "the topic {name} has {count} partitions, numbered from 0"
         ))
-    })?;
-    if gateway.quorum.status().await.leader.is_none() {
-        present = format!(
-            "unknown, because this broker cannot reach an active controller; last known state: {present}"
-        );
-        advice =
-            Some("start a majority of the voters, or repair the network between them".to_owned());
-    }
-    let query = GetPartitionChanges {
-        topic: topic.id,
-        partition: index,
-        broker: static_config.broker_id,
     };
-    let history = async {
-        let reply = gateway.changes.as_ref()?.send(query);
-        tokio::time::timeout(HISTORY_TIMEOUT, reply)
-            .await
-            .ok()?
-            .ok()
+    let partition = topic.partition(index).ok_or_else(missing)?;
+    let statuses = async {
+        let reports = gateway.reports.as_ref()?;
+        let brokers = partition.replicas.to_vec();
+        reports.replicas(brokers, (name.to_owned(), index)).await
     };
+    let (statuses, quorum, history) = join3(
+        timeout(STATUS_TIMEOUT, statuses),
+        timeout(STATUS_TIMEOUT, gateway.quorum.status()),
+        timeout(STATUS_TIMEOUT, history(gateway, topic.id, index)),
+    )
+    .await;
+    let statuses = statuses.ok().flatten();
+    let (mut present, advice) =
+        partition_status::describe_status(&image, topic, index, min_isr, statuses.as_ref())
+            .ok_or_else(missing)?;
     let PartitionChanges {
         known_since,
         changes,
-    } = history.await.unwrap_or_default();
+    } = history.ok().flatten().unwrap_or_default();
     if settings.remote_storage_enable {
-        let remote = topic.partition(index).and_then(|it| it.remote().copied());
+        let remote = partition.remote().copied();
         present = format!(
             "{present}; {}",
             describe_contents(&remote.unwrap_or_default())
@@ -193,10 +192,23 @@ async fn explain_partition(
         present,
         advice,
     };
+    if !quorum.is_ok_and(|quorum| quorum.leader.is_some()) {
+        explanation.mark_stale();
+        explanation.advice = Some(Staleness::NoController.advice().to_owned());
+    }
     if let Some(failures) = tier_failures(gateway, &TopicPartition::new(name, index)) {
         explanation.add_tier_failures(&failures);
     }
     Ok(explanation)
+}
+
+async fn history(gateway: &Gateway, topic: TopicId, partition: i32) -> Option<PartitionChanges> {
+    let query = GetPartitionChanges {
+        topic,
+        partition,
+        broker: gateway.config.broker_id,
+    };
+    gateway.changes.as_ref()?.send(query).await.ok()
 }
 
 fn tier_failures(gateway: &Gateway, name: &TopicPartition) -> Option<String> {

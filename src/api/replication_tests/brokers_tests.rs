@@ -22,7 +22,7 @@ use crate::gateway::{Gateway, StaticConfig};
 use crate::request_context::Connection;
 use milena::simulation::Simulation;
 use milena::simulation::network::SimulatedHost;
-use milena_actors::fetcher::{FetcherParts, ReplicaFetchers};
+use milena_actors::fetcher::{CatchUpParts, FetcherParts, ReplicaFetchers};
 use milena_actors::log::device::{DeviceParts, LogDirLimits};
 use milena_actors::log_dir::LogDir;
 use milena_actors::log_dir::assignment::LogDirs;
@@ -55,6 +55,8 @@ use milena_wire::model::{BrokerId, Timestamp, Uuid};
 use milena_wire::random::SplitMix64;
 
 pub(super) const PORT: u16 = 9092;
+/// `milena.replica.catch.up.rate`: about 25 records a second.
+const CATCH_UP_RATE: u64 = 2_000;
 /// `replica.lag.time.max.ms`.
 const LAG_MAX: Duration = Duration::from_secs(3);
 
@@ -355,6 +357,11 @@ impl BrokerProcess {
             places: vec![Placement::Here],
             warnings: warnings(),
             throttles: (Arc::clone(&self.throttles), Arc::new(|_| [u64::MAX; 2])),
+            catch_up: CatchUpParts {
+                shared: Arc::default(),
+                rate: Arc::new(|_| CATCH_UP_RATE),
+                min_isr: Arc::new(|_, _| 2),
+            },
             lag_records: Default::default(),
             on_panic: Arc::new(|_| {}),
         }

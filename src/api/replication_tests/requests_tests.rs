@@ -159,6 +159,59 @@ fn a_throttled_follower_catches_up_slowly_without_delaying_the_isr() {
     catches_up_slowly(false);
 }
 
+/// Restarts the `stopped` followers 200 records behind, and writes `writes_per_tick` records every
+/// 100 ms. Returns the ticks until the ISR is complete, and the writes that missed their tick.
+async fn catch_up(
+    simulation: Simulation,
+    stopped: &[usize],
+    writes_per_tick: usize,
+) -> (u32, usize) {
+    let mut cluster = Cluster::start(simulation, &[]).await;
+    for at in stopped {
+        cluster.kill(*at, false).await;
+    }
+    for _ in 0..200 {
+        cluster.write();
+        cluster.simulation.pass(Duration::from_millis(5)).await;
+    }
+    cluster.simulation.pass(TIMEOUT).await;
+    cluster.start_all().await;
+    let mut ticks = 0;
+    let mut late = 0;
+    while cluster.partition().isr.len() < 3 {
+        assert!(ticks < 600, "the followers have not caught up");
+        let expected = cluster.acknowledged.borrow().len() + writes_per_tick;
+        (0..writes_per_tick).for_each(|_| cluster.write());
+        cluster.simulation.pass(Duration::from_millis(100)).await;
+        late += expected.saturating_sub(cluster.acknowledged.borrow().len());
+        ticks += 1;
+    }
+    (ticks, late)
+}
+
+#[test]
+fn catching_up_is_throttled_only_beside_producers_and_ends_at_any_produce_rate() {
+    // The backlog takes about 75 ticks at the rate, and 5 writes per tick are twice the rate.
+    for (writes_per_tick, expected_ticks) in [(0, 0..20), (1, 60..90), (5, 60..90)] {
+        Simulation::run(11, async |simulation| {
+            let (ticks, late) = catch_up(simulation, &[2], writes_per_tick).await;
+            assert!(
+                expected_ticks.contains(&ticks),
+                "{writes_per_tick}: {ticks}"
+            );
+            assert_eq!(late, 0, "{writes_per_tick}");
+        });
+    }
+}
+
+#[test]
+fn followers_that_the_partition_needs_for_min_isr_are_not_throttled() {
+    Simulation::run(12, async |simulation| {
+        let (ticks, _) = catch_up(simulation, &[1, 2], 1).await;
+        assert!(ticks < 30, "{ticks}");
+    });
+}
+
 #[test]
 fn a_follower_answers_list_offsets_for_the_debugging_replica_id() {
     Simulation::run(8, async |simulation| {

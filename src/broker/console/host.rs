@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::logins::Logins;
 use crate::broker::connection_acceptor::{AcceptorParts, authenticators};
 use crate::embedding::{Identity, InProcess};
-use crate::monitoring::{ClusterReports, Query, Report};
+use crate::monitoring::{ClusterReports, Query, Report, Reporter};
 use milena_actors::runtime::clock::Clock;
 use milena_api::authorization::{Authorization, DenialLogging};
 use milena_api::request_context::IN_PROCESS;
@@ -17,6 +17,7 @@ use milena_coordination::lag::LagStatus;
 use milena_metadata::TopicImage;
 use milena_net::connector::Random;
 use milena_security::acl::{AclOperation, Action, ResourceType};
+use milena_wire::model::health::ClusterHealth;
 use milena_wire::model::{BrokerId, Timestamp};
 
 /// Short timeouts, so that a page still loads while a broker does not respond.
@@ -32,6 +33,7 @@ pub(super) struct BrokerHost {
     authorization: Option<Arc<Authorization>>,
     logins: Logins,
     reports: ClusterReports,
+    reporter: Reporter,
     clock: Clock,
     random: Random,
 }
@@ -42,7 +44,8 @@ impl BrokerHost {
             in_process,
             logins: Logins(authenticators(&parts)),
             authorization: parts.authorization,
-            reports: ClusterReports::new(parts.reporter),
+            reports: ClusterReports::new(parts.reporter.clone()),
+            reporter: parts.reporter,
             clock: parts.clock,
             random: parts.random,
         }
@@ -116,6 +119,14 @@ impl Host for BrokerHost {
     fn topics(&self) -> Vec<TopicSummary> {
         let image = self.in_process.image.load_full();
         image.topics.values().map(|topic| summary(topic)).collect()
+    }
+
+    fn health(&self) -> LocalFuture<'_, Option<ClusterHealth>> {
+        Box::pin(self.reporter.cluster_health())
+    }
+
+    fn staleness(&self) -> LocalFuture<'_, Option<String>> {
+        Box::pin(self.reporter.staleness())
     }
 
     fn reports(&self) -> LocalFuture<'_, Vec<(BrokerId, Option<NodeReport>)>> {

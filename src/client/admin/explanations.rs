@@ -17,7 +17,7 @@ use milena_wire::protocol::{api_key, explanation};
 /// hangs.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for each broker when all brokers are queried.
-const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
+const BROKER_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Admin {
     /// Returns the explanation for a group, transactional id or partition. Groups and transactional
@@ -81,8 +81,9 @@ fn no_broker_error(coordinator_type: CoordinatorType, error: ClientError) -> Cli
     }
 }
 
-/// Queries all brokers and returns the explanation that reaches back furthest. Each broker records
-/// partition changes only since its own start, and knows only its own failures of tiered storage.
+/// Queries all brokers and returns the explanation that reaches back furthest, preferring brokers
+/// whose view is current. Each broker records partition changes only since its own start, and knows
+/// only its own failures of tiered storage.
 async fn explain_on_all_brokers(
     call: &Call,
     explained: &Explained,
@@ -96,16 +97,18 @@ async fn explain_on_all_brokers(
     let mut longest: Option<Explanation> = None;
     let mut failure = None;
     let mut tier_failures = Vec::new();
+    let rank = |explanation: &Explanation| {
+        let since = explanation.known_since.as_ref().map(|(since, _)| *since);
+        (explanation.is_stale(), since.is_none(), since)
+    };
     for (_, explanation) in call.for_each_broker(None, explain_on).await? {
-        let since =
-            |explanation: &Explanation| explanation.known_since.as_ref().map(|(since, _)| *since);
         match explanation {
             Ok(mut explanation) => {
                 tier_failures.extend(explanation.take_tier_failures());
-                let known = longest.as_ref().and_then(since);
-                let is_longer =
-                    since(&explanation).is_some_and(|since| known.is_none_or(|k| since < k));
-                if longest.is_none() || is_longer {
+                if longest
+                    .as_ref()
+                    .is_none_or(|it| rank(&explanation) < rank(it))
+                {
                     longest = Some(explanation);
                 }
             }

@@ -13,6 +13,7 @@ mod explanations;
 mod features;
 mod groups;
 mod hanging_transactions;
+mod health;
 mod log_dirs;
 mod offsets;
 mod quorum;

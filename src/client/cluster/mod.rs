@@ -208,8 +208,11 @@ impl Cluster {
         let mut retry = self.retry(deadline);
         loop {
             let mut failures = Vec::new();
-            for (host, port) in self.candidates() {
-                let timeout = retry.remaining().min(self.0.settings.request_timeout);
+            let mut candidates = self.candidates().into_iter();
+            while let Some((host, port)) = candidates.next() {
+                // A broker that hangs must leave time for the others.
+                let share = if candidates.len() > 0 { 2 } else { 1 };
+                let timeout = (retry.remaining() / share).min(self.0.settings.request_timeout);
                 let connector = self.connector_to(Purpose::General, &host, port);
                 let versions = versions_of::<R>();
                 match exchange(&connector, versions, timeout, build.clone()).await {

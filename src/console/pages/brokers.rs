@@ -77,7 +77,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn directories(&self) -> impl Iterator<Item = (BrokerId, &LogDirDescription)> {
+    fn directories(&self) -> impl Iterator<Item = (BrokerId, &LogDirDescription)> {
         self.log_dirs.iter().flat_map(|(broker, directories)| {
             directories
                 .iter()
@@ -186,7 +186,7 @@ fn stored_bytes(directory: &LogDirDescription) -> u64 {
         .sum()
 }
 
-pub(super) fn used_percent(directory: &LogDirDescription) -> Option<u64> {
+fn used_percent(directory: &LogDirDescription) -> Option<u64> {
     let total = directory.total_bytes?;
     total
         .saturating_sub(directory.usable_bytes?)

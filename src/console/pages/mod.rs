@@ -4,6 +4,7 @@ pub(crate) mod acls;
 pub(crate) mod brokers;
 pub(crate) mod configs;
 pub(crate) mod groups;
+pub(crate) mod health;
 pub(crate) mod login;
 pub(crate) mod offset_reset;
 pub(crate) mod overview;

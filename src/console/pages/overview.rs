@@ -4,6 +4,7 @@ use maud::{Markup, html};
 
 use super::brokers::Cluster;
 use super::groups::visible_lag;
+use super::health;
 use crate::activity::Load;
 use crate::context::Context;
 use crate::error::Result;
@@ -13,10 +14,10 @@ use crate::params::link;
 use crate::widgets::{self, Tone, badge, stat};
 use crate::{chart, format};
 use milena_security::acl::{AclOperation, ResourceType};
+use milena_wire::model::health::{ClusterHealth, Severity, kind};
 use milena_wire::model::{TopicPartition, is_internal, shown};
 
 const PROBLEMS_SHOWN: usize = 8;
-const DISK_FULL_PERCENT: u64 = 90;
 
 struct Problem {
     tone: Tone,
@@ -26,9 +27,13 @@ struct Problem {
 }
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
-    let cluster = Cluster::load(cx).await?;
+    let (cluster, checked) = tokio::join!(Cluster::load(cx), health::load(cx));
+    let cluster = cluster?;
     let topics = cx.visible_topics();
-    let mut problems = broker_problems(cx, &cluster);
+    let mut problems = match &checked {
+        Some(checked) => cluster_problems(checked),
+        None => broker_problems(cx, &cluster),
+    };
     problems.extend(topics.iter().flat_map(topic_problems));
     problems.extend(group_problems(cx));
     problems.sort_by_key(|problem| problem.tone);
@@ -110,41 +115,36 @@ fn problem_list(problems: &[Problem]) -> Markup {
     widgets::card("Current problems", &list)
 }
 
-fn broker_problems(cx: &Context, cluster: &Cluster) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    let mut add = |tone, text| {
-        problems.push(Problem {
-            tone,
-            text,
-            link: "/brokers".to_owned(),
+/// Returns the problems of the health check, except those that are listed by topic.
+fn cluster_problems(checked: &ClusterHealth) -> Vec<Problem> {
+    checked
+        .problems
+        .iter()
+        .filter(|problem| problem.severity != Severity::Notice)
+        .filter(|problem| ![kind::OFFLINE, kind::UNDER_REPLICATED].contains(&&*problem.kind))
+        .map(|problem| Problem {
+            tone: health::tone(problem.severity),
+            text: format::sentence(&problem.message),
+            link: "/health".to_owned(),
         })
-    };
-    for node in &cluster.description.nodes {
-        let (tone, _, reason) = cluster.status(cx, node);
-        if tone != Tone::Good {
-            add(tone, format!("Broker {} {reason}.", node.id));
-        }
-    }
-    if cx.sees_cluster() && cluster.quorum.is_none() {
-        add(Tone::Bad, "The metadata quorum did not respond.".to_owned());
-    }
-    for (broker, directory) in cluster.directories() {
-        let name = format!(
-            "Log directory {} of broker {broker}",
-            shown(&directory.path)
-        );
-        if directory.error.is_some() {
-            add(Tone::Bad, format!("{name} is offline."));
-        } else if let Some(percent) = super::brokers::used_percent(directory)
-            && percent >= DISK_FULL_PERCENT
-        {
-            add(
-                Tone::Warn,
-                format!("{name} is on a disk that is {percent}% full."),
-            );
-        }
-    }
-    problems
+        .collect()
+}
+
+/// Returns the problems that a caller can see without the health check of the whole cluster.
+fn broker_problems(cx: &Context, cluster: &Cluster) -> Vec<Problem> {
+    cluster
+        .description
+        .nodes
+        .iter()
+        .filter_map(|node| {
+            let (tone, _, reason) = cluster.status(cx, node);
+            (tone != Tone::Good).then(|| Problem {
+                tone,
+                text: format!("Broker {} {reason}.", node.id),
+                link: "/brokers".to_owned(),
+            })
+        })
+        .collect()
 }
 
 fn topic_problems(topic: &TopicSummary) -> impl Iterator<Item = Problem> {

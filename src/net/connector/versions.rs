@@ -24,6 +24,8 @@ const OWN_FEATURE: (&str, i16) = ("milena.metadata.version", 2);
 
 /// The API key and version with which one broker requests the monitoring report of another.
 pub const NODE_REPORT: (i16, i16) = (20_000, 1001);
+/// The API key and version of a client's status request, such as a health check.
+pub const NODE_STATUS: (i16, i16) = (20_000, 1002);
 
 /// The version range that the peer supports, by API key.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -51,10 +53,10 @@ impl From<ApiVersionsResponse> for Versions {
             .iter()
             .any(|feature| &*feature.name == name && feature.max_version >= level);
         let ours = is_ours.then_some((api_key::EXPLAIN, explanation::VERSIONS));
-        // A broker that does not know the report request rejects it and keeps the connection.
+        // A broker that does not know a report or status request rejects it and keeps the connection.
         let (key, version) = NODE_REPORT;
         let is_listed = response.api_keys.iter().any(|api| api.api_key == key);
-        let report = (is_ours && !is_listed).then_some((key, (version, version)));
+        let report = (is_ours && !is_listed).then_some((key, (version, NODE_STATUS.1)));
         Versions(apis.chain(ours).chain(report).collect())
     }
 }

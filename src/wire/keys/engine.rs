@@ -20,6 +20,11 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(0)
         .doc("How long a probe write to a log or metadata directory may hang, in milliseconds. After that the node gives up its leaderships and reports that it is not ready, until the write completes. 0 disables the probes.")
         .deviates(MILENA_SPECIFIC),
+    long("milena.replica.catch.up.rate", "67108864")
+        .at_least(0)
+        .cluster_wide()
+        .doc("The rate, in bytes per second, at which a broker works off the backlog of its out-of-sync replicas while records are being produced. New records are replicated in addition to it. It does not apply to partitions that are below `min.insync.replicas` or have a follower throttle. 0 disables the limit.")
+        .deviates(MILENA_SPECIFIC),
     long("milena.unflushed.bytes.max", "268435456")
         .at_least(1_048_576)
         .doc("The number of written but unflushed bytes per log directory up to which appends go directly to the page cache. Above it, appends are queued on the directory's disk threads.")

@@ -77,6 +77,24 @@ pub fn truncate_utf8(text: &str, bytes_max: usize) -> &str {
     &text[..end]
 }
 
+/// Starts the state of a partition according to a broker whose metadata is stale.
+const STALE: &str =
+    "unknown, because this broker cannot reach an active controller; last known state: ";
+
+impl Explanation {
+    /// Marks the state of a partition as the last one that the responding broker knows.
+    #[doc(hidden)]
+    pub fn mark_stale(&mut self) {
+        self.present.insert_str(0, STALE);
+    }
+
+    /// Whether [`Explanation::mark_stale`] was called.
+    #[doc(hidden)]
+    pub fn is_stale(&self) -> bool {
+        self.present.starts_with(STALE)
+    }
+}
+
 /// Starts the part of [`Explanation::present`] that only the responding broker knows.
 const TIER_FAILURES: &str = "; tiered storage is failing on broker ";
 

@@ -4,6 +4,8 @@
 pub mod config_key;
 mod error_code;
 mod explanation;
+#[doc(hidden)]
+pub mod health;
 mod ids;
 #[doc(hidden)]
 pub mod java_regex;

@@ -87,7 +87,7 @@ impl Fixture {
             .changes
             .iter()
             .map(|(at, text)| format!("{} {text}\n", at.0 / 1_000));
-        let (now, advice) = describe_status(&self.seen, topic, 0, 2).expect("it exists");
+        let (now, advice) = describe_status(&self.seen, topic, 0, 2, None).expect("it exists");
         let advice = advice.map(|advice| format!("helps: {advice}\n"));
         let now = [format!("now: {now}\n")];
         let lines: String = changes.chain(now).chain(advice).collect();

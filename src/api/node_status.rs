@@ -1,0 +1,127 @@
+//! Serves the requests behind `milena cluster health` and the commands for stray directories.
+//!
+//! The request is a version of the node request, so a broker that does not know it returns
+//! UNSUPPORTED_VERSION and keeps the connection. Invariant: it needs the same permissions as
+//! DescribeLogDirs and AlterReplicaLogDirs, which also name the partitions of all topics.
+
+use crate::gateway::Gateway;
+use crate::node_request::{Refused, respond};
+use crate::request_context::{Operation, RequestContext, Resource, authorize};
+use milena_net::connector::NODE_STATUS;
+use milena_net::{LocalBoxFuture, Reply};
+use milena_wire::model::ErrorCode;
+use milena_wire::model::health::StatusRequest;
+use milena_wire::protocol::RequestHead;
+
+/// The maximum size of a request, which contains at most one path.
+const REQUEST_BYTES_MAX: usize = 32 << 10;
+
+/// Whether this frame, without its size, is a status request.
+pub(crate) fn is_request(frame: &[u8]) -> bool {
+    let (key, version) = NODE_STATUS;
+    let rest = frame.strip_prefix(&key.to_be_bytes());
+    rest.is_some_and(|rest| rest.starts_with(&version.to_be_bytes()))
+}
+
+pub(crate) fn serve(
+    gateway: &Gateway,
+    context: &RequestContext,
+    head: &RequestHead,
+) -> LocalBoxFuture<'static, Reply> {
+    let id = head.correlation_id;
+    let response = admit(context, &head.body).and_then(|request| {
+        let source = gateway.reports.as_ref();
+        let unsupported = || refused(ErrorCode::UnsupportedVersion, "the broker has no status");
+        Ok(source.ok_or_else(unsupported)?.status(request))
+    });
+    Box::pin(async move {
+        match response {
+            Ok(response) => respond(id, response.await),
+            Err(refused) => respond(id, Err(refused)),
+        }
+    })
+}
+
+/// Decodes and authorizes a request.
+fn admit(context: &RequestContext, body: &[u8]) -> Result<StatusRequest, Refused> {
+    let request = Some(body)
+        .filter(|body| body.len() <= REQUEST_BYTES_MAX)
+        .and_then(|body| serde_json::from_slice(body).ok())
+        .ok_or_else(|| refused(ErrorCode::InvalidRequest, "the request is invalid"))?;
+    let (operation, reason) = match request {
+        // It qualifies the metadata, which every client may read.
+        StatusRequest::Staleness => return Ok(request),
+        StatusRequest::Health | StatusRequest::ListStrays => (
+            Operation::Describe,
+            "the request needs Describe on the cluster",
+        ),
+        StatusRequest::RemoveStray(_) => {
+            (Operation::Alter, "the request needs Alter on the cluster")
+        }
+    };
+    if !authorize(context, operation, Resource::Cluster) {
+        return Err(refused(ErrorCode::ClusterAuthorizationFailed, reason));
+    }
+    Ok(request)
+}
+
+fn refused(code: ErrorCode, reason: &str) -> Refused {
+    let reason = reason.to_owned();
+    Refused { code, reason }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::dispatch::Dispatcher;
+    use crate::fixture_tests::Fixture;
+    use crate::node_request::read_node_response;
+    use milena_metadata::controller::Request;
+    use milena_net::Service;
+    use milena_security::acl::CLUSTER_NAME;
+    use milena_security::{Acl, AclPattern, Permission, Principal, ResourceType};
+    use milena_wire::protocol::encode_request_head;
+
+    #[actix::test]
+    async fn reading_needs_describe_and_removing_needs_alter() {
+        let fixture = Fixture::new();
+        let acls = vec![Acl {
+            resource: ResourceType::Cluster,
+            pattern: AclPattern::Literal(CLUSTER_NAME.to_owned()),
+            principal: Principal::user("ada").to_string(),
+            host: "*".to_owned(),
+            operation: Operation::Describe,
+            permission: Permission::Allow,
+        }];
+        fixture.controller.plan(Request::CreateAcls { acls });
+        let denied = ErrorCode::ClusterAuthorizationFailed;
+        // The fixture has no source, which an admitted request reveals.
+        let admitted = ErrorCode::UnsupportedVersion;
+        let remove = r#"{"RemoveStray":"/a"}"#;
+        for (user, request, code) in [
+            ("eve", r#""Staleness""#, admitted),
+            ("eve", r#""Health""#, denied),
+            ("eve", r#""ListStrays""#, denied),
+            ("ada", r#""Health""#, admitted),
+            ("ada", remove, denied),
+            ("root", remove, admitted),
+            ("root", "{", ErrorCode::InvalidRequest),
+        ] {
+            let fixture = fixture.with_acls(user);
+            let dispatcher = Dispatcher::new(Rc::clone(&fixture.gateway), fixture.connection);
+            let (key, version) = NODE_STATUS;
+            let head = encode_request_head(key, version, 7, "", request.len()).unwrap();
+            let frame = [&head[4..], request.as_bytes()].concat();
+            let Reply::Respond(response) = dispatcher.call(frame.into()).await else {
+                panic!("the connection was closed");
+            };
+            let body = Bytes::from(response.read_to_bytes().unwrap()).slice(8..);
+            let refused = read_node_response(body).unwrap_err();
+            assert_eq!(refused.code, code, "{user}: {request}");
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! The client side of `milena cluster health` and of the commands for stray directories: Milena's
+//! own status request.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+
+use super::call::Call;
+use super::{Admin, Each};
+use crate::ClientError;
+use crate::cluster::Purpose;
+use milena_net::connector::{CallError, Connector, EncodedRequest, NODE_STATUS};
+use milena_wire::model::health::{ClusterHealth, StatusRequest, StrayDirectory};
+use milena_wire::model::{BrokerId, ErrorCode};
+
+/// The timeout for one broker's health check, which in turn waits for the other nodes.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(7);
+/// The timeout for the staleness of a broker, which waits a second for the active controller.
+const STALENESS_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Admin {
+    /// Returns the health of the cluster according to the first broker whose view is current, or
+    /// else a stale view.
+    ///
+    /// # Errors
+    /// Fails if no broker responds, or if none supports or permits the request.
+    #[doc(hidden)]
+    pub async fn cluster_health(&self) -> Result<ClusterHealth, ClientError> {
+        self.call(async move |call: Call| {
+            let mut results = Vec::new();
+            for (host, port) in call.cluster().candidates() {
+                let connector = call.cluster().connector_to(Purpose::General, &host, port);
+                let request = StatusRequest::Health;
+                match send::<ClusterHealth>(&connector, &request, HEALTH_TIMEOUT).await {
+                    Ok(health) if !health.is_stale => return Ok(health),
+                    result => results.push(result),
+                }
+                if call.timeout().is_zero() {
+                    break;
+                }
+            }
+            let best = results.into_iter().min_by_key(|result| match result {
+                Ok(_) => 0,
+                Err(ClientError::Unreachable(_)) => 2,
+                Err(_) => 1,
+            });
+            best.unwrap_or_else(|| Err(ClientError::Unreachable("no known brokers".to_owned())))
+        })
+        .await
+    }
+
+    /// Returns why the metadata of the broker that this client queries first may be outdated.
+    ///
+    /// # Errors
+    /// Fails if that broker does not respond, or does not support the request.
+    #[doc(hidden)]
+    pub async fn staleness(&self) -> Result<Option<String>, ClientError> {
+        self.call(async move |call: Call| {
+            let Some((host, port)) = call.cluster().candidates().into_iter().next() else {
+                return Ok(None);
+            };
+            let connector = call.cluster().connector_to(Purpose::General, &host, port);
+            send(&connector, &StatusRequest::Staleness, STALENESS_TIMEOUT).await
+        })
+        .await
+    }
+
+    /// Returns the partition directories that these brokers, or all live ones, do not use.
+    ///
+    /// # Errors
+    /// The call fails if no broker responds. A broker's entry fails if that broker does not
+    /// respond or rejects the request.
+    #[doc(hidden)]
+    pub async fn list_stray_directories(
+        &self,
+        brokers: Option<Vec<BrokerId>>,
+    ) -> Result<Each<BrokerId, Vec<StrayDirectory>>, ClientError> {
+        self.call(async move |call: Call| {
+            let live = call.brokers().await?;
+            let list = |call, broker| send_to(call, broker, StatusRequest::ListStrays);
+            Ok(call.each(brokers.unwrap_or(live), list).await)
+        })
+        .await
+    }
+
+    /// Permanently deletes a directory that [`Admin::list_stray_directories`] has returned.
+    ///
+    /// # Errors
+    /// Fails if the path is not a stray directory of the broker, or if it cannot be deleted.
+    #[doc(hidden)]
+    pub async fn remove_stray_directory(
+        &self,
+        broker: BrokerId,
+        path: String,
+    ) -> Result<(), ClientError> {
+        self.call(async move |call: Call| {
+            call.brokers().await?;
+            send_to(call, broker, StatusRequest::RemoveStray(path)).await
+        })
+        .await
+    }
+}
+
+async fn send_to<T: DeserializeOwned>(
+    call: Call,
+    broker: BrokerId,
+    request: StatusRequest,
+) -> Result<T, ClientError> {
+    let connector = call.cluster().connector(broker).map_err(|_| {
+        let message = format!("broker {broker} is offline or not registered in the cluster");
+        ClientError::Refused {
+            code: ErrorCode::BrokerNotAvailable,
+            message: Some(message),
+        }
+    })?;
+    send(&connector, &request, call.timeout()).await
+}
+
+/// Sends a request once. The response is an error code, followed by JSON or by an error message.
+async fn send<T: DeserializeOwned>(
+    connector: &Connector,
+    request: &StatusRequest,
+    timeout: Duration,
+) -> Result<T, ClientError> {
+    let unknown = |why: String| match request {
+        StatusRequest::RemoveStray(_) => ClientError::Undecided(why),
+        _ => ClientError::Unreachable(why),
+    };
+    let unsupported = || ClientError::Refused {
+        code: ErrorCode::UnsupportedVersion,
+        message: Some("the broker is not Milena, or runs an older release".to_owned()),
+    };
+    let body = serde_json::to_vec(request);
+    let body = Bytes::from(body.map_err(|error| ClientError::Invalid(error.to_string()))?);
+    let (api_key, version) = NODE_STATUS;
+    let encoded = EncodedRequest {
+        api_key,
+        versions: (version, version),
+        bytes: body.len(),
+        body: Box::new(move |_| Ok(vec![body])),
+    };
+    let response = match connector.send_encoded(encoded, timeout).await {
+        Ok(response) => response.body,
+        Err(CallError::UnsupportedVersion { .. }) => return Err(unsupported()),
+        Err(CallError::OutcomeUnknown(why)) => return Err(unknown(why)),
+        Err(error) => return Err(error.into()),
+    };
+    let (code, rest) = response
+        .split_first_chunk()
+        .ok_or_else(|| unknown("the response is truncated".to_owned()))?;
+    let message = || String::from_utf8_lossy(rest).into_owned();
+    match ErrorCode::from_code(i16::from_be_bytes(*code)) {
+        Some(ErrorCode::None) => serde_json::from_slice(rest)
+            .map_err(|error| unknown(format!("the response is invalid: {error}"))),
+        Some(ErrorCode::UnsupportedVersion) => Err(unsupported()),
+        Some(ErrorCode::RequestTimedOut) => Err(unknown(message())),
+        code => Err(ClientError::Refused {
+            code: code.unwrap_or(ErrorCode::UnknownServerError),
+            message: Some(message()),
+        }),
+    }
+}

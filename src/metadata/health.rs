@@ -1,0 +1,113 @@
+//! Decides whether a cluster is healthy, and which of its nodes are safe to stop.
+//!
+//! [`assess`] is the only source of these verdicts: `milena cluster health`, the web console and the
+//! HTTP health routes all show its result. Invariant: on a stale view, the cluster is never healthy
+//! and no node is safe to stop.
+
+mod nodes;
+mod partitions;
+mod status;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use self::partitions::PartitionCounts;
+pub use self::status::{
+    BrokerStatus, DirectoryState, DirectoryStatus, QuorumFacts, ReplicaStatus, Staleness,
+    VoterFacts,
+};
+use super::image::Image;
+use milena_wire::model::BrokerId;
+use milena_wire::model::health::{ClusterHealth, NodeHealth, Problem, Severity, kind};
+
+/// The inputs of a health check.
+pub struct Facts<'a> {
+    /// The node that has collected them.
+    pub node: BrokerId,
+    pub image: &'a Image,
+    pub quorum: &'a QuorumFacts,
+    /// The status of each broker that has responded.
+    pub brokers: &'a BTreeMap<BrokerId, BrokerStatus>,
+    /// Returns the `min.insync.replicas` of a topic.
+    pub min_isr: &'a dyn Fn(&str) -> usize,
+}
+
+impl Facts<'_> {
+    /// Whether this is an unfenced broker that has responded. The ISRs still list a broker that has
+    /// failed until the controller fences it.
+    fn is_broker_online(&self, id: BrokerId) -> bool {
+        let is_unfenced = self.image.brokers.get(&id).is_some_and(|it| !it.fenced);
+        is_unfenced && self.brokers.contains_key(&id)
+    }
+}
+
+/// Returns the health of the cluster.
+pub fn assess(facts: &Facts<'_>) -> ClusterHealth {
+    let counts = PartitionCounts::of(facts);
+    let stale = facts.quorum.staleness(facts.image).map(|staleness| {
+        let message = staleness.describe(facts.node);
+        problem(
+            Severity::Critical,
+            kind::STALE_VIEW,
+            message,
+            staleness.advice(),
+        )
+    });
+    let voters = facts.quorum.voters.keys();
+    let ids: BTreeSet<BrokerId> = voters.chain(facts.image.brokers.keys()).copied().collect();
+    let node = |id| {
+        let is_broker = facts.image.brokers.contains_key(&id);
+        let replicas = counts.by_broker.get(&id).cloned().unwrap_or_default();
+        NodeHealth {
+            id,
+            is_broker,
+            is_voter: facts.quorum.voters.contains_key(&id),
+            is_online: if is_broker {
+                facts.is_broker_online(id)
+            } else {
+                nodes::is_voter_online(facts, id)
+            },
+            replicas: replicas.total,
+            replicas_out_of_sync: replicas.out_of_sync,
+            stop_blockers: match &stale {
+                Some(stale) => vec![stale.clone()],
+                None => nodes::quorum_blocker(facts, id)
+                    .into_iter()
+                    .chain(replicas.stop_blockers())
+                    .collect(),
+            },
+        }
+    };
+    let mut problems: Vec<Problem> = stale.iter().cloned().collect();
+    problems.extend(nodes::problems(facts));
+    problems.extend(counts.problems());
+    problems.sort_by_key(|problem| problem.severity);
+    ClusterHealth {
+        reported_by: facts.node,
+        is_stale: stale.is_some(),
+        quorum_leader: facts.quorum.leader,
+        partitions: counts.total,
+        offline_partitions: counts.offline.count,
+        under_min_isr_partitions: counts.under_min_isr.count,
+        under_replicated_partitions: counts.under_replicated.count,
+        disk_used_percent_max: facts
+            .brokers
+            .values()
+            .flat_map(|status| &status.directories)
+            .filter_map(DirectoryStatus::used_percent)
+            .max(),
+        nodes: ids.into_iter().map(node).collect(),
+        problems,
+    }
+}
+
+fn problem(severity: Severity, kind: &str, message: String, advice: &str) -> Problem {
+    Problem {
+        kind: kind.to_owned(),
+        severity,
+        message,
+        partitions: Vec::new(),
+        advice: advice.to_owned(),
+    }
+}

@@ -1,0 +1,141 @@
+//! The part of a health check that covers brokers, their disks and the voters.
+
+use std::time::Duration;
+
+use super::status::{BrokerStatus, DirectoryState, DirectoryStatus};
+use super::{Facts, problem};
+use crate::image::BrokerImage;
+use milena_wire::model::health::{Problem, Severity, kind};
+use milena_wire::model::{BrokerId, shown};
+
+/// The usage from which a disk is reported as nearly full.
+const NEARLY_FULL_PERCENT: u64 = 90;
+/// A voter counts as offline after this long without a response. The leader sends five heartbeats a
+/// second.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+/// A voter that lacks more entries than this is still catching up.
+const LAG_MAX: u64 = 1_000;
+
+/// Returns the problems of all brokers, disks and voters.
+pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for broker in facts.image.brokers.values() {
+        let status = facts.brokers.get(&broker.id);
+        problems.extend(broker_problem(broker, status));
+        let directories = status.iter().flat_map(|status| &status.directories);
+        problems.extend(directories.filter_map(|it| directory_problem(broker.id, it)));
+    }
+    // Only the leader knows the state of the voters.
+    if facts.quorum.leader.is_some() {
+        let voters = facts.quorum.voters.keys();
+        problems.extend(voters.filter(|id| !is_voter_online(facts, **id)).map(|id| {
+            let message = format!("voter {id} does not keep up with the metadata quorum");
+            let advice = "start the node, or check its metadata disk and its controller listener";
+            problem(Severity::Warning, kind::QUORUM, message, advice)
+        }));
+    }
+    problems
+}
+
+fn broker_problem(broker: &BrokerImage, status: Option<&BrokerStatus>) -> Option<Problem> {
+    let id = broker.id;
+    let (severity, kind, message, advice) = match status.map(|status| &status.problem) {
+        None if broker.fenced => (
+            Severity::Warning,
+            kind::BROKER_FENCED,
+            format!("broker {id} is fenced and does not respond"),
+            "start the broker, or decommission it if it will not return",
+        ),
+        None => (
+            Severity::Critical,
+            kind::BROKER_UNRESPONSIVE,
+            format!("broker {id} does not respond"),
+            "check that the broker runs, that its disks respond, and that the other brokers can reach its inter-broker listener",
+        ),
+        Some(_) if broker.fenced => (
+            Severity::Warning,
+            kind::BROKER_FENCED,
+            format!("broker {id} is running but fenced"),
+            "unless the broker is starting or stopping, check why its heartbeats do not reach the controller",
+        ),
+        Some(Some(reason)) => (
+            Severity::Warning,
+            kind::BROKER_NOT_READY,
+            format!("broker {id} is not ready: {}", shown(reason).up_to(500)),
+            "see the broker's log",
+        ),
+        Some(None) => return None,
+    };
+    Some(problem(severity, kind, message, advice))
+}
+
+fn directory_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<Problem> {
+    let (severity, kind, state, advice) = match directory.state {
+        DirectoryState::Failed => (
+            Severity::Critical,
+            kind::DISK_FAILED,
+            "has failed".to_owned(),
+            "repair or replace the disk, and restart the broker",
+        ),
+        DirectoryState::Stalled => (
+            Severity::Critical,
+            kind::DISK_STALLED,
+            "hangs".to_owned(),
+            "check the device and its mount; the broker resumes when the write completes",
+        ),
+        DirectoryState::Full => (
+            Severity::Critical,
+            kind::DISK_FULL,
+            "is full and rejects writes".to_owned(),
+            "free space or enlarge the disk; if it has space, the broker's log names the limit that was reached",
+        ),
+        DirectoryState::Online => {
+            let percent = directory.used_percent();
+            let percent = percent.filter(|percent| *percent >= NEARLY_FULL_PERCENT)?;
+            (
+                Severity::Warning,
+                kind::DISK_NEARLY_FULL,
+                format!("is on a disk that is {percent}% full"),
+                "enlarge the disk, shorten the retention, move replicas, or remove the directories that `milena log-dirs --list-strays` shows",
+            )
+        }
+    };
+    let path = shown(&directory.path);
+    let message = format!("directory {path} of broker {broker} {state}");
+    Some(problem(severity, kind, message, advice))
+}
+
+/// Whether a voter responds to the leader and has nearly all committed entries.
+pub(super) fn is_voter_online(facts: &Facts<'_>, id: BrokerId) -> bool {
+    let voter = facts.quorum.voters.get(&id);
+    facts.quorum.leader.is_some()
+        && voter.is_some_and(|voter| {
+            voter.lag <= LAG_MAX && voter.silence.is_some_and(|silence| silence < SILENCE_MAX)
+        })
+}
+
+/// Returns the problem that stopping a node would cause for the quorum.
+pub(super) fn quorum_blocker(facts: &Facts<'_>, node: BrokerId) -> Option<Problem> {
+    let voters = &facts.quorum.voters;
+    // The leader notices a stopped voter only after its silence; a broker's status shows it at once.
+    let is_reliable = |id: BrokerId| {
+        let is_broker = facts.image.brokers.contains_key(&id);
+        is_voter_online(facts, id) && (!is_broker || facts.is_broker_online(id))
+    };
+    let others = voters.keys().filter(|id| **id != node);
+    let remaining = others.filter(|id| is_reliable(**id)).count();
+    let total = voters.len();
+    if !voters.contains_key(&node) || 2 * remaining > total {
+        return None;
+    }
+    let message = format!(
+        "the metadata quorum would lose its majority: {remaining} of {total} voters would remain"
+    );
+    let (kind, advice) = if remaining + 1 == total {
+        let advice = "add voters until there are three, or accept the interruption with `--ignore no-redundancy`";
+        (kind::NO_REDUNDANCY, advice)
+    } else {
+        (kind::QUORUM, "wait until the other voters are online")
+    };
+    Some(problem(Severity::Critical, kind, message, advice))
+}

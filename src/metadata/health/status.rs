@@ -1,0 +1,125 @@
+//! The facts that a health check needs besides the metadata: the state of the quorum, and what each
+//! broker reports about itself.
+//!
+//! Brokers exchange [`BrokerStatus`] as JSON, so a release may add fields but must not rename any.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::image::Image;
+use milena_wire::model::{BrokerId, Offset};
+
+/// The state of the metadata quorum according to its leader.
+#[derive(Debug, Clone, Default)]
+pub struct QuorumFacts {
+    /// The leader, if it has responded and a majority of the voters confirms it.
+    pub leader: Option<BrokerId>,
+    /// The index of the last committed entry of the metadata log.
+    pub committed: u64,
+    pub voters: BTreeMap<BrokerId, VoterFacts>,
+}
+
+/// The replication state of one voter.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct VoterFacts {
+    /// The time since its last response to the leader, or `None` if it has not responded yet.
+    pub silence: Option<Duration>,
+    /// The number of committed entries that it lacks.
+    pub lag: u64,
+}
+
+impl QuorumFacts {
+    /// Returns why `image` may be outdated. It must have been loaded after these facts.
+    pub fn staleness(&self, image: &Image) -> Option<Staleness> {
+        if self.leader.is_none() {
+            return Some(Staleness::NoController);
+        }
+        let behind = self.committed.saturating_sub(image.version);
+        (behind > 0).then_some(Staleness::Behind(behind))
+    }
+}
+
+/// The reason why the metadata of a node may be outdated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Staleness {
+    NoController,
+    /// The node has not applied this many committed entries.
+    Behind(u64),
+}
+
+impl Staleness {
+    /// Returns a sentence about the view of `node`.
+    pub fn describe(self, node: BrokerId) -> String {
+        let cause = match self {
+            Staleness::NoController => "it cannot reach an active controller".to_owned(),
+            Staleness::Behind(entries) => {
+                format!("it has not applied the last {entries} metadata changes")
+            }
+        };
+        format!("the view of node {node} is stale, because {cause}")
+    }
+
+    /// Returns the action that ends the staleness.
+    pub fn advice(self) -> &'static str {
+        match self {
+            Staleness::NoController => {
+                "start a majority of the voters, or repair the network between them"
+            }
+            Staleness::Behind(_) => "wait until the node has caught up, or query another broker",
+        }
+    }
+}
+
+/// A broker's report on itself. It is empty if the broker runs a release without such reports.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BrokerStatus {
+    /// The reason why the broker is not ready.
+    pub problem: Option<String>,
+    pub directories: Vec<DirectoryStatus>,
+    /// Its replica of the requested partition, if that log is open.
+    pub replica: Option<ReplicaStatus>,
+}
+
+/// The state of one log directory, or of a stalled metadata directory.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DirectoryStatus {
+    pub path: String,
+    pub state: DirectoryState,
+    /// The size of its file system, or 0 if that is unknown.
+    pub total_bytes: u64,
+    pub free_bytes: u64,
+}
+
+impl DirectoryStatus {
+    /// Returns the usage of the file system, if its size is known.
+    pub fn used_percent(&self) -> Option<u64> {
+        let used = self.total_bytes.saturating_sub(self.free_bytes);
+        used.saturating_mul(100).checked_div(self.total_bytes)
+    }
+}
+
+/// Whether a directory accepts writes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DirectoryState {
+    #[default]
+    Online,
+    /// Writes are rejected for lack of space or of file descriptors.
+    Full,
+    /// A write has hung for `milena.disk.stall.timeout.ms`.
+    Stalled,
+    /// The directory is offline until the broker restarts.
+    Failed,
+}
+
+/// The state of one replica.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReplicaStatus {
+    /// The path of its log directory.
+    pub directory: String,
+    pub log_end_offset: Offset,
+}

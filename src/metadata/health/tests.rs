@@ -1,0 +1,286 @@
+use std::time::Duration;
+
+use expect_test::expect;
+
+use super::*;
+use crate::MetadataRecord;
+use crate::partition_status::describe_status;
+use milena_wire::model::{Offset, Uuid};
+
+const TOPIC: Uuid = Uuid([7; 16]);
+
+/// Three brokers that are also the voters, with one topic and `min.insync.replicas=2`.
+struct Cluster {
+    image: Image,
+    quorum: QuorumFacts,
+    brokers: BTreeMap<BrokerId, BrokerStatus>,
+}
+
+fn ids(ids: &[i32]) -> Vec<BrokerId> {
+    ids.iter().copied().map(BrokerId).collect()
+}
+
+impl Cluster {
+    /// Creates one partition from each list of replicas and ISR. The first ISR member leads.
+    fn new(partitions: &[(&[i32], &[i32])]) -> Cluster {
+        let mut cluster = Cluster {
+            image: Image::default(),
+            quorum: QuorumFacts::default(),
+            brokers: BTreeMap::new(),
+        };
+        cluster.quorum.leader = Some(BrokerId(1));
+        for id in ids(&[1, 2, 3]) {
+            cluster.add_broker(id);
+        }
+        cluster.image.replay(&MetadataRecord::Topic {
+            name: "t".to_owned(),
+            id: TOPIC,
+        });
+        for (partition, (replicas, isr)) in (0..).zip(partitions) {
+            cluster.image.replay(&MetadataRecord::Partition {
+                topic_id: TOPIC,
+                partition,
+                replicas: ids(replicas),
+                directories: Vec::new(),
+                isr: ids(isr),
+                leader: BrokerId(isr.first().copied().unwrap_or(-1)),
+                leader_epoch: 0,
+                partition_epoch: 0,
+            });
+        }
+        cluster
+    }
+
+    fn add_broker(&mut self, id: BrokerId) {
+        self.image.replay(&MetadataRecord::RegisterBroker {
+            id,
+            incarnation: Uuid([1; 16]),
+            broker_epoch: 1,
+            endpoints: Vec::new(),
+            rack: None,
+            directories: Vec::new(),
+        });
+        let status = BrokerStatus {
+            problem: None,
+            directories: vec![DirectoryStatus {
+                path: "/data".to_owned(),
+                state: DirectoryState::Online,
+                total_bytes: 100,
+                free_bytes: 60,
+            }],
+            replica: Some(ReplicaStatus {
+                directory: "/data".to_owned(),
+                log_end_offset: Offset(900),
+            }),
+        };
+        self.brokers.insert(id, status);
+        self.set_voter(id.0, 0, 0);
+    }
+
+    fn set_voter(&mut self, id: i32, silent_ms: u64, lag: u64) {
+        let silence = Some(Duration::from_millis(silent_ms));
+        let voter = VoterFacts { silence, lag };
+        self.quorum.voters.insert(BrokerId(id), voter);
+    }
+
+    fn status(&mut self, id: i32) -> &mut BrokerStatus {
+        self.brokers.get_mut(&BrokerId(id)).unwrap()
+    }
+
+    fn health(&self) -> ClusterHealth {
+        assess(&Facts {
+            node: BrokerId(1),
+            image: &self.image,
+            quorum: &self.quorum,
+            brokers: &self.brokers,
+            min_isr: &|_| 2,
+        })
+    }
+
+    fn problems(&self) -> Vec<String> {
+        let problems = self.health().problems.into_iter();
+        problems.map(|problem| problem.kind).collect()
+    }
+
+    /// Returns the kinds of the stop blockers of each node.
+    fn blockers(&self) -> Vec<String> {
+        let kinds = |node: NodeHealth| {
+            let kinds: Vec<String> = node.stop_blockers.into_iter().map(|it| it.kind).collect();
+            kinds.join(" ")
+        };
+        self.health().nodes.into_iter().map(kinds).collect()
+    }
+
+    fn explain(&self) -> String {
+        let topic = self.image.topic("t").unwrap();
+        let (state, advice) =
+            describe_status(&self.image, topic, 0, 2, Some(&self.brokers)).unwrap();
+        format!("{state}\n{}\n", advice.unwrap_or_default())
+    }
+}
+
+const ALL: &[i32] = &[1, 2, 3];
+
+#[test]
+fn every_node_of_a_healthy_cluster_is_safe_to_stop() {
+    let cluster = Cluster::new(&[(ALL, ALL)]);
+    assert_eq!(cluster.blockers(), ["", "", ""]);
+    expect![[r#"
+        The cluster is healthy.
+
+        Brokers:     3 of 3 online
+        Quorum:      leader 1, 3 of 3 voters online
+        Partitions:  1 in total, 0 offline, 0 under min ISR, 0 under-replicated
+        Disks:       at most 40% used
+    "#]]
+    .assert_eq(&cluster.health().to_string());
+}
+
+#[test]
+fn partition_problems_are_counted_and_ordered_by_severity() {
+    let cluster = Cluster::new(&[(ALL, &[1, 2]), (ALL, &[1]), (ALL, &[])]);
+    expect![[r#"
+        The cluster is not healthy.
+
+        Brokers:     3 of 3 online
+        Quorum:      leader 1, 3 of 3 voters online
+        Partitions:  3 in total, 1 offline, 1 under min ISR, 2 under-replicated
+        Disks:       at most 40% used
+
+        critical [offline]: 1 partition without a leader
+          including: t-2
+          advice: `milena why partition TOPIC-N` shows the cause
+
+        critical [under-min-isr]: 1 partition with fewer than min.insync.replicas in sync; writes with acks=all are rejected
+          including: t-1
+          advice: `milena why partition TOPIC-N` shows the cause
+
+        warning [under-replicated]: 2 partitions with a replica outside the ISR
+          including: t-0, t-1
+          advice: `milena why partition TOPIC-N` shows the cause
+    "#]]
+    .assert_eq(&cluster.health().to_string());
+    assert_eq!(
+        cluster.blockers(),
+        ["offline under-min-isr", "under-min-isr", ""]
+    );
+    // An offline partition does not count, or brokers that start together would wait for each other.
+    let nodes = cluster.health().nodes.into_iter();
+    let out_of_sync: Vec<usize> = nodes.map(|node| node.replicas_out_of_sync).collect();
+    assert_eq!(out_of_sync, [0, 1, 2]);
+}
+
+#[test]
+fn a_broker_that_has_failed_counts_before_it_is_fenced() {
+    let mut cluster = Cluster::new(&[(ALL, ALL)]);
+    cluster.brokers.remove(&BrokerId(3));
+    assert_eq!(cluster.problems(), [kind::BROKER_UNRESPONSIVE]);
+    let blocked = "quorum under-min-isr";
+    assert_eq!(cluster.blockers(), [blocked, blocked, ""]);
+}
+
+#[test]
+fn a_silent_or_lagging_voter_blocks_the_other_voters() {
+    for (silent_ms, lag) in [(1_000, 0), (0, 1_001)] {
+        let mut cluster = Cluster::new(&[]);
+        cluster.set_voter(3, silent_ms, lag);
+        assert_eq!(cluster.problems(), [kind::QUORUM]);
+        assert_eq!(cluster.blockers(), ["quorum", "quorum", ""]);
+        // Two of four voters are not a majority either, but three of five are.
+        cluster.set_voter(4, 0, 0);
+        assert_eq!(cluster.blockers(), ["quorum", "quorum", "", "quorum"]);
+        cluster.set_voter(5, 0, 0);
+        assert_eq!(cluster.blockers(), ["", "", "", "", ""]);
+    }
+}
+
+#[test]
+fn missing_redundancy_blocks_a_stop_unless_it_is_ignored() {
+    let mut cluster = Cluster::new(&[(&[1], &[1]), (&[2, 3], &[2])]);
+    assert_eq!(cluster.blockers(), ["no-redundancy", "offline", ""]);
+    let mut health = cluster.health();
+    health.ignore(&[kind::NO_REDUNDANCY.to_owned()]);
+    let safe: Vec<bool> = health
+        .nodes
+        .iter()
+        .map(NodeHealth::is_safe_to_stop)
+        .collect();
+    assert_eq!(safe, [true, false, true]);
+    cluster.quorum.voters.remove(&BrokerId(2));
+    assert_eq!(cluster.blockers()[2], "no-redundancy");
+}
+
+#[test]
+fn a_replica_that_is_being_added_is_only_a_notice() {
+    let mut cluster = Cluster::new(&[(ALL, &[1, 2])]);
+    cluster
+        .image
+        .replay(&MetadataRecord::PartitionReassignment {
+            topic_id: TOPIC,
+            partition: 0,
+            adding: ids(&[3]),
+            removing: Vec::new(),
+        });
+    assert_eq!(cluster.problems(), [kind::REASSIGNMENT]);
+    assert!(cluster.health().is_healthy());
+}
+
+#[test]
+fn a_stale_view_is_never_healthy_or_safe() {
+    let mut cluster = Cluster::new(&[(ALL, ALL)]);
+    cluster.quorum.committed = 1;
+    assert_eq!(cluster.problems(), [kind::STALE_VIEW]);
+    cluster.image.version = 1;
+    assert!(cluster.health().is_healthy());
+    cluster.quorum.leader = None;
+    let mut health = cluster.health();
+    health.ignore(&kind::IGNORABLE.map(str::to_owned));
+    assert!(health.is_stale && !health.is_healthy());
+    assert!(!health.nodes.iter().any(NodeHealth::is_safe_to_stop));
+}
+
+#[test]
+fn each_state_of_a_directory_is_reported() {
+    let mut cluster = Cluster::new(&[]);
+    for (state, free_bytes, expected) in [
+        (DirectoryState::Online, 11, None),
+        (DirectoryState::Online, 10, Some(kind::DISK_NEARLY_FULL)),
+        (DirectoryState::Full, 0, Some(kind::DISK_FULL)),
+        (DirectoryState::Stalled, 50, Some(kind::DISK_STALLED)),
+        (DirectoryState::Failed, 50, Some(kind::DISK_FAILED)),
+    ] {
+        let directory = &mut cluster.status(2).directories[0];
+        directory.state = state;
+        directory.free_bytes = free_bytes;
+        assert_eq!(cluster.problems(), expected.as_slice());
+    }
+}
+
+#[test]
+fn an_explanation_distinguishes_a_lagging_follower_from_a_full_disk() {
+    let mut cluster = Cluster::new(&[(ALL, &[1, 2])]);
+    cluster.status(3).replica.as_mut().unwrap().log_end_offset = Offset(400);
+    expect![[r#"
+        leader 1, ISR [1, 2]; broker 3 is lagging by 500 offsets
+        wait for broker 3 to catch up; if the lag does not shrink, check the follower's log, its disk, the network and the replication throttles
+    "#]]
+    .assert_eq(&cluster.explain());
+    cluster.status(3).directories[0].state = DirectoryState::Full;
+    expect![[r#"
+        leader 1, ISR [1, 2]; broker 3 has its replica on a full disk (/data)
+        free space on the disk of broker 3, or enlarge it; writes resume automatically
+    "#]]
+    .assert_eq(&cluster.explain());
+}
+
+#[test]
+fn an_explanation_reports_the_faults_of_isr_members() {
+    let mut cluster = Cluster::new(&[(ALL, ALL)]);
+    cluster.status(1).directories[0].state = DirectoryState::Stalled;
+    cluster.brokers.remove(&BrokerId(2));
+    expect![[r#"
+        leader 1, ISR [1, 2, 3]; broker 1 has a directory that hangs (/data); broker 2 does not respond
+        check the device and the mount of broker 1; the broker gives up its leaderships until the write completes; check whether the process or the disk of broker 2 hangs; the controller fences a broker when its heartbeats stop
+    "#]]
+    .assert_eq(&cluster.explain());
+}

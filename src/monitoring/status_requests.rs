@@ -1,0 +1,75 @@
+//! Executes the status requests of clients, which `api::node_status` has authorized.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Serialize;
+use tokio::time::timeout;
+
+use super::BrokerView;
+use super::reports::Reporter;
+use milena_actors::log_dir::stray_removal::RemoveStrayError;
+use milena_api::node_report::Refused;
+use milena_wire::model::health::{StatusRequest, StrayDirectory};
+use milena_wire::model::{ErrorCode, Uuid, shown_path};
+
+/// The timeout for listing or deleting directories. It is below the default request timeout.
+const DISK_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// Returns the encoded response to a request.
+pub(super) async fn execute(node: Reporter, request: StatusRequest) -> Result<Vec<u8>, Refused> {
+    let unavailable = |reason| refused(ErrorCode::BrokerNotAvailable, reason);
+    let view = node.view.load_full();
+    let view = view.ok_or_else(|| unavailable("the broker is not running"))?;
+    match request {
+        StatusRequest::Staleness => encode(&node.staleness().await),
+        StatusRequest::Health => {
+            let health = node.cluster_health().await;
+            encode(&health.ok_or_else(|| unavailable("too many health checks are in progress"))?)
+        }
+        StatusRequest::ListStrays => encode(&list_strays(&view).await?),
+        StatusRequest::RemoveStray(path) => encode(&remove_stray(&view, path.into()).await?),
+    }
+}
+
+async fn list_strays(view: &BrokerView) -> Result<Vec<StrayDirectory>, Refused> {
+    let image = view.image.load_full();
+    let strays = timeout(DISK_TIMEOUT, view.log_dirs.list_strays(&image)).await;
+    strays
+        .map_err(|_| refused(ErrorCode::RequestTimedOut, "a disk does not respond"))?
+        .map_err(|error| refused(ErrorCode::KafkaStorageError, error))
+}
+
+async fn remove_stray(view: &BrokerView, path: PathBuf) -> Result<(), Refused> {
+    let log_dirs = Arc::clone(&view.log_dirs);
+    let image = view.image.load_full();
+    let unique = Uuid::from_random((view.peers.random)());
+    // A task, so that the removal continues after a timeout.
+    let removal = actix_rt::spawn(async move {
+        log_dirs.remove_stray(&image, &path, unique).await?;
+        let path = shown_path(&path);
+        log::warn!("deleted the stray directory {path} at the request of an operator");
+        Ok(())
+    });
+    match timeout(DISK_TIMEOUT, removal).await {
+        Ok(Ok(Ok(()))) => Ok(()),
+        Ok(Ok(Err(error @ RemoveStrayError::NotStray))) => {
+            Err(refused(ErrorCode::InvalidRequest, error))
+        }
+        Ok(Ok(Err(error))) => Err(refused(ErrorCode::KafkaStorageError, error)),
+        Ok(Err(_)) | Err(_) => Err(refused(
+            ErrorCode::RequestTimedOut,
+            "the directory is still being deleted",
+        )),
+    }
+}
+
+fn encode(response: &impl Serialize) -> Result<Vec<u8>, Refused> {
+    serde_json::to_vec(response).map_err(|error| refused(ErrorCode::UnknownServerError, error))
+}
+
+fn refused(code: ErrorCode, reason: impl ToString) -> Refused {
+    let reason = reason.to_string();
+    Refused { code, reason }
+}

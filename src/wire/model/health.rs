@@ -1,0 +1,232 @@
+//! The requests and results of `milena cluster health` and of the commands for stray directories.
+//!
+//! They travel as JSON, so that a release can add fields. The broker builds the messages, so a
+//! client can also show problems of a kind that it does not know.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{BrokerId, Timestamp};
+
+/// A request for the status of a broker or of its cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StatusRequest {
+    /// Returns the reason why the broker's metadata is stale, as an `Option<String>`.
+    Staleness,
+    /// Returns the [`ClusterHealth`].
+    Health,
+    /// Returns the broker's [`StrayDirectory`] list.
+    ListStrays,
+    /// Deletes the stray directory with this path.
+    RemoveStray(String),
+}
+
+/// The values of [`Problem::kind`]. Scripts depend on them.
+pub mod kind {
+    pub const STALE_VIEW: &str = "stale-view";
+    pub const BROKER_FENCED: &str = "broker-fenced";
+    pub const BROKER_UNRESPONSIVE: &str = "broker-unresponsive";
+    pub const BROKER_NOT_READY: &str = "broker-not-ready";
+    pub const QUORUM: &str = "quorum";
+    pub const OFFLINE: &str = "offline";
+    pub const UNDER_MIN_ISR: &str = "under-min-isr";
+    pub const UNDER_REPLICATED: &str = "under-replicated";
+    pub const DISK_FAILED: &str = "disk-failed";
+    pub const DISK_STALLED: &str = "disk-stalled";
+    pub const DISK_FULL: &str = "disk-full";
+    pub const DISK_NEARLY_FULL: &str = "disk-nearly-full";
+    pub const NO_REDUNDANCY: &str = "no-redundancy";
+    pub const REASSIGNMENT: &str = "reassignment";
+    pub const MAINTENANCE: &str = "maintenance";
+
+    /// The kinds that a check may ignore. A stale view invalidates every other result.
+    pub const IGNORABLE: [&str; 12] = [
+        BROKER_FENCED,
+        BROKER_UNRESPONSIVE,
+        BROKER_NOT_READY,
+        QUORUM,
+        OFFLINE,
+        UNDER_MIN_ISR,
+        UNDER_REPLICATED,
+        DISK_FAILED,
+        DISK_STALLED,
+        DISK_FULL,
+        DISK_NEARLY_FULL,
+        NO_REDUNDANCY,
+    ];
+}
+
+/// The impact of a problem, from the highest to the lowest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Clients are affected, or the state is unknown.
+    Critical,
+    /// Redundancy is reduced, or clients will be affected soon.
+    Warning,
+    /// The cluster is healthy regardless.
+    Notice,
+}
+
+/// One finding of a health check.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Problem {
+    /// One of the constants in [`kind`].
+    pub kind: String,
+    pub severity: Severity,
+    pub message: String,
+    /// The first few affected partitions, as `topic-index`.
+    pub partitions: Vec<String>,
+    pub advice: String,
+}
+
+/// The state of one broker or voter.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct NodeHealth {
+    pub id: BrokerId,
+    pub is_broker: bool,
+    pub is_voter: bool,
+    /// Whether it responds and is not fenced.
+    pub is_online: bool,
+    pub replicas: usize,
+    /// Its replicas that are outside the ISR of a partition with a leader, without those that a
+    /// reassignment is still adding.
+    pub replicas_out_of_sync: usize,
+    /// The problems that stopping it would cause.
+    pub stop_blockers: Vec<Problem>,
+}
+
+/// The health of a cluster, as one node sees it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ClusterHealth {
+    pub reported_by: BrokerId,
+    /// Whether the metadata of that node may be outdated. The counts are then the last known ones.
+    pub is_stale: bool,
+    /// The active controller, if a majority of the voters confirms it.
+    pub quorum_leader: Option<BrokerId>,
+    pub partitions: usize,
+    pub offline_partitions: usize,
+    pub under_min_isr_partitions: usize,
+    pub under_replicated_partitions: usize,
+    /// The usage of the fullest disk that a broker has reported.
+    pub disk_used_percent_max: Option<u64>,
+    /// The brokers and voters, ordered by id.
+    pub nodes: Vec<NodeHealth>,
+    /// The problems, the most severe first.
+    pub problems: Vec<Problem>,
+}
+
+impl ClusterHealth {
+    /// Whether there are no problems other than notices.
+    pub fn is_healthy(&self) -> bool {
+        are_notices(&self.problems)
+    }
+
+    pub fn node(&self, id: BrokerId) -> Option<&NodeHealth> {
+        self.nodes.iter().find(|node| node.id == id)
+    }
+
+    /// Turns the problems of these kinds into notices.
+    pub fn ignore(&mut self, kinds: &[String]) {
+        let blockers = self.nodes.iter_mut().map(|node| &mut node.stop_blockers);
+        for problems in blockers.chain([&mut self.problems]) {
+            for problem in problems.iter_mut().filter(|it| kinds.contains(&it.kind)) {
+                problem.severity = Severity::Notice;
+            }
+            problems.sort_by_key(|problem| problem.severity);
+        }
+    }
+
+    /// Returns how many of the nodes with a role are online, as in `2 of 3`.
+    pub fn online(&self, has_role: fn(&NodeHealth) -> bool) -> String {
+        let nodes = || self.nodes.iter().filter(|node| has_role(node));
+        let online = nodes().filter(|node| node.is_online).count();
+        format!("{online} of {}", nodes().count())
+    }
+}
+
+impl NodeHealth {
+    /// Whether the node can be stopped without making partitions or the quorum unavailable.
+    pub fn is_safe_to_stop(&self) -> bool {
+        are_notices(&self.stop_blockers)
+    }
+}
+
+fn are_notices(problems: &[Problem]) -> bool {
+    problems.iter().all(|it| it.severity == Severity::Notice)
+}
+
+/// Shows the verdict, a summary and the problems.
+impl fmt::Display for ClusterHealth {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_stale {
+            let node = self.reported_by;
+            writeln!(f, "The health of the cluster is unknown.\n")?;
+            writeln!(f, "The last state known to node {node}:")?;
+        } else if self.is_healthy() {
+            writeln!(f, "The cluster is healthy.\n")?;
+        } else {
+            writeln!(f, "The cluster is not healthy.\n")?;
+        }
+        writeln!(f, "Brokers:     {} online", self.online(|it| it.is_broker))?;
+        let voters = self.online(|it| it.is_voter);
+        match self.quorum_leader {
+            Some(leader) => writeln!(f, "Quorum:      leader {leader}, {voters} voters online")?,
+            None => writeln!(f, "Quorum:      no known leader")?,
+        }
+        writeln!(
+            f,
+            "Partitions:  {} in total, {} offline, {} under min ISR, {} under-replicated",
+            self.partitions,
+            self.offline_partitions,
+            self.under_min_isr_partitions,
+            self.under_replicated_partitions
+        )?;
+        if let Some(percent) = self.disk_used_percent_max {
+            writeln!(f, "Disks:       at most {percent}% used")?;
+        }
+        self.problems.iter().try_for_each(|it| write!(f, "\n{it}"))
+    }
+}
+
+/// Shows whether the node is safe to stop, and why not.
+impl fmt::Display for NodeHealth {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let role = if self.is_broker { "Broker" } else { "Node" };
+        let not = if self.is_safe_to_stop() { "" } else { "not " };
+        writeln!(f, "{role} {} is {not}safe to stop.", self.id)?;
+        let mut blockers = self.stop_blockers.iter();
+        blockers.try_for_each(|it| write!(f, "\n{it}"))
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let severity = match self.severity {
+            Severity::Critical => "critical",
+            Severity::Warning => "warning",
+            Severity::Notice => "notice",
+        };
+        writeln!(f, "{severity} [{}]: {}", self.kind, self.message)?;
+        if !self.partitions.is_empty() {
+            writeln!(f, "  including: {}", self.partitions.join(", "))?;
+        }
+        writeln!(f, "  advice: {}", self.advice)
+    }
+}
+
+/// A partition directory that its broker does not use.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct StrayDirectory {
+    pub path: String,
+    /// The total size of its files.
+    pub size_bytes: u64,
+    /// The time of the last write to one of its files, if the disk records it.
+    pub modified: Option<Timestamp>,
+    /// Why the broker does not use it.
+    pub reason: String,
+}
