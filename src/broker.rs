@@ -102,6 +102,7 @@ use milena_actors::quorum::metadata::{MetadataActor, MetadataChanged, TakeDelete
 use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
 use milena_actors::runtime::placement::Placement;
 use milena_api::authorization::Authorization;
+use milena_api::client_metrics::ClientMetrics;
 use milena_api::throttling::ConnectionRateLimiter;
 use milena_metadata::Image;
 use milena_net::listener::Listener;
@@ -261,6 +262,7 @@ impl Broker {
             registration: startup::registration(&config, incarnation, &disks, &bound),
             image,
             authorization,
+            client_metrics: Arc::new(ClientMetrics::new(&config.tables(), world.clock)),
             shutdown: Shutdown::new(),
             quota: parts.quota,
             is_broker: config.is_broker(),
@@ -424,6 +426,7 @@ impl Running {
             image: Arc::clone(&self.image),
             clock: world.clock,
         });
+        self.quorum.serve_admin_requests(&parts);
         let acceptors = acceptors(&self.threads.list(), &parts);
         let network = Arc::clone(&world.network);
         self.open_listeners(config, network, bound, Arc::clone(&acceptors));

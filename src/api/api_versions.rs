@@ -5,6 +5,7 @@
 use super::gateway::{Gateway, StaticConfig};
 use super::request_context::{ClientSoftware, RequestContext};
 use super::table;
+use milena_metadata::Image;
 use milena_metadata::controller::FEATURES;
 use milena_wire::message;
 use milena_wire::model::ErrorCode;
@@ -55,9 +56,7 @@ pub(super) async fn handle(
             })
             .collect(),
     });
-    if version >= FIRST_WITH_FEATURES {
-        add_features(gateway, version, &mut response);
-    }
+    add_features(&gateway.image.load(), version, &mut response);
     response
 }
 
@@ -112,8 +111,11 @@ pub(super) fn advertised(row: &table::Row) -> ApiVersion {
     })
 }
 
-fn add_features(gateway: &Gateway, version: i16, response: &mut ApiVersionsResponse) {
-    let image = gateway.image.load();
+/// Adds the supported and the finalized features, if the version has them.
+pub(super) fn add_features(image: &Image, version: i16, response: &mut ApiVersionsResponse) {
+    if version < FIRST_WITH_FEATURES {
+        return;
+    }
     response.supported_features = FEATURES
         .iter()
         .filter(|(_, min, _)| version >= FIRST_WITH_MINIMUM_ZERO || *min > 0)

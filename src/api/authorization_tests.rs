@@ -64,6 +64,9 @@ macro_rules! cases {
 /// Requests that need no permission or have their own rules.
 const OPEN: &[&str] = &[
     "ApiVersionsRequest",
+    // As in Kafka, any authenticated client may report its metrics.
+    "GetTelemetrySubscriptionsRequest",
+    "PushTelemetryRequest",
     // Authentication precedes authorization.
     "SaslHandshakeRequest",
     "SaslAuthenticateRequest",
@@ -227,6 +230,8 @@ const CASES: &[Case] = cases! {
         name: "t".into(), partition_indexes: vec![0] })] } => DescribeProducersResponse
         needs &[(Read, T)], else TopicAuthorizationFailed;
     UnregisterBrokerRequest 0 { broker_id: 9 } => UnregisterBrokerResponse
+        needs &[(Alter, Cluster)], else ClusterAuthorizationFailed;
+    UnregisterControllerRequest 0 { controller_id: 9 } => UnregisterControllerResponse
         needs &[(Alter, Cluster)], else ClusterAuthorizationFailed;
     DescribeTransactionsRequest 0 { transactional_ids: vec!["x".into()] } => DescribeTransactionsResponse
         needs &[(Describe, X)], else TransactionalIdAuthorizationFailed;

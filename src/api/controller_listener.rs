@@ -2,17 +2,20 @@
 //! send to a controller, and Milena's own node-to-node request.
 //!
 //! Each connection has a [`ControllerDispatcher`]. The node request is advertised only here, and
-//! fails with UNSUPPORTED_VERSION on all other listeners. Invariant: nothing here requires a
-//! running broker, because the broker cannot start without the quorum.
+//! fails with UNSUPPORTED_VERSION on all other listeners. Admin requests (KIP-919) go to the
+//! broker's handlers, which forward changes to the active controller. Invariant: only those
+//! requests wait for the node to finish starting, because it cannot start without the quorum.
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::sync::watch;
 
 use super::admin::{describe_cluster, describe_quorum, raft_voters};
 use super::authorization::Authorization;
-use super::gateway::QuorumClient;
+use super::gateway::{Gateway, QuorumClient};
 use super::node_request::respond;
 pub use super::node_request::{NODE_REQUEST, NODE_REQUEST_VERSIONS, Refused, read_node_response};
 use super::request_context::{
@@ -20,6 +23,7 @@ use super::request_context::{
 };
 use super::{api_versions, dispatch, handler, table};
 use milena_actors::runtime::clock::Clock;
+use milena_metadata::Image;
 use milena_net::{LocalBoxFuture, Reply, Service};
 use milena_wire::message;
 use milena_wire::model::{ClusterId, ErrorCode};
@@ -30,7 +34,7 @@ use milena_wire::protocol::messages::{
 };
 use milena_wire::protocol::{RequestHead, api_key, parse_request};
 
-/// The Kafka requests that this listener serves.
+/// The Kafka requests that this listener serves as soon as it is open.
 const SERVED: [i16; 5] = [
     api_key::API_VERSIONS,
     api_key::DESCRIBE_QUORUM,
@@ -38,6 +42,35 @@ const SERVED: [i16; 5] = [
     api_key::ADD_RAFT_VOTER,
     api_key::REMOVE_RAFT_VOTER,
 ];
+
+/// The other admin requests of Kafka's controllers, which need the node's [`Gateway`].
+const ADMIN: &[i16] = &[
+    api_key::CREATE_TOPICS,
+    api_key::DELETE_TOPICS,
+    api_key::DESCRIBE_ACLS,
+    api_key::CREATE_ACLS,
+    api_key::DELETE_ACLS,
+    api_key::DESCRIBE_CONFIGS,
+    api_key::ALTER_CONFIGS,
+    api_key::CREATE_PARTITIONS,
+    api_key::CREATE_DELEGATION_TOKEN,
+    api_key::RENEW_DELEGATION_TOKEN,
+    api_key::EXPIRE_DELEGATION_TOKEN,
+    api_key::DESCRIBE_DELEGATION_TOKEN,
+    api_key::ELECT_LEADERS,
+    api_key::INCREMENTAL_ALTER_CONFIGS,
+    api_key::ALTER_PARTITION_REASSIGNMENTS,
+    api_key::LIST_PARTITION_REASSIGNMENTS,
+    api_key::ALTER_CLIENT_QUOTAS,
+    api_key::DESCRIBE_USER_SCRAM_CREDENTIALS,
+    api_key::ALTER_USER_SCRAM_CREDENTIALS,
+    api_key::UPDATE_FEATURES,
+    api_key::UNREGISTER_BROKER,
+    api_key::UNREGISTER_CONTROLLER,
+];
+
+/// How long an admin request waits for the node to finish starting.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The requests that `sasl` handles before they reach this dispatcher.
 const LOGIN: [i16; 2] = [api_key::SASL_HANDSHAKE, api_key::SASL_AUTHENTICATE];
@@ -51,6 +84,15 @@ pub trait NodeRequestHandler: QuorumClient {
     fn handle(&self, request: Bytes) -> LocalBoxFuture<'static, Result<Vec<u8>, Refused>>;
 }
 
+/// Provides the dependencies of the admin handlers on a node that has started.
+pub trait GatewaySource: Send + Sync {
+    /// Returns the published metadata image.
+    fn image(&self) -> Arc<Image>;
+
+    /// Creates a gateway for one request on the current thread.
+    fn gateway(&self) -> Rc<Gateway>;
+}
+
 /// Serves one connection to the controller listener.
 pub struct ControllerDispatcher {
     pub node: Rc<dyn NodeRequestHandler>,
@@ -59,6 +101,8 @@ pub struct ControllerDispatcher {
     /// The authorizer, if configured. Until the node has the cluster's metadata, only super users
     /// are authorized.
     pub authorization: Option<Arc<Authorization>>,
+    /// The dependencies of the admin handlers; `None` while the node starts or stops.
+    pub gateway: watch::Receiver<Option<Arc<dyn GatewaySource>>>,
 }
 
 impl ControllerDispatcher {
@@ -113,7 +157,7 @@ impl Service for ControllerDispatcher {
     fn call(&self, frame: Bytes) -> LocalBoxFuture<'static, Reply> {
         let node = Rc::clone(&self.node);
         let clock = self.clock;
-        let head = match parse_request(frame) {
+        let head = match parse_request(frame.clone()) {
             Ok(head) => head,
             Err(error) => return Box::pin(std::future::ready(Reply::Close(error.to_string()))),
         };
@@ -126,18 +170,37 @@ impl Service for ControllerDispatcher {
             let response = node.handle(head.body);
             return Box::pin(async move { respond(head.correlation_id, response.await) });
         }
+        if ADMIN.contains(&head.api_key) {
+            let connection = Rc::clone(&self.connection);
+            return Box::pin(serve_admin(self.gateway.clone(), connection, frame));
+        }
+        let image = self.gateway.borrow().as_ref().map(|it| it.image());
         let context = self.context(table::find(head.api_key).map_or("", |row| row.name));
         Box::pin(async move {
-            let result = serve_client(node.as_ref(), clock, head, &context).await;
+            let result = serve_client(node.as_ref(), clock, image.as_deref(), head, &context).await;
             result.unwrap_or_else(|refused| refused)
         })
     }
 }
 
-/// Handles one of the Kafka requests in [`SERVED`].
+/// Passes one of the requests in [`ADMIN`] to the broker's handler.
+async fn serve_admin(
+    mut gateway: watch::Receiver<Option<Arc<dyn GatewaySource>>>,
+    connection: Rc<Connection>,
+    frame: Bytes,
+) -> Reply {
+    let started = async { gateway.wait_for(Option::is_some).await.ok()?.clone() };
+    match tokio::time::timeout(STARTUP_TIMEOUT, started).await {
+        Ok(Some(source)) => dispatch::dispatch(source.gateway(), connection, frame).await,
+        _ => Reply::Close("this node is starting or stopping, and serves no admin requests".into()),
+    }
+}
+
+/// Handles one of the Kafka requests in [`SERVED`]. `image` is `None` until the node has started.
 async fn serve_client(
     node: &dyn NodeRequestHandler,
     clock: Clock,
+    image: Option<&Image>,
     head: RequestHead,
     context: &RequestContext,
 ) -> Result<Reply, Reply> {
@@ -188,22 +251,28 @@ async fn serve_client(
         }
         _ => {
             handler::decode::<ApiVersionsRequest>(head)?;
-            handler::respond(id, version, &versions())
+            handler::respond(id, version, &versions(image, version))
         }
     })
 }
 
-fn versions() -> ApiVersionsResponse {
-    let rows = SERVED
+fn versions(image: Option<&Image>, version: i16) -> ApiVersionsResponse {
+    let served = [&SERVED[..], &LOGIN, ADMIN].concat();
+    let rows = table::API_TABLE
         .iter()
-        .chain(&LOGIN)
-        .filter_map(|key| table::find(*key));
+        .filter(|row| served.contains(&row.key));
     let ours = message!(ApiVersion {
         api_key: NODE_REQUEST,
         min_version: NODE_REQUEST_VERSIONS.0,
         max_version: NODE_REQUEST_VERSIONS.1,
     });
-    message!(ApiVersionsResponse {
+    let mut response = message!(ApiVersionsResponse {
         api_keys: rows.map(api_versions::advertised).chain([ours]).collect(),
-    })
+    });
+    api_versions::add_features(image.unwrap_or(&Image::default()), version, &mut response);
+    if image.is_none() {
+        // Tells clients that the finalized levels are unknown.
+        response.finalized_features_epoch = -1;
+    }
+    response
 }

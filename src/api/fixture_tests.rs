@@ -314,6 +314,10 @@ impl Fixture {
             image,
             data: Rc::new(no_partitions(tables.clone())),
             quotas: Arc::new(ClientQuotas::new(&tables)),
+            client_metrics: Arc::new(crate::client_metrics::ClientMetrics::new(
+                &tables,
+                Clock::simulated(Timestamp(0)),
+            )),
             config: Arc::new(StaticConfig::new("cluster".into(), BrokerId(1), tables)),
             authorization: None,
             controller: Rc::clone(&controller) as Rc<dyn ControllerClient>,

@@ -11,6 +11,7 @@
 mod admin;
 mod api_versions;
 pub mod authorization;
+pub mod client_metrics;
 mod cluster_view;
 pub mod controller_listener;
 mod data;

@@ -6,6 +6,7 @@
 //! authenticates.
 
 use std::cell::{Cell, Ref, RefCell};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -49,6 +50,10 @@ pub struct Connection {
     pub client_host: Arc<str>,
     /// `client_host` with a leading slash, as Kafka shows the hosts of group members.
     pub shown_host: Arc<str>,
+    /// The client's port, if it is connected through a socket.
+    pub client_port: Option<u16>,
+    /// Whether a controller listener accepted the connection.
+    pub(super) is_to_controller: bool,
     principal: RefCell<Principal>,
     impersonator: Option<Impersonator>,
     by_token: Cell<bool>,
@@ -67,6 +72,8 @@ impl Connection {
             listener: listener.into(),
             shown_host: format!("/{client_host}").into(),
             client_host,
+            client_port: None,
+            is_to_controller: false,
             principal: RefCell::new(Principal::anonymous()),
             impersonator: None,
             by_token: Cell::new(false),
@@ -75,6 +82,22 @@ impl Connection {
             follows: Cell::new(false),
             another: Notify::new(),
             throttle: Throttle::default(),
+        }
+    }
+
+    /// Creates an unauthenticated connection from a socket on a broker listener.
+    pub fn accepted(listener: impl Into<Arc<str>>, peer: SocketAddr) -> Connection {
+        Connection {
+            client_port: Some(peer.port()),
+            ..Connection::anonymous(listener, peer.ip().to_string())
+        }
+    }
+
+    /// Creates an unauthenticated connection from a socket on a controller listener.
+    pub fn accepted_by_controller(peer: SocketAddr) -> Connection {
+        Connection {
+            is_to_controller: true,
+            ..Connection::accepted("CONTROLLER", peer)
         }
     }
 

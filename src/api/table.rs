@@ -76,6 +76,8 @@ macro_rules! served_requests {
             ListTransactionsRequest             0..=2  transactions::list_transactions::handle;
             ConsumerGroupHeartbeatRequest       0..=1  groups::consumer_group_heartbeat::handle;
             ConsumerGroupDescribeRequest        0..=1  groups::consumer_group_describe::handle;
+            GetTelemetrySubscriptionsRequest    0..=0  client_metrics::get_subscriptions;
+            PushTelemetryRequest                0..=0  client_metrics::push;
             ListConfigResourcesRequest          0..=1  admin::list_config_resources::handle;
             DescribeTopicPartitionsRequest      0..=0  admin::describe_topic_partitions::handle;
             AddRaftVoterRequest                 0..=1  admin::raft_voters::add;
@@ -85,6 +87,7 @@ macro_rules! served_requests {
             WriteShareGroupStateRequest         0..=1  groups::share_state::write;
             DeleteShareGroupStateRequest        0..=0  groups::share_state::delete;
             ReadShareGroupStateSummaryRequest   0..=1  groups::share_state::read_summary;
+            UnregisterControllerRequest         0..=0  admin::unregister_controller::handle;
         }
     };
 }

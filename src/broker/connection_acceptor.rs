@@ -31,6 +31,8 @@ use milena_actors::runtime::connection::{ConnectionActor, Opening};
 use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
 use milena_actors::transactions::router::TransactionRouter;
 use milena_api::authorization::Authorization;
+use milena_api::client_metrics::ClientMetrics;
+use milena_api::controller_listener::GatewaySource;
 use milena_api::data_path::{DataLimits, DataPath};
 use milena_api::dispatch::Dispatcher;
 use milena_api::faults::{ConnectionFaults, NodeFaults};
@@ -69,6 +71,7 @@ pub(super) struct AcceptorParts {
     pub(super) facts: Arc<StaticConfig>,
     pub(super) authorization: Option<Arc<Authorization>>,
     pub(super) quotas: Arc<ClientQuotas>,
+    pub(super) client_metrics: Arc<ClientMetrics>,
     pub(super) controller: Recipient<ControllerRequest>,
     pub(super) quorum: Recipient<QuorumStatus>,
     pub(super) members: Recipient<ChangeMember>,
@@ -210,6 +213,7 @@ impl ConnectionAcceptor {
             config: parts.facts,
             authorization: parts.authorization,
             quotas: parts.quotas,
+            client_metrics: parts.client_metrics,
             controller: Rc::new(Controller(parts.controller)),
             quorum: Rc::new(QuorumState {
                 status: parts.quorum,
@@ -239,6 +243,16 @@ impl ConnectionAcceptor {
             on_panic: parts.on_panic,
             faults: parts.faults,
         }
+    }
+}
+
+impl GatewaySource for AcceptorParts {
+    fn image(&self) -> Arc<Image> {
+        self.image.load_full()
+    }
+
+    fn gateway(&self) -> Rc<Gateway> {
+        ConnectionAcceptor::new(self.clone()).gateway
     }
 }
 
@@ -298,8 +312,7 @@ impl Handler<NewConnection> for ConnectionAcceptor {
                 return log::debug!("dropped the connection from {}: {error}", accepted.peer);
             }
         };
-        let host = accepted.peer.ip().to_string();
-        let connection = Rc::new(Connection::anonymous(message.listener, host));
+        let connection = Rc::new(Connection::accepted(message.listener, accepted.peer));
         let name = format!("connection of {}", accepted.peer);
         let faults = self.faults.clone().and_then(|node| {
             Some(ConnectionFaults::new(

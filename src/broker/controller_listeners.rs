@@ -7,8 +7,10 @@
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use super::connection_acceptor::AcceptorParts;
 use super::tls::Tls;
 use super::{Environment, StartError, World, connection_acceptor, jwks, listeners};
 use crate::cluster::{QuorumNode, SharedNode, background_tasks, bootstrap};
@@ -17,7 +19,7 @@ use milena_actors::log_dir::setup::{ConfiguredDirectories, find_cluster};
 use milena_actors::runtime::connection::ConnectionActor;
 use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
 use milena_api::authorization::Authorization;
-use milena_api::controller_listener::ControllerDispatcher;
+use milena_api::controller_listener::{ControllerDispatcher, GatewaySource};
 use milena_api::request_context::Connection;
 use milena_api::sasl::{Authenticated, Authenticator, ControllerUsers};
 use milena_metadata::EffectiveConfig;
@@ -38,11 +40,15 @@ pub(super) struct Cluster {
 struct Listening {
     shutdown: Shutdown,
     accepting: Mutex<Vec<JoinHandle<()>>>,
+    /// The dependencies of the admin handlers, once the node has started.
+    gateway: watch::Sender<Option<Arc<dyn GatewaySource>>>,
 }
 
 impl Drop for Listening {
     fn drop(&mut self) {
         self.shutdown.begin();
+        // A connection that is still closing must not keep the node's directories and actors alive.
+        self.gateway.send_replace(None);
     }
 }
 
@@ -126,6 +132,12 @@ impl Cluster {
         background_tasks::spawn(&self.node, &self.listening.shutdown);
     }
 
+    /// Starts serving admin requests on the controller listeners.
+    pub(super) fn serve_admin_requests(&self, parts: &AcceptorParts) {
+        let source = Arc::new(parts.clone());
+        self.listening.gateway.send_replace(Some(source));
+    }
+
     /// Closes the controller listeners, after the quorum has stopped.
     pub(super) async fn leave(&self) {
         self.node.serve(None);
@@ -190,6 +202,7 @@ fn listen(
         &world.outside,
         &shutdown,
     );
+    let gateway = watch::Sender::new(None);
     let accept = |(named, listener): (&ListenerConfig, Listener)| {
         let tls = tls.acceptor(&named.name);
         let node = Arc::clone(node);
@@ -210,29 +223,17 @@ fn listen(
         let on_panic = Arc::clone(&on_panic);
         let warnings = Arc::clone(&context.warnings);
         let authorization = authorization.clone();
+        let gateway = gateway.subscribe();
         let serve = move |accepted: Accepted| {
-            let node = Rc::new(SharedNode(Arc::clone(&node)));
-            let host = accepted.peer.ip().to_string();
             let service = ControllerDispatcher {
-                node,
+                node: Rc::new(SharedNode(Arc::clone(&node))),
                 clock,
-                connection: Rc::new(Connection::anonymous("CONTROLLER", host)),
+                connection: Rc::new(Connection::accepted_by_controller(accepted.peer)),
                 authorization: authorization.clone(),
+                gateway: gateway.clone(),
             };
-            let connection = Rc::clone(&service.connection);
-            let logged_in = Rc::clone(&connection);
-            let service = Authenticated::new(service, authenticator.clone(), move |entered| {
-                logged_in.log_in(&entered.login);
-            });
-            let context = context.clone();
-            serve(
-                accepted,
-                tls.clone(),
-                connection,
-                service,
-                context,
-                &on_panic,
-            );
+            let login = authenticator.clone();
+            serve(accepted, tls.clone(), login, service, &context, &on_panic);
         };
         let quota = quota.clone();
         let shutdown = shutdown.clone();
@@ -242,15 +243,16 @@ fn listen(
     Listening {
         shutdown: shutdown.clone(),
         accepting: Mutex::new(accepting),
+        gateway,
     }
 }
 
 fn serve(
     accepted: Accepted,
     tls: Option<Arc<TlsAcceptor>>,
-    connection: Rc<Connection>,
-    service: Authenticated<ControllerDispatcher>,
-    context: ConnectionContext,
+    authenticator: Option<Rc<Authenticator>>,
+    service: ControllerDispatcher,
+    context: &ConnectionContext,
     on_panic: &OnPanic,
 ) {
     use actix::Actor;
@@ -262,6 +264,17 @@ fn serve(
         format!("connection of {}", accepted.peer),
         Arc::clone(on_panic),
     );
-    let opening = connection_acceptor::opening(tls, transport, connection, &context);
-    ConnectionActor::new(opening, service, context, Some(accepted.slot), watch).start();
+    let connection = Rc::clone(&service.connection);
+    let opening = connection_acceptor::opening(tls, transport, Rc::clone(&connection), context);
+    let service = Authenticated::new(service, authenticator, move |entered| {
+        connection.log_in(&entered.login);
+    });
+    ConnectionActor::new(
+        opening,
+        service,
+        context.clone(),
+        Some(accepted.slot),
+        watch,
+    )
+    .start();
 }

@@ -12,6 +12,7 @@ use actix::prelude::*;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
+use super::connection_acceptor::AcceptorParts;
 use super::controller_listeners::Cluster;
 use super::world::World;
 use super::{Environment, Fatal, StartError, fatal};
@@ -221,6 +222,13 @@ impl Quorum {
     pub(super) fn withdraw_while(&self, stalled: StalledDirectories) {
         if let Some(cluster) = &self.cluster {
             cluster.node.set_stalled_directories(stalled);
+        }
+    }
+
+    /// Makes the controller listeners serve admin requests, if this node has any.
+    pub(super) fn serve_admin_requests(&self, parts: &AcceptorParts) {
+        if let Some(cluster) = &self.cluster {
+            cluster.serve_admin_requests(parts);
         }
     }
 

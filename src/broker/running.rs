@@ -41,6 +41,7 @@ use milena_actors::runtime::probe::{self, Point};
 use milena_actors::transactions::router::TransactionRouter;
 use milena_api::alter_replica_log_dirs::replica_here;
 use milena_api::authorization::Authorization;
+use milena_api::client_metrics::ClientMetrics;
 use milena_api::gateway::{ShareStateAccess, StaticConfig};
 use milena_api::throttling::ClientQuotas;
 use milena_metadata::Image;
@@ -57,6 +58,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 pub(super) struct Running {
     pub(super) image: Arc<ArcSwap<Image>>,
     pub(super) authorization: Option<Arc<Authorization>>,
+    pub(super) client_metrics: Arc<ClientMetrics>,
     pub(super) shutdown: Shutdown,
     pub(super) quota: ConnectionQuota,
     pub(super) router: PartitionRouter,
@@ -224,6 +226,7 @@ impl Running {
             image: Arc::clone(&self.image),
             log_dirs: Arc::clone(&self.disks.log_dirs),
             tables: config.tables(),
+            client_metrics: Arc::clone(&self.client_metrics),
             lease: Arc::clone(self.router.lease()),
             stalled: self.disks.watchdog.stalled.clone(),
             quorum: self.quorum.own_status(),
@@ -263,6 +266,7 @@ impl Running {
             quotas: Arc::new(
                 ClientQuotas::new(&config.tables()).with_metrics(metrics.quotas.clone()),
             ),
+            client_metrics: Arc::clone(&self.client_metrics),
             controller: self.quorum.controller.clone(),
             quorum: self.quorum.status.clone(),
             members: self.quorum.members.clone(),

@@ -28,6 +28,12 @@ enum Action {
         #[arg(long)]
         include_fenced_brokers: bool,
     },
+    /// Unregister a stopped controller that is no longer a voter.
+    UnregisterController {
+        /// ID of the controller (node.id)
+        #[arg(long, short)]
+        id: i32,
+    },
     /// Unregister a broker that has been permanently removed.
     Unregister {
         /// ID of the broker (node.id)
@@ -44,6 +50,7 @@ pub(super) fn run(arguments: &BrokersArguments) -> ExitCode {
             Some(Action::ListEndpoints {
                 include_fenced_brokers,
             }) => list(session, include_fenced_brokers).await?,
+            Some(Action::UnregisterController { id }) => unregister_controller(session, id).await?,
             Some(Action::ClusterId) => {
                 let id = session.admin.describe_cluster(false).await?.cluster_id;
                 session.print_result(&format!("Cluster ID: {id}"), &json!({ "clusterId": id }));
@@ -58,10 +65,23 @@ pub(super) fn run(arguments: &BrokersArguments) -> ExitCode {
     })
 }
 
+/// Unregisters a controller and prints the result.
+pub(super) async fn unregister_controller(session: &Session, id: i32) -> Done {
+    session.admin.unregister_controller(BrokerId(id)).await?;
+    let line = format!("Controller {id} is no longer registered.");
+    session.print_result(&line, &json!({ "unregistered": id }));
+    Ok(())
+}
+
 async fn list(session: &Session, with_fenced: bool) -> Done {
     let mut table = Table::new(
         &["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"].map(|name| (name, 10)),
     );
+    let endpoint_type = if session.is_to_controllers() {
+        "controller"
+    } else {
+        "broker"
+    };
     let no_rack = if session.is_json() { "" } else { "null" };
     for node in session.admin.describe_cluster(with_fenced).await?.nodes {
         let state = if node.is_fenced { "fenced" } else { "unfenced" };
@@ -71,7 +91,7 @@ async fn list(session: &Session, with_fenced: bool) -> Done {
             node.port.to_string(),
             node.rack.unwrap_or_else(|| no_rack.to_owned()),
             state.to_owned(),
-            "broker".to_owned(),
+            endpoint_type.to_owned(),
         ]);
     }
     if session.is_json() {

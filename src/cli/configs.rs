@@ -296,7 +296,9 @@ async fn describe(session: &Session, arguments: &ConfigsArguments) -> Done {
         Some(name) => vec![ConfigResource::new(kind, name)],
         None => all_resources(session, kind).await?,
     };
-    if let (ConfigResourceType::Topic, Some(name)) = (kind, name) {
+    if let (ConfigResourceType::Topic, Some(name)) = (kind, name)
+        && !session.is_to_controllers()
+    {
         let topics = session.admin.list_topics().await?;
         let names: Vec<String> = topics.into_iter().map(|topic| topic.name).collect();
         if !names.iter().any(|item| item == name) {

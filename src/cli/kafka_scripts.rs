@@ -17,6 +17,7 @@ const SCRIPTS: &[(&str, &[&str])] = &[
     ("kafka-cluster", &["brokers"]),
     ("kafka-delegation-tokens", &["delegation-tokens"]),
     ("kafka-configs", &["configs"]),
+    ("kafka-client-metrics", &["client-metrics"]),
     ("kafka-acls", &["acls"]),
     ("kafka-consumer-groups", &["groups"]),
     ("kafka-groups", &["groups", "--every-kind"]),
@@ -46,7 +47,6 @@ const UNSUPPORTED_SCRIPTS: &[&str] = &[
     "connect-mirror-maker",
     "connect-plugin-path",
     "connect-standalone",
-    "kafka-client-metrics",
     "kafka-console-share-consumer",
     "kafka-e2e-latency",
     "kafka-jmx",
@@ -94,11 +94,6 @@ const UNSUPPORTED_OPTIONS: &[(&str, &[&str], &str)] = &[
         "--delete-config",
         &["configs"],
         "use this option with milena configs --alter --topic NAME",
-    ),
-    (
-        "--bootstrap-controller",
-        &[],
-        "use --bootstrap-server; brokers forward requests to the controller",
     ),
     (
         "--socket-buffer-size",

@@ -6,6 +6,7 @@
 mod acls;
 mod api_versions;
 mod brokers;
+mod client_metrics;
 mod cluster;
 mod configs;
 mod consume;
@@ -34,6 +35,7 @@ mod quorum;
 mod quotas;
 mod reassign;
 mod record_json;
+mod recover_quorum;
 mod restore;
 mod selection;
 mod serve;
@@ -100,6 +102,8 @@ enum Command {
     Topics(Box<topics::TopicsArguments>),
     /// Describe and alter configurations, client quotas and SCRAM credentials.
     Configs(Box<configs::ConfigsArguments>),
+    /// Create, describe and delete subscriptions to the metrics of clients.
+    ClientMetrics(Box<client_metrics::ClientMetricsArguments>),
     /// List, add and remove access control lists (ACLs).
     Acls(Box<acls::AclsArguments>),
     /// Create, renew, expire and describe delegation tokens.
@@ -196,6 +200,17 @@ enum StorageAction {
     Restore {
         #[command(flatten)]
         restore: restore::RestoreArguments,
+    },
+    /// Recover a metadata quorum whose majority has lost its disks.
+    ///
+    /// Stop all nodes, and run this on each node that has kept its disk. Without --execute, it only
+    /// prints the position of the node's metadata log, the plan and what may be lost. Execute it on
+    /// the controller with the greatest position, which becomes the only voter. If a broker's log
+    /// is newer, or no controller has one, pass a copy of it with --from. Then run it with --rejoin
+    /// on the other surviving nodes.
+    RecoverQuorum {
+        #[command(flatten)]
+        recover: recover_quorum::RecoverQuorumArguments,
     },
     /// Import the data of a stopped Apache Kafka node.
     ///
@@ -297,6 +312,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Some(Command::DelegationTokens(arguments)) => delegation_tokens::run(&arguments),
         Some(Command::Topics(arguments)) => topics::run(&arguments),
         Some(Command::Configs(arguments)) => configs::run(&arguments),
+        Some(Command::ClientMetrics(arguments)) => client_metrics::run(&arguments),
         Some(Command::Acls(arguments)) => acls::run(&arguments),
         Some(Command::Groups(arguments)) => groups::run(&arguments),
         Some(Command::Offsets(arguments)) => offsets::run(&arguments),
@@ -333,6 +349,9 @@ fn run(arguments: Arguments) -> ExitCode {
         Some(Command::Storage {
             action: StorageAction::Restore { restore },
         }) => restore::run(&restore),
+        Some(Command::Storage {
+            action: StorageAction::RecoverQuorum { recover },
+        }) => recover_quorum::run(&recover),
         Some(Command::Storage {
             action: StorageAction::Import { import },
         }) => import::run(&import),

@@ -46,6 +46,9 @@ enum Action {
     RemoveController {
         #[command(flatten)]
         controller: ControllerArguments,
+        /// Also unregister the controller, which must be stopped
+        #[arg(long)]
+        unregister: bool,
     },
 }
 
@@ -94,10 +97,16 @@ pub(super) fn run(arguments: &QuorumArguments) -> ExitCode {
                 session.print(&format!("Added controller {id}\n"));
                 Ok(())
             }
-            Some(Action::RemoveController { controller }) => {
+            Some(Action::RemoveController {
+                controller,
+                unregister,
+            }) => {
                 let (id, directory) = named(controller);
                 admin.remove_raft_voter(id, directory).await?;
                 session.print(&format!("Removed controller {id}\n"));
+                if *unregister {
+                    super::brokers::unregister_controller(session, id.0).await?;
+                }
                 Ok(())
             }
             Some(Action::Describe {

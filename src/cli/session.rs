@@ -43,8 +43,10 @@ const UNDECIDED: u8 = 3;
 pub(super) struct SessionArguments {
     /// Comma-separated broker addresses to connect to [default: $MILENA_BOOTSTRAP_SERVER, the profile's,
     /// or localhost:9092]
+    // These abbreviations would be ambiguous because of --bootstrap-controller.
     #[arg(
         long,
+        aliases = ["bo", "boo", "boot", "boots", "bootst", "bootstr", "bootstra", "bootstrap", "bootstrap-"],
         value_name = "HOST:PORT",
         help_heading = "Client options",
         global = true
@@ -58,6 +60,15 @@ pub(super) struct SessionArguments {
         global = true
     )]
     profile: Option<String>,
+    /// Comma-separated controller addresses, to administer the cluster without a broker
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        help_heading = "Client options",
+        conflicts_with = "bootstrap_server",
+        global = true
+    )]
+    bootstrap_controller: Option<String>,
     /// Properties file with Kafka client settings, such as TLS and SASL options
     #[arg(long, aliases = ["producer.config", "consumer.config", "admin.config"], value_name = "FILE", help_heading = "Client options", global = true)]
     command_config: Option<PathBuf>,
@@ -225,11 +236,20 @@ impl SessionArguments {
         let (key, server) = BOOTSTRAP_SERVER;
         let file = self.command_config.as_deref();
         let mut settings = properties_of(file, &self.command_property)?;
-        if let Some(server) = &self.bootstrap_server {
+        // An explicit address of either kind keeps the default profile from applying.
+        if let Some(server) = self
+            .bootstrap_server
+            .as_ref()
+            .or(self.bootstrap_controller.as_ref())
+        {
             settings.push((key.to_owned(), server.clone()));
         }
         let mut settings = profiles::complete(self.profile.as_deref(), settings)?;
         settings.insert(0, (key.to_owned(), server.to_owned()));
+        if let Some(controller) = &self.bootstrap_controller {
+            settings.push((key.to_owned(), String::new()));
+            settings.push(("bootstrap.controllers".to_owned(), controller.clone()));
+        }
         warn_about_ignored(&settings);
         add_jaas_file_login(&mut settings)?;
         Ok(settings)
@@ -342,6 +362,11 @@ impl Session {
     /// Returns whether the user has set this client property.
     pub(super) fn has_setting(&self, key: &str) -> bool {
         last_value(&self.settings, key).is_some()
+    }
+
+    /// Returns whether the session is connected to controllers instead of brokers.
+    pub(super) fn is_to_controllers(&self) -> bool {
+        !self.has_setting(BOOTSTRAP_SERVER.0)
     }
 
     /// Returns whether `--output json` was given.

@@ -24,6 +24,8 @@ pub(crate) struct Settings(BTreeMap<String, String>);
 pub(crate) struct CommonSettings {
     /// `bootstrap.servers`, as hosts and ports.
     pub(crate) bootstrap: Vec<(String, u16)>,
+    /// Whether `bootstrap` is `bootstrap.controllers` instead, which applies if no broker is given.
+    pub(crate) is_to_controllers: bool,
     /// `client.id`.
     pub(crate) client_id: String,
     /// `client.rack`, or empty if unset.
@@ -169,8 +171,12 @@ impl Settings {
         let (_, has_sasl) = self.choice(SECURITY_PROTOCOL, PROTOCOLS)?;
         let login = has_sasl.then(|| self.login()).transpose()?;
         let request_timeout = self.duration("request.timeout.ms", 30_000)?;
+        let addresses = |key| self.text(key).filter(|text| !text.trim().is_empty());
+        let brokers = addresses("bootstrap.servers");
+        let controllers = addresses("bootstrap.controllers");
         Ok(CommonSettings {
-            bootstrap: bootstrap(self.text("bootstrap.servers").unwrap_or_default())?,
+            bootstrap: bootstrap(brokers.or(controllers).unwrap_or_default())?,
+            is_to_controllers: brokers.is_none(),
             client_id: self.text("client.id").unwrap_or("milena").to_owned(),
             client_rack: self.text("client.rack").unwrap_or_default().to_owned(),
             request_timeout,

@@ -71,14 +71,14 @@ impl QuorumNode {
         };
         if to.is_some() && state.began_alone {
             state.fatal_error = Some(format!(
-                "this node created a new cluster, but node {node} knows node.id={} as a member of cluster {theirs}, so this node has lost its data; add another controller of that cluster to controller.quorum.bootstrap.servers, and start with empty log.dirs",
+                "this node created a new cluster, but node {node} knows node.id={} as a member of cluster {theirs}, so this node has lost its data; add another controller of that cluster to controller.quorum.bootstrap.servers, rename the log directories that this node has just created, and start it again",
                 self.id
             ));
         }
         Err(Refused {
             code: ErrorCode::InconsistentClusterId,
             reason: format!(
-                "node {node} belongs to cluster {theirs}, and node {} to cluster {ours}; configure the controllers of its own cluster, or give it an empty log.dirs",
+                "node {node} belongs to cluster {theirs}, and node {} to cluster {ours}; keep its data, and configure the controllers of its own cluster; if those have lost their disks, see `milena storage recover-quorum --help`",
                 self.id
             ),
         })

@@ -48,6 +48,7 @@ use milena_actors::log_dir::assignment::LogDirs;
 use milena_actors::partition::leader_lease::LeaderLease;
 use milena_actors::quorum::QuorumStatus;
 use milena_actors::runtime::clock::Clock;
+use milena_api::client_metrics::ClientMetrics;
 use milena_api::sasl::TokenKeys;
 use milena_metadata::{ConfigTables, Image};
 use milena_net::http::{self, ServerOptions};
@@ -66,6 +67,7 @@ pub(crate) struct BrokerView {
     pub(crate) image: Arc<ArcSwap<Image>>,
     pub(crate) log_dirs: Arc<LogDirs>,
     pub(crate) tables: ConfigTables,
+    pub(crate) client_metrics: Arc<ClientMetrics>,
     pub(crate) lease: Arc<LeaderLease>,
     pub(crate) stalled: StalledDirectories,
     /// The local quorum actor.

@@ -98,6 +98,7 @@ impl Scrape {
             text.value(&labels(&[("what", what)]), count);
         }
         self.lag.write(text, &view.cluster_id);
+        view.client_metrics.write(text);
         emit(text.take()) && partitions.write(text, &view.cluster_id, emit)
     }
 }

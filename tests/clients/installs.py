@@ -28,8 +28,8 @@ QUICK_GROUPS = ["group.initial.rebalance.delay.ms=0", "group.consumer.min.sessio
                 "group.consumer.heartbeat.interval.ms=500"]
 OPEN_AUTHORIZER = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found=true"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
-FOR_CLUSTERS = ["failover", "rolling", "membership"]
-FOR_ONE_BROKER = ["ephemeral", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering"]
+FOR_CLUSTERS = ["failover", "rolling", "membership", "controllers"]
+FOR_ONE_BROKER = ["ephemeral", "recovery", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering"]
 OVERRIDES = {
     **dict.fromkeys(["groups", "java", "franz-go", "sarama", "kafkajs", "kafka-python", "aiokafka"], QUICK_GROUPS),
     "durability": ["log.segment.bytes=1048576"],
@@ -38,6 +38,7 @@ OVERRIDES = {
         *QUICK_GROUPS, "group.min.session.timeout.ms=1000", "transaction.abort.timed.out.transaction.cleanup.interval.ms=500"]),
     "tools": ["log.dirs={data},{data}-more"],
     "acls": OPEN_AUTHORIZER,
+    "client-metrics": ["group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1"],
     "commands": [*OPEN_AUTHORIZER, *QUICK_GROUPS, "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1"],
     # The restarts move coordinators more often than the default initial rebalance delay of three seconds.
     "rolling": ["group.initial.rebalance.delay.ms=0"],
@@ -296,6 +297,9 @@ SUITES = {
     "librdkafka": script("librdkafka"),
     "membership": with_jars("membership"),
     "acls": with_jars("acls"),
+    "controllers": with_jars("controllers"),
+    "client-metrics": with_jars("client_metrics"),
+    "recovery": script("recovery"),
     "importing": with_jars("importing"),
     "ask": ask,
     "transactions": transactions,

@@ -161,17 +161,23 @@ where
     assert!(compared >= 10, "only {compared} bodies were compared");
 }
 
+macro_rules! compare_codecs {
+    // kafka-protocol lacks these requests.
+    (UnregisterControllerRequest $versions:expr) => {};
+    ($request:ident $versions:expr) => {
+        #[allow(non_snake_case)]
+        mod $request {
+            #[test]
+            fn and_its_response_are_the_same_in_both_codecs() {
+                super::compare_all::<super::ours::$request, super::other::$request>($versions);
+            }
+        }
+    };
+}
+
 macro_rules! differential {
     ($($request:ident $min:literal..=$max:literal $handler:path;)*) => {
-        $(
-            #[allow(non_snake_case)]
-            mod $request {
-                #[test]
-                fn and_its_response_are_the_same_in_both_codecs() {
-                    super::compare_all::<super::ours::$request, super::other::$request>($min..=$max);
-                }
-            }
-        )*
+        $(compare_codecs!($request $min..=$max);)*
     };
 }
 milena::served_requests!(differential);

@@ -16,6 +16,7 @@ use super::log_store::LogStore;
 use super::peer_messages::Incarnation;
 use super::peer_server::PeerServer;
 use super::peers::{Network, Peers};
+use super::recovery::MUST_REJOIN;
 use super::runtime::Runtime;
 use super::safeguards::{CatchUp, CommitGuard};
 use super::state::State;
@@ -50,6 +51,7 @@ pub(super) async fn start(
             peers,
             emptied: Rc::default(),
             vote_requests: Rc::default(),
+            superseded: Rc::clone(&state.superseded),
         };
         let vote_requests = Rc::clone(&network.vote_requests);
         let raft = Raft::new(
@@ -171,7 +173,7 @@ async fn wait_to_lead(raft: &Raft) -> Result<(), String> {
     }
 }
 
-/// Reports leader changes to `state` until the engine stops, and returns the reason for the stop.
+/// Reports leader changes to `state` until the engine stops or must stop, and returns the reason.
 pub(super) async fn watch(state: Rc<State>, raft: Raft) -> String {
     // Watch only the server metrics; the full metrics change with every heartbeat.
     let mut server = raft.server_metrics();
@@ -180,7 +182,12 @@ pub(super) async fn watch(state: Rc<State>, raft: Raft) -> String {
     drop(raft);
     loop {
         state.handle_metrics(&server.borrow_and_update());
-        if server.changed().await.is_err() {
+        let changed = tokio::select! {
+            biased;
+            () = state.superseded.notified() => return MUST_REJOIN.to_owned(),
+            changed = server.changed() => changed,
+        };
+        if changed.is_err() {
             let last = metrics.borrow_watched();
             let fatal = last.running_state.as_ref().err();
             return fatal.map_or_else(|| ENGINE_PANICKED.to_owned(), ToString::to_string);

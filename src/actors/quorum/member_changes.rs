@@ -1,5 +1,5 @@
-//! Handles membership requests on the quorum leader: node announcements, AddRaftVoter and
-//! RemoveRaftVoter.
+//! Handles membership requests on the quorum leader: node announcements, AddRaftVoter,
+//! RemoveRaftVoter and UnregisterController.
 //!
 //! Nodes announce themselves periodically, so a new leader needs no stored state about them. An
 //! unknown node becomes a learner, and `reconciler` promotes an intended voter once it has caught
@@ -49,6 +49,9 @@ pub enum ChangeMember {
     },
     /// Removes a voter (RemoveRaftVoter).
     RemoveVoter { node: BrokerId },
+    /// Removes a stopped controller that is not a voter (UnregisterController). Nodes know this
+    /// request from level 4 of `milena.metadata.version`.
+    Unregister { node: BrokerId },
 }
 
 /// Why a membership change failed.
@@ -79,6 +82,9 @@ pub enum MemberError {
     /// The change may or may not take effect.
     #[error("the outcome of the change is unknown; check the current voters before retrying")]
     Undecided,
+    /// Returned only for [`ChangeMember::Unregister`].
+    #[error("Controller ID {0} is not currently registered.")]
+    NotRegistered(BrokerId),
 }
 
 /// Applies membership changes on the leader.
@@ -112,6 +118,7 @@ impl MembershipChanger {
             } => self.announce(node, &address, votes).await,
             ChangeMember::AddVoter { node, address } => self.add_voter(node, &address).await,
             ChangeMember::RemoveVoter { node } => self.remove_voter(node).await,
+            ChangeMember::Unregister { node } => self.unregister(node).await,
         }
     }
 
@@ -220,6 +227,30 @@ impl MembershipChanger {
         self.state.unmark_for_promotion(id);
         let removal = ChangeMembers::RemoveVoters(BTreeSet::from([id]));
         self.change(removal, announced.is_some()).await
+    }
+
+    async fn unregister(&self, node: BrokerId) -> Result<(), MemberError> {
+        let id = u64::try_from(node.0).map_err(|_| MemberError::NotRegistered(node))?;
+        if self.is_voter(id) {
+            return Err(MemberError::NotDone(format!(
+                "node {node} is a voter; remove it first with: milena quorum remove-controller --controller-id {node}"
+            )));
+        }
+        match self.membership().get_node(&id) {
+            // Removing a stopped voter also removes it from the observers. Kafka's tools unregister
+            // it next, and expect success.
+            None if self.state.was_voter(id) => Ok(()),
+            Some(known) if !known.addr.is_empty() => {
+                if self.state.announced_as_voter(id).is_some() {
+                    return Err(MemberError::NotDone(format!(
+                        "node {node} is running, so it would register again; stop it first, wait five seconds and retry"
+                    )));
+                }
+                self.commit(ChangeMembers::RemoveNodes(BTreeSet::from([id])))
+                    .await
+            }
+            _ => Err(MemberError::NotRegistered(node)),
+        }
     }
 
     /// Removes one of two voters. Both must be running to commit the change; the removed one

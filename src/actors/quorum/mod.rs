@@ -19,6 +19,7 @@ mod peer_server;
 mod peers;
 mod proposals;
 mod reconciler;
+pub mod recovery;
 mod runtime;
 mod safeguards;
 mod state;

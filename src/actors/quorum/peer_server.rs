@@ -19,6 +19,7 @@ use super::peer_messages::{
     Append, Appended, Candidacy, Incarnation, PeerRequest, PeerResponse, SnapshotPart, Transfer,
     Voted,
 };
+use super::recovery::{SUPERSEDED, is_recovery_between};
 use super::safeguards::{CatchUp, CommitGuard};
 use super::state::State;
 use super::state_machine::Raft;
@@ -108,6 +109,7 @@ impl PeerServer {
             self.emptied.set(None);
             probe::reach(Point::EmptyNodeAdmitted);
         }
+        self.check_recovery(&request)?;
         match request {
             PeerRequest::Append(append) => self.append(append).await,
             PeerRequest::PreVote(candidacy) => {
@@ -130,6 +132,31 @@ impl PeerServer {
             }
             PeerRequest::Admit(_) => Ok(PeerResponse::Done(())),
         }
+    }
+
+    /// Rejects a request if the quorum was recovered between the sender's term and this node's. The
+    /// engine must not see it: an old voter that adopted the new term could win an election with
+    /// the old membership, and depose the recovered leader.
+    fn check_recovery(&self, request: &PeerRequest) -> Result<(), Rejection> {
+        let theirs = match request {
+            PeerRequest::Append(Append { leader, .. })
+            | PeerRequest::Snapshot(SnapshotPart { leader, .. })
+            | PeerRequest::Transfer(Transfer { leader, .. }) => *leader,
+            PeerRequest::PreVote(candidacy) | PeerRequest::Vote(candidacy) => candidacy.vote,
+            PeerRequest::Admit(_) => return Ok(()),
+        };
+        let theirs = Vote::from(theirs).leader_id.term;
+        let Some(own) = self.state.vote().map(|vote| vote.leader_id.term) else {
+            return Ok(());
+        };
+        if is_recovery_between(theirs, own) {
+            return Err(Rejection(SUPERSEDED.to_owned()));
+        }
+        if is_recovery_between(own, theirs) {
+            self.state.superseded.notify_one();
+            return Err(Rejection("its log is from before a recovery".to_owned()));
+        }
+        Ok(())
     }
 
     async fn append(&self, append: Append) -> Result<PeerResponse, Rejection> {

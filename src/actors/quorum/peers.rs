@@ -17,12 +17,14 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::peer_messages::{
     Append, Appended, Candidacy, Incarnation, PeerRequest, PeerResponse, SnapshotPart, Transfer,
     Voted,
 };
+use super::recovery::SUPERSEDED;
 use super::stored::{SnapshotHead, StoredEntry, StoredLogId};
 use super::types::{LogId, QuorumTypes, Snapshot, Vote};
 
@@ -85,6 +87,8 @@ pub(super) struct Network {
     pub(super) emptied: Emptied,
     /// The number of vote requests that this node has received.
     pub(super) vote_requests: Rc<Cell<u64>>,
+    /// Notified when a peer rejects this node's log as one from before a recovery.
+    pub(super) superseded: Rc<Notify>,
 }
 
 impl Network {
@@ -144,7 +148,12 @@ impl Connection {
                 emptied.insert(self.peer, incarnation);
                 Err(self.unreachable("it has lost its log"))
             }
-            Ok(PeerResponse::Refused(reason)) => Err(self.unreachable(&reason)),
+            Ok(PeerResponse::Refused(reason)) => {
+                if reason == SUPERSEDED {
+                    self.network.superseded.notify_one();
+                }
+                Err(self.unreachable(&reason))
+            }
             Ok(response) => {
                 self.network.emptied.borrow_mut().remove(&self.peer);
                 Ok(response)

@@ -217,6 +217,7 @@ mod tests {
             peers: Rc::new(NoPeers),
             emptied: Rc::default(),
             vote_requests: Rc::default(),
+            superseded: Rc::default(),
         };
         let limits = SnapshotLimits {
             entries: 1,

@@ -114,7 +114,7 @@ impl CommitGuard {
         }
         let node = leader.leader_id.node_id;
         let failure = DiskFailure(format!(
-            "node {node} leads term {} without committed entry {}; this node stops so that the cluster's metadata is not erased. Stop node {node}, restart the other nodes, then start node {node} with an empty disk",
+            "node {node} leads term {} without committed entry {}; this node stops so that the cluster's metadata is not erased. Stop node {node}, restart the other nodes, then run `milena storage recover-quorum --rejoin` on node {node}, which keeps its data, and start it",
             leader.leader_id.term, committed.index
         ));
         let stamp = encode(&StoredLogId::from(committed))?;

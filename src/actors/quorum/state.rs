@@ -6,11 +6,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Recipient;
 use openraft::{EntryPayload, ServerState};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::messages::{Committed, LeadershipChanged, SnapshotInstalled, Subscriber};
@@ -63,6 +65,10 @@ pub(super) struct State {
     announcements: RefCell<BTreeMap<u64, (Instant, bool)>>,
     /// Voters that were removed while running, and have not stopped since.
     removed: RefCell<BTreeSet<u64>>,
+    /// The nodes whose removal from the voters this node has applied since it started.
+    former_voters: RefCell<BTreeSet<u64>>,
+    /// Notified when a peer shows that the quorum was recovered without this node's log.
+    pub(super) superseded: Rc<Notify>,
 }
 
 /// The leader's bookkeeping for membership changes.
@@ -87,7 +93,12 @@ impl State {
         let before = self.members.replace(members);
         for id in before.voter_ids().filter(|id| !voters.contains(id)) {
             self.unmark_for_promotion(id);
+            self.former_voters.borrow_mut().insert(id);
         }
+    }
+
+    pub(super) fn was_voter(&self, id: u64) -> bool {
+        self.former_voters.borrow().contains(&id)
     }
 
     /// Keeps a running node from being promoted again until it restarts, regardless of its
@@ -153,6 +164,8 @@ impl State {
             to_promote: RefCell::default(),
             announcements: RefCell::default(),
             removed: RefCell::default(),
+            former_voters: RefCell::default(),
+            superseded: Rc::default(),
         };
         if let Some(snapshot) = snapshot {
             state.install(snapshot);

@@ -3,6 +3,7 @@ mod elections;
 mod lost_disks;
 mod members;
 mod network;
+mod recovery;
 mod storage_suite;
 
 use std::cell::RefCell;

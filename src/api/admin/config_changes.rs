@@ -121,6 +121,9 @@ fn validate(
             alter_loggers(gateway, &operations, options.validate_only)?;
             return Ok(None);
         }
+        // Clients of a controller listener send the changes of every broker to the active
+        // controller, which validates the id.
+        ResourceType::Broker if context.connection.is_to_controller => {}
         ResourceType::Broker if !name.is_empty() => {
             own_broker_id(gateway, name, "Node", |me, id| {
                 format!("Unexpected broker id, expected {me}, but received {id}")
@@ -167,6 +170,11 @@ fn validate_listener_keys(
             keys.join(", ")
         )));
     }
+    own_broker_id(gateway, broker, "Node", |_, id| {
+        format!(
+            "Only node {id} can validate its listener settings; send the change to one of its broker listeners."
+        )
+    })?;
     let validated = gateway.listeners.check(&changes);
     validated.map_err(ApiError::invalid_request)
 }

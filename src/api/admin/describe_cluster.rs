@@ -3,7 +3,7 @@
 use crate::cluster_view::ClusterView;
 use crate::gateway::Gateway;
 use crate::request_context::{OPERATIONS_OMITTED, RequestContext, Resource, authorized_operations};
-use milena_actors::quorum::{QuorumDescription, QuorumReplica};
+use milena_actors::quorum::QuorumDescription;
 use milena_metadata::{BrokerImage, Endpoint};
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode};
@@ -55,7 +55,8 @@ pub(crate) async fn handle(
     })
 }
 
-/// The response on a controller listener: the voters and their leader.
+/// The response on a controller listener: the members of the quorum that have such a listener, and
+/// their leader.
 pub(crate) fn controllers(
     request: &DescribeClusterRequest,
     cluster_id: &str,
@@ -67,10 +68,10 @@ pub(crate) fn controllers(
             "The request was sent to an endpoint of type CONTROLLER, but we wanted an endpoint of type BROKER".into(),
         );
     }
-    let controller = |voter: &QuorumReplica| {
-        let (host, port) = status.address(voter.id)?;
+    let controller = |id: &BrokerId| {
+        let (host, port) = status.address(*id)?;
         Some(message!(DescribeClusterBroker {
-            broker_id: voter.id.0,
+            broker_id: id.0,
             host: host.into(),
             port: i32::from(port),
         }))
@@ -79,7 +80,7 @@ pub(crate) fn controllers(
         endpoint_type: CONTROLLERS,
         cluster_id: cluster_id.into(),
         controller_id: status.leader.unwrap_or(BrokerId::NONE).0,
-        brokers: status.voters.iter().filter_map(controller).collect(),
+        brokers: status.addresses.keys().filter_map(controller).collect(),
         cluster_authorized_operations: OPERATIONS_OMITTED,
     })
 }

@@ -24,4 +24,5 @@ pub(crate) mod raft_voters;
 #[cfg(test)]
 mod tests;
 pub(crate) mod unregister_broker;
+pub(crate) mod unregister_controller;
 pub(crate) mod update_features;

@@ -106,17 +106,22 @@ async fn submit(
         );
         return Err(ApiError::new(ErrorCode::InconsistentClusterId, message));
     }
-    quorum.change(change).await.map_err(|error| {
-        let code = match &error {
-            MemberError::VotesAlready(_) => ErrorCode::DuplicateVoter,
-            MemberError::NoVoter(_) => ErrorCode::VoterNotFound,
-            MemberError::Alone => ErrorCode::UnsupportedVersion,
-            MemberError::NotLeader { .. }
-            | MemberError::Behind(_)
-            | MemberError::Busy
-            | MemberError::Undecided => ErrorCode::RequestTimedOut,
-            MemberError::NotDone(_) => ErrorCode::InvalidRequest,
-        };
-        ApiError::new(code, error.to_string())
-    })
+    let changed = quorum.change(change).await;
+    changed.map_err(|error| member_error(&error))
+}
+
+/// Maps a failed membership change to Kafka's error.
+pub(super) fn member_error(error: &MemberError) -> ApiError {
+    let code = match error {
+        MemberError::NotRegistered(_) => ErrorCode::ControllerIdNotRegistered,
+        MemberError::VotesAlready(_) => ErrorCode::DuplicateVoter,
+        MemberError::NoVoter(_) => ErrorCode::VoterNotFound,
+        MemberError::Alone => ErrorCode::UnsupportedVersion,
+        MemberError::NotLeader { .. }
+        | MemberError::Behind(_)
+        | MemberError::Busy
+        | MemberError::Undecided => ErrorCode::RequestTimedOut,
+        MemberError::NotDone(_) => ErrorCode::InvalidRequest,
+    };
+    ApiError::new(code, error.to_string())
 }

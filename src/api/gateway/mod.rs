@@ -20,6 +20,7 @@ use actix::Recipient;
 use arc_swap::ArcSwap;
 
 use super::authorization::Authorization;
+use super::client_metrics::ClientMetrics;
 use super::data_path::DataPath;
 use super::node_report::ReportSource;
 use super::quotas::ClientQuotas;
@@ -51,6 +52,7 @@ pub struct Gateway {
     /// The authorizer, if configured.
     pub authorization: Option<Arc<Authorization>>,
     pub quotas: Arc<ClientQuotas>,
+    pub client_metrics: Arc<ClientMetrics>,
     pub controller: Rc<dyn ControllerClient>,
     pub quorum: Rc<dyn QuorumClient>,
     /// The source of partition histories, if they are recorded.

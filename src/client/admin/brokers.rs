@@ -8,7 +8,8 @@ use crate::{ClientError, cluster};
 use milena_wire::message;
 use milena_wire::model::BrokerId;
 use milena_wire::protocol::messages::{
-    ApiVersionsRequest, DescribeClusterRequest, UnregisterBrokerRequest, UnregisterBrokerResponse,
+    ApiVersionsRequest, UnregisterBrokerRequest, UnregisterBrokerResponse,
+    UnregisterControllerRequest, UnregisterControllerResponse,
 };
 use milena_wire::protocol::{api_name, supported_versions};
 
@@ -81,7 +82,8 @@ impl Admin {
             .await
     }
 
-    /// Returns the cluster id and the brokers, optionally including fenced brokers.
+    /// Returns the cluster id and the brokers, optionally including fenced brokers. With
+    /// `bootstrap.controllers`, the nodes are the controllers.
     ///
     /// # Errors
     /// Fails if no broker responds or the request is rejected.
@@ -90,12 +92,9 @@ impl Admin {
         include_fenced_brokers: bool,
     ) -> Result<ClusterDescription, ClientError> {
         self.call(async move |call: Call| {
-            let build = move |_| {
-                message!(DescribeClusterRequest {
-                    include_fenced_brokers: include_fenced_brokers
-                })
-            };
-            let response = call.query(build).await?;
+            let mut request = call.cluster().describe_cluster_request();
+            request.include_fenced_brokers = include_fenced_brokers;
+            let response = call.query(|_| request).await?;
             ClientError::check_response(response.error_code, response.error_message.as_deref())?;
             let mut nodes: Vec<Node> = response
                 .brokers
@@ -141,6 +140,24 @@ impl Admin {
                 })
             };
             let error = |response: &UnregisterBrokerResponse| Some(response.error_code);
+            let response = call.mutate(build, error).await?;
+            ClientError::check_mutation(response.error_code, response.error_message.as_deref())
+        })
+        .await
+    }
+
+    /// Unregisters a stopped controller that is no longer a voter.
+    ///
+    /// # Errors
+    /// Fails if no node is reachable or the request is rejected.
+    pub async fn unregister_controller(&self, controller: BrokerId) -> Result<(), ClientError> {
+        self.call(async move |call: Call| {
+            let build = move |_| {
+                message!(UnregisterControllerRequest {
+                    controller_id: controller.0
+                })
+            };
+            let error = |response: &UnregisterControllerResponse| Some(response.error_code);
             let response = call.mutate(build, error).await?;
             ClientError::check_mutation(response.error_code, response.error_message.as_deref())
         })

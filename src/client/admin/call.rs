@@ -111,6 +111,10 @@ impl Call {
             if !should_retry || !retry.wait().await {
                 return response;
             }
+            if self.cluster.settings().is_to_controllers {
+                // Finds the active controller. If this fails, the next attempt reports the reason.
+                let _ = self.brokers().await;
+            }
         }
     }
 

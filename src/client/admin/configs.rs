@@ -240,7 +240,12 @@ impl Admin {
                     |response: &milena_wire::protocol::messages::IncrementalAlterConfigsResponse| {
                         response.responses.first().map(|item| item.error_code)
                     };
-                let response = match broker {
+                // The active controller changes the configuration of any broker.
+                let is_logger =
+                    |item: &ConfigResource| item.resource_type == ConfigResourceType::BrokerLogger;
+                let is_local =
+                    !call.cluster().settings().is_to_controllers || resources.iter().any(is_logger);
+                let response = match broker.filter(|_| is_local) {
                     Some(broker) => call.send_to_broker(broker, Intent::Mutation, build).await,
                     None => call.mutate(build, first).await,
                 };

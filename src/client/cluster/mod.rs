@@ -29,12 +29,14 @@ use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch};
 use milena_wire::protocol::messages::metadata_request::MetadataRequestTopic;
 use milena_wire::protocol::messages::{
-    FindCoordinatorRequest, MetadataRequest, Request, RequestResponsePair,
+    DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest, Request, RequestResponsePair,
 };
 use milena_wire::protocol::{decode_answer, encode_body, supported_versions};
 
 /// The first FindCoordinator version that takes a list of keys.
 const COORDINATOR_KEYS_FROM: i16 = 4;
+/// The endpoint type of controllers in DescribeCluster.
+const CONTROLLER_ENDPOINTS: i8 = 2;
 
 /// A client's connections and cached metadata. Clones share the same state.
 #[derive(Clone)]
@@ -271,6 +273,13 @@ impl Cluster {
                 all.push(server.clone());
             }
         }
+        // Apache Kafka's controllers accept changes only at the active one.
+        let active = view
+            .controller
+            .filter(|_| self.0.settings.is_to_controllers);
+        if let Some(at) = view.brokers.keys().position(|id| Some(*id) == active) {
+            all.rotate_left(at);
+        }
         // Rotate past the brokers that failed, so that the next request does not wait for them
         // first.
         let rotation = self.0.rotation.get() % all.len().max(1);
@@ -293,6 +302,9 @@ impl Cluster {
         if self.0.refreshes.get() != refreshes && self.has_leaders(&topics) {
             return Ok(());
         }
+        if self.0.settings.is_to_controllers {
+            return self.update_controllers(&topics, deadline).await;
+        }
         let is_complete = topics == Topics::All;
         let response = self
             .send_to_any(deadline, |_| metadata_request(topics))
@@ -305,6 +317,34 @@ impl Cluster {
         self.0.refreshes.set(self.0.refreshes.get() + 1);
         self.close_stale_connections();
         Ok(())
+    }
+
+    /// Refreshes the controllers, which take the place of the brokers in the view (KIP-919).
+    async fn update_controllers(
+        &self,
+        topics: &Topics,
+        deadline: Instant,
+    ) -> Result<(), ClientError> {
+        if !matches!(topics, Topics::Named { names, .. } if names.is_empty()) {
+            let reason = "controllers do not serve topic metadata; connect to a broker";
+            return Err(ClientError::Invalid(reason.to_owned()));
+        }
+        let request = self.describe_cluster_request();
+        let response = self.send_to_any(deadline, |_| request).await?;
+        ClientError::check_response(response.error_code, response.error_message.as_deref())?;
+        self.update_view(|view| view.update_controllers(response));
+        self.0.rotation.set(0);
+        self.close_stale_connections();
+        Ok(())
+    }
+
+    /// Returns a request for the nodes to which this client connects: brokers or controllers.
+    pub(crate) fn describe_cluster_request(&self) -> DescribeClusterRequest {
+        let mut request = DescribeClusterRequest::default();
+        if self.0.settings.is_to_controllers {
+            request.endpoint_type = CONTROLLER_ENDPOINTS;
+        }
+        request
     }
 
     /// Closes the connections to addresses that belong to neither a broker nor a bootstrap server.

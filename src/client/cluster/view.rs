@@ -9,7 +9,7 @@ use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch, TopicId};
 use milena_wire::protocol::messages::metadata_response::{
     MetadataResponsePartition, MetadataResponseTopic,
 };
-use milena_wire::protocol::messages::{MetadataResponse, model_uuid};
+use milena_wire::protocol::messages::{DescribeClusterResponse, MetadataResponse, model_uuid};
 
 /// The cluster metadata that one client has cached.
 #[derive(Debug, Default, Clone)]
@@ -88,6 +88,21 @@ impl ClusterView {
                 self.topics.insert(name, TopicView::new(topic, known));
             }
         }
+    }
+
+    /// Replaces the brokers with the controllers of a DescribeCluster response.
+    pub(crate) fn update_controllers(&mut self, response: DescribeClusterResponse) {
+        self.cluster_id = Some(response.cluster_id.to_string());
+        self.controller = broker(response.controller_id);
+        let controllers = response.brokers.into_iter().filter_map(|found| {
+            let node = Node {
+                host: found.host.to_string(),
+                port: u16::try_from(found.port).ok()?,
+                rack: None,
+            };
+            Some((BrokerId(found.broker_id), node))
+        });
+        self.brokers = controllers.collect();
     }
 
     /// Records a broker's address, keeping its known rack.

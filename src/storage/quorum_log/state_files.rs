@@ -54,7 +54,7 @@ pub(super) fn read(
         StorageError::corrupt(
             path,
             format!(
-                "{detail} (position 0); restore it, or start the node with an empty directory so that it copies the metadata from its peers"
+                "{detail} (position 0); restore it, or, if other nodes have the metadata, run `milena storage recover-quorum --rejoin`"
             ),
         )
     };

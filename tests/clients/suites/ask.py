@@ -134,6 +134,9 @@ def of_those_served(found, expected):
     if not (found.startswith("{") and expected.startswith("{")):
         return expected
     ours, theirs = json.loads(found), json.loads(expected)
+    # Kafka advertises the two requests of client metrics only with a plug-in.
+    theirs["apiKeys"] += [entry for entry in ours["apiKeys"] if entry["apiKey"] in (71, 72)]
+    theirs["apiKeys"].sort(key=json.dumps)
     served = {entry["apiKey"] for entry in ours["apiKeys"]}
     theirs["apiKeys"] = [entry for entry in theirs["apiKeys"] if entry["apiKey"] in served]
     for name in ("supportedFeatures", "finalizedFeatures"):

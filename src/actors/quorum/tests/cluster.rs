@@ -26,6 +26,7 @@ use crate::quorum::{
 };
 use crate::runtime::disk_threads::ThreadSource;
 use milena_metadata::MetadataRecord;
+use milena_storage::disk::Disk;
 use milena_storage::disk::seeded::SeededDisk;
 use milena_storage::quorum_log::QuorumLog;
 use milena_wire::model::BrokerId;
@@ -224,6 +225,17 @@ impl Cluster {
     pub(super) fn replace_disk(&mut self, id: i32) {
         assert!(!self.processes.contains_key(&id));
         self.disks.remove(&id);
+    }
+
+    pub(super) fn disk(&self, id: i32) -> Arc<dyn Disk> {
+        Arc::new(self.disks[&id].clone())
+    }
+
+    /// Makes the listeners accept a recovered snapshot with this number.
+    pub(super) fn expect_snapshot(&self, number: i64) {
+        // Above the entries of a test, and below the index of a recovered snapshot.
+        let index = 1_000_000;
+        self.events.borrow_mut().entries.insert(index, vec![number]);
     }
 
     pub(super) fn set_disk_time(&self, time: Duration) {
