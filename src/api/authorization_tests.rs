@@ -245,6 +245,27 @@ const CASES: &[Case] = cases! {
     DescribeTopicPartitionsRequest 0 { topics: vec![message!(describe_topic_partitions_request::TopicRequest {
         name: "t".into() })], response_partition_limit: 10 } => DescribeTopicPartitionsResponse
         needs &[(Describe, T)], else TopicAuthorizationFailed;
+    ShareGroupHeartbeatRequest 1 { group_id: "g".into(), member_id: "m".into(),
+        subscribed_topic_names: Some(vec!["t".into()]) } => ShareGroupHeartbeatResponse
+        needs &[(Read, G), (Describe, T)], else GroupAuthorizationFailed;
+    ShareGroupDescribeRequest 1 { group_ids: vec!["g".into()] } => ShareGroupDescribeResponse
+        needs &[(Describe, G)], else GroupAuthorizationFailed;
+    DescribeShareGroupOffsetsRequest 1 { groups: vec![message!(
+        describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup {
+            group_id: "g".into(), topics: Some(vec![message!(
+                describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic {
+                    topic_name: "t".into(), partitions: vec![0] })]) })] }
+        => DescribeShareGroupOffsetsResponse
+        needs &[(Describe, G), (Describe, T)], else GroupAuthorizationFailed;
+    AlterShareGroupOffsetsRequest 0 { group_id: "g".into(), topics: vec![message!(
+        alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic {
+            topic_name: "t".into(), partitions: vec![Default::default()] })] }
+        => AlterShareGroupOffsetsResponse
+        needs &[(Read, G), (Read, T)], else GroupAuthorizationFailed;
+    DeleteShareGroupOffsetsRequest 0 { group_id: "g".into(), topics: vec![message!(
+        delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic {
+            topic_name: "t".into() })] } => DeleteShareGroupOffsetsResponse
+        needs &[(Delete, G), (Read, T)], else GroupAuthorizationFailed;
     DescribeUserScramCredentialsRequest 0 {} => DescribeUserScramCredentialsResponse
         needs &[(Describe, Cluster)], else ClusterAuthorizationFailed;
     AlterUserScramCredentialsRequest 0 { deletions: vec![message!(

@@ -167,7 +167,9 @@ pub fn group_code(error: &GroupError) -> ErrorCode {
         GroupError::UnknownTopicOrPartition => ErrorCode::UnknownTopicOrPartition,
         GroupError::NotCoordinator => ErrorCode::NotCoordinator,
         GroupError::LoadInProgress => ErrorCode::CoordinatorLoadInProgress,
-        GroupError::CoordinatorNotAvailable => ErrorCode::CoordinatorNotAvailable,
+        GroupError::CoordinatorNotAvailable | GroupError::ShareCoordinatorNotAvailable => {
+            ErrorCode::CoordinatorNotAvailable
+        }
     }
 }
 

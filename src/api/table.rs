@@ -80,6 +80,8 @@ macro_rules! served_requests {
             PushTelemetryRequest                0..=0  client_metrics::push;
             ListConfigResourcesRequest          0..=1  admin::list_config_resources::handle;
             DescribeTopicPartitionsRequest      0..=0  admin::describe_topic_partitions::handle;
+            ShareGroupHeartbeatRequest          1..=1  groups::share::heartbeat::handle;
+            ShareGroupDescribeRequest           1..=1  groups::share::describe::handle;
             AddRaftVoterRequest                 0..=1  admin::raft_voters::add;
             RemoveRaftVoterRequest              0..=0  admin::raft_voters::remove;
             InitializeShareGroupStateRequest    0..=0  groups::share_state::initialize;
@@ -87,6 +89,9 @@ macro_rules! served_requests {
             WriteShareGroupStateRequest         0..=1  groups::share_state::write;
             DeleteShareGroupStateRequest        0..=0  groups::share_state::delete;
             ReadShareGroupStateSummaryRequest   0..=1  groups::share_state::read_summary;
+            DescribeShareGroupOffsetsRequest    0..=1  groups::share::describe_offsets::handle;
+            AlterShareGroupOffsetsRequest       0..=0  groups::share::alter_offsets::handle;
+            DeleteShareGroupOffsetsRequest      0..=0  groups::share::delete_offsets::handle;
             UnregisterControllerRequest         0..=0  admin::unregister_controller::handle;
         }
     };

@@ -17,7 +17,7 @@ use super::tls::{ChangedListeners, Tls};
 use crate::embedding::InProcessConnection;
 
 use crate::config::ServerConfig;
-use crate::monitoring::Reporter;
+use crate::monitoring::{EndOffsetsOfNode, Reporter};
 use milena_actors::groups::router::GroupRouter;
 use milena_actors::log_dir::assignment::LogDirs;
 use milena_actors::mover::Mover;
@@ -220,6 +220,7 @@ impl ConnectionAcceptor {
                 members: parts.members,
             }),
             changes: Some(parts.metadata),
+            end_offsets: Some(Rc::new(EndOffsetsOfNode::new(&parts.reporter))),
             reports: Some(Arc::new(parts.reporter)),
             log_dirs: Rc::new(Directories {
                 dirs: parts.log_dirs,

@@ -13,6 +13,7 @@ use milena_actors::partition::settings::SettingsSource;
 use milena_actors::quorum::metadata::MetadataChanged;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::placement::Placement;
+use milena_actors::share_state::ShareStateClient;
 use milena_metadata::{ConfigTables, EffectiveConfig};
 use milena_wire::model::Uuid;
 use milena_wire::record::Codec;
@@ -68,6 +69,7 @@ pub(super) fn settings(
             .unwrap_or(usize::MAX),
         quota: GroupQuota::new(file.read("milena.groups.max")),
         verifier: None,
+        share_state: ShareStateClient::default(),
         on_panic: Arc::new(move |_| metrics.actor_panicked("group")),
         metrics: environment.metrics.clone(),
     }

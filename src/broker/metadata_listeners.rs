@@ -86,6 +86,7 @@ impl MetadataListeners {
             .with_tier_reader(reader);
         let mut settings = groups::settings(config, environment, &tables, &opening.settings);
         settings.verifier = opening.verifier.clone();
+        settings.share_state = share_state.client.clone();
         let groups = groups::start_hosts(&places, clock, &router, &settings);
         let coordinators = transactions::start_hosts(
             config,

@@ -108,7 +108,7 @@ fn format(arguments: &FormatArguments) -> Result<String, String> {
 /// Returns the requested levels, as `name=level`, that are lower than those of a new cluster.
 fn lower_feature_levels(arguments: &FormatArguments) -> Result<Vec<String>, String> {
     /// Kafka's features for which Milena has no level to lower.
-    const ABSENT: [&str; 3] = ["kraft.version", "share.version", "streams.version"];
+    const ABSENT: [&str; 1] = ["kraft.version"];
     let highest = features::of_latest_release();
     let release = arguments.release_version.as_deref();
     let mut levels = release

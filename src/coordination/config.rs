@@ -4,6 +4,8 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::group::share::ShareConfig;
+
 /// The `group.*` and `offsets.*` settings of one group, including its overrides
 /// (`kafka-configs --entity-type groups`). The group actor updates them with `Group::set_config`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,6 +34,7 @@ pub struct GroupConfig {
     pub consumer_regex_refresh_interval: Duration,
     /// `group.consumer.migration.policy`.
     pub consumer_migration_policy: MigrationPolicy,
+    pub share: ShareConfig,
     /// `offset.metadata.max.bytes`.
     pub offset_metadata_bytes_max: usize,
     /// `offsets.retention.minutes`.
@@ -100,6 +103,7 @@ impl Default for GroupConfig {
             consumer_assignment_interval: Duration::from_millis(1_000),
             consumer_regex_refresh_interval: Duration::from_millis(600_000),
             consumer_migration_policy: MigrationPolicy::Bidirectional,
+            share: ShareConfig::default(),
             offset_metadata_bytes_max: 4_096,
             offsets_retention: Duration::from_secs(7 * 24 * 60 * 60),
             batch_bytes_max: 1_048_588,

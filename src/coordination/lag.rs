@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 
+use milena_wire::model::share::StateSummary;
 use milena_wire::model::{Offset, Timestamp};
 
 /// The number of commits in the evaluation window.
@@ -137,6 +138,18 @@ impl LagWindow {
             .skip(back.map_or(0, |at| at + 1))
             .any(|commit| commit.offset >= reached.offset)
     }
+}
+
+/// Returns the number of records up to `end` that a share group has not finished (KIP-1226), or
+/// `None` if the group has no start offset yet.
+pub fn share_lag(state: &StateSummary, end: Offset) -> Option<i64> {
+    // The count is -1 until the leader's first write after an offset reset (KAFKA-20034).
+    let complete = i64::from(state.delivery_complete_count.max(0));
+    let unfinished = end
+        .0
+        .saturating_sub(state.start_offset?.0)
+        .saturating_sub(complete);
+    Some(unfinished.max(0))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::group::share::messages::{ShareReply, ShareRequest};
 use super::topic_access::TopicAccess;
 use super::transaction::messages::TransactionError;
 use milena_wire::model::{
@@ -34,6 +35,8 @@ pub enum Request {
     Leave(Vec<LeavingMember>),
     /// ConsumerGroupHeartbeat (KIP-848).
     ConsumerHeartbeat(ConsumerHeartbeat),
+    /// A request of a share group (KIP-932).
+    Share(ShareRequest),
     /// OffsetCommit.
     CommitOffsets(CommitOffsets),
     /// OffsetFetch.
@@ -208,6 +211,7 @@ pub enum Reply {
     /// One result per member, in request order.
     Leave(Result<Vec<Result<(), GroupError>>, GroupError>),
     ConsumerHeartbeat(Result<ConsumerHeartbeatReply, GroupError>),
+    Share(ShareReply),
     /// One result per partition, in request order.
     CommitOffsets(Result<Vec<Result<(), GroupError>>, GroupError>),
     FetchOffsets(Result<Vec<FetchedOffset>, GroupError>),
@@ -267,7 +271,7 @@ pub struct Synced {
     pub assignment: Bytes,
 }
 
-/// A successful ConsumerGroupHeartbeat response.
+/// A successful ConsumerGroupHeartbeat or ShareGroupHeartbeat response.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ConsumerHeartbeatReply {
     pub member_id: Arc<str>,
@@ -358,7 +362,7 @@ pub struct Summary {
     pub protocol_type: Arc<str>,
     /// See [`ClassicDescription::state`] and [`ConsumerDescription::state`].
     pub state: &'static str,
-    /// `classic` or `consumer`, as Kafka writes it on the wire.
+    /// The type, such as `classic` or `share`, as Kafka writes it on the wire.
     pub group_type: &'static str,
 }
 
@@ -456,4 +460,7 @@ pub enum GroupError {
     /// COORDINATOR_NOT_AVAILABLE.
     #[error("the group coordinator cannot write to __consumer_offsets")]
     CoordinatorNotAvailable,
+    /// COORDINATOR_NOT_AVAILABLE. The request may have taken effect, in whole or in part.
+    #[error("the share coordinator has not confirmed the change; retry the request")]
+    ShareCoordinatorNotAvailable,
 }

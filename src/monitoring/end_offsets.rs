@@ -1,13 +1,18 @@
-//! Finds the high watermarks of partitions for lag monitoring. Locally led partitions are read
+//! Finds the high watermarks of partitions to compute lag. Locally led partitions are read
 //! directly; each other leader gets one ListOffsets request.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::BrokerView;
+use arc_swap::ArcSwapOption;
+
 use super::peers::PeerConnections;
+use super::{BrokerView, Reporter};
+use milena_api::gateway::EndOffsetSource;
 use milena_metadata::Image;
+use milena_net::LocalBoxFuture;
 use milena_wire::message;
 use milena_wire::model::{BrokerId, Offset, TopicPartition};
 use milena_wire::protocol::messages::list_offsets_request::{
@@ -26,13 +31,43 @@ pub(super) type Ends = BTreeMap<TopicPartition, Offset>;
 /// Looks up high watermarks, and keeps its connections to other leaders between rounds.
 #[derive(Default)]
 pub(super) struct EndOffsets {
-    leaders: PeerConnections,
+    leaders: RefCell<PeerConnections>,
+}
+
+/// Looks up high watermarks for the request handlers of one arbiter.
+pub(crate) struct EndOffsetsOfNode {
+    view: Arc<ArcSwapOption<BrokerView>>,
+    ends: EndOffsets,
+}
+
+impl EndOffsetsOfNode {
+    pub(crate) fn new(node: &Reporter) -> EndOffsetsOfNode {
+        EndOffsetsOfNode {
+            view: Arc::clone(&node.view),
+            ends: EndOffsets::default(),
+        }
+    }
+}
+
+impl EndOffsetSource for EndOffsetsOfNode {
+    fn find(&self, partitions: Partitions) -> LocalBoxFuture<'_, Ends> {
+        Box::pin(async move {
+            match self.view.load_full() {
+                Some(view) => {
+                    self.ends
+                        .find(&view, &view.image.load_full(), partitions)
+                        .await
+                }
+                None => Ends::new(),
+            }
+        })
+    }
 }
 
 impl EndOffsets {
     /// Returns the high watermarks of these partitions, omitting those that are unavailable.
     pub(super) async fn find(
-        &mut self,
+        &self,
         view: &BrokerView,
         image: &Image,
         partitions: Partitions,
@@ -51,9 +86,11 @@ impl EndOffsets {
                 None => {}
             }
         }
-        self.leaders.retain(|leader| remote.contains_key(leader));
+        self.leaders
+            .borrow_mut()
+            .retain(|leader| image.brokers.contains_key(leader));
         let requested = remote.into_iter().filter_map(|(leader, partitions)| {
-            let connector = self.leaders.get(&view.peers, image, leader)?;
+            let connector = self.leaders.borrow_mut().get(&view.peers, image, leader)?;
             let request = request(&partitions);
             Some(actix_rt::spawn(async move {
                 connector.send_within(request, TIMEOUT).await

@@ -36,6 +36,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 pub(crate) use self::disk_watchdog::{DiskWatchdog, StalledDirectories};
+pub(crate) use self::end_offsets::EndOffsetsOfNode;
 pub(crate) use self::health::{Health, Stage};
 use self::lag::{LagMonitor, LagParts};
 pub(crate) use self::peers::Peers;

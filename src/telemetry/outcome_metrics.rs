@@ -22,6 +22,8 @@ pub struct OutcomeMetrics {
     pub classic_rebalances: Counter,
     /// Target assignments that consumer groups have stored.
     pub consumer_rebalances: Counter,
+    /// Target assignments that share groups have stored.
+    pub share_rebalances: Counter,
     /// Successful EndTxn requests that commit.
     pub commits: Counter,
     /// Successful EndTxn requests that abort.
@@ -60,6 +62,11 @@ impl OutcomeMetrics {
                 "consumer_group_rebalances",
                 "Rebalances of consumer groups",
                 &self.consumer_rebalances,
+            ),
+            (
+                "share_group_rebalances",
+                "Rebalances of share groups",
+                &self.share_rebalances,
             ),
             (
                 "transactions_committed",

@@ -30,6 +30,7 @@ const NOT_IN_THE_OTHER: &[(&str, i16)] = &[
     ("AddRaftVoterRequest", 1),
     ("TxnOffsetCommitRequest", 6),
     ("WriteTxnMarkersRequest", 2),
+    ("DescribeShareGroupOffsetsRequest", 1),
 ];
 
 /// Returns a copy of the input with a few random mutations.

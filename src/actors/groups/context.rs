@@ -14,6 +14,7 @@ use crate::partition::settings::SettingsSource;
 use crate::partition::txn_verification::Verify;
 use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::OnPanic;
+use crate::share_state::ShareStateClient;
 use milena_coordination::Now;
 use milena_coordination::config::GroupConfig;
 use milena_metadata::Image;
@@ -51,6 +52,8 @@ pub struct CoordinatorSettings {
     pub quota: GroupQuota,
     /// Verifies transactional offset commits. `None` disables verification.
     pub verifier: Option<Recipient<Verify>>,
+    /// Initializes and deletes the delivery state of share groups.
+    pub share_state: ShareStateClient,
     pub on_panic: OnPanic,
     /// Counts the records that could not be decoded.
     pub metrics: Metrics,

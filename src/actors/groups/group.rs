@@ -30,6 +30,7 @@ use milena_coordination::transaction::messages::TransactionError;
 use milena_coordination::work::Work;
 use milena_coordination::{GroupStep, Step, Ticket};
 use milena_wire::model::{CONSUMER_OFFSETS, Explanation, Moment, Offset};
+use milena_wire::protocol::consumer_offsets::share::ShareRecord;
 use milena_wire::protocol::consumer_offsets::{GroupRecord, Record};
 
 /// Replies that wait for a commit.
@@ -217,6 +218,9 @@ impl GroupActor {
             }
             GroupRecord::Base(Record::TargetEpoch { value: Some(_), .. }) => {
                 &outcomes.consumer_rebalances
+            }
+            GroupRecord::Share(ShareRecord::TargetEpoch { value: Some(_), .. }) => {
+                &outcomes.share_rebalances
             }
             _ => return,
         };

@@ -19,6 +19,7 @@ pub mod messages;
 pub mod router;
 pub mod settings;
 pub mod shard;
+mod share_state;
 pub mod topics;
 mod txn_verification;
 mod uncommitted_markers;

@@ -8,6 +8,7 @@ use arc_swap::ArcSwap;
 use super::context::GroupSettingsSource;
 use crate::partition::settings::SettingsSource;
 use milena_coordination::config::GroupConfig;
+use milena_coordination::group::share::ShareConfig;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image, ResourceKind};
 use milena_wire::model::{BrokerId, CONSUMER_OFFSETS};
 
@@ -39,6 +40,11 @@ pub fn group_settings(
             if config.consumer_assignment_interval != interval {
                 Arc::make_mut(&mut config).consumer_assignment_interval = interval;
             }
+            let interval = EffectiveConfig::of_broker(image, &tables, broker)
+                .millis("group.share.assignment.interval.ms");
+            if config.share.assignment_interval != interval {
+                Arc::make_mut(&mut config).share.assignment_interval = interval;
+            }
             known = Arc::new((image.version, config, file));
             shared.store(Arc::clone(&known));
         }
@@ -50,6 +56,12 @@ pub fn group_settings(
             consumer_session_timeout: own.millis("consumer.session.timeout.ms"),
             consumer_heartbeat_interval: own.millis("consumer.heartbeat.interval.ms"),
             consumer_assignment_interval: own.millis("consumer.assignment.interval.ms"),
+            share: ShareConfig {
+                session_timeout: own.millis("share.session.timeout.ms"),
+                heartbeat_interval: own.millis("share.heartbeat.interval.ms"),
+                assignment_interval: own.millis("share.assignment.interval.ms"),
+                members_max: known.1.share.members_max,
+            },
             ..GroupConfig::clone(&known.1)
         })
     })
@@ -71,6 +83,12 @@ fn default_group_config(tables: &ConfigTables) -> GroupConfig {
         consumer_assignors: assignors.into_iter().map(Arc::from).collect(),
         consumer_assignment_interval: file.millis("group.consumer.assignment.interval.ms"),
         consumer_migration_policy: file.read("group.consumer.migration.policy"),
+        share: ShareConfig {
+            session_timeout: file.millis("group.share.session.timeout.ms"),
+            heartbeat_interval: file.millis("group.share.heartbeat.interval.ms"),
+            assignment_interval: file.millis("group.share.assignment.interval.ms"),
+            members_max: file.read("group.share.max.size"),
+        },
         offset_metadata_bytes_max: file.read("offset.metadata.max.bytes"),
         offsets_retention: Duration::from_secs(retention_minutes.saturating_mul(60)),
         // The remaining fields have no key here.

@@ -316,6 +316,7 @@ fn in_order<K: Ord, V>(groups: impl Iterator<Item = (K, V)>) -> impl Iterator<It
 fn may_create(request: &Request) -> bool {
     match request {
         Request::Join(_) | Request::ConsumerHeartbeat(_) | Request::CommitOffsets(_) => true,
+        Request::Share(request) => request.may_create(),
         Request::Sync(_)
         | Request::Heartbeat(_)
         | Request::Leave(_)

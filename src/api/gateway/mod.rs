@@ -5,6 +5,7 @@
 //! metadata only from the published image.
 
 mod controller;
+mod end_offsets;
 mod groups;
 mod listeners;
 mod log_dirs;
@@ -35,6 +36,7 @@ use milena_wire::model::{BrokerId, ClusterId};
 use milena_wire::protocol::api_key;
 
 pub use controller::{Controller, ControllerClient};
+pub use end_offsets::EndOffsetSource;
 pub use groups::{GroupClient, Groups};
 pub use listeners::{ListenerSettings, NoListenerSettings};
 pub use log_dirs::{Directories, LogDirClient, LogDirReplica, LogDirReport};
@@ -59,6 +61,8 @@ pub struct Gateway {
     pub changes: Option<Recipient<GetPartitionChanges>>,
     /// The source of monitoring reports for other brokers.
     pub reports: Option<Arc<dyn ReportSource>>,
+    /// The source of end offsets, for the lag of share groups.
+    pub end_offsets: Option<Rc<dyn EndOffsetSource>>,
     pub log_dirs: Rc<dyn LogDirClient>,
     /// The group coordinator.
     pub groups: Rc<dyn GroupClient>,

@@ -3,11 +3,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use crate::errors::ApiError;
 use crate::gateway::Gateway;
 use crate::request_context::RequestContext;
 use milena_coordination::messages::{Client, GroupError, Reply};
 use milena_metadata::Image;
 use milena_metadata::controller::GROUP_VERSION;
+use milena_wire::model::ErrorCode;
 use milena_wire::protocol::messages::StrBytes;
 
 /// Returns the client id and host that a group records for a member.
@@ -93,4 +95,10 @@ pub(crate) fn consumer_protocol_is_on(gateway: &Gateway, image: &Image) -> bool 
             .rebalance_protocols
             .iter()
             .any(|protocol| protocol == "consumer")
+}
+
+/// Returns the error for a group description that would reveal topics.
+pub(crate) fn hidden_topics() -> ApiError {
+    let message = "The group reads topics that the client is not authorized to describe.";
+    ApiError::new(ErrorCode::TopicAuthorizationFailed, message)
 }

@@ -2,7 +2,7 @@
 //!
 //! Version 1 reports which members use the classic protocol (KIP-1099).
 
-use super::common::{bounded_once, consumer_protocol_is_on, failure, owned};
+use super::common::{bounded_once, consumer_protocol_is_on, failure, hidden_topics, owned};
 use crate::errors::ApiError;
 use crate::gateway::Gateway;
 use crate::request_context::{
@@ -101,11 +101,6 @@ fn is_visible(member: &Member, context: &RequestContext) -> bool {
             let topic = Resource::Topic(&topic.topic_name);
             authorize_quietly(context, Operation::Describe, topic)
         })
-}
-
-fn hidden_topics() -> ApiError {
-    let message = "The group reads topics that the client is not authorized to describe.";
-    ApiError::new(ErrorCode::TopicAuthorizationFailed, message)
 }
 
 fn describe(group: StrBytes, description: ConsumerDescription, image: &Image) -> DescribedGroup {

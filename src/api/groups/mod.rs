@@ -16,6 +16,7 @@ pub(crate) mod list_groups;
 pub(crate) mod offset_commit;
 pub(crate) mod offset_delete;
 pub(crate) mod offset_fetch;
+pub(crate) mod share;
 pub(crate) mod share_state;
 pub(crate) mod sync_group;
 #[cfg(test)]

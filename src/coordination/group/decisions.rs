@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::messages::{Client, GroupError};
-use milena_wire::model::{Lasting, shown, truncate_utf8};
+use milena_wire::model::{ErrorCode, Lasting, shown, truncate_utf8};
 
 /// Longer client-supplied strings are truncated.
 const NAME_BYTES_MAX: usize = 200;
@@ -109,8 +109,7 @@ impl MemberList {
 /// Shows the count and the names. The alternate flag (`{:#}`) adds each member's host.
 impl Display for MemberList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ending = if self.count == 1 { "" } else { "s" };
-        write!(f, "{} member{ending}: ", self.count)?;
+        write!(f, "{}: ", counted(self.count, "member"))?;
         self.names().fmt(f)
     }
 }
@@ -176,6 +175,12 @@ pub(super) enum Decision {
     Epoch(i32, MemberList),
     /// A request was rejected: the reason and the number of occurrences.
     Rejected(MemberLabel, RequestKind, &'static str, u32),
+    /// The start offsets of this many partitions of a share group were reset.
+    OffsetsAltered(usize),
+    /// The delivery state of this many topics of a share group was deleted.
+    OffsetsDeleted(usize),
+    /// A request to the share coordinator failed.
+    ShareStateFailed(ErrorCode),
     /// An append to `__consumer_offsets` failed.
     AppendFailed,
     /// The group was upgraded to the consumer protocol.
@@ -188,6 +193,8 @@ pub(super) enum Decision {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RequestKind {
     Join,
+    /// A ShareGroupHeartbeat.
+    ShareJoin,
     Commit,
 }
 
@@ -221,6 +228,9 @@ impl Decision {
             Decision::TopicsChanged
             | Decision::Generation(..)
             | Decision::Epoch(..)
+            | Decision::OffsetsAltered(_)
+            | Decision::OffsetsDeleted(_)
+            | Decision::ShareStateFailed(_)
             | Decision::AppendFailed
             | Decision::Upgraded
             | Decision::Downgraded => None,
@@ -265,7 +275,7 @@ impl Display for Decision {
             }
             Decision::Rejected(label, kind, why, times) => {
                 let kind = match kind {
-                    RequestKind::Join => "a join",
+                    RequestKind::Join | RequestKind::ShareJoin => "a join",
                     RequestKind::Commit => "an offset commit",
                 };
                 write!(f, "{kind} from {label} was rejected: {why}")?;
@@ -274,6 +284,9 @@ impl Display for Decision {
                     times => write!(f, " ({times} times)"),
                 }
             }
+            Decision::OffsetsAltered(count) => write!(f, "the offsets of {} were reset", counted(*count, "partition")),
+            Decision::OffsetsDeleted(count) => write!(f, "the offsets of {} were deleted", counted(*count, "topic")),
+            Decision::ShareStateFailed(code) => write!(f, "a request to the share coordinator failed: {code}"),
             Decision::AppendFailed => f.write_str(
                 "a write to __consumer_offsets failed, so an offset commit or a membership change was not applied",
             ),
@@ -285,6 +298,12 @@ impl Display for Decision {
             }
         }
     }
+}
+
+/// Returns a number followed by a noun in the matching form.
+pub(super) fn counted(count: usize, noun: &str) -> String {
+    let ending = if count == 1 { "" } else { "s" };
+    format!("{count} {noun}{ending}")
 }
 
 fn write_timeout(
@@ -339,6 +358,9 @@ pub(super) fn rejection_reason(kind: RequestKind, error: &GroupError) -> Option<
         (RequestKind::Join, GroupError::GroupMaxSizeReached) => {
             "the group has reached group.max.size"
         }
+        (RequestKind::ShareJoin, GroupError::GroupMaxSizeReached) => {
+            "the group has reached group.share.max.size"
+        }
         (RequestKind::Join, GroupError::InconsistentGroupProtocol) => {
             "none of its assignors is supported by all members"
         }
@@ -351,7 +373,7 @@ pub(super) fn rejection_reason(kind: RequestKind, error: &GroupError) -> Option<
         (RequestKind::Join, GroupError::InvalidRegularExpression(_)) => {
             "its subscription regex is invalid"
         }
-        (RequestKind::Join, GroupError::FencedMemberEpoch(_)) => {
+        (RequestKind::Join | RequestKind::ShareJoin, GroupError::FencedMemberEpoch(_)) => {
             "its member epoch is fenced, so it must give up its partitions and rejoin"
         }
         _ => return None,

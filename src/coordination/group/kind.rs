@@ -9,6 +9,7 @@ use super::classic::ClassicGroup;
 use super::consumer::ConsumerGroup;
 use super::decisions::Decision;
 use super::history::CurrentStatus;
+use super::share::ShareGroup;
 use crate::config::GroupConfig;
 use crate::messages::{CommitOffsets, GroupError, Summary};
 use crate::topics::Topics;
@@ -132,6 +133,7 @@ macro_rules! kinds {
 kinds! {
     Classic(ClassicGroup),
     Consumer(ConsumerGroup),
+    Share(ShareGroup),
 }
 
 /// The current type of a group, and the types that it replaces.
@@ -194,7 +196,9 @@ impl Kinds {
         } else if let Some(machine) = self.stack.iter_mut().find_map(T::of_mut) {
             apply(machine);
         }
-        self.drop_gone();
+        // Another type may be waiting for its first record, which follows these tombstones.
+        self.stack
+            .retain(|kind| T::of(kind).is_none() || !kind.membership().is_gone());
     }
 
     /// Drops the state of type `T`.

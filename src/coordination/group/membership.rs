@@ -72,6 +72,13 @@ impl Group {
             let refused = Err(JoinError { error, member_id });
             return Step::reply(ticket, Reply::Join(refused));
         }
+        if let Some(Kind::Share(_)) = self.kinds.kind() {
+            let refused = JoinError {
+                error: GroupError::InconsistentGroupProtocol,
+                member_id: Arc::default(),
+            };
+            return Step::reply(ticket, Reply::Join(Err(refused)));
+        }
         if let Some(consumer) = self.kinds.get_mut::<ConsumerGroup>()
             && !consumer.is_empty()
         {
@@ -110,10 +117,14 @@ impl Group {
         if let Some(consumer) = self.kinds.get_mut::<ConsumerGroup>() {
             return consumer.handle_sync(now, &self.config, &sync, ticket, topics);
         }
-        match self.kinds.get_mut::<ClassicGroup>() {
-            Some(classic) => classic.handle_sync(now, sync, ticket),
-            None => Step::reply(ticket, Reply::Sync(Err(GroupError::UnknownMemberId))),
+        if let Some(classic) = self.kinds.get_mut::<ClassicGroup>() {
+            return classic.handle_sync(now, sync, ticket);
         }
+        let error = match self.kinds.current() {
+            Some(other) if !other.is_empty() => GroupError::InconsistentGroupProtocol,
+            _ => GroupError::UnknownMemberId,
+        };
+        Step::reply(ticket, Reply::Sync(Err(error)))
     }
 
     pub(super) fn heartbeat(&mut self, now: Now, identity: Identity, ticket: Ticket) -> Step {

@@ -16,6 +16,7 @@ mod offset_requests;
 pub mod offsets;
 mod removals;
 mod sessions;
+pub mod share;
 #[cfg(test)]
 mod tests;
 mod topic_cache;
@@ -32,6 +33,7 @@ use kind::{Kind, Kinds, Membership};
 use migration::Migration;
 use offsets::CommittedOffsets;
 use removals::Removals;
+use share::ShareGroup;
 
 use super::config::GroupConfig;
 use super::messages::{ClassicDescription, GroupError, Reply, Request, Summary};
@@ -104,6 +106,7 @@ impl Group {
                 self.record_rejected_join(now, label, &step);
                 step
             }
+            Request::Share(request) => self.handle_share(now, request, ticket, topics),
             Request::CommitOffsets(request) => self.commit_offsets(now, &request, ticket).widen(),
             Request::FetchOffsets(request) => {
                 Step::reply(ticket, Reply::FetchOffsets(self.fetch_offsets(&request)))
@@ -120,7 +123,9 @@ impl Group {
                 Step::reply(ticket, Reply::DescribeConsumer(description))
             }
             Request::Summarize => Step::reply(ticket, Reply::Summarize(self.summary())),
-            Request::Delete => self.delete(now, ticket),
+            Request::Delete => self
+                .delete_share_group(now, ticket, topics)
+                .unwrap_or_else(|| self.delete(now, ticket)),
             Request::Explain => Step::reply(ticket, Reply::Explain(self.explain(now))),
         };
         self.finish_step(now, step)
@@ -235,7 +240,11 @@ impl Group {
                 }
             }
             GroupRecord::Base(record) => self.replay_consumer(record),
-            GroupRecord::Share(_) => {}
+            GroupRecord::Share(record) => {
+                let create = || ShareGroup::new(Arc::clone(id));
+                self.kinds
+                    .replay(is_tombstone, create, |share| share.replay(record));
+            }
         }
     }
 
@@ -277,6 +286,7 @@ impl Group {
             self.offsets.pending(),
             self.kinds.find().and_then(ClassicGroup::to_record),
             self.kinds.find().map(ConsumerGroup::hard_state),
+            self.kinds.find().map(ShareGroup::hard_state),
         )
     }
 

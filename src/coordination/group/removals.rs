@@ -153,7 +153,9 @@ impl Group {
         );
         let mut step = Step::append(removal.records).widen();
         let mut has_more = removal.has_more;
-        if !has_more && !removal.keeps_some && !self.has_members() {
+        // A share group never expires, because its delivery state would be lost with it.
+        let is_share = self.share_partitions().is_some();
+        if !has_more && !removal.keeps_some && !self.has_members() && !is_share {
             has_more = !self.add_own_tombstones(&mut step.records, &mut space);
         }
         // A tombstone that fits in no batch is retried at the next periodic check.

@@ -28,8 +28,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     int("share.assignment.interval.ms", "1000")
         .at_least(0)
         .synonym("group.share.assignment.interval.ms")
-        .doc("The minimum time between two computations of the group's target assignment, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The minimum time between two computations of the group's target assignment, in milliseconds."),
     string("share.auto.offset.reset", "latest")
         .doc("The start offset of a new share group: `earliest`, `latest`, or `by_duration:` followed by an ISO 8601 duration.")
         .deviates(NO_GROUPS),
@@ -41,8 +40,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     int("share.heartbeat.interval.ms", "5000")
         .at_least(1)
         .synonym("group.share.heartbeat.interval.ms")
-        .doc("The heartbeat interval that the coordinator gives to the group's members, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The heartbeat interval that the coordinator gives to the group's members, in milliseconds."),
     string("share.isolation.level", "read_uncommitted")
         .one_of(&["read_committed", "read_uncommitted"])
         .doc("Whether records of open and aborted transactions are delivered.")
@@ -63,8 +61,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     int("share.session.timeout.ms", "45000")
         .at_least(1)
         .synonym("group.share.session.timeout.ms")
-        .doc("How long a member may go without a heartbeat before it is removed from the group, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("How long a member may go without a heartbeat before it is removed from the group, in milliseconds."),
     int("streams.assignment.interval.ms", "1000")
         .at_least(0)
         .synonym("group.streams.assignment.interval.ms")

@@ -55,7 +55,7 @@ pub(super) const COORDINATOR: &[ConfigKey] = &[
     list("group.coordinator.rebalance.protocols", "classic,consumer,streams")
         .list_of(&["classic", "consumer", "share", "streams"])
         .doc("The enabled group protocols. Deprecated in Kafka in favour of feature versions.")
-        .deviates("`streams` and `share` have no effect, because these group types are not implemented yet."),
+        .deviates("`streams` and `share` have no effect; the features `streams.version` and `share.version` enable these group types."),
     int("group.initial.rebalance.delay.ms", "3000")
         .doc("How long a new classic group waits for more members before its first rebalance, in milliseconds. A longer delay avoids repeated rebalances while an application starts; 0 makes tests start faster."),
     int("group.min.session.timeout.ms", "6000")

@@ -8,48 +8,38 @@ use crate::model::config_key::ConfigKey;
 pub(super) const KEYS: &[ConfigKey] = &[
     int("group.share.session.timeout.ms", "45000")
         .at_least(1)
-        .doc("How long a member of a share group may go without a heartbeat before it is removed, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("How long a member of a share group may go without a heartbeat before it is removed, in milliseconds."),
     int("group.share.min.session.timeout.ms", "45000")
         .at_least(1)
-        .doc("The minimum `share.session.timeout.ms` that a group may set, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The minimum `share.session.timeout.ms` that a group may set, in milliseconds."),
     int("group.share.max.session.timeout.ms", "60000")
         .at_least(1)
-        .doc("The maximum `share.session.timeout.ms` that a group may set, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The maximum `share.session.timeout.ms` that a group may set, in milliseconds."),
     int("group.share.heartbeat.interval.ms", "5000")
         .at_least(1)
-        .doc("The heartbeat interval that the coordinator gives to members of share groups, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The heartbeat interval that the coordinator gives to members of share groups, in milliseconds."),
     int("group.share.min.heartbeat.interval.ms", "5000")
         .at_least(1)
-        .doc("The minimum `share.heartbeat.interval.ms` that a group may set, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The minimum `share.heartbeat.interval.ms` that a group may set, in milliseconds."),
     int("group.share.max.heartbeat.interval.ms", "15000")
         .at_least(1)
-        .doc("The maximum `share.heartbeat.interval.ms` that a group may set, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The maximum `share.heartbeat.interval.ms` that a group may set, in milliseconds."),
     int("group.share.assignment.interval.ms", "1000")
         .at_least(0)
         .cluster_wide()
-        .doc("The minimum time between two computations of a share group's target assignment, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The minimum time between two computations of a share group's target assignment, in milliseconds."),
     int("group.share.min.assignment.interval.ms", "0")
         .at_least(0)
-        .doc("The minimum `share.assignment.interval.ms` that a group may set, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The minimum `share.assignment.interval.ms` that a group may set, in milliseconds."),
     int("group.share.max.assignment.interval.ms", "15000")
         .at_least(0)
-        .doc("The maximum `share.assignment.interval.ms` that a group may set, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The maximum `share.assignment.interval.ms` that a group may set, in milliseconds."),
     list("group.share.assignors", "simple")
         .doc("The assignor of share groups; the list must have exactly one entry.")
-        .deviates(NO_GROUPS),
+        .deviates("Only `simple` exists; Java classes cannot be loaded."),
     int("group.share.max.size", "200")
         .between(1, 1000)
-        .doc("The maximum number of members of a share group.")
-        .deviates(NO_GROUPS),
+        .doc("The maximum number of members of a share group."),
     int("group.share.max.share.sessions", "2000")
         .at_least(1)
         .doc("The maximum number of share sessions per broker.")

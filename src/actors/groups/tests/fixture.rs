@@ -112,6 +112,7 @@ impl GroupFixture {
             expiry_interval: EXPIRY_INTERVAL,
             decompressed_bytes_max: 1 << 24,
             quota: quota.clone(),
+            share_state: crate::share_state::ShareStateClient::in_memory(),
             verifier: None,
             on_panic: Arc::new(|name| panic!("{name} panicked")),
             metrics: metrics.clone(),

@@ -12,6 +12,7 @@ use crate::messages::{
     CommitOffset, CommitOffsets, FetchOffsets, FetchedOffset, GroupError, Identity, Reply, Request,
 };
 use crate::topics::{TopicMetadata, Topics};
+use crate::work::{Outcome, Work};
 use crate::{GroupStep, Now, Ticket};
 use milena_wire::model::{LeaderEpoch, Moment, Offset, ProducerId, Timestamp, TopicId, Uuid};
 use milena_wire::protocol::consumer_offsets::{Decoder, GroupRecord};
@@ -83,6 +84,8 @@ pub(crate) struct Harness {
     pub(crate) fail_next_append: bool,
     /// Replies that the test has not taken yet.
     pub(crate) replies: BTreeMap<Ticket, Reply>,
+    /// Work that has started and has no outcome yet.
+    pub(crate) work: Vec<Work>,
 }
 
 pub(crate) const GROUP: &str = "g";
@@ -103,6 +106,7 @@ impl Harness {
             waiting: BTreeSet::new(),
             fail_next_append: false,
             replies: BTreeMap::new(),
+            work: Vec::new(),
         }
     }
 
@@ -215,6 +219,7 @@ impl Harness {
             self.replies
                 .insert(ticket, Reply::Failed(GroupError::NotCoordinator));
         }
+        self.work.clear();
         self.group = self.replayed();
         let step = self.group.handle_loaded(self.now());
         self.store(step);
@@ -244,9 +249,19 @@ impl Harness {
             }
             self.log.push(record);
         }
+        self.work.extend(step.work);
         for (ticket, reply) in step.replies {
             self.deliver_reply(ticket, reply);
         }
+    }
+
+    /// Passes the outcome of requested work to the group.
+    pub(crate) fn finish(&mut self, outcome: Outcome) {
+        let step = self
+            .group
+            .handle_outcome(self.now(), outcome, &self.cluster);
+        self.store(step);
+        self.run();
     }
 
     /// Writes a transaction marker.

@@ -9,4 +9,6 @@ mod migration_tests;
 mod mixed_tests;
 mod offsets_tests;
 mod random_tests;
+mod share_random_tests;
+mod share_tests;
 mod transactions_tests;
