@@ -76,6 +76,7 @@ mod metadata_listeners;
 pub(crate) mod object_store;
 mod quorum;
 mod running;
+mod share_partitions;
 mod share_state;
 mod startup;
 mod tier_reader;
@@ -270,6 +271,7 @@ impl Broker {
             groups: parts.groups,
             transactions: parts.transactions,
             share_state: parts.share_state,
+            shares: parts.shares.connect(&quorum),
             cleaner: parts.cleaner,
             fetchers: parts.fetchers,
             quorum,

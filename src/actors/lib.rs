@@ -16,6 +16,7 @@ pub mod mover;
 pub mod partition;
 pub mod quorum;
 pub mod runtime;
+pub mod share_partition;
 pub mod share_state;
 pub mod tiering;
 pub mod transactions;

@@ -280,6 +280,10 @@ const CASES: &[Case] = cases! {
         ops: vec![message!(alter_client_quotas_request::OpData {
             key: "producer_byte_rate".into(), value: 1.0 })] })] } => AlterClientQuotasResponse
         needs &[(AlterConfigs, Cluster)], else ClusterAuthorizationFailed;
+    ShareFetchRequest 2 { group_id: Some("g".into()), member_id: Some("m".into()) } => ShareFetchResponse
+        needs &[(Read, G)], else GroupAuthorizationFailed;
+    ShareAcknowledgeRequest 2 { group_id: Some("g".into()), member_id: Some("m".into()) } => ShareAcknowledgeResponse
+        needs &[(Read, G)], else GroupAuthorizationFailed;
     AddRaftVoterRequest 0 {} => AddRaftVoterResponse
         needs &[(Alter, Cluster)], else ClusterAuthorizationFailed;
     RemoveRaftVoterRequest 0 {} => RemoveRaftVoterResponse

@@ -108,15 +108,21 @@ impl Service for Dispatcher {
         appends && !self.is_throttled() && !self.is_isolated()
     }
 
-    /// Fetch, JoinGroup and SyncGroup may wait for minutes, and a disconnected client retries them.
+    /// Fetches, JoinGroup and SyncGroup may wait for minutes, and a disconnected client retries them.
     /// The group keeps the member until its session times out, as after any lost connection. A
     /// request on a throttled connection has not started yet.
     fn may_abandon(&self, frame: &[u8]) -> bool {
         let waits = matches!(
             key_of(frame),
-            Some(api_key::FETCH | api_key::JOIN_GROUP | api_key::SYNC_GROUP)
+            Some(api_key::FETCH | api_key::SHARE_FETCH | api_key::JOIN_GROUP | api_key::SYNC_GROUP)
         );
         waits || self.is_throttled() || self.is_isolated()
+    }
+
+    /// A waiting ShareFetch would keep the share session open, and acquire records for a client
+    /// that is gone.
+    fn ends_with_client(&self, frame: &[u8]) -> bool {
+        key_of(frame) == Some(api_key::SHARE_FETCH)
     }
 
     fn on_request_blocked(&self) {

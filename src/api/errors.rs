@@ -6,7 +6,10 @@ use super::fetch_session::SessionError;
 use milena_actors::mover::NotMoved;
 use milena_actors::partition::messages::{DeleteRecordsError, ReadFailure, WriteError};
 use milena_actors::quorum::controller::ControllerUnavailable;
+use milena_actors::share_partition::messages::ShareFailure;
 use milena_coordination::messages::GroupError;
+use milena_coordination::share_partition::AcknowledgeError;
+use milena_coordination::share_partition::sessions::ShareSessionError;
 use milena_coordination::transaction::messages::TransactionError;
 use milena_metadata::{Image, Refusal};
 use milena_replication::{AppendRefusal, FetchRefusal, WriteOutcome};
@@ -83,6 +86,26 @@ impl From<Result<(), Refusal>> for ApiError {
 impl From<&GroupError> for ApiError {
     fn from(error: &GroupError) -> ApiError {
         ApiError::new(group_code(error), error.to_string())
+    }
+}
+
+impl From<&ShareFailure> for ApiError {
+    fn from(failure: &ShareFailure) -> ApiError {
+        match failure {
+            ShareFailure::NotLeader => ErrorCode::NotLeaderOrFollower.into(),
+            ShareFailure::NotLoaded => ErrorCode::UnknownTopicOrPartition.into(),
+            ShareFailure::Offline => ErrorCode::KafkaStorageError.into(),
+            ShareFailure::Read(failure) => read_code(failure).into(),
+            ShareFailure::Tier(error) => tier_code(error).into(),
+            // Kafka's code. Its consumers retry on it, and fail on the codes that would fit better.
+            ShareFailure::NoState => ApiError::new(
+                ErrorCode::UnknownServerError,
+                "The share group has no state for the partition; a member must subscribe to it first.",
+            ),
+            ShareFailure::Acknowledge(error) => {
+                ApiError::new(acknowledge_code(*error), error.to_string())
+            }
+        }
     }
 }
 
@@ -204,6 +227,25 @@ pub fn session_code(error: SessionError) -> ErrorCode {
         SessionError::UnknownSession => ErrorCode::FetchSessionIdNotFound,
         SessionError::WrongEpoch => ErrorCode::InvalidFetchSessionEpoch,
         SessionError::MixedTopicIds => ErrorCode::FetchSessionTopicIdError,
+    }
+}
+
+/// Maps a share session error.
+pub fn share_session_code(error: ShareSessionError) -> ErrorCode {
+    match error {
+        ShareSessionError::NotFound => ErrorCode::ShareSessionNotFound,
+        ShareSessionError::WrongEpoch => ErrorCode::InvalidShareSessionEpoch,
+        ShareSessionError::LimitReached => ErrorCode::ShareSessionLimitReached,
+    }
+}
+
+/// Maps rejected acknowledgements of a share consumer.
+pub fn acknowledge_code(error: AcknowledgeError) -> ErrorCode {
+    match error {
+        AcknowledgeError::Malformed | AcknowledgeError::PastAcquired => ErrorCode::InvalidRequest,
+        AcknowledgeError::NotAcquired
+        | AcknowledgeError::NotOwner
+        | AcknowledgeError::RenewalDisabled => ErrorCode::InvalidRecordState,
     }
 }
 

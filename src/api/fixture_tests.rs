@@ -332,6 +332,7 @@ impl Fixture {
                 client: milena_actors::share_state::ShareStateClient::in_memory(),
                 router: Default::default(),
             },
+            shares: crate::gateway::ShareDelivery::new(Default::default(), 2, Default::default()),
             loggers: Rc::clone(&node) as Rc<dyn Loggers>,
             listeners: Rc::new(NoListenerSettings),
             warnings: Arc::new(milena_telemetry::warnings::RateLimitedWarnings::new(

@@ -5,7 +5,7 @@
 //! for each request. Invariant: every request has a principal, which is anonymous until the client
 //! authenticates.
 
-use std::cell::{Cell, Ref, RefCell};
+use std::cell::{Cell, OnceCell, Ref, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use super::authorization::{Authorization, DenialLogging};
+use super::data::share::sessions::SessionOwner;
 use super::quotas::{Quotas, Throttle};
 use milena_coordination::topic_access::{TopicAccess, TopicAuthorizer};
 use milena_security::acl::CLUSTER_NAME;
@@ -62,6 +63,8 @@ pub struct Connection {
     follows: Cell<bool>,
     another: Notify,
     pub(super) throttle: Throttle,
+    /// Set once the connection has opened a share session.
+    pub(super) share_sessions: OnceCell<SessionOwner>,
 }
 
 impl Connection {
@@ -82,6 +85,7 @@ impl Connection {
             follows: Cell::new(false),
             another: Notify::new(),
             throttle: Throttle::default(),
+            share_sessions: OnceCell::new(),
         }
     }
 

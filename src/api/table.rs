@@ -82,6 +82,8 @@ macro_rules! served_requests {
             DescribeTopicPartitionsRequest      0..=0  admin::describe_topic_partitions::handle;
             ShareGroupHeartbeatRequest          1..=1  groups::share::heartbeat::handle;
             ShareGroupDescribeRequest           1..=1  groups::share::describe::handle;
+            ShareFetchRequest                   1..=2  data::share::fetch::handle;
+            ShareAcknowledgeRequest             1..=2  data::share::acknowledge::handle;
             AddRaftVoterRequest                 0..=1  admin::raft_voters::add;
             RemoveRaftVoterRequest              0..=0  admin::raft_voters::remove;
             InitializeShareGroupStateRequest    0..=0  groups::share_state::initialize;
@@ -144,6 +146,9 @@ macro_rules! serve {
         $handler
     };
     (FetchRequest, $handler:path) => {
+        $handler
+    };
+    (ShareFetchRequest, $handler:path) => {
         $handler
     };
     ($request:ident, $handler:path) => {

@@ -38,8 +38,8 @@ use milena_api::dispatch::Dispatcher;
 use milena_api::faults::{ConnectionFaults, NodeFaults};
 use milena_api::fetch_session::FetchSessions;
 use milena_api::gateway::{
-    Controller, Directories, Gateway, Groups, Levels, QuorumState, ShareStateAccess, StaticConfig,
-    Transactions,
+    Controller, Directories, Gateway, Groups, Levels, QuorumState, ShareDelivery, ShareStateAccess,
+    StaticConfig, Transactions,
 };
 use milena_api::request_context::{Connection, IN_PROCESS};
 use milena_api::sasl::{Authenticated, Authenticator, ClusterUsers, TokenKeys};
@@ -85,6 +85,7 @@ pub(super) struct AcceptorParts {
     pub(super) groups: GroupRouter,
     pub(super) transactions: TransactionRouter,
     pub(super) share_state: ShareStateAccess,
+    pub(super) shares: ShareDelivery,
     pub(super) clock: Clock,
     pub(super) limits: DataLimits,
     pub(super) settings: SettingsSource,
@@ -229,6 +230,7 @@ impl ConnectionAcceptor {
             groups: Rc::new(groups),
             transactions: Rc::new(transactions),
             share_state: parts.share_state,
+            shares: parts.shares,
             loggers: Rc::new(Levels(parts.log_levels)),
             listeners: Rc::new(listeners),
             warnings: Arc::clone(&parts.context.warnings),

@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 
 use super::connection_limits::ConnectionLimitUpdater;
 use super::disks::Disks;
+use super::share_partitions::ShareHosts;
 use super::world::World;
 use super::{
     Environment, cleaner, connection_acceptor, fetchers, groups, share_state, startup, transactions,
@@ -35,6 +36,7 @@ pub(super) struct MetadataListeners {
     pub(super) transactions: TransactionRouter,
     pub(super) share_state: ShareStateAccess,
     pub(super) share_state_topic: share_state::TopicCreator,
+    pub(super) shares: ShareHosts,
     pub(super) cleaner: Addr<CleanerActor>,
     pub(super) fetchers: Addr<ReplicaFetchers>,
     /// The connection limits, which follow the dynamic configuration.
@@ -99,6 +101,8 @@ impl MetadataListeners {
         );
         let routers = (&router, &share_state.router);
         let share_hosts = share_state::start_hosts(config, clock, &settings, routers, &places);
+        let sources = (&router, &share_state.client);
+        let shares = ShareHosts::start(config, environment, world, disks, sources, &places);
         let cleaner = cleaner::start(config, environment, disks, world, &tables);
         let fetchers = fetchers::start(
             config,
@@ -133,8 +137,16 @@ impl MetadataListeners {
             incarnation: settings.incarnation,
             stages: vec![
                 hosts,
-                [groups.listeners, coordinators, share_hosts, others].concat(),
+                [
+                    groups.listeners,
+                    coordinators,
+                    share_hosts,
+                    shares.listeners.clone(),
+                    others,
+                ]
+                .concat(),
             ],
+            shares,
             router,
             isr_wanted,
         }

@@ -42,7 +42,7 @@ use milena_actors::transactions::router::TransactionRouter;
 use milena_api::alter_replica_log_dirs::replica_here;
 use milena_api::authorization::Authorization;
 use milena_api::client_metrics::ClientMetrics;
-use milena_api::gateway::{ShareStateAccess, StaticConfig};
+use milena_api::gateway::{ShareDelivery, ShareStateAccess, StaticConfig};
 use milena_api::throttling::ClientQuotas;
 use milena_metadata::Image;
 use milena_metadata::controller::BrokerRegistration;
@@ -65,6 +65,7 @@ pub(super) struct Running {
     pub(super) groups: GroupRouter,
     pub(super) transactions: TransactionRouter,
     pub(super) share_state: ShareStateAccess,
+    pub(super) shares: ShareDelivery,
     pub(super) cleaner: Addr<CleanerActor>,
     pub(super) fetchers: Addr<ReplicaFetchers>,
     pub(super) quorum: Quorum,
@@ -280,6 +281,7 @@ impl Running {
             groups: self.groups.clone(),
             transactions: self.transactions.clone(),
             share_state: self.share_state.clone(),
+            shares: self.shares.clone(),
             clock,
             limits: connection_acceptor::data_limits(config),
             settings,

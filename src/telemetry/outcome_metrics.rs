@@ -81,7 +81,8 @@ impl OutcomeMetrics {
         ] {
             to.register(name, help, counter.clone());
         }
-        let help = "Error codes in responses to Produce, Fetch and EndTxn";
+        let help =
+            "Error codes in responses to Produce, Fetch, ShareFetch, ShareAcknowledge and EndTxn";
         to.register("request_errors", help, self.errors.clone());
     }
 }

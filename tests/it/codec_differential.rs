@@ -27,6 +27,8 @@ const NOT_IN_THE_OTHER: &[(&str, i16)] = &[
     ("ApiVersionsRequest", 5),
     ("DescribeLogDirsRequest", 5),
     ("DeleteGroupsRequest", 3),
+    ("ShareFetchRequest", 2),
+    ("ShareAcknowledgeRequest", 2),
     ("AddRaftVoterRequest", 1),
     ("TxnOffsetCommitRequest", 6),
     ("WriteTxnMarkersRequest", 2),

@@ -10,4 +10,5 @@ pub(crate) mod metadata;
 pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod partition_queries;
 pub(crate) mod produce;
+pub(crate) mod share;
 mod tiered_lookups;

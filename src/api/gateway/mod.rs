@@ -35,6 +35,7 @@ use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::{BrokerId, ClusterId};
 use milena_wire::protocol::api_key;
 
+pub use super::data::share::sessions::ShareDelivery;
 pub use controller::{Controller, ControllerClient};
 pub use end_offsets::EndOffsetSource;
 pub use groups::{GroupClient, Groups};
@@ -70,6 +71,8 @@ pub struct Gateway {
     pub transactions: Rc<dyn TransactionClient>,
     /// The share coordinator.
     pub share_state: ShareStateAccess,
+    /// The share sessions and share-partitions.
+    pub shares: ShareDelivery,
     pub loggers: Rc<dyn Loggers>,
     pub listeners: Rc<dyn ListenerSettings>,
     /// The rate-limited log for warnings that clients cause.

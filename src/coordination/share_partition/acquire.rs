@@ -119,8 +119,10 @@ impl SharePartition {
             .filter(|span| !span.status.is_finished())
             .map(|span| count(&span.offsets))
             .sum();
-        let span_count = i64::try_from(spans.len()).unwrap_or(i64::MAX);
-        self.config.record_locks_max - unfinished.max(span_count)
+        if spans.len() as i64 >= self.config.record_locks_max {
+            return 0;
+        }
+        self.config.record_locks_max - unfinished
     }
 
     /// Acquires records for a member. `batches` are the batches of the log from `from` on, which

@@ -20,44 +20,37 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .synonym("group.consumer.session.timeout.ms")
         .doc("How long a member may go without a heartbeat before it is removed from the group, in milliseconds."),
     boolean("errors.deadletterqueue.copy.record.enable", "false")
-        .doc("Whether the dead-letter topic receives a copy of the record, or only the details of the failure.")
-        .deviates(NO_GROUPS),
+        .doc("Whether the dead-letter topic receives a copy of the record, or only the details of the failure."),
     string("errors.deadletterqueue.topic.name", "")
-        .doc("The dead-letter topic for records that a share group could not deliver; empty means none.")
-        .deviates(NO_GROUPS),
+        .doc("The dead-letter topic for records that a share group could not deliver; empty means none."),
     int("share.assignment.interval.ms", "1000")
         .at_least(0)
         .synonym("group.share.assignment.interval.ms")
         .doc("The minimum time between two computations of the group's target assignment, in milliseconds."),
     string("share.auto.offset.reset", "latest")
-        .doc("The start offset of a new share group: `earliest`, `latest`, or `by_duration:` followed by an ISO 8601 duration.")
-        .deviates(NO_GROUPS),
+        .doc("The start offset of a new share group: `earliest`, `latest`, or `by_duration:` followed by an ISO 8601 duration."),
     int("share.delivery.count.limit", "5")
         .at_least(2)
         .synonym("group.share.delivery.count.limit")
-        .doc("The maximum number of delivery attempts for a record.")
-        .deviates(NO_GROUPS),
+        .doc("The maximum number of delivery attempts for a record."),
     int("share.heartbeat.interval.ms", "5000")
         .at_least(1)
         .synonym("group.share.heartbeat.interval.ms")
         .doc("The heartbeat interval that the coordinator gives to the group's members, in milliseconds."),
     string("share.isolation.level", "read_uncommitted")
         .one_of(&["read_committed", "read_uncommitted"])
-        .doc("Whether records of open and aborted transactions are delivered.")
-        .deviates(NO_GROUPS),
+        .doc("Whether records of open and aborted transactions are delivered."),
     int("share.partition.max.record.locks", "2000")
         .at_least(100)
         .synonym("group.share.partition.max.record.locks")
-        .doc("The maximum number of acquired records per share partition.")
-        .deviates(NO_GROUPS),
+        .doc("The maximum number of delivered but unfinished records per share-partition.")
+        .deviates("Finished records behind an unfinished one do not count, so one slow record does not stop its partition."),
     int("share.record.lock.duration.ms", "30000")
         .at_least(1000)
         .synonym("group.share.record.lock.duration.ms")
-        .doc("How long a delivered record stays locked for its consumer, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("How long a delivered record stays locked for its consumer, in milliseconds."),
     boolean("share.renew.acknowledge.enable", "true")
-        .doc("Whether a consumer may renew the lock on a record.")
-        .deviates(NO_GROUPS),
+        .doc("Whether a consumer may renew the lock on a record."),
     int("share.session.timeout.ms", "45000")
         .at_least(1)
         .synonym("group.share.session.timeout.ms")

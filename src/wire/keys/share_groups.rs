@@ -42,52 +42,41 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .doc("The maximum number of members of a share group."),
     int("group.share.max.share.sessions", "2000")
         .at_least(1)
-        .doc("The maximum number of share sessions per broker.")
-        .deviates(NO_GROUPS),
+        .doc("The maximum number of share sessions per broker."),
     int("group.share.delivery.count.limit", "5")
         .between(2, 10)
-        .doc("The maximum number of delivery attempts for a record.")
-        .deviates(NO_GROUPS),
+        .doc("The maximum number of delivery attempts for a record."),
     int("group.share.min.delivery.count.limit", "2")
         .between(2, 5)
-        .doc("The minimum `share.delivery.count.limit` that a group may set.")
-        .deviates(NO_GROUPS),
+        .doc("The minimum `share.delivery.count.limit` that a group may set."),
     int("group.share.max.delivery.count.limit", "10")
         .between(5, 25)
-        .doc("The maximum `share.delivery.count.limit` that a group may set.")
-        .deviates(NO_GROUPS),
+        .doc("The maximum `share.delivery.count.limit` that a group may set."),
     int("group.share.record.lock.duration.ms", "30000")
         .between(1000, 3_600_000)
-        .doc("How long a delivered record stays locked for its consumer, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("How long a delivered record stays locked for its consumer, in milliseconds."),
     int("group.share.min.record.lock.duration.ms", "15000")
         .between(1000, 30_000)
-        .doc("The minimum `share.record.lock.duration.ms` that a group may set, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The minimum `share.record.lock.duration.ms` that a group may set, in milliseconds."),
     int("group.share.max.record.lock.duration.ms", "60000")
         .between(30_000, 3_600_000)
-        .doc("The maximum `share.record.lock.duration.ms` that a group may set, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The maximum `share.record.lock.duration.ms` that a group may set, in milliseconds."),
     int("group.share.partition.max.record.locks", "2000")
         .between(100, 10_000)
-        .doc("The maximum number of acquired records per share partition.")
-        .deviates(NO_GROUPS),
+        .doc("The maximum number of delivered but unfinished records per share-partition.")
+        .deviates("Finished records behind an unfinished one do not count, so one slow record does not stop its partition."),
     int("group.share.min.partition.max.record.locks", "100")
         .between(100, 2000)
-        .doc("The minimum `share.partition.max.record.locks` that a group may set.")
-        .deviates(NO_GROUPS),
+        .doc("The minimum `share.partition.max.record.locks` that a group may set."),
     int("group.share.max.partition.max.record.locks", "4000")
         .between(2000, 10_000)
-        .doc("The maximum `share.partition.max.record.locks` that a group may set.")
-        .deviates(NO_GROUPS),
+        .doc("The maximum `share.partition.max.record.locks` that a group may set."),
     string("errors.deadletterqueue.topic.name.prefix", "dlq.")
         .cluster_wide()
-        .doc("The required prefix of dead-letter topic names; empty allows any name.")
-        .deviates(NO_GROUPS),
+        .doc("The required prefix of dead-letter topic names; empty allows any name."),
     boolean("errors.deadletterqueue.auto.create.topics.enable", "false")
         .cluster_wide()
-        .doc("Whether a dead-letter topic is created if it does not exist.")
-        .deviates(NO_GROUPS),
+        .doc("Whether a dead-letter topic is created if it does not exist."),
     int("share.coordinator.state.topic.num.partitions", "50")
         .at_least(1)
         .doc("The number of partitions of `__share_group_state`. Do not change it after the topic has been created."),

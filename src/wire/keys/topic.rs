@@ -3,7 +3,7 @@
 //! Invariant: a key with a broker default names that broker key as its synonym and has the same
 //! bounds.
 
-use super::entry::{NO_GROUPS, PRODUCED_ONLY, boolean, double, int, list, long, string, unset};
+use super::entry::{PRODUCED_ONLY, boolean, double, int, list, long, string, unset};
 use crate::model::config_key::{ConfigKey, ConfigType};
 
 pub(super) const KEYS: &[ConfigKey] = &[
@@ -33,8 +33,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .synonym("log.cleaner.delete.retention.ms")
         .doc("How long tombstones are retained in a compacted topic, in milliseconds. A consumer that reads from the beginning must finish within this time to see every deletion."),
     boolean("errors.deadletterqueue.group.enable", "false")
-        .doc("Whether share groups may use this topic as their dead-letter topic.")
-        .deviates(NO_GROUPS),
+        .doc("Whether share groups may use this topic as their dead-letter topic."),
     long("file.delete.delay.ms", "60000")
         .at_least(0)
         .synonym("log.segment.delete.delay.ms")

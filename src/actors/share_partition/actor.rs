@@ -1,0 +1,410 @@
+//! The actor of one share-partition. It drives the [`SharePartition`] state machine: it loads the
+//! state, writes its changes to the share coordinator, and runs the timer of the locks.
+//!
+//! The actor never repairs its state. If the coordinator fences it, it stops, and the next request
+//! starts a new one. Invariant: an acknowledgement that may have been stored is never answered with
+//! an error; its reply slot is dropped instead.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix::WeakAddr;
+use actix::prelude::*;
+
+use super::context::{GroupSettings, Identity, RETRY_BACKOFF, ShareContext};
+use super::dead_letters;
+use super::fetches::Fetches;
+use super::host::{ActorStopped, ShareHost};
+use super::loader::{self, fencing_code};
+use super::messages::{Acknowledge, ShareFailure, ShareRequest, UndoDelivery};
+use crate::runtime::gather::Slot;
+use crate::runtime::panic_watch::PanicWatch;
+use milena_coordination::share_partition::{
+    AcknowledgeError, RecordCounts, SharePartition, WriteNumber,
+};
+use milena_telemetry::share_metrics::ShareMetrics;
+use milena_wire::model::share::{ShareStateError, StateSummary};
+use milena_wire::model::{ErrorCode, Moment, Offset};
+
+/// An actor stops after a whole interval without requests, locks or unsaved changes.
+const IDLE_INTERVAL: Duration = Duration::from_secs(30);
+/// The maximum number of dead letters between two writes of the state.
+const DEAD_LETTERS_MAX: i64 = 500;
+
+/// Serves the requests for one share-partition.
+pub(super) struct SharePartitionActor {
+    pub(super) identity: Rc<Identity>,
+    pub(super) settings: GroupSettings,
+    pub(super) context: Rc<ShareContext>,
+    /// `None` while the state is being loaded.
+    pub(super) partition: Option<SharePartition>,
+    pub(super) fetches: Fetches,
+    host: WeakAddr<ShareHost>,
+    /// The acknowledgements that wait for a write, in order.
+    unconfirmed: VecDeque<(WriteNumber, Slot<Result<(), ShareFailure>>)>,
+    /// Whether the next write waits for the backoff after a failure.
+    is_backing_off: bool,
+    /// Whether a session has added the partition since the latest verification began.
+    needs_verification: bool,
+    is_verifying: bool,
+    is_writing_dead_letters: bool,
+    /// Whether a request has arrived in the current idle interval.
+    is_used: bool,
+    /// The timer of the locks, with its deadline.
+    timer: Option<(Moment, SpawnHandle)>,
+    _watch: PanicWatch,
+}
+
+impl SharePartitionActor {
+    pub(super) fn new(
+        identity: Identity,
+        settings: GroupSettings,
+        context: Rc<ShareContext>,
+        host: WeakAddr<ShareHost>,
+    ) -> SharePartitionActor {
+        context.parts.metrics.partitions.inc();
+        let name = format!("share-partition {identity}");
+        SharePartitionActor {
+            _watch: PanicWatch::new(name, context.parts.on_panic.clone()),
+            identity: Rc::new(identity),
+            settings,
+            context,
+            partition: None,
+            fetches: Fetches::default(),
+            host,
+            unconfirmed: VecDeque::new(),
+            is_backing_off: false,
+            needs_verification: false,
+            is_verifying: false,
+            is_writing_dead_letters: false,
+            is_used: true,
+            timer: None,
+        }
+    }
+
+    /// Returns the offset at which the next delivery starts, if records may be delivered now.
+    pub(super) fn next_offset(&self) -> Option<Offset> {
+        if self.needs_verification || self.is_verifying {
+            return None;
+        }
+        self.partition.as_ref()?.next_offset()
+    }
+
+    /// Starts whatever work the latest event has made possible.
+    pub(super) fn advance(&mut self, ctx: &mut Context<Self>) {
+        if ctx.state() != ActorState::Running {
+            return;
+        }
+        self.write_state(ctx);
+        self.verify_state(ctx);
+        self.write_dead_letters(ctx);
+        self.serve_fetches(ctx);
+        self.rearm(ctx);
+        if let Some(partition) = &mut self.partition {
+            count_records(&self.context.parts.metrics, partition.take_counts());
+        }
+    }
+
+    fn acknowledge(&mut self, request: Acknowledge) {
+        let Some(partition) = &mut self.partition else {
+            let failure = ShareFailure::Acknowledge(AcknowledgeError::NotAcquired);
+            return request.slot.reply(Err(failure));
+        };
+        let now = self.context.parts.clock.now();
+        match partition.acknowledge(&request.member, &request.acknowledgements, now) {
+            Ok(write) if partition.is_stored(write) => request.slot.reply(Ok(())),
+            Ok(write) => self.unconfirmed.push_back((write, request.slot)),
+            Err(error) => request.slot.reply(Err(ShareFailure::Acknowledge(error))),
+        }
+    }
+
+    fn write_state(&mut self, ctx: &mut Context<Self>) {
+        let partition = self.partition.as_mut().filter(|_| !self.is_backing_off);
+        let Some(write) = partition.and_then(SharePartition::next_write) else {
+            return;
+        };
+        let client = &self.context.parts.state;
+        let written = client.write(self.identity.key.clone(), write);
+        ctx.spawn(written.into_actor(self).map(|result, actor, ctx| {
+            match result {
+                Ok(()) => actor.handle_written(),
+                Err(error) => actor.handle_write_failed(error, ctx),
+            }
+            actor.advance(ctx);
+        }));
+    }
+
+    fn handle_written(&mut self) {
+        let Some(partition) = &mut self.partition else {
+            return;
+        };
+        partition.handle_write_result(true);
+        let stored = self
+            .unconfirmed
+            .partition_point(|(write, _)| partition.is_stored(*write));
+        for (_, slot) in self.unconfirmed.drain(..stored) {
+            slot.reply(Ok(()));
+        }
+    }
+
+    fn handle_write_failed(&mut self, error: ShareStateError, ctx: &mut Context<Self>) {
+        self.context.parts.metrics.failed_writes.inc();
+        if let Some(code) = fencing_code(error) {
+            for (_, slot) in self.unconfirmed.drain(..) {
+                slot.reply(Err(fenced(code)));
+            }
+            return self.stop_fenced(code, ctx);
+        }
+        self.context.warnings.warn(format_args!(
+            "cannot store the state of {}: {error}; delivery is paused until a retry succeeds",
+            self.identity
+        ));
+        if let Some(partition) = &mut self.partition {
+            partition.handle_write_result(false);
+        }
+        // The retry may still store these acknowledgements.
+        self.unconfirmed.clear();
+        self.is_backing_off = true;
+        ctx.run_later(RETRY_BACKOFF, |actor, ctx| {
+            actor.is_backing_off = false;
+            actor.advance(ctx);
+        });
+    }
+
+    /// Stops the actor. If the state was initialized again, a new actor takes over the fetches.
+    fn stop_fenced(&mut self, code: ErrorCode, ctx: &mut Context<Self>) {
+        log::debug!("dropping the state of {}: {code}", self.identity);
+        if code != ErrorCode::FencedStateEpoch {
+            for fetch in self.fetches.queue.drain(..) {
+                fetch.reply.send(Err(fenced(code)));
+            }
+        }
+        ctx.stop();
+    }
+
+    /// Compares the state with the coordinator's, after a session has added the partition.
+    fn verify_state(&mut self, ctx: &mut Context<Self>) {
+        let stored_start = self
+            .partition
+            .as_ref()
+            .and_then(|it| it.stored_start_offset());
+        let (true, false, Some(stored_start)) =
+            (self.needs_verification, self.is_verifying, stored_start)
+        else {
+            return;
+        };
+        self.needs_verification = false;
+        self.is_verifying = true;
+        let client = &self.context.parts.state;
+        let summary = client.read_summary(self.identity.key.clone());
+        let summary = async move {
+            let result = summary.await;
+            if result.is_err() {
+                tokio::time::sleep(RETRY_BACKOFF).await;
+            }
+            result
+        };
+        ctx.spawn(summary.into_actor(self).map(move |result, actor, ctx| {
+            actor.is_verifying = false;
+            match result {
+                Ok(summary) if actor.matches(&summary, stored_start) => {}
+                Ok(_) => actor.stop_fenced(ErrorCode::FencedStateEpoch, ctx),
+                Err(_) => actor.needs_verification = true,
+            }
+            actor.advance(ctx);
+        }));
+    }
+
+    /// Whether the coordinator still has the state that this actor loaded. A group that was deleted
+    /// and created again can have the same state epoch, so the start offset is compared as well.
+    fn matches(&self, summary: &StateSummary, stored_start: Offset) -> bool {
+        self.partition.as_ref().is_some_and(|partition| {
+            let starts = stored_start..=partition.start_offset();
+            summary.state_epoch == partition.state_epoch()
+                && summary.start_offset.is_some_and(|it| starts.contains(&it))
+        })
+    }
+
+    fn write_dead_letters(&mut self, ctx: &mut Context<Self>) {
+        let (Some(partition), false) = (&self.partition, self.is_writing_dead_letters) else {
+            return;
+        };
+        let letters = partition.next_dead_letters(DEAD_LETTERS_MAX);
+        if letters.is_empty() {
+            return;
+        }
+        self.is_writing_dead_letters = true;
+        let context = Rc::clone(&self.context);
+        let identity = Rc::clone(&self.identity);
+        let writing = async move {
+            dead_letters::write(&context, &identity, &letters).await;
+            letters
+        };
+        ctx.spawn(writing.into_actor(self).map(|letters, actor, ctx| {
+            actor.is_writing_dead_letters = false;
+            if let Some(partition) = &mut actor.partition {
+                partition.handle_dead_letters_done(&letters);
+            }
+            actor.advance(ctx);
+        }));
+    }
+
+    /// Ensures that the timer fires no later than the next lock expires.
+    fn rearm(&mut self, ctx: &mut Context<Self>) {
+        let Some(at) = self.partition.as_ref().and_then(|it| it.next_timeout()) else {
+            return;
+        };
+        if let Some((armed, timer)) = self.timer {
+            if armed <= at {
+                return;
+            }
+            ctx.cancel_future(timer);
+        }
+        let clock = self.context.parts.clock;
+        let timer = ctx.run_later(clock.until(at), move |actor, ctx| {
+            actor.timer = None;
+            if let Some(partition) = &mut actor.partition {
+                partition.handle_timeout(clock.now());
+            }
+            actor.advance(ctx);
+        });
+        self.timer = Some((at, timer));
+    }
+
+    fn stop_if_idle(&mut self, ctx: &mut Context<Self>) {
+        let is_used = std::mem::take(&mut self.is_used)
+            || self.fetches.queue.iter().any(|it| it.reply.is_wanted());
+        if !is_used && self.partition.as_ref().is_none_or(SharePartition::is_idle) {
+            ctx.stop();
+        }
+    }
+}
+
+/// Returns the error for a request to a share-partition that the coordinator has fenced.
+fn fenced(code: ErrorCode) -> ShareFailure {
+    match code {
+        ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch => ShareFailure::NotLeader,
+        _ => ShareFailure::NoState,
+    }
+}
+
+fn count_records(metrics: &ShareMetrics, counts: RecordCounts) {
+    for (counter, records) in [
+        (&metrics.accepted, counts.accepted),
+        (&metrics.released, counts.released),
+        (&metrics.rejected, counts.rejected),
+        (&metrics.renewed, counts.renewed),
+        (&metrics.expired, counts.expired),
+        (&metrics.exhausted, counts.exhausted),
+    ] {
+        if records > 0 {
+            counter.inc_by(records.unsigned_abs());
+        }
+    }
+}
+
+impl Actor for SharePartitionActor {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        ctx.run_interval(IDLE_INTERVAL, Self::stop_if_idle);
+        let context = Rc::clone(&self.context);
+        let identity = Rc::clone(&self.identity);
+        let loading = async move { loader::load(&context, &identity).await };
+        ctx.spawn(loading.into_actor(self).map(|loaded, actor, ctx| {
+            match loaded {
+                Ok((state, start)) => {
+                    let config = actor.settings.delivery;
+                    let epoch = actor.identity.leader_epoch;
+                    actor.partition = Some(SharePartition::load(config, epoch, &state, start));
+                }
+                Err(code) => actor.stop_fenced(code, ctx),
+            }
+            actor.advance(ctx);
+        }));
+    }
+
+    fn stopped(&mut self, _: &mut Context<Self>) {
+        if let Some(host) = self.host.upgrade() {
+            let fetches = self.fetches.queue.drain(..);
+            let pending = fetches.filter(|fetch| fetch.reply.is_wanted());
+            host.do_send(ActorStopped {
+                key: self.identity.key.clone(),
+                pending: pending.map(ShareRequest::Fetch).collect(),
+            });
+        }
+    }
+}
+
+impl Drop for SharePartitionActor {
+    fn drop(&mut self) {
+        self.context.parts.metrics.partitions.dec();
+    }
+}
+
+impl Handler<ShareRequest> for SharePartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, request: ShareRequest, ctx: &mut Context<Self>) {
+        self.is_used = true;
+        match request {
+            ShareRequest::Attach => self.needs_verification = true,
+            ShareRequest::Probe(slot) => {
+                let read = self
+                    .next_offset()
+                    .and_then(|from| self.useful_read(from, 1));
+                return slot.reply(read.is_some());
+            }
+            ShareRequest::Fetch(fetch) => self.fetches.queue.push_back(fetch),
+            ShareRequest::Acknowledge(acknowledge) => self.acknowledge(acknowledge),
+            ShareRequest::Release(member) => {
+                if let Some(partition) = &mut self.partition {
+                    partition.release_member(&member);
+                }
+            }
+        }
+        self.advance(ctx);
+    }
+}
+
+impl Handler<UndoDelivery> for SharePartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, undo: UndoDelivery, ctx: &mut Context<Self>) {
+        if let Some(partition) = &mut self.partition {
+            partition.undo_acquisition(&undo.member, &undo.acquired);
+        }
+        self.advance(ctx);
+    }
+}
+
+/// Applies new settings of the group.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct Reconfigure(pub(super) GroupSettings);
+
+impl Handler<Reconfigure> for SharePartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, Reconfigure(settings): Reconfigure, ctx: &mut Context<Self>) {
+        self.settings = settings;
+        if let Some(partition) = &mut self.partition {
+            partition.set_config(settings.delivery);
+        }
+        self.advance(ctx);
+    }
+}
+
+/// Stops the actor because its leader epoch has ended. Its waiting fetches return to the host.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct Retire;
+
+impl Handler<Retire> for SharePartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Retire, ctx: &mut Context<Self>) {
+        ctx.stop();
+    }
+}

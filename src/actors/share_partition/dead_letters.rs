@@ -1,0 +1,393 @@
+//! Writes rejected and exhausted records to their group's dead-letter topic (KIP-1191).
+//!
+//! The records stay in the Archiving state meanwhile, so a new leader writes them again: a dead
+//! letter can be duplicated. An unavailable topic is retried without limit. If the topic can never
+//! take the letters, they are dropped with a warning, as in Kafka.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::WeakRecipient;
+use bytes::{Bytes, BytesMut};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+
+use super::context::{Identity, RETRY_BACKOFF, ShareContext};
+use super::log_reads::{self, Found, LogRead};
+use super::messages::ShareFailure;
+use crate::partition::messages::{Append, PartitionKey, ReadFailure};
+use crate::quorum::controller::ControllerRequest;
+use crate::runtime::gather::gather;
+use milena_coordination::share_partition::{DeadLetterCause, DeadLetters};
+use milena_metadata::controller::{NewTopic, Reply, Request};
+use milena_metadata::{EffectiveConfig, Refusal, TopicSettings};
+use milena_net::connector::Connector;
+use milena_replication::Acks;
+use milena_storage::ReadError;
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode, Offset, shown};
+use milena_wire::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use milena_wire::protocol::messages::{ProduceRequest, wire_uuid};
+use milena_wire::record::{
+    BatchBuilder, ConsumerRecord, ConsumerRecords, ProduceRules, Scratch, validate_produce,
+};
+
+/// The size of one read of the original records, and of a batch with several dead letters.
+const BATCH_BYTES: usize = 512 << 10;
+/// The timeout of each step: creating the topic, waiting for a download, and producing.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The topic key that permits dead letters.
+const ENABLE_KEY: &str = "errors.deadletterqueue.group.enable";
+
+/// The reason why dead letters were not written.
+#[derive(Debug, thiserror::Error)]
+enum LetterError {
+    #[error("the original records cannot be read at the moment")]
+    SourceUnavailable,
+    #[error("the topic is not available at the moment")]
+    TopicUnavailable,
+    #[error("the group has no dead-letter topic any more")]
+    NotConfigured,
+    #[error("its name must start with errors.deadletterqueue.topic.name.prefix, and not with __")]
+    InvalidName,
+    #[error(
+        "it does not exist; create it, or set errors.deadletterqueue.auto.create.topics.enable=true"
+    )]
+    Missing,
+    #[error("it cannot be created: {0}")]
+    NotCreated(Refusal),
+    #[error("it does not have {ENABLE_KEY}=true")]
+    NotEnabled,
+    #[error("it rejects the records: {0}")]
+    Rejected(String),
+}
+
+impl LetterError {
+    fn is_retriable(&self) -> bool {
+        matches!(
+            self,
+            LetterError::SourceUnavailable | LetterError::TopicUnavailable
+        )
+    }
+}
+
+/// The dead letter of one record.
+struct Letter {
+    offset: Offset,
+    delivery_count: i16,
+    cause: DeadLetterCause,
+}
+
+/// The partition of the dead-letter topic that receives the letters of a share-partition.
+struct Destination {
+    topic: Arc<str>,
+    partition: PartitionKey,
+    leader: BrokerId,
+    rules: ProduceRules,
+}
+
+/// Writes or drops all letters. The caller must cancel it when the leader epoch ends.
+pub(super) async fn write(context: &ShareContext, identity: &Identity, letters: &[DeadLetters]) {
+    let letters = letters.iter().flat_map(|range| {
+        (range.offsets.start.0..range.offsets.end.0).map(|offset| Letter {
+            offset: Offset(offset),
+            delivery_count: range.delivery_count,
+            cause: range.cause,
+        })
+    });
+    let mut letters: Vec<Letter> = letters.collect();
+    let metrics = &context.parts.metrics;
+    while !letters.is_empty() {
+        let image = context.image();
+        let config = context.group_config(&image, &identity.key.group);
+        let topic: String = config.read("errors.deadletterqueue.topic.name");
+        let copies = config.read("errors.deadletterqueue.copy.record.enable");
+        match write_batch(context, identity, &topic, copies, &letters).await {
+            Ok(written) => {
+                metrics.dead_letters.inc_by(written as u64);
+                letters.drain(..written);
+            }
+            Err(error) if error.is_retriable() => {
+                context.warnings.warn(format_args!(
+                    "cannot write the dead letters of {identity} to {}: {error}; retrying",
+                    shown(&topic)
+                ));
+                tokio::time::sleep(RETRY_BACKOFF).await;
+            }
+            Err(error) => {
+                metrics.dead_letters_dropped.inc_by(letters.len() as u64);
+                return context.warnings.warn(format_args!(
+                    "{} records of {identity} from offset {} on are archived without dead letters, \
+                     because the topic '{}' cannot be used: {error}",
+                    letters.len(),
+                    letters[0].offset,
+                    shown(&topic)
+                ));
+            }
+        }
+    }
+}
+
+/// Writes one batch with the first letters, and returns their number, which is at least 1.
+async fn write_batch(
+    context: &ShareContext,
+    identity: &Identity,
+    topic: &str,
+    copies: bool,
+    letters: &[Letter],
+) -> Result<usize, LetterError> {
+    let destination = destination(context, identity, topic).await?;
+    let rules = &destination.rules;
+    let (originals, end) = match letters.first().filter(|_| copies) {
+        Some(first) => read_originals(context, identity, first.offset, rules).await?,
+        None => (ConsumerRecords::default(), Offset(i64::MAX)),
+    };
+    let mut originals = originals.flatten().peekable();
+    let mut builder = BatchBuilder::new();
+    for letter in letters.iter().take_while(|letter| letter.offset < end) {
+        while originals.next_if(|it| it.offset < letter.offset).is_some() {}
+        let original = originals.next_if(|it| it.offset == letter.offset);
+        if !append(&mut builder, identity, letter, original.as_ref(), rules) {
+            break;
+        }
+    }
+    let written = builder.records();
+    let batch = builder.build();
+    let batch = batch.map_err(|error| LetterError::Rejected(error.to_string()))?;
+    if destination.leader == context.parts.broker {
+        produce_locally(context, &destination, batch).await?;
+    } else {
+        produce_remotely(context, &destination, batch).await?;
+    }
+    Ok(written)
+}
+
+/// Checks that the topic may receive dead letters, and selects its partition.
+async fn destination(
+    context: &ShareContext,
+    identity: &Identity,
+    name: &str,
+) -> Result<Destination, LetterError> {
+    let parts = &context.parts;
+    let image = context.image();
+    let config = EffectiveConfig::of_broker(&image, &parts.tables, parts.broker);
+    let prefix: String = config.read("errors.deadletterqueue.topic.name.prefix");
+    if name.is_empty() {
+        return Err(LetterError::NotConfigured);
+    }
+    if name.starts_with("__") || !name.starts_with(&prefix) {
+        return Err(LetterError::InvalidName);
+    }
+    if image.topic(name).is_none() {
+        if !config.read::<bool>("errors.deadletterqueue.auto.create.topics.enable") {
+            return Err(LetterError::Missing);
+        }
+        create_topic(context, name).await?;
+    }
+    let image = context.image();
+    let topic = image.topic(name).ok_or(LetterError::TopicUnavailable)?;
+    let settings = TopicSettings::resolve(&image, &parts.tables, parts.broker, name);
+    if !settings.errors_deadletterqueue_group_enable {
+        return Err(LetterError::NotEnabled);
+    }
+    let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+    let index = identity.key.partition % partitions.max(1);
+    let partition = topic.partition(index);
+    Ok(Destination {
+        topic: Arc::clone(&topic.name),
+        partition: (topic.id, index),
+        leader: partition.ok_or(LetterError::TopicUnavailable)?.leader,
+        rules: (parts.produce_rules)(&settings),
+    })
+}
+
+async fn create_topic(context: &ShareContext, name: &str) -> Result<(), LetterError> {
+    let config = |key: &str, value: &str| (key.to_owned(), Some(value.to_owned()));
+    let topic = NewTopic {
+        name: name.to_owned(),
+        partitions: -1,
+        replication_factor: -1,
+        assignments: Vec::new(),
+        configs: vec![
+            config(ENABLE_KEY, "true"),
+            config("message.timestamp.type", "CreateTime"),
+        ],
+    };
+    let request = ControllerRequest(Request::CreateTopics {
+        topics: vec![topic],
+        validate_only: false,
+    });
+    let controller = context.parts.controller.get();
+    let controller = controller.and_then(WeakRecipient::upgrade);
+    let sent = controller
+        .ok_or(LetterError::TopicUnavailable)?
+        .send(request);
+    let Ok(Ok(Ok(Reply::CreateTopics(mut results)))) = timeout(TIMEOUT, sent).await else {
+        return Err(LetterError::TopicUnavailable);
+    };
+    match results.pop() {
+        Some(Ok(_) | Err(Refusal::TopicAlreadyExists(_))) => Ok(()),
+        // Too few brokers are available at the moment.
+        Some(Err(Refusal::InvalidReplicationFactor(_))) | None => {
+            Err(LetterError::TopicUnavailable)
+        }
+        Some(Err(refusal)) => Err(LetterError::NotCreated(refusal)),
+    }
+}
+
+/// Returns the records from `from` on, and the offset up to which they are complete. Records that
+/// are deleted or damaged are missing, and their letters have only headers.
+async fn read_originals(
+    context: &ShareContext,
+    identity: &Identity,
+    from: Offset,
+    rules: &ProduceRules,
+) -> Result<(ConsumerRecords, Offset), LetterError> {
+    let read = LogRead {
+        from,
+        bytes_min: 1,
+        bytes_max: BATCH_BYTES,
+        committed_only: false,
+    };
+    let mut found = log_reads::read(context, identity, read).await;
+    if let Ok(Found::NothingUntil(download)) = found {
+        let _ = timeout(TIMEOUT, download).await;
+        found = log_reads::read(context, identity, read).await;
+    }
+    match found {
+        Ok(Found::Batches(batches)) => {
+            let mut bytes = BytesMut::new();
+            let result = batches.plan.read(&mut bytes);
+            result.map_err(|_| LetterError::SourceUnavailable)?;
+            let end = batches.plan.next_offset().max(from + 1);
+            let bytes_max = rules.decompressed_bytes_max;
+            let records =
+                ConsumerRecords::new(&identity.name, bytes.freeze(), from..end, bytes_max);
+            Ok((records, end))
+        }
+        Ok(Found::RemovedUpTo(end)) => Ok((ConsumerRecords::default(), end)),
+        Err(
+            ShareFailure::Read(ReadFailure::Log(ReadError::Damaged(_))) | ShareFailure::Tier(_),
+        ) => Ok((ConsumerRecords::default(), from + 1)),
+        Ok(Found::NothingUntil(_)) | Err(_) => Err(LetterError::SourceUnavailable),
+    }
+}
+
+/// Appends a letter, unless the batch is full. An original record that is too large for the topic
+/// is left out of its letter.
+fn append(
+    builder: &mut BatchBuilder,
+    identity: &Identity,
+    letter: &Letter,
+    original: Option<&ConsumerRecord>,
+    rules: &ProduceRules,
+) -> bool {
+    let partition = identity.key.partition.to_string();
+    let offset = letter.offset.to_string();
+    let delivery_count = letter.delivery_count.to_string();
+    let message = match letter.cause {
+        DeadLetterCause::Rejected => "Offset rejected by client.",
+        DeadLetterCause::Exhausted => "Offset delivery count exceeded the threshold.",
+    };
+    let headers = [
+        ("__dlq.errors.topic", &*identity.name.topic),
+        ("__dlq.errors.partition", partition.as_str()),
+        ("__dlq.errors.offset", offset.as_str()),
+        ("__dlq.errors.group", &*identity.key.group),
+        ("__dlq.errors.delivery.count", delivery_count.as_str()),
+        ("__dlq.errors.message", message),
+    ];
+    let headers = headers.map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
+    let (key, value) = original
+        .map(|record| (record.key.as_deref(), record.value.as_deref()))
+        .filter(|(key, value)| {
+            let size = BatchBuilder::new().size_with(rules.now, *key, *value, &headers);
+            size <= rules.max_message_bytes
+        })
+        .unwrap_or_default();
+    let bytes_max = rules.max_message_bytes.min(BATCH_BYTES);
+    builder.append_within(bytes_max, rules.now, key, value, &headers)
+}
+
+async fn produce_locally(
+    context: &ShareContext,
+    destination: &Destination,
+    batch: Bytes,
+) -> Result<(), LetterError> {
+    let batch = validate_produce(batch, &destination.rules, &mut Scratch::new())
+        .map_err(|invalid| LetterError::Rejected(invalid.to_string()))?;
+    let (mut slots, gathered) = gather(1);
+    let append = slots.pop().map(|slot| Append {
+        batch,
+        transaction: None,
+        acks: Acks::All,
+        current_epoch: None,
+        deadline: context.parts.clock.now() + TIMEOUT,
+        slot,
+    });
+    let requests = append.map(|append| (destination.partition, append));
+    context.parts.partitions.send(Vec::from_iter(requests));
+    match gathered.all().await.pop() {
+        Some(Some(Ok(_))) => Ok(()),
+        _ => Err(LetterError::TopicUnavailable),
+    }
+}
+
+/// A Produce request for another broker.
+pub(super) struct QueuedProduce {
+    request: ProduceRequest,
+    /// Receives the error code of its only partition.
+    reply: oneshot::Sender<ErrorCode>,
+}
+
+async fn produce_remotely(
+    context: &ShareContext,
+    destination: &Destination,
+    batch: Bytes,
+) -> Result<(), LetterError> {
+    let (topic_id, index) = destination.partition;
+    let request = message!(ProduceRequest {
+        acks: -1,
+        timeout_ms: i32::try_from(TIMEOUT.as_millis()).unwrap_or(i32::MAX),
+        topic_data: vec![message!(TopicProduceData {
+            name: (&*destination.topic).into(),
+            topic_id: wire_uuid(topic_id),
+            partition_data: vec![message!(PartitionProduceData {
+                index: index,
+                records: Some(batch),
+            })],
+        })],
+    });
+    let (reply, code) = oneshot::channel();
+    let queued = QueuedProduce { request, reply };
+    let peers = &context.peers;
+    peers.send(&context.image(), destination.leader, queued, send_requests);
+    match code.await {
+        Ok(ErrorCode::None) => Ok(()),
+        Ok(
+            code @ (ErrorCode::CorruptMessage
+            | ErrorCode::InvalidRecord
+            | ErrorCode::MessageTooLarge
+            | ErrorCode::TopicAuthorizationFailed),
+        ) => Err(LetterError::Rejected(code.to_string())),
+        _ => Err(LetterError::TopicUnavailable),
+    }
+}
+
+/// Serves the queue of one broker until it is closed. A share-partition has at most one request in
+/// it.
+async fn send_requests(connector: Connector, mut queue: mpsc::UnboundedReceiver<QueuedProduce>) {
+    while let Some(QueuedProduce { request, reply }) = queue.recv().await {
+        if reply.is_closed() {
+            continue;
+        }
+        let code = connector.send(request).await.ok().and_then(|response| {
+            let partition = response.responses.first()?.partition_responses.first()?;
+            ErrorCode::from_code(partition.error_code)
+        });
+        if let Some(code) = code {
+            // The share-partition may have stopped.
+            let _ = reply.send(code);
+        }
+    }
+}

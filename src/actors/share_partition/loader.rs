@@ -1,0 +1,136 @@
+//! Loads the state of a share-partition, and applies `share.auto.offset.reset` to a new one.
+
+use std::time::Duration;
+
+use super::context::{Identity, RETRY_BACKOFF, ShareContext};
+use crate::partition::lookup::{find, tiered_log};
+use crate::partition::messages::{GetView, View};
+use crate::runtime::gather::gather;
+use milena_storage::StorageError;
+use milena_tier::TierError;
+use milena_wire::model::share::{ShareState, ShareStateError};
+use milena_wire::model::{ErrorCode, Offset, ShareOffsetReset, Timestamp};
+
+/// The reason why the initial start offset is not known yet.
+#[derive(Debug, thiserror::Error)]
+enum ResetError {
+    #[error("the partition is not ready")]
+    NotReady,
+    #[error(transparent)]
+    Log(#[from] StorageError),
+    #[error(transparent)]
+    Tier(#[from] TierError),
+}
+
+/// Returns the error code if the coordinator's state no longer belongs to this actor, so that a
+/// retry cannot succeed.
+pub(super) fn fencing_code(error: ShareStateError) -> Option<ErrorCode> {
+    match error {
+        ShareStateError::Rejected(
+            code @ (ErrorCode::FencedLeaderEpoch
+            | ErrorCode::FencedStateEpoch
+            | ErrorCode::GroupIdNotFound
+            | ErrorCode::InvalidRequest),
+        ) => Some(code),
+        _ => None,
+    }
+}
+
+/// Returns the stored state and the start offset. It retries until it succeeds or is fenced, so the
+/// caller must cancel it when the share-partition is no longer used.
+pub(super) async fn load(
+    context: &ShareContext,
+    identity: &Identity,
+) -> Result<(ShareState, Offset), ErrorCode> {
+    let state = read_state(context, identity).await?;
+    if let Some(start) = state.start_offset {
+        return Ok((state, start));
+    }
+    loop {
+        match initial_start(context, identity).await {
+            Ok(start) => return Ok((state, start)),
+            Err(ResetError::NotReady) => {}
+            Err(error) => context.warnings.warn(format_args!(
+                "cannot find the start offset of {identity}: {error}; retrying"
+            )),
+        }
+        tokio::time::sleep(RETRY_BACKOFF).await;
+    }
+}
+
+async fn read_state(context: &ShareContext, identity: &Identity) -> Result<ShareState, ErrorCode> {
+    let client = &context.parts.state;
+    loop {
+        let error = match client
+            .read(identity.key.clone(), identity.leader_epoch)
+            .await
+        {
+            Ok(state) => return Ok(state),
+            Err(error) => error,
+        };
+        if let Some(code) = fencing_code(error) {
+            return Err(code);
+        }
+        context.warnings.warn(format_args!(
+            "cannot load the state of {identity}: {error}; retrying"
+        ));
+        tokio::time::sleep(RETRY_BACKOFF).await;
+    }
+}
+
+async fn initial_start(context: &ShareContext, identity: &Identity) -> Result<Offset, ResetError> {
+    let (slots, gathered) = gather(1);
+    let requests = slots.into_iter().map(|slot| {
+        let request = GetView {
+            current_epoch: Some(identity.leader_epoch),
+            any_replica: false,
+            slot,
+        };
+        (identity.partition(), request)
+    });
+    context.parts.partitions.send(requests.collect());
+    let Some(Some(Ok(view))) = gathered.all().await.pop() else {
+        return Err(ResetError::NotReady);
+    };
+    match context.settings(&identity.key.group).offset_reset {
+        ShareOffsetReset::Earliest => Ok(view.log_start_offset),
+        _ if view.has_stale_high_watermark => Err(ResetError::NotReady),
+        ShareOffsetReset::Latest => Ok(view.high_watermark),
+        ShareOffsetReset::ByDuration(age) => {
+            let found = first_within(context, identity, &view, age).await?;
+            Ok(found.map_or(view.high_watermark, |it| it.min(view.high_watermark)))
+        }
+    }
+}
+
+/// Returns the offset of the first record that is at most `age` old.
+async fn first_within(
+    context: &ShareContext,
+    identity: &Identity,
+    view: &View,
+    age: Duration,
+) -> Result<Option<Offset>, ResetError> {
+    let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
+    let target = Timestamp(context.parts.clock.wall().0.saturating_sub(age_ms).max(0));
+    let log = view.log.clone();
+    let search = view.threads.run(move || log.offset_for_timestamp(target));
+    let local = search.await.map_err(|_| ResetError::NotReady)??;
+    // Records only move from the local log to the tier, so searching the tier second misses none.
+    let local_start = view.log.log_start_offset();
+    let image = context.image();
+    let remote = find(&image, &identity.partition())
+        .and_then(|(_, partition)| partition.remote())
+        .filter(|remote| view.remote.is_some() && target <= remote.newest);
+    let name = identity.name.clone();
+    let mut tiered = None;
+    if let Some(remote) = remote
+        && let Some(log) = tiered_log(identity.key.topic_id, name, remote, local_start)
+    {
+        let reader = context.parts.partitions.tier_reader();
+        let reader = reader.ok_or(TierError::Stopped)?;
+        tiered = reader
+            .offset_for_timestamp(&log, remote.log_start, target)
+            .await?;
+    }
+    Ok(tiered.or(local).map(|found| found.offset))
+}

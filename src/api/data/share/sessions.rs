@@ -1,0 +1,87 @@
+//! The handlers' access to the share sessions and the share-partitions of a broker.
+//!
+//! A member may continue its session on any connection, so all arbiters share one table. Its lock
+//! is held only for a lookup. Invariant: the records of a member are released when its session
+//! ends, including when the connection that opened it closes.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::request_context::Connection;
+use milena_actors::partition::messages::PartitionKey;
+use milena_actors::share_partition::ShareRouter;
+use milena_actors::share_partition::messages::ShareRequest;
+use milena_coordination::share_partition::sessions::{
+    ConnectionId, SessionKey, SessionPartitions, ShareSessionError, ShareSessions,
+};
+use milena_telemetry::share_metrics::ShareMetrics;
+
+/// The share sessions and share-partitions of a broker. Clones share them.
+#[derive(Clone)]
+pub struct ShareDelivery {
+    pub(super) router: ShareRouter,
+    pub(super) metrics: ShareMetrics,
+    sessions: Arc<Mutex<ShareSessions>>,
+}
+
+impl ShareDelivery {
+    /// `sessions_max` is `group.share.max.share.sessions`.
+    pub fn new(router: ShareRouter, sessions_max: usize, metrics: ShareMetrics) -> ShareDelivery {
+        ShareDelivery {
+            router,
+            metrics,
+            sessions: Arc::new(Mutex::new(ShareSessions::new(sessions_max))),
+        }
+    }
+
+    /// Runs an operation on the sessions.
+    pub(super) fn with_sessions<T>(&self, operation: impl FnOnce(&mut ShareSessions) -> T) -> T {
+        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = operation(&mut sessions);
+        self.metrics.sessions.set(sessions.count() as i64);
+        result
+    }
+
+    /// Opens a session that ends with `connection`.
+    pub(super) fn open(
+        &self,
+        connection: &Connection,
+        key: &SessionKey,
+        partitions: &BTreeSet<PartitionKey>,
+    ) -> Result<SessionPartitions, ShareSessionError> {
+        let owner = connection.share_sessions.get_or_init(|| SessionOwner {
+            id: self.with_sessions(ShareSessions::new_connection_id),
+            delivery: self.clone(),
+        });
+        self.with_sessions(|sessions| sessions.open(key, owner.id, partitions))
+    }
+
+    /// Releases the records of a member whose session had these partitions.
+    pub(super) fn release(&self, key: &SessionKey, partitions: &[PartitionKey]) {
+        let release =
+            |partition: &PartitionKey| (*partition, ShareRequest::Release(Arc::clone(&key.member)));
+        self.router.send(&key.group, partitions.iter().map(release));
+    }
+}
+
+/// A field of a connection that closes the connection's share sessions when it is dropped.
+pub(crate) struct SessionOwner {
+    id: ConnectionId,
+    delivery: ShareDelivery,
+}
+
+impl fmt::Debug for SessionOwner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.id.fmt(f)
+    }
+}
+
+impl Drop for SessionOwner {
+    fn drop(&mut self) {
+        let delivery = &self.delivery;
+        for (key, partitions) in delivery.with_sessions(|all| all.close_connection(self.id)) {
+            delivery.release(&key, &partitions);
+        }
+    }
+}
