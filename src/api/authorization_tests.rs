@@ -109,6 +109,29 @@ const CASES: &[Case] = cases! {
         topics: vec![message!(offset_commit_request::OffsetCommitRequestTopic {
             name: "t".into(), partitions: vec![Default::default()] })] } => OffsetCommitResponse
         needs &[(Read, G), (Read, T)], else GroupAuthorizationFailed;
+    InitializeShareGroupStateRequest 0 { group_id: "g".into(),
+        topics: vec![message!(initialize_share_group_state_request::InitializeStateData {
+            partitions: vec![Default::default()] })] } => InitializeShareGroupStateResponse
+        needs &[(ClusterAction, Cluster)], else ClusterAuthorizationFailed;
+    ReadShareGroupStateRequest 0 { group_id: "g".into(),
+        topics: vec![message!(read_share_group_state_request::ReadStateData {
+            partitions: vec![Default::default()] })] } => ReadShareGroupStateResponse
+        needs &[(ClusterAction, Cluster)], else ClusterAuthorizationFailed;
+    WriteShareGroupStateRequest 1 { group_id: "g".into(),
+        topics: vec![message!(write_share_group_state_request::WriteStateData {
+            partitions: vec![Default::default()] })] } => WriteShareGroupStateResponse
+        needs &[(ClusterAction, Cluster)], else ClusterAuthorizationFailed;
+    DeleteShareGroupStateRequest 0 { group_id: "g".into(),
+        topics: vec![message!(delete_share_group_state_request::DeleteStateData {
+            partitions: vec![Default::default()] })] } => DeleteShareGroupStateResponse
+        needs &[(ClusterAction, Cluster)], else ClusterAuthorizationFailed;
+    ReadShareGroupStateSummaryRequest 1 { group_id: "g".into(),
+        topics: vec![message!(read_share_group_state_summary_request::ReadStateSummaryData {
+            partitions: vec![Default::default()] })] } => ReadShareGroupStateSummaryResponse
+        needs &[(ClusterAction, Cluster)], else ClusterAuthorizationFailed;
+    FindCoordinatorRequest 6 { key_type: 2,
+        coordinator_keys: vec!["g:AAAAAAAAAAAAAAAAAAABBA:0".into()] } => FindCoordinatorResponse
+        needs &[(ClusterAction, Cluster)], else ClusterAuthorizationFailed;
     OffsetFetchRequest 7 { group_id: "g".into() } => OffsetFetchResponse
         needs &[(Describe, G)], else GroupAuthorizationFailed;
     FindCoordinatorRequest 4 { coordinator_keys: vec!["g".into()] } => FindCoordinatorResponse

@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::settings::Settings;
-use crate::{Client, ClientError, Consumer, IsolationLevel, Partitioner, Producer};
+use crate::{Client, ClientError, Consumer, IsolationLevel, Partitioner, Producer, ShareConsumer};
 use milena_wire::record::Codec;
 
 /// The acknowledgements that a producer waits for (`acks`).
@@ -38,6 +38,28 @@ pub enum AutoOffsetReset {
     ByDuration(Duration),
     /// Nowhere: the poll returns an error, and the application must seek.
     None,
+}
+
+/// How a share consumer acknowledges records (`share.acknowledgement.mode`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AcknowledgementMode {
+    /// The next poll or commit accepts all records of a poll.
+    #[default]
+    Implicit,
+    /// The application calls [`ShareConsumer::acknowledge`] for each record.
+    Explicit,
+}
+
+/// How many records a share consumer acquires (`share.acquire.mode`, KIP-1206).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AcquireMode {
+    /// Whole batches, so a poll can return more than `max.poll.records`.
+    #[default]
+    BatchOptimized,
+    /// At most `max.poll.records`, even if that splits a batch.
+    RecordLimit,
 }
 
 /// Configures and creates a [`Producer`]. Created by [`Client::producer_builder`].
@@ -110,6 +132,16 @@ pub struct ConsumerBuilder {
     properties: Properties,
 }
 
+/// Configures and creates a [`ShareConsumer`]. Created by [`Client::share_consumer_builder`].
+///
+/// Invalid values are reported by [`build`](Self::build).
+#[derive(Debug, Clone)]
+#[must_use = "call `build` to create the share consumer"]
+pub struct ShareConsumerBuilder {
+    client: Client,
+    properties: Properties,
+}
+
 impl Client {
     /// Returns a builder for a producer that inherits this client's settings.
     pub fn producer_builder(&self) -> ProducerBuilder {
@@ -122,6 +154,14 @@ impl Client {
     /// Returns a builder for a consumer that inherits this client's settings.
     pub fn consumer_builder(&self) -> ConsumerBuilder {
         ConsumerBuilder {
+            client: self.clone(),
+            properties: Properties::default(),
+        }
+    }
+
+    /// Returns a builder for a share consumer that inherits this client's settings.
+    pub fn share_consumer_builder(&self) -> ShareConsumerBuilder {
+        ShareConsumerBuilder {
             client: self.clone(),
             properties: Properties::default(),
         }
@@ -249,6 +289,52 @@ impl ConsumerBuilder {
     /// Returns [`ClientError::Invalid`] if a setting is invalid or conflicts with another.
     pub fn build(self) -> Result<Consumer, ClientError> {
         self.client.consumer(&self.properties.pairs())
+    }
+}
+
+impl ShareConsumerBuilder {
+    /// Sets the share group (`group.id`), which is required.
+    pub fn group_id(self, id: impl Into<String>) -> Self {
+        self.set("group.id", id.into())
+    }
+
+    /// Sets how records are acknowledged (`share.acknowledgement.mode`). The default is
+    /// [`AcknowledgementMode::Implicit`].
+    pub fn acknowledgement_mode(self, mode: AcknowledgementMode) -> Self {
+        let value = match mode {
+            AcknowledgementMode::Implicit => "implicit",
+            AcknowledgementMode::Explicit => "explicit",
+        };
+        self.set("share.acknowledgement.mode", value)
+    }
+
+    /// Sets whether `max.poll.records` is a strict limit (`share.acquire.mode`). The default is
+    /// [`AcquireMode::BatchOptimized`].
+    pub fn acquire_mode(self, mode: AcquireMode) -> Self {
+        let value = match mode {
+            AcquireMode::BatchOptimized => "batch_optimized",
+            AcquireMode::RecordLimit => "record_limit",
+        };
+        self.set("share.acquire.mode", value)
+    }
+
+    /// Sets the number of records to acquire per poll (`max.poll.records`). The default is 500.
+    pub fn max_poll_records(self, records: usize) -> Self {
+        self.set("max.poll.records", records)
+    }
+
+    /// Sets any Kafka share consumer property. An unknown key is ignored with a warning in the log.
+    pub fn set(mut self, key: impl Into<String>, value: impl ToString) -> Self {
+        self.properties.0.push((key.into(), value.to_string()));
+        self
+    }
+
+    /// Creates the share consumer.
+    ///
+    /// # Errors
+    /// Returns [`ClientError::Invalid`] if the group is missing or a setting is invalid.
+    pub fn build(self) -> Result<ShareConsumer, ClientError> {
+        self.client.share_consumer(&self.properties.pairs())
     }
 }
 

@@ -27,6 +27,7 @@ pub mod keys;
 pub mod offset_reset;
 mod producer;
 pub(crate) mod settings;
+mod share_consumer;
 mod thread;
 mod tls;
 
@@ -43,13 +44,17 @@ pub use admin::{
     TransactionDescription, TransactionFilter, TransactionListing, UpgradeType,
     UserScramCredentialAlteration, VersionLevels, VoterEndpoint,
 };
-pub use builders::{Acks, AutoOffsetReset, ConsumerBuilder, ProducerBuilder};
+pub use builders::{
+    AcknowledgementMode, Acks, AcquireMode, AutoOffsetReset, ConsumerBuilder, ProducerBuilder,
+    ShareConsumerBuilder,
+};
 pub use consumer::{Consumer, ConsumerRebalanceListener, ConsumerStream, OffsetAndTimestamp};
 pub use error::ClientError;
 pub use group_offsets::{ConsumerGroupMetadata, OffsetAndMetadata};
 pub use producer::{
     Delivery, Destination, Partitioner, PreparedTxnState, Producer, RecordMetadata,
 };
+pub use share_consumer::{AcknowledgeType, ShareConsumer, ShareRecord};
 
 use self::settings::Settings;
 use self::thread::ClientThread;

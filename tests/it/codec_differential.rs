@@ -33,6 +33,8 @@ const NOT_IN_THE_OTHER: &[(&str, i16)] = &[
     ("TxnOffsetCommitRequest", 6),
     ("WriteTxnMarkersRequest", 2),
     ("DescribeShareGroupOffsetsRequest", 1),
+    ("WriteShareGroupStateRequest", 1),
+    ("ReadShareGroupStateSummaryRequest", 1),
 ];
 
 /// Returns a copy of the input with a few random mutations.

@@ -3,7 +3,7 @@
 use milena_wire::model::share::{ShareState, StateSummary, StateWrite};
 use milena_wire::model::{ErrorCode, LeaderEpoch, Offset};
 
-/// A request for one share-partition. An epoch of -1 is never fenced.
+/// A request for one share-partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
     /// Creates the state, or replaces the state of an older epoch.
@@ -16,6 +16,17 @@ pub enum Request {
     Write(StateWrite),
     Delete,
     ReadSummary,
+}
+
+impl Request {
+    pub(super) fn has_negative_epoch(&self) -> bool {
+        match self {
+            Request::Initialize { state_epoch, .. } => *state_epoch < 0,
+            Request::Read(leader_epoch) => leader_epoch.0 < 0,
+            Request::Write(write) => write.state_epoch < 0 || write.leader_epoch.0 < 0,
+            Request::Delete | Request::ReadSummary => false,
+        }
+    }
 }
 
 /// The result of a successful [`Request`].
@@ -32,6 +43,8 @@ pub enum Response {
 pub enum StateError {
     #[error("The partition id cannot be a negative number.")]
     NegativePartition,
+    #[error("An epoch cannot be a negative number.")]
+    NegativeEpoch,
     #[error("The group id is empty or too long.")]
     InvalidGroupId,
     #[error("A state batch has a negative offset or count, an unknown state, or no offsets.")]
@@ -67,6 +80,7 @@ impl StateError {
     pub fn code(self) -> ErrorCode {
         match self {
             StateError::NegativePartition
+            | StateError::NegativeEpoch
             | StateError::InvalidGroupId
             | StateError::InvalidBatch
             | StateError::TooManyBatches

@@ -13,6 +13,7 @@ pub mod messages;
 #[cfg(test)]
 mod tests;
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use self::batches::combine;
@@ -21,8 +22,6 @@ use milena_wire::model::share::{SharePartitionKey, ShareState, StateSummary, Sta
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
 use milena_wire::protocol::share_group_state::{Change, Progress, Record, Snapshot, UNKNOWN_COUNT};
 
-/// The state epoch that matches any other.
-const ANY_STATE_EPOCH: i32 = -1;
 /// The maximum number of batches of a share-partition. Its snapshot then has 1 MB.
 const BATCHES_MAX: usize = 50_000;
 /// The maximum number of share-partitions in one partition of `__share_group_state`.
@@ -120,6 +119,9 @@ impl ShareStates {
         if key.group.is_empty() || key.group.len() > GROUP_BYTES_MAX {
             return Err(StateError::InvalidGroupId);
         }
+        if request.has_negative_epoch() {
+            return Err(StateError::NegativeEpoch);
+        }
         let entry = self.entries.get(key);
         let plan = match request {
             Request::Initialize {
@@ -154,7 +156,6 @@ impl ShareStates {
             None if self.entries.len() >= SHARE_PARTITIONS_MAX => {
                 return Err(StateError::TooManyPartitions);
             }
-            Some(_) if state_epoch == ANY_STATE_EPOCH => {}
             Some(stored) if state_epoch < stored.state_epoch => {
                 return Err(StateError::FencedStateEpoch);
             }
@@ -176,7 +177,7 @@ impl ShareStates {
             batches: Vec::new(),
         };
         Ok(Some(Change::Snapshot(Snapshot {
-            state_epoch: stored.map_or(state_epoch, |old| old.state_epoch.max(state_epoch)),
+            state_epoch,
             created: now,
             written: now,
             progress,
@@ -211,7 +212,7 @@ impl ShareStates {
         let stored = &entry.state.progress;
         check_leader_epoch(stored, write.leader_epoch)?;
         // Kafka accepts a higher epoch, but that can only be from a deleted group of the same id.
-        if write.state_epoch != ANY_STATE_EPOCH && write.state_epoch != entry.state.state_epoch {
+        if write.state_epoch != entry.state.state_epoch {
             return Err(StateError::FencedStateEpoch);
         }
         let is_valid = write.batches.iter().all(|batch| {
@@ -221,15 +222,17 @@ impl ShareStates {
         if !is_valid {
             return Err(StateError::InvalidBatch);
         }
-        let is_late = write.start_offset.is_some() && write.start_offset < stored.start_offset;
+        // The count is relative to the start offset of its write, and grows until that moves.
+        let stored_count = stored.delivery_complete_count;
+        let delivery_complete_count = match write.start_offset.cmp(&stored.start_offset) {
+            Ordering::Less => stored_count,
+            Ordering::Equal => stored_count.max(write.delivery_complete_count),
+            Ordering::Greater => write.delivery_complete_count,
+        };
         let start_offset = write.start_offset.max(stored.start_offset);
         let update = Progress {
             start_offset,
-            delivery_complete_count: if is_late {
-                stored.delivery_complete_count
-            } else {
-                write.delivery_complete_count
-            },
+            delivery_complete_count,
             batches: combine(&[], &write.batches, start_offset),
             ..*stored
         };
@@ -286,7 +289,7 @@ impl ShareStates {
 }
 
 fn check_leader_epoch(stored: &Progress, epoch: LeaderEpoch) -> Result<(), StateError> {
-    if epoch != LeaderEpoch::NONE && epoch < stored.leader_epoch {
+    if epoch < stored.leader_epoch {
         return Err(StateError::FencedLeaderEpoch);
     }
     Ok(())

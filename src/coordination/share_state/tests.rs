@@ -43,7 +43,7 @@ impl Shard {
     }
 
     fn state(&mut self) -> ShareState {
-        match self.send(0, Request::Read(LeaderEpoch::NONE)) {
+        match self.send(0, Request::Read(LeaderEpoch(0))) {
             Ok(Response::State(state)) => state,
             other => panic!("{other:?}"),
         }
@@ -189,6 +189,7 @@ fn invalid_requests_write_nothing() {
     let reversed = [batch(5, 4, Archived, 1)];
     for (partition, request, error) in [
         (-1, Request::Delete, StateError::NegativePartition),
+        (0, write(1, -1, 0, &[]), StateError::NegativeEpoch),
         (1, write(1, 0, 0, &[]), StateError::WriteUninitialized),
         (
             1,
@@ -234,7 +235,12 @@ fn the_pruned_log_restores_the_same_state() {
                     shard.snapshot_idle(shard.end() + -5);
                     continue;
                 }
-                _ => write(-1, -1, i64::from(step / 8), &random_batches(&mut random)),
+                _ => write(
+                    epoch,
+                    step,
+                    i64::from(step / 8),
+                    &random_batches(&mut random),
+                ),
             };
             let _ = shard.send(random.below(3) as i32, request);
         }
