@@ -263,6 +263,16 @@ const CASES: &[Case] = cases! {
         needs &[(Read, G), (Describe, T)], else GroupAuthorizationFailed;
     ConsumerGroupDescribeRequest 0 { group_ids: vec!["g".into()] } => ConsumerGroupDescribeResponse
         needs &[(Describe, G)], else GroupAuthorizationFailed;
+    StreamsGroupHeartbeatRequest 1 { group_id: "g".into(),
+        topology: Some(message!(streams_group_heartbeat_request::Topology {
+            subtopologies: vec![message!(streams_group_heartbeat_request::Subtopology {
+                source_topics: vec!["t".into()] })] })) } => StreamsGroupHeartbeatResponse
+        needs &[(Read, G), (Describe, T)], else GroupAuthorizationFailed;
+    StreamsGroupDescribeRequest 1 { group_ids: vec!["g".into()] } => StreamsGroupDescribeResponse
+        needs &[(Describe, G)], else GroupAuthorizationFailed;
+    StreamsGroupTopologyDescriptionUpdateRequest 0 { group_id: "g".into() }
+        => StreamsGroupTopologyDescriptionUpdateResponse
+        needs &[(Read, G)], else GroupAuthorizationFailed;
     ListConfigResourcesRequest 1 {} => ListConfigResourcesResponse
         needs &[(DescribeConfigs, Cluster)], else ClusterAuthorizationFailed;
     DescribeTopicPartitionsRequest 0 { topics: vec![message!(describe_topic_partitions_request::TopicRequest {

@@ -180,6 +180,8 @@ pub fn group_code(error: &GroupError) -> ErrorCode {
         GroupError::InvalidRegularExpression(_) => ErrorCode::InvalidRegularExpression,
         GroupError::FencedMemberEpoch(_) => ErrorCode::FencedMemberEpoch,
         GroupError::StaleMemberEpoch => ErrorCode::StaleMemberEpoch,
+        GroupError::InvalidTopology(_) => ErrorCode::StreamsInvalidTopology,
+        GroupError::TopologyChanged => ErrorCode::InvalidRequest,
         GroupError::OffsetMetadataTooLarge => ErrorCode::OffsetMetadataTooLarge,
         GroupError::TooLarge => ErrorCode::UnknownServerError,
         GroupError::GroupSubscribedToTopic => ErrorCode::GroupSubscribedToTopic,

@@ -91,9 +91,12 @@ macro_rules! served_requests {
             WriteShareGroupStateRequest         0..=1  groups::share_state::write;
             DeleteShareGroupStateRequest        0..=0  groups::share_state::delete;
             ReadShareGroupStateSummaryRequest   0..=1  groups::share_state::read_summary;
+            StreamsGroupHeartbeatRequest        0..=1  groups::streams::heartbeat::handle;
+            StreamsGroupDescribeRequest         0..=1  groups::streams::describe::handle;
             DescribeShareGroupOffsetsRequest    0..=1  groups::share::describe_offsets::handle;
             AlterShareGroupOffsetsRequest       0..=0  groups::share::alter_offsets::handle;
             DeleteShareGroupOffsetsRequest      0..=0  groups::share::delete_offsets::handle;
+            StreamsGroupTopologyDescriptionUpdateRequest 0..=0 groups::streams::update_topology_description;
             UnregisterControllerRequest         0..=0  admin::unregister_controller::handle;
         }
     };

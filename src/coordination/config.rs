@@ -35,6 +35,8 @@ pub struct GroupConfig {
     /// `group.consumer.migration.policy`.
     pub consumer_migration_policy: MigrationPolicy,
     pub share: ShareConfig,
+    /// The settings of streams groups.
+    pub streams: StreamsConfig,
     /// `offset.metadata.max.bytes`.
     pub offset_metadata_bytes_max: usize,
     /// `offsets.retention.minutes`.
@@ -104,9 +106,44 @@ impl Default for GroupConfig {
             consumer_regex_refresh_interval: Duration::from_millis(600_000),
             consumer_migration_policy: MigrationPolicy::Bidirectional,
             share: ShareConfig::default(),
+            streams: StreamsConfig::default(),
             offset_metadata_bytes_max: 4_096,
             offsets_retention: Duration::from_secs(7 * 24 * 60 * 60),
             batch_bytes_max: 1_048_588,
+        }
+    }
+}
+
+/// The `group.streams.*` settings, or the group's `streams.*` overrides.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StreamsConfig {
+    /// `session.timeout.ms`.
+    pub session_timeout: Duration,
+    /// `heartbeat.interval.ms`.
+    pub heartbeat_interval: Duration,
+    /// `max.size`.
+    pub members_max: usize,
+    /// `assignment.interval.ms`: the minimum time between two target assignment computations.
+    pub assignment_interval: Duration,
+    /// `initial.rebalance.delay.ms`.
+    pub initial_rebalance_delay: Duration,
+    /// `num.standby.replicas`.
+    pub standby_replicas: usize,
+    /// `rack.aware.assignment.tags`.
+    pub rack_aware_tags: Vec<Arc<str>>,
+}
+
+impl Default for StreamsConfig {
+    /// Kafka's defaults.
+    fn default() -> StreamsConfig {
+        StreamsConfig {
+            session_timeout: Duration::from_millis(45_000),
+            heartbeat_interval: Duration::from_millis(5_000),
+            members_max: i32::MAX.unsigned_abs() as usize,
+            assignment_interval: Duration::from_millis(1_000),
+            initial_rebalance_delay: Duration::from_millis(3_000),
+            standby_replicas: 0,
+            rack_aware_tags: Vec::new(),
         }
     }
 }

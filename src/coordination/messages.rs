@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::group::share::messages::{ShareReply, ShareRequest};
+use super::group::streams::messages as streams;
 use super::topic_access::TopicAccess;
 use super::transaction::messages::TransactionError;
 use milena_wire::model::{
@@ -47,6 +48,10 @@ pub enum Request {
     DescribeClassic,
     /// ConsumerGroupDescribe.
     DescribeConsumer,
+    /// StreamsGroupHeartbeat (KIP-1071).
+    StreamsHeartbeat(Box<streams::Heartbeat>),
+    /// StreamsGroupDescribe.
+    DescribeStreams,
     /// ListGroups.
     Summarize,
     /// DeleteGroups.
@@ -219,6 +224,8 @@ pub enum Reply {
     DeleteOffsets(Result<Vec<Result<(), GroupError>>, GroupError>),
     DescribeClassic(Result<ClassicDescription, GroupError>),
     DescribeConsumer(Result<ConsumerDescription, GroupError>),
+    StreamsHeartbeat(Result<Box<streams::HeartbeatReply>, GroupError>),
+    DescribeStreams(Result<streams::Description, GroupError>),
     /// `None` if the group does not exist.
     Summarize(Option<Summary>),
     Delete(Result<(), GroupError>),
@@ -419,6 +426,14 @@ pub enum GroupError {
     /// INVALID_REGULAR_EXPRESSION.
     #[error("{0}")]
     InvalidRegularExpression(String),
+    /// STREAMS_INVALID_TOPOLOGY.
+    #[error("{0}")]
+    InvalidTopology(String),
+    /// INVALID_REQUEST: a member's topology differs from that of its streams group.
+    #[error(
+        "Topology updates are not supported yet. Use a new application.id, or delete the group."
+    )]
+    TopologyChanged,
     /// FENCED_MEMBER_EPOCH.
     #[error("{0}")]
     FencedMemberEpoch(String),

@@ -24,6 +24,8 @@ pub struct OutcomeMetrics {
     pub consumer_rebalances: Counter,
     /// Target assignments that share groups have stored.
     pub share_rebalances: Counter,
+    /// Target assignments that streams groups have stored.
+    pub streams_rebalances: Counter,
     /// Successful EndTxn requests that commit.
     pub commits: Counter,
     /// Successful EndTxn requests that abort.
@@ -67,6 +69,11 @@ impl OutcomeMetrics {
                 "share_group_rebalances",
                 "Rebalances of share groups",
                 &self.share_rebalances,
+            ),
+            (
+                "streams_group_rebalances",
+                "Rebalances of streams groups",
+                &self.streams_rebalances,
             ),
             (
                 "transactions_committed",

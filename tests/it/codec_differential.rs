@@ -169,6 +169,9 @@ where
 macro_rules! compare_codecs {
     // kafka-protocol lacks these requests.
     (UnregisterControllerRequest $versions:expr) => {};
+    (StreamsGroupHeartbeatRequest $versions:expr) => {};
+    (StreamsGroupDescribeRequest $versions:expr) => {};
+    (StreamsGroupTopologyDescriptionUpdateRequest $versions:expr) => {};
     ($request:ident $versions:expr) => {
         #[allow(non_snake_case)]
         mod $request {

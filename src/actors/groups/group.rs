@@ -31,7 +31,7 @@ use milena_coordination::work::Work;
 use milena_coordination::{GroupStep, Step, Ticket};
 use milena_wire::model::{CONSUMER_OFFSETS, Explanation, Moment, Offset};
 use milena_wire::protocol::consumer_offsets::share::ShareRecord;
-use milena_wire::protocol::consumer_offsets::{GroupRecord, Record};
+use milena_wire::protocol::consumer_offsets::{GroupRecord, Record, streams};
 
 /// Replies that wait for a commit.
 struct Held {
@@ -221,6 +221,11 @@ impl GroupActor {
             }
             GroupRecord::Share(ShareRecord::TargetEpoch { value: Some(_), .. }) => {
                 &outcomes.share_rebalances
+            }
+            GroupRecord::Streams(record)
+                if matches!(record.entry, streams::Entry::TargetEpoch(Some(_))) =>
+            {
+                &outcomes.streams_rebalances
             }
             _ => return,
         };

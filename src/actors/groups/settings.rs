@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 
 use super::context::GroupSettingsSource;
 use crate::partition::settings::SettingsSource;
-use milena_coordination::config::GroupConfig;
+use milena_coordination::config::{GroupConfig, StreamsConfig};
 use milena_coordination::group::share::ShareConfig;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image, ResourceKind};
 use milena_wire::model::{BrokerId, CONSUMER_OFFSETS};
@@ -45,6 +45,14 @@ pub fn group_settings(
             if config.share.assignment_interval != interval {
                 Arc::make_mut(&mut config).share.assignment_interval = interval;
             }
+            let streams = streams_config(
+                &tables,
+                &EffectiveConfig::of_broker(image, &tables, broker),
+                "group.streams",
+            );
+            if config.streams != streams {
+                Arc::make_mut(&mut config).streams = streams;
+            }
             known = Arc::new((image.version, config, file));
             shared.store(Arc::clone(&known));
         }
@@ -62,9 +70,29 @@ pub fn group_settings(
                 assignment_interval: own.millis("share.assignment.interval.ms"),
                 members_max: known.1.share.members_max,
             },
+            streams: streams_config(&tables, &own, "streams"),
             ..GroupConfig::clone(&known.1)
         })
     })
+}
+
+/// Reads the settings of streams groups from the keys that start with `prefix`.
+fn streams_config(
+    tables: &ConfigTables,
+    values: &EffectiveConfig<'_>,
+    prefix: &str,
+) -> StreamsConfig {
+    let key = |name: &str| format!("{prefix}.{name}");
+    let tags = values.list(&key("rack.aware.assignment.tags"));
+    StreamsConfig {
+        session_timeout: values.millis(&key("session.timeout.ms")),
+        heartbeat_interval: values.millis(&key("heartbeat.interval.ms")),
+        members_max: EffectiveConfig::of_file(tables).read("group.streams.max.size"),
+        assignment_interval: values.millis(&key("assignment.interval.ms")),
+        initial_rebalance_delay: values.millis(&key("initial.rebalance.delay.ms")),
+        standby_replicas: values.read(&key("num.standby.replicas")),
+        rack_aware_tags: tags.into_iter().map(Arc::from).collect(),
+    }
 }
 
 /// Returns the configuration of groups without overrides.

@@ -315,8 +315,11 @@ fn in_order<K: Ord, V>(groups: impl Iterator<Item = (K, V)>) -> impl Iterator<It
 /// Whether the request creates its group if that does not exist.
 fn may_create(request: &Request) -> bool {
     match request {
-        Request::Join(_) | Request::ConsumerHeartbeat(_) | Request::CommitOffsets(_) => true,
         Request::Share(request) => request.may_create(),
+        Request::Join(_)
+        | Request::ConsumerHeartbeat(_)
+        | Request::StreamsHeartbeat(_)
+        | Request::CommitOffsets(_) => true,
         Request::Sync(_)
         | Request::Heartbeat(_)
         | Request::Leave(_)
@@ -324,6 +327,7 @@ fn may_create(request: &Request) -> bool {
         | Request::DeleteOffsets(_)
         | Request::DescribeClassic
         | Request::DescribeConsumer
+        | Request::DescribeStreams
         | Request::Summarize
         | Request::Explain
         | Request::Delete => false,

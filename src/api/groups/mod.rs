@@ -18,6 +18,7 @@ pub(crate) mod offset_delete;
 pub(crate) mod offset_fetch;
 pub(crate) mod share;
 pub(crate) mod share_state;
+pub(crate) mod streams;
 pub(crate) mod sync_group;
 #[cfg(test)]
 mod tests;

@@ -173,6 +173,14 @@ pub(super) enum Decision {
     Generation(i32, MemberList),
     /// A new target assignment of the consumer protocol.
     Epoch(i32, MemberList),
+    /// A new target assignment of a streams group.
+    TasksAssigned(i32, MemberList),
+    /// The topics of a streams group's topology are missing or incorrectly partitioned.
+    NotReady(Arc<str>),
+    /// The settings for standby tasks changed.
+    StandbysReconfigured,
+    /// A member asked all members of its streams group to shut down.
+    RequestedShutdown(MemberLabel),
     /// A request was rejected: the reason and the number of occurrences.
     Rejected(MemberLabel, RequestKind, &'static str, u32),
     /// The start offsets of this many partitions of a share group were reset.
@@ -213,6 +221,11 @@ impl Decision {
         Decision::RequestedRebalance(label, reason)
     }
 
+    /// Builds [`Decision::NotReady`] from the detail of a status.
+    pub(super) fn not_ready(detail: &str) -> Decision {
+        Decision::NotReady(Arc::from(truncate_utf8(detail, NAME_BYTES_MAX)))
+    }
+
     /// Returns the member that the entry is about.
     pub(super) fn label(&self) -> Option<&MemberLabel> {
         match self {
@@ -222,6 +235,7 @@ impl Decision {
             | Decision::LeftTemporarily(label)
             | Decision::TimedOut(label, ..)
             | Decision::Subscribed(label)
+            | Decision::RequestedShutdown(label)
             | Decision::PermissionsChanged(label)
             | Decision::RequestedRebalance(label, _)
             | Decision::Rejected(label, ..) => Some(label),
@@ -231,6 +245,9 @@ impl Decision {
             | Decision::OffsetsAltered(_)
             | Decision::OffsetsDeleted(_)
             | Decision::ShareStateFailed(_)
+            | Decision::TasksAssigned(..)
+            | Decision::NotReady(_)
+            | Decision::StandbysReconfigured
             | Decision::AppendFailed
             | Decision::Upgraded
             | Decision::Downgraded => None,
@@ -273,6 +290,12 @@ impl Display for Decision {
             Decision::Epoch(epoch, members) => {
                 write!(f, "epoch {epoch} assigned the partitions to {members}")
             }
+            Decision::TasksAssigned(epoch, members) => {
+                write!(f, "epoch {epoch} assigned the tasks to {members}")
+            }
+            Decision::NotReady(detail) => write!(f, "the topology is not ready: {}", shown(detail)),
+            Decision::StandbysReconfigured => f.write_str("the settings for standby tasks changed"),
+            Decision::RequestedShutdown(label) => write!(f, "{label} asked the application to shut down"),
             Decision::Rejected(label, kind, why, times) => {
                 let kind = match kind {
                     RequestKind::Join | RequestKind::ShareJoin => "a join",
@@ -372,6 +395,10 @@ pub(super) fn rejection_reason(kind: RequestKind, error: &GroupError) -> Option<
         }
         (RequestKind::Join, GroupError::InvalidRegularExpression(_)) => {
             "its subscription regex is invalid"
+        }
+        (RequestKind::Join, GroupError::InvalidTopology(_)) => "its topology is invalid",
+        (RequestKind::Join, GroupError::TopologyChanged) => {
+            "its topology differs from the group's; use a new application.id, or delete the group"
         }
         (RequestKind::Join | RequestKind::ShareJoin, GroupError::FencedMemberEpoch(_)) => {
             "its member epoch is fenced, so it must give up its partitions and rejoin"

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::messages::GroupError;
+use crate::messages::{CommitOffsets, GroupError};
 use milena_wire::model::Timestamp;
 
 /// The member epoch of a join.
@@ -11,6 +11,10 @@ pub(super) const JOINING: i32 = 0;
 pub(super) const LEAVING: i32 = -1;
 /// The member epoch of a static member that leaves temporarily.
 pub(super) const LEAVING_STATIC: i32 = -2;
+/// The first version of OffsetCommit that supports member epochs.
+const COMMIT_VERSION_WITH_EPOCHS: i16 = 9;
+/// The first version of TxnOffsetCommit that can return STALE_MEMBER_EPOCH (KIP-1319).
+const STALE_MEMBER_EPOCH_IN_TRANSACTION_SINCE: i16 = 6;
 
 /// Validates the epoch that a heartbeat contains against the member's `current` epoch.
 ///
@@ -33,6 +37,53 @@ pub(super) fn check_member_epoch(
     Err(GroupError::FencedMemberEpoch(format!(
         "The {group_type} group member has a {order} member epoch ({received}) than the one known by the group coordinator ({current}). The member must abandon all its partitions and rejoin."
     )))
+}
+
+/// The member that an offset commit names.
+pub(super) struct Committer {
+    pub(super) epoch: i32,
+    /// Whether it uses the classic protocol in a consumer group.
+    pub(super) is_classic: bool,
+}
+
+/// Validates an offset commit (Kafka's `validateOffsetCommit`). `member` is `None` if the group has
+/// no such member.
+///
+/// An older member epoch is accepted if `owned_since_epoch` returns `true`: the member must have
+/// owned every committed partition since that epoch (KIP-1251).
+pub(super) fn check_commit_epoch(
+    group_type: &str,
+    commit: &CommitOffsets,
+    is_group_empty: bool,
+    member: Option<Committer>,
+    owned_since_epoch: impl FnOnce() -> bool,
+) -> Result<(), GroupError> {
+    let identity = &commit.identity;
+    let in_transaction = commit.transaction.is_some();
+    // A transactional producer may omit the member id and epoch.
+    let is_anonymous =
+        in_transaction && identity.member_id.is_empty() && identity.instance_id.is_none();
+    if identity.generation < 0 && (is_group_empty || is_anonymous) {
+        return Ok(());
+    }
+    let member = member.ok_or(GroupError::UnknownMemberId)?;
+    if !in_transaction && !member.is_classic && commit.version < COMMIT_VERSION_WITH_EPOCHS {
+        return Err(GroupError::UnsupportedVersion(format!(
+            "OffsetCommit version 9 or above must be used by members using the {group_type} group protocol"
+        )));
+    }
+    if identity.generation == member.epoch
+        || identity.generation < member.epoch && owned_since_epoch()
+    {
+        return Ok(());
+    }
+    let is_old_producer =
+        in_transaction && commit.version < STALE_MEMBER_EPOCH_IN_TRANSACTION_SINCE;
+    Err(if member.is_classic || is_old_producer {
+        GroupError::IllegalGeneration
+    } else {
+        GroupError::StaleMemberEpoch
+    })
 }
 
 /// Whether the assignment interval (KIP-1263) has elapsed since the last target assignment was

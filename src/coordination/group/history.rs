@@ -124,6 +124,7 @@ impl Group {
         let error = match step.replies.last() {
             Some((_, Reply::Join(Err(refused)))) => &refused.error,
             Some((_, Reply::ConsumerHeartbeat(Err(error)))) => error,
+            Some((_, Reply::StreamsHeartbeat(Err(error)))) => error,
             _ => return,
         };
         self.record_rejection(now, label(), RequestKind::Join, error);

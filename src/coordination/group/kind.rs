@@ -10,6 +10,7 @@ use super::consumer::ConsumerGroup;
 use super::decisions::Decision;
 use super::history::CurrentStatus;
 use super::share::ShareGroup;
+use super::streams::StreamsGroup;
 use crate::config::GroupConfig;
 use crate::messages::{CommitOffsets, GroupError, Summary};
 use crate::topics::Topics;
@@ -132,6 +133,7 @@ macro_rules! kinds {
 
 kinds! {
     Classic(ClassicGroup),
+    Streams(StreamsGroup),
     Consumer(ConsumerGroup),
     Share(ShareGroup),
 }

@@ -14,7 +14,7 @@ use super::Group;
 use super::classic::ClassicGroup;
 use super::consumer::ConsumerGroup;
 use super::epochs::JOINING;
-use super::kind::Kind;
+use super::kind::{Kind, Membership};
 
 /// The maximum number of protocols per member. Clients send only a few, and each is compared with
 /// those of every other member.
@@ -72,7 +72,12 @@ impl Group {
             let refused = Err(JoinError { error, member_id });
             return Step::reply(ticket, Reply::Join(refused));
         }
-        if let Some(Kind::Share(_)) = self.kinds.kind() {
+        let is_incompatible = match self.kinds.kind() {
+            Some(Kind::Share(_)) => true,
+            Some(Kind::Streams(streams)) => !streams.is_empty(),
+            _ => false,
+        };
+        if is_incompatible {
             let refused = JoinError {
                 error: GroupError::InconsistentGroupProtocol,
                 member_id: Arc::default(),

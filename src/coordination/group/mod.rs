@@ -17,6 +17,7 @@ pub mod offsets;
 mod removals;
 mod sessions;
 pub mod share;
+pub mod streams;
 #[cfg(test)]
 mod tests;
 mod topic_cache;
@@ -34,6 +35,7 @@ use migration::Migration;
 use offsets::CommittedOffsets;
 use removals::Removals;
 use share::ShareGroup;
+use streams::StreamsGroup;
 
 use super::config::GroupConfig;
 use super::messages::{ClassicDescription, GroupError, Reply, Request, Summary};
@@ -122,6 +124,13 @@ impl Group {
                 };
                 Step::reply(ticket, Reply::DescribeConsumer(description))
             }
+            Request::StreamsHeartbeat(heartbeat) => {
+                self.streams_heartbeat(now, &heartbeat, ticket, topics)
+            }
+            Request::DescribeStreams => Step::reply(
+                ticket,
+                Reply::DescribeStreams(self.describe_streams(topics)),
+            ),
             Request::Summarize => Step::reply(ticket, Reply::Summarize(self.summary())),
             Request::Delete => self
                 .delete_share_group(now, ticket, topics)
@@ -239,6 +248,11 @@ impl Group {
                     self.finish_downgrade();
                 }
             }
+            GroupRecord::Streams(record) => {
+                let create = || StreamsGroup::new(Arc::clone(id));
+                self.kinds
+                    .replay(is_tombstone, create, |streams| streams.replay(record));
+            }
             GroupRecord::Base(record) => self.replay_consumer(record),
             GroupRecord::Share(record) => {
                 let create = || ShareGroup::new(Arc::clone(id));
@@ -287,6 +301,7 @@ impl Group {
             self.kinds.find().and_then(ClassicGroup::to_record),
             self.kinds.find().map(ConsumerGroup::hard_state),
             self.kinds.find().map(ShareGroup::hard_state),
+            self.kinds.find().map(StreamsGroup::hard_state),
         )
     }
 

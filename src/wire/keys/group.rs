@@ -58,37 +58,30 @@ pub(super) const KEYS: &[ConfigKey] = &[
     int("streams.assignment.interval.ms", "1000")
         .at_least(0)
         .synonym("group.streams.assignment.interval.ms")
-        .doc("The minimum time between two computations of the group's target assignment, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The minimum time between two computations of the group's target assignment, in milliseconds."),
     string("streams.assignor.name", "sticky")
         .one_of(&["sticky"])
         .synonym("group.streams.assignors")
-        .doc("The group's assignor, one of `group.streams.assignors`. Defaults to the first of them.")
-        .deviates(NO_GROUPS),
+        .doc("The group's assignor, one of `group.streams.assignors`. Defaults to the first of them."),
     int("streams.heartbeat.interval.ms", "5000")
         .at_least(1)
         .synonym("group.streams.heartbeat.interval.ms")
-        .doc("The heartbeat interval that the coordinator gives to the group's members, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The heartbeat interval that the coordinator gives to the group's members, in milliseconds."),
     int("streams.initial.rebalance.delay.ms", "3000")
         .at_least(0)
         .synonym("group.streams.initial.rebalance.delay.ms")
-        .doc("How long a new group waits for more members before its first rebalance, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("How long a new group waits for more members before its first rebalance, in milliseconds."),
     int("streams.num.standby.replicas", "0")
         .at_least(0)
         .synonym("group.streams.num.standby.replicas")
-        .doc("The number of standby replicas for each task.")
-        .deviates(NO_GROUPS),
+        .doc("The number of standby replicas for each task."),
     list("streams.rack.aware.assignment.tags", "")
         .synonym("group.streams.rack.aware.assignment.tags")
-        .doc("The client tags across which standby replicas are spread.")
-        .deviates(NO_GROUPS),
+        .doc("The client tags across which standby replicas are spread."),
     int("streams.session.timeout.ms", "45000")
         .at_least(1)
         .synonym("group.streams.session.timeout.ms")
-        .doc("How long a member may go without a heartbeat before it is removed from the group, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("How long a member may go without a heartbeat before it is removed from the group, in milliseconds."),
 ];
 
 /// Keys of a client metrics subscription (KIP-714).

@@ -55,7 +55,7 @@ pub(super) const COORDINATOR: &[ConfigKey] = &[
     list("group.coordinator.rebalance.protocols", "classic,consumer,streams")
         .list_of(&["classic", "consumer", "share", "streams"])
         .doc("The enabled group protocols. Deprecated in Kafka in favour of feature versions.")
-        .deviates("`streams` and `share` have no effect; the features `streams.version` and `share.version` enable these group types."),
+        .deviates("`share` has no effect; the `share.version` feature enables share groups."),
     int("group.initial.rebalance.delay.ms", "3000")
         .doc("How long a new classic group waits for more members before its first rebalance, in milliseconds. A longer delay avoids repeated rebalances while an application starts; 0 makes tests start faster."),
     int("group.min.session.timeout.ms", "6000")
@@ -121,64 +121,49 @@ pub(super) const CONSUMER: &[ConfigKey] = &[
 pub(super) const STREAMS: &[ConfigKey] = &[
     int("group.streams.session.timeout.ms", "45000")
         .at_least(1)
-        .doc("How long a member of a streams group may go without a heartbeat before it is removed, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("How long a member of a streams group may go without a heartbeat before it is removed, in milliseconds."),
     int("group.streams.min.session.timeout.ms", "45000")
         .at_least(1)
-        .doc("The minimum `streams.session.timeout.ms` that a group may set, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The minimum `streams.session.timeout.ms` that a group may set, in milliseconds."),
     int("group.streams.max.session.timeout.ms", "60000")
         .at_least(1)
-        .doc("The maximum `streams.session.timeout.ms` that a group may set, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The maximum `streams.session.timeout.ms` that a group may set, in milliseconds."),
     int("group.streams.heartbeat.interval.ms", "5000")
         .at_least(1)
-        .doc("The heartbeat interval that the coordinator gives to members of streams groups, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The heartbeat interval that the coordinator gives to members of streams groups, in milliseconds."),
     int("group.streams.min.heartbeat.interval.ms", "5000")
         .at_least(1)
-        .doc("The minimum `streams.heartbeat.interval.ms` that a group may set, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The minimum `streams.heartbeat.interval.ms` that a group may set, in milliseconds."),
     int("group.streams.max.heartbeat.interval.ms", "15000")
         .at_least(1)
-        .doc("The maximum `streams.heartbeat.interval.ms` that a group may set, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The maximum `streams.heartbeat.interval.ms` that a group may set, in milliseconds."),
     int("group.streams.assignment.interval.ms", "1000")
         .at_least(0)
         .cluster_wide()
-        .doc("The minimum time between two computations of a streams group's target assignment, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The minimum time between two computations of a streams group's target assignment, in milliseconds."),
     int("group.streams.min.assignment.interval.ms", "0")
         .at_least(0)
-        .doc("The minimum `streams.assignment.interval.ms` that a group may set, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The minimum `streams.assignment.interval.ms` that a group may set, in milliseconds."),
     int("group.streams.max.assignment.interval.ms", "15000")
         .at_least(0)
-        .doc("The maximum `streams.assignment.interval.ms` that a group may set, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("The maximum `streams.assignment.interval.ms` that a group may set, in milliseconds."),
     int("group.streams.initial.rebalance.delay.ms", "3000")
         .at_least(0)
-        .doc("How long a new streams group waits for more members before its first rebalance, in milliseconds.")
-        .deviates(NO_GROUPS),
+        .doc("How long a new streams group waits for more members before its first rebalance, in milliseconds."),
     int("group.streams.num.standby.replicas", "0")
         .at_least(0)
-        .doc("The number of standby replicas for each task.")
-        .deviates(NO_GROUPS),
+        .doc("The number of standby replicas for each task."),
     int("group.streams.max.standby.replicas", "2")
         .at_least(0)
-        .doc("The maximum `streams.num.standby.replicas` that a group may set.")
-        .deviates(NO_GROUPS),
+        .doc("The maximum `streams.num.standby.replicas` that a group may set."),
     int("group.streams.max.size", "2147483647")
         .at_least(1)
-        .doc("The maximum number of members of a streams group.")
-        .deviates(NO_GROUPS),
+        .doc("The maximum number of members of a streams group."),
     list("group.streams.assignors", "sticky")
         .list_of(&["sticky"])
-        .doc("The assignors that streams groups may use. The first is the default.")
-        .deviates(NO_GROUPS),
+        .doc("The assignors that streams groups may use. The first is the default."),
     list("group.streams.rack.aware.assignment.tags", "")
-        .doc("The client tags across which standby replicas are spread.")
-        .deviates(NO_GROUPS),
+        .doc("The client tags across which standby replicas are spread."),
     class("group.streams.topology.description.plugin.class")
         .doc("In Kafka, a class that stores topology descriptions."),
 ];

@@ -51,13 +51,12 @@ pub use kafka_wire::{
     SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse, ShareAcknowledgeRequest,
     ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse, ShareGroupDescribeRequest,
     ShareGroupDescribeResponse, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
-    StreamsGroupDescribeRequest, StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest,
-    StreamsGroupHeartbeatResponse, StreamsGroupTopologyDescriptionUpdateRequest,
-    StreamsGroupTopologyDescriptionUpdateResponse, SyncGroupRequest, SyncGroupResponse,
-    TxnOffsetCommitRequest, TxnOffsetCommitResponse, UnregisterBrokerRequest,
-    UnregisterBrokerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
-    WriteShareGroupStateRequest, WriteShareGroupStateResponse, WriteTxnMarkersRequest,
-    WriteTxnMarkersResponse,
+    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
+    StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
+    SyncGroupRequest, SyncGroupResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+    UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest,
+    UpdateFeaturesResponse, WriteShareGroupStateRequest, WriteShareGroupStateResponse,
+    WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 pub use kafka_wire::{
     KafkaMessage as Message, KafkaRequest as Request, KafkaResponse as Answer, RequestResponsePair,
@@ -126,6 +125,10 @@ pub use kafka_wire::{
 pub use kafka_wire_core::{StrBytes, Uuid};
 
 pub use super::unregister_controller::{UnregisterControllerRequest, UnregisterControllerResponse};
+
+pub use super::streams_describe::{
+    DescribedStreamsGroup, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
+};
 
 use crate::model;
 

@@ -27,6 +27,7 @@ mod sample_tests;
 pub mod share_fetch;
 #[doc(hidden)]
 pub mod share_group_state;
+mod streams_describe;
 mod topics;
 pub mod transaction_state;
 mod unregister_controller;

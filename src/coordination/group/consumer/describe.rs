@@ -7,16 +7,12 @@ use super::ConsumerGroup;
 use super::state::Member;
 use super::target::preferred_assignor;
 use crate::config::GroupConfig;
+use crate::group::epochs::{Committer, check_commit_epoch};
 use crate::messages::{
     Client, CommitOffset, CommitOffsets, ConsumerDescription, ConsumerMemberDescription,
     GroupError, Summary,
 };
 use milena_wire::protocol::consumer_offsets::{Assignment, Record};
-
-/// The first version of OffsetCommit that supports member epochs.
-const COMMIT_VERSION_WITH_EPOCHS: i16 = 9;
-/// The first version of TxnOffsetCommit that can return STALE_MEMBER_EPOCH (KIP-1319).
-const STALE_MEMBER_EPOCH_IN_TRANSACTION_SINCE: i16 = 6;
 
 impl ConsumerGroup {
     /// `Empty`, `Assigning`, `Reconciling` or `Stable`.
@@ -108,48 +104,20 @@ impl ConsumerGroup {
     /// An older member epoch is accepted for partitions that the member has owned since that epoch
     /// (KIP-1251).
     pub fn check_commit(&self, commit: &CommitOffsets) -> Result<(), GroupError> {
-        let identity = &commit.identity;
-        if identity.generation < 0 && self.is_empty() {
-            return Ok(());
-        }
-        let in_transaction = commit.transaction.is_some();
-        let is_anonymous = identity.generation < 0
-            && identity.member_id.is_empty()
-            && identity.instance_id.is_none();
-        if in_transaction && is_anonymous {
-            // A transactional producer may omit the member id and epoch.
-            return Ok(());
-        }
-        let member = self.member(&identity.member_id)?;
-        if !in_transaction && !member.is_classic() && commit.version < COMMIT_VERSION_WITH_EPOCHS {
-            return Err(GroupError::UnsupportedVersion(
-                "OffsetCommit version 9 or above must be used by members using the consumer group protocol".to_owned(),
-            ));
-        }
+        let member = self.state.members.get(&commit.identity.member_id);
+        let committer = member.map(|member| Committer {
+            epoch: member.epoch,
+            is_classic: member.is_classic(),
+        });
         let owned_since_epoch = |offset: &CommitOffset| {
             member
-                .assigned
-                .epoch_of(&offset.topic_id, offset.partition)
-                .or_else(|| {
-                    member
-                        .pending_revocation
-                        .epoch_of(&offset.topic_id, offset.partition)
-                })
-                .is_some_and(|epoch| identity.generation >= epoch)
+                .iter()
+                .flat_map(|member| [&member.assigned, &member.pending_revocation])
+                .find_map(|owned| owned.epoch_of(&offset.topic_id, offset.partition))
+                .is_some_and(|epoch| commit.identity.generation >= epoch)
         };
-        if identity.generation == member.epoch
-            || identity.generation < member.epoch && commit.offsets.iter().all(owned_since_epoch)
-        {
-            return Ok(());
-        }
-        Err(match wrong_epoch(member) {
-            // Older producers do not know this error code.
-            GroupError::StaleMemberEpoch
-                if in_transaction && commit.version < STALE_MEMBER_EPOCH_IN_TRANSACTION_SINCE =>
-            {
-                GroupError::IllegalGeneration
-            }
-            error => error,
+        check_commit_epoch("consumer", commit, self.is_empty(), committer, || {
+            commit.offsets.iter().all(owned_since_epoch)
         })
     }
 

@@ -10,6 +10,7 @@ use bytes::BytesMut;
 
 use super::key::{self, Key};
 use super::share::{self, ShareRecord};
+use super::streams::{self, StreamsRecord};
 use super::{GroupRecord, Record, assignment_value, classic_value, consumer_value, offset_value};
 use crate::protocol::{EncodedRecord, ProtocolError};
 
@@ -30,6 +31,7 @@ impl GroupRecord {
         encode_with(self.key(), self.is_tombstone(), |buffer| match self {
             GroupRecord::Base(record) => put_value(buffer, record),
             GroupRecord::Share(record) => record.put_value(buffer),
+            GroupRecord::Streams(record) => record.put_value(buffer),
         })
     }
 }
@@ -137,6 +139,9 @@ impl Decoder {
         Ok(Some(match (id, second) {
             (share::MEMBER..=share::STATE_PARTITIONS, member) => {
                 ShareRecord::decode(id, group, member.unwrap_or_default(), value)?.into()
+            }
+            (streams::GROUP..=streams::TOPOLOGY, member) => {
+                StreamsRecord::decode(id, group, member.unwrap_or_default(), value)?.into()
             }
             (_, None) => decode_group(id, group, value)?.into(),
             (_, Some(second)) => decode_part(id, group, second, value)?.into(),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::Record;
 use super::key::Key;
 use super::share::ShareRecord;
+use super::streams::StreamsRecord;
 
 /// A record of `__consumer_offsets`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,6 +18,8 @@ pub enum GroupRecord {
     Base(Record),
     /// A record of a share group.
     Share(ShareRecord),
+    /// A record of a streams group.
+    Streams(StreamsRecord),
 }
 
 impl GroupRecord {
@@ -25,6 +28,7 @@ impl GroupRecord {
         match self {
             GroupRecord::Base(record) => record.is_tombstone(),
             GroupRecord::Share(record) => record.is_tombstone(),
+            GroupRecord::Streams(record) => record.is_tombstone(),
         }
     }
 
@@ -33,6 +37,7 @@ impl GroupRecord {
         match self {
             GroupRecord::Base(record) => record.group(),
             GroupRecord::Share(record) => record.group(),
+            GroupRecord::Streams(record) => record.group(),
         }
     }
 
@@ -45,6 +50,7 @@ impl GroupRecord {
         match self {
             GroupRecord::Base(record) => Key::of(record),
             GroupRecord::Share(record) => record.key(),
+            GroupRecord::Streams(record) => record.key(),
         }
     }
 }
@@ -58,5 +64,11 @@ impl From<Record> for GroupRecord {
 impl From<ShareRecord> for GroupRecord {
     fn from(record: ShareRecord) -> GroupRecord {
         GroupRecord::Share(record)
+    }
+}
+
+impl From<StreamsRecord> for GroupRecord {
+    fn from(record: StreamsRecord) -> GroupRecord {
+        GroupRecord::Streams(record)
     }
 }

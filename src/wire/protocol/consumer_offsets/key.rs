@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::{Record, share};
+use super::{Record, share, streams};
 use crate::protocol::ProtocolError;
 use crate::protocol::reader::Reader;
 use crate::protocol::writer::put_string;
@@ -53,7 +53,10 @@ impl<'a> Key<'a> {
             | TARGET_EPOCH
             | share::GROUP
             | share::TARGET_EPOCH
-            | share::STATE_PARTITIONS => Key::Group {
+            | share::STATE_PARTITIONS
+            | streams::GROUP
+            | streams::TARGET_EPOCH
+            | streams::TOPOLOGY => Key::Group {
                 id,
                 group: reader.str(false)?,
             },
@@ -63,7 +66,10 @@ impl<'a> Key<'a> {
             | REGULAR_EXPRESSION
             | share::MEMBER
             | share::TARGET_MEMBER
-            | share::CURRENT_MEMBER => Key::Part {
+            | share::CURRENT_MEMBER
+            | streams::MEMBER
+            | streams::TARGET_MEMBER
+            | streams::CURRENT_MEMBER => Key::Part {
                 id,
                 group: reader.str(false)?,
                 second: reader.str(false)?,

@@ -15,6 +15,8 @@ mod key;
 mod offset_value;
 #[doc(hidden)]
 pub mod share;
+#[doc(hidden)]
+pub mod streams;
 #[cfg(test)]
 mod tests;
 

@@ -1,0 +1,104 @@
+//! Moves a member's current assignment towards its target (Kafka's `CurrentAssignmentBuilder`).
+//!
+//! A member first revokes the tasks that are not in its target. It then receives each new task as
+//! soon as no conflicting copy remains. Invariants: a task is active on at most one member, and a
+//! process has at most one copy of a task.
+
+use super::state::State;
+use crate::messages::GroupError;
+use milena_wire::protocol::consumer_offsets::MemberState;
+use milena_wire::protocol::consumer_offsets::streams::{
+    CurrentValue, Role, Task, TaskEpochs, Tasks,
+};
+
+/// Returns the member's next assignment, or `None` if it cannot make progress or needs none.
+///
+/// `owned` is what the member reports in this heartbeat.
+pub(super) fn reconcile(
+    state: &State,
+    id: &str,
+    owned: Option<&Tasks>,
+) -> Result<Option<CurrentValue>, GroupError> {
+    let current = state.current(id);
+    let may_own_any = |tasks: &TaskEpochs| {
+        !tasks.is_empty() && owned.is_none_or(|owned| tasks.keys().any(|it| owned.contains(it)))
+    };
+    let epoch = match current.state {
+        _ if state.is_reconciled(id) => return Ok(None),
+        MemberState::UnrevokedPartitions if may_own_any(&current.pending_revocation) => {
+            return Ok(None);
+        }
+        MemberState::UnrevokedPartitions => current.epoch.saturating_add(1),
+        MemberState::Unknown(_) if owned.is_none_or(|owned| !owned.is_empty()) => {
+            return Err(GroupError::FencedMemberEpoch(
+                "The streams group member is in an unknown state. The member must abandon all its tasks and rejoin.".to_owned(),
+            ));
+        }
+        _ => current.epoch,
+    };
+    let target = state.target(id);
+    let (kept, revoked): (TaskEpochs, TaskEpochs) = current
+        .assigned
+        .iter()
+        .map(|(task, epoch)| (task.clone(), *epoch))
+        .partition(|(task, _)| target.contains(task));
+    let mut next = CurrentValue {
+        epoch,
+        previous_epoch: current.epoch,
+        state: MemberState::UnrevokedPartitions,
+        assigned: kept,
+        pending_revocation: revoked,
+    };
+    if !may_own_any(&next.pending_revocation) {
+        next.pending_revocation.clear();
+        assign_released(state, id, &mut next);
+    }
+    let is_waiting = next.state == MemberState::UnreleasedPartitions
+        && (next.state, next.epoch) == (current.state, current.epoch)
+        && next.assigned == current.assigned;
+    Ok((!is_waiting).then_some(next))
+}
+
+/// Advances a member to the target epoch, and adds the tasks of its target that are available.
+fn assign_released(state: &State, id: &str, next: &mut CurrentValue) {
+    next.epoch = state.target_epoch().epoch;
+    next.state = MemberState::Stable;
+    let process = state.members.get(id).map(|value| &value.process_id);
+    let others: Vec<(bool, &CurrentValue)> = state
+        .members
+        .iter()
+        .filter(|(other, _)| ***other != *id)
+        .map(|(other, value)| (Some(&value.process_id) == process, state.current(other)))
+        .collect();
+    for task in state.target(id) {
+        if next.assigned.contains_key(task) {
+            continue;
+        }
+        let copies = Role::ALL.map(|role| Task {
+            role,
+            ..task.clone()
+        });
+        let is_unreleased = others.iter().any(|(is_same_process, other)| {
+            if *is_same_process {
+                copies.iter().any(|copy| holds(other, copy))
+            } else {
+                task.role == Role::Active && holds(other, task)
+            }
+        });
+        if is_unreleased {
+            next.state = MemberState::UnreleasedPartitions;
+        } else {
+            let epoch = if task.role == Role::Active {
+                next.epoch
+            } else {
+                0
+            };
+            next.assigned.insert(task.clone(), epoch);
+        }
+    }
+}
+
+/// Whether a member owns a task or has not revoked it yet.
+pub(super) fn holds(member: &CurrentValue, task: &Task) -> bool {
+    member.assigned.contains_key(task) || member.pending_revocation.contains_key(task)
+}
