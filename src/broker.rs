@@ -72,6 +72,7 @@ mod groups;
 mod jwks;
 mod lifecycle;
 mod listeners;
+mod load_reports;
 mod metadata_listeners;
 pub(crate) mod object_store;
 mod quorum;
@@ -435,6 +436,7 @@ impl Running {
         let network = world.to_brokers(config, environment);
         let world = World { network, ..world };
         token_expiry::begin(&self, config, world.clock);
+        load_reports::begin(&self);
         object_store::start_backups(&self, config, world.clock);
         self.monitoring.health.enter(Stage::Serving);
         let mut started = self.with_handle(config, world, settings, &acceptors, fatal);

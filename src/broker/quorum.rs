@@ -126,7 +126,8 @@ impl Quorum {
         let mut own =
             controller(config, environment, &quorum, &metadata, watch).with_space_check(space);
         if let Some(cluster) = &cluster {
-            own = with_cluster_duties(own, cluster, config, world, sessions);
+            own = with_cluster_duties(own, cluster, config, world, sessions)
+                .with_operations(quorum.clone().recipient());
         }
         let own = start_controller(own, &quorum);
         let (status, members, controller, heartbeats) = match &cluster {

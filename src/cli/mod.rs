@@ -5,6 +5,7 @@
 
 mod acls;
 mod api_versions;
+mod balance;
 mod brokers;
 mod client_metrics;
 mod cluster;
@@ -96,7 +97,7 @@ enum Command {
     /// properties file for each broker, and later starts reuse those files. To run one of the
     /// brokers on its own: milena milena-cluster/broker-2.properties
     Cluster(Box<cluster::ClusterArguments>),
-    /// List brokers, print the cluster ID, or unregister a broker.
+    /// List and decommission brokers, and put them into maintenance mode.
     Brokers(Box<brokers::BrokersArguments>),
     /// List, create, describe, alter and delete topics.
     Topics(Box<topics::TopicsArguments>),
@@ -118,6 +119,16 @@ enum Command {
     Produce(Box<produce::ProduceArguments>),
     /// Consume records and print them to standard output.
     Consume(Box<consume::ConsumeArguments>),
+    /// Balance replicas, bytes and leaders over the brokers and racks, with few moves.
+    ///
+    /// Prints the plan, and executes it with --execute or after asking on a terminal. The controller
+    /// does the work, so the rebalance continues if this command ends. The subcommands also apply to
+    /// the rebalances of `milena replicate` and `milena brokers decommission`.
+    Balance(Box<balance::BalanceArguments>),
+    /// Change the replication factor of topics.
+    ///
+    /// Prints the plan, and executes it with --execute or after asking on a terminal.
+    Replicate(Box<balance::ReplicateArguments>),
     /// Move partition replicas between brokers or log directories.
     Reassign(Box<reassign::ReassignArguments>),
     /// Measure producer and consumer throughput and latency.
@@ -321,6 +332,8 @@ fn run(arguments: Arguments) -> ExitCode {
         Some(Command::Perf { action }) => perf::run(&action),
         Some(Command::VerifiableProducer(arguments)) => verifiable::producer::run(&arguments),
         Some(Command::Consume(arguments)) => consume::run(&arguments),
+        Some(Command::Balance(arguments)) => balance::run(&arguments),
+        Some(Command::Replicate(arguments)) => balance::replicate(&arguments),
         Some(Command::Reassign(arguments)) => reassign::run(&arguments),
         Some(Command::VerifiableConsumer(arguments)) => verifiable::consumer::run(&arguments),
         Some(Command::LogDirs(arguments)) => log_dirs::run(&arguments),

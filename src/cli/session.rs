@@ -123,6 +123,12 @@ impl Failure {
         Failure { message, status }
     }
 
+    /// Creates a failure for a change whose outcome is unknown.
+    pub(super) fn undecided(message: String) -> Failure {
+        let status = UNDECIDED;
+        Failure { message, status }
+    }
+
     /// Returns whether this failure came from [`Failure::stopped`].
     pub(super) fn is_stop(&self) -> bool {
         self.message.is_empty()

@@ -1,4 +1,4 @@
-//! Colours and progress bars. Neither is ever written to a pipe or a file.
+//! Colours, progress bars and confirmation prompts. None is ever written to a pipe or a file.
 
 use std::io::{IsTerminal, Write as _};
 use std::time::Duration;
@@ -32,10 +32,15 @@ fn supports_escapes(stream: &impl IsTerminal) -> bool {
     stream.is_terminal() && std::env::var_os("TERM").is_none_or(|name| name != "dumb")
 }
 
+/// Returns whether there is a user who can answer a question.
+pub(super) fn is_interactive() -> bool {
+    std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
+}
+
 /// Asks a yes-or-no question on standard error. Returns false without asking if there is no
 /// terminal.
 pub(super) fn confirm(question: &str) -> bool {
-    if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+    if !is_interactive() {
         return false;
     }
     let mut answer = String::new();
@@ -66,15 +71,28 @@ impl Progress {
 
     /// Updates the bar if a redraw is due.
     pub(super) fn show(&mut self, done: u64) {
+        let total = self.total;
+        let unit = self.unit;
+        self.show_with(done, || format!("{done} of {total} {unit}"));
+    }
+
+    /// Like [`Progress::show`], with the given text after the bar.
+    pub(super) fn show_with(&mut self, done: u64, text: impl FnOnce() -> String) {
         if self.due.is_some_and(|due| due <= Instant::now()) {
             self.due = Some(Instant::now() + REDRAW_INTERVAL);
-            let total = self.total;
-            let unit = self.unit;
-            let filled = done.saturating_mul(BAR_WIDTH) / total.max(1);
+            let filled = done.saturating_mul(BAR_WIDTH) / self.total.max(1);
             let bar: String = (0..BAR_WIDTH)
                 .map(|at| if at < filled { '█' } else { '░' })
                 .collect();
-            self.draw(&format!("{bar} {done} of {total} {unit}"));
+            // A line that wraps could not be erased.
+            let size = rustix::termios::tcgetwinsize(std::io::stderr());
+            let columns = size.map_or(0, |size| usize::from(size.ws_col));
+            let line = format!("{bar} {}", text());
+            let line: String = line
+                .chars()
+                .take(columns.checked_sub(1).unwrap_or(usize::MAX))
+                .collect();
+            self.draw(&line);
         }
     }
 

@@ -91,6 +91,10 @@ messages! {
     23 EndBroker { broker }
     24 AlterRemoteLog(update)
     25 FinishRemoteDeletion { topic_id }
+    26 Operate { operation, voters }
+    27 AdvanceOperations { without_vote }
+    28 ReportLoad(report)
+    29 DescribeLoad {}
 }
 
 messages! {
@@ -118,6 +122,9 @@ messages! {
     21 PutDelegationToken(done)
     22 RemoveDelegationTokens(done)
     23 AlterRemoteLog(done)
+    24 Operate(plan)
+    25 AdvanceOperations(drained)
+    26 DescribeLoad(summary)
 }
 
 /// A reply with the metadata log index that it reflects.

@@ -213,6 +213,7 @@ impl HeartbeatSender {
         on_fatal: OnFatal,
     ) {
         let mut held: Option<LocalBoxFuture<'_, Response>> = None;
+        let mut logged = None;
         loop {
             let fatal_error = self.controller.node.state().fatal_error.take();
             if let Some(reason) = fatal_error {
@@ -255,7 +256,10 @@ impl HeartbeatSender {
                     return on_fatal(reason);
                 }
                 Ok(Err(refusal)) => {
-                    log::warn!("the controller does not know this broker: {refusal}");
+                    if logged.as_ref() != Some(&refusal) {
+                        log::warn!("the controller does not know this broker: {refusal}");
+                        logged = Some(refusal);
+                    }
                     sleep(interval).await;
                 }
                 Err(_) => sleep(RETRY).await,

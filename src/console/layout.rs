@@ -57,6 +57,11 @@ const NAVIGATION: [(&str, &[Section]); 3] = [
                 "M8 4H5v16h3M16 4h3v16h-3M9 12l2 2 4-4",
             ),
             section(
+                "Balancing",
+                "/balance",
+                "M12 4v16M7 20h10M4 7h16M6 7l-3 7h6zM18 7l-3 7h6z",
+            ),
+            section(
                 "Reassignments",
                 "/reassignments",
                 "M4 8h15l-4-4M20 16H5l4 4",
@@ -78,7 +83,7 @@ const NAVIGATION: [(&str, &[Section]); 3] = [
 ];
 
 /// The confirmations that the `done` parameter selects, so that a link cannot supply its own text.
-const CONFIRMATIONS: [(&str, &str); 11] = [
+const CONFIRMATIONS: &[(&str, &str)] = &[
     ("topic-created", "Topic created."),
     ("topic-deleted", "Topic deleted."),
     ("records-deleted", "Records deleted."),
@@ -88,6 +93,8 @@ const CONFIRMATIONS: [(&str, &str); 11] = [
     ("started", "Reassignment started."),
     ("cancelled", "Reassignment cancelled."),
     ("elected", "Preferred leaders elected."),
+    ("rebalance-started", "Rebalance started."),
+    ("rebalance-cancelled", "Rebalance cancelled."),
     ("saved", "Changes saved."),
     ("deleted", "Deleted."),
 ];

@@ -17,9 +17,9 @@ use crate::error::{PageError, Result};
 use crate::host::Caller;
 use crate::layout::{self, Page};
 use crate::pages::{
-    acls, brokers, configs, groups, health, login, offset_reset, overview, produce, quotas,
-    reassignments, record, record_streams, records, topic_changes, topics, transactions, users,
-    why,
+    acls, balance, brokers, configs, groups, health, login, offset_reset, overview, produce,
+    quotas, reassignments, record, record_streams, records, topic_changes, topics, transactions,
+    users, why,
 };
 use crate::params::{Params, link};
 use crate::response::{self, Body};
@@ -166,6 +166,7 @@ impl Drop for AuditEntry<'_> {
 fn log_change(cx: &Context, outcome: &str) {
     const LOGGED: &[&str] = &[
         "broker",
+        "throttle",
         "path",
         "topic",
         "partition",
@@ -240,6 +241,15 @@ async fn page(cx: &Context) -> Result<Page> {
         "/reassignments/start" => reassignments::start_form(cx).await,
         "/reassignments/cancel" => reassignments::cancel_form(cx),
         "/reassignments/elect" => Ok(reassignments::elect_form()),
+        "/balance" => balance::status(cx).await,
+        "/balance/start" => balance::start_form(cx).await,
+        "/balance/replicate" => balance::replicate_form(cx).await,
+        "/balance/decommission" => balance::decommission_form(cx).await,
+        "/balance/recommission" => balance::recommission_form(cx),
+        "/balance/start-maintenance" => balance::maintenance_form(cx, true),
+        "/balance/end-maintenance" => balance::maintenance_form(cx, false),
+        "/balance/throttle" => Ok(balance::throttle_form(cx)),
+        "/balance/cancel" => Ok(balance::cancel_form()),
         "/acls" => acls::list(cx).await,
         "/acls/create" => Ok(acls::create_form(cx)),
         "/acls/delete" => acls::delete_form(cx),
@@ -270,6 +280,14 @@ async fn change(cx: &Context) -> Result<String> {
         "/reassignments/start" => reassignments::start(cx).await,
         "/reassignments/cancel" => reassignments::cancel(cx).await,
         "/reassignments/elect" => reassignments::elect(cx).await,
+        "/balance/start" => balance::start(cx).await,
+        "/balance/replicate" => balance::replicate(cx).await,
+        "/balance/decommission" => balance::decommission(cx).await,
+        "/balance/recommission" => balance::recommission(cx).await,
+        "/balance/start-maintenance" => balance::set_maintenance(cx, true).await,
+        "/balance/end-maintenance" => balance::set_maintenance(cx, false).await,
+        "/balance/throttle" => balance::set_throttle(cx).await,
+        "/balance/cancel" => balance::cancel(cx).await,
         "/acls/create" => acls::create(cx).await,
         "/acls/delete" => acls::delete(cx).await,
         "/users/set" => users::set(cx).await,

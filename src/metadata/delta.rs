@@ -44,6 +44,8 @@ pub struct Delta {
     pub brokers_changed: Vec<BrokerId>,
     /// Whether a finalized feature level changed.
     pub features_changed: bool,
+    /// Whether the throttle of the rebalance changed.
+    pub throttle_changed: bool,
 }
 
 impl Delta {
@@ -107,6 +109,9 @@ impl Touched {
             | MetadataRecord::DelegationToken { .. }
             | MetadataRecord::RemoveDelegationToken { .. }
             | MetadataRecord::RemoteDeletion { .. }
+            | MetadataRecord::BrokerMode { .. }
+            | MetadataRecord::Rebalance { .. }
+            | MetadataRecord::PartitionMove { .. }
             | MetadataRecord::FencingReason { .. } => {}
         }
     }
@@ -138,6 +143,7 @@ impl Touched {
     pub fn delta(&self, before: &Image, after: &Image) -> Delta {
         let mut delta = Delta {
             features_changed: before.features != after.features,
+            throttle_changed: before.operations.throttle() != after.operations.throttle(),
             ..Delta::default()
         };
         for id in &self.topics {

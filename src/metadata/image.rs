@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
 
+use super::operations_image::OperationsImage;
 use super::records::{ConfigResource, EndpointRecord, MetadataRecord, ResourceKind};
 use super::security_image::SecurityImage;
 use super::special_replicas::SpecialReplicas;
@@ -61,6 +62,23 @@ impl PartitionImage {
         self.replicas
             .len()
             .saturating_sub(self.special().removing.len())
+    }
+
+    /// Returns the replicas after any reassignment in progress.
+    pub fn target_replicas(&self) -> impl Iterator<Item = &BrokerId> {
+        let removing = &self.special().removing;
+        self.replicas.iter().filter(|id| !removing.contains(id))
+    }
+
+    /// Returns the ISR size that writes with `acks=all` need: `min_isr`, capped at the number of
+    /// replicas. Replicas that a reassignment adds do not count, so that raising the replication
+    /// factor does not block writes until they have caught up.
+    pub fn required_isr(&self, min_isr: usize) -> usize {
+        let original = self
+            .replicas
+            .len()
+            .saturating_sub(self.special().adding.len());
+        min_isr.min(original.max(1))
     }
 
     /// Replays a `PartitionReassignment` or `EligibleLeaders` record.
@@ -231,6 +249,8 @@ pub struct Image {
     pub security: SecurityImage,
     /// The deleted topics that may still have objects in the object store.
     pub remote_deletions: RedBlackTreeSetSync<TopicId>,
+    /// Broker modes and the rebalance.
+    pub operations: OperationsImage,
 }
 
 impl Image {
@@ -292,6 +312,7 @@ impl Image {
             }));
         }
         records.extend(self.security.to_records());
+        records.extend(self.operations.to_records());
         for topic_id in &self.remote_deletions {
             records.push(MetadataRecord::RemoteDeletion {
                 topic_id: *topic_id,
@@ -312,6 +333,7 @@ impl Image {
 
     /// Applies one record. A record that refers to a missing topic, partition or broker is ignored:
     /// the controller never writes one, and it must not prevent a broker from starting.
+    #[expect(clippy::too_many_lines, reason = "an arm for each record")]
     pub fn replay(&mut self, record: &MetadataRecord) {
         match record {
             MetadataRecord::Topic { name, id } => self.replay_topic(name, *id),
@@ -348,6 +370,7 @@ impl Image {
             }
             MetadataRecord::UnregisterBroker { id } => {
                 self.brokers.remove(id);
+                self.operations.replay(record);
             }
             MetadataRecord::ProducerIds { next } => self.next_producer_id = *next,
             MetadataRecord::FeatureLevel { name, level: 0 } => {
@@ -378,6 +401,9 @@ impl Image {
             | MetadataRecord::ClientQuota { .. }
             | MetadataRecord::DelegationToken { .. }
             | MetadataRecord::RemoveDelegationToken { .. } => self.security.replay(record),
+            MetadataRecord::BrokerMode { .. }
+            | MetadataRecord::Rebalance { .. }
+            | MetadataRecord::PartitionMove { .. } => self.operations.replay(record),
             MetadataRecord::FencingReason { .. } => {}
             MetadataRecord::RemoteLog { .. } | MetadataRecord::RemoteDeletion { .. } => {
                 self.replay_remote(record);

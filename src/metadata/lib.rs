@@ -4,6 +4,7 @@
 //! and `actors::quorum::metadata` replays them into an [`Image`] that it publishes to all readers.
 //! Invariant: this crate uses no actors, files or clocks.
 
+pub mod balance;
 pub mod client_metrics;
 pub mod config_check;
 pub mod config_layers;
@@ -15,6 +16,8 @@ pub mod health;
 pub mod image;
 pub mod listener_keys;
 pub mod min_isr;
+pub mod operations_image;
+pub mod operations_status;
 pub mod partition_history;
 pub mod partition_status;
 pub mod records;

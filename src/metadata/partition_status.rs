@@ -95,7 +95,7 @@ pub fn describe_status(
     if faults.is_empty() && *leader != BrokerId::NONE {
         sentence += "; all replicas are in sync";
     }
-    let needed = min_isr.min(replicas.len());
+    let needed = partition.required_isr(min_isr);
     if *leader != BrokerId::NONE && isr.len() < needed {
         sentence += &format!(
             "; the ISR is smaller than min.insync.replicas={min_isr}, so writes with acks=all are rejected"

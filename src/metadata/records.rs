@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use milena_security::{
     Acl, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramMechanism,
 };
+use milena_wire::model::operations::Rebalance;
 use milena_wire::model::{BrokerId, DirectoryId, RemoteLog, TopicId};
 
 /// The kind of a configurable resource (`ConfigResource.Type`).
@@ -50,6 +51,37 @@ pub enum FencingReason {
     Ended,
     /// It requested a controlled shutdown.
     Stopped,
+}
+
+/// The mode that an operator has set for a broker id.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BrokerMode {
+    Active,
+    /// The broker leads only partitions that no other replica can lead.
+    Maintenance,
+    /// The broker may not register with any of these log directories.
+    Decommissioned {
+        directories: Vec<DirectoryId>,
+    },
+}
+
+/// A partition's move in a rebalance.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlannedMove {
+    /// The replicas on which the plan is based.
+    pub from: Vec<BrokerId>,
+    pub to: Vec<BrokerId>,
+    /// The estimated bytes to copy, for all new replicas together.
+    pub bytes: u64,
+    /// Whether its reassignment has started.
+    pub is_started: bool,
+}
+
+impl PlannedMove {
+    /// Returns the brokers that receive a replica.
+    pub fn adding(&self) -> impl Iterator<Item = BrokerId> {
+        self.to.iter().copied().filter(|id| !self.from.contains(id))
+    }
 }
 
 /// One change of the cluster's metadata.
@@ -194,4 +226,14 @@ pub enum MetadataRecord {
     /// Records that the objects of a deleted topic must be removed from the object store, or that
     /// they have been.
     RemoteDeletion { topic_id: TopicId, is_pending: bool },
+    /// Sets a broker's mode.
+    BrokerMode { id: BrokerId, mode: BrokerMode },
+    /// Starts, updates or ends the rebalance. Its end removes the remaining moves.
+    Rebalance { rebalance: Box<Rebalance> },
+    /// Adds or updates a move of the running rebalance, or removes it if `planned` is `None`.
+    PartitionMove {
+        topic_id: TopicId,
+        partition: i32,
+        planned: Option<PlannedMove>,
+    },
 }

@@ -164,7 +164,7 @@ impl Partitions {
 fn led(partition: &PartitionImage, min_isr: usize, log: &OpenLog) -> LeaderValues {
     let in_sync = partition.isr.len();
     let replicas = partition.replicas.len();
-    let needed = min_isr.min(replicas);
+    let needed = partition.required_isr(min_isr);
     let high_watermark = log.gauges.high_watermark();
     LeaderValues {
         leader: partition.leader.0,

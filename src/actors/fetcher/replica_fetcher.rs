@@ -20,6 +20,7 @@ use super::requests::DecodedFetch;
 use super::tasks::{FollowedLog, task_result};
 use crate::log::messages::Replicate;
 use crate::partition::messages::{FetchingReplica, LogStartMoved, PartitionKey};
+use crate::partition::throttles::Throttle;
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
 use milena_net::connector::{Connector, ConnectorOptions, PeerCheck};
@@ -255,19 +256,23 @@ impl ReplicaFetcher {
         }
     }
 
-    fn is_throttled(&self, (topic, partition): &PartitionKey) -> bool {
-        let name = self.topics.get(&(*topic, *partition));
+    fn throttles_of(&self, key: &PartitionKey) -> impl Iterator<Item = &Throttle> {
         let (throttles, _) = &self.parts.throttles;
-        name.is_some_and(|name| throttles.follower.applies_to(name, *partition))
+        let partition = key.1;
+        let name = self.topics.get(key).into_iter();
+        name.flat_map(move |name| throttles.of_follower(name, partition))
     }
 
-    /// Delays a throttled partition that lags, if the follower throttle is exceeded.
+    /// Delays a throttled partition that lags, if one of its throttles is exceeded.
     fn apply_throttle(&mut self, key: &PartitionKey, now: Moment) {
-        let (throttles, _) = &self.parts.throttles;
-        if self.lags.of(key) > 0
-            && self.is_throttled(key)
-            && let Some(free_at) = throttles.follower.free_at(now)
-        {
+        if self.lags.of(key) == 0 {
+            return;
+        }
+        let free_at = self
+            .throttles_of(key)
+            .filter_map(|it| it.free_at(now))
+            .max();
+        if let Some(free_at) = free_at {
             let until = free_at.min(now + THROTTLE_RECHECK);
             self.fetcher.delay(*key, until);
             self.throttled_until.insert((until, *key));
@@ -349,11 +354,10 @@ impl Handler<Fetched> for ReplicaFetcher {
             let Some(task) = self.fetcher.handle_partition_response(key, &response, now) else {
                 continue;
             };
-            if !records.is_empty() && self.is_throttled(&key) {
-                let (throttles, _) = &self.parts.throttles;
+            for throttle in self.throttles_of(&key).filter(|_| !records.is_empty()) {
                 let is_in_sync = BatchHeader::parse(&records)
                     .is_ok_and(|first| first.base_offset >= response.high_watermark);
-                throttles.follower.count(records.len(), is_in_sync, now);
+                throttle.count(records.len(), is_in_sync, now);
             }
             match self.replicate(task, records, ctx) {
                 Some(replicate) => replicates.push((key, replicate)),
@@ -397,7 +401,7 @@ impl Handler<Done> for ReplicaFetcher {
                 high_watermark,
             };
             // A throttle that an operator has set replaces the default one.
-            if self.is_throttled(&task.key) {
+            if self.throttles_of(&task.key).next().is_some() {
                 self.apply_throttle(&task.key, now);
             } else if self.catch_up.handle_appended(task.key, appended, now) {
                 self.fetcher.pause(task.key);

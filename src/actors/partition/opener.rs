@@ -488,9 +488,11 @@ fn opened_together(dir: &LogDir, count: usize) -> usize {
 /// Returns the replication settings of one partition.
 fn config(rules: &TopicConfig, partition: &PartitionImage) -> PartitionConfig {
     let eligible = partition.special().eligible.len();
-    rules
-        .partition
-        .protecting_eligible_leaders(partition.isr.len(), eligible)
+    let config = PartitionConfig {
+        min_insync_replicas: partition.required_isr(rules.partition.min_insync_replicas),
+        ..rules.partition
+    };
+    config.protecting_eligible_leaders(partition.isr.len(), eligible)
 }
 
 /// Returns the assignment with which a replica starts, and the message that must follow. A tiered

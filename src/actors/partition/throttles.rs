@@ -24,13 +24,15 @@ const FOLLOWER: &str = "follower.replication.throttled.replicas";
 /// unlimited.
 pub type Rates = Arc<dyn Fn(&Image) -> [u64; 2] + Send + Sync>;
 
-/// The two replication throttles of a broker.
+/// The replication throttles of a broker.
 #[derive(Debug, Default)]
 pub struct Throttles {
     /// Limits the bytes that this broker sends as a leader.
     pub leader: Throttle,
     /// Limits the bytes that this broker fetches as a follower.
     pub follower: Throttle,
+    /// Limits the bytes that this broker fetches for the new replicas of a rebalance.
+    pub rebalance: Throttle,
 }
 
 /// The rate limiter for one direction.
@@ -83,6 +85,42 @@ impl Throttles {
             self.leader.set_rate(leader);
             self.follower.set_rate(follower);
         }
+        self.follow_rebalance(broker, image);
+    }
+
+    /// Returns the throttles that limit this broker's fetches of a partition.
+    pub fn of_follower(&self, topic: &str, partition: i32) -> impl Iterator<Item = &Throttle> {
+        [&self.follower, &self.rebalance]
+            .into_iter()
+            .filter(move |throttle| throttle.applies_to(topic, partition))
+    }
+
+    /// Throttles the replicas that the rebalance adds to this broker, until they join the ISR.
+    fn follow_rebalance(&self, broker: BrokerId, image: &Image) {
+        let rate = image.operations.throttle();
+        let mut listed = BTreeMap::<Arc<str>, Vec<_>>::new();
+        for (topic, index) in image
+            .operations
+            .started
+            .keys()
+            .take_while(|_| rate.is_some())
+        {
+            if let Some(topic) = image.topic_by_id(topic)
+                && let Some(partition) = topic.partition(*index)
+                && partition.special().adding.contains(&broker)
+                && !partition.isr.contains(&broker)
+            {
+                let replicas = listed.entry(Arc::clone(&topic.name)).or_default();
+                replicas.push((*index, broker));
+            }
+        }
+        self.rebalance.set_rate(rate.unwrap_or(u64::MAX));
+        self.rebalance.change(|state| {
+            state.replicas = listed
+                .into_iter()
+                .map(|(topic, replicas)| (topic, ThrottledReplicas::Listed(replicas)))
+                .collect();
+        });
     }
 }
 

@@ -5,6 +5,7 @@
 //! `PUBLICATION_DEADLINE`.
 
 mod liveness;
+mod operations;
 mod sliced_requests;
 
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use liveness::Liveness;
 pub use milena_metadata::controller::ControllerUnavailable;
 use milena_metadata::controller::{Controller, Leadership, Pipeline, Reply, Request, Step};
 use milena_metadata::{Image, MetadataRecord};
+use operations::Operations;
 
 /// A proposal needs one flush and one round trip. After this long, its outcome counts as unknown.
 const PROPOSE_DEADLINE: Duration = Duration::from_secs(30);
@@ -109,6 +111,8 @@ pub struct ControllerActor {
     committed_index: u64,
     /// `None` in a single-node cluster.
     liveness: Option<Liveness>,
+    /// `None` in a single-node cluster.
+    operations: Option<Operations>,
     /// The requests that the active controller submits to itself, with their intervals.
     periodic: Vec<(Duration, fn() -> Request)>,
     unclean_elections: Counter,
@@ -155,6 +159,7 @@ impl ControllerActor {
             awaiting_leadership: Vec::new(),
             committed_index: 0,
             liveness: None,
+            operations: None,
             periodic: Vec::new(),
             unclean_elections: Counter::default(),
             sliced_requests: 0,
@@ -304,6 +309,7 @@ impl Actor for ControllerActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
+        self.schedule_operations(ctx);
         for (interval, request) in self.periodic.clone() {
             ctx.run_interval(interval, move |actor, ctx| {
                 if actor.pipeline.leads() {

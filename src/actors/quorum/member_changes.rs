@@ -162,6 +162,11 @@ impl MembershipChanger {
         if self.is_voter(id) {
             return Err(MemberError::VotesAlready(node));
         }
+        if self.state.is_leaving(id) {
+            return Err(MemberError::NotDone(format!(
+                "node {node} is decommissioned or being drained, so it cannot become a voter"
+            )));
+        }
         let members = self.membership();
         let known = members.get_node(&id);
         if known.map_or(address, |known| &known.addr).is_empty() {
@@ -199,7 +204,8 @@ impl MembershipChanger {
             return self.remove_one_of_two(node).await;
         }
         let announced = self.state.announced_as_voter(id);
-        if announced == Some(true) {
+        let is_leaving = self.state.is_leaving(id);
+        if announced == Some(true) && !is_leaving {
             return Err(MemberError::NotDone(format!(
                 "node {node} is running and configured as a voter, so it would be added again; stop it first, wait five seconds and retry"
             )));
@@ -223,6 +229,9 @@ impl MembershipChanger {
             return Err(MemberError::NotDone(format!(
                 "without node {node}, too few voters would be reachable; start the other voters, or remove the failed ones first"
             )));
+        }
+        if is_leaving && id == *self.raft.node_id() {
+            return Err(self.transfer_leadership().await);
         }
         self.state.unmark_for_promotion(id);
         let removal = ChangeMembers::RemoveVoters(BTreeSet::from([id]));

@@ -83,7 +83,13 @@ impl State {
     }
 
     pub(super) fn is_marked_for_promotion(&self, id: u64) -> bool {
-        self.to_promote.borrow().contains(&id)
+        self.to_promote.borrow().contains(&id) && !self.is_leaving(id)
+    }
+
+    /// Whether a node is being, or has been, decommissioned. Its configuration then no longer makes
+    /// it a voter.
+    pub(super) fn is_leaving(&self, id: u64) -> bool {
+        self.image.borrow().operations.is_leaving(broker_id(id))
     }
 
     /// Applies a membership. A removed voter is no longer a candidate for promotion, even if

@@ -15,11 +15,14 @@
 use serde::{Deserialize, Serialize};
 
 use milena_metadata::MetadataRecord;
-use milena_metadata::records::{ConfigResource, EndpointRecord, FencingReason};
+use milena_metadata::records::{
+    BrokerMode, ConfigResource, EndpointRecord, FencingReason, PlannedMove,
+};
 use milena_security::{
     Acl, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramMechanism,
 };
 use milena_storage::quorum_log::codec::{CodecError, decode, encode};
+use milena_wire::model::operations::Rebalance;
 use milena_wire::model::{BrokerId, DirectoryId, RemoteLog, TopicId, Uuid};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +51,9 @@ const LEVELS: &[(u16, u16, i16)] = &[
     (22, 0, 2),
     (23, 0, 3),
     (24, 0, 3),
+    (25, 0, 4),
+    (26, 0, 4),
+    (27, 0, 4),
 ];
 
 fn level_in(levels: &[(u16, u16, i16)], kind: u16, version: u16) -> Option<i16> {
@@ -202,6 +208,9 @@ kinds! {
         22 FencingReason { id: BrokerId, reason: FencingReason }
         23 RemoteLog { topic_id: TopicId, partition: i32, log: RemoteLog }
         24 RemoteDeletion { topic_id: TopicId, is_pending: bool }
+        25 BrokerMode { id: BrokerId, mode: BrokerMode }
+        26 Rebalance { rebalance: Box<Rebalance> }
+        27 PartitionMove { topic_id: TopicId, partition: i32, planned: Option<PlannedMove> }
     }
 }
 

@@ -4,6 +4,7 @@
 use super::*;
 use milena_metadata::ResourceKind;
 use milena_security::{AclOperation, AclPattern, Permission, QuotaName, ResourceType};
+use milena_wire::model::operations::{Goal, RebalanceState};
 use milena_wire::model::{LeaderEpoch, ManifestId, Offset, Timestamp};
 
 const TOPIC: Uuid = Uuid([1; 16]);
@@ -163,7 +164,45 @@ fn later_records() -> Vec<MetadataRecord> {
             topic_id: TOPIC,
             is_pending: true,
         },
+        MetadataRecord::BrokerMode {
+            id: BrokerId(1),
+            mode: BrokerMode::Decommissioned {
+                directories: vec![TOPIC],
+            },
+        },
+        MetadataRecord::Rebalance {
+            rebalance: Box::new(rebalance()),
+        },
+        MetadataRecord::PartitionMove {
+            topic_id: TOPIC,
+            partition: 7,
+            planned: Some(PlannedMove {
+                from: vec![BrokerId(1)],
+                to: vec![BrokerId(2)],
+                bytes: 3,
+                is_started: true,
+            }),
+        },
     ]
+}
+
+fn rebalance() -> Rebalance {
+    Rebalance {
+        id: 1,
+        goal: Goal::Decommission {
+            brokers: vec![BrokerId(2)],
+            allow_fewer_racks: true,
+        },
+        state: RebalanceState::Cancelled,
+        is_automatic: false,
+        throttle: Some(3),
+        moves: 4,
+        moves_done: 5,
+        moves_skipped: 6,
+        bytes: 7,
+        bytes_done: 8,
+        balanced_brokers: vec![BrokerId(1)],
+    }
 }
 
 fn remote_log() -> RemoteLog {
@@ -212,6 +251,9 @@ const LATER: &[(u16, &str)] = &[
         "010101010101010101010101010101010e0101040304050c0e0110090a16",
     ),
     (24, "0101010101010101010101010101010101"),
+    (25, "02020101010101010101010101010101010101"),
+    (26, "01020104010200010304050607080102"),
+    (27, "010101010101010101010101010101010e01010201040301"),
 ];
 
 /// The stored bytes of `records` in format 1, in hexadecimal.

@@ -20,6 +20,7 @@ mod explain_tier;
 pub(crate) mod incremental_alter_configs;
 pub(crate) mod list_config_resources;
 pub(crate) mod list_partition_reassignments;
+pub(crate) mod operations;
 pub(crate) mod raft_voters;
 #[cfg(test)]
 mod tests;

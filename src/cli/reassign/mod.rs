@@ -216,7 +216,7 @@ async fn generate(session: &Session, arguments: &ReassignArguments) -> Done {
             )
         })
         .collect();
-    let proposed = spread(&topics, &brokers)?;
+    let proposed = spread(&replicas(&topics), &brokers)?;
     for (id, _) in brokers
         .iter()
         .filter(|(id, _)| nodes.iter().all(|node| node.id != *id))

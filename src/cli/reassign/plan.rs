@@ -7,7 +7,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::cli::partition_files::{self, Entry};
-use milena_client::TopicPartitionInfo;
+use milena_metadata::balance::{self, Broker, Partition, Role, Scope};
 use milena_wire::model::{BrokerId, TopicPartition};
 
 /// The `log_dirs` entry that lets the broker choose.
@@ -91,78 +91,48 @@ pub(super) fn to_json(replicas: &Replicas, directories: &Directories) -> Value {
 /// A broker and its rack.
 pub(super) type BrokerRack = (BrokerId, Option<String>);
 
-/// Distributes partitions over `brokers`. Leaders are balanced, the partitions of a failed broker
-/// fail over to different brokers, and each partition's replicas span as many racks as possible.
-pub(super) fn spread(
-    topics: &BTreeMap<String, Vec<TopicPartitionInfo>>,
-    brokers: &[BrokerRack],
-) -> Result<Replicas, String> {
+/// Distributes partitions over `brokers` with few moves. Replicas and leaders are balanced, and each
+/// partition's replicas span as many racks as possible.
+pub(super) fn spread(current: &Replicas, brokers: &[BrokerRack]) -> Result<Replicas, String> {
     let without = brokers.iter().filter(|(_, rack)| rack.is_none()).count();
     if without > 0 && without < brokers.len() {
         return Err("only some of these brokers have a rack; add --disable-rack-aware".to_owned());
     }
-    let brokers = alternate_racks(brokers);
-    let mut spread = Replicas::new();
-    let mut first = 0;
-    for (topic, partitions) in topics {
-        for info in partitions {
-            let count = info.replicas.len();
-            if count > brokers.len() {
-                let available = brokers.len();
-                return Err(format!(
-                    "{topic} has {count} replicas, but --broker-list has only {available} brokers"
-                ));
-            }
-            let tp = TopicPartition::new(topic.as_str(), info.partition);
-            spread.insert(tp, replicas(&brokers, first, count));
-            first += 1;
-        }
-    }
-    Ok(spread)
-}
-
-/// Orders the brokers so that their racks alternate.
-fn alternate_racks(brokers: &[BrokerRack]) -> Vec<&BrokerRack> {
-    let mut racks = BTreeMap::<&Option<String>, usize>::new();
-    let mut rounds: Vec<_> = brokers
-        .iter()
-        .map(|broker| {
-            let round = racks.entry(&broker.1).or_default();
-            *round += 1;
-            (*round, broker)
+    let distinct: BTreeSet<&BrokerRack> = brokers.iter().collect();
+    let brokers: Vec<Broker> = distinct
+        .into_iter()
+        .map(|(id, rack)| Broker {
+            id: *id,
+            rack: rack.clone(),
+            role: Role::Open,
+            disk: None,
         })
         .collect();
-    rounds.sort_by_key(|(round, _)| *round);
-    rounds.into_iter().map(|(_, broker)| broker).collect()
-}
-
-/// Chooses the replicas for partition number `first`. Each replica goes to the rack that has the
-/// fewest so far.
-fn replicas(brokers: &[&BrokerRack], first: usize, count: usize) -> Vec<BrokerId> {
-    // Shift the followers by one on each pass over the brokers.
-    let shift = first / brokers.len();
-    let followers = (0..brokers.len().saturating_sub(1))
-        .map(|next| (first + 1 + (next + shift) % (brokers.len() - 1)) % brokers.len());
-    let mut left: Vec<&BrokerRack> = std::iter::once(first % brokers.len())
-        .chain(followers)
-        .filter_map(|index| brokers.get(index).copied())
-        .collect();
-    let mut chosen: Vec<&BrokerRack> = Vec::new();
-    while chosen.len() < count && !left.is_empty() {
-        let in_rack = |broker: &BrokerRack| {
-            chosen
-                .iter()
-                .filter(|other| broker.1.is_some() && other.1 == broker.1)
-                .count()
-        };
-        let next = left
-            .iter()
-            .enumerate()
-            .min_by_key(|(index, broker)| (in_rack(broker), *index));
-        let next = next.map_or(0, |(index, _)| index);
-        chosen.push(left.remove(next));
+    let mut topics = BTreeMap::new();
+    let mut partitions = Vec::new();
+    for (tp, replicas) in current {
+        let factor = replicas.len();
+        if factor > brokers.len() {
+            return Err(format!(
+                "{} has {factor} replicas, but --broker-list has only {} brokers",
+                tp.topic,
+                brokers.len()
+            ));
+        }
+        let next = topics.len();
+        partitions.push(Partition {
+            topic: *topics.entry(&tp.topic).or_insert(next),
+            replicas: replicas.clone(),
+            bytes: 0,
+            factor,
+            is_pinned: false,
+        });
     }
-    chosen.into_iter().map(|(id, _)| *id).collect()
+    for (index, replicas) in balance::plan(&brokers, &partitions, Scope::Everything).changes {
+        partitions[index].replicas = replicas;
+    }
+    let planned = partitions.into_iter().map(|partition| partition.replicas);
+    Ok(current.keys().cloned().zip(planned).collect())
 }
 
 #[cfg(test)]
@@ -170,30 +140,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replicas_span_racks_and_leaders_are_balanced() {
+    fn a_proposal_uses_only_the_listed_brokers_and_spans_their_racks() {
         let racks = [(1, "a"), (2, "a"), (3, "b"), (4, "b")];
         let brokers = racks.map(|(id, rack)| (BrokerId(id), Some(rack.to_owned())));
-        let brokers = alternate_racks(&brokers)
-            .into_iter()
-            .cloned()
-            .collect::<Vec<_>>();
-        assert_eq!(
-            brokers.iter().map(|(id, _)| id.0).collect::<Vec<_>>(),
-            [1, 3, 2, 4]
-        );
-        let brokers: Vec<&BrokerRack> = brokers.iter().collect();
-        let placed: Vec<_> = (0..8).map(|first| replicas(&brokers, first, 2)).collect();
+        let current: Replicas = (0..8)
+            .map(|index| {
+                (
+                    TopicPartition::new("t", index),
+                    vec![BrokerId(1), BrokerId(9)],
+                )
+            })
+            .collect();
+        let proposed = spread(&current, &brokers).unwrap();
         let rack = |id: &BrokerId| (id.0 - 1) / 2;
-        for replicas in &placed {
-            assert_ne!(rack(&replicas[0]), rack(&replicas[1]), "{replicas:?}");
+        for replicas in proposed.values() {
+            assert_eq!(rack(&replicas[0]) + rack(&replicas[1]), 1, "{replicas:?}");
         }
         for id in 1..=4 {
-            assert_eq!(
-                placed.iter().filter(|replicas| replicas[0].0 == id).count(),
-                2
-            );
+            let led = proposed.values().filter(|replicas| replicas[0].0 == id);
+            assert_eq!(led.count(), 2);
         }
-        let all = replicas(&brokers, 1, 4);
-        assert_eq!(all.iter().collect::<BTreeSet<_>>().len(), 4);
+        assert_eq!(spread(&proposed, &brokers), Ok(proposed));
+        assert!(spread(&current, &brokers[..1]).is_err());
     }
 }

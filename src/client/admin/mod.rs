@@ -16,6 +16,7 @@ mod hanging_transactions;
 mod health;
 mod log_dirs;
 mod offsets;
+mod operations;
 mod quorum;
 mod quotas;
 mod reassignments;

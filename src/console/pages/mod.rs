@@ -1,6 +1,7 @@
 //! The pages and changes of the console, one module per subject.
 
 pub(crate) mod acls;
+pub(crate) mod balance;
 pub(crate) mod brokers;
 pub(crate) mod configs;
 pub(crate) mod groups;

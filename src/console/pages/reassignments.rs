@@ -47,7 +47,7 @@ pub(crate) async fn list(cx: &Context) -> Result<Page> {
     let body = html! {
         (widgets::card("In progress", &html! { @if running.is_empty() {
             (widgets::empty("No reassignments are running", &html! {
-                "To move a partition, open its topic and choose Reassign. To move many, use " code { "milena reassign" } "."
+                "To move a partition, open its topic and choose Reassign. To move many, use " a href="/balance" { "Balancing" } "."
             }))
         } @else { (table(&["Partition", "Replicas", "Adding", "Removing", "Progress", ""], &rows)) (pager) } }))
         section.card {

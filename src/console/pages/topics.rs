@@ -87,6 +87,7 @@ pub(super) fn tabbed(cx: &Context, topic: &TopicDescription, body: Markup) -> Pa
             summary.button { "Manage" }
             div {
                 @if offers(AclOperation::Alter) { a href=(to("/topic/add-partitions")) { "Add partitions" } }
+                @if cx.offers_on_cluster(AclOperation::Alter) { a href=(to("/balance/replicate")) { "Replication factor" } }
                 @if offers(AclOperation::Delete) {
                     a.destructive href=(to("/topic/delete-records")) { "Delete records" }
                     a.destructive href=(to("/topic/delete")) { "Delete topic" }

@@ -24,6 +24,7 @@ impl Planner<'_, '_> {
                 "Broker ID {broker} is invalid: it must not be negative."
             )));
         }
+        self.reject_decommissioned(&registration)?;
         let known = self.image().brokers.get(&broker).cloned();
         let is_same_incarnation =
             |known: &Arc<BrokerImage>| known.incarnation == registration.incarnation;
@@ -51,6 +52,7 @@ impl Planner<'_, '_> {
             !known.directories.iter().all(is_kept)
         });
         let epoch = self.epoch_for(&registration)?;
+        self.activate(broker);
         self.write(MetadataRecord::RegisterBroker {
             id: broker,
             incarnation: registration.incarnation,
@@ -157,9 +159,12 @@ impl Planner<'_, '_> {
     /// Returns the broker's registration, or BROKER_ID_NOT_REGISTERED.
     pub(super) fn registered(&self, broker: BrokerId) -> Result<Arc<BrokerImage>, Refusal> {
         self.image().brokers.get(&broker).cloned().ok_or_else(|| {
-            Refusal::BrokerIdNotRegistered(format!(
-                "Broker ID {broker} is not currently registered"
-            ))
+            let is_decommissioned = self.image().operations.decommissioned.contains_key(&broker);
+            Refusal::BrokerIdNotRegistered(if is_decommissioned {
+                format!("Broker {broker} has been decommissioned; its process can be stopped")
+            } else {
+                format!("Broker ID {broker} is not currently registered")
+            })
         })
     }
 

@@ -90,7 +90,7 @@ impl Planner<'_, '_> {
     }
 
     /// Applies `change` to every partition for which `is_affected` returns true.
-    fn change_partitions(
+    pub(super) fn change_partitions(
         &mut self,
         is_affected: impl Fn(&Image, &PartitionImage) -> bool,
         change: impl Fn(&mut PartitionChangeBuilder<'_>),

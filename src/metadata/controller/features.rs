@@ -11,8 +11,10 @@
 use super::requests::{FeatureUpdate, UpgradeType};
 use super::{Planner, remote_logs, security};
 use crate::image::Image;
+use crate::operations_image::OperationsImage;
 use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
+use milena_wire::model::operations;
 
 pub const METADATA_VERSION: &str = "metadata.version";
 /// The lowest level accepted (Kafka's 3.3-IV3).
@@ -63,9 +65,9 @@ const ELR_VERSION: &str = "eligible.leader.replicas.version";
 /// Milena's own feature, whose level specifies the metadata records that every node can read.
 /// Unset, it allows the records of stored format 2. Level 1 adds reassignments and eligible leader
 /// replicas; level 2 adds ACLs, credentials, quotas and delegation tokens; level 3 adds tiered
-/// storage.
+/// storage; level 4 adds broker modes and rebalances.
 pub const RECORDS_VERSION: &str = "milena.metadata.version";
-pub const RECORDS_VERSION_MAX: i16 = 3;
+pub const RECORDS_VERSION_MAX: i16 = 4;
 
 /// Returns the level of [`RECORDS_VERSION`]. Check it on the planned image before writing a record
 /// that needs a level above 1. Every cluster with a registered broker is at level 1 or higher.
@@ -189,6 +191,10 @@ impl Planner<'_, '_> {
             _ if *name == ELR_VERSION && *level < current => {
                 invalid("Eligible leader replicas cannot be disabled.".to_owned())
             }
+            _ if *name == RECORDS_VERSION && *level < operations::LEVEL.min(current) && self.image().operations != OperationsImage::default() => invalid(
+                "The cluster has records of a rebalance or of maintenance mode, which nodes at that level cannot read."
+                    .to_owned(),
+            ),
             _ if *name == RECORDS_VERSION && *level < remote_logs::LEVEL.min(current) && self.uses_tiering() => invalid(
                 "The cluster has topics that use or have used tiered storage, which nodes at that level cannot read."
                     .to_owned(),

@@ -14,6 +14,7 @@ mod configs;
 mod directories;
 mod elections;
 mod features;
+mod operations;
 mod partition_changes;
 mod partitions;
 mod pipeline;
@@ -34,6 +35,7 @@ pub use features::{
     RECORDS_VERSION, RECORDS_VERSION_MAX, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION,
     records_level, share_level, streams_level,
 };
+pub use operations::{ADVANCE_INTERVAL, LoadReport, LoadSummary, require_operations};
 pub use pipeline::{ControllerUnavailable, Leadership, Pipeline, ProposeError, Step};
 pub use requests::{
     Assignments, BrokerRegistration, ConfigOperation, CreatedTopic, CreatedTopicConfig,
@@ -46,6 +48,7 @@ pub use sessions::{HeartbeatOutcome, Sessions};
 pub use unclean_elections::UncleanElection;
 
 use colliding_names::CollidingNames;
+use operations::OperationsState;
 
 use super::config_layers::{ConfigLayers, ConfigTables};
 use super::image::Image;
@@ -86,6 +89,7 @@ pub struct Controller {
     stale: bool,
     /// An index of the topic names in `planned` that can collide.
     names: CollidingNames,
+    operations: OperationsState,
 }
 
 /// A source of 16 random bytes per call.
@@ -106,6 +110,7 @@ impl Controller {
             uncommitted: 0,
             stale: false,
             names: CollidingNames::default(),
+            operations: OperationsState::default(),
         }
     }
 
@@ -149,6 +154,7 @@ impl Controller {
     pub fn handle_lost_leadership(&mut self) {
         self.uncommitted = 0;
         self.stale = true;
+        self.operations = OperationsState::default();
     }
 
     /// Replaces the state with the image of a snapshot, and discards uncommitted plans.
@@ -279,6 +285,17 @@ impl Planner<'_, '_> {
                 self.finish_remote_deletion(topic_id);
                 Reply::AlterRemoteLog(Ok(()))
             }
+            Request::Operate { operation, voters } => {
+                Reply::Operate(self.operate(operation, &voters))
+            }
+            Request::AdvanceOperations { without_vote } => {
+                Reply::AdvanceOperations(self.advance_operations(&without_vote))
+            }
+            Request::ReportLoad(report) => {
+                self.report_load(report);
+                Reply::DescribeLoad(LoadSummary::default())
+            }
+            Request::DescribeLoad => Reply::DescribeLoad(self.describe_load()),
         }
     }
 

@@ -207,8 +207,9 @@ impl<'a> PartitionChangeBuilder<'a> {
         let can_lead = |id: &BrokerId| self.can_lead(*id);
         let replicas = || self.replicas.iter().copied();
         let first = replicas().take(1).filter(|_| self.prefers_first);
-        let mut in_order = first.chain([self.before.leader]).chain(replicas());
-        if let Some(leader) = in_order.find(|id| self.isr.contains(id) && can_lead(id)) {
+        let in_order = first.chain([self.before.leader]).chain(replicas());
+        let in_sync = in_order.filter(|id| self.isr.contains(id) && can_lead(id));
+        if let Some(leader) = first_outside_maintenance(self.image, in_sync) {
             return leader;
         }
         let special = &self.special;
@@ -263,6 +264,14 @@ impl<'a> PartitionChangeBuilder<'a> {
             directory_on(self.image, broker)
         }
     }
+}
+
+/// Returns the first candidate that is not in maintenance, or else the first one.
+pub(super) fn first_outside_maintenance(
+    image: &Image,
+    candidates: impl Iterator<Item = BrokerId>,
+) -> Option<BrokerId> {
+    candidates.min_by_key(|id| image.operations.is_in_maintenance(*id))
 }
 
 /// Whether a broker is alive and its replica is in an online directory.

@@ -1,7 +1,8 @@
 //! Handles CreatePartitions and AlterPartition (Kafka's `ReplicationControlManager`).
 
 use super::partition_changes::{
-    ElectionRules, PartitionChangeBuilder, can_lead, directory_on, is_alive,
+    ElectionRules, PartitionChangeBuilder, can_lead, directory_on, first_outside_maintenance,
+    is_alive,
 };
 use super::requests::{IsrChange, NewPartitions, PartitionState};
 use super::{PARTITIONS_PER_REQUEST_MAX, Planner, placement};
@@ -124,6 +125,7 @@ impl Planner<'_, '_> {
         factor: Option<usize>,
     ) -> Result<(), Refusal> {
         self.validate_replicas(replicas, factor)?;
+        self.reject_draining(replicas, &[])?;
         if !replicas.iter().any(|id| is_alive(self.image(), *id)) {
             return Err(Refusal::InvalidReplicaAssignment(format!(
                 "All brokers specified in the manual partition assignment for partition \
@@ -189,7 +191,8 @@ impl Planner<'_, '_> {
                 topic_id: topic,
                 partition: i32::try_from(index).unwrap_or(i32::MAX),
                 directories: replicas.iter().map(|id| directory_on(image, *id)).collect(),
-                leader: isr.first().copied().unwrap_or(BrokerId::NONE),
+                leader: first_outside_maintenance(image, isr.iter().copied())
+                    .unwrap_or(BrokerId::NONE),
                 replicas,
                 isr,
                 leader_epoch: 0,

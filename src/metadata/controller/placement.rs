@@ -20,7 +20,7 @@ pub(super) fn place(
     replicas: usize,
     random: Random<'_>,
 ) -> Result<Vec<Vec<BrokerId>>, String> {
-    let usable = |broker: &&Arc<BrokerImage>| !broker.is_cordoned();
+    let usable = |broker: &&Arc<BrokerImage>| is_usable(image, broker);
     let alive = image.alive_brokers().filter(usable).count();
     let cordoned = image.brokers.values().any(|broker| broker.is_cordoned());
     let registered = image.brokers.values().filter(usable).count();
@@ -36,6 +36,8 @@ pub(super) fn place(
     if replicas > registered {
         let or_cordoned = if cordoned {
             " or some brokers have all their log directories cordoned"
+        } else if image.operations.draining().next().is_some() {
+            " and not being decommissioned"
         } else {
             ""
         };
@@ -58,6 +60,11 @@ pub(super) fn place(
         placements.push(striping.place(turn, replicas));
     }
     Ok(placements)
+}
+
+/// Whether a broker accepts new replicas.
+fn is_usable(image: &Image, broker: &BrokerImage) -> bool {
+    !broker.is_cordoned() && !image.operations.is_draining(broker.id)
 }
 
 /// The brokers of one rack. All brokers without a rack form one rack.
@@ -85,7 +92,7 @@ struct Striping {
 impl Striping {
     fn new(image: &Image, rng: SplitMix64) -> Striping {
         let mut by_name = std::collections::BTreeMap::<Option<&str>, Rack>::new();
-        let usable = |broker: &&Arc<BrokerImage>| !broker.is_cordoned();
+        let usable = |broker: &&Arc<BrokerImage>| is_usable(image, broker);
         for broker in image.brokers.values().filter(usable) {
             let rack = by_name.entry(broker.rack.as_deref()).or_insert(Rack {
                 alive: Vec::new(),

@@ -43,6 +43,7 @@ impl Planner<'_, '_> {
         match &request.replicas {
             Some(target) => {
                 self.validate_replicas(target, None)?;
+                self.reject_draining(target, &partition.replicas)?;
                 let factor = partition.replication_factor();
                 if !allow_factor_change && factor != target.len() {
                     return Err(Refusal::InvalidReplicationFactor(format!(
@@ -73,7 +74,7 @@ impl Planner<'_, '_> {
 
 impl PartitionChangeBuilder<'_> {
     /// Starts a reassignment to `target`, replacing any that is in progress.
-    fn reassign(&mut self, target: &[BrokerId]) {
+    pub(super) fn reassign(&mut self, target: &[BrokerId]) {
         let adding = &self.special.adding;
         let original: Vec<BrokerId> = without(&self.replicas, adding);
         self.special.removing = without(&self.replicas, target);
@@ -83,7 +84,7 @@ impl PartitionChangeBuilder<'_> {
 
     /// Reverts to the original replicas. Returns whether that is safe: one of them must be in the
     /// ISR, or be eligible and alive, because the adding replicas delete their logs.
-    fn cancel_reassignment(&mut self) -> bool {
+    pub(super) fn cancel_reassignment(&mut self) -> bool {
         let adding = std::mem::take(&mut self.special.adding);
         self.special.removing.clear();
         self.replicas = without(&self.replicas, &adding);

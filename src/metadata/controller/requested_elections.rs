@@ -89,7 +89,7 @@ impl Planner<'_, '_> {
 }
 
 /// Checks that the election is needed and has a candidate.
-fn validate_election(
+pub(super) fn validate_election(
     image: &Image,
     election: Election,
     partition: &PartitionImage,
@@ -100,7 +100,11 @@ fn validate_election(
     let (is_needed, is_possible, impossible) = match election {
         Election::Preferred => (
             first != Some(&leader),
-            first.is_some_and(|id| partition.isr.contains(id) && can_lead(id)),
+            first.is_some_and(|id| {
+                partition.isr.contains(id)
+                    && can_lead(id)
+                    && !image.operations.is_in_maintenance(*id)
+            }),
             Refusal::PreferredLeaderNotAvailable,
         ),
         Election::Unclean => (

@@ -9,12 +9,14 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
+use super::operations::{LoadReport, LoadSummary};
 use crate::config_layers::ConfigSource;
 use crate::records::{ConfigResource, EndpointRecord, MetadataRecord};
 use crate::refusal::Refusal;
 use milena_security::{
     Acl, AclFilter, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramMechanism,
 };
+use milena_wire::model::operations::{self, RebalancePlan};
 use milena_wire::model::{BrokerId, DirectoryId, LeaderEpoch, RemoteLogChange, TopicId, Uuid};
 
 /// A request to the controller. With `validate_only`, it is validated but changes nothing.
@@ -121,6 +123,21 @@ pub enum Request {
     /// Reports that the object store has no objects of a deleted topic left. The reply is
     /// [`Reply::AlterRemoteLog`].
     FinishRemoteDeletion { topic_id: TopicId },
+    /// Plans, starts or changes a rebalance, or sets a broker's mode.
+    Operate {
+        operation: operations::Operation,
+        /// The current voters of the metadata quorum.
+        voters: Vec<BrokerId>,
+    },
+    /// Takes the next step of the rebalance, or starts an automatic one.
+    AdvanceOperations {
+        /// The drained brokers that are known not to be voters.
+        without_vote: Vec<BrokerId>,
+    },
+    /// Reports a broker's sizes. The reply is an empty [`Reply::DescribeLoad`].
+    ReportLoad(LoadReport),
+    /// Returns the totals of the brokers' reports.
+    DescribeLoad,
 }
 
 impl Request {
@@ -139,6 +156,9 @@ impl Request {
                 | Request::BalanceLeaders
                 | Request::AlterRemoteLog(_)
                 | Request::FinishRemoteDeletion { .. }
+                | Request::AdvanceOperations { .. }
+                | Request::ReportLoad(_)
+                | Request::DescribeLoad
         )
     }
 }
@@ -349,6 +369,11 @@ pub enum Reply {
     PutDelegationToken(Result<(), Refusal>),
     RemoveDelegationTokens(Result<(), Refusal>),
     AlterRemoteLog(Result<(), Refusal>),
+    /// The plan is empty unless the operation plans or starts a rebalance.
+    Operate(Result<RebalancePlan, Refusal>),
+    /// The drained brokers whose votes must be removed.
+    AdvanceOperations(Vec<BrokerId>),
+    DescribeLoad(LoadSummary),
 }
 
 impl Reply {

@@ -7,6 +7,7 @@ mod directories_tests;
 mod elections_tests;
 mod history_tests;
 mod large_requests_tests;
+mod operations_tests;
 mod placement_property_tests;
 mod property_tests;
 mod reassignments_tests;

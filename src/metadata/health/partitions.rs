@@ -114,8 +114,7 @@ impl PartitionCounts {
         {
             let min_isr = (facts.min_isr)(&topic.name);
             for (index, partition) in topic.partitions.iter().enumerate() {
-                // Kafka's `effectiveMinIsr`.
-                let min_isr = min_isr.min(partition.replicas.len()).max(1);
+                let min_isr = partition.required_isr(min_isr).max(1);
                 let name = (&*topic.name, index);
                 counts.add(name, partition, min_isr);
                 if partition.leader != BrokerId::NONE {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::super::round_trip::round_trip;
 use super::super::transport::Transport;
 use milena_wire::message;
-use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::model::{BrokerId, ErrorCode, operations};
 use milena_wire::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, StrBytes};
 use milena_wire::protocol::{
     api_key, decode_body, encode_request, explanation, split_response, supported_versions,
@@ -48,16 +48,19 @@ impl From<ApiVersionsResponse> for Versions {
             .map(|api| (api.api_key, (api.min_version, api.max_version)));
         // ApiVersions lists only Kafka's APIs, so support for Explain is inferred from a feature.
         let (name, level) = OWN_FEATURE;
-        let is_ours = response
-            .supported_features
-            .iter()
-            .any(|feature| &*feature.name == name && feature.max_version >= level);
+        let supports = |level| {
+            let mut features = response.supported_features.iter();
+            features.any(|feature| &*feature.name == name && feature.max_version >= level)
+        };
+        let is_ours = supports(level);
+        let operations =
+            supports(operations::LEVEL).then_some((api_key::OPERATIONS, operations::VERSIONS));
         let ours = is_ours.then_some((api_key::EXPLAIN, explanation::VERSIONS));
         // A broker that does not know a report or status request rejects it and keeps the connection.
         let (key, version) = NODE_REPORT;
         let is_listed = response.api_keys.iter().any(|api| api.api_key == key);
         let report = (is_ours && !is_listed).then_some((key, (version, NODE_STATUS.1)));
-        Versions(apis.chain(ours).chain(report).collect())
+        Versions(apis.chain(ours).chain(report).chain(operations).collect())
     }
 }
 

@@ -15,6 +15,7 @@ use super::admin_workloads::{describe_voters, elect_unclean};
 use super::client::Client;
 use super::machines::Machines;
 use super::plan::{Workload, host, is_broker};
+use super::rebalancing::check_maintenance;
 use super::seeds::assert_no_panic;
 use crate::broker::BrokerHandle;
 use milena_metadata::{Image, PartitionImage};
@@ -52,6 +53,7 @@ impl MetadataHistory {
             "node {node} has different metadata at version {}: {image:?} instead of {first:?}",
             image.version
         );
+        check_maintenance(image);
         for (id, topic) in &image.topics {
             for (partition, index) in topic.partitions.iter().zip(0..) {
                 let key = (*id, index, partition.leader_epoch);
@@ -111,6 +113,7 @@ impl Machines {
         }
         self.wait_until("every partition has a leader", LED_WITHIN, is_led)
             .await;
+        self.wait_for_rebalance().await;
         let is_complete = |partition: &PartitionImage| {
             let is_stable = !partition.special().is_reassigning();
             is_stable && partition.isr.len() == partition.replicas.len()

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::admin_workloads::reassign;
 use super::client::Client;
 use super::machines::{Machine, Machines};
-use super::plan::{EXTRA_BROKER, choose};
+use super::plan::{EXTRA_BROKER, Workload, choose};
 use milena_wire::message;
 use milena_wire::model::BrokerId;
 use milena_wire::protocol::messages::UnregisterBrokerRequest;
@@ -61,6 +61,21 @@ impl Machines {
         self.state.brokers.set(3);
         // Let reassignments to this broker that are in flight arrive before it is drained.
         self.simulation.pass(Duration::from_secs(5)).await;
+        if self.plan.has(Workload::Rebalancing) || self.plan.has(Workload::AutomaticBalancing) {
+            self.wait_for_rebalance().await;
+            if self.simulation.below(2) == 0 && self.can_lose(BrokerId(4)) {
+                self.machines[position].stop().await;
+            }
+            self.decommission(4).await;
+            self.machines.remove(position).stop().await;
+        } else {
+            self.remove_by_hand(position).await;
+        }
+        self.state.is_converging.set(false);
+    }
+
+    /// Removes the fourth broker with Kafka's requests only.
+    async fn remove_by_hand(&mut self, position: usize) {
         let client = Client::new(&self.simulation, "drainer", 3);
         self.drain(&client, 4).await;
         self.machines.remove(position).stop().await;
@@ -68,7 +83,6 @@ impl Machines {
         while !matches!(client.send(unregister()).await, Ok(response) if response.error_code == 0) {
             self.simulation.pass(Duration::from_secs(1)).await;
         }
-        self.state.is_converging.set(false);
     }
 
     /// Reassigns all replicas of `broker` to other brokers.

@@ -28,6 +28,7 @@ mod plan;
 mod producers;
 mod reach;
 mod reassignment;
+mod rebalancing;
 mod replicas;
 mod routing;
 mod scenario;

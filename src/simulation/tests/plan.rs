@@ -91,6 +91,10 @@ pub(super) enum Workload {
     ConfigAppends,
     Transactions,
     Reassignments,
+    /// Balances, replication factor changes and maintenance mode.
+    Rebalancing,
+    /// `milena.balance.enable`.
+    AutomaticBalancing,
     UncleanTopic,
     VoterChanges,
     SettingChanges,
@@ -111,6 +115,8 @@ const SINGLE_BROKER_WORKLOADS: &[Workload] = &[
 const CLUSTER_WORKLOADS: &[Workload] = &[
     Workload::Transactions,
     Workload::Reassignments,
+    Workload::Rebalancing,
+    Workload::AutomaticBalancing,
     Workload::UncleanTopic,
     Workload::VoterChanges,
     Workload::SettingChanges,
@@ -273,6 +279,9 @@ impl Plan {
             return ServerConfig::embedded(&settings).unwrap();
         }
         settings.extend(REPLICATED);
+        if self.has(Workload::AutomaticBalancing) {
+            settings.push(("milena.balance.enable", "true"));
+        }
         settings.push(("default.replication.factor", self.replication_factor));
         if self.has_racks && is_broker(id) {
             settings.push(("broker.rack", ["east", "west"][id % 2]));

@@ -19,6 +19,7 @@ use super::machines::{ClusterState, Machines};
 use super::plan::{Layout, Plan, Workload, choose, host};
 use super::producers::{produce, produce_at_risk, produce_keys};
 use super::reach::ReachReport;
+use super::rebalancing::rebalance;
 use super::tiering::{enable_tiering, reread};
 use super::topic_churn::churn_topic;
 use super::transactions::TransactionWorkload;
@@ -451,6 +452,7 @@ fn start_workloads(trial: &Rc<Trial>) -> Vec<JoinHandle<()>> {
     let once = |workload| instances(workload, 1);
     tasks.extend(once(Workload::DeleteRecords).map(|_| spawn(trial, trim)));
     tasks.extend(once(Workload::Reassignments).map(|_| spawn(trial, move_replicas)));
+    tasks.extend(once(Workload::Rebalancing).map(|_| spawn(trial, rebalance)));
     tasks.extend(once(Workload::VoterChanges).map(|_| spawn(trial, change_voters)));
     tasks.extend(once(Workload::UncleanTopic).map(|_| spawn(trial, produce_at_risk)));
     tasks

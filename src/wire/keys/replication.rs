@@ -22,6 +22,13 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(1)
         .doc("How often the controller checks for partitions that are not led by their preferred replica, in seconds.")
         .deviates(SEVERAL_NODES),
+    boolean("milena.balance.enable", "false")
+        .cluster_wide()
+        .doc("Whether the controller moves replicas by itself: it balances the cluster once after a broker has joined, and relieves a broker whose disks are 90% full. `milena balance status` shows its progress."),
+    long("milena.balance.max.bytes.per.second", "52428800")
+        .at_least(0)
+        .cluster_wide()
+        .doc("The rate at which each broker copies new replicas in a rebalance that `milena.balance.enable` starts, in bytes per second; 0 for no limit. It must exceed the rate at which the moving partitions are written."),
     long("replica.lag.time.max.ms", "30000")
         .doc("How long a follower may go without catching up with the leader before it is removed from the ISR, in milliseconds. A slow follower can delay `acks=all` requests for this long.")
         .deviates(SEVERAL_NODES),

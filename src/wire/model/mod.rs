@@ -11,6 +11,8 @@ mod ids;
 pub mod java_regex;
 mod log_ids;
 mod offset_reset;
+#[doc(hidden)]
+pub mod operations;
 mod provider_reference;
 mod recent;
 mod remote_log;

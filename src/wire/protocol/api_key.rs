@@ -186,3 +186,7 @@ pub const UNREGISTER_CONTROLLER: i16 = 94;
 /// The Milena-specific request behind `milena why` (see [`explanation`](super::explanation)).
 /// ApiVersions does not list it.
 pub const EXPLAIN: i16 = 20_001;
+/// The Milena-specific request behind `milena balance` and related commands. ApiVersions does not
+/// list it.
+#[doc(hidden)]
+pub const OPERATIONS: i16 = 20_002;

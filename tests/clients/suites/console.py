@@ -9,6 +9,7 @@ import pathlib
 import shutil
 import sys
 from collections.abc import Callable
+from typing import Any
 
 from checks import check, equal, finish, true
 from confluent_kafka import Consumer, Producer
@@ -26,7 +27,7 @@ SETTINGS = ["group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=
             f"log.message.timestamp.after.max.ms={2**62}", "auto.create.topics.enable=false"]
 PAGES = ["/", "/topics", "/topics/create", "/topic?topic=orders", "/topic/records?topic=orders", "/topic/configs?topic=orders",
          "/topic/record?topic=orders&partition=0&offset=0", "/topic/why?topic=orders&partition=0", "/groups", "/brokers",
-         "/broker?broker=1", "/transactions", "/reassignments", "/acls", "/acls/create", "/users", "/quotas"]
+         "/broker?broker=1", "/transactions", "/balance", "/balance/replicate", "/reassignments", "/acls", "/acls/create", "/users", "/quotas"]
 
 
 def topics(site: Site) -> None:
@@ -274,6 +275,28 @@ def reassignment(site: Site) -> None:
     eventually(lambda: site.topics()["orders"].partitions[0].leader == replicas[0], "the preferred replica leads")
 
 
+def balancing(site: Site) -> None:
+    def partitions() -> list[Any]:
+        return list(site.topics()["orders"].partitions.values())
+
+    site.open("/balance")
+    site.follow("Start maintenance")
+    site.submit("Start maintenance")
+    site.shows("Maintenance")
+    eventually(lambda: all(partition.leader != 1 for partition in partitions()), "broker 1 leads nothing")
+    site.follow("End maintenance")
+    site.submit("End maintenance")
+    for factor in (2, 3):
+        site.follow("Replication factor")
+        site.submit("Show the plan", topic="orders", replicas=factor)
+        site.submit("Change replication factor", throttle=10)
+        site.open_until("Completed", "/balance")
+        eventually(lambda factor=factor: all(len(partition.isrs) == factor for partition in partitions()), f"{factor} replicas are in sync")
+    site.follow("Decommission")
+    site.shows("would lack a replica")
+    equal(site.post("/balance/decommission", broker=1, confirm=2), 400, "status with a wrong confirmation")
+
+
 def rights(site: Site, guest: Site) -> None:
     site.open("/users/set")
     site.submit("Save", user="guest", password="secret")
@@ -283,8 +306,9 @@ def rights(site: Site, guest: Site) -> None:
         equal(guest.open(path), 200, f"status of {path}")
         true(not any(name in guest.main.inner_text() for name in ("orders", MARKUP)), f"{path} reveals a name")
     for target in ["/topic?topic=orders", "/topic/export?topic=orders", "/topic/tail?topic=orders", "/acls", "/users", "/quotas",
-                   "/broker?broker=1", "/topic/why?topic=orders&partition=0", "/group?group=any"]:
+                   "/broker?broker=1", "/topic/why?topic=orders&partition=0", "/group?group=any", "/balance", "/balance/start"]:
         equal(guest.request("GET", target)[0], 403, f"status of {target}")
+    equal(guest.post("/balance/start-maintenance", broker=1), 403, "status of starting maintenance")
     site.open("/acls/create")
     site.submit("Create ACL", principal="User:guest", operation="DESCRIBE", name="orders")
     guest.open_until("orders", "/topics")
@@ -331,7 +355,7 @@ def three_nodes(browser: Browser) -> None:
         run("three nodes", site, *COMMON)
         with check("three nodes: a user has only the rights of the ACLs, on every broker"):
             rights(site, Site(browser, ports[1], kafka))
-        run("three nodes", site, reassignment)
+        run("three nodes", site, reassignment, balancing)
         with check("three nodes: a killed broker is a problem with an explanation"):
             cluster.nodes[2].kill()
             site.open_until("Topic orders has 3 partitions with a replica outside the ISR", "/")

@@ -43,7 +43,7 @@ fn each_incarnation_gets_a_higher_epoch_and_the_first_finalizes_features() {
     );
     assert_eq!(cluster.image().features.get(METADATA_VERSION), Some(&33));
     assert_eq!(cluster.image().features.get("group.version"), Some(&1));
-    assert_eq!(cluster.image().features.get(RECORDS_VERSION), Some(&3));
+    assert_eq!(cluster.image().features.get(RECORDS_VERSION), Some(&4));
     assert_eq!(
         cluster.image().features.len(),
         7,
@@ -315,7 +315,11 @@ fn an_upgraded_cluster_keeps_its_feature_level_until_it_is_raised() {
     };
     cluster.commit(&[earlier, no_records]);
     cluster.submit(register(1, 2, false));
-    assert_eq!(records_level(cluster.image()), 3, "a single node upgrades");
+    assert_eq!(
+        records_level(cluster.image()),
+        RECORDS_VERSION_MAX,
+        "a single node upgrades"
+    );
     let level = |cluster: &Cluster| cluster.image().features[METADATA_VERSION];
     assert_eq!(level(&cluster), 30);
     cluster.submit(Request::UpdateFeatures {
