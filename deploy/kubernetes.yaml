@@ -69,10 +69,10 @@ spec:
   replicas: 3
   # New nodes wait for each other, so they must start together.
   podManagementPolicy: Parallel
-  # A ready node may still be catching up. Delete the pods one at a time, and wait in between until
-  # no partition is under-replicated.
+  # A pod is ready once its replicas are in sync, so a rollout stops the next one only then.
   updateStrategy:
-    type: OnDelete
+    type: RollingUpdate
+  minReadySeconds: 10
   selector:
     matchLabels:
       app.kubernetes.io/name: milena
@@ -134,7 +134,8 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /health/ready, port: http}
+            httpGet: {path: /health/synced, port: http}
+            timeoutSeconds: 5
             periodSeconds: 5
           # Starting values; see docs/production.md. A memory limit would also limit the page cache.
           resources:

@@ -3,19 +3,21 @@
 Each broker is a separate process on this machine. Settings are the defaults, except for a replication factor of 3 and
 min.insync.replicas=2. CPU and memory are totals over the three brokers.
 """
+import argparse
 import os
 import pathlib
 import signal
 import subprocess
 import threading
 import time
+import typing
 
 import brokers
 import driving
 import loads
 from logs import turns
 
-NAMES = ["cluster", "cluster-many"]
+NAMES = ["cluster", "cluster-catch-up", "cluster-many"]
 
 
 class KafkaNode(brokers.Kafka):
@@ -105,9 +107,6 @@ def cluster(kinds, driver, directory, asked, note):
         for kind, server in found.items():
             note("cluster-idle", kind, lambda: idle(server, 2 if asked.quick else 10))
             note("cluster-metadata", kind, lambda: driver.load("propagation", None, topic="news", topics=100, brokers=server.addresses()))
-        # A JVM cannot start within the measured interval.
-        for _ in range(min(asked.rounds, 3) if "milena" in found else 0):
-            note("cluster-catch-up", "milena", lambda: catching_up(driver, found["milena"], size))
         for _ in range(2 if asked.quick else 3):
             for kind, server in found.items():
                 for way in ("killed", "stopped"):
@@ -132,6 +131,22 @@ def idle(server, seconds):
     return {"resident_mib": server.resident_kib() / 1024, "cpu_percent_of_a_core": (server.cpu_ns() - before) / seconds / 1e7}
 
 
+def catch_up(kinds: list[str], driver: driving.Driver, directory: str, asked: argparse.Namespace, note: typing.Callable) -> None:
+    """Measure a follower's catch-up with and without its throttle. Kafka is left out: a JVM cannot start within the interval."""
+    if "milena" not in kinds:
+        return
+    for name, overrides in [("cluster-catch-up", []), ("cluster-unthrottled", ["milena.replica.catch.up.rate=0"])]:
+        server = Cluster("milena", pathlib.Path(directory) / name)
+        for node in server.nodes:
+            node.overrides += overrides
+        try:
+            server.start()
+            for _ in range(min(asked.rounds, 3)):
+                note(name, "milena", lambda: catching_up(driver, server, 0.125 if asked.quick else 1))
+        finally:
+            server.discard()
+
+
 def catching_up(driver, server, size):
     """Measure produce latency at 1,000/s for three seconds: with a follower down, then while it catches up on 1 GiB."""
     with loads.Topic(driver, server) as topic:
@@ -154,8 +169,10 @@ def catching_up(driver, server, size):
         before, meanwhile = p99(os.sync), p99(bring_back)
         back.join()
         follower.wait(time.perf_counter())
-        time.sleep(2)
-        return {"before_us": before, "meanwhile_us": meanwhile}
+        # The producer has stopped, so the rest of the backlog is copied at full speed.
+        subprocess.run([follower.binary(), "cluster", "health", "--ignore", "disk-nearly-full", "--wait", "120",
+                        "--bootstrap-server", server.addresses()], check=True, capture_output=True)
+        return {"before_us": before, "meanwhile_us": meanwhile, "times_before": meanwhile / before}
 
 
 def failed_over(driver, server, way):
@@ -203,7 +220,7 @@ def moved(driver, server, way, count):
     return result
 
 
-MEASURES = {"cluster": cluster, "cluster-many": many}
+MEASURES = {"cluster": cluster, "cluster-catch-up": catch_up, "cluster-many": many}
 
 # Figure, number, title, goal.
 ROWS = [
@@ -216,6 +233,9 @@ ROWS = [
     ("cluster-ack", "p99", "produce latency, 300/s, p99 µs", ""),
     ("cluster-catch-up", "before_us", "produce latency with a follower down, p99 µs", ""),
     ("cluster-catch-up", "meanwhile_us", "the same while it catches up, p99 µs", ""),
+    ("cluster-catch-up", "times_before", "p99 while it catches up / before", 2),
+    ("cluster-unthrottled", "meanwhile_us", "while it catches up without a throttle, p99 µs", ""),
+    ("cluster-unthrottled", "times_before", "p99 without a throttle / before", ""),
     ("cluster-metadata", "p50_us", "from CreateTopics until every broker reports the leader, p50 µs", ""),
     ("cluster-metadata", "p99_us", "the same, p99 µs", 50_000),
     ("cluster-idle", "resident_mib", "resident after the loads, MiB", ""),

@@ -170,7 +170,7 @@ impl Monitoring {
             tokio::select! {
                 biased;
                 () = shutdown.begun() => {}
-                _ = async { tokio::join!(biased; measure, collect) } => {}
+                _ = async { tokio::join!(measure, collect) } => {}
             }
         }));
     }

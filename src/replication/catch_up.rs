@@ -22,6 +22,9 @@ use milena_wire::model::{Moment, Offset};
 const FETCH_BYTES_MIN: i32 = 256 << 10;
 /// How long the throttle stays on after the last sign of a producer.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
+/// How much unused rate may be spent later. It covers the duration of the fetches themselves, and
+/// of those that only make up for a pause.
+const CREDIT_MS: u64 = 100;
 /// The longest delay for one fetch, so that a new rate takes effect soon.
 const DELAY_MAX_MICROS: u64 = 1_000_000;
 
@@ -50,18 +53,15 @@ impl CatchUpRate {
         }
     }
 
-    /// Charges `bytes` whose fetch began at `since`, and returns when the next fetch may begin.
-    fn charge(&self, bytes: u64, since: Moment, now: Moment) -> Moment {
+    /// Charges `bytes`, and returns when the next fetch may begin.
+    fn charge(&self, bytes: u64, now: Moment) -> Moment {
         let rate = self.rate.load(Ordering::Relaxed);
         if rate == 0 || self.active_until.load(Ordering::Relaxed) <= now.0 {
             return now;
         }
         let cost = (bytes.saturating_mul(1_000_000) / rate).min(DELAY_MAX_MICROS);
-        let after = |paid_at: u64| {
-            paid_at
-                .max(since.0.saturating_mul(1000))
-                .saturating_add(cost)
-        };
+        let earliest = now.0.saturating_sub(CREDIT_MS).saturating_mul(1000);
+        let after = |paid_at: u64| paid_at.max(earliest).saturating_add(cost);
         let (Ok(before) | Err(before)) =
             self.paid_at
                 .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| Some(after(it)));
@@ -84,8 +84,6 @@ pub struct Appended {
 struct Progress {
     previous: Option<Appended>,
     lag_min: i64,
-    /// When the partition last became free to fetch.
-    resumed_at: Moment,
     fetch_bytes: i32,
 }
 
@@ -114,11 +112,10 @@ impl CatchUp {
     }
 
     /// Throttles a partition until it reaches the high watermark.
-    pub fn start(&mut self, key: PartitionKey, now: Moment) {
+    pub fn start(&mut self, key: PartitionKey) {
         self.partitions.entry(key).or_insert(Progress {
             previous: None,
             lag_min: i64::MAX,
-            resumed_at: now,
             fetch_bytes: self.fetch_bytes_max,
         });
     }
@@ -156,7 +153,7 @@ impl CatchUp {
         }
         let fetched = previous.map_or(0, |it| appended.log_end.0.saturating_sub(it.log_end.0));
         if gained <= 0 || fetched <= 0 {
-            self.resume(&key, now, false);
+            self.resize(&key, false);
             return false;
         }
         let share = gained.min(fetched) as f64 / fetched as f64;
@@ -168,21 +165,21 @@ impl CatchUp {
     /// Returns the paused partitions that may fetch again.
     pub fn due(&mut self, now: Moment) -> Vec<PartitionKey> {
         let mut due = Vec::new();
-        if let Some((key, at)) = self.next.take_if(|(_, at)| *at <= now) {
-            self.resume(&key, at, true);
+        if let Some((key, _)) = self.next.take_if(|(_, at)| *at <= now) {
+            self.resize(&key, true);
             due.push(key);
         }
         while self.next.is_none()
             && let Some((key, bytes)) = self.paused.pop_front()
         {
-            let Some(progress) = self.partitions.get(&key) else {
+            if !self.partitions.contains_key(&key) {
                 continue;
-            };
-            let at = self.rate.charge(bytes, progress.resumed_at, now);
+            }
+            let at = self.rate.charge(bytes, now);
             if at > now {
                 self.next = Some((key, at));
             } else {
-                self.resume(&key, now, false);
+                self.resize(&key, false);
                 due.push(key);
             }
         }
@@ -196,7 +193,7 @@ impl CatchUp {
 
     /// Halves the fetch size after a delay, and doubles it otherwise. Small fetches keep the data
     /// threads responsive, but must not limit the rate on a link with a long round trip.
-    fn resume(&mut self, key: &PartitionKey, at: Moment, was_delayed: bool) {
+    fn resize(&mut self, key: &PartitionKey, was_delayed: bool) {
         if let Some(progress) = self.partitions.get_mut(key) {
             let bytes = if was_delayed {
                 (progress.fetch_bytes / 2).max(FETCH_BYTES_MIN)
@@ -204,7 +201,6 @@ impl CatchUp {
                 progress.fetch_bytes.saturating_mul(2)
             };
             progress.fetch_bytes = bytes.min(self.fetch_bytes_max);
-            progress.resumed_at = at;
         }
     }
 }

@@ -44,7 +44,7 @@ impl Model {
         // The time at which the fetch in flight of each partition ends.
         let mut fetches = BTreeMap::new();
         for key in log_ends.keys() {
-            catch_up.start(*key, Moment(0));
+            catch_up.start(*key);
             fetches.insert(*key, self.round_trip_ms);
         }
         let mut sizes = Vec::new();
@@ -101,10 +101,9 @@ fn a_produce_rate_above_the_throttle_does_not_prolong_the_catch_up() {
                 produced_per_ms,
                 ..BUSY
             };
-            let (unthrottled, _) = Model { rate: 0, ..model }.run();
             let (ms, _) = model.run();
             assert!(
-                ms <= 16_200 + unthrottled,
+                ms <= 16_200,
                 "{partitions} partitions at {produced_per_ms}: {ms} ms"
             );
         }
@@ -137,7 +136,7 @@ fn records_of_an_in_sync_partition_turn_the_throttle_on_without_delaying_it() {
         log_end: Offset(log_end),
         high_watermark: Offset(high_watermark),
     };
-    catch_up.start(key(0), Moment(0));
+    catch_up.start(key(0));
     assert!(!catch_up.handle_appended(key(0), appended(1, 100), Moment(0)));
     assert!(!catch_up.handle_appended(key(1), appended(8, 7), Moment(0)));
     assert!(catch_up.handle_appended(key(0), appended(2, 100), Moment(0)));

@@ -28,8 +28,8 @@ QUICK_GROUPS = ["group.initial.rebalance.delay.ms=0", "group.consumer.min.sessio
                 "group.consumer.heartbeat.interval.ms=500"]
 OPEN_AUTHORIZER = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found=true"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
-FOR_CLUSTERS = ["failover", "rolling", "membership", "controllers"]
-FOR_ONE_BROKER = ["ephemeral", "recovery", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering"]
+FOR_CLUSTERS = ["health", "failover", "rolling", "membership", "controllers"]
+FOR_ONE_BROKER = ["operations", "ephemeral", "recovery", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering"]
 OVERRIDES = {
     **dict.fromkeys(["groups", "java", "franz-go", "sarama", "kafkajs", "kafka-python", "aiokafka"], QUICK_GROUPS),
     "durability": ["log.segment.bytes=1048576"],
@@ -296,6 +296,8 @@ SUITES = {
     "franz-go": go("franz-go"),
     "librdkafka": script("librdkafka"),
     "membership": with_jars("membership"),
+    "operations": script("operations"),
+    "health": script("health"),
     "acls": with_jars("acls"),
     "controllers": with_jars("controllers"),
     "client-metrics": with_jars("client_metrics"),

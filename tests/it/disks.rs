@@ -1,6 +1,7 @@
 //! Tests of a broker with several log directories, each on its own simulated device that can fail,
 //! fill up, hang or disappear.
 
+mod diagnosis;
 mod failures;
 mod missing;
 mod moves;

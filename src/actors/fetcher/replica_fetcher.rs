@@ -323,7 +323,7 @@ impl Handler<Change> for ReplicaFetcher {
         }
         for (key, is_catching_up) in change.catching_up {
             if is_catching_up {
-                self.catch_up.start(key, now);
+                self.catch_up.start(key);
             } else {
                 self.catch_up.end(&key);
                 self.fetcher.resume(key);

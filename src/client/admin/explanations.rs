@@ -101,7 +101,8 @@ async fn explain_on_all_brokers(
         let since = explanation.known_since.as_ref().map(|(since, _)| *since);
         (explanation.is_stale(), since.is_none(), since)
     };
-    for (_, explanation) in call.for_each_broker(None, explain_on).await? {
+    let brokers = call.clone().within(BROKER_TIMEOUT).brokers().await?;
+    for (_, explanation) in call.each(brokers, explain_on).await {
         match explanation {
             Ok(mut explanation) => {
                 tier_failures.extend(explanation.take_tier_failures());

@@ -36,6 +36,7 @@ impl Admin {
                     Ok(health) if !health.is_stale => return Ok(health),
                     result => results.push(result),
                 }
+                call.cluster().rotate();
                 if call.timeout().is_zero() {
                     break;
                 }

@@ -223,7 +223,7 @@ impl Cluster {
                         return response.map_err(|error| ClientError::Undecided(error.to_string()));
                     }
                     Err(CallError::NotSent(why) | CallError::OutcomeUnknown(why)) => {
-                        self.0.rotation.set(self.0.rotation.get().wrapping_add(1));
+                        self.rotate();
                         failures.push(failure(&host, port, why));
                     }
                     Err(error) => return Err(error.into()),
@@ -258,6 +258,11 @@ impl Cluster {
                 message,
             }),
         }
+    }
+
+    /// Moves the first of the [`Self::candidates`] to the end, after it has failed.
+    pub(crate) fn rotate(&self) {
+        self.0.rotation.set(self.0.rotation.get().wrapping_add(1));
     }
 
     /// Returns the addresses to try: the known brokers, then the bootstrap servers (KIP-899).

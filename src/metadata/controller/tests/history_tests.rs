@@ -130,7 +130,7 @@ fn a_change_names_the_fenced_broker_and_the_reason() {
         3 broker 3 was fenced because it was stopped: no leader, last ISR [3]
         5 broker 3 rejoined: new leader 3, ISR [3]
         now: leader 3, ISR [3]; broker 1 is lagging; broker 2 is fenced; the ISR is smaller than min.insync.replicas=2, so writes with acks=all are rejected
-        helps: start broker 2, or check why no heartbeats reach the controller
+        helps: start broker 2, or check why no heartbeats reach the controller; wait for broker 1 to catch up; if the lag does not shrink, check the follower's log, its disk, the network and the replication throttles
     "#]]);
 }
 
@@ -141,6 +141,7 @@ fn isr_shrinks_and_expansions_are_reported() {
     fixture.check(&expect![[r#"
         1 brokers 2, 3 lagged for more than replica.lag.time.max.ms or ran out of disk space: ISR [1]
         now: leader 1, ISR [1]; broker 2 is lagging; broker 3 is lagging; the ISR is smaller than min.insync.replicas=2, so writes with acks=all are rejected
+        helps: wait for brokers 2, 3 to catch up; if the lag does not shrink, check the follower's log, its disk, the network and the replication throttles
     "#]]);
     fixture.alter_isr(&[1, 2, 3]);
     fixture.check(&expect![[r#"
@@ -179,6 +180,7 @@ fn each_stage_of_a_reassignment_is_reported() {
     fixture.check(&expect![[r#"
         1 a reassignment started: adding [3], removing [1]
         now: leader 1, ISR [1, 2]; broker 3 is lagging; reassignment in progress: adding [3], removing [1]
+        helps: wait for broker 3 to catch up; if the lag does not shrink, check the follower's log, its disk, the network and the replication throttles
     "#]]);
     fixture.alter_isr(&[1, 2, 3]);
     fixture.check(&expect![[r#"
@@ -224,5 +226,6 @@ fn an_unregistered_broker_is_reported() {
     fixture.check(&expect![[r#"
         1 broker 1 was unregistered: new leader 2, ISR [2]
         now: leader 2, ISR [2]; broker 1 is not registered; the ISR is smaller than min.insync.replicas=2, so writes with acks=all are rejected
+        helps: start broker 1, or reassign the partition
     "#]]);
 }
