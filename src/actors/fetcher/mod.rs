@@ -108,7 +108,8 @@ impl ReplicaFetchers {
     fn is_catching_up(&self, image: &Image, key: &PartitionKey) -> bool {
         find(image, key).is_some_and(|(topic, partition)| {
             let min_isr = || (self.parts.catch_up.min_isr)(image, &topic.name);
-            !partition.isr.contains(&self.parts.broker) && partition.isr.len() >= min_isr()
+            !partition.isr.contains(&self.parts.broker)
+                && partition.isr.len() >= partition.required_isr(min_isr())
         })
     }
 

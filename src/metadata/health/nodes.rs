@@ -22,6 +22,19 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     for broker in facts.image.brokers.values() {
         let status = facts.brokers.get(&broker.id);
         problems.extend(broker_problem(broker, status));
+        if facts.image.operations.is_in_maintenance(broker.id) {
+            let message = format!("broker {} is in maintenance mode", broker.id);
+            let advice = format!(
+                "end it with `milena brokers end-maintenance --id {}`",
+                broker.id
+            );
+            problems.push(problem(
+                Severity::Notice,
+                kind::MAINTENANCE,
+                message,
+                &advice,
+            ));
+        }
         let directories = status.iter().flat_map(|status| &status.directories);
         problems.extend(directories.filter_map(|it| directory_problem(broker.id, it)));
     }

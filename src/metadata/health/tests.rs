@@ -226,6 +226,17 @@ fn a_replica_that_is_being_added_is_only_a_notice() {
 }
 
 #[test]
+fn maintenance_mode_is_only_a_notice() {
+    let mut cluster = Cluster::new(&[(ALL, ALL)]);
+    cluster.image.replay(&MetadataRecord::BrokerMode {
+        id: BrokerId(2),
+        mode: crate::records::BrokerMode::Maintenance,
+    });
+    assert_eq!(cluster.problems(), [kind::MAINTENANCE]);
+    assert!(cluster.health().is_healthy());
+}
+
+#[test]
 fn a_stale_view_is_never_healthy_or_safe() {
     let mut cluster = Cluster::new(&[(ALL, ALL)]);
     cluster.quorum.committed = 1;
