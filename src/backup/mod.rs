@@ -16,7 +16,7 @@ use milena_metadata::{ConfigTables, Image, ResourceKind, TopicImage};
 use milena_security::{Acl, QuotaEntity, QuotaValue};
 use milena_tier::{BackupKind, Tier, TierError};
 use milena_wire::model::config_key::ConfigType;
-use milena_wire::model::{CONSUMER_OFFSETS, Timestamp, TopicId};
+use milena_wire::model::{CONSUMER_OFFSETS, Offset, Timestamp, TopicId, TopicPartition};
 
 type Configs = BTreeMap<String, String>;
 
@@ -60,6 +60,9 @@ pub(crate) struct PartitionBackup {
 pub(crate) struct GroupBackup {
     pub(crate) group: String,
     pub(crate) offsets: Vec<OffsetBackup>,
+    /// The start offsets of a share group. A release without share groups ignores them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) start_offsets: Vec<OffsetBackup>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -145,19 +148,27 @@ impl TopicBackup {
 
 impl GroupBackup {
     fn of_shard(shard: &ShardOffsets) -> Vec<GroupBackup> {
-        let groups = shard.groups.iter().filter(|it| !it.offsets.is_empty());
-        groups
+        let backup = |partition: &TopicPartition, offset: &Offset, metadata: &str| OffsetBackup {
+            topic: partition.topic.to_string(),
+            partition: partition.partition,
+            offset: offset.0,
+            metadata: metadata.to_owned(),
+        };
+        shard
+            .groups
+            .iter()
+            .filter(|group| !group.offsets.is_empty() || !group.start_offsets.is_empty())
             .map(|group| GroupBackup {
                 group: group.group.to_string(),
                 offsets: group
                     .offsets
                     .iter()
-                    .map(|(partition, offset, metadata)| OffsetBackup {
-                        topic: partition.topic.to_string(),
-                        partition: partition.partition,
-                        offset: offset.0,
-                        metadata: metadata.to_string(),
-                    })
+                    .map(|(partition, offset, metadata)| backup(partition, offset, metadata))
+                    .collect(),
+                start_offsets: group
+                    .start_offsets
+                    .iter()
+                    .map(|(partition, offset)| backup(partition, offset, ""))
                     .collect(),
             })
             .collect()

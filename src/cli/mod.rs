@@ -111,6 +111,8 @@ enum Command {
     DelegationTokens(Box<delegation_tokens::TokensArguments>),
     /// List, describe and delete consumer groups, and reset their offsets.
     Groups(Box<groups::GroupsArguments>),
+    /// List, describe and delete share groups, and reset their offsets.
+    ShareGroups(Box<groups::share::ShareGroupsArguments>),
     /// Print the earliest, latest or timestamp-based offsets of partitions.
     Offsets(Box<offsets::OffsetsArguments>),
     /// Delete the records before a given offset.
@@ -326,6 +328,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Some(Command::ClientMetrics(arguments)) => client_metrics::run(&arguments),
         Some(Command::Acls(arguments)) => acls::run(&arguments),
         Some(Command::Groups(arguments)) => groups::run(&arguments),
+        Some(Command::ShareGroups(arguments)) => groups::share::run(&arguments),
         Some(Command::Offsets(arguments)) => offsets::run(&arguments),
         Some(Command::DeleteRecords(arguments)) => delete_records::run(&arguments),
         Some(Command::Produce(arguments)) => produce::run(&arguments),

@@ -7,9 +7,12 @@
 use serde_json::{Value, json};
 
 use milena_security::sasl::encode_base64;
+use milena_wire::protocol::consumer_offsets::share::{
+    ShareRecord, StatePartitionsValue, StateTopics,
+};
 use milena_wire::protocol::consumer_offsets::{
-    self, Assignment, ClassicGroupValue, CurrentMemberValue, MemberState, MemberValue, OffsetValue,
-    Record,
+    Assignment, ClassicGroupValue, CurrentMemberValue, Decoder, GroupRecord, MemberState,
+    MemberValue, OffsetValue, Record, TargetEpochValue,
 };
 use milena_wire::protocol::consumer_protocol::{MemberAssignment, NamedPartitions, Subscription};
 use milena_wire::protocol::transaction_state::{self, TransactionState, TransactionValue};
@@ -54,7 +57,13 @@ impl InternalTopic {
     ) -> Result<Option<Decoded>, String> {
         let decoded = match self {
             InternalTopic::ConsumerOffsets => {
-                consumer_offsets::decode(key, value).map(|record| Some(of_group(record?, fields)))
+                Decoder::default()
+                    .decode_any(key, value)
+                    .map(|record| match record? {
+                        GroupRecord::Base(record) => Some(of_group(record, fields)),
+                        GroupRecord::Share(record) => Some(of_share_group(record)),
+                        GroupRecord::Streams(_) => None,
+                    })
             }
             InternalTopic::TransactionState => {
                 transaction_state::decode(key, value).map(|record| {
@@ -88,13 +97,7 @@ fn of_group(record: Record, fields: Fields) -> (Value, Option<Value>) {
                 with(json!({ "epoch": value.epoch }), [hash])
             }),
         ),
-        Record::TargetEpoch { group, value } => (
-            json!({ "groupId": group }),
-            value.map(|value| {
-                let computed = ("assignmentTimestamp", unless(0, value.computed.0));
-                with(json!({ "assignmentEpoch": value.epoch }), [computed])
-            }),
-        ),
+        Record::TargetEpoch { group, value } => (json!({ "groupId": group }), value.map(target_epoch)),
         Record::Member { group, member, value } => (of_member(group, member), value.as_ref().map(subscriber)),
         Record::TargetMember { group, member, value } => (
             of_member(group, member),
@@ -106,6 +109,85 @@ fn of_group(record: Record, fields: Fields) -> (Value, Option<Value>) {
             value.map(|it| json!({ "topics": it.topics, "version": it.version, "timestamp": it.resolved.0 })),
         ),
     }
+}
+
+fn of_share_group(record: ShareRecord) -> (Value, Option<Value>) {
+    let of_member = |group, member| json!({ "groupId": group, "memberId": member });
+    let partitions = |partitions| assignment(&partitions, &Assignment::new());
+    match record {
+        ShareRecord::Group { group, value } => (
+            json!({ "groupId": group }),
+            value.map(|value| json!({ "epoch": value.epoch, "metadataHash": value.metadata_hash })),
+        ),
+        ShareRecord::TargetEpoch { group, value } => {
+            (json!({ "groupId": group }), value.map(target_epoch))
+        }
+        ShareRecord::StatePartitions { group, value } => (
+            json!({ "groupId": group }),
+            value.as_ref().map(state_partitions),
+        ),
+        ShareRecord::Member {
+            group,
+            member,
+            value,
+        } => (
+            of_member(group, member),
+            value.map(|value| {
+                json!({
+                    "rackId": value.rack_id,
+                    "clientId": value.client_id,
+                    "clientHost": value.client_host,
+                    "subscribedTopicNames": value.subscribed_topics,
+                })
+            }),
+        ),
+        ShareRecord::TargetMember {
+            group,
+            member,
+            value,
+        } => (
+            of_member(group, member),
+            value.map(|value| json!({ "topicPartitions": partitions(value) })),
+        ),
+        ShareRecord::CurrentMember {
+            group,
+            member,
+            value,
+        } => (
+            of_member(group, member),
+            value.map(|value| {
+                json!({
+                    "memberEpoch": value.member_epoch,
+                    "previousMemberEpoch": value.previous_member_epoch,
+                    "state": 0,
+                    "assignedPartitions": partitions(value.assigned),
+                })
+            }),
+        ),
+    }
+}
+
+fn state_partitions(value: &StatePartitionsValue) -> Value {
+    let topics = |topics: &StateTopics| -> Value {
+        topics
+            .iter()
+            .map(|(id, topic)| json!({ "topicId": id.to_string(), "topicName": topic.name, "partitions": topic.partitions }))
+            .collect()
+    };
+    let deleting = value
+        .deleting
+        .iter()
+        .map(|(id, name)| json!({ "topicId": id.to_string(), "topicName": name }));
+    json!({
+        "initializingTopics": topics(&value.initializing),
+        "initializedTopics": topics(&value.initialized),
+        "deletingTopics": deleting.collect::<Value>(),
+    })
+}
+
+fn target_epoch(value: TargetEpochValue) -> Value {
+    let computed = ("assignmentTimestamp", unless(0, value.computed.0));
+    with(json!({ "assignmentEpoch": value.epoch }), [computed])
 }
 
 /// Adds the fields that are `Some` to a JSON object.

@@ -40,8 +40,8 @@ pub use admin::{
     FeatureUpdate, GroupFilter, GroupListing, IsolationLevel, ListedOffset, LogDirDescription,
     MemberDescription, MemberToRemove, NewPartitions, NewTopic, Node, OffsetSpec,
     PartitionReassignment, ProducerState, QuorumInfo, QuorumReplica, QuotaFilter, ReplicaInfo,
-    ScramCredentialInfo, TopicDescription, TopicListing, TopicPartitionInfo,
-    TransactionDescription, TransactionFilter, TransactionListing, UpgradeType,
+    ScramCredentialInfo, SharePartitionOffsetInfo, TopicDescription, TopicListing,
+    TopicPartitionInfo, TransactionDescription, TransactionFilter, TransactionListing, UpgradeType,
     UserScramCredentialAlteration, VersionLevels, VoterEndpoint,
 };
 pub use builders::{

@@ -80,6 +80,13 @@ impl LagWindow {
         });
     }
 
+    /// Records a sample of a group without commit times. Each new offset counts as a commit at the
+    /// time of its first sample.
+    pub fn record_progress(&mut self, offset: Offset, end: Offset, now: Timestamp) {
+        let unchanged = self.commits.back().filter(|last| last.offset == offset);
+        self.record(offset, unchanged.map_or(now, |last| last.at), end, now);
+    }
+
     /// Returns the commits in the window, oldest first.
     pub fn commits(&self) -> &VecDeque<Commit> {
         &self.commits
@@ -140,16 +147,17 @@ impl LagWindow {
     }
 }
 
-/// Returns the number of records up to `end` that a share group has not finished (KIP-1226), or
-/// `None` if the group has no start offset yet.
-pub fn share_lag(state: &StateSummary, end: Offset) -> Option<i64> {
+/// Returns a share group's start offset plus the number of finished records after it, or `None` if
+/// the group has no start offset yet.
+pub fn share_progress(state: &StateSummary) -> Option<Offset> {
     // The count is -1 until the leader's first write after an offset reset (KAFKA-20034).
     let complete = i64::from(state.delivery_complete_count.max(0));
-    let unfinished = end
-        .0
-        .saturating_sub(state.start_offset?.0)
-        .saturating_sub(complete);
-    Some(unfinished.max(0))
+    Some(Offset(state.start_offset?.0.saturating_add(complete)))
+}
+
+/// Returns the number of records up to `end` that a share group has not finished (KIP-1226).
+pub fn share_lag(state: &StateSummary, end: Offset) -> Option<i64> {
+    Some(end.0.saturating_sub(share_progress(state)?.0).max(0))
 }
 
 #[cfg(test)]
@@ -251,6 +259,20 @@ mod tests {
         assert_eq!(window.status(Offset(8), soon), LagStatus::Ok);
         let late = Timestamp(hour.0 + 101_000);
         assert_eq!(window.status(Offset(8), late), LagStatus::Stop);
+    }
+
+    #[test]
+    fn a_share_group_that_lags_without_progress_is_stopped() {
+        let mut window = LagWindow::default();
+        let mut status = |offset, second: i64| {
+            let now = Timestamp(second * 1_000);
+            window.record_progress(Offset(offset), Offset(9), now);
+            window.status(Offset(9), now)
+        };
+        assert_eq!(status(5, 0), LagStatus::Ok);
+        assert_eq!(status(5, 100), LagStatus::Ok);
+        assert_eq!(status(5, 101), LagStatus::Stop);
+        assert_eq!(status(6, 102), LagStatus::Ok);
     }
 
     #[test]

@@ -167,7 +167,10 @@ impl LagMonitor {
                 let mut window = before.remove(&key).unwrap_or_default();
                 // Without an end offset, skip the partition but keep its window.
                 if let Some(end) = ends.get(&partition).copied() {
-                    window.record(committed.offset, committed.at, end, now);
+                    match committed.at {
+                        Some(at) => window.record(committed.offset, at, end, now),
+                        None => window.record_progress(committed.offset, end, now),
+                    }
                     let commits = window.commits();
                     let bounds = commits.front().zip(commits.back());
                     rows.extend(bounds.map(|(first, last)| PartitionLag {

@@ -20,13 +20,13 @@ use crate::broker::{BrokerHandle, Environment, StartError, StopError, World, spa
 use crate::config::{ConfigError, ServerConfig};
 pub(crate) use contents::{Contents, TopicContents};
 use milena_actors::runtime::clock::Clock;
-use milena_client::ClientError;
+use milena_client::{ClientError, Each};
 use milena_metadata::EffectiveConfig;
 use milena_storage::StorageError;
 use milena_storage::disk::{Disk as _, SystemDisk};
 use milena_storage::log_dir::{MetaProperties, QUORUM_DIRECTORY, write_meta_properties};
 use milena_tier::{BackupKind, Tier, TierError};
-use milena_wire::model::{Uuid, shown};
+use milena_wire::model::{TopicPartition, Uuid, shown};
 
 /// The prefixes of the keys that the temporary broker takes from the user's configuration. It has
 /// no listeners, peers or authorizer.
@@ -198,14 +198,30 @@ impl Bucket {
 
 async fn commit_offsets(broker: &BrokerHandle, contents: &Contents) -> Result<(), RestoreError> {
     let admin = broker.client(&[])?.admin()?;
-    for (group, offsets) in records::group_offsets(contents) {
-        let results = admin.alter_consumer_group_offsets(group, offsets).await;
+    let check = |group: &str, results: Result<Each<TopicPartition, ()>, ClientError>| {
         results
             .and_then(|results| results.into_values().collect::<Result<(), _>>())
             .map_err(|source| RestoreError::Offsets {
                 group: group.to_owned(),
                 source,
-            })?;
+            })
+    };
+    for (group, offsets) in records::group_offsets(contents, |group| &group.offsets) {
+        check(
+            group,
+            admin.alter_consumer_group_offsets(group, offsets).await,
+        )?;
+    }
+    for (group, offsets) in records::group_offsets(contents, |group| &group.start_offsets) {
+        let offsets = offsets
+            .into_iter()
+            .map(|(partition, start)| (partition, start.offset));
+        check(
+            group,
+            admin
+                .alter_share_group_offsets(group, offsets.collect())
+                .await,
+        )?;
     }
     Ok(())
 }

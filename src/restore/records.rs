@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Contents, TopicContents};
+use crate::backup::{GroupBackup, OffsetBackup};
 use milena_actors::tiering::remote_log_of;
 use milena_client::OffsetAndMetadata;
 use milena_metadata::{ConfigResource, MetadataRecord, ResourceKind};
@@ -87,10 +88,11 @@ fn configs(
         })
 }
 
-/// Returns the offsets to commit for each group. An offset beyond the end of a restored partition
-/// is lowered to that end, so that the group skips no new records.
+/// Returns the offsets that `select` picks from each group. An offset beyond the end of a restored
+/// partition is lowered to that end, so that the group skips no new records.
 pub(super) fn group_offsets(
     contents: &Contents,
+    select: fn(&GroupBackup) -> &[OffsetBackup],
 ) -> BTreeMap<&str, BTreeMap<TopicPartition, OffsetAndMetadata>> {
     let topics: BTreeMap<&str, &TopicContents> = contents
         .topics
@@ -99,7 +101,7 @@ pub(super) fn group_offsets(
         .collect();
     let mut groups: BTreeMap<&str, BTreeMap<_, _>> = BTreeMap::new();
     for group in &contents.groups {
-        for committed in &group.offsets {
+        for committed in select(group) {
             let index = committed.partition;
             if let Some(topic) = topics.get(committed.topic.as_str())
                 && index < topic.partition_count()

@@ -63,11 +63,14 @@ async fn fill_store(root: &Path) {
         let committed = admin.alter_consumer_group_offsets(group, offsets).await;
         assert!(committed.unwrap().values().all(Result::is_ok));
     }
+    let offsets = BTreeMap::from([(TopicPartition::new("cold", 0), Offset(2))]);
+    let altered = admin.alter_share_group_offsets("queue", offsets).await;
+    assert!(altered.unwrap().values().all(Result::is_ok));
     let bucket = Bucket::open(config(root, "new")).unwrap();
     eventually(async || {
         let contents = Contents::read(&bucket.tier).await.ok()?;
         let end = contents.topics.first()?.offsets(0).end;
-        (end.0 == RECORDS - 1 && contents.topics.len() == 2 && contents.groups.len() == 2)
+        (end.0 == RECORDS - 1 && contents.topics.len() == 2 && contents.groups.len() == 3)
             .then_some(())
     })
     .await;
@@ -121,6 +124,13 @@ async fn restored_cluster_has_topics_records_and_offsets_and_fences_the_old_one(
         let committed = &offsets[&TopicPartition::new("cold", 0)];
         assert_eq!((committed.offset, &*committed.metadata), (offset, "note"));
     }
+    let offsets = admin.list_share_group_offsets(vec!["queue".to_owned()]);
+    let offsets = offsets.await.unwrap().remove("queue").unwrap().unwrap();
+    let restored = offsets[&TopicPartition::new("cold", 0)];
+    assert_eq!(
+        (restored.start_offset, restored.lag),
+        (Some(Offset(2)), Some(end.0 - 2))
+    );
     broker.stop().await.unwrap();
 }
 
@@ -213,5 +223,5 @@ async fn empty_cluster_with_the_old_id_does_not_replace_the_backup() {
     broker.stop().await.unwrap();
     let after = Contents::read(&bucket.tier).await.unwrap();
     assert_eq!(after.backup.time_ms, before.time_ms);
-    assert_eq!((after.topics.len(), after.groups.len()), (2, 2));
+    assert_eq!((after.topics.len(), after.groups.len()), (2, 3));
 }

@@ -1,4 +1,5 @@
-//! Exports all committed offsets of a shard, for the backup in the object store.
+//! Exports the committed offsets of a shard, and the start offsets of its share groups, for the
+//! backup in the object store.
 
 use std::sync::Arc;
 
@@ -6,6 +7,7 @@ use actix::prelude::*;
 
 use super::group::GroupActor;
 use super::shard::GroupShardActor;
+use super::share_state::read_summaries;
 use crate::runtime::gather::{Slot, gather};
 use milena_wire::model::{Offset, TopicPartition};
 
@@ -14,6 +16,8 @@ use milena_wire::model::{Offset, TopicPartition};
 pub struct GroupOffsets {
     pub group: Arc<str>,
     pub offsets: Vec<(TopicPartition, Offset, Arc<str>)>,
+    /// The start offsets, if it is a share group.
+    pub start_offsets: Vec<(TopicPartition, Offset)>,
 }
 
 /// The groups of one partition of `__consumer_offsets`.
@@ -57,16 +61,33 @@ pub(super) struct ExportGroupOffsets(Slot<GroupOffsets>);
 impl Handler<ExportGroupOffsets> for GroupActor {
     type Result = ();
 
-    fn handle(&mut self, ExportGroupOffsets(slot): ExportGroupOffsets, _: &mut Context<Self>) {
+    fn handle(&mut self, ExportGroupOffsets(slot): ExportGroupOffsets, ctx: &mut Context<Self>) {
         let committed = self.committed_offsets();
         let offsets = committed.commits().filter_map(|(topic, partition, ..)| {
             let value = committed.get(topic, partition)?;
             let partition = TopicPartition::new(Arc::clone(topic), partition);
             Some((partition, value.offset, value.metadata))
         });
-        slot.reply(GroupOffsets {
+        let mut exported = GroupOffsets {
             group: Arc::clone(self.id()),
             offsets: offsets.collect(),
-        });
+            start_offsets: Vec::new(),
+        };
+        let Some((topics, client)) = self.share_partitions() else {
+            return slot.reply(exported);
+        };
+        let reads: Vec<_> = read_summaries(self.id(), topics, client).collect();
+        let reply = async move {
+            for (partition, reply) in reads {
+                let Ok(summary) = reply.await else {
+                    return;
+                };
+                exported
+                    .start_offsets
+                    .extend(summary.start_offset.map(|offset| (partition, offset)));
+            }
+            slot.reply(exported);
+        };
+        ctx.spawn(reply.into_actor(self));
     }
 }

@@ -23,6 +23,7 @@ use crate::coordinator::quota::QuotaPermit;
 use crate::coordinator::router::partition_of;
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
+use crate::share_state::ShareStateClient;
 use milena_coordination::group::Group;
 use milena_coordination::group::offsets::CommittedOffsets;
 use milena_coordination::messages::{GroupError, Reply, Request, TransactionalProducer};
@@ -30,7 +31,7 @@ use milena_coordination::transaction::messages::TransactionError;
 use milena_coordination::work::Work;
 use milena_coordination::{GroupStep, Step, Ticket};
 use milena_wire::model::{CONSUMER_OFFSETS, Explanation, Moment, Offset};
-use milena_wire::protocol::consumer_offsets::share::ShareRecord;
+use milena_wire::protocol::consumer_offsets::share::{ShareRecord, StateTopics};
 use milena_wire::protocol::consumer_offsets::{GroupRecord, Record, streams};
 
 /// Replies that wait for a commit.
@@ -108,6 +109,14 @@ impl GroupActor {
 
     pub(super) fn committed_offsets(&self) -> &CommittedOffsets {
         self.group.committed_offsets()
+    }
+
+    /// Returns the partitions of a share group, and the client that reads their state.
+    pub(super) fn share_partitions(&self) -> Option<(&StateTopics, &ShareStateClient)> {
+        Some((
+            self.group.share_partitions()?,
+            &self.context.settings.share_state,
+        ))
     }
 
     /// Executes a step: appends and replays its records, and holds its replies until they are

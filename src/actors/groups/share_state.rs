@@ -1,11 +1,13 @@
-//! Initializes and deletes the delivery state of a share group at the share coordinator.
+//! Initializes, reads and deletes the delivery state of a share group at the share coordinator.
 
 use std::sync::Arc;
 
 use super::context::GroupContext;
+use crate::share_state::{Reply, ShareStateClient};
 use milena_coordination::group::share::messages::{ShareStateOutcome, ShareStateWork};
-use milena_wire::model::share::{SharePartitionKey, ShareStateError};
-use milena_wire::model::{ErrorCode, TopicId, shown};
+use milena_wire::model::share::{SharePartitionKey, ShareStateError, StateSummary};
+use milena_wire::model::{ErrorCode, TopicId, TopicPartition, shown};
+use milena_wire::protocol::consumer_offsets::share::StateTopics;
 
 /// The maximum number of concurrent requests of one group. The work ends after the first round with
 /// a failure, so an unavailable coordinator costs only one request deadline.
@@ -87,4 +89,26 @@ async fn send_all(
         }
     }
     fenced
+}
+
+/// Requests the state of a group's partitions, in the order of topic names and partitions. Each
+/// request is sent when the iterator reaches it.
+pub(super) fn read_summaries<'a>(
+    group: &'a Arc<str>,
+    topics: &'a StateTopics,
+    client: &'a ShareStateClient,
+) -> impl Iterator<Item = (TopicPartition, Reply<StateSummary>)> {
+    let mut topics: Vec<_> = topics.iter().collect();
+    topics.sort_unstable_by_key(|(_, topic)| &topic.name);
+    topics.into_iter().flat_map(move |(id, topic)| {
+        topic.partitions.iter().map(move |partition| {
+            let key = SharePartitionKey {
+                group: Arc::clone(group),
+                topic_id: *id,
+                partition: *partition,
+            };
+            let name = TopicPartition::new(Arc::clone(&topic.name), *partition);
+            (name, client.read_summary(key))
+        })
+    })
 }

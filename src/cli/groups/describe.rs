@@ -156,7 +156,7 @@ fn offsets(group: &ConsumerGroupDescription, rows: &[Row<'_>], is_verbose: bool)
 }
 
 /// Formats partitions as `orders:0,1;payments:2`.
-fn assigned(partitions: &BTreeSet<TopicPartition>) -> String {
+pub(super) fn assigned(partitions: &BTreeSet<TopicPartition>) -> String {
     let mut topics = BTreeMap::<&str, Vec<String>>::new();
     for tp in partitions {
         let numbers = topics.entry(&tp.topic).or_default();

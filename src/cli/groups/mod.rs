@@ -3,6 +3,7 @@
 mod describe;
 mod offsets_csv;
 pub(super) mod reset;
+pub(super) mod share;
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -116,7 +117,13 @@ pub(in crate::cli) fn run(arguments: &GroupsArguments) -> ExitCode {
             return delete_offsets(session, arguments).await;
         }
         if arguments.reset_offsets {
-            return reset::reset(session, arguments).await;
+            let scope = reset::ResetScope {
+                groups: chosen(session, arguments).await?,
+                topics: &arguments.topic,
+                all_topics: arguments.all_topics,
+                is_share: false,
+            };
+            return reset::reset(session, &scope, &arguments.reset).await;
         }
         let is_named = !arguments.group.is_empty() || arguments.all_groups;
         if arguments.describe || is_named && !arguments.list {
@@ -155,20 +162,26 @@ async fn chosen(session: &Session, arguments: &GroupsArguments) -> Result<Vec<St
     }
 }
 
+/// Returns the non-empty values of a filter option.
+fn words(values: Option<&[String]>) -> Vec<String> {
+    values
+        .into_iter()
+        .flatten()
+        .map(|word| word.trim().to_owned())
+        .filter(|word| !word.is_empty())
+        .collect()
+}
+
 async fn list(session: &Session, arguments: &GroupsArguments) -> Done {
     let view = &arguments.view;
-    let wanted = |words: &Option<Vec<String>>| {
-        words
-            .iter()
-            .flatten()
-            .map(|word| word.trim().to_owned())
-            .filter(|word| !word.is_empty())
-            .collect()
-    };
     let filter = GroupFilter {
-        states: wanted(&view.state),
-        types: wanted(&view.types),
+        states: words(view.state.as_deref()),
+        types: words(view.types.as_deref()),
     };
+    let names_other_type = filter
+        .types
+        .iter()
+        .any(|name| ["share", "streams"].contains(&&*name.to_ascii_lowercase()));
     let groups: Vec<GroupListing> = listed(session, filter)
         .await?
         .into_iter()
@@ -176,6 +189,7 @@ async fn list(session: &Session, arguments: &GroupsArguments) -> Done {
             Some(protocol) => group.protocol_type == *protocol,
             None if view.share => group.group_type.eq_ignore_ascii_case("share"),
             None if view.streams => group.group_type.eq_ignore_ascii_case("streams"),
+            None if names_other_type && !view.consumer => true,
             None => arguments.every_kind && !view.consumer || group.is_consumer_group(),
         })
         .collect();
@@ -232,7 +246,11 @@ async fn delete(session: &Session, arguments: &GroupsArguments) -> Done {
     if !arguments.topic.is_empty() || arguments.all_topics {
         return Err("--delete applies to whole groups; use --delete-offsets to delete the offsets of topics".into());
     }
-    let ids = chosen(session, arguments).await?;
+    delete_groups(session, "consumer", chosen(session, arguments).await?).await
+}
+
+/// Deletes groups and prints the result. `group_type` names their type in the message.
+async fn delete_groups(session: &Session, group_type: &str, ids: Vec<String>) -> Done {
     let mut deleted = Vec::new();
     for (id, result) in session.admin.delete_consumer_groups(ids).await? {
         match result {
@@ -246,7 +264,7 @@ async fn delete(session: &Session, arguments: &GroupsArguments) -> Done {
         let ids: Vec<String> = deleted.iter().map(|id| format!("'{id}'")).collect();
         let ids = ids.join(", ");
         session.print(&format!(
-            "Deletion of requested consumer groups ({ids}) was successful.\n"
+            "Deletion of requested {group_type} groups ({ids}) was successful.\n"
         ));
     }
     Ok(())

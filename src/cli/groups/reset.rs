@@ -1,5 +1,5 @@
-//! `milena groups --reset-offsets`: computes new offsets, prints them, and commits them with
-//! `--execute`.
+//! `--reset-offsets` of `milena groups` and `milena share-groups`: computes new offsets, prints them,
+//! and commits them with `--execute`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use chrono::{DateTime, Utc};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{GroupsArguments, chosen, offsets_csv, partitions};
+use super::{offsets_csv, partitions};
 use crate::cli::session::{Done, Failure, Session, read_file};
 use crate::cli::table::Table;
 use milena_client::offset_reset::{Offsets, ResetError, ResetPlan, ResetTarget};
@@ -57,13 +57,30 @@ pub(super) struct ResetArguments {
     from_file: Option<PathBuf>,
 }
 
+/// The groups and topics whose offsets are reset.
+pub(super) struct ResetScope<'a> {
+    pub(super) groups: Vec<String>,
+    /// The values of `--topic`.
+    pub(super) topics: &'a [String],
+    pub(super) all_topics: bool,
+    /// Whether the groups are share groups, whose start offsets are reset.
+    pub(super) is_share: bool,
+}
+
 /// Resets the offsets of the selected groups.
-pub(super) async fn reset(session: &Session, arguments: &GroupsArguments) -> Done {
-    let reset = &arguments.reset;
-    let ids = chosen(session, arguments).await?;
-    let is_one = ids.len() == 1;
+pub(super) async fn reset(
+    session: &Session,
+    scope: &ResetScope<'_>,
+    reset: &ResetArguments,
+) -> Done {
+    let ids = scope.groups.clone();
+    let groups = if scope.is_share {
+        session.admin.describe_share_groups(ids).await?
+    } else {
+        session.admin.describe_consumer_groups(ids).await?
+    };
     let mut plans = BTreeMap::new();
-    for (id, group) in session.admin.describe_consumer_groups(ids).await? {
+    for (id, group) in groups {
         match group {
             Ok(group) if !matches!(&*group.state, "Empty" | "Dead") => {
                 let state = group.state;
@@ -76,12 +93,12 @@ pub(super) async fn reset(session: &Session, arguments: &GroupsArguments) -> Don
             Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {}
             group => drop(group?),
         }
-        let plan = plan(session, arguments, &id, is_one).await?;
+        let plan = plan(session, scope, reset, &id).await?;
         plans.insert(id, plan);
     }
     for (id, plan) in &plans {
         if reset.execute {
-            commit(session, id, plan).await?;
+            commit(session, scope, id, plan).await?;
         }
     }
     print(session, reset, &plans);
@@ -91,15 +108,22 @@ pub(super) async fn reset(session: &Session, arguments: &GroupsArguments) -> Don
     Ok(())
 }
 
-async fn commit(session: &Session, id: &str, plan: &Offsets) -> Done {
-    let offsets = plan
-        .iter()
-        .map(|(tp, offset)| (tp.clone(), OffsetAndMetadata::from(*offset)));
-    for (tp, result) in session
-        .admin
-        .alter_consumer_group_offsets(id, offsets.collect())
-        .await?
-    {
+async fn commit(session: &Session, scope: &ResetScope<'_>, id: &str, plan: &Offsets) -> Done {
+    let results = if scope.is_share {
+        session
+            .admin
+            .alter_share_group_offsets(id, plan.clone())
+            .await?
+    } else {
+        let offsets = plan
+            .iter()
+            .map(|(tp, offset)| (tp.clone(), OffsetAndMetadata::from(*offset)));
+        session
+            .admin
+            .alter_consumer_group_offsets(id, offsets.collect())
+            .await?
+    };
+    for (tp, result) in results {
         if let Err(error) = result {
             session.failed(format!("{}-{}", tp.topic, tp.partition), &error);
         }
@@ -153,13 +177,12 @@ fn print(session: &Session, reset: &ResetArguments, plans: &BTreeMap<String, Off
 /// Computes the new offsets of one group.
 async fn plan(
     session: &Session,
-    arguments: &GroupsArguments,
+    scope: &ResetScope<'_>,
+    reset: &ResetArguments,
     id: &str,
-    is_one: bool,
 ) -> Result<Offsets, Failure> {
-    let reset = &arguments.reset;
     if let Some(path) = &reset.from_file {
-        let wanted = offsets_csv::parse(&read_file(path)?, id, is_one)
+        let wanted = offsets_csv::parse(&read_file(path)?, id, scope.groups.len() == 1)
             .map_err(|error| format!("{}, {error}", path.display()))?;
         if wanted.is_empty() {
             session.note(&format!(
@@ -169,24 +192,47 @@ async fn plan(
         }
         return report(session, session.admin.clamp_offsets(wanted).await);
     }
-    let committed = session
-        .admin
-        .list_consumer_group_offsets(vec![id.to_owned()])
-        .await?;
-    let committed = committed.into_values().next().transpose()?;
-    let committed: Offsets = committed
-        .unwrap_or_default()
-        .into_iter()
-        .map(|(tp, item)| (tp, item.offset))
+    let current = current_offsets(session, scope, id).await?;
+    let committed: Offsets = current
+        .iter()
+        .filter_map(|(tp, offset)| Some((tp.clone(), (*offset)?)))
         .collect();
-    let all: BTreeSet<TopicPartition> = match (arguments.all_topics, arguments.topic.is_empty()) {
-        (true, _) => committed.keys().cloned().collect(),
-        (_, false) => partitions(session, &arguments.topic).await?,
+    let all: BTreeSet<TopicPartition> = match (scope.all_topics, scope.topics.is_empty()) {
+        (true, _) => current.keys().cloned().collect(),
+        (_, false) => partitions(session, scope.topics).await?,
         _ => return Err("no topic specified; add --topic NAME or --all-topics".into()),
     };
     let target = reset.target().ok_or("no reset target specified; add --to-earliest, --to-latest, --to-offset, --shift-by, --to-datetime, --by-duration, --to-current or --from-file")?;
     let plan = session.admin.plan_offset_reset(all, &committed, target);
     report(session, plan.await)
+}
+
+/// Returns the partitions that a group has offsets for. A share group's partition has no offset
+/// until a member has fetched from it.
+async fn current_offsets(
+    session: &Session,
+    scope: &ResetScope<'_>,
+    id: &str,
+) -> Result<BTreeMap<TopicPartition, Option<Offset>>, Failure> {
+    let ids = vec![id.to_owned()];
+    if scope.is_share {
+        let listed = session.admin.list_share_group_offsets(ids).await?;
+        let offsets = listed
+            .into_values()
+            .next()
+            .transpose()?
+            .into_iter()
+            .flatten();
+        return Ok(offsets.map(|(tp, info)| (tp, info.start_offset)).collect());
+    }
+    let listed = session.admin.list_consumer_group_offsets(ids).await?;
+    let offsets = listed
+        .into_values()
+        .next()
+        .transpose()?
+        .into_iter()
+        .flatten();
+    Ok(offsets.map(|(tp, item)| (tp, Some(item.offset))).collect())
 }
 
 impl ResetArguments {

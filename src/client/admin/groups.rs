@@ -59,13 +59,14 @@ impl GroupListing {
     }
 }
 
-/// A consumer group with its members and their assignments.
+/// A consumer group or share group with its members and their assignments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConsumerGroupDescription {
     /// The group id.
     pub group_id: String,
-    /// `Consumer` for a group that uses the KIP-848 protocol, otherwise `Classic`.
+    /// `Consumer` for a group that uses the KIP-848 protocol, `Share` for a share group, otherwise
+    /// `Classic`.
     pub group_type: &'static str,
     /// Kafka's name for the group state.
     pub state: String,
@@ -311,7 +312,7 @@ async fn describe_classic(
     })
 }
 
-fn node(call: &Call, id: BrokerId) -> Node {
+pub(super) fn node(call: &Call, id: BrokerId) -> Node {
     let view = call.cluster().view();
     Node::of(id, view.brokers.get(&id))
 }

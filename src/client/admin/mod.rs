@@ -21,6 +21,7 @@ mod quorum;
 mod quotas;
 mod reassignments;
 mod records;
+mod share_groups;
 mod topics;
 mod transactions;
 mod users;
@@ -42,6 +43,7 @@ pub use quorum::{QuorumInfo, QuorumReplica, VoterEndpoint};
 pub use quotas::QuotaFilter;
 pub use reassignments::{ElectionType, PartitionReassignment};
 pub use records::{IsolationLevel, ListedOffset, OffsetSpec};
+pub use share_groups::SharePartitionOffsetInfo;
 pub use topics::{
     CreateTopicsOptions, CreatedTopic, NewPartitions, NewTopic, TopicDescription, TopicListing,
     TopicPartitionInfo,

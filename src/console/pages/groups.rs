@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
 
+use super::share_groups::{self, is_share};
 use crate::context::Context;
 use crate::error::{PageError, Result, single};
 use crate::host::Verdict;
@@ -43,7 +44,7 @@ pub(crate) async fn list(cx: &Context) -> Result<Page> {
     let rows = html! { @for group in page { tr {
         td.wrap { (widgets::group_link(&group.group_id)) }
         td { (widgets::state(&group.state)) }
-        td { (name(&group.group_type)) @if !group.is_consumer_group() { " (" (name(&group.protocol_type)) ")" } }
+        td { (name(&group.group_type)) @if !group.is_consumer_group() && !group.protocol_type.eq_ignore_ascii_case(&group.group_type) { " (" (name(&group.protocol_type)) ")" } }
         @match visible_lag(cx, &group.group_id) {
             Some((lag, verdict)) => { td { (widgets::verdict(verdict)) } td.number { (format::count(lag)) } },
             None => { td { "–" } td.number { "–" } },
@@ -87,6 +88,9 @@ pub(super) async fn describe(cx: &Context) -> Result<ConsumerGroupDescription> {
     let group = match single(admin.describe_consumer_groups(vec![id.clone()]).await?) {
         // The group has another protocol type than `consumer`.
         Err(PageError::Invalid(_)) => admin.describe_classic_group(id).await?,
+        Err(not_found @ PageError::NotFound(_)) => {
+            single(admin.describe_share_groups(vec![id]).await?).map_err(|_| not_found)?
+        }
         described => described?,
     };
     if group.state == "Dead" {
@@ -95,8 +99,18 @@ pub(super) async fn describe(cx: &Context) -> Result<ConsumerGroupDescription> {
     Ok(group)
 }
 
-pub(super) async fn committed(cx: &Context) -> Result<BTreeMap<TopicPartition, i64>> {
-    let id = cx.params.required("group")?.to_owned();
+/// Returns a group's committed offsets, or a share group's start offsets.
+pub(super) async fn committed(
+    cx: &Context,
+    group: &ConsumerGroupDescription,
+) -> Result<BTreeMap<TopicPartition, i64>> {
+    if is_share(group) {
+        let offsets = share_groups::offsets(cx, group).await?.into_iter();
+        return Ok(offsets
+            .filter_map(|(partition, info)| Some((partition, info.start_offset?.0)))
+            .collect());
+    }
+    let id = group.group_id.clone();
     let offsets = single(cx.admin()?.list_consumer_group_offsets(vec![id]).await?)?;
     Ok(offsets
         .into_iter()
@@ -105,7 +119,15 @@ pub(super) async fn committed(cx: &Context) -> Result<BTreeMap<TopicPartition, i
 }
 
 pub(crate) async fn detail(cx: &Context) -> Result<Page> {
-    let (group, committed) = tokio::try_join!(describe(cx), committed(cx))?;
+    let group = describe(cx).await?;
+    if is_share(&group) {
+        return share_groups::detail(cx, &group).await;
+    }
+    consumer_detail(cx, &group).await
+}
+
+async fn consumer_detail(cx: &Context, group: &ConsumerGroupDescription) -> Result<Page> {
+    let committed = committed(cx, group).await?;
     let owners: BTreeMap<&TopicPartition, &MemberDescription> = group
         .members
         .iter()
@@ -165,13 +187,13 @@ pub(crate) async fn detail(cx: &Context) -> Result<Page> {
         (widgets::card("Offsets", &html! { @if partitions.is_empty() {
             (widgets::empty("No offsets", &html! { "The group has no committed offsets and no assigned partitions." }))
         } @else { (table(&["Topic", "#Partition", "#Committed", "#End offset", "#Lag", "Consumer"], &rows)) (pager) } }))
-        (widgets::card("Members", &members(&group)))
+        (widgets::card("Members", &members(group)))
     };
     Ok(tabbed(cx, body).subtitle(html! { "Coordinated by broker " (group.coordinator.id) }))
 }
 
 /// The history is a sum over all topics, so it is shown only if the caller may describe them all.
-fn lag_history(cx: &Context, group: &str) -> Markup {
+pub(super) fn lag_history(cx: &Context, group: &str) -> Markup {
     let activity = cx.state.activity.borrow();
     let is_visible = activity
         .groups
@@ -180,12 +202,14 @@ fn lag_history(cx: &Context, group: &str) -> Markup {
     html! { @if let Some(series) = activity.group_lag.get(group).filter(|_| is_visible) { (chart::lag(Some(series), cx.now())) } }
 }
 
-fn members(group: &ConsumerGroupDescription) -> Markup {
+pub(super) fn members(group: &ConsumerGroupDescription) -> Markup {
     if group.members.is_empty() {
-        return widgets::empty(
-            "No active members",
-            &html! { "The committed offsets are kept until they expire or the group is deleted." },
-        );
+        let text = if is_share(group) {
+            "The offsets are kept until the group is deleted."
+        } else {
+            "The committed offsets are kept until they expire or the group is deleted."
+        };
+        return widgets::empty("No active members", &html! { (text) });
     }
     let rows = html! { @for member in group.members.iter().take(SHOWN_MEMBERS_MAX) { tr {
         td.wrap { (name(&member.client_id)) }

@@ -15,6 +15,7 @@ pub(crate) mod reassignments;
 pub(crate) mod record;
 pub(crate) mod record_streams;
 pub(crate) mod records;
+mod share_groups;
 pub(crate) mod topic_changes;
 pub(crate) mod topics;
 pub(crate) mod transactions;

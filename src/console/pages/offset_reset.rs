@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use maud::{Markup, html};
 
 use super::groups::{self, url};
+use super::share_groups::is_share;
 use crate::context::Context;
 use crate::error::{PageError, Result, all_applied};
 use crate::format;
@@ -16,7 +17,8 @@ use milena_client::{OffsetAndMetadata, OffsetSpec};
 use milena_wire::model::{Offset, TopicPartition};
 
 pub(crate) async fn form(cx: &Context) -> Result<Page> {
-    let (group, committed) = tokio::try_join!(groups::describe(cx), groups::committed(cx))?;
+    let group = groups::describe(cx).await?;
+    let committed = groups::committed(cx, &group).await?;
     let topics: BTreeSet<&str> = committed
         .keys()
         .map(|partition| &*partition.topic)
@@ -116,7 +118,7 @@ pub(crate) async fn commit(cx: &Context) -> Result<String> {
         let mut parts = text.split(':');
         let partition = TopicPartition::new(parts.next()?, parts.next()?.parse().ok()?);
         let offset = parts.next()?.parse().ok().filter(|offset| *offset >= 0)?;
-        Some((partition, OffsetAndMetadata::from(Offset(offset))))
+        Some((partition, Offset(offset)))
     };
     let offsets: Option<BTreeMap<_, _>> = cx.params.all("commit").map(parse).collect();
     let offsets = offsets.filter(|offsets| !offsets.is_empty());
@@ -127,11 +129,19 @@ pub(crate) async fn commit(cx: &Context) -> Result<String> {
             "The group has active members. Nothing was changed.",
         ));
     }
-    all_applied(
-        cx.admin()?
-            .alter_consumer_group_offsets(&group.group_id, offsets)
-            .await?,
-    )?;
+    let admin = cx.admin()?;
+    all_applied(if is_share(&group) {
+        admin
+            .alter_share_group_offsets(&group.group_id, offsets)
+            .await?
+    } else {
+        let commits = offsets
+            .into_iter()
+            .map(|(partition, offset)| (partition, OffsetAndMetadata::from(offset)));
+        admin
+            .alter_consumer_group_offsets(&group.group_id, commits.collect())
+            .await?
+    })?;
     Ok(link(
         "/group",
         &[("group", &group.group_id), ("done", "reset")],

@@ -86,8 +86,8 @@ fn validate(request: &ShareGroupHeartbeatRequest) -> Result<(), ApiError> {
         JOIN if topics.is_none_or(Vec::is_empty) => {
             invalid("SubscribedTopicNames must be set in first request.")
         }
-        ..LEAVE => invalid("MemberEpoch is invalid."),
-        _ => Ok(()),
+        LEAVE.. => Ok(()),
+        _ => invalid("MemberEpoch is invalid."),
     }
 }
 

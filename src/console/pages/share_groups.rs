@@ -1,0 +1,60 @@
+//! A share group's members, start offsets and lag.
+
+use std::collections::BTreeMap;
+
+use maud::html;
+
+use super::groups::{lag_history, members, tabbed, visible_lag};
+use crate::context::Context;
+use crate::error::{Result, single};
+use crate::format;
+use crate::layout::Page;
+use crate::widgets::{self, stat, table};
+use milena_client::{ConsumerGroupDescription, SharePartitionOffsetInfo};
+use milena_wire::model::TopicPartition;
+
+pub(super) fn is_share(group: &ConsumerGroupDescription) -> bool {
+    group.group_type == "Share"
+}
+
+pub(super) async fn offsets(
+    cx: &Context,
+    group: &ConsumerGroupDescription,
+) -> Result<BTreeMap<TopicPartition, SharePartitionOffsetInfo>> {
+    let ids = vec![group.group_id.clone()];
+    single(cx.admin()?.list_share_group_offsets(ids).await?)
+}
+
+pub(super) async fn detail(cx: &Context, group: &ConsumerGroupDescription) -> Result<Page> {
+    let offsets: Vec<_> = offsets(cx, group).await?.into_iter().collect();
+    let (page, pager) = widgets::paginate(cx, &offsets);
+    let number = |number: Option<i64>| html! { td.number { (number.map_or("–".to_owned(), format::count)) } };
+    let rows = html! { @for (partition, info) in page { tr {
+        td.wrap { (widgets::topic_link(&partition.topic)) }
+        td.number { (partition.partition) }
+        (number(info.start_offset.map(|offset| offset.0))) (number(info.lag))
+        td.number { (group.members.iter().filter(|member| member.assignment.contains(partition)).count()) }
+    } } };
+    let lag = offsets
+        .iter()
+        .filter_map(|(_, info)| info.lag)
+        .reduce(i64::saturating_add);
+    let (_, verdict, meaning) = visible_lag(cx, &group.group_id).map_or(
+        (widgets::Tone::Plain, "–", "not evaluated yet"),
+        |(_, verdict)| widgets::describe_verdict(verdict),
+    );
+    let body = html! {
+        dl.stats {
+            (stat("State", &group.state, "share group"))
+            (stat("Members", group.members.len(), format_args!("{} assignor", group.partition_assignor)))
+            (stat("Lag", lag.map_or("–".to_owned(), format::count), "unfinished records"))
+            (stat("Verdict", verdict, meaning))
+        }
+        (lag_history(cx, &group.group_id))
+        (widgets::card("Offsets", &html! { @if offsets.is_empty() {
+            (widgets::empty("No offsets", &html! { "The group has no delivery state for any partition." }))
+        } @else { (table(&["Topic", "#Partition", "#Start offset", "#Lag", "#Consumers"], &rows)) (pager) } }))
+        (widgets::card("Members", &members(group)))
+    };
+    Ok(tabbed(cx, body).subtitle(html! { "Coordinated by broker " (group.coordinator.id) }))
+}
