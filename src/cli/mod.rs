@@ -113,6 +113,8 @@ enum Command {
     Groups(Box<groups::GroupsArguments>),
     /// List, describe and delete share groups, and reset their offsets.
     ShareGroups(Box<groups::share::ShareGroupsArguments>),
+    /// List, describe and delete the groups of Kafka Streams applications, and reset their offsets.
+    StreamsGroups(Box<groups::streams::StreamsGroupsArguments>),
     /// Print the earliest, latest or timestamp-based offsets of partitions.
     Offsets(Box<offsets::OffsetsArguments>),
     /// Delete the records before a given offset.
@@ -329,6 +331,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Some(Command::Acls(arguments)) => acls::run(&arguments),
         Some(Command::Groups(arguments)) => groups::run(&arguments),
         Some(Command::ShareGroups(arguments)) => groups::share::run(&arguments),
+        Some(Command::StreamsGroups(arguments)) => groups::streams::run(&arguments),
         Some(Command::Offsets(arguments)) => offsets::run(&arguments),
         Some(Command::DeleteRecords(arguments)) => delete_records::run(&arguments),
         Some(Command::Produce(arguments)) => produce::run(&arguments),

@@ -452,6 +452,11 @@ impl Session {
         let _ = writeln!(std::io::stderr().lock(), "{message}");
     }
 
+    /// Whether [`Session::failed`] was called.
+    pub(super) fn has_failed(&self) -> bool {
+        self.status.get() != 0
+    }
+
     /// Reports the failure of one item and raises the exit status. The command continues with the
     /// other items.
     pub(super) fn failed(&self, name: impl Display, error: &ClientError) {

@@ -40,9 +40,10 @@ pub use admin::{
     FeatureUpdate, GroupFilter, GroupListing, IsolationLevel, ListedOffset, LogDirDescription,
     MemberDescription, MemberToRemove, NewPartitions, NewTopic, Node, OffsetSpec,
     PartitionReassignment, ProducerState, QuorumInfo, QuorumReplica, QuotaFilter, ReplicaInfo,
-    ScramCredentialInfo, SharePartitionOffsetInfo, TopicDescription, TopicListing,
-    TopicPartitionInfo, TransactionDescription, TransactionFilter, TransactionListing, UpgradeType,
-    UserScramCredentialAlteration, VersionLevels, VoterEndpoint,
+    ScramCredentialInfo, SharePartitionOffsetInfo, StreamsGroupDescription,
+    StreamsMemberDescription, SubtopologyDescription, TaskAssignment, TopicDescription,
+    TopicListing, TopicPartitionInfo, TransactionDescription, TransactionFilter,
+    TransactionListing, UpgradeType, UserScramCredentialAlteration, VersionLevels, VoterEndpoint,
 };
 pub use builders::{
     AcknowledgementMode, Acks, AcquireMode, AutoOffsetReset, ConsumerBuilder, ProducerBuilder,

@@ -36,6 +36,10 @@ OVERRIDES = {
     "transactions": [*QUICK_GROUPS, "transaction.abort.timed.out.transaction.cleanup.interval.ms=500"],
     **dict.fromkeys(["copiers", "streams", "connect"], [
         *QUICK_GROUPS, "group.min.session.timeout.ms=1000", "transaction.abort.timed.out.transaction.cleanup.interval.ms=500"]),
+    "streams-groups": [
+        "group.streams.min.session.timeout.ms=6000", "group.streams.session.timeout.ms=6000", "group.streams.num.standby.replicas=1",
+        "group.streams.min.heartbeat.interval.ms=500", "group.streams.heartbeat.interval.ms=500",
+        "group.streams.initial.rebalance.delay.ms=0", "transaction.abort.timed.out.transaction.cleanup.interval.ms=500"],
     "tools": ["log.dirs={data},{data}-more"],
     "acls": OPEN_AUTHORIZER,
     "client-metrics": ["group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1"],
@@ -271,6 +275,11 @@ def streams():
     return command, {**environment, "STREAMS_CLASSES": java_classes("suites/streams", f":{jars}")}
 
 
+def streams_groups() -> tuple[list[str], dict[str, str]]:
+    command, environment = streams()
+    return command, {**environment, "GROUP_PROTOCOL": "streams"}
+
+
 def connect():
     """The source folder holds the service file through which the worker discovers the connector."""
     command, environment = with_jars("connect")()
@@ -306,6 +315,7 @@ SUITES = {
     "ask": ask,
     "transactions": transactions,
     "streams": streams,
+    "streams-groups": streams_groups,
     "kafkajs": kafkajs,
     "connect": connect,
     "sarama": go("sarama"),

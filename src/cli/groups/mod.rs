@@ -4,6 +4,7 @@ mod describe;
 mod offsets_csv;
 pub(super) mod reset;
 pub(super) mod share;
+pub(super) mod streams;
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -121,6 +122,7 @@ pub(in crate::cli) fn run(arguments: &GroupsArguments) -> ExitCode {
                 groups: chosen(session, arguments).await?,
                 topics: &arguments.topic,
                 all_topics: arguments.all_topics,
+                skipped_topics: &[],
                 is_share: false,
             };
             return reset::reset(session, &scope, &arguments.reset).await;
@@ -281,6 +283,15 @@ async fn delete_offsets(session: &Session, arguments: &GroupsArguments) -> Done 
         );
     }
     let partitions = partitions(session, &arguments.topic).await?;
+    delete_offsets_of(session, id, partitions).await
+}
+
+/// Deletes a group's committed offsets for these partitions, and prints the results.
+async fn delete_offsets_of(
+    session: &Session,
+    id: &str,
+    partitions: BTreeSet<TopicPartition>,
+) -> Done {
     let deleted = session.admin.delete_consumer_group_offsets(id, partitions);
     let mut table = Table::new(&[("TOPIC", 15), ("PARTITION", 10), ("STATUS", 15)]);
     for (tp, result) in deleted.await? {

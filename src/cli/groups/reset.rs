@@ -63,6 +63,8 @@ pub(super) struct ResetScope<'a> {
     /// The values of `--topic`.
     pub(super) topics: &'a [String],
     pub(super) all_topics: bool,
+    /// The topics that `all_topics` leaves out.
+    pub(super) skipped_topics: &'a [String],
     /// Whether the groups are share groups, whose start offsets are reset.
     pub(super) is_share: bool,
 }
@@ -198,7 +200,13 @@ async fn plan(
         .filter_map(|(tp, offset)| Some((tp.clone(), (*offset)?)))
         .collect();
     let all: BTreeSet<TopicPartition> = match (scope.all_topics, scope.topics.is_empty()) {
-        (true, _) => current.keys().cloned().collect(),
+        (true, _) => {
+            let is_skipped = |topic: &str| scope.skipped_topics.iter().any(|it| it == topic);
+            current
+                .into_keys()
+                .filter(|tp| !is_skipped(&tp.topic))
+                .collect()
+        }
         (_, false) => partitions(session, scope.topics).await?,
         _ => return Err("no topic specified; add --topic NAME or --all-topics".into()),
     };
@@ -236,6 +244,16 @@ async fn current_offsets(
 }
 
 impl ResetArguments {
+    /// Whether `--execute` is given.
+    pub(super) fn is_executed(&self) -> bool {
+        self.execute
+    }
+
+    /// Whether `--dry-run` is given.
+    pub(super) fn is_dry_run(&self) -> bool {
+        self.dry_run
+    }
+
     fn target(&self) -> Option<ResetTarget> {
         let ago = |ms: i64| Timestamp(Utc::now().timestamp_millis().saturating_sub(ms));
         let since = self.to_datetime.or(self.by_duration.map(ago));

@@ -96,6 +96,7 @@ pub(in crate::cli) fn run(arguments: &ShareGroupsArguments) -> ExitCode {
                 groups: chosen(session, arguments).await?,
                 topics: &arguments.topic,
                 all_topics: arguments.all_topics,
+                skipped_topics: &[],
                 is_share: true,
             };
             return reset::reset(session, &scope, &arguments.reset).await;

@@ -22,6 +22,7 @@ mod quotas;
 mod reassignments;
 mod records;
 mod share_groups;
+mod streams_groups;
 mod topics;
 mod transactions;
 mod users;
@@ -44,6 +45,9 @@ pub use quotas::QuotaFilter;
 pub use reassignments::{ElectionType, PartitionReassignment};
 pub use records::{IsolationLevel, ListedOffset, OffsetSpec};
 pub use share_groups::SharePartitionOffsetInfo;
+pub use streams_groups::{
+    StreamsGroupDescription, StreamsMemberDescription, SubtopologyDescription, TaskAssignment,
+};
 pub use topics::{
     CreateTopicsOptions, CreatedTopic, NewPartitions, NewTopic, TopicDescription, TopicListing,
     TopicPartitionInfo,

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use maud::{Markup, html};
 
 use super::share_groups::{self, is_share};
+use super::streams_groups;
 use crate::context::Context;
 use crate::error::{PageError, Result, single};
 use crate::host::Verdict;
@@ -17,7 +18,7 @@ use milena_client::{ConsumerGroupDescription, GroupFilter, MemberDescription, Of
 use milena_security::acl::{AclOperation, ResourceType};
 use milena_wire::model::TopicPartition;
 
-const SHOWN_MEMBERS_MAX: usize = 500;
+pub(super) const SHOWN_MEMBERS_MAX: usize = 500;
 
 /// Returns a group's sampled lag and verdict on the topics that the caller may describe.
 pub(super) fn visible_lag(cx: &Context, group: &str) -> Option<(u64, Verdict)> {
@@ -88,9 +89,13 @@ pub(super) async fn describe(cx: &Context) -> Result<ConsumerGroupDescription> {
     let group = match single(admin.describe_consumer_groups(vec![id.clone()]).await?) {
         // The group has another protocol type than `consumer`.
         Err(PageError::Invalid(_)) => admin.describe_classic_group(id).await?,
-        Err(not_found @ PageError::NotFound(_)) => {
-            single(admin.describe_share_groups(vec![id]).await?).map_err(|_| not_found)?
-        }
+        Err(not_found @ PageError::NotFound(_)) => match streams_groups::describe(cx).await {
+            Ok(group) => group.to_consumer_group(),
+            Err(denied @ PageError::Denied(_)) => return Err(denied),
+            Err(_) => {
+                single(admin.describe_share_groups(vec![id]).await?).map_err(|_| not_found)?
+            }
+        },
         described => described?,
     };
     if group.state == "Dead" {
@@ -175,6 +180,7 @@ async fn consumer_detail(cx: &Context, group: &ConsumerGroupDescription) -> Resu
         (widgets::Tone::Plain, "–", "not evaluated yet"),
         |(_, verdict)| widgets::describe_verdict(verdict),
     );
+    let streams = streams_groups::cards(cx, group).await?;
     let assignor = Some(&*group.partition_assignor).filter(|assignor| !assignor.is_empty());
     let body = html! {
         dl.stats {
@@ -188,6 +194,7 @@ async fn consumer_detail(cx: &Context, group: &ConsumerGroupDescription) -> Resu
             (widgets::empty("No offsets", &html! { "The group has no committed offsets and no assigned partitions." }))
         } @else { (table(&["Topic", "#Partition", "#Committed", "#End offset", "#Lag", "Consumer"], &rows)) (pager) } }))
         (widgets::card("Members", &members(group)))
+        (streams)
     };
     Ok(tabbed(cx, body).subtitle(html! { "Coordinated by broker " (group.coordinator.id) }))
 }

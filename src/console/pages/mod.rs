@@ -16,6 +16,7 @@ pub(crate) mod record;
 pub(crate) mod record_streams;
 pub(crate) mod records;
 mod share_groups;
+mod streams_groups;
 pub(crate) mod topic_changes;
 pub(crate) mod topics;
 pub(crate) mod transactions;

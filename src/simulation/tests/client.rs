@@ -22,7 +22,8 @@ use milena_wire::protocol::messages::produce_request::{PartitionProduceData, Top
 use milena_wire::protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, FetchRequest,
     FindCoordinatorRequest, InitProducerIdRequest, OffsetCommitRequest, OffsetFetchRequest,
-    ProduceRequest, RequestResponsePair, wire_uuid,
+    ProduceRequest, RequestResponsePair, StreamsGroupHeartbeatRequest,
+    StreamsGroupHeartbeatResponse, wire_uuid,
 };
 use milena_wire::record::{BatchBuilder, Scratch, batches, records, verify_crc};
 
@@ -222,6 +223,17 @@ impl Client {
         });
         let response = self.0.send_any(request).await?;
         Ok(response.coordinators[0].error_code)
+    }
+
+    /// Sends StreamsGroupHeartbeat to the group's coordinator.
+    pub(super) async fn streams_heartbeat(
+        &self,
+        request: StreamsGroupHeartbeatRequest,
+    ) -> Result<StreamsGroupHeartbeatResponse, CallError> {
+        let target = Target::Group(request.group_id.to_string());
+        let response = self.0.send_to(&target, request).await?;
+        self.invalidate_on_error(&target, response.error_code);
+        Ok(response)
     }
 
     /// Sends ConsumerGroupHeartbeat, optionally with the partitions that the member owns.

@@ -34,6 +34,7 @@ mod routing;
 mod scenario;
 mod seeds;
 mod stale_names;
+mod streams_workload;
 mod throttling;
 mod tiering;
 mod topic_churn;

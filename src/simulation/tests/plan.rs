@@ -86,6 +86,8 @@ pub(super) enum Layout {
 pub(super) enum Workload {
     CompactionAndRetention,
     ConsumerGroup,
+    /// Only in the plans of its own test.
+    StreamsGroup,
     DeleteRecords,
     TopicChurn,
     ConfigAppends,
@@ -189,6 +191,12 @@ impl Plan {
             plan.remove_unsafe_combinations();
         }
         plan
+    }
+
+    /// Replaces the plan's workloads with one.
+    pub(super) fn with_only(mut self, workload: Workload) -> Plan {
+        self.workloads = vec![workload];
+        self
     }
 
     /// Adds tiered storage to the plan.

@@ -20,6 +20,7 @@ use super::plan::{Layout, Plan, Workload, choose, host};
 use super::producers::{produce, produce_at_risk, produce_keys};
 use super::reach::ReachReport;
 use super::rebalancing::rebalance;
+use super::streams_workload::{StreamsMembers, THREADS, run_stream_thread};
 use super::tiering::{enable_tiering, reread};
 use super::topic_churn::churn_topic;
 use super::transactions::TransactionWorkload;
@@ -69,6 +70,7 @@ pub(super) struct Trial {
     /// The time and value of each acknowledged write to `passing`.
     pub(super) passed: RefCell<Vec<(Timestamp, u64)>>,
     pub(super) commits: Commits,
+    pub(super) streams: StreamsMembers,
     pub(super) trimmed: ExpectedTrimmed,
     pub(super) list: AppendHistory,
     pub(super) cluster: Rc<ClusterState>,
@@ -343,6 +345,7 @@ async fn run_plan(simulation: Simulation, plan: Plan, duration: Duration) -> Tri
         keyed: RefCell::default(),
         passed: RefCell::default(),
         commits: Commits::default(),
+        streams: StreamsMembers::default(),
         trimmed: ExpectedTrimmed::default(),
         list: AppendHistory::default(),
         cluster: Rc::clone(&machines.state),
@@ -392,6 +395,9 @@ async fn verify(trial: &Trial) {
     if trial.plan.has(Workload::ConsumerGroup) {
         trial.commits.verify(trial).await;
     }
+    if trial.plan.has(Workload::StreamsGroup) {
+        trial.streams.verify(trial).await;
+    }
     trial.trimmed.verify(trial).await;
     trial.list.verify(trial).await;
     let anomalies = violations(&trial.history.borrow());
@@ -436,6 +442,11 @@ fn start_workloads(trial: &Rc<Trial>) -> Vec<JoinHandle<()>> {
     for number in instances(Workload::ConsumerGroup, 3) {
         tasks.push(spawn(trial, async move |trial| {
             consume_in_group(trial, &format!("member-{number}")).await;
+        }));
+    }
+    for thread in instances(Workload::StreamsGroup, THREADS) {
+        tasks.push(spawn(trial, async move |trial| {
+            run_stream_thread(trial, thread).await;
         }));
     }
     for number in instances(Workload::ConfigAppends, trial.plan.brokers()) {

@@ -7,9 +7,6 @@ use crate::model::config_key::{Allowed, ConfigKey, ConfigType, UpdateMode};
 
 /// For keys that name a plug-in class.
 pub(super) const NO_CLASSES: &str = "Java classes cannot be loaded; leave this key unset.";
-/// For keys of share and streams groups.
-pub(super) const NO_GROUPS: &str =
-    "Without effect: share and streams groups are not implemented yet.";
 /// For unsupported OAUTHBEARER login keys.
 pub(super) const NO_OAUTH: &str = "Without effect: nodes request tokens with a client secret only, with fixed timeouts, and refresh them after 80% of their lifetime.";
 /// For the limit on the decompressed size of a record.

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a group key with a broker default names that broker key as its synonym.
 
-use super::entry::{NO_GROUPS, boolean, int, list, string};
+use super::entry::{boolean, int, list, string};
 use crate::model::config_key::ConfigKey;
 
 /// Per-group keys.

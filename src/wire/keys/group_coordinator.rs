@@ -3,7 +3,7 @@
 //!
 //! The bounds equal Kafka's, so that both accept the same files.
 
-use super::entry::{NO_GROUPS, NO_POOL, class, int, list, long, short, string};
+use super::entry::{NO_POOL, class, int, list, long, short, string};
 use crate::model::config_key::ConfigKey;
 
 /// The keys of the coordinator and of classic groups.

@@ -2,7 +2,7 @@
 //!
 //! Share groups are not implemented yet, so the keys are only validated, with Kafka's bounds.
 
-use super::entry::{NO_GROUPS, NO_POOL, boolean, int, list, short, string};
+use super::entry::{NO_POOL, boolean, int, list, short, string};
 use crate::model::config_key::ConfigKey;
 
 pub(super) const KEYS: &[ConfigKey] = &[

@@ -25,11 +25,12 @@ def create(topic, partitions):
     admin.create_topics([NewTopic(topic, partitions)])[topic].result(30)
 
 
-def wait_until(what, condition, seconds=90):
+def wait_until(what, condition, seconds=90, every=0.02):
     deadline = time.monotonic() + seconds
     while not condition():
-        true(time.monotonic() < deadline, f"not within {seconds} s: {what()}")
-        time.sleep(0.02)
+        if time.monotonic() >= deadline:
+            true(False, f"not within {seconds} s: {what()}")
+        time.sleep(every)
 
 
 class Program:

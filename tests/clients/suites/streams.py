@@ -2,19 +2,22 @@
 changelog.
 
 The instances and the server (in a cluster, each broker) are killed in turn. Each word's counts must be 1, 2, 3 and so on,
-without gaps or duplicates. `FAULTS` sets the number of kills and `SEED` their timing.
+without gaps or duplicates. `FAULTS` sets the number of kills and `SEED` their timing. The `streams-groups` suite runs
+the same application with `GROUP_PROTOCOL=streams`, and adds the checks of streams_groups.py.
 """
 import collections
 import os
 import random
 import time
 
+import streams_groups
 from checks import check, equal, finish
 from programs import IS_CLUSTER, JAVA, Program, Reader, Writer, create, read_all, restart, wait_until
 
 LINES, COUNTS, PARTITIONS = "lines", "word-counts", 2
 CHANGELOG = "words-counts-changelog"
 WORDS_A_LINE, VOCABULARY = 3, 40
+IS_STREAMS_GROUP = os.environ.get("GROUP_PROTOCOL") == "streams"
 drawn = random.Random(int(os.environ.get("SEED", "1")))
 
 
@@ -24,6 +27,11 @@ def line(_):
 
 def instance(name):
     command = [*JAVA, "-cp", os.environ["STREAMS_CLASSES"], "WordCount", LINES, COUNTS, f"state-{name}"]
+    if IS_STREAMS_GROUP:
+        command += ["group.protocol=streams", streams_groups.endpoint_setting()]
+    else:
+        # A short session timeout lets the other instance take over quickly.
+        command += ["session.timeout.ms=3000", "heartbeat.interval.ms=500"]
     return Program(f"instance-{name}", command)
 
 
@@ -65,6 +73,8 @@ with check("the word count makes progress after every kill"):
 
 expected = collections.Counter(word for lines in writer.written.values() for line in lines for word in line.decode().split())
 live, late = reader.end(), read_all([COUNTS, CHANGELOG], PARTITIONS, WORDS_A_LINE * writer.count)
+if IS_STREAMS_GROUP:
+    streams_groups.check_all(instances, expected, CHANGELOG)
 for one in instances:
     one.kill()
 for found, who in ((live, "a live consumer"), (late, "a late consumer")):
