@@ -28,7 +28,7 @@ QUICK_GROUPS = ["group.initial.rebalance.delay.ms=0", "group.consumer.min.sessio
                 "group.consumer.heartbeat.interval.ms=500"]
 OPEN_AUTHORIZER = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found=true"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
-FOR_CLUSTERS = ["health", "failover", "rolling", "membership", "controllers"]
+FOR_CLUSTERS = ["health", "failover", "rolling", "membership", "controllers", "share-cluster"]
 FOR_ONE_BROKER = ["operations", "ephemeral", "recovery", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering"]
 OVERRIDES = {
     **dict.fromkeys(["groups", "java", "franz-go", "sarama", "kafkajs", "kafka-python", "aiokafka"], QUICK_GROUPS),
@@ -43,6 +43,11 @@ OVERRIDES = {
     "tools": ["log.dirs={data},{data}-more"],
     "acls": OPEN_AUTHORIZER,
     "client-metrics": ["group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1"],
+    **dict.fromkeys(["share", "share-cluster"], [
+        *OPEN_AUTHORIZER, "group.share.min.heartbeat.interval.ms=200", "group.share.heartbeat.interval.ms=200",
+        "group.share.min.session.timeout.ms=6000", "group.share.session.timeout.ms=6000", "group.share.assignment.interval.ms=0",
+        "group.share.min.record.lock.duration.ms=1000", "errors.deadletterqueue.auto.create.topics.enable=true",
+        "offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1"]),
     "commands": [*OPEN_AUTHORIZER, *QUICK_GROUPS, "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1"],
     # The restarts move coordinators more often than the default initial rebalance delay of three seconds.
     "rolling": ["group.initial.rebalance.delay.ms=0"],
@@ -244,6 +249,12 @@ def copiers():
     return command, {**environment, "SUITE_CLASSES": java_classes("suites/java"), "GO_SUITE": copier[0]}
 
 
+def share() -> tuple[list[str], dict[str, str]]:
+    command, environment = with_jars("share")()
+    (program,), _ = go("franz-go")()
+    return command, {**environment, "SHARE_CLASSES": java_classes("suites/share"), "GO_SUITE": program}
+
+
 def tiering() -> tuple[list[str], dict[str, str]]:
     debian("curl")
     try:
@@ -301,6 +312,8 @@ SUITES = {
     "java": java,
     "compaction": with_jars("compaction"),
     "failover": with_jars("failover"),
+    "share-cluster": share,
+    "share": share,
     "tls": tls,
     "franz-go": go("franz-go"),
     "librdkafka": script("librdkafka"),

@@ -3,6 +3,8 @@ import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.DataInputStream;
 import java.io.EOFException;
 import java.io.IOException;
+import java.io.OutputStream;
+import java.io.PrintStream;
 import java.lang.reflect.Field;
 import java.lang.reflect.Method;
 import java.lang.reflect.ParameterizedType;
@@ -44,6 +46,7 @@ import org.apache.kafka.common.record.TimestampType;
  *
  * A script has one command per line:
  *   ApiName VERSION {json}       send a request; omitted fields take their defaults; prints the response as JSON
+ *   await ApiName VERSION {json} repeat a request until its response has no error code; prints nothing
  *   = NAME /json/pointer         save a value of the last response; later lines refer to it as $NAME
  *   raw HEX                      send a frame with these bytes (the size prefix is added), print the response in hex
  *   bytes HEX                    send exactly these bytes
@@ -109,6 +112,7 @@ public final class Ask {
         switch (words[0]) {
             case "=" -> remembered.put(words[1], last.at(words[2]).asText());
             case "connect" -> connect();
+            case "await" -> await(line.split(" ", 4));
             case "sleep" -> Thread.sleep(Long.parseLong(words[1]));
             case "raw", "bytes" -> {
                 System.out.println("> " + line);
@@ -128,6 +132,23 @@ public final class Ask {
                 System.out.println("> " + (line.length() > 2000 ? line.substring(0, 2000) + "..." : line));
                 request(words[0], Short.parseShort(words[1]), words.length > 2 ? words[2] : "{}");
             }
+        }
+    }
+
+    private void await(String[] words) throws Exception {
+        PrintStream out = System.out;
+        System.setOut(new PrintStream(OutputStream.nullOutputStream()));
+        try {
+            for (int attempt = 0; attempt < 300; attempt++) {
+                request(words[1], Short.parseShort(words[2]), words[3]);
+                if (said != null && last.findValues("errorCode").stream().allMatch(code -> code.asInt() == 0)) {
+                    return;
+                }
+                Thread.sleep(100);
+            }
+            throw new IllegalStateException(words[1] + " keeps failing: " + said);
+        } finally {
+            System.setOut(out);
         }
     }
 

@@ -21,7 +21,7 @@ PORT = int(BOOTSTRAP.split(":")[1])
 OWN = {"clusterId", "replicaDirectoryId", "logDir", "totalBytes", "usableBytes", "finalizedFeaturesEpoch",
        "lastFetchTimestamp", "lastCaughtUpTimestamp", "lastTimestamp", "sessionId", "producerId", "topicId", "port",
        "logEndOffset", "leader", "authorizedOperations", "clusterAuthorizedOperations", "topicAuthorizedOperations", "partitionSize"}
-WORDING = {"errorMessage", "batchIndexErrorMessage", "documentation"}
+WORDING = {"errorMessage", "acknowledgeErrorMessage", "batchIndexErrorMessage", "documentation"}
 
 
 class Normal:
@@ -166,8 +166,9 @@ def compare(name, answers):
     print(f"ok {name}: {same} of {len(answers)} responses match Kafka's", flush=True)
 
 
-# The groups script runs last: it creates a topic with 50 partitions that would appear in other scripts' responses.
-for path in sorted(ASK.glob("*.ask"), key=lambda path: (path.stem == "groups", path)):
+# The scripts with groups run last: they create topics with 50 partitions that would appear in other scripts' responses.
+for path in sorted(ASK.glob(os.environ.get("ASK_SCRIPTS", "*") + ".ask"),
+                   key=lambda path: (path.stem.startswith(("groups", "share", "streams")), path)):
     try:
         answers = transcript(path)
         if os.environ.get("ASK_RECORD") and SERVER == "kafka":

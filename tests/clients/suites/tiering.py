@@ -14,12 +14,12 @@ import sys
 import urllib.request
 from collections.abc import Callable
 
-from confluent_kafka import ElectionType, TopicPartition
+from confluent_kafka import ElectionType, ShareConsumer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, PartitionMetadata
 
 from checks import SERVER, check, equal, finish, true
 from programs import wait_until
-from tiering_clients import QUIET, Java, Librdkafka, Partition
+from tiering_clients import QUIET, Java, Librdkafka, Partition, Record, record_of
 
 sys.path.insert(0, os.environ["CLIENTS"])
 import minio  # noqa: E402
@@ -30,7 +30,7 @@ BROKER_SETTINGS = [
     "remote.log.manager.task.interval.ms=100", "log.retention.check.interval.ms=100", "log.initial.task.delay.ms=0",
     "milena.tier.backup.interval.ms=1000", "milena.tier.request.timeout.ms=3000", "broker.session.timeout.ms=3000",
     "broker.heartbeat.interval.ms=500", "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1",
-    "milena.console=off",
+    "share.coordinator.state.topic.num.partitions=1", "milena.console=off",
 ]
 TOPIC_SETTINGS = {"remote.storage.enable": "true", "segment.bytes": "1048576", "local.retention.bytes": "1",
                   "file.delete.delay.ms": "200"}
@@ -158,6 +158,19 @@ class Deployment:
             for client in self.clients:
                 equal(client.offsets(partition, *times), expected, f"{client.name}: the list of offsets")
 
+    def share_reads(self) -> None:
+        """share groups start in the tier, by offset and by time, with and without aborted records"""
+        for isolation, reset in [("read_committed", "earliest"), ("read_uncommitted", "by_duration:P1D")]:
+            self.milena("configs", "--bootstrap-server", self.nodes[0].bootstrap, "--group", isolation,
+                        "--add-config", f"share.isolation.level={isolation},share.auto.offset.reset={reset}")
+            expected = {(it.index, record) for it in self.events for record in it.expected(0, isolation)}
+            found: set[tuple[int, Record]] = set()
+            with ShareConsumer({"bootstrap.servers": self.brokers, "group.id": isolation, **QUIET}) as consumer:
+                consumer.subscribe(["events"])
+                until("all records are delivered",
+                      lambda: found.update((it.partition(), record_of(it)) for it in consumer.poll(0.2)) or found >= expected)
+            equal(found - expected, set(), "the set of unexpected records")
+
     def kill_leader_while_writing(self, is_due: Callable[[servers.Milena], bool]) -> None:
         leader = self.leader(self.kills)
         with concurrent.futures.ThreadPoolExecutor() as pool:
@@ -284,8 +297,8 @@ class Deployment:
         replication = [self.emptied_replica] if len(self.nodes) > 1 else []
         try:
             self.start()
-            for step in [self.transactions, self.list_offsets, self.reads, self.timestamps, self.leader_kills, *replication,
-                         self.outage, self.deletion, self.restore]:
+            for step in [self.transactions, self.list_offsets, self.reads, self.timestamps, self.share_reads, self.leader_kills,
+                         *replication, self.outage, self.deletion, self.restore]:
                 with check(f"{label}: {step.__doc__}"):
                     step()
             with check(f"{label}: the brokers stop cleanly, and their logs contain no panic and no secret"):

@@ -108,6 +108,9 @@ func main() {
 	if len(os.Args) == 4 && os.Args[1] == "copy" {
 		copyUntilKilled(os.Args[2], os.Args[3])
 	}
+	if len(os.Args) == 4 && os.Args[1] == "share" {
+		shareUntilKilled(os.Args[2], os.Args[3])
+	}
 	if len(os.Args) == 3 && os.Args[1] == "login" {
 		if err := writeAs(os.Args[2]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
