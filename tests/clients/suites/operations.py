@@ -5,7 +5,6 @@ as the health check permits, and the active controller is killed in the middle o
 cannot retry, and the log must contain exactly the acknowledged records.
 """
 import atexit
-import collections
 import contextlib
 import pathlib
 import sys
@@ -122,19 +121,19 @@ def await_members(expected: list[int]) -> None:
     wait_until(f"the members are {expected}", lambda: members() == [(number, True) for number in expected])
 
 
-def await_assignment(factors: dict[str, int]) -> list[Any]:
-    """Wait until each topic's partitions have this many replicas, all in sync. Return the partitions of all topics."""
+def await_assignment(factors: dict[str, int]) -> set[tuple[str, int, int]]:
+    """Wait until each topic's partitions have this many replicas, all in sync. Return the topic, partition and broker of each."""
     admin = AdminClient(CLIENT)
-    found: list[Any] = []
+    found: list[tuple[str, int, int]] = []
 
     def is_complete() -> bool:
         topics = admin.list_topics(timeout=DEADLINE_SECONDS).topics
-        found[:] = [partition for topic in topics.values() for partition in topic.partitions.values()]
+        found[:] = [(name, it.id, broker) for name, topic in topics.items() for it in topic.partitions.values() for broker in it.replicas]
         sizes = {name: {(len(it.replicas), len(it.isrs)) for it in topic.partitions.values()} for name, topic in topics.items()}
         return sizes == {name: {(factor, factor)} for name, factor in factors.items()}
 
     wait_until(f"the replication factors are {factors}", is_complete)
-    return found
+    return set(found)
 
 
 def loads(what: str) -> dict[int, int]:
@@ -229,11 +228,12 @@ with step("the cluster is balanced"):
     await_assignment(THREE_REPLICAS)
 
 with step("the first node is decommissioned"):
+    before = await_assignment(THREE_REPLICAS)
     milena(BOOTSTRAP, "brokers", "decommission", "--id", 1, "--execute")
     nodes[1].stop()
     await_members([2, 3, 4, 5])
-    held = collections.Counter(broker for partition in await_assignment(THREE_REPLICAS) for broker in partition.replicas)
-    equal(dict(held), dict.fromkeys((2, 3, 4, 5), 15), "the replicas of each broker")
+    removed = before - await_assignment(THREE_REPLICAS)
+    equal(removed, {(topic, index, broker) for topic, index, broker in before if broker == 1}, "the replicas that were moved")
 
 with step("all nodes are restarted, each as soon as the health check permits it"):
     for number, following in [(2, 3), (3, 4), (4, 5), (5, 2)]:
