@@ -48,7 +48,8 @@ OVERRIDES = {
         "group.share.min.session.timeout.ms=6000", "group.share.session.timeout.ms=6000", "group.share.assignment.interval.ms=0",
         "group.share.min.record.lock.duration.ms=1000", "errors.deadletterqueue.auto.create.topics.enable=true",
         "offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1"]),
-    "commands": [*OPEN_AUTHORIZER, *QUICK_GROUPS, "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1"],
+    "commands": [*OPEN_AUTHORIZER, *QUICK_GROUPS, "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1",
+                 "share.coordinator.state.topic.num.partitions=1"],
     # The restarts move coordinators more often than the default initial rebalance delay of three seconds.
     "rolling": ["group.initial.rebalance.delay.ms=0"],
     "failover": ["broker.session.timeout.ms=3000", "replica.lag.time.max.ms=3000", "group.initial.rebalance.delay.ms=0"],

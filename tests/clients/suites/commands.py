@@ -13,7 +13,7 @@ import subprocess
 import sys
 import time
 
-from confluent_kafka import Producer
+from confluent_kafka import Producer, ShareConsumer
 
 from checks import BOOTSTRAP, check, control, equal, finish, true
 from kafka_tools import JAVA, TOOLS, has
@@ -30,7 +30,7 @@ CLASSES = {
     "get-offsets": "GetOffsetShell", "delete-records": "DeleteRecordsCommand", "log-dirs": "LogDirsCommand",
     "leader-election": "LeaderElectionCommand", "transactions": "TransactionsCommand", "features": "FeatureCommand",
     "metadata-quorum": "MetadataQuorumCommand", "broker-api-versions": "BrokerApiVersionsCommand", "cluster": "ClusterTool",
-    "dump-log": "DumpLogSegments", "metadata-shell": None,
+    "share-groups": "consumer.group.ShareGroupCommand", "dump-log": "DumpLogSegments", "metadata-shell": None,
 }
 # The names have equal length, so that column widths match.
 OURS, THEIRS = "rust", "java"
@@ -138,6 +138,27 @@ same("consumer-groups --reset-offsets --group WHO --topic WHO --shift-by -2 --ex
 same("consumer-groups --reset-offsets --group WHO --topic WHO --to-earliest --dry-run --export", in_order=False)
 same("consumer-groups --delete-offsets --group WHO --topic WHO:0")
 same("consumer-groups --delete --group WHO")
+
+same("share-groups --reset-offsets --group queue-WHO --topic WHO --to-earliest --execute", in_order=False)
+worker = ShareConsumer({"bootstrap.servers": BOOTSTRAP, "group.id": "queue-rust"})
+try:
+    worker.subscribe([OURS])
+    with check("a share consumer starts at the offsets that were reset"):
+        true(any(worker.poll(1) for _ in range(60)), "no record arrived")
+        worker.commit_sync(30.0)
+    for view in ("--state --verbose", "--members --verbose"):
+        same(f"share-groups --describe --group queue-rust {view}")
+    with check("a share group with members is not deleted, nor is a group of another type"):
+        for group in ("queue-rust", "classic"):
+            equal(output(OURS, f"share-groups --delete --group {group}", status=1), "")
+finally:
+    worker.close()
+wait_for("share-groups --describe --group queue-rust --state", "Empty")
+same("share-groups --describe --all-groups --verbose")
+same("share-groups --list --state", in_order=False)
+same("groups --list --share", in_order=False)
+same("share-groups --delete-offsets --group queue-WHO --topic WHO")
+same("share-groups --delete --group queue-WHO")
 
 writer = Producer({"bootstrap.servers": BOOTSTRAP, "transactional.id": "writer"})
 writer.init_transactions(60)

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Any
 
 from checks import check, equal, finish, true
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, Producer, ShareConsumer
 from confluent_kafka.admin import ConfigResource
 from console_site import SECONDS, Site, eventually, leave_hanging_transaction
 from playwright.sync_api import Browser, expect, sync_playwright
@@ -24,6 +24,7 @@ MARKUP = "<img id=injected src=x onerror=alert(1)>\"'&/../"
 BIG = "12345678901234567890123"
 EPOCH_MS = 4_000_000_000_000  # 2096-10-02T07:06:40Z, which retention never deletes.
 SETTINGS = ["group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3",
+            "share.coordinator.state.topic.num.partitions=3",
             f"log.message.timestamp.after.max.ms={2**62}", "auto.create.topics.enable=false"]
 PAGES = ["/", "/topics", "/topics/create", "/topic?topic=orders", "/topic/records?topic=orders", "/topic/configs?topic=orders",
          "/topic/record?topic=orders&partition=0&offset=0", "/topic/why?topic=orders&partition=0", "/groups", "/brokers",
@@ -130,6 +131,34 @@ def groups(site: Site) -> None:
     equal(site.rows.count(), 1, "number of remaining groups")
 
 
+def share_groups(site: Site) -> None:
+    group = MARKUP + "share"
+    worker = ShareConsumer({**site.kafka, "group.id": group, "client.id": MARKUP})
+    try:
+        worker.subscribe(["orders"])
+
+        def has_start_offsets() -> bool:
+            worker.poll(0.5)
+            return site.open("/group", group=group) == 200 and site.main.inner_text().count("\t0\t1") == 3
+
+        eventually(has_start_offsets, "each partition has no lag and one consumer")
+        site.open("/groups")
+        site.follow(group)
+        site.shows("Stable", "share group", "orders [0, 1, 2]")
+        site.follow("Why")
+        site.shows("Decisions", "joined")
+    finally:
+        worker.close()
+    site.open_until("Empty", "/group", group=group)
+    site.follow("Reset offsets")
+    site.submit("Preview", to="shift", shift=-10)
+    site.submit("Reset offsets")
+    site.shows("Offsets reset", "Lag\n30")
+    site.follow("Delete group")
+    site.submit("Delete group")
+    equal(site.open("/group", group=group), 404, "status of the deleted group")
+
+
 def transactions(site: Site) -> None:
     producer = Producer({**site.kafka, "transactional.id": MARKUP})
     producer.init_transactions(SECONDS)
@@ -219,7 +248,7 @@ def run(prefix: str, site: Site, *flows: Callable[[Site], None]) -> None:
             raise SystemExit("the topic that the other flows need was not created")
 
 
-COMMON = [topics, records, produce_and_export, live_tail, groups, transactions, users_and_quotas, layout, guards]
+COMMON = [topics, records, produce_and_export, live_tail, groups, share_groups, transactions, users_and_quotas, layout, guards]
 
 
 def await_console(node: servers.Milena, starts: int = 1) -> None:

@@ -1,11 +1,14 @@
 """`milena storage import` imports an Apache Kafka data directory, and clients resume where they left off."""
 import hashlib
+import json
 import os
 import pathlib
+import re
 import subprocess
 import sys
+import time
 
-from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import AcknowledgeType, Consumer, KafkaError, Producer, ShareConsumer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
 from checks import SERVER, Skip, check, equal, finish, true
@@ -16,6 +19,8 @@ from installs import OPEN_AUTHORIZER  # noqa: E402
 
 HERE = pathlib.Path(os.environ["DATA_DIR"]).parent
 GROUP = {"group.id": "readers", "enable.auto.commit": False, "auto.offset.reset": "earliest", "session.timeout.ms": 6000}
+# Share groups are generally available from Kafka 4.2 on.
+HAS_SHARE_GROUPS = tuple(map(int, os.environ.get("KAFKA_VERSION", "4.4").split(".")[:2])) >= (4, 2)
 
 
 def fill(bootstrap):
@@ -95,6 +100,38 @@ def make_users(server):
     administer(server, "acls --remove --force --deny-principal User:bob --operation Read --topic private --resource-pattern-type prefixed")
 
 
+def work(bootstrap: str, count: int, released: set[int]) -> dict[int, int]:
+    """Receive `count` records of `jobs` in a share group and accept those that are not `released`. Return their delivery counts."""
+    worker = ShareConsumer({"bootstrap.servers": bootstrap, "group.id": "workers", "share.acknowledgement.mode": "explicit"})
+    worker.subscribe(["jobs"])
+    deliveries: dict[int, int] = {}
+    deadline = time.monotonic() + 120
+    while len(deliveries) < count:
+        true(time.monotonic() < deadline, f"only {deliveries} arrived")
+        for message in worker.poll(1):
+            deliveries[message.offset()] = message.delivery_count()
+            worker.acknowledge(message, AcknowledgeType.RELEASE if message.offset() in released else AcknowledgeType.ACCEPT)
+    worker.commit_sync(30.0)
+    worker.close()
+    return deliveries
+
+
+def make_share_group(server: servers.Kafka) -> None:
+    """Create a share group that has finished ten records, except those at offsets 3 and 7."""
+    administer(server, "topics --create --topic jobs --partitions 1")
+    administer(server, "configs --group workers --add-config share.auto.offset.reset=earliest")
+    producer = Producer({"bootstrap.servers": server.bootstrap, "linger.ms": 1000})
+    producer.list_topics("jobs", timeout=30)
+    for number in range(10):
+        producer.produce("jobs", f"{number}", partition=0)
+    producer.flush(30)
+    work(server.bootstrap, 10, released={3, 7})
+
+
+def share_offsets(server: servers.Kafka | servers.Milena) -> list[dict[str, object]]:
+    return list(json.loads(administer(server, "share-groups --describe --group workers --output json"))[0]["offsets"])
+
+
 def users(server):
     lines = ["acls --list", "configs --describe --entity-type users", "configs --describe --entity-type users --entity-type clients"]
     return [administer(server, line) for line in lines]
@@ -118,6 +155,9 @@ kafka.start()
 try:
     make_users(kafka)
     fill(kafka.bootstrap)
+    if HAS_SHARE_GROUPS:
+        make_share_group(kafka)
+        share_offsets_before = share_offsets(kafka)
     before, users_before = seen(kafka.bootstrap), users(kafka)
     with check("importing a running Kafka node is rejected"):
         true("stop it first" in milena(kafka.data_dir, status=1), "the error does not give the reason")
@@ -148,6 +188,25 @@ with check("with --execute clients see the same data as before, and the group re
         group.subscribe(["letters"])
         true(group.poll(30), "the group did not resume")
         group.close()
+    finally:
+        new.stop()
+
+with check("a share group receives only the records that it had not finished, and the features are enabled"):
+    if not HAS_SHARE_GROUPS:
+        raise Skip("this Kafka has no share groups")
+    new.start()
+    try:
+        equal([partition["lag"] for partition in share_offsets_before], [2], "the lag in Kafka")
+        equal(share_offsets(new), share_offsets_before)
+        deliveries = work(new.bootstrap, 2, released=set())
+        equal(sorted(deliveries), [3, 7])
+        true(min(deliveries.values()) >= 2, f"the delivery counts were not kept: {deliveries}")
+        # The leader has the imported state cached, and a reset must replace it.
+        administer(new, "share-groups --reset-offsets --group workers --topic jobs --to-offset 6 --execute")
+        equal(work(new.bootstrap, 4, released=set()), dict.fromkeys(range(6, 10), 1), "the deliveries after a reset")
+        features = administer(new, "features describe")
+        for feature, level in [("share.version", 2), ("streams.version", 1)]:
+            true(re.search(f"{feature}.*FinalizedVersionLevel: {level}", features), features)
     finally:
         new.stop()
 
