@@ -19,7 +19,7 @@ use crate::config::{ConfigError, QuorumNodes, ServerConfig};
 use milena_actors::quorum::recovery::{
     LogPosition, RecoveryError, SurvivingLog, backup_path, copy_log, set_log_aside,
 };
-use milena_metadata::{Image, PartitionImage};
+use milena_metadata::Image;
 use milena_storage::StorageError;
 use milena_storage::disk::{Disk, SystemDisk};
 use milena_storage::log_dir::{
@@ -314,13 +314,12 @@ fn plan(node: &Node, log: &SurvivingLog, has_log: bool) -> String {
         "  - Make node {} the only voter. The cluster ID and all partition data stay unchanged.\n  \
          - Fence all brokers, and skip the producer ids and leader epochs that lost entries may have used.\n\n\
          What may be lost:\n  \
-         - Metadata changes after position {}: topics, partitions, configurations, ACLs, users, reassignments and\n    \
-         ISR changes. Run this command on every surviving node, and recover from the greatest position.\n  \
+         - Metadata changes after position {}: topics, partitions, configurations, ACLs, users, reassignments, ISR changes\n    \
+         and uploads to tiered storage. Run this command on every surviving node, and recover from the greatest position.\n  \
          - If this log is outdated, a stale replica can become a leader, and the others then truncate newer records.\n",
         node.id, log.position
     );
-    // A controller that has lost its disk has lost its replicas too.
-    let at_risk = partitions_without(&log.image, has_log.then_some(node.id));
+    let at_risk = partitions_of_others(node, &log.image);
     if !at_risk.is_empty() {
         let more = if at_risk.len() > NAMED_MAX {
             ", ..."
@@ -338,20 +337,25 @@ fn plan(node: &Node, log: &SurvivingLog, has_log: bool) -> String {
     text + "\n"
 }
 
-/// Returns the partitions that `broker` cannot lead, each with the brokers that can.
-fn partitions_without(image: &Image, broker: Option<BrokerId>) -> Vec<String> {
-    let electable =
-        |partition: &PartitionImage| [&*partition.isr, &partition.special().eligible].concat();
+/// Returns the partitions that `node` cannot lead, each with the brokers that can.
+fn partitions_of_others(node: &Node, image: &Image) -> Vec<String> {
+    let directory_id = |path: &PathBuf| read_meta_properties(&*node.disk, path).ok()??.directory_id;
+    let kept: Vec<Uuid> = node.log_dirs.iter().filter_map(directory_id).collect();
+    let registration = image.brokers.get(&node.id);
+    let has_kept_all =
+        registration.is_some_and(|it| it.directories.iter().all(|id| kept.contains(id)));
     let mut found = Vec::new();
     for topic in image
         .topic_ids
         .values()
         .filter_map(|id| image.topic_by_id(id))
     {
-        for (index, brokers) in topic.partitions.iter().map(electable).enumerate() {
-            if broker.is_none_or(|broker| !brokers.contains(&broker)) {
-                let brokers = list(brokers.into_iter());
-                found.push(format!("{}-{index} [{brokers}]", topic.name));
+        for (index, partition) in topic.partitions.iter().enumerate() {
+            let name = format!("{}-{index}", topic.name);
+            let brokers = [&*partition.isr, &partition.special().eligible].concat();
+            let has_data = has_kept_all || kept.contains(&partition.directory_of(node.id));
+            if !has_data || !brokers.contains(&node.id) {
+                found.push(format!("{name} [{}]", list(brokers.into_iter())));
             }
         }
     }
@@ -416,7 +420,8 @@ fn loss_by_rejoining(
             "nothing, if the quorum was recovered from position {recovered}"
         )),
         None if is_only_voter(node, log) => refuse(format!(
-            "node {node} is the only voter, so no other node may have this metadata; if the quorum was recovered from another log, pass its position with --rejoin=EPOCH:OFFSET"
+            "node {node} is the only voter, so no other node may have this metadata; if another quorum of this cluster has it, confirm that with --rejoin={}",
+            log.position
         )),
         None => Ok("the entries of this log that the recovered one lacks. To check that there are none, pass the position that the recovery printed: --rejoin=EPOCH:OFFSET".to_owned()),
     }

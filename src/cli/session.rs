@@ -356,6 +356,9 @@ impl Session {
 
     /// Prints a warning if the metadata that the command has shown may be outdated.
     pub(super) async fn warn_if_stale(&self) {
+        if self.is_to_controllers() {
+            return;
+        }
         // Apache Kafka and older releases do not support the request.
         if let Ok(Some(reason)) = self.admin.staleness().await {
             let reason = shown(reason);

@@ -1,5 +1,6 @@
 //! The integration tests and the code rules, compiled as one binary.
 
+mod api_versions;
 mod binary;
 mod client_admin;
 mod client_consumer;

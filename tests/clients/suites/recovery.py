@@ -92,6 +92,11 @@ def identity(node: Node) -> tuple[str, str]:
     return admin(node, "brokers cluster-id") + admin(node, f"configs --describe --topic {TOPIC}"), str(re.findall(r"(?i)current.?offset\W+(\d+)", str(offsets)))
 
 
+def producer_id(node: Node, topic: str) -> int:
+    rows = admin(node, f"transactions describe-producers --topic {topic} --partition 0").splitlines()
+    return int(rows[1].split()[0])
+
+
 def prepare(brokers: list[Node]) -> Ledger:
     admin(brokers[0], f"topics --create --topic {TOPIC} --partitions {PARTITIONS} --replication-factor {len(brokers)} --config min.insync.replicas=2")
     ledger = Ledger(brokers)
@@ -128,6 +133,7 @@ ledger.write(600, then=disaster)
 with check("without a confirmation, the command only prints its plan"):
     plan = recover(three)
     has(plan, "Voters:       1, 2, 3", "Make node 3 the only voter", "What may be lost", "Dry run")
+    true("without an in-sync replica" not in plan, f"the survivor is in every ISR: {plan}")
     files = quorum_files(three)
     has(recover(three, "--execute", status=1, stdin="no\n"), "not confirmed")
     true(quorum_files(three) == files, "the log has changed")
@@ -189,7 +195,7 @@ with check("the quorum is recovered from a broker's copy of the metadata"):
     has(recover(controllers[0], "--from", "copy", "--execute", "--force", status=1), "belongs to cluster")
     for node in controllers:
         node.directory.rename(f"{node.directory}.new-cluster")
-    recover(controllers[0], "--from", "copy", "--execute", "--force")
+    has(recover(controllers[0], "--from", "copy", "--execute", "--force"), "without an in-sync replica on this node: 4", "orders-0 [")
     has(recover(newest, "--rejoin=0:1", "--execute", "--force", status=1), "this log is newer")
     for node in brokers:
         recover(node, f"--rejoin={positions[newest]}", "--execute", "--force")
@@ -198,5 +204,39 @@ with check("the quorum is recovered from a broker's copy of the metadata"):
     ledger.write(600)
     ledger.verify()
     equal(identity(brokers[0]), before)
+
+with check("an outdated copy reuses no producer id, and a topic that it lacks can be taken back"):
+    holder = brokers[0]
+    holder.stop()
+    shutil.copytree(holder.directory / "quorum", "outdated/quorum")
+    shutil.copy(holder.directory / "meta.properties", "outdated")
+    start(holder)
+    wait_for_health(holder, 3)
+    admin(holder, f"topics --create --topic late --replica-assignment {holder.number}")
+    milena("produce", "--topic", "late", "--bootstrap-server", holder.broker, stdin="kept\n")
+    lost_id = producer_id(holder, "late")
+    for node in reversed(nodes):
+        node.stop()
+    for node in controllers:
+        node.lose_disk()
+    outdated = position(recover(controllers[1], "--from", "outdated", "--execute", "--force"))
+    for node in brokers:
+        has(recover(node, f"--rejoin={outdated}", "--execute", "--force", status=1), "this log is newer")
+        recover(node, "--rejoin", "--execute", "--force")
+    start(*nodes)
+    wait_for_health(holder, 3)
+    ledger.verify()
+    admin(holder, f"topics --create --topic new --replica-assignment {holder.number}")
+    milena("produce", "--topic", "new", "--bootstrap-server", holder.broker, stdin="x\n")
+    true(producer_id(holder, "new") > lost_id + 1_000_000, "the producer ids were not skipped")
+    holder.stop()
+    shutil.move(holder.directory / "late-0", "late-0")
+    start(holder)
+    admin(holder, f"topics --create --topic late --replica-assignment {holder.number}")
+    holder.stop()
+    shutil.move("late-0", holder.directory)
+    (holder.directory / "late-0/partition.metadata").unlink()
+    start(holder)
+    has(admin(holder, "consume --topic late --partition 0 --offset 0 --max-messages 1"), "kept")
 
 finish()

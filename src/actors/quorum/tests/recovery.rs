@@ -97,39 +97,50 @@ fn an_interrupted_recovery_leaves_the_old_or_the_new_log_and_can_be_repeated() {
         lose_quorum(&mut cluster).await;
         let original = cluster.disk(1);
         let quorum = Path::new("/quorum");
-        let attempt = |disk: Arc<dyn Disk>| {
-            let log = SurvivingLog::read(&disk, root()).ok()??;
-            copy_log(&*disk, root(), &backup_path(&*disk, root()).ok()?).ok()?;
-            log.recover(&disk, root(), BrokerId(1), "").ok()
-        };
+        let log = read(&original);
+        let back_up = |disk: &dyn Disk| copy_log(disk, root(), &backup_path(disk, root())?);
         for steps in 0.. {
             let memory = MemoryDisk::new();
             memory.create_dir_all(quorum).unwrap();
-            for file in original.list(quorum).unwrap() {
+            let files = original.list(quorum).unwrap().into_iter();
+            for file in files.filter(|file| file.name != "reserve") {
                 let path = quorum.join(file.name);
                 let bytes = original.read_file(&path, usize::MAX).unwrap();
                 memory.write_file_atomically(&path, &bytes).unwrap();
             }
             memory.sync_dir(root()).unwrap();
-            let crashing = CrashingDisk::new(memory.clone());
-            crashing.fail_after(steps);
-            let is_complete = attempt(Arc::new(crashing)).is_some();
+            let failing = |steps| -> Arc<dyn Disk> {
+                let disk = CrashingDisk::new(memory.clone());
+                disk.fail_after(steps);
+                Arc::new(disk)
+            };
+            // Each byte is a step, and the copy has many more of them than the recovery.
+            if back_up(&*failing(steps * 11)).is_err() {
+                memory.lose_power(&mut |_, _| 0);
+                back_up(&memory).unwrap();
+            }
+            // Opening the log allocates its reserve, which is not part of the recovery.
+            read(&failing(usize::MAX));
+            let is_complete = log
+                .recover(&failing(steps), root(), BrokerId(1), "")
+                .is_ok();
             memory.lose_power(&mut |_, _| 0);
             let disk: Arc<dyn Disk> = Arc::new(memory);
             if read(&disk).voters.len() == 3 {
                 assert!(!is_complete, "step {steps}");
-                attempt(Arc::clone(&disk)).unwrap();
+                read(&disk).recover(&disk, root(), BrokerId(1), "").unwrap();
             }
-            let log = read(&disk);
-            assert_eq!(log.voters.len(), 1, "step {steps}");
-            assert_eq!(log.image.next_producer_id, RECOVERED_NUMBER);
+            let recovered = read(&disk);
+            assert_eq!(recovered.voters.len(), 1, "step {steps}");
+            assert_eq!(recovered.image.next_producer_id, RECOVERED_NUMBER);
             set_log_aside(&*disk, root(), Path::new("/recovered")).unwrap();
             disk.remove_dir_all(quorum).unwrap();
             disk.rename(Path::new("/quorum.backup.1"), quorum).unwrap();
-            assert_eq!(read(&disk).position, read(&original).position);
+            assert_eq!(read(&disk).position, log.position);
             if is_complete {
                 break;
             }
+            assert!(steps < 2_000, "the recovery does not complete");
         }
     });
 }
