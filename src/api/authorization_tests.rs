@@ -382,6 +382,33 @@ fn assert_refused(fixture: &Fixture) {
 }
 
 #[test]
+fn a_dead_letter_topic_requires_write_on_it() {
+    let fixture = unprivileged();
+    let set = |topic: &str| {
+        let config = message!(incremental_alter_configs_request::AlterableConfig {
+            name: "errors.deadletterqueue.topic.name".into(),
+            value: Some(topic.into()),
+        });
+        let resource = message!(incremental_alter_configs_request::AlterConfigsResource {
+            resource_type: 32,
+            resource_name: "g".into(),
+            configs: vec![config],
+        });
+        let request = message!(IncrementalAlterConfigsRequest {
+            resources: vec![resource]
+        });
+        let response: IncrementalAlterConfigsResponse = fixture.request(1, request);
+        errors(&response)
+    };
+    grant(&fixture, &[(AlterConfigs, G), (Write, Topic("dlq.own"))]);
+    let denied = ErrorCode::TopicAuthorizationFailed.code();
+    assert_eq!(set("dlq.other"), [denied]);
+    assert_eq!(fixture.controller.request_count.get(), 0);
+    assert!(set("dlq.own").is_empty());
+    assert!(set("").is_empty());
+}
+
+#[test]
 fn a_user_without_permissions_is_denied_everything() {
     assert_refused(&unprivileged());
 }

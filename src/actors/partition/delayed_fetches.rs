@@ -89,7 +89,8 @@ impl DelayedFetches {
             if before.segment != after.segment || was_held_back || now.blocks(*reader) {
                 waker.wake();
             } else {
-                waker.add_bytes(bytes);
+                // Records that were in the log when it was opened are not counted in `bytes`.
+                waker.add_bytes(bytes.max(1));
             }
         }
         self.prune_completed();
@@ -143,6 +144,15 @@ mod tests {
             (by_append, fetches.is_empty())
         });
         assert_eq!(woken, [(false, true), (false, true), (true, true)]);
+    }
+
+    #[test]
+    fn a_fetch_is_woken_by_the_commit_of_records_from_before_a_restart() {
+        let (mut fetches, _waiter) = waiting(Reader::Consumer, 1, ends(9, 5, 5));
+        fetches.advance(0, ends(9, 5, 5));
+        assert!(!fetches.is_empty());
+        fetches.advance(0, ends(9, 9, 9));
+        assert!(fetches.is_empty());
     }
 
     #[test]

@@ -21,7 +21,7 @@ use super::messages::{Acknowledge, ShareFailure, ShareRequest, UndoDelivery};
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
 use milena_coordination::share_partition::{
-    AcknowledgeError, RecordCounts, SharePartition, WriteNumber,
+    AcknowledgeError, Checkpoint, RecordCounts, SharePartition, WriteNumber,
 };
 use milena_telemetry::share_metrics::ShareMetrics;
 use milena_wire::model::share::{ShareStateError, StateSummary};
@@ -185,12 +185,9 @@ impl SharePartitionActor {
 
     /// Compares the state with the coordinator's, after a session has added the partition.
     fn verify_state(&mut self, ctx: &mut Context<Self>) {
-        let stored_start = self
-            .partition
-            .as_ref()
-            .and_then(|it| it.stored_start_offset());
-        let (true, false, Some(stored_start)) =
-            (self.needs_verification, self.is_verifying, stored_start)
+        let checkpoint = self.partition.as_ref().and_then(SharePartition::checkpoint);
+        let (true, false, Some(checkpoint)) =
+            (self.needs_verification, self.is_verifying, checkpoint)
         else {
             return;
         };
@@ -208,7 +205,7 @@ impl SharePartitionActor {
         ctx.spawn(summary.into_actor(self).map(move |result, actor, ctx| {
             actor.is_verifying = false;
             match result {
-                Ok(summary) if actor.matches(&summary, stored_start) => {}
+                Ok(summary) if actor.matches(&summary, checkpoint) => {}
                 Ok(_) => actor.stop_fenced(ErrorCode::FencedStateEpoch, ctx),
                 Err(_) => actor.needs_verification = true,
             }
@@ -217,13 +214,18 @@ impl SharePartitionActor {
     }
 
     /// Whether the coordinator still has the state that this actor loaded. A group that was deleted
-    /// and created again can have the same state epoch, so the start offset is compared as well.
-    fn matches(&self, summary: &StateSummary, stored_start: Offset) -> bool {
-        self.partition.as_ref().is_some_and(|partition| {
-            let starts = stored_start..=partition.start_offset();
-            summary.state_epoch == partition.state_epoch()
-                && summary.start_offset.is_some_and(|it| starts.contains(&it))
-        })
+    /// and created again can have the same state epoch, so the progress is compared as well.
+    fn matches(&self, summary: &StateSummary, confirmed: Checkpoint) -> bool {
+        let (Some(partition), Some(start_offset)) = (&self.partition, summary.start_offset) else {
+            return false;
+        };
+        let stored = Checkpoint {
+            start_offset,
+            delivery_complete_count: summary.delivery_complete_count,
+        };
+        summary.state_epoch == partition.state_epoch()
+            && stored >= confirmed
+            && start_offset <= partition.start_offset()
     }
 
     fn write_dead_letters(&mut self, ctx: &mut Context<Self>) {

@@ -18,6 +18,9 @@ use milena_wire::protocol::fetch::AbortedTransaction;
 
 /// How long a share-partition waits for a download before it reads again.
 const DOWNLOAD_WAIT: Duration = Duration::from_secs(10);
+/// How long a share-partition waits for appends before it reads again. The partition's byte count
+/// is an estimate, and a wait outlives the requests, whose timeouts would otherwise end it.
+const APPEND_WAIT: Duration = Duration::from_secs(5);
 
 /// The parameters of a read.
 #[derive(Debug, Clone, Copy)]
@@ -77,7 +80,9 @@ pub(super) async fn read(
     }
     let plan = &planned.plan;
     if plan.is_empty() || plan.available() < read.bytes_min && !plan.is_complete() {
-        let appended = async move { appends.woken().await };
+        let appended = async move {
+            let _ = tokio::time::timeout(APPEND_WAIT, appends.woken()).await;
+        };
         return Ok(Found::NothingUntil(Box::pin(appended)));
     }
     warm_up(planned).await

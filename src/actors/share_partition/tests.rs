@@ -276,6 +276,18 @@ async fn a_new_session_sees_an_altered_offset() {
 }
 
 #[actix::test]
+async fn a_recreated_group_does_not_inherit_acceptances() {
+    let fixture = ShareFixture::start(&["one", "two"]).await;
+    fixture.fetch("a").ranges().await;
+    fixture.acknowledge("a", &[RELEASE, ACCEPT]).await.unwrap();
+    // The new state has the same epoch and the same start offset.
+    fixture.state.delete(fixture.key()).await.unwrap();
+    fixture.initialize(1, 0).await;
+    fixture.send(ShareRequest::Attach);
+    assert_eq!(fixture.fetch("b").ranges().await, [(0, 2, 1)]);
+}
+
+#[actix::test]
 async fn an_acknowledgement_for_a_replaced_state_fails() {
     let fixture = ShareFixture::start(&["one"]).await;
     fixture.fetch("a").ranges().await;

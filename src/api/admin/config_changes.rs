@@ -20,6 +20,7 @@ use milena_wire::model::ErrorCode;
 use milena_wire::protocol::messages::StrBytes;
 
 const ROOT_LOGGER: &str = "root";
+const DEAD_LETTER_TOPIC_KEY: &str = "errors.deadletterqueue.topic.name";
 
 /// An unvalidated change to one key.
 #[derive(Debug)]
@@ -114,6 +115,7 @@ fn validate(
     }
     let operations = operations(&resource.configs)?;
     match resource_type {
+        ResourceType::Group => check_dead_letter_topic(&operations, context)?,
         ResourceType::BrokerLogger => {
             own_broker_id(gateway, name, "Node", |me, id| {
                 format!("Unexpected node id. Expected {me}, but received {id}")
@@ -203,6 +205,30 @@ fn check_access(
     } else {
         Err(refusal.into())
     }
+}
+
+/// Requires Write on a group's new dead-letter topic, because the brokers write to it with their own
+/// permissions.
+fn check_dead_letter_topic(
+    operations: &[ConfigOperation],
+    context: &RequestContext,
+) -> Result<(), ApiError> {
+    let may_write = |topic| {
+        let topic = request_context::Resource::Topic(topic);
+        authorize(context, request_context::Operation::Write, topic)
+    };
+    let is_allowed = operations
+        .iter()
+        .filter(|it| it.key == DEAD_LETTER_TOPIC_KEY && it.operation != Operation::Delete)
+        .filter_map(|it| it.value.as_deref().map(str::trim))
+        .all(|topic| topic.is_empty() || may_write(topic));
+    if is_allowed {
+        return Ok(());
+    }
+    Err(ApiError::new(
+        ErrorCode::TopicAuthorizationFailed,
+        format!("Setting {DEAD_LETTER_TOPIC_KEY} requires Write on that topic."),
+    ))
 }
 
 fn operations(configs: &[RequestedConfig]) -> Result<Vec<ConfigOperation>, ApiError> {

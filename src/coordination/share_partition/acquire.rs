@@ -105,7 +105,7 @@ impl SharePartition {
     }
 
     fn is_delivering(&self) -> bool {
-        self.stored_start.is_some() && !self.has_failed_write
+        self.checkpoint.is_some() && !self.has_failed_write
     }
 
     /// Returns the number of records that may enter the window.

@@ -29,6 +29,7 @@ pub use self::acquire::{AcquireMode, AcquireRequest, LogBatch};
 use self::window::{Durability, State, Status, Window, count};
 use milena_wire::model::share::{DeliveryState, ShareState, StateBatch, StateWrite};
 use milena_wire::model::{LeaderEpoch, Moment, Offset};
+use milena_wire::protocol::share_group_state::UNKNOWN_COUNT;
 
 /// The settings of a group that its share-partitions apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,6 +78,14 @@ pub struct RecordCounts {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriteNumber(u64);
 
+/// How far a share-partition has progressed. Within a state epoch, it never decreases.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Checkpoint {
+    pub start_offset: Offset,
+    /// The number of finished records from the start offset on, or -1 if it is unknown.
+    pub delivery_complete_count: i32,
+}
+
 /// The delivery state of the records of one share-partition, during one leader epoch.
 #[derive(Debug, Clone)]
 pub struct SharePartition {
@@ -88,13 +97,13 @@ pub struct SharePartition {
     next_expiry: Option<Moment>,
     /// Whether something has changed since the latest write was planned.
     has_changes: bool,
-    /// The start offset in the write that is in flight.
-    writing: Option<Offset>,
+    /// The progress in the write that is in flight.
+    writing: Option<Checkpoint>,
     /// The latest write that was planned.
     planned: WriteNumber,
     /// The latest write that succeeded.
     stored: WriteNumber,
-    stored_start: Option<Offset>,
+    checkpoint: Option<Checkpoint>,
     has_failed_write: bool,
     counts: RecordCounts,
 }
@@ -124,7 +133,10 @@ impl SharePartition {
             writing: None,
             planned: WriteNumber(0),
             stored: WriteNumber(0),
-            stored_start: state.start_offset,
+            checkpoint: state.start_offset.map(|start_offset| Checkpoint {
+                start_offset,
+                delivery_complete_count: UNKNOWN_COUNT,
+            }),
             has_failed_write: false,
             counts: RecordCounts::default(),
         }
@@ -149,9 +161,9 @@ impl SharePartition {
         self.window.end()
     }
 
-    /// The latest start offset that the share coordinator has confirmed.
-    pub fn stored_start_offset(&self) -> Option<Offset> {
-        self.stored_start
+    /// The latest progress that the share coordinator has confirmed.
+    pub fn checkpoint(&self) -> Option<Checkpoint> {
+        self.checkpoint
     }
 
     /// Returns the counts since the previous call.
@@ -252,25 +264,29 @@ impl SharePartition {
         }
         self.replace_durability(Durability::Changed, Durability::Writing);
         self.has_changes = false;
-        self.writing = Some(self.window.start());
+        let checkpoint = Checkpoint {
+            start_offset: self.window.start(),
+            delivery_complete_count: i32::try_from(finished).unwrap_or(i32::MAX),
+        };
+        self.writing = Some(checkpoint);
         self.planned.0 += 1;
         Some(StateWrite {
             state_epoch: self.state_epoch,
             leader_epoch: self.leader_epoch,
-            start_offset: self.writing,
-            delivery_complete_count: i32::try_from(finished).unwrap_or(i32::MAX),
+            start_offset: Some(checkpoint.start_offset),
+            delivery_complete_count: checkpoint.delivery_complete_count,
             batches,
         })
     }
 
     /// Completes the write in flight. If it is not known to be stored, the next write repeats it.
     pub fn handle_write_result(&mut self, is_stored: bool) {
-        let start = self.writing.take();
-        debug_assert!(start.is_some());
+        let checkpoint = self.writing.take();
+        debug_assert!(checkpoint.is_some());
         self.has_failed_write = !is_stored;
         if is_stored {
             self.stored = self.planned;
-            self.stored_start = start;
+            self.checkpoint = checkpoint;
             self.replace_durability(Durability::Writing, Durability::Stored);
         } else {
             self.has_changes = true;
