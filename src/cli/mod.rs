@@ -42,6 +42,7 @@ mod selection;
 mod serve;
 mod service;
 mod session;
+mod share_consume;
 mod shell;
 mod signals;
 mod sources;
@@ -123,6 +124,8 @@ enum Command {
     Produce(Box<produce::ProduceArguments>),
     /// Consume records and print them to standard output.
     Consume(Box<consume::ConsumeArguments>),
+    /// Consume records as a member of a share group, and print them to standard output.
+    ShareConsume(Box<share_consume::ShareConsumeArguments>),
     /// Balance replicas, bytes and leaders over the brokers and racks, with few moves.
     ///
     /// Prints the plan, and executes it with --execute or after asking on a terminal. The controller
@@ -338,6 +341,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Some(Command::Perf { action }) => perf::run(&action),
         Some(Command::VerifiableProducer(arguments)) => verifiable::producer::run(&arguments),
         Some(Command::Consume(arguments)) => consume::run(&arguments),
+        Some(Command::ShareConsume(arguments)) => share_consume::run(&arguments),
         Some(Command::Balance(arguments)) => balance::run(&arguments),
         Some(Command::Replicate(arguments)) => balance::replicate(&arguments),
         Some(Command::Reassign(arguments)) => reassign::run(&arguments),

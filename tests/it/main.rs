@@ -5,6 +5,7 @@ mod binary;
 mod client_admin;
 mod client_consumer;
 mod client_producer;
+mod client_share_consumer;
 mod client_transactions;
 mod cluster;
 mod code_rules;

@@ -20,7 +20,7 @@ type Internal = (InternalTopic, &'static [i16]);
 
 /// The output format for records.
 #[derive(Debug, Clone)]
-pub(super) struct Formatter {
+pub(in crate::cli) struct Formatter {
     prints: Prints,
     internal: Option<Internal>,
     /// The format string, which replaces the `print.*` properties.
@@ -42,6 +42,7 @@ struct Prints {
     timestamp: bool,
     partition: bool,
     offset: bool,
+    delivery: bool,
     epoch: bool,
     headers: bool,
     key: bool,
@@ -56,6 +57,7 @@ impl Formatter {
                 timestamp: false,
                 partition: false,
                 offset: false,
+                delivery: false,
                 epoch: false,
                 headers: false,
                 key: false,
@@ -112,6 +114,7 @@ impl Formatter {
             "print.timestamp" => self.prints.timestamp = is_true,
             "print.partition" => self.prints.partition = is_true,
             "print.offset" => self.prints.offset = is_true,
+            "print.delivery" => self.prints.delivery = is_true,
             "print.epoch" => self.prints.epoch = is_true,
             "print.headers" => self.prints.headers = is_true,
             "print.key" => self.prints.key = is_true,
@@ -124,7 +127,7 @@ impl Formatter {
             "value.deserializer" => self.value = deserializer(value)?,
             _ => {
                 return Err(format!(
-                    "unknown --formatter-property {key}: expected print.key, print.value, print.timestamp, print.partition, print.offset, print.epoch, print.headers, key.separator, line.separator, headers.separator, null.literal, key.deserializer or value.deserializer"
+                    "unknown --formatter-property {key}: expected print.key, print.value, print.timestamp, print.partition, print.offset, print.delivery, print.epoch, print.headers, key.separator, line.separator, headers.separator, null.literal, key.deserializer or value.deserializer"
                 ));
             }
         }
@@ -132,6 +135,16 @@ impl Formatter {
     }
 
     pub(super) fn write(&self, record: &ConsumerRecord, to: &mut impl Write) -> io::Result<()> {
+        self.write_delivery(record, None, to)
+    }
+
+    /// Writes a record that has a delivery count if it is from a share group.
+    pub(in crate::cli) fn write_delivery(
+        &self,
+        record: &ConsumerRecord,
+        delivery_count: Option<i16>,
+        to: &mut impl Write,
+    ) -> io::Result<()> {
         if let Some(internal) = self.internal {
             return decoded(internal, record).map_or(Ok(()), |line| writeln!(to, "{line}"));
         }
@@ -163,6 +176,10 @@ impl Formatter {
         }
         if prints.offset {
             field(to, format!("Offset:{}", record.offset).as_bytes())?;
+        }
+        if prints.delivery {
+            let count = delivery_count.map_or("NOT_PRESENT".to_owned(), |count| count.to_string());
+            field(to, format!("Delivery:{count}").as_bytes())?;
         }
         if prints.epoch {
             let epoch = match record.leader_epoch {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use clap::Args;
 
 use self::bounds::{END_CHECK_INTERVAL, Ends};
-use self::format::Formatter;
+pub(super) use self::format::Formatter;
 use super::selection::{missing, select};
 use super::session::{self, Done, Failure, Session, SessionArguments, properties_of};
 use super::signals::StopSignals;
@@ -68,10 +68,6 @@ pub(super) struct ConsumeArguments {
     /// Exit at the current end of the partitions. Without another start, implies --from-beginning
     #[arg(long)]
     until_end: bool,
-    /// Print each record with a format string, such as '%o %k %s\n': %t topic, %p partition, %o
-    /// offset, %k key, %s value, %K and %S their lengths, %h headers, %T timestamp, %d date
-    #[arg(long, value_name = "FORMAT", conflicts_with = "formatter")]
-    format: Option<String>,
     /// Exit after this many records
     #[arg(long, value_name = "COUNT")]
     max_messages: Option<u64>,
@@ -82,6 +78,22 @@ pub(super) struct ConsumeArguments {
     /// read_uncommitted]
     #[arg(long, value_name = "LEVEL")]
     isolation_level: Option<String>,
+    #[command(flatten)]
+    formatting: FormatterArguments,
+    /// Skip corrupt records and keep polling after other errors, instead of exiting
+    #[arg(long)]
+    skip_message_on_error: bool,
+    #[command(flatten)]
+    session: SessionArguments,
+}
+
+/// The options that select how records are printed.
+#[derive(Debug, Args)]
+pub(super) struct FormatterArguments {
+    /// Print each record with a format string, such as '%o %k %s\n': %t topic, %p partition, %o
+    /// offset, %k key, %s value, %K and %S their lengths, %h headers, %T timestamp, %d date
+    #[arg(long, value_name = "FORMAT", conflicts_with = "formatter")]
+    format: Option<String>,
     /// Record formatter: Default or, for internal topics, Offsets, GroupMetadata, ConsumerGroup or
     /// TransactionLog. Kafka's class names are accepted too
     #[arg(long, value_name = "CLASS", default_value = "Default")]
@@ -99,17 +111,37 @@ pub(super) struct ConsumeArguments {
     /// Value deserializer: String, Short, Integer, Long, Float or Double
     #[arg(long, value_name = "CLASS")]
     value_deserializer: Option<String>,
-    /// Skip corrupt records and keep polling after other errors, instead of exiting
-    #[arg(long)]
-    skip_message_on_error: bool,
-    #[command(flatten)]
-    session: SessionArguments,
+}
+
+impl FormatterArguments {
+    pub(super) fn formatter(&self, session: &Session) -> Result<Formatter, String> {
+        let file = self.formatter_config.as_deref();
+        let mut formatter = Formatter::new(&properties_of(file, &self.formatter_property)?)?;
+        for (key, class) in [
+            ("key.deserializer", &self.key_deserializer),
+            ("value.deserializer", &self.value_deserializer),
+        ] {
+            if let Some(class) = class {
+                formatter.set(key, class)?;
+            }
+        }
+        formatter.emulate(&self.formatter)?;
+        if let Some(format) = &self.format {
+            if session.is_json() {
+                return Err("--format cannot be combined with --output json".to_owned());
+            }
+            formatter.set_template(format)?;
+        }
+        formatter.is_terminal = std::io::stdout().is_terminal();
+        formatter.is_json = session.is_json();
+        Ok(formatter)
+    }
 }
 
 /// Runs `milena consume`.
 pub(super) fn run(arguments: &ConsumeArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
-        let formatter = arguments.formatter(session)?;
+        let formatter = arguments.formatting.formatter(session)?;
         // With an explicit start, no group's offsets are changed, even if the config file sets
         // `group.id`.
         let has_start =
@@ -138,29 +170,6 @@ pub(super) fn run(arguments: &ConsumeArguments) -> ExitCode {
 }
 
 impl ConsumeArguments {
-    fn formatter(&self, session: &Session) -> Result<Formatter, String> {
-        let file = self.formatter_config.as_deref();
-        let mut formatter = Formatter::new(&properties_of(file, &self.formatter_property)?)?;
-        for (key, class) in [
-            ("key.deserializer", &self.key_deserializer),
-            ("value.deserializer", &self.value_deserializer),
-        ] {
-            if let Some(class) = class {
-                formatter.set(key, class)?;
-            }
-        }
-        formatter.emulate(&self.formatter)?;
-        if let Some(format) = &self.format {
-            if session.is_json() {
-                return Err("--format cannot be combined with --output json".to_owned());
-            }
-            formatter.set_template(format)?;
-        }
-        formatter.is_terminal = std::io::stdout().is_terminal();
-        formatter.is_json = session.is_json();
-        Ok(formatter)
-    }
-
     /// Returns the consumer settings that the options imply. Other keys come from
     /// `--command-config`.
     fn settings(&self, has_group: bool) -> Vec<(&'static str, &str)> {
@@ -360,7 +369,7 @@ impl Reader<'_> {
 }
 
 /// Returns whether standard output is still open. A closed pipe (`| head`) is not an error.
-fn is_still_open(written: std::io::Result<()>) -> Result<bool, String> {
+pub(super) fn is_still_open(written: std::io::Result<()>) -> Result<bool, String> {
     match written {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(false),

@@ -28,7 +28,7 @@ use milena_wire::protocol::messages::{
     RemoveRaftVoterRequest,
 };
 
-const TOPICS: [&str; 8] = [
+const TOPICS: [&str; 9] = [
     "kept",
     "latest",
     "passing",
@@ -37,6 +37,7 @@ const TOPICS: [&str; 8] = [
     "moves",
     "__consumer_offsets",
     "__transaction_state",
+    "__share_group_state",
 ];
 const PARTITIONS: u64 = 3;
 const MIN_ISR: &str = "min.insync.replicas";

@@ -22,8 +22,8 @@ use milena_wire::protocol::messages::produce_request::{PartitionProduceData, Top
 use milena_wire::protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, FetchRequest,
     FindCoordinatorRequest, InitProducerIdRequest, OffsetCommitRequest, OffsetFetchRequest,
-    ProduceRequest, RequestResponsePair, StreamsGroupHeartbeatRequest,
-    StreamsGroupHeartbeatResponse, wire_uuid,
+    ProduceRequest, RequestResponsePair, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, wire_uuid,
 };
 use milena_wire::record::{BatchBuilder, Scratch, batches, records, verify_crc};
 
@@ -80,6 +80,14 @@ impl Client {
     {
         let target = Target::Partition(topic, partition);
         self.0.send_to(&target, request).await
+    }
+
+    /// Returns the epoch of the leader that receives the partition's next request.
+    pub(super) async fn leader_epoch(
+        &self,
+        (topic, partition): (&'static str, i32),
+    ) -> Result<i32, CallError> {
+        self.0.epoch(&Target::Partition(topic, partition)).await
     }
 
     /// Invalidates the cached leader of a partition unless `error` is NONE.
@@ -265,6 +273,17 @@ impl Client {
             topic_partitions: owned,
         });
         let target = Target::Group(group.to_owned());
+        let response = self.0.send_to(&target, request).await?;
+        self.invalidate_on_error(&target, response.error_code);
+        Ok(response)
+    }
+
+    /// Sends ShareGroupHeartbeat to the group's coordinator.
+    pub(super) async fn share_heartbeat(
+        &self,
+        request: ShareGroupHeartbeatRequest,
+    ) -> Result<ShareGroupHeartbeatResponse, CallError> {
+        let target = Target::Group(request.group_id.to_string());
         let response = self.0.send_to(&target, request).await?;
         self.invalidate_on_error(&target, response.error_code);
         Ok(response)

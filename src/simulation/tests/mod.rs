@@ -26,6 +26,7 @@ mod membership;
 mod nemesis;
 mod plan;
 mod producers;
+mod queue_history;
 mod reach;
 mod reassignment;
 mod rebalancing;
@@ -33,6 +34,8 @@ mod replicas;
 mod routing;
 mod scenario;
 mod seeds;
+mod share_state;
+mod share_workload;
 mod stale_names;
 mod streams_workload;
 mod throttling;
@@ -49,7 +52,7 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::PathBuf;
 
-use self::plan::Plan;
+use self::plan::{Plan, Workload};
 use self::seeds::{env_number, try_seeds};
 use super::*;
 use crate::broker::ProducerRecord;
@@ -164,6 +167,12 @@ fn a_broker_keeps_acknowledged_records_under_faults() {
 #[test]
 fn a_cluster_keeps_acknowledged_records_under_faults() {
     try_seeds(Plan::for_cluster, 4, CLUSTER_MINUTES);
+}
+
+#[test]
+fn a_share_group_keeps_queue_semantics_under_faults() {
+    let plan = |simulation: &Simulation| Plan::for_cluster(simulation).with(Workload::ShareGroup);
+    try_seeds(plan, 2, CLUSTER_MINUTES);
 }
 
 #[test]

@@ -33,6 +33,8 @@ const COMMON: &[Setting] = &[
     ("log.segment.delete.delay.ms", "10000"),
     ("offsets.topic.num.partitions", "3"),
     ("transaction.state.log.num.partitions", "3"),
+    ("share.coordinator.state.topic.num.partitions", "3"),
+    ("milena.share.state.prune.interval.ms", "10000"),
     ("group.initial.rebalance.delay.ms", "0"),
 ];
 
@@ -40,6 +42,8 @@ const REPLICATED: &[Setting] = &[
     ("offsets.topic.replication.factor", "3"),
     ("transaction.state.log.replication.factor", "3"),
     ("transaction.state.log.min.isr", "2"),
+    ("share.coordinator.state.topic.replication.factor", "3"),
+    ("share.coordinator.state.topic.min.isr", "2"),
     ("min.insync.replicas", "2"),
     ("controller.listener.names", "CONTROLLER"),
 ];
@@ -58,6 +62,10 @@ const UNUSUAL: &[Setting] = &[
     ("milena.scrub.interval.ms", "60000"),
     ("offsets.load.buffer.size", "1000"),
     ("transaction.state.log.load.buffer.size", "1000"),
+    (
+        "share.coordinator.snapshot.update.records.per.snapshot",
+        "3",
+    ),
     ("max.incremental.fetch.session.cache.slots", "1"),
     ("replica.fetch.max.bytes", "2000"),
     ("replica.fetch.response.max.bytes", "3000"),
@@ -88,6 +96,7 @@ pub(super) enum Workload {
     ConsumerGroup,
     /// Only in the plans of its own test.
     StreamsGroup,
+    ShareGroup,
     DeleteRecords,
     TopicChurn,
     ConfigAppends,
@@ -109,6 +118,7 @@ pub(super) enum Workload {
 const SINGLE_BROKER_WORKLOADS: &[Workload] = &[
     Workload::CompactionAndRetention,
     Workload::ConsumerGroup,
+    Workload::ShareGroup,
     Workload::DeleteRecords,
     Workload::TopicChurn,
     Workload::ConfigAppends,
@@ -196,6 +206,12 @@ impl Plan {
     /// Replaces the plan's workloads with one.
     pub(super) fn with_only(mut self, workload: Workload) -> Plan {
         self.workloads = vec![workload];
+        self
+    }
+
+    /// Adds a workload that is safe under all faults.
+    pub(super) fn with(mut self, workload: Workload) -> Plan {
+        self.workloads.push(workload);
         self
     }
 

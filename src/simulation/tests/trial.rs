@@ -20,6 +20,7 @@ use super::plan::{Layout, Plan, Workload, choose, host};
 use super::producers::{produce, produce_at_risk, produce_keys};
 use super::reach::ReachReport;
 use super::rebalancing::rebalance;
+use super::share_workload::{QueueHistory, configure_share_group, work_in_share_group};
 use super::streams_workload::{StreamsMembers, THREADS, run_stream_thread};
 use super::tiering::{enable_tiering, reread};
 use super::topic_churn::churn_topic;
@@ -71,6 +72,7 @@ pub(super) struct Trial {
     pub(super) passed: RefCell<Vec<(Timestamp, u64)>>,
     pub(super) commits: Commits,
     pub(super) streams: StreamsMembers,
+    pub(super) queue: QueueHistory,
     pub(super) trimmed: ExpectedTrimmed,
     pub(super) list: AppendHistory,
     pub(super) cluster: Rc<ClusterState>,
@@ -346,6 +348,7 @@ async fn run_plan(simulation: Simulation, plan: Plan, duration: Duration) -> Tri
         passed: RefCell::default(),
         commits: Commits::default(),
         streams: StreamsMembers::default(),
+        queue: QueueHistory::default(),
         trimmed: ExpectedTrimmed::default(),
         list: AppendHistory::default(),
         cluster: Rc::clone(&machines.state),
@@ -357,6 +360,9 @@ async fn run_plan(simulation: Simulation, plan: Plan, duration: Duration) -> Tri
     }
     if trial.plan.is_tiered() {
         enable_tiering(machines.first()).await;
+    }
+    if trial.plan.has(Workload::ShareGroup) {
+        configure_share_group(&trial).await;
     }
     let workloads = start_workloads(&trial);
     machines.run_faults(duration).await;
@@ -400,6 +406,9 @@ async fn verify(trial: &Trial) {
     }
     trial.trimmed.verify(trial).await;
     trial.list.verify(trial).await;
+    if trial.plan.has(Workload::ShareGroup) {
+        trial.queue.verify(trial).await;
+    }
     let anomalies = violations(&trial.history.borrow());
     let first = &anomalies[..anomalies.len().min(20)];
     assert!(
@@ -447,6 +456,11 @@ fn start_workloads(trial: &Rc<Trial>) -> Vec<JoinHandle<()>> {
     for thread in instances(Workload::StreamsGroup, THREADS) {
         tasks.push(spawn(trial, async move |trial| {
             run_stream_thread(trial, thread).await;
+        }));
+    }
+    for number in instances(Workload::ShareGroup, 4) {
+        tasks.push(spawn(trial, async move |trial| {
+            work_in_share_group(trial, &format!("worker-{number}")).await;
         }));
     }
     for number in instances(Workload::ConfigAppends, trial.plan.brokers()) {

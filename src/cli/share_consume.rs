@@ -1,0 +1,129 @@
+//! `milena share-consume`, the equivalent of `kafka-console-share-consumer.sh`: prints the records
+//! that it acquires as a member of a share group.
+//!
+//! Invariant: a record is acknowledged only after it has been flushed to standard output.
+
+use std::io::{BufWriter, Write as _};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+
+use super::consume::{Formatter, FormatterArguments, is_still_open};
+use super::session::{self, Done, Failure, Session, SessionArguments};
+use super::signals::StopSignals;
+use milena_client::{AcknowledgeType, ShareConsumer, ShareRecord};
+
+/// The group without `--group` or `group.id`, as in Kafka.
+const DEFAULT_GROUP: &str = "console-share-consumer";
+/// The poll timeout without `--timeout-ms`. The command polls again when it expires.
+const POLL: Duration = Duration::from_secs(60);
+
+/// The arguments of `milena share-consume`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "A new group starts at the end of the topic. To start at its beginning, first run:\n  milena configs --group ID --add-config share.auto.offset.reset=earliest"
+)]
+pub(super) struct ShareConsumeArguments {
+    /// Topic to consume
+    #[arg(long, value_name = "NAME")]
+    topic: String,
+    /// Share group to join [default: console-share-consumer]
+    #[arg(long, value_name = "ID")]
+    group: Option<String>,
+    /// Release the records for another delivery, instead of accepting them
+    #[arg(long, conflicts_with = "reject")]
+    release: bool,
+    /// Reject the records, instead of accepting them
+    #[arg(long)]
+    reject: bool,
+    /// Exit after this many records
+    #[arg(long, value_name = "COUNT")]
+    max_messages: Option<usize>,
+    /// Exit if no record arrives within this many milliseconds
+    #[arg(long, value_name = "MS")]
+    timeout_ms: Option<u64>,
+    #[command(flatten)]
+    formatting: FormatterArguments,
+    #[command(flatten)]
+    session: SessionArguments,
+}
+
+/// Runs `milena share-consume`.
+pub(super) fn run(arguments: &ShareConsumeArguments) -> ExitCode {
+    session::run(&arguments.session, &[], async |session| {
+        let formatter = arguments.formatting.formatter(session)?;
+        let consumer = arguments.consumer(session)?;
+        consumer.subscribe([&arguments.topic]).await?;
+        let mut signals = StopSignals::listen()
+            .map_err(|error| format!("cannot install signal handlers: {error}"))?;
+        let mut count = 0;
+        let result = tokio::select! {
+            biased;
+            (_, status) = signals.next() => Err(Failure::stopped(status)),
+            result = arguments.print_all(&consumer, &formatter, &mut count) => result,
+        };
+        // Closing acknowledges the printed records and releases the others.
+        let closed = consumer.close().await;
+        session.note(&format!("Processed a total of {count} messages"));
+        result?;
+        Ok(closed?)
+    })
+}
+
+impl ShareConsumeArguments {
+    fn consumer(&self, session: &Session) -> Result<ShareConsumer, Failure> {
+        let mut builder = session
+            .client
+            .share_consumer_builder()
+            .set("share.acknowledgement.mode", "explicit");
+        let default = (!session.has_setting("group.id")).then_some(DEFAULT_GROUP);
+        if let Some(group) = self.group.as_deref().or(default) {
+            builder = builder.group_id(group);
+        }
+        // Records that are acquired but not printed would use up one of their deliveries.
+        if let Some(count @ 1..=500) = self.max_messages {
+            builder = builder
+                .set("share.acquire.mode", "record_limit")
+                .max_poll_records(count);
+        }
+        Ok(builder.build()?)
+    }
+
+    async fn print_all(
+        &self,
+        consumer: &ShareConsumer,
+        formatter: &Formatter,
+        count: &mut usize,
+    ) -> Done {
+        let timeout = self.timeout_ms.map(Duration::from_millis);
+        let count_max = self.max_messages.unwrap_or(usize::MAX);
+        let acknowledgement = match (self.release, self.reject) {
+            (true, _) => AcknowledgeType::Release,
+            (_, true) => AcknowledgeType::Reject,
+            _ => AcknowledgeType::Accept,
+        };
+        while *count < count_max {
+            let mut records = consumer.poll(timeout.unwrap_or(POLL)).await?;
+            records.truncate(count_max - *count);
+            if records.is_empty() && timeout.is_some()
+                || !is_still_open(print(formatter, &records))?
+            {
+                break;
+            }
+            for record in &records {
+                consumer.acknowledge(record, acknowledgement)?;
+            }
+            *count += records.len();
+        }
+        Ok(())
+    }
+}
+
+fn print(formatter: &Formatter, records: &[ShareRecord]) -> std::io::Result<()> {
+    let mut output = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
+    for record in records {
+        formatter.write_delivery(record, Some(record.delivery_count), &mut output)?;
+    }
+    output.flush()
+}
