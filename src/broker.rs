@@ -97,10 +97,9 @@ use tokio::sync::{mpsc, watch};
 
 use crate::config::ServerConfig;
 use milena_actors::cleaner::StopCleaning;
-use milena_actors::partition::isr_changes::{AlterIsr, send_isr_changes};
 use milena_actors::partition::opener::PartitionOpener;
 use milena_actors::partition::settings::SettingsSource;
-use milena_actors::quorum::metadata::{MetadataActor, MetadataChanged, TakeDeletedTopics};
+use milena_actors::quorum::metadata::{MetadataActor, TakeDeletedTopics};
 use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
 use milena_actors::runtime::placement::Placement;
 use milena_api::authorization::Authorization;
@@ -109,7 +108,6 @@ use milena_api::throttling::ConnectionRateLimiter;
 use milena_metadata::Image;
 use milena_net::listener::Listener;
 use milena_net::{Network, Shutdown};
-use milena_wire::model::Uuid;
 
 pub use crate::embedding::{
     AddListenerError, AppendError, BrokerHandle, ConfigEntry, ConnectError, CreateTopicError,
@@ -239,10 +237,8 @@ impl Broker {
             fatal_tx.clone(),
             &fatal_panic,
         );
-        let parts = MetadataListeners::start(&config, &environment, &world, &disks, threads.list());
-        let stages = [vec![services.stage()], parts.stages].concat();
-        let incarnation = parts.incarnation;
-        let metadata = start_metadata(&image, stages, &fatal_panic, &config, incarnation, &world);
+        let mut parts = MetadataListeners::start(&config, &environment, &world, &disks, &threads);
+        let metadata = start_metadata(&image, &mut parts, &services, &fatal_panic, &config, &world);
         let quorum = Quorum::start(
             &config,
             &environment,
@@ -257,11 +253,9 @@ impl Broker {
         let quorum = quorum.inspect_err(|_| parts.cleaner.do_send(StopCleaning))?;
         quorum.begin_with(&world.first_records).await?;
         services.connect(&quorum, &parts.router);
-        tiering::connect(&quorum, &parts.opening);
-        forward_isr_changes(&quorum, &parts.opening, parts.isr_wanted);
-        actix_rt::spawn(parts.share_state_topic.run(quorum.controller.downgrade()));
+        parts.controller_tasks.start(&quorum, &parts.opening);
         let mut running = Running {
-            registration: startup::registration(&config, incarnation, &disks, &bound),
+            registration: startup::registration(&config, parts.incarnation, &disks, &bound),
             image,
             authorization,
             client_metrics: Arc::new(ClientMetrics::new(&config.tables(), world.clock)),
@@ -332,37 +326,26 @@ fn authorization(
 /// registered.
 fn start_metadata(
     image: &Arc<ArcSwap<Image>>,
-    stages: Vec<Vec<Recipient<MetadataChanged>>>,
+    listeners: &mut MetadataListeners,
+    services: &DirectoryServices,
     on_panic: &OnPanic,
     config: &ServerConfig,
-    incarnation: Uuid,
     world: &World,
 ) -> Addr<MetadataActor> {
+    let stages = [
+        vec![services.stage()],
+        std::mem::take(&mut listeners.stages),
+    ]
+    .concat();
     let watch = PanicWatch::new("metadata", Arc::clone(on_panic));
     let metadata = MetadataActor::new(Arc::clone(image), stages, watch);
     if !config.is_broker() {
         return metadata.start();
     }
     metadata
-        .after_registration(config.node.id, incarnation)
+        .after_registration(config.node.id, listeners.incarnation)
         .with_partition_history(world.clock)
         .start()
-}
-
-/// Spawns the task that sends the leaders' ISR changes to the controller.
-fn forward_isr_changes(
-    quorum: &Quorum,
-    opening: &PartitionOpener,
-    wanted: mpsc::UnboundedReceiver<AlterIsr>,
-) {
-    let controller = quorum.controller.downgrade();
-    let latest_image = Arc::clone(&opening.latest_image);
-    actix_rt::spawn(send_isr_changes(
-        opening.broker,
-        latest_image,
-        controller,
-        wanted,
-    ));
 }
 
 /// Starts one connection acceptor per data thread.

@@ -175,24 +175,8 @@ pub(super) struct ConnectionAcceptor {
 impl ConnectionAcceptor {
     pub(super) fn new(parts: AcceptorParts) -> ConnectionAcceptor {
         let authenticators = authenticators(&parts);
-        let random = Arc::clone(&parts.random);
-        let random_u32 = move || {
-            let bytes = random();
-            u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
-        };
+        let data = data_path(&parts);
         let lease = Arc::clone(parts.router.lease());
-        let data = DataPath::new(
-            parts.router,
-            parts.clock,
-            parts.limits,
-            parts.settings,
-            FetchSessions::new(
-                parts.sessions_max,
-                SESSION_PARTITIONS_MAX,
-                parts.metrics.fetch_sessions.clone(),
-            ),
-            Box::new(random_u32),
-        );
         let groups = Groups {
             router: parts.groups,
             lease: Arc::clone(&lease),
@@ -257,6 +241,27 @@ impl GatewaySource for AcceptorParts {
     fn gateway(&self) -> Rc<Gateway> {
         ConnectionAcceptor::new(self.clone()).gateway
     }
+}
+
+/// Creates the state of one arbiter's data handlers.
+fn data_path(parts: &AcceptorParts) -> DataPath {
+    let random = Arc::clone(&parts.random);
+    let random_u32 = move || {
+        let bytes = random();
+        u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
+    };
+    DataPath::new(
+        parts.router.clone(),
+        parts.clock,
+        parts.limits,
+        Arc::clone(&parts.settings),
+        FetchSessions::new(
+            parts.sessions_max,
+            SESSION_PARTITIONS_MAX,
+            parts.metrics.fetch_sessions.clone(),
+        ),
+        Box::new(random_u32),
+    )
 }
 
 /// Creates an authenticator for each SASL listener.
