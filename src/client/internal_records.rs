@@ -6,6 +6,7 @@
 
 use serde_json::{Value, json};
 
+use super::streams_records::of_streams_group;
 use milena_security::sasl::encode_base64;
 use milena_wire::protocol::consumer_offsets::share::{
     ShareRecord, StatePartitionsValue, StateTopics,
@@ -62,7 +63,7 @@ impl InternalTopic {
                     .map(|record| match record? {
                         GroupRecord::Base(record) => Some(of_group(record, fields)),
                         GroupRecord::Share(record) => Some(of_share_group(record)),
-                        GroupRecord::Streams(_) => None,
+                        GroupRecord::Streams(record) => Some(of_streams_group(record)),
                     })
             }
             InternalTopic::TransactionState => {
@@ -185,13 +186,13 @@ fn state_partitions(value: &StatePartitionsValue) -> Value {
     })
 }
 
-fn target_epoch(value: TargetEpochValue) -> Value {
+pub(crate) fn target_epoch(value: TargetEpochValue) -> Value {
     let computed = ("assignmentTimestamp", unless(0, value.computed.0));
     with(json!({ "assignmentEpoch": value.epoch }), [computed])
 }
 
 /// Adds the fields that are `Some` to a JSON object.
-fn with<const N: usize>(mut object: Value, fields: [(&str, Option<Value>); N]) -> Value {
+pub(crate) fn with<const N: usize>(mut object: Value, fields: [(&str, Option<Value>); N]) -> Value {
     for (name, value) in fields {
         if let Some(value) = value {
             object[name] = value;

@@ -28,6 +28,7 @@ pub mod offset_reset;
 mod producer;
 pub(crate) mod settings;
 mod share_consumer;
+mod streams_records;
 mod thread;
 mod tls;
 

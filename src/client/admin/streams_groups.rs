@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::brokers::Node;
 use super::call::{Call, Intent};
-use super::groups::{ConsumerGroupDescription, MemberDescription};
+use super::groups::{ConsumerGroupDescription, MemberDescription, node};
 use super::{Admin, Each};
 use crate::ClientError;
 use crate::cluster::CoordinatorType;
@@ -178,12 +178,11 @@ async fn describe(call: Call, group_id: String) -> Result<StreamsGroupDescriptio
     let group = response.groups.into_iter().next().unwrap_or_default();
     ClientError::check_response(group.error_code, group.error_message.as_deref())?;
     let topology = group.topology.unwrap_or_default();
-    let view = call.cluster().view();
     Ok(StreamsGroupDescription {
         group_id,
         state: group.group_state.to_string(),
         assignor: group.assignor_name.unwrap_or_default().to_string(),
-        coordinator: Node::of(broker, view.brokers.get(&broker)),
+        coordinator: node(&call, broker),
         group_epoch: group.group_epoch,
         target_assignment_epoch: group.assignment_epoch,
         topology_epoch: topology.epoch,

@@ -180,27 +180,32 @@ impl StreamsGroup {
             assigned: state.current(id).assigned.keys().cloned().collect(),
             target: state.targets.get(id).cloned().unwrap_or_default(),
         });
-        let resolve = |topology| Resolution::of(topology, topics, self.soft.resolution.as_ref());
+        let topology = state.topology.as_ref().map(|topology| {
+            if state.is_ready() {
+                with_counts(topology, topics)
+            } else {
+                Topology::clone(topology)
+            }
+        });
         Description {
             state: state.name(),
             epoch: state.group().epoch,
             assignment_epoch: state.target_epoch().epoch,
             assignor: assignor::NAME,
-            topology: state.topology.as_ref().map(|it| with_counts(&resolve(it))),
+            topology,
             members: members.collect(),
         }
     }
 }
 
-/// Returns the topology. If it is ready, its internal topics have their partition counts.
-fn with_counts(resolution: &Resolution) -> Topology {
-    let mut topology = Topology::clone(&resolution.topology);
-    if resolution.resolved.status.is_none() {
-        for subtopology in &mut topology.subtopologies {
-            let changelogs = subtopology.changelogs.iter_mut();
-            for topic in changelogs.chain(&mut subtopology.repartition_sources) {
-                let count = resolution.resolved.existing.get(&topic.name);
-                topic.partitions = count.copied().unwrap_or(topic.partitions);
+/// Returns the topology with the partition counts of its internal topics.
+fn with_counts(topology: &Topology, topics: &dyn Topics) -> Topology {
+    let mut topology = topology.clone();
+    for subtopology in &mut topology.subtopologies {
+        let changelogs = subtopology.changelogs.iter_mut();
+        for topic in changelogs.chain(&mut subtopology.repartition_sources) {
+            if let Some(existing) = topics.by_name(&topic.name) {
+                topic.partitions = existing.partitions;
             }
         }
     }
