@@ -135,6 +135,7 @@ impl Quorum {
                 let local = LocalActors {
                     quorum: quorum.clone(),
                     controller: own.clone(),
+                    metadata: metadata.clone(),
                 };
                 let channel = channel(cluster, local, metadata);
                 let on_fatal = Arc::new(move |reason| fatal::report(&fatal_tx, reason));

@@ -56,10 +56,12 @@ async fn announce(node: &QuorumNode) {
     let wait = || MissingNodes::new("the metadata quorum has no leader; waiting for");
     let mut missing = wait();
     let mut is_checked = !node.names_only_itself;
+    let mut reported_to = None;
     loop {
         match node.change_member(&announce).await {
             Ok(()) => {
                 missing = wait();
+                node.report_features(&mut reported_to).await;
                 is_checked = is_checked || warn_if_no_peer_is_configured(node).await;
                 tokio::time::sleep(INTERVAL).await;
             }

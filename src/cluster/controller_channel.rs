@@ -52,6 +52,9 @@ impl ControllerChannel {
     pub(super) async fn send_request(self, request: Request) -> Outcome {
         let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {
+            if let Err(refusal) = self.node.check_feature_support(&request).await {
+                return Ok(Reply::UpdateFeatures(Err(refusal)));
+            }
             let local_outcome = self.own.send(ControllerRequest(request.clone())).await;
             let leader = match local_outcome.unwrap_or(Err(ControllerUnavailable::Undecided)) {
                 Err(ControllerUnavailable::NotController { leader }) => leader,

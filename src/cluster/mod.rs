@@ -9,6 +9,7 @@ pub(crate) mod bootstrap;
 mod connectors;
 mod controller_channel;
 mod controller_messages;
+mod feature_support;
 mod heartbeats;
 mod node;
 mod node_messages;

@@ -12,11 +12,13 @@ use std::time::Duration;
 use actix::Addr;
 
 use super::connectors::Connectors;
+use super::feature_support::FeatureReports;
 use super::observer_requests::ObserverRequests;
 use super::rejections::Rejections;
 use crate::config::{Address, QuorumNodes};
 use crate::monitoring::StalledDirectories;
 use milena_actors::quorum::controller::ControllerActor;
+use milena_actors::quorum::metadata::MetadataActor;
 use milena_actors::quorum::{QuorumActor, QuorumDescription, QuorumStatus};
 use milena_net::Network;
 use milena_net::connector::Random;
@@ -27,6 +29,7 @@ use milena_wire::model::{BrokerId, ClusterId, Uuid};
 pub(crate) struct LocalActors {
     pub(crate) quorum: Addr<QuorumActor>,
     pub(crate) controller: Addr<ControllerActor>,
+    pub(crate) metadata: Addr<MetadataActor>,
 }
 
 /// The state of this node's metadata log.
@@ -57,6 +60,7 @@ pub(super) struct State {
     /// Observers that have no address in the log, even if they once had one as controllers.
     pub(super) without_listener: BTreeSet<BrokerId>,
     pub(super) rejections: Rejections,
+    pub(super) feature_reports: FeatureReports,
     pub(super) stalled: StalledDirectories,
     /// Whether the other voters form a majority without this node.
     is_dispensable: bool,

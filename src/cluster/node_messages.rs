@@ -31,11 +31,13 @@ pub(super) enum RequestKind {
     Membership,
     /// An observer's long poll, which returns the next Raft request for it.
     ObserverPoll,
+    /// Reports the highest feature levels that the sender supports.
+    Features,
 }
 
 impl RequestKind {
     /// All kinds, indexed by their number on the wire.
-    const ALL: [RequestKind; 7] = [
+    const ALL: [RequestKind; 8] = [
         RequestKind::Introduce,
         RequestKind::Raft,
         RequestKind::Controller,
@@ -43,6 +45,7 @@ impl RequestKind {
         RequestKind::Heartbeat,
         RequestKind::Membership,
         RequestKind::ObserverPoll,
+        RequestKind::Features,
     ];
 }
 
@@ -63,7 +66,9 @@ pub(super) enum Purpose {
 impl Purpose {
     pub(super) fn of(request_kind: RequestKind, bytes: usize) -> Purpose {
         match request_kind {
-            RequestKind::Introduce | RequestKind::Describe => Purpose::Votes,
+            RequestKind::Introduce | RequestKind::Describe | RequestKind::Features => {
+                Purpose::Votes
+            }
             RequestKind::Raft if bytes <= SMALL_BYTES_MAX => Purpose::Votes,
             RequestKind::Raft => Purpose::LargeEntries,
             RequestKind::Controller | RequestKind::Membership => Purpose::Changes,

@@ -21,7 +21,7 @@ use milena_actors::quorum::{
 };
 use milena_api::controller_listener::{NodeRequestHandler, Refused};
 use milena_api::gateway::QuorumClient;
-use milena_metadata::controller::Request;
+use milena_metadata::controller::{Reply, Request};
 use milena_net::LocalBoxFuture;
 use milena_storage::quorum_log::codec::{decode, encode};
 use milena_wire::model::{BrokerId, ClusterId, ErrorCode};
@@ -167,6 +167,10 @@ impl QuorumNode {
                 self.handle_member_change(&local_actors, &sender, &bytes)
                     .await
             }
+            RequestKind::Features => {
+                let recorded = self.state().feature_reports.record(&sender, &bytes);
+                recorded.map(|()| Vec::new()).map_err(invalid)
+            }
             RequestKind::ObserverPoll => {
                 if self.quorum_status().await.leader != Some(self.id) {
                     return Err(unavailable("another node leads the metadata quorum"));
@@ -185,6 +189,10 @@ impl QuorumNode {
             | RequestKind::Controller
             | RequestKind::Heartbeat => {
                 let request = Request::read(&bytes).map_err(unavailable)?;
+                if let Err(refusal) = self.check_feature_support(&request).await {
+                    let outcome: Outcome = Ok((0, Reply::UpdateFeatures(Err(refusal))));
+                    return outcome.write().map_err(unavailable);
+                }
                 let (reply_tx, outcome) = oneshot::channel();
                 local_actors
                     .controller
@@ -207,6 +215,7 @@ impl QuorumNode {
         if matches!(change, ChangeMember::Announce { .. }) {
             self.validate_address(sender).await?;
             self.validate_role(sender).await?;
+            self.state().feature_reports.discard_stale(sender);
         }
         let outcome = local_actors
             .quorum

@@ -221,3 +221,43 @@ fn a_power_loss_without_flushes_keeps_a_prefix_and_appends_continue_after_it() {
     drop(client);
     broker.end(End::Stopped);
 }
+
+#[tokio::test]
+async fn a_feature_is_enabled_only_when_every_node_has_reported_support() {
+    use milena::client::{FeatureUpdate, UpgradeType};
+
+    let mut cluster = milena::testing::TestCluster::start();
+    let client = milena::client::Client::new(cluster.bootstrap_servers());
+    let admin = client.expect("valid").admin().expect("valid");
+    let set_level = async |level, upgrade_type| {
+        let updates = [(
+            "streams.version".to_owned(),
+            FeatureUpdate {
+                max_version_level: level,
+                upgrade_type,
+            },
+        )];
+        let results = admin.update_features(updates.into(), false).await?;
+        results.into_values().collect::<Result<(), _>>()
+    };
+    set_level(0, UpgradeType::SafeDowngrade)
+        .await
+        .expect("disabled");
+
+    // The next leader has no report from node 3.
+    cluster.kill(3);
+    for id in [1, 2] {
+        cluster.kill(id);
+        cluster.start_again(id);
+    }
+    let refused = set_level(1, UpgradeType::Upgrade)
+        .await
+        .expect_err("node 3 is stopped");
+    assert!(
+        refused.to_string().contains("Node 3 is stopped"),
+        "{refused}"
+    );
+
+    cluster.start_again(3);
+    set_level(1, UpgradeType::Upgrade).await.expect("enabled");
+}

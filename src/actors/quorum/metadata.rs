@@ -88,6 +88,11 @@ pub struct BrokerStarted;
 #[rtype(result = "BTreeSet<TopicId>")]
 pub struct TakeDeletedTopics;
 
+/// Returns the image of all committed entries, which may be ahead of the published one.
+#[derive(Debug, Clone, Copy, Message)]
+#[rtype(result = "Image")]
+pub struct GetImage;
+
 /// Signals that the broker's file was reloaded, so that listeners re-read their settings.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
@@ -331,6 +336,14 @@ impl Handler<TakeDeletedTopics> for MetadataActor {
 
     fn handle(&mut self, _: TakeDeletedTopics, _: &mut Context<Self>) -> Self::Result {
         MessageResult(mem::take(&mut self.deleted))
+    }
+}
+
+impl Handler<GetImage> for MetadataActor {
+    type Result = MessageResult<GetImage>;
+
+    fn handle(&mut self, _: GetImage, _: &mut Context<Self>) -> Self::Result {
+        MessageResult(self.image.clone())
     }
 }
 
