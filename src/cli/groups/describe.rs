@@ -8,9 +8,10 @@ use super::{GroupsArguments, chosen, shown_number};
 use crate::cli::session::{Done, Failure, Session};
 use crate::cli::table::{NOTHING, Table};
 use milena_client::{
-    ConsumerGroupDescription, IsolationLevel, MemberDescription, OffsetAndMetadata, OffsetSpec,
+    ClientError, ConsumerGroupDescription, GroupFilter, IsolationLevel, MemberDescription,
+    OffsetAndMetadata, OffsetSpec,
 };
-use milena_wire::model::{LeaderEpoch, TopicPartition};
+use milena_wire::model::{ErrorCode, LeaderEpoch, TopicPartition};
 
 /// A partition that a group has committed or been assigned.
 struct Row<'a> {
@@ -37,7 +38,10 @@ pub(super) async fn describe(session: &Session, arguments: &GroupsArguments) -> 
     for (id, described) in session.admin.describe_consumer_groups(ids).await? {
         match described {
             Ok(group) => groups.push(group),
-            Err(error) => session.failed(format!("group {id}"), &error),
+            Err(error) => {
+                let error = with_type_hint(session, &id, error).await;
+                session.failed(format!("group {id}"), &error);
+            }
         }
     }
     let view = &arguments.view;
@@ -66,6 +70,27 @@ pub(super) async fn describe(session: &Session, arguments: &GroupsArguments) -> 
         session.print_json(&Value::Array(json));
     }
     Ok(())
+}
+
+/// Replaces the broker's message for a share or streams group with the command that describes it.
+async fn with_type_hint(session: &Session, id: &str, error: ClientError) -> ClientError {
+    let Some(code @ ErrorCode::GroupIdNotFound) = error.code() else {
+        return error;
+    };
+    let filter = GroupFilter {
+        types: vec!["share".to_owned(), "streams".to_owned()],
+        ..GroupFilter::default()
+    };
+    let by_broker = session.admin.list_groups(filter).await.unwrap_or_default();
+    let mut groups = by_broker.into_values().flatten().flatten();
+    match groups.find(|group| group.group_id == id && !group.is_consumer_group()) {
+        Some(group) => {
+            let kind = group.group_type.to_ascii_lowercase();
+            let message = Some(format!("it is a {kind} group; use milena {kind}-groups"));
+            ClientError::Refused { code, message }
+        }
+        None => error,
+    }
 }
 
 /// Prints a note if the group is empty or rebalancing.

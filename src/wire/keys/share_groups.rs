@@ -1,6 +1,4 @@
 //! Keys of share groups (KIP-932) and of the share coordinator.
-//!
-//! Share groups are not implemented yet, so the keys are only validated, with Kafka's bounds.
 
 use super::entry::{NO_POOL, boolean, int, list, short, string};
 use crate::model::config_key::ConfigKey;

@@ -60,6 +60,34 @@ fn each_incarnation_gets_a_higher_epoch_and_the_first_finalizes_features() {
 }
 
 #[test]
+fn only_a_single_node_enables_the_new_group_types_and_only_once() {
+    use crate::controller::{SHARE_VERSION, STREAMS_VERSION, share_level, streams_level};
+
+    let level = |name: &str, level| MetadataRecord::FeatureLevel {
+        name: name.to_owned(),
+        level,
+    };
+    for (brokers, expected) in [(1, (2, 1)), (3, (0, 0))] {
+        let mut cluster = Cluster::of(brokers);
+        cluster.commit(&[
+            level(RECORDS_VERSION, 3),
+            level(SHARE_VERSION, 0),
+            level(STREAMS_VERSION, 0),
+        ]);
+        cluster.submit(register(1, 2, false));
+        let image = cluster.image();
+        assert_eq!((share_level(image), streams_level(image)), expected);
+        cluster.commit(&[level(SHARE_VERSION, 0)]);
+        cluster.submit(register(1, 3, false));
+        assert_eq!(
+            share_level(cluster.image()),
+            0,
+            "a disabled feature stays disabled"
+        );
+    }
+}
+
+#[test]
 fn every_unclean_start_gives_each_partition_a_new_leader_epoch() {
     let mut cluster = Cluster::of(1);
     cluster.topic(topic("t", 3, 1));
