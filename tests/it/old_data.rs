@@ -11,7 +11,7 @@ use milena::broker::{AppendError, Broker, BrokerHandle, Environment, PartitionHa
 use milena::config::ServerConfig;
 use milena::message;
 use milena::metadata::{Image, ResourceKind};
-use milena::model::{Offset, Timestamp};
+use milena::model::{BrokerId, Offset, Timestamp, TopicPartition};
 use milena::protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use milena::protocol::messages::{
     Answer, DescribeTransactionsRequest, DescribeTransactionsResponse, OffsetFetchRequest,
@@ -40,6 +40,14 @@ struct Expected {
     transactions: BTreeMap<String, String>,
     /// A user with a SCRAM credential, an ACL and a quota.
     user: Option<String>,
+    /// The start offset of each share group in the first partition of `trimmed`.
+    #[serde(default)]
+    share_groups: BTreeMap<String, i64>,
+    /// The only subtopology of each streams group.
+    #[serde(default)]
+    streams_groups: BTreeMap<String, String>,
+    #[serde(default)]
+    is_in_maintenance: bool,
 }
 
 #[derive(Deserialize)]
@@ -155,6 +163,24 @@ async fn check_contents(broker: &BrokerHandle, seen: &Expected) {
             transactions(broker, &seen.transactions).await,
             seen.transactions
         );
+    }
+}
+
+async fn check_share_and_streams_groups(broker: &BrokerHandle, seen: &Expected) {
+    let client = broker.client(&[]).expect("a client");
+    let admin = client.admin().expect("an admin client");
+    for (group, start) in &seen.share_groups {
+        let listed = admin.list_share_group_offsets(vec![group.clone()]).await;
+        let listed = listed.expect("list the offsets");
+        let offsets = listed[group].as_ref().expect("a share group");
+        let found = offsets[&TopicPartition::new("trimmed", 0)].start_offset;
+        assert_eq!(found, Some(Offset(*start)));
+    }
+    for (group, subtopology) in &seen.streams_groups {
+        let described = admin.describe_streams_groups(vec![group.clone()]).await;
+        let described = described.expect("describe the group");
+        let found = described[group].as_ref().expect("a streams group");
+        assert_eq!(Vec::from_iter(found.subtopologies.keys()), [subtopology]);
     }
 }
 
@@ -363,12 +389,17 @@ async fn opens(fixture: &str) {
         let broker = start(directory.path()).await;
         check_contents(&broker, &seen).await;
         check_producer_state(&broker, &seen).await;
+        check_share_and_streams_groups(&broker, &seen).await;
+        let is_in_maintenance = broker.image().operations.is_in_maintenance(BrokerId(1));
+        assert_eq!(is_in_maintenance, seen.is_in_maintenance);
         broker.stop().await.expect("stop the broker");
     }
 }
 
 /// One release per storage format, as listed in ARCHITECTURE.md.
-const RELEASES: [&str; 5] = ["ec3d493", "9bd3411", "7509321", "be1a398", "8612658"];
+const RELEASES: [&str; 6] = [
+    "ec3d493", "9bd3411", "7509321", "be1a398", "8612658", "2498a96",
+];
 
 #[tokio::test]
 async fn data_of_cleanly_stopped_releases_is_readable_across_two_restarts() {
