@@ -40,6 +40,15 @@ impl Facts<'_> {
         let is_unfenced = self.image.brokers.get(&id).is_some_and(|it| !it.fenced);
         is_unfenced && self.brokers.contains_key(&id)
     }
+
+    /// Whether a broker can store new records. With a full or hanging disk it cannot, but it stays in
+    /// the ISR of a partition until the next write.
+    fn accepts_writes(&self, id: BrokerId) -> bool {
+        let status = self.brokers.get(&id).into_iter();
+        let mut states = status.flat_map(|it| &it.directories).map(|it| it.state);
+        self.is_broker_online(id)
+            && !states.any(|state| matches!(state, DirectoryState::Full | DirectoryState::Stalled))
+    }
 }
 
 /// Returns the health of the cluster.

@@ -65,6 +65,6 @@ impl ShardMetadata {
             .borrow()
             .topic(self.topic)
             .and_then(|topic| topic.partition(partition))
-            .is_some_and(|known| known.isr.len() >= required.min(known.replicas.len()))
+            .is_some_and(|known| known.isr.len() >= known.required_isr(required))
     }
 }

@@ -31,7 +31,7 @@ impl ReplicaState {
     ) -> ReplicaState {
         let in_sync = partition.isr.len();
         let replicas = partition.replicas.len();
-        let needed = rules.min_insync_replicas.min(replicas);
+        let needed = partition.required_isr(rules.min_insync_replicas);
         let leads = partition.leader == broker;
         ReplicaState {
             leader_epoch: partition.leader_epoch.0,

@@ -149,7 +149,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         };
         // Without a live leader, a removing replica that is eligible may be the first to return.
         let has_live_leader = isr.iter().any(|id| self.can_lead(*id));
-        let is_safe = has_live_leader && isr.len() >= self.effective_min_isr(&replicas);
+        let is_safe = has_live_leader && isr.len() >= self.rules.min_isr.min(replicas.len());
         let is_complete = is_safe && expected.iter().all(|id| isr.contains(id));
         if is_complete {
             (self.replicas, self.isr) = (replicas, isr);
@@ -163,7 +163,7 @@ impl<'a> PartitionChangeBuilder<'a> {
     /// minimum, so a replica that leaves the ISR then has every committed record
     /// (`replication::Partition::committed_end`).
     fn update_eligible(&mut self) {
-        let min_isr = self.effective_min_isr(&self.replicas);
+        let min_isr = self.required_isr();
         let special = &mut self.special;
         if self.isr.len() >= min_isr {
             special.eligible.clear();
@@ -191,9 +191,14 @@ impl<'a> PartitionChangeBuilder<'a> {
         special.eligible = eligible;
     }
 
-    /// Returns Kafka's `effectiveMinIsr`, computed as the leader computes it.
-    fn effective_min_isr(&self, replicas: &[BrokerId]) -> usize {
-        self.rules.min_isr.min(replicas.len())
+    /// Returns the ISR size that the leader will require ([`PartitionImage::required_isr`]). With a
+    /// higher one, a new replica that leaves the ISR would become eligible and block all writes.
+    fn required_isr(&self) -> usize {
+        let original = self
+            .replicas
+            .len()
+            .saturating_sub(self.special.adding.len());
+        self.rules.min_isr.min(original.max(1))
     }
 
     pub(super) fn can_lead(&self, broker: BrokerId) -> bool {

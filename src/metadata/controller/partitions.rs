@@ -334,7 +334,7 @@ fn validate_self_removal(
         .iter()
         .filter(|id| **id != broker && can_lead(image, partition, **id))
         .count();
-    if remaining < rules.min_isr.min(partition.replicas.len()).max(1) {
+    if remaining < partition.required_isr(rules.min_isr).max(1) {
         return Err(Refusal::IneligibleReplica(format!(
             "Broker {broker} cannot leave the ISR: {remaining} remaining replicas are too few."
         )));

@@ -11,7 +11,7 @@ use milena_wire::model::health::{Problem, Severity, kind};
 /// The number of partitions that a problem names.
 const EXAMPLES_MAX: usize = 5;
 const EXPLAIN: &str = "`milena why partition TOPIC-N` shows the cause";
-const WAIT: &str = "wait until the other replicas are in sync";
+const WAIT: &str = "wait until the other replicas are in sync, and their disks accept writes";
 
 /// A topic name and a partition index.
 type Name<'a> = (&'a str, usize);
@@ -163,7 +163,7 @@ impl PartitionCounts {
     ) {
         for id in partition.isr.iter() {
             let others = partition.isr.iter().filter(|other| *other != id);
-            let remaining = others.filter(|it| facts.is_broker_online(**it)).count();
+            let remaining = others.filter(|it| facts.accepts_writes(**it)).count();
             if remaining >= min_isr {
                 continue;
             }

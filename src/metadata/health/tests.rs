@@ -180,6 +180,15 @@ fn a_broker_that_has_failed_counts_before_it_is_fenced() {
 }
 
 #[test]
+fn an_in_sync_replica_on_a_full_or_hanging_disk_does_not_make_a_stop_safe() {
+    for state in [DirectoryState::Full, DirectoryState::Stalled] {
+        let mut cluster = Cluster::new(&[(ALL, ALL)]);
+        cluster.status(3).directories[0].state = state;
+        assert_eq!(cluster.blockers(), ["under-min-isr", "under-min-isr", ""]);
+    }
+}
+
+#[test]
 fn a_silent_or_lagging_voter_blocks_the_other_voters() {
     for (silent_ms, lag) in [(1_000, 0), (0, 1_001)] {
         let mut cluster = Cluster::new(&[]);

@@ -147,16 +147,26 @@ fn cancelling_fails_if_only_adding_replicas_are_in_sync() {
 
 #[test]
 fn cancelling_needs_a_live_original_replica() {
-    let mut cluster = on(&[1], 2);
-    assert_eq!(reassign(&mut cluster, Some(&[1, 2, 3])), Ok(()));
-    alter_isr(&mut cluster, &[1, 2]);
+    let mut cluster = on(&[1, 2], 2);
+    assert_eq!(reassign(&mut cluster, Some(&[1, 2, 3, 4])), Ok(()));
+    alter_isr(&mut cluster, &[1, 2, 3]);
+    alter_isr(&mut cluster, &[1, 3]);
     fence(&mut cluster, 1, true);
-    assert_eq!(describe(&cluster), "2@1 1,2,3 [2] adding 2,3 eligible 1");
+    assert_eq!(describe(&cluster), "3@1 1,2,3,4 [3] adding 3,4 eligible 1");
     let refused = reassign(&mut cluster, None);
     assert!(matches!(refused, Err(Refusal::InvalidReplicaAssignment(_))));
     fence(&mut cluster, 1, false);
     assert_eq!(reassign(&mut cluster, None), Ok(()));
-    assert_eq!(describe(&cluster), "1@2 1 [1]");
+    assert_eq!(describe(&cluster), "1@2 1,2 [1]");
+}
+
+#[test]
+fn a_new_replica_that_leaves_a_sufficient_isr_does_not_become_eligible() {
+    let mut cluster = on(&[1], 2);
+    assert_eq!(reassign(&mut cluster, Some(&[1, 2, 3])), Ok(()));
+    alter_isr(&mut cluster, &[1, 2]);
+    fence(&mut cluster, 2, true);
+    assert_eq!(describe(&cluster), "1@0 1,2,3 [1] adding 2,3");
 }
 
 #[test]
