@@ -148,6 +148,9 @@ fn copartitioned<'a>(
 
 /// Gives each repartition topic without a fixed count the largest count among the known inputs of
 /// the subtopology that writes it. Topics whose count cannot be derived get no entry.
+///
+/// The result is that of Kafka's repeated passes over all subtopologies. Those take quadratic time,
+/// so each subtopology is visited only in the first pass in which one of its inputs is known.
 fn repartition_counts(
     topology: &Topology,
     source_count: &dyn Fn(&str) -> Option<i32>,
@@ -159,30 +162,45 @@ fn repartition_counts(
         .filter(|topic| topic.partitions != 0)
         .map(|topic| (Arc::clone(&topic.name), topic.partitions))
         .collect();
-    let mut pending: Vec<&Subtopology> = topology.subtopologies.iter().collect();
-    loop {
-        let before = pending.len();
-        pending.retain(|subtopology| {
-            let sources = subtopology.sources.iter().map(|name| source_count(name));
-            let largest = subtopology
-                .repartition_sources
-                .iter()
-                .map(|topic| counts.get(&topic.name).copied())
-                .chain(sources)
-                .flatten()
-                .max();
-            let Some(largest) = largest else {
-                return true;
-            };
-            for sink in &subtopology.repartition_sinks {
-                counts.entry(Arc::clone(sink)).or_insert(largest);
-            }
-            false
-        });
-        if pending.len() == before {
-            return counts;
+    let subtopologies = &topology.subtopologies;
+    let largest_input = |subtopology: &Subtopology, counts: &PartitionCounts| {
+        let sources = subtopology.sources.iter().map(|name| source_count(name));
+        subtopology
+            .repartition_sources
+            .iter()
+            .map(|topic| counts.get(&topic.name).copied())
+            .chain(sources)
+            .flatten()
+            .max()
+    };
+    // The subtopologies with a known input, as (pass, index), and the readers of each topic among
+    // the others.
+    let mut ready = BTreeSet::new();
+    let mut readers: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+    let mut is_waiting = vec![false; subtopologies.len()];
+    for (index, subtopology) in subtopologies.iter().enumerate() {
+        if largest_input(subtopology, &counts).is_some() {
+            ready.insert((0, index));
+            continue;
+        }
+        is_waiting[index] = true;
+        for topic in &subtopology.repartition_sources {
+            readers.entry(&*topic.name).or_default().push(index);
         }
     }
+    while let Some((pass, index)) = ready.pop_first() {
+        let subtopology = &subtopologies[index];
+        let largest = largest_input(subtopology, &counts).unwrap_or(0);
+        for sink in &subtopology.repartition_sinks {
+            counts.entry(Arc::clone(sink)).or_insert(largest);
+            for reader in readers.remove(&**sink).unwrap_or_default() {
+                if std::mem::take(&mut is_waiting[reader]) {
+                    ready.insert((pass + usize::from(reader < index), reader));
+                }
+            }
+        }
+    }
+    counts
 }
 
 /// Resolves a topology. `existing` has the partition counts of those of its topics that exist.

@@ -104,6 +104,30 @@ fn internal_topics_get_the_partition_count_of_their_inputs() {
 }
 
 #[test]
+fn a_count_is_derived_in_the_first_pass_in_which_an_input_is_known() {
+    let subtopology = |id: &str, source: Option<&str>, reads: &[&str], writes: &str| Subtopology {
+        id: id.into(),
+        sources: source.into_iter().map(Into::into).collect(),
+        repartition_sources: reads.iter().map(|name| internal(name, 0)).collect(),
+        repartition_sinks: vec![writes.into()],
+        ..Subtopology::default()
+    };
+    // Subtopology 2 is visited before the count of `d` is known, and subtopology 0 afterwards.
+    let subtopologies = vec![
+        subtopology("0", None, &["b", "d"], "a"),
+        subtopology("1", Some("small"), &[], "b"),
+        subtopology("2", None, &["b", "d"], "c"),
+        subtopology("3", Some("large"), &[], "d"),
+        subtopology("4", None, &["a", "c"], "unread"),
+    ];
+    let topology = Topology::new(0, subtopologies);
+    assert_eq!(
+        missing(&resolved(&topology, &[("small", 2), ("large", 5)])),
+        [("a", 5), ("b", 2), ("c", 2), ("d", 5)]
+    );
+}
+
+#[test]
 fn a_fixed_count_applies_to_the_subtopology_that_reads_the_topic() {
     let mut topology = word_count();
     topology.subtopologies[1].repartition_sources[0].partitions = 7;
