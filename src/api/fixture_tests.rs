@@ -27,6 +27,7 @@ use milena_actors::partition::host::PartitionRouter;
 use milena_actors::quorum::controller::ControllerUnavailable;
 use milena_actors::quorum::{ChangeMember, MemberError, QuorumDescription};
 use milena_actors::runtime::clock::Clock;
+use milena_coordination::group::share::messages::{ShareReply, ShareRequest};
 use milena_coordination::messages as group;
 use milena_coordination::messages::{GroupError, Summary};
 use milena_coordination::transaction::{self, Filter, messages as transaction_messages};
@@ -145,16 +146,25 @@ impl Loggers for FakeNode {
 #[derive(Default)]
 pub(super) struct FakeGroups {
     pub(super) requests: RefCell<Vec<(String, group::Request)>>,
-    /// The next replies. If there is none, the reply is `NotCoordinator`.
+    /// The next replies. If there is none, the reply is `NotCoordinator`, except that changes to
+    /// share offsets succeed: their handlers report the errors of topics only then.
     pub(super) replies: RefCell<VecDeque<group::Reply>>,
     pub(super) list: RefCell<Option<Result<Vec<Summary>, GroupError>>>,
 }
 
 impl FakeGroups {
     fn reply(&self, group: &str, request: group::Request) -> group::Reply {
+        let default = match request {
+            group::Request::Share(ShareRequest::AlterOffsets(_)) => {
+                group::Reply::Share(ShareReply::AlterOffsets)
+            }
+            group::Request::Share(ShareRequest::DeleteOffsets(ref topics)) => {
+                group::Reply::Share(ShareReply::DeleteOffsets(topics.clone()))
+            }
+            _ => group::Reply::Failed(GroupError::NotCoordinator),
+        };
         self.requests.borrow_mut().push((group.to_owned(), request));
-        let response = self.replies.borrow_mut().pop_front();
-        response.unwrap_or(group::Reply::Failed(GroupError::NotCoordinator))
+        self.replies.borrow_mut().pop_front().unwrap_or(default)
     }
 }
 

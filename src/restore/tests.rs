@@ -129,7 +129,7 @@ async fn restored_cluster_has_topics_records_and_offsets_and_fences_the_old_one(
     let restored = offsets[&TopicPartition::new("cold", 0)];
     assert_eq!(
         (restored.start_offset, restored.lag),
-        (Some(Offset(2)), Some(end.0 - 2))
+        (Some(Offset(2)), Some(RECORDS - 2))
     );
     broker.stop().await.unwrap();
 }
