@@ -49,10 +49,15 @@ fn merge(mut left: &[StateBatch], mut right: &[StateBatch], start: Offset) -> Ve
         let Some(&winner) = covering.max_by_key(|batch| rank(batch)) else {
             return merged;
         };
-        // The winner holds until it ends or the other batch begins.
+        // The winner holds until either batch begins or ends.
         let last = heads()
-            .filter(|batch| batch.first_offset > first)
-            .map(|batch| batch.first_offset + -1)
+            .map(|batch| {
+                if batch.first_offset > first {
+                    batch.first_offset + -1
+                } else {
+                    batch.last_offset
+                }
+            })
             .fold(winner.last_offset, Offset::min);
         match merged.last_mut() {
             Some(previous)
