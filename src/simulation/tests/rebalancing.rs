@@ -170,15 +170,17 @@ fn is_completed(image: &Image) -> bool {
     rebalance.is_some_and(|rebalance| rebalance.state == RebalanceState::Completed)
 }
 
-/// Writes 2 MB to each of the three partitions of a topic.
+/// Writes 4 MB to each of the three partitions of a topic, and waits until the controller knows
+/// the sizes.
 async fn fill(scenario: &Scenario, topic: &str) {
     let image = scenario.broker(1).image();
     for (index, partition) in (0..).zip(&image.topic(topic).unwrap().partitions) {
         let handle = scenario.broker(partition.leader.0).partition(topic, index);
-        for _ in 0..20 {
+        for _ in 0..40 {
             handle.send("x".repeat(100_000)).await.unwrap();
         }
     }
+    scenario.pass_seconds(7).await;
 }
 
 #[test]
@@ -315,7 +317,7 @@ fn a_broker_that_joins_receives_its_share_automatically() {
             .start(node_config(&host(4), 4, &joining))
             .await
             .unwrap();
-        scenario.pass_seconds(200).await;
+        scenario.pass_seconds(60).await;
         let status = operate(&simulation, 1, &Operation::Describe)
             .await
             .unwrap()
@@ -344,8 +346,14 @@ fn maintenance_lasts_across_a_restart_of_the_whole_cluster() {
         };
         must_operate(&simulation, 1, maintenance(2, true)).await;
         assert_eq!(led_by_2(&scenario), 0);
-        scenario.start(voter_config).await;
-        scenario.pass_seconds(310).await;
+        let settings = [
+            ("controller.quorum.voters", VOTERS),
+            ("leader.imbalance.check.interval.seconds", "5"),
+        ];
+        scenario
+            .start(|id| node_config(&host(id), id, &settings))
+            .await;
+        scenario.pass_seconds(20).await;
         assert_eq!(led_by_2(&scenario), 0);
         scenario.assert_writable("letters").await;
         must_operate(&simulation, 1, maintenance(2, false)).await;

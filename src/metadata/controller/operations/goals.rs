@@ -257,7 +257,7 @@ impl Planner<'_, '_> {
             let percent = broker.disk.map_or(0, |disk| disk.percent_with(0));
             if let Some(reason) = self.frozen_reason(self.image().brokers.get(&id)?) {
                 Some(format!("broker {id} {reason}, so it receives no replicas"))
-            } else if !self.loads().has_report(id) {
+            } else if !self.loads().has_report(id) && brokers.len() > 1 {
                 Some(format!(
                     "broker {id} has not reported its sizes to the controller yet, so the plan may \
                      underestimate them"
