@@ -284,6 +284,21 @@ pub(super) struct Fixture {
     pub(super) connection: Rc<Connection>,
 }
 
+fn config_tables(lines: &[(&str, &str)]) -> ConfigTables {
+    ConfigTables {
+        topic: Arc::new(keys::topic_table()),
+        broker: Arc::new(keys::broker_table()),
+        broker_dynamic_only: Arc::new(keys::dynamic_only_table()),
+        group: Arc::new(keys::group_table()),
+        client_metrics: Arc::new(keys::client_metrics_table()),
+        static_broker: lines
+            .iter()
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+            .collect::<milena_metadata::ConfigValues>()
+            .into(),
+    }
+}
+
 impl Fixture {
     pub(super) fn new() -> Fixture {
         Fixture::with_file(&[])
@@ -291,18 +306,7 @@ impl Fixture {
 
     /// Creates a broker with these settings in its configuration file.
     pub(super) fn with_file(lines: &[(&str, &str)]) -> Fixture {
-        let tables = ConfigTables {
-            topic: Arc::new(keys::topic_table()),
-            broker: Arc::new(keys::broker_table()),
-            broker_dynamic_only: Arc::new(keys::dynamic_only_table()),
-            group: Arc::new(keys::group_table()),
-            client_metrics: Arc::new(keys::client_metrics_table()),
-            static_broker: lines
-                .iter()
-                .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
-                .collect::<milena_metadata::ConfigValues>()
-                .into(),
-        };
+        let tables = config_tables(lines);
         let image = Arc::new(ArcSwap::from_pointee(Image::default()));
         let controller = Rc::new(FakeController {
             machine: RefCell::new(Controller::new(ControllerConfig {

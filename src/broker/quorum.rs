@@ -132,12 +132,7 @@ impl Quorum {
         let own = start_controller(own, &quorum);
         let (status, members, controller, heartbeats) = match &cluster {
             Some(cluster) => {
-                let local = LocalActors {
-                    quorum: quorum.clone(),
-                    controller: own.clone(),
-                    metadata: metadata.clone(),
-                };
-                let channel = channel(cluster, local, metadata);
+                let channel = channel(cluster, &quorum, &own, metadata);
                 let on_fatal = Arc::new(move |reason| fatal::report(&fatal_tx, reason));
                 let heartbeats = Heartbeats::new(channel.clone(), sessions, on_fatal);
                 let channel = channel.start();
@@ -335,9 +330,15 @@ impl Quorum {
 /// Starts serving peers and announcing this node, and returns the channel to the active controller.
 fn channel(
     cluster: &Cluster,
-    local: LocalActors,
+    quorum: &Addr<QuorumActor>,
+    controller: &Addr<ControllerActor>,
     metadata: Addr<MetadataActor>,
 ) -> ControllerChannel {
+    let local = LocalActors {
+        quorum: quorum.clone(),
+        controller: controller.clone(),
+        metadata: metadata.clone(),
+    };
     let own = local.controller.clone();
     cluster.node.serve(Some(local));
     cluster.announce();

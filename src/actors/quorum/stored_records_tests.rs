@@ -97,6 +97,10 @@ fn records() -> Vec<MetadataRecord> {
 
 /// The records added after stored format 2, in the order of their kinds.
 fn later_records() -> Vec<MetadataRecord> {
+    [records_of_levels_1_and_2(), records_of_levels_3_and_4()].concat()
+}
+
+fn records_of_levels_1_and_2() -> Vec<MetadataRecord> {
     vec![
         MetadataRecord::PartitionReassignment {
             topic_id: TOPIC,
@@ -155,6 +159,11 @@ fn later_records() -> Vec<MetadataRecord> {
             id: BrokerId(1),
             reason: FencingReason::Ended,
         },
+    ]
+}
+
+fn records_of_levels_3_and_4() -> Vec<MetadataRecord> {
+    vec![
         MetadataRecord::RemoteLog {
             topic_id: TOPIC,
             partition: 7,

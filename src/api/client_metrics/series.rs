@@ -196,7 +196,7 @@ pub(super) fn write(pushes: &[Arc<Push>], text: &mut Exposition) {
     }
     // The counter `x` and the gauges `x` and `x_total` cannot coexist in both formats, so the first
     // of them takes the name.
-    let mut families: BTreeMap<&str, (&SeriesKey, Vec<(&str, f64)>)> = BTreeMap::new();
+    let mut families: BTreeMap<&str, (&SeriesKey, Vec<_>)> = BTreeMap::new();
     for (key, value) in pushes.iter().flat_map(|push| &push.series) {
         let stem = key.name.trim_end_matches("_total");
         let (first, samples) = families.entry(stem).or_insert((key, Vec::new()));

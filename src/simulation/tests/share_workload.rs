@@ -325,7 +325,7 @@ impl<'a> Worker<'a> {
                 });
                 let code = match self.trial.simulation.below(200) {
                     _ if self.is_reliable => ACCEPT,
-                    _ if value % POISON == 0 => RELEASE,
+                    _ if value.is_multiple_of(POISON) => RELEASE,
                     // The record stays locked.
                     0 => continue,
                     1..20 => RELEASE,
