@@ -10,7 +10,7 @@ use std::task::Poll;
 
 use super::broker_thread::BrokerThread;
 use super::{BrokerHandle, Environment, StartError, StopError, World};
-use crate::config::{ConfigError, ServerConfig};
+use crate::config::{ConfigError, Notice, ServerConfig};
 use milena_api::faults::Faults;
 use milena_net::ReservedPort;
 
@@ -133,6 +133,12 @@ impl EmbeddedCluster {
         let first = cluster.running().flat_map(BrokerHandle::listening).next();
         cluster.bootstrap_servers = first.map(|(_, at)| at.to_string()).unwrap_or_default();
         Ok(cluster)
+    }
+
+    /// Returns the notices about the configuration of the first broker.
+    pub(crate) fn notices(&self) -> &[Notice] {
+        let first = self.members.first();
+        first.map_or(&[], |member| &member.config.notices)
     }
 
     /// Like [`EmbeddedCluster::spawn`], subject to a test's faults.

@@ -218,6 +218,7 @@ pub(super) fn complete(profile: Option<&str>, given: Settings) -> Result<Setting
         .filter_map(|(name, key)| Some(((*key).to_owned(), variable(name)?)))
         .collect();
     let has_address = last_value(&given, ADDRESS)
+        .or(last_value(&given, "bootstrap.controllers"))
         .or(last_value(&environment, ADDRESS))
         .is_some();
     let default = || {

@@ -140,6 +140,39 @@ fn consume_starts_at_a_time_or_with_the_last_records() {
     assert!(error(&on(&broker, "consume --topic letters --format %x", b"")).contains("%x"));
 }
 
+#[test]
+fn a_format_string_prints_nulls_and_headers_as_kcat_does() {
+    let broker = TestBroker::start();
+    let record = br#"{"headers":[["from","franz"],["to",null]],"value":null}"#;
+    succeed(on(&broker, "produce --topic letters --input json", record));
+    let consume = "consume --topic letters --last 1 --format %k|%s|%h";
+    assert_eq!(text(&broker, consume), "||from=franz,to=NULL");
+    let with_literal = format!("{consume} --formatter-property null.literal=-");
+    assert_eq!(text(&broker, &with_literal), "-|-|from=franz,to=NULL");
+}
+
+#[test]
+fn an_offset_past_the_end_prints_nothing() {
+    let broker = broker_with_letters();
+    let consume = "consume --topic letters --partition 1 --until-end --offset";
+    assert_eq!(text(&broker, &format!("{consume} 1")), "d\n");
+    assert_eq!(text(&broker, &format!("{consume} 99")), "");
+}
+
+#[test]
+fn a_pattern_without_a_match_selects_no_topic() {
+    let broker = broker_with_letters();
+    let consumed = on(&broker, "consume --include other.* --until-end", b"");
+    assert!(error(&consumed).contains("no topic matches"));
+
+    text(
+        &broker,
+        "topics --alter --if-exists --topic other --partitions 5",
+    );
+    let described = text(&broker, "topics --describe --topic letters");
+    assert!(described.contains("PartitionCount: 3"), "{described}");
+}
+
 #[tokio::test]
 async fn markers_and_aborted_records_at_the_end_are_passed() {
     let broker = TestBroker::start();

@@ -28,7 +28,7 @@ pub(in crate::cli) struct Formatter {
     key_separator: String,
     line_separator: String,
     headers_separator: String,
-    null_literal: String,
+    null_literal: Option<String>,
     key: Deserializer,
     value: Deserializer,
     /// Whether the output is a terminal, in which case control characters are escaped.
@@ -68,7 +68,7 @@ impl Formatter {
             key_separator: "\t".to_owned(),
             line_separator: "\n".to_owned(),
             headers_separator: ",".to_owned(),
-            null_literal: "null".to_owned(),
+            null_literal: None,
             key: Deserializer::Text,
             value: Deserializer::Text,
             is_terminal: false,
@@ -122,7 +122,7 @@ impl Formatter {
             "key.separator" => self.key_separator = text(),
             "line.separator" => self.line_separator = text(),
             "headers.separator" => self.headers_separator = text(),
-            "null.literal" => self.null_literal = text(),
+            "null.literal" => self.null_literal = Some(text()),
             "key.deserializer" => self.key = deserializer(value)?,
             "value.deserializer" => self.value = deserializer(value)?,
             _ => {
@@ -233,14 +233,20 @@ impl Formatter {
         if record.headers.is_empty() {
             return b"NO_HEADERS".to_vec();
         }
+        // A format string prints headers as kcat does.
+        let is_template = self.template.is_some();
+        let separator = if is_template { b"=" } else { b":" };
         let headers: Vec<Vec<u8>> = record
             .headers
             .iter()
             .map(|(name, value)| {
-                let value = self.bytes(value.as_deref(), Deserializer::Text);
+                let value = match value.as_deref() {
+                    None if is_template => b"NULL".to_vec(),
+                    value => self.bytes(value, Deserializer::Text),
+                };
                 [
                     &self.bytes(Some(name.as_bytes()), Deserializer::Text),
-                    &b":"[..],
+                    &separator[..],
                     &value,
                 ]
                 .concat()
@@ -251,7 +257,9 @@ impl Formatter {
 
     fn bytes(&self, bytes: Option<&[u8]>, deserializer: Deserializer) -> Vec<u8> {
         let Some(bytes) = bytes else {
-            return self.null_literal.clone().into_bytes();
+            // In a format string, null is empty, as in kcat.
+            let default = if self.template.is_some() { "" } else { "null" };
+            return self.null_literal.as_deref().unwrap_or(default).into();
         };
         match deserializer.number(bytes) {
             Some(number) => number.into_bytes(),

@@ -224,11 +224,16 @@ impl ConsumeArguments {
         }
         let offset = self.offset.as_deref().unwrap_or("latest");
         if let (Some(tp), false) = (first, matches!(offset, "earliest" | "latest")) {
-            let offset = offset
+            let mut offset: i64 = offset
                 .parse()
                 .ok()
                 .filter(|offset| *offset >= 0)
                 .ok_or("--offset must be earliest, latest or a non-negative number")?;
+            if self.until_end {
+                // An offset past the end would be reset to the beginning.
+                let ends = consumer.end_offsets(&partitions).await?;
+                offset = ends.get(&tp).map_or(offset, |end| offset.min(end.0));
+            }
             consumer.seek(&tp, Offset(offset)).await?;
         }
         Ok(())

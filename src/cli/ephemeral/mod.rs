@@ -11,8 +11,9 @@ use std::rc::Rc;
 
 use super::signals::StopSignals;
 use super::sources::split_override;
-use super::{ServeArguments, fail, host, print};
+use super::{ServeArguments, fail, host, print, warn};
 use crate::broker::EmbeddedCluster;
+use crate::config::Notice;
 use crate::testing::{self, Faults};
 use control::Control;
 use milena_net::Shutdown;
@@ -79,6 +80,14 @@ async fn start_and_control(arguments: &ServeArguments) -> Result<ExitCode, Strin
         _ => testing::spawn_cluster(nodes, &settings, &faults).await,
     };
     let cluster = cluster.map_err(|error| error.to_string())?;
+    // A misspelt key must not go unnoticed, although only errors are logged.
+    for notice in cluster.notices() {
+        if let Notice::Warned(text) = notice
+            && settings.iter().any(|(key, _)| text.contains(key))
+        {
+            warn(text);
+        }
+    }
     if let Some(broker) = cluster.running().next() {
         // If the settings make this fail, the first consumer retries FindCoordinator itself.
         let _ = testing::find_coordinator(broker).await;

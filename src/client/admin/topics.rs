@@ -194,6 +194,10 @@ impl Admin {
         &self,
         names: Vec<String>,
     ) -> Result<Each<String, TopicDescription>, ClientError> {
+        // A broker would describe all topics for an empty list.
+        if names.is_empty() {
+            return Ok(Each::new());
+        }
         self.call(async |call| match describe(&call, &names).await {
             // Brokers before Kafka 3.8 do not support DescribeTopicPartitions.
             Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => {
