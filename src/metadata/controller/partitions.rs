@@ -241,7 +241,10 @@ impl Planner<'_, '_> {
             validate_self_removal(self.image(), broker, partition, rules)?;
         }
         let mut builder = PartitionChangeBuilder::new(self.image(), partition, rules);
-        builder.isr = change.isr.iter().map(|(id, _)| *id).collect();
+        let requested = change.isr.iter().map(|(id, _)| *id);
+        builder.isr = requested
+            .filter(|id| !is_fenced_follower(self.image(), partition, *id))
+            .collect();
         let records = builder.records((change.topic_id, change.partition));
         records.into_iter().for_each(|record| self.write(record));
         let topic = self.image().topic_by_id(&change.topic_id);
@@ -297,6 +300,9 @@ fn validate_isr_change(
         ));
     }
     for (id, epoch) in &change.isr {
+        if is_fenced_follower(image, partition, *id) {
+            continue;
+        }
         let is_eligible = image
             .brokers
             .get(id)
@@ -313,6 +319,13 @@ fn validate_isr_change(
         }
     }
     Ok(())
+}
+
+/// Whether a fenced broker is still a follower in the ISR, as after a quorum recovery. In an empty
+/// partition it never lags, so the leader lists it in every request. The controller drops it then,
+/// because rejecting those requests would keep all other replicas out of the ISR.
+fn is_fenced_follower(image: &Image, partition: &PartitionImage, broker: BrokerId) -> bool {
+    broker != partition.leader && partition.isr.contains(&broker) && !is_alive(image, broker)
 }
 
 /// Whether the request only removes its sender from the ISR, which a replica does when its disk is

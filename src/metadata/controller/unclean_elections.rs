@@ -24,7 +24,7 @@ impl UncleanElection {
             partition,
             leader: Some(leader),
             replicas,
-            ..
+            isr,
         } = record
         else {
             return None;
@@ -32,7 +32,10 @@ impl UncleanElection {
         let topic = image.topic_by_id(topic_id)?;
         let before = topic.partition(*partition)?;
         let special = before.special();
-        let has_all_records = before.isr.contains(leader) || special.eligible.contains(leader);
+        // A leader in maintenance hands over to a replica in the record that adds it to the ISR.
+        let has_joined = isr.as_ref().is_some_and(|isr| isr.contains(&before.leader));
+        let has_all_records =
+            has_joined || before.isr.contains(leader) || special.eligible.contains(leader);
         // One record can add a replica to the ISR, complete a reassignment and make it the leader.
         let is_handover = replicas
             .as_ref()

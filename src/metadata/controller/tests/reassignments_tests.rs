@@ -161,6 +161,35 @@ fn cancelling_needs_a_live_original_replica() {
 }
 
 #[test]
+fn after_a_quorum_recovery_a_lost_broker_does_not_keep_others_out_of_the_isr() {
+    let mut cluster = on(&[1, 2, 3], 2);
+    alter_isr(&mut cluster, &[1, 2]);
+    let recovered = crate::recovery::recovered_records(cluster.image());
+    cluster
+        .controller
+        .handle_loaded(Image::of_records(&recovered));
+    fence(&mut cluster, 1, false);
+    fence(&mut cluster, 3, false);
+    alter_isr(&mut cluster, &[1, 2, 3]);
+    assert_eq!(describe(&cluster), "1@100001 1,2,3 [1,3]");
+}
+
+#[test]
+fn a_handover_from_a_leader_in_maintenance_is_not_an_unclean_election() {
+    let mut cluster = on(&[1, 2], 1);
+    alter_isr(&mut cluster, &[1]);
+    cluster.commit(&[MetadataRecord::BrokerMode {
+        id: BrokerId(1),
+        mode: crate::records::BrokerMode::Maintenance,
+    }]);
+    let before = cluster.image().clone();
+    let written = cluster.log.len();
+    alter_isr(&mut cluster, &[1, 2]);
+    assert_eq!(describe(&cluster), "2@1 1,2 [1,2]");
+    assert_eq!(UncleanElection::of(&before, &cluster.log[written]), None);
+}
+
+#[test]
 fn a_new_replica_that_leaves_a_sufficient_isr_does_not_become_eligible() {
     let mut cluster = on(&[1], 2);
     assert_eq!(reassign(&mut cluster, Some(&[1, 2, 3])), Ok(()));
