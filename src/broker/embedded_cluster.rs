@@ -10,7 +10,7 @@ use std::task::Poll;
 
 use super::broker_thread::BrokerThread;
 use super::{BrokerHandle, Environment, StartError, StopError, World};
-use crate::config::{ConfigError, Notice, ServerConfig};
+use crate::config::{ConfigError, ServerConfig};
 use milena_api::faults::Faults;
 use milena_net::ReservedPort;
 
@@ -136,7 +136,8 @@ impl EmbeddedCluster {
     }
 
     /// Returns the notices about the configuration of the first broker.
-    pub(crate) fn notices(&self) -> &[Notice] {
+    #[cfg(feature = "cli")]
+    pub(crate) fn notices(&self) -> &[crate::config::Notice] {
         let first = self.members.first();
         first.map_or(&[], |member| &member.config.notices)
     }

@@ -12,6 +12,7 @@ use super::log_dirs::bytes;
 use super::session::{Done, Failure, Session};
 use super::table::{NOTHING, Table};
 use super::terminal;
+use milena_client::ClientError;
 use milena_wire::model::BrokerId;
 use milena_wire::model::health::StrayDirectory;
 
@@ -52,6 +53,11 @@ impl StrayArguments {
         }
         for (broker, stray) in strays {
             let name = format!("{} on broker {broker}", stray.path);
+            if stray.reason == StrayDirectory::ONLY_COPY && self.path.is_empty() {
+                let why = "kept, because it may be the only copy; name it with --path to delete it";
+                session.failed(name, &ClientError::Invalid(why.to_owned()));
+                continue;
+            }
             match session
                 .admin
                 .remove_stray_directory(broker, stray.path)

@@ -122,7 +122,7 @@ fn list(
         let path = dir.device.path().join(name);
         let reason = match (parsed.role, partition_named(image, &parsed.partition)) {
             (DirectoryRole::Stray, Some(partition)) if partition.leader == BrokerId::NONE => {
-                "set aside; its partition is offline, so this may be the only copy"
+                StrayDirectory::ONLY_COPY
             }
             (DirectoryRole::Stray, _) => "set aside by the broker",
             (DirectoryRole::Current, None) if unknown.iter().any(|it| path == Path::new(it)) => {

@@ -230,3 +230,8 @@ pub struct StrayDirectory {
     /// Why the broker does not use it.
     pub reason: String,
 }
+
+impl StrayDirectory {
+    /// The reason of a directory whose partition has no leader.
+    pub const ONLY_COPY: &str = "set aside; its partition is offline, so this may be the only copy";
+}
