@@ -177,7 +177,8 @@ fn transactions_commit_after_markers_and_verifications_reached_the_wrong_broker(
         misdirect_briefly(&simulation, "peer", next_host);
         let workload =
             TransactionWorkload::begin(&simulation, scenario.broker(1), &[true, false], 500).await;
-        scenario.pass_seconds(15).await;
+        // A transaction takes about two seconds, and the workload aborts some at random.
+        scenario.pass_seconds(30).await;
         let committed = tokio::time::timeout(Duration::from_secs(60), workload.end()).await;
         assert!(committed.expect("the transactions end") > 5);
     });
