@@ -93,7 +93,10 @@ impl Model {
         }
         self.check();
         let partition = self.partition();
-        let enough = self.min_isr.min(partition.replicas.len());
+        // The replicas that a reassignment adds do not raise the required ISR size.
+        let original = self.reassignment.as_ref().map(|(set, _)| set.len());
+        let replicas = original.unwrap_or(partition.replicas.len());
+        let enough = self.min_isr.min(replicas);
         if partition.leader != BrokerId::NONE && partition.isr.len() >= enough {
             // A record is acknowledged, and only the ISR members have it.
             self.holders = partition.isr.iter().copied().collect();
