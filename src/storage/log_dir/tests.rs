@@ -26,7 +26,8 @@ fn broker_epoch_is_recorded_for_the_current_boot() {
     let known = || epoch_of_this_boot(&SystemDisk, directory.path());
     assert_eq!(known(), None);
     note_boot(&SystemDisk, directory.path(), 46).unwrap();
-    assert_eq!(known(), Some(46));
+    // Only Linux has a boot id.
+    assert_eq!(known(), milena_platform::is_linux().then_some(46));
     forget_boot(&SystemDisk, directory.path());
     assert_eq!(known(), None);
 }
