@@ -1,7 +1,7 @@
 //! Rewrites the metadata log of a stopped node, to recover a quorum that has lost its majority.
 //!
 //! Called by `milena storage recover-quorum`. The node becomes the only voter, in a term that is
-//! [`TERM_GAP`] higher. That gap tells the recovered quorum from the old one without a new message
+//! `TERM_GAP` higher. That gap tells the recovered quorum from the old one without a new message
 //! or record: a node rejects Raft requests from the other side of it, and the node with the old log
 //! stops.
 //!

@@ -1,10 +1,10 @@
 //! Share group membership (KIP-932): KIP-848 without revocation, because several members may read
 //! one partition.
 //!
-//! [`super::Group`] owns a [`ShareGroup`]. The delivery state of each partition is stored by the
+//! [`super::Group`] owns a `ShareGroup`. The delivery state of each partition is stored by the
 //! share coordinator; this machine only decides when it is created and deleted (`state_work`).
 //!
-//! Invariants: the hard state changes only in [`ShareGroup::replay`], and a partition is assigned
+//! Invariants: the hard state changes only in `ShareGroup::replay`, and a partition is assigned
 //! only after its delivery state is initialized.
 
 mod admin;

@@ -6,7 +6,7 @@
 //! outdated, and reconciles the member. Missing internal topics are returned to the handler, which
 //! creates them with the member's permissions.
 //!
-//! Invariant: the hard state (`state`) changes only in [`StreamsGroup::replay`].
+//! Invariant: the hard state (`state`) changes only in `StreamsGroup::replay`.
 
 mod assignor;
 mod endpoints;
