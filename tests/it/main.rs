@@ -25,6 +25,7 @@ mod embedded_records;
 mod embedded_security;
 mod embedded_topics;
 mod ephemeral;
+mod fetch_sessions;
 mod groups;
 mod history;
 mod kill;

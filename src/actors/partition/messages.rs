@@ -6,7 +6,7 @@ use std::sync::Arc;
 use actix::{Message, Recipient};
 
 use super::delayed_fetch::FetchWaker;
-use super::replica_watch::WatchedBy;
+use super::session_watch::WatchedBy;
 use super::throttles::Throttles;
 use crate::log::messages::{NotFollowed, Replicate, Truncate};
 use crate::runtime::disk_threads::DiskThreads;
@@ -89,7 +89,7 @@ pub struct Read {
     pub replica: Option<FetchingReplica>,
     /// The log start offset of the fetching replica.
     pub replica_log_start: Offset,
-    /// The replica's fetch session, to be notified when there are new records.
+    /// The fetch session, to be notified when there are new records.
     pub watch: Option<WatchedBy>,
     /// The leader epoch in the request.
     pub current_epoch: Option<LeaderEpoch>,
@@ -134,7 +134,7 @@ pub struct PlannedRead {
     pub log_start_offset: Offset,
     /// The preferred read replica. If it is set, the plan is empty.
     pub nearest: Option<BrokerId>,
-    /// Whether the replica's session can skip this partition until it is notified.
+    /// Whether the session can skip this partition until it is notified.
     pub is_watched: bool,
     /// Whether this is a new leader whose high watermark may still be stale.
     pub has_stale_high_watermark: bool,

@@ -6,6 +6,7 @@
 //! completed or dropped, because delayed requests have a deadline.
 
 pub mod config_cache;
+mod consumer_watches;
 pub mod delayed_fetch;
 mod delayed_fetches;
 mod follower;
@@ -20,7 +21,8 @@ mod offline;
 pub mod opener;
 mod reads;
 mod replica_gauges;
-pub mod replica_watch;
+mod replica_watch;
+pub mod session_watch;
 pub mod settings;
 mod shutdown;
 pub mod throttles;
@@ -34,6 +36,7 @@ use actix::WeakRecipient;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 
+use self::consumer_watches::{Bounds, ConsumerWatches};
 use self::delayed_fetches::{DelayedFetches, End, Ends};
 use self::follower::PendingReplies;
 use self::isr_changes::{AlterIsr, IsrChanges};
@@ -88,6 +91,7 @@ pub struct PartitionActor {
     callers: BTreeMap<Ticket, Caller>,
     next_ticket: u64,
     delayed_fetches: DelayedFetches,
+    consumer_watches: ConsumerWatches,
     /// The fetch sessions of followers that are at the log end.
     watches: ReplicaWatches,
     /// Coordinators that follow the high watermark.
@@ -159,6 +163,7 @@ impl PartitionActor {
             callers: BTreeMap::new(),
             next_ticket: 0,
             delayed_fetches: DelayedFetches::default(),
+            consumer_watches: ConsumerWatches::default(),
             watches: ReplicaWatches::default(),
             listeners: Vec::new(),
             marker_coordinator: None,
@@ -234,11 +239,15 @@ impl PartitionActor {
         self.rearm(ctx);
     }
 
-    /// Notifies delayed fetches and follower sessions of the current read bounds.
+    /// Notifies delayed fetches and fetch sessions of the current read bounds.
     fn wake_fetches(&mut self) {
         if !self.delayed_fetches.is_empty() {
             let ends = self.ends();
             self.delayed_fetches.advance(self.bytes_uncommitted, ends);
+        }
+        if !self.consumer_watches.is_empty() {
+            let bounds = self.consumer_bounds();
+            self.consumer_watches.advance(bounds);
         }
         if !self.watches.is_empty() {
             let log_end = self.partition.log_end_offset();
@@ -252,8 +261,16 @@ impl PartitionActor {
         }
     }
 
-    /// Wakes all delayed fetches and follower sessions.
+    fn consumer_bounds(&self) -> Bounds {
+        Bounds {
+            high_watermark: self.partition.high_watermark(),
+            last_stable_offset: self.last_stable_offset(),
+        }
+    }
+
+    /// Wakes all delayed fetches and fetch sessions.
     fn wake_all(&mut self) {
+        self.consumer_watches.wake_all();
         self.delayed_fetches.wake_all();
         self.watches.wake_all(self.key);
     }

@@ -11,7 +11,7 @@ use actix::prelude::*;
 use super::PartitionActor;
 use super::lookup::tiered_log;
 use super::messages::{FetchingReplica, PlannedRead, Read, ReadFailure, ReadReply};
-use super::replica_watch::WatchedBy;
+use super::session_watch::WatchedBy;
 use milena_metadata::BrokerImage;
 use milena_replication::{FetchRefusal, FollowerFetch, Reader, diverging_epoch};
 use milena_storage::{ReadError, ReadPlan};
@@ -43,10 +43,11 @@ impl Handler<Read> for PartitionActor {
                 self.delayed_fetches.push(reader_of(&read), waker, ends);
             }
         }
-        if let (Some(session), Some(replica), Ok(planned)) =
-            (read.watch.take(), read.replica, &mut reply)
-        {
-            planned.is_watched = self.watch(replica.id, read.offset, session);
+        if let (Some(session), Ok(planned)) = (read.watch.take(), &mut reply) {
+            planned.is_watched = match read.replica {
+                Some(replica) => self.watch(replica.id, read.offset, session),
+                None => self.watch_for_consumer(planned, read.committed_only, session),
+            };
         }
         read.slot.reply(reply);
         if read.replica.is_some() {
@@ -69,6 +70,28 @@ impl PartitionActor {
         let ends = (self.partition.high_watermark(), log_end);
         self.watches.push(replica, session, ends);
         self.partition.is_in_sync(replica)
+    }
+
+    /// Registers a consumer's session if its read has nothing to report, and returns whether the
+    /// session may skip this partition.
+    fn watch_for_consumer(
+        &mut self,
+        planned: &PlannedRead,
+        committed_only: bool,
+        session: WatchedBy,
+    ) -> bool {
+        let is_idle = planned.plan.available() == 0
+            && !planned.plan.is_complete()
+            && planned.tiered.is_none()
+            && planned.diverging.is_none()
+            && planned.nearest.is_none();
+        if is_idle {
+            let bounds = self.consumer_bounds();
+            self.consumer_watches
+                .push(self.key, session, committed_only, bounds);
+        }
+        // A stale high watermark turns the result into an error, which the next fetch must retry.
+        is_idle && !planned.has_stale_high_watermark
     }
 
     fn count(&self, reply: &ReadReply) {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 
-use milena_actors::partition::replica_watch::ReplicaWatch;
+use milena_actors::partition::session_watch::SessionWatch;
 use milena_wire::model::{ErrorCode, Moment};
 
 mod session;
@@ -43,7 +43,7 @@ pub struct SessionRequest {
     /// Whether a follower sent the request. Its sessions have priority over those of consumers.
     pub from_follower: bool,
     /// Whether the session watches its partitions and reads only those that report a change. Set
-    /// for followers that accept any amount of data.
+    /// for requests that any amount of data completes.
     pub is_watching: bool,
     /// Whether consumers may read from that follower.
     pub serves_consumers: bool,
@@ -59,8 +59,10 @@ pub struct FetchContext {
     kind: Kind,
     /// The partitions to read, in the order in which they share the request's limits.
     pub partitions: Vec<(PartitionKey, FetchParams)>,
-    /// For a follower's session: the channel through which partitions report changes.
-    pub watch: Option<ReplicaWatch>,
+    /// The channel through which partitions report changes, if the fetch uses one.
+    pub watch: Option<SessionWatch>,
+    /// Whether the fetch began without some of the session's partitions, because they were idle.
+    pub skips_partitions: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -174,8 +176,10 @@ impl FetchSessions {
                 privileged: request.from_follower,
             }
         };
-        let watch = || ReplicaWatch::new(request.serves_consumers);
-        let watch = request.is_watching.then(watch);
+        let watch = || SessionWatch::new(request.serves_consumers);
+        // A consumer starts to watch with its first incremental fetch. The cache's slots then limit
+        // the number of sessions that a partition has to notify.
+        let watch = (request.is_watching && request.from_follower).then(watch);
         if let Some(watch) = &watch {
             watch.note_fetch(now);
         }
@@ -183,6 +187,7 @@ impl FetchSessions {
             kind,
             partitions: without_repeats(request.partitions),
             watch,
+            skips_partitions: false,
         }
     }
 
@@ -217,27 +222,33 @@ impl FetchSessions {
                 kind: Kind::Sessionless,
                 partitions: Vec::new(),
                 watch: None,
+                skips_partitions: false,
             });
         }
         if self.partitions.saturating_add(session.len()) > self.partitions_max {
             return Err(SessionError::UnknownSession);
         }
         session.epoch = next_epoch(session.epoch);
+        if !session.privileged {
+            session.update_consumer_watch(request.is_watching, now);
+        }
+        let partitions = session.to_read();
         let context = FetchContext {
             kind: Kind::Incremental {
                 session_id,
                 epoch: session.epoch,
             },
-            partitions: session.to_read(),
             watch: session.watch.clone(),
+            skips_partitions: partitions.len() < session.len(),
+            partitions,
         };
         self.insert(session_id, session, now);
         Ok(context)
     }
 
-    /// Adds the partitions that changed while a follower's Fetch was waiting.
+    /// Adds the partitions that changed while a Fetch was waiting.
     pub fn add_changed(&mut self, context: &mut FetchContext) {
-        let changed = context.watch.as_ref().map(ReplicaWatch::take_changed);
+        let changed = context.watch.as_ref().map(SessionWatch::take_changed);
         // A full fetch reads every partition anyway.
         if let Kind::Incremental { session_id, .. } = context.kind
             && let Some(session) = self.sessions.get_mut(&session_id)
@@ -249,6 +260,18 @@ impl FetchSessions {
                 .filter_map(|key| session.mark_changed(key));
             context.partitions.extend(changed);
         }
+    }
+
+    /// Extends a Fetch to all partitions of its session.
+    pub fn add_all(&mut self, context: &mut FetchContext, now: Moment) {
+        if let Kind::Incremental { session_id, epoch } = context.kind
+            && let Some(session) = self.sessions.get_mut(&session_id)
+            && session.epoch == epoch
+        {
+            session.refresh(now);
+            context.partitions = session.to_read();
+        }
+        context.skips_partitions = false;
     }
 
     /// Records the results in the session and selects the partitions for the response. `outcomes`

@@ -3,10 +3,15 @@
 //! Owned by the session cache. Invariant: `places` and `entries` hold the same partitions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::Duration;
 
-use milena_actors::partition::replica_watch::ReplicaWatch;
+use milena_actors::partition::session_watch::SessionWatch;
 use milena_wire::model::{ErrorCode, LeaderEpoch, Moment, Offset, TopicId};
 use milena_wire::protocol::TopicKey;
+
+/// A consumer's session reads all its partitions this often. That reports what partitions do not
+/// notify it of: a revoked permission, an expired leader lease, or new offsets without new records.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A partition as the request identifies it: by topic name before Fetch v13, by topic id from then
 /// on.
@@ -73,10 +78,12 @@ pub(super) struct Session {
     entries: BTreeMap<u64, Entry>,
     places: HashMap<PartitionKey, u64>,
     next_place: u64,
-    /// For a follower's session: the channel through which partitions report changes.
-    pub(super) watch: Option<ReplicaWatch>,
+    /// The channel through which partitions report changes.
+    pub(super) watch: Option<SessionWatch>,
     /// With a watch: the positions of the partitions that must be read.
     due: BTreeSet<u64>,
+    /// When all partitions were last made due.
+    refreshed: Moment,
 }
 
 impl Session {
@@ -92,6 +99,7 @@ impl Session {
             next_place: 0,
             watch: None,
             due: BTreeSet::new(),
+            refreshed: now,
         }
     }
 
@@ -111,6 +119,25 @@ impl Session {
                 .map(params)
                 .collect(),
         }
+    }
+
+    /// Starts, continues or ends the watch of a consumer's session at the start of a fetch.
+    pub(super) fn update_consumer_watch(&mut self, is_watching: bool, now: Moment) {
+        if !is_watching {
+            self.watch = None;
+            self.due.clear();
+        } else if self.watch.is_none() || now.since(self.refreshed) >= REFRESH_INTERVAL {
+            self.watch.get_or_insert_default();
+            self.refresh(now);
+        }
+    }
+
+    /// Makes every partition due, whether or not it has reported a change.
+    pub(super) fn refresh(&mut self, now: Moment) {
+        if self.watch.is_some() {
+            self.due = self.entries.keys().copied().collect();
+        }
+        self.refreshed = now;
     }
 
     /// Marks a partition as changed. Returns its fetch parameters unless it was already due.

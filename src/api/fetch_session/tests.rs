@@ -141,6 +141,43 @@ fn a_follower_rereads_only_unwatched_and_updated_partitions() {
 }
 
 #[test]
+fn a_consumer_skips_watched_partitions_until_a_refresh_or_a_larger_minimum() {
+    let mut fixture = Fixture::new(10);
+    let watching = |id, epoch, partitions: &[(&str, i32, i64)]| SessionRequest {
+        is_watching: true,
+        ..request(id, epoch, partitions)
+    };
+    let watched = PartitionOutcome {
+        is_watched: true,
+        ..outcome(0, 5)
+    };
+    let both = [("a", 0, 5), ("a", 1, 5)];
+    let full = fixture.begin(watching(0, 0, &both)).unwrap();
+    let id = fixture.finish(&full, &[watched; 2]).session_id;
+
+    let first = fixture.begin(watching(id, 1, &[])).unwrap();
+    assert!(full.watch.is_none() && first.watch.is_some());
+    assert_eq!(first.partitions.len(), 2);
+    fixture.finish(&first, &[watched; 2]);
+
+    let mut context = fixture.begin(watching(id, 2, &[])).unwrap();
+    assert!(context.partitions.is_empty() && context.skips_partitions);
+    fixture.sessions.add_all(&mut context, fixture.now);
+    assert!(context.partitions.len() == 2 && !context.skips_partitions);
+    fixture.finish(&context, &[watched; 2]);
+
+    fixture.wait(1);
+    for (epoch, expected) in [(3, 2), (4, 0)] {
+        let context = fixture.begin(watching(id, epoch, &[])).unwrap();
+        assert_eq!(context.partitions.len(), expected);
+        fixture.finish(&context, &[watched; 2][..expected]);
+    }
+
+    let context = fixture.begin(request(id, 5, &[])).unwrap();
+    assert!(context.partitions.len() == 2 && context.watch.is_none());
+}
+
+#[test]
 fn an_incremental_fetch_reads_everything_and_returns_only_changes() {
     let mut fixture = Fixture::new(10);
     let full = fixture

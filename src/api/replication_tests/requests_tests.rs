@@ -249,3 +249,50 @@ fn a_follower_answers_list_offsets_for_the_debugging_replica_id() {
         }
     });
 }
+
+#[test]
+fn a_session_that_waits_at_a_new_leader_is_woken_when_the_high_watermark_advances() {
+    Simulation::run(8, async |simulation| {
+        let mut cluster = Cluster::start(simulation, &[]).await;
+        cluster.write();
+        cluster.simulation.pass(TIMEOUT).await;
+        // Broker 2 becomes the leader with a second record, which it cannot commit yet.
+        cluster.simulation.network().isolate("host-3");
+        cluster.write();
+        cluster.simulation.pass(Duration::from_millis(50)).await;
+        cluster.controller.fence(BrokerId(1), true);
+        cluster.simulation.pass(Duration::from_millis(50)).await;
+        let network = Arc::new(cluster.simulation.network().host("client"));
+        let options = ConnectorOptions::default();
+        let leader = Connector::start(network, "host-2", PORT, options, Arc::new(|| [7; 16]));
+        let partition = message!(FetchPartition {
+            current_leader_epoch: -1,
+            fetch_offset: 1,
+            partition_max_bytes: 1 << 20,
+        });
+        let mut request = message!(FetchRequest {
+            max_bytes: 1 << 20,
+            min_bytes: 1,
+            session_epoch: 0,
+            topics: vec![message!(FetchTopic {
+                topic_id: wire_uuid(cluster.key.0),
+                partitions: vec![partition],
+            })],
+        });
+        let opened = leader.send(request.clone()).await.unwrap();
+        let error = opened.responses[0].partitions[0].error_code;
+        assert_eq!(error, ErrorCode::OffsetNotAvailable.code());
+
+        request.session_id = opened.session_id;
+        request.session_epoch = 1;
+        request.max_wait_ms = 20_000;
+        let waiting = actix_rt::spawn(async move { leader.send(request).await });
+        cluster.simulation.pass(Duration::from_millis(50)).await;
+        assert!(!waiting.is_finished());
+        cluster.controller.fence(BrokerId(3), true);
+        cluster.simulation.pass(Duration::from_secs(1)).await;
+        assert!(waiting.is_finished());
+        let response = waiting.await.unwrap().unwrap();
+        assert_eq!(response.responses[0].partitions[0].high_watermark, 2);
+    });
+}

@@ -23,6 +23,7 @@ use crate::gateway::Gateway;
 use crate::request_context::{Operation, RequestContext, Resource, authorize_quietly};
 use milena_actors::partition::delayed_fetch::DelayedFetch;
 use milena_actors::partition::messages::FetchingReplica;
+use milena_actors::partition::session_watch::SessionWatch;
 use milena_net::LocalBoxFuture;
 use milena_net::Reply;
 use milena_wire::model::{BrokerId, ErrorCode, Moment};
@@ -69,10 +70,7 @@ pub(crate) fn handle(
             return refused.unwrap_or_else(|error| Reply::Close(error.to_string()));
         }
         let now = gateway.data.clock.now();
-        let for_session = SessionRequest {
-            serves_consumers: gateway.config.selects_by_rack,
-            ..session_request(&request, api_version)
-        };
+        let for_session = session_request(&request, api_version, gateway.config.selects_by_rack);
         let begun = gateway.data.sessions.borrow_mut().begin(for_session, now);
         let reply = match begun {
             Ok(session) => fetch(&gateway, &context, &request, session, identity).await,
@@ -84,7 +82,24 @@ pub(crate) fn handle(
     })
 }
 
-fn session_request(request: &FetchRequest, api_version: i16) -> SessionRequest {
+/// Whether the request's session may skip partitions until they report a change.
+fn may_watch(request: &FetchRequest, api_version: i16, selects_by_rack: bool) -> bool {
+    if api_version < TOPIC_IDS_FROM {
+        return false;
+    }
+    if request.replica_id != CONSUMER {
+        return request.replica_id.0 >= 0 && request.min_bytes <= 1;
+    }
+    // A partition does not report that its preferred read replica has changed.
+    let may_be_redirected = selects_by_rack && !request.rack_id.is_empty();
+    request.min_bytes == 1 && request.max_wait_ms > 0 && !may_be_redirected
+}
+
+fn session_request(
+    request: &FetchRequest,
+    api_version: i16,
+    selects_by_rack: bool,
+) -> SessionRequest {
     let partitions = request.topics().flat_map(|(topic, partitions)| {
         partitions.iter().map(move |partition| {
             let key = PartitionKey {
@@ -112,10 +127,8 @@ fn session_request(request: &FetchRequest, api_version: i16) -> SessionRequest {
         session_epoch: request.session_epoch,
         uses_topic_ids: api_version >= TOPIC_IDS_FROM,
         from_follower: request.replica_id.0 >= 0,
-        is_watching: request.replica_id.0 >= 0
-            && request.min_bytes <= 1
-            && api_version >= TOPIC_IDS_FROM,
-        serves_consumers: false,
+        is_watching: may_watch(request, api_version, selects_by_rack),
+        serves_consumers: selects_by_rack,
         partitions: partitions.collect(),
         forgotten: forgotten.collect(),
     }
@@ -151,8 +164,11 @@ async fn fetch(
             .min(quota),
     };
     let deadline = gateway.data.clock.now() + wait(request.max_wait_ms);
-    let mut found = if session.watch.is_some() {
-        read_for_follower(&reader, &mut session, deadline).await
+    let mut found = if let Some(watch) = session.watch.clone() {
+        match reader.replica {
+            Some(_) => read_for_follower(&reader, &mut session, &watch, deadline).await,
+            None => read_changed(&reader, &mut session, &watch, deadline).await,
+        }
     } else if gateway.data.clock.now() < deadline {
         let targets = reader.targets(&session);
         let bytes_min = usize::try_from(request.min_bytes).unwrap_or(0);
@@ -192,13 +208,11 @@ fn wait(max_wait_ms: i32) -> Duration {
 async fn read_for_follower(
     reader: &FetchReader<'_>,
     context: &mut FetchContext,
+    watch: &SessionWatch,
     deadline: Moment,
 ) -> Vec<PartitionRead> {
     let data = &reader.gateway.data;
     let found = reader.read(context, &reader.targets(context), None).await;
-    let Some(watch) = context.watch.clone() else {
-        return found;
-    };
     if is_due(&found, 1) && !found.is_empty() || data.clock.now() >= deadline {
         return found;
     }
@@ -210,6 +224,49 @@ async fn read_for_follower(
         () = data.alarm.at(deadline) => {}
     }
     data.sessions.borrow_mut().add_changed(context);
+    reader.read(context, &reader.targets(context), None).await
+}
+
+/// Reads the partitions of a consumer that have changed, and waits for further changes until one
+/// has something to return. At the deadline it reads all of them, for their current offsets.
+async fn read_changed(
+    reader: &FetchReader<'_>,
+    context: &mut FetchContext,
+    watch: &SessionWatch,
+    deadline: Moment,
+) -> Vec<PartitionRead> {
+    let data = &reader.gateway.data;
+    let mut targets = reader.targets(context);
+    let mut found = reader.read(context, &targets, None).await;
+    // Unknown partitions do not complete the fetch while the session has idle ones that it can read.
+    let mut is_complete = is_due(&found, 1)
+        && (!context.skips_partitions || found.iter().any(|found| found.is_known));
+    while !is_complete && !needs_tier(&found) {
+        drop(found);
+        tokio::select! {
+            biased;
+            () = data.alarm.at(deadline) => return read_all(reader, context).await,
+            () = watch.woken() => data.sessions.borrow_mut().add_changed(context),
+        }
+        let added = reader.targets_from(context, targets.len());
+        // A partition that has become unknown since its last read is reported at once.
+        let has_failed = added.iter().any(Result::is_err);
+        targets.extend(added);
+        found = reader.read(context, &targets, None).await;
+        is_complete = has_failed || found.iter().any(|it| it.is_known) && is_due(&found, 1);
+    }
+    if needs_tier(&found) && context.skips_partitions {
+        // Records in any partition must end the wait for a download.
+        return read_all(reader, context).await;
+    }
+    found
+}
+
+/// Reads all partitions of the session, including the idle ones.
+async fn read_all(reader: &FetchReader<'_>, context: &mut FetchContext) -> Vec<PartitionRead> {
+    let data = &reader.gateway.data;
+    let now = data.clock.now();
+    data.sessions.borrow_mut().add_all(context, now);
     reader.read(context, &reader.targets(context), None).await
 }
 

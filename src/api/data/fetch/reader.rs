@@ -12,7 +12,7 @@ use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_actors::partition::delayed_fetch::{DelayedFetch, FetchWaker};
 use milena_actors::partition::lookup::find;
 use milena_actors::partition::messages::{FetchingReplica, Read, ReadReply};
-use milena_actors::partition::replica_watch::{ReplicaWatch, WatchedBy};
+use milena_actors::partition::session_watch::{SessionWatch, WatchedBy};
 use milena_actors::partition::throttles::Throttles;
 use milena_actors::runtime::disk_threads::DiskThreads;
 use milena_actors::runtime::gather::Slot;
@@ -66,7 +66,7 @@ pub(super) struct PartitionRead {
     pub(super) counters: Option<Arc<TopicCounters>>,
     /// The replication throttles, if the whole plan was charged to the leader throttle.
     pub(super) throttles: Option<Arc<Throttles>>,
-    /// Whether the partition notifies the follower's session of changes.
+    /// Whether the partition notifies the session of changes.
     pub(super) is_watched: bool,
     /// Whether a new leader has not established its high watermark yet.
     pub(super) has_stale_high_watermark: bool,
@@ -141,9 +141,14 @@ impl FetchReader<'_> {
         }
     }
 
-    /// Resolves and authorizes the partitions. This is done once, so if a topic is deleted during
-    /// the wait, the error comes from its partitions.
+    /// Resolves and authorizes the partitions. A fetch keeps the result while it waits, so if
+    /// a topic is deleted meanwhile, the error comes from its partitions.
     pub(super) fn targets(&self, context: &FetchContext) -> Vec<Target> {
+        self.targets_from(context, 0)
+    }
+
+    /// Like [`Self::targets`], for the partitions from index `first` on.
+    pub(super) fn targets_from(&self, context: &FetchContext, first: usize) -> Vec<Target> {
         let image = self.gateway.image.load();
         let may = match self.replica {
             Some(_) => authorize(self.context, Operation::ClusterAction, Resource::Cluster),
@@ -156,7 +161,7 @@ impl FetchReader<'_> {
                 Err(ErrorCode::TopicAuthorizationFailed)
             }
         };
-        context.partitions.iter().map(target).collect()
+        context.partitions.iter().skip(first).map(target).collect()
     }
 
     /// Reads all partitions concurrently. The results are in session order.
@@ -174,7 +179,7 @@ impl FetchReader<'_> {
         let count = targets.iter().flatten().count();
         let gathered = send(self.gateway, count, reads, |(key, params), slot| {
             let waker = waiter.map(DelayedFetch::waker);
-            let watch = context.watch.as_ref().map(ReplicaWatch::partition);
+            let watch = context.watch.as_ref().map(SessionWatch::partition);
             Read {
                 nearer: self.nearer(&key),
                 ..self.read_message(params, waker, watch, slot)
