@@ -46,6 +46,12 @@ pub trait Stream: AsyncRead + AsyncWrite + Debug + Send + Unpin {
     fn unread_bytes(&self) -> usize {
         usize::MAX
     }
+
+    /// Announces that the caller cannot proceed before `bytes` more have arrived, so the stream may
+    /// briefly delay its readiness. It must follow every pending read. The default ignores it.
+    fn expect_bytes(&mut self, _cx: &mut Context<'_>, _bytes: usize) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 impl Transport {
@@ -97,6 +103,15 @@ impl Transport {
         unread.map_or(usize::MAX, |bytes| {
             usize::try_from(bytes).unwrap_or(usize::MAX)
         })
+    }
+
+    /// See [`Stream::expect_bytes`]. Plain sockets ignore it, because clients pass them whole
+    /// requests.
+    pub(crate) fn expect_bytes(&mut self, cx: &mut Context<'_>, bytes: usize) -> io::Result<()> {
+        match self {
+            Transport::Tcp(_) | Transport::Pipe(_) => Ok(()),
+            Transport::Stream(stream) => stream.expect_bytes(cx, bytes),
+        }
     }
 
     /// Reads into the spare capacity of `buffer`, which must not be zero. Returns 0 at end of

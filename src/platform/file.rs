@@ -53,14 +53,7 @@ pub fn preallocate(file: &File, position: u64, length: u64) -> io::Result<()> {
 /// Returns whether [`sync_file_system`] exists and reports write-back errors, as it does since
 /// Linux 5.8.
 pub fn can_sync_file_system() -> bool {
-    let uname = rustix::system::uname();
-    let release = uname.release().to_string_lossy();
-    let mut numbers = release.split('.').map(str::parse::<u32>);
-    crate::is_linux()
-        && matches!(
-            (numbers.next(), numbers.next()),
-            (Some(Ok(major)), Some(Ok(minor))) if (major, minor) >= (5, 8)
-        )
+    crate::is_linux_from(5, 8)
 }
 
 /// Flushes the whole file system that contains `file`.

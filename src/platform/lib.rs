@@ -29,3 +29,14 @@ pub fn is_linux() -> bool {
         LazyLock::new(|| std::env::var_os("MILENA_TEST_PORTABLE").is_some());
     cfg!(target_os = "linux") && !(cfg!(debug_assertions) && *IS_PORTABLE)
 }
+
+/// Like [`is_linux`], for a feature that needs at least this kernel version.
+fn is_linux_from(major: u32, minor: u32) -> bool {
+    static VERSION: LazyLock<Option<(u32, u32)>> = LazyLock::new(|| {
+        let uname = rustix::system::uname();
+        let release = uname.release().to_string_lossy();
+        let mut numbers = release.split('.').map(|number| number.parse().ok());
+        Some((numbers.next()??, numbers.next()??))
+    });
+    is_linux() && VERSION.is_some_and(|version| version >= (major, minor))
+}

@@ -1,4 +1,4 @@
-//! Zero-copy sends, port reservations and abstract socket addresses.
+//! Zero-copy sends, receive thresholds, port reservations and abstract socket addresses.
 
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -39,6 +39,41 @@ pub fn send_more(socket: BorrowedFd<'_>, bytes: &[u8]) -> io::Result<usize> {
     rustix::io::retry_on_intr(|| rustix::io::write(socket, bytes)).map_err(Into::into)
 }
 
+/// Makes a TCP socket report readiness only once `bytes` are unread (`SO_RCVLOWAT`). It still does
+/// at the end of the stream and when its buffer is full, and reads return whatever has arrived.
+/// This does nothing outside Linux and before Linux 4.18, where lowering the threshold does not
+/// signal the bytes that have already arrived.
+///
+/// # Errors
+/// Fails if the descriptor is not a socket.
+#[allow(unsafe_code, reason = "rustix and socket2 lack this option")]
+pub fn set_receive_threshold(socket: BorrowedFd<'_>, bytes: usize) -> io::Result<()> {
+    if !crate::is_linux_from(4, 18) {
+        return Ok(());
+    }
+    on_linux!({
+        use std::os::fd::AsRawFd as _;
+        let value = libc::c_int::try_from(bytes).unwrap_or(libc::c_int::MAX);
+        // SAFETY: the descriptor is borrowed, so it is open. The pointer and the length describe
+        // `value`, which the kernel only reads during the call.
+        let status = unsafe {
+            libc::setsockopt(
+                socket.as_raw_fd(),
+                libc::SOL_SOCKET,
+                libc::SO_RCVLOWAT,
+                (&raw const value).cast(),
+                size_of_val(&value) as libc::socklen_t,
+            )
+        };
+        if status == 0 {
+            Ok(())
+        } else {
+            Err(io::Error::last_os_error())
+        }
+    });
+    Ok(())
+}
+
 /// Returns whether a listener with `SO_REUSEADDR` can bind an address to which another socket is
 /// bound without listening. BSD systems refuse that.
 pub fn can_listen_on_bound_port() -> bool {
@@ -55,4 +90,34 @@ pub fn abstract_address(name: &str) -> io::Result<SocketAddr> {
         SocketAddr::from_abstract_name(name)
     });
     Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::{TcpListener, TcpStream};
+    use std::os::fd::AsFd;
+
+    use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+    use super::*;
+
+    fn is_readable(socket: &TcpStream) -> bool {
+        let mut polled = [PollFd::new(socket, PollFlags::IN)];
+        poll(&mut polled, Some(&Timespec::default())).unwrap() == 1
+    }
+
+    #[test]
+    fn a_socket_is_readable_only_from_its_receive_threshold() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (mut server, _) = listener.accept().unwrap();
+        client.write_all(&[7; 10]).unwrap();
+        server.read_exact(&mut [0]).unwrap();
+
+        set_receive_threshold(server.as_fd(), 100).unwrap();
+        assert_eq!(is_readable(&server), !crate::is_linux_from(4, 18));
+        set_receive_threshold(server.as_fd(), 1).unwrap();
+        assert!(is_readable(&server));
+    }
 }

@@ -349,6 +349,9 @@ impl<S: Service> Connection<S> {
                 if self.reader.has_begun() {
                     self.deadlines.start_frame_timeout(now);
                 }
+                let (arrived, size) = self.reader.progress();
+                self.transport
+                    .expect_bytes(cx, size.saturating_sub(arrived))?;
                 Poll::Pending
             }
             Poll::Ready(Ok(0)) => {

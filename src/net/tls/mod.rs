@@ -8,6 +8,8 @@
 mod acceptor;
 mod error;
 mod network;
+mod receive_threshold;
+mod record_progress;
 mod rejection;
 mod settings;
 mod stores;

@@ -5,12 +5,15 @@
 
 use std::io::{self, IoSlice};
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
+use milena_platform::socket::set_receive_threshold;
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
 
+use super::receive_threshold::ReceiveThreshold;
 use crate::transport::{Stream, Transport};
 
 /// The size of a read-ahead on a busy connection.
@@ -24,6 +27,7 @@ pub(super) struct ReadAhead {
     ahead: BytesMut,
     /// The last read filled its buffer.
     is_busy: bool,
+    threshold: ReceiveThreshold,
 }
 
 impl ReadAhead {
@@ -32,36 +36,47 @@ impl ReadAhead {
             transport,
             ahead: BytesMut::new(),
             is_busy: false,
+            threshold: ReceiveThreshold::default(),
         }
+    }
+
+    fn poll_next_bytes(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.ahead.is_empty() && !self.is_busy {
+            ready!(Pin::new(&mut self.transport).poll_read(cx, buffer))?;
+            self.is_busy = buffer.remaining() == 0;
+            return Poll::Ready(Ok(()));
+        }
+        if self.ahead.is_empty() {
+            self.is_busy = false;
+            ready!(self.transport.poll_readable(cx))?;
+            let mut ahead = BytesMut::with_capacity(AHEAD_BYTES);
+            ready!(Transport::poll_read(&mut self.transport, cx, &mut ahead))?;
+            self.ahead = ahead;
+            self.is_busy = true;
+        }
+        let taken = self.ahead.len().min(buffer.remaining());
+        buffer.put_slice(&self.ahead[..taken]);
+        self.ahead.advance(taken);
+        if self.ahead.is_empty() {
+            self.ahead = BytesMut::new();
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncRead for ReadAhead {
     fn poll_read(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
-        if this.ahead.is_empty() && !this.is_busy {
-            ready!(Pin::new(&mut this.transport).poll_read(cx, buffer))?;
-            this.is_busy = buffer.remaining() == 0;
-            return Poll::Ready(Ok(()));
-        }
-        if this.ahead.is_empty() {
-            this.is_busy = false;
-            ready!(this.transport.poll_readable(cx))?;
-            let mut ahead = BytesMut::with_capacity(AHEAD_BYTES);
-            ready!(Transport::poll_read(&mut this.transport, cx, &mut ahead))?;
-            this.ahead = ahead;
-            this.is_busy = true;
-        }
-        let taken = this.ahead.len().min(buffer.remaining());
-        buffer.put_slice(&this.ahead[..taken]);
-        this.ahead.advance(taken);
-        if this.ahead.is_empty() {
-            this.ahead = BytesMut::new();
-        }
+        let before = buffer.filled().len();
+        ready!(self.poll_next_bytes(cx, buffer))?;
+        self.threshold.count(&buffer.filled()[before..]);
         Poll::Ready(Ok(()))
     }
 }
@@ -163,6 +178,18 @@ impl Stream for TlsStream {
             .ahead
             .len()
             .saturating_add(read_ahead.transport.unread_bytes())
+    }
+
+    fn expect_bytes(&mut self, cx: &mut Context<'_>, bytes: usize) -> io::Result<()> {
+        let read_ahead = self.inner.get_mut().0;
+        let Transport::Tcp(socket) = &read_ahead.transport else {
+            return Ok(());
+        };
+        let bytes = bytes.saturating_sub(read_ahead.ahead.len());
+        match read_ahead.threshold.update(cx, bytes) {
+            Some(threshold) => set_receive_threshold(socket.as_fd(), threshold),
+            None => Ok(()),
+        }
     }
 }
 
