@@ -331,6 +331,7 @@ fn start_directory(
         limits: LogDirLimits {
             unflushed_bytes_max: config.engine.unflushed_bytes_max,
             write_back_bytes: WRITE_BACK_BYTES,
+            cached_bytes: config.log_cache_bytes(),
         },
         open_files,
         lock: Arc::downgrade(&taken.lock),

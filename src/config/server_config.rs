@@ -243,6 +243,12 @@ impl ServerConfig {
         ServerConfig::load_for_process(sources, &process)
     }
 
+    /// Returns `milena.log.cache.bytes`, or `None` if the kernel decides what stays cached.
+    pub(crate) fn log_cache_bytes(&self) -> Option<u64> {
+        // The key's type and range were checked when the configuration was read.
+        self.values.limit("milena.log.cache.bytes").ok().flatten()
+    }
+
     /// As [`ServerConfig::load`], with everything that the environment of a process adds.
     pub(crate) fn load_for_process(
         sources: Sources<'_>,

@@ -42,7 +42,7 @@ pub use log::{
     Verdict,
 };
 #[doc(hidden)]
-pub use log::{Backlog, SegmentExport, SegmentSummary};
+pub use log::{Backlog, CacheTrim, SegmentExport, SegmentSummary};
 pub use log_config::LogConfig;
 pub use read_plan::ReadPlan;
 pub use recovery::{ClosedLog, Progress, RecoveryInput, RecoveryReport};

@@ -21,7 +21,7 @@ use milena_wire::model::{DirectoryId, Moment};
 /// The minimum interval between two log lines about the same full directory.
 const FULL_LOG_INTERVAL_MS: u64 = 10_000;
 
-/// The write-back limits of a log directory.
+/// The write-back and page cache limits of a log directory.
 #[derive(Debug, Clone, Copy)]
 pub struct LogDirLimits {
     /// While more than this is being flushed, appends run on the disk threads. The kernel may then
@@ -29,6 +29,9 @@ pub struct LogDirLimits {
     pub unflushed_bytes_max: u64,
     /// The dirty bytes of a log at which a disk thread starts to flush it.
     pub write_back_bytes: u64,
+    /// The bytes at the end of each log that stay in the page cache. `None` leaves that to the
+    /// kernel.
+    pub cached_bytes: Option<u64>,
 }
 
 /// A log directory failed while the broker runs.
@@ -126,6 +129,11 @@ impl Device {
     /// See [`LogDirLimits::write_back_bytes`].
     pub fn write_back_bytes(&self) -> u64 {
         self.parts.limits.write_back_bytes
+    }
+
+    /// See [`LogDirLimits::cached_bytes`].
+    pub fn cached_bytes(&self) -> Option<u64> {
+        self.parts.limits.cached_bytes
     }
 
     /// Counts `bytes` as being flushed until the guard is dropped.

@@ -109,6 +109,7 @@ impl LogActor {
             log.flushed(&flushed);
             gauges.set_recovery_point(log.recovery_point());
         });
+        self.trim_cache();
         if truncations != self.flush.truncations {
             return self.start_flush(ctx);
         }
@@ -118,6 +119,18 @@ impl LogActor {
         self.flush.owed = self.flush.owed.filter(|owed| *owed > end);
         if self.flush.wanted {
             self.start_flush(ctx);
+        }
+    }
+
+    /// Drops the older part of the log from the page cache, if that is configured. Compacted and
+    /// tiered logs are exempt, because the broker itself reads their closed segments again.
+    fn trim_cache(&mut self) {
+        let is_read_again = self.config.compacts || self.local_retention.is_some();
+        if let Some(bytes) = self.device.cached_bytes().filter(|_| !is_read_again)
+            && let Ownership::Here(log) = &mut self.ownership
+            && let Some(trim) = log.cache_trim(bytes, self.clock.wall())
+        {
+            self.device.threads().run_unwatched(move || trim.run());
         }
     }
 

@@ -292,6 +292,7 @@ impl BrokerProcess {
             limits: LogDirLimits {
                 unflushed_bytes_max: 1 << 30,
                 write_back_bytes: 1 << 20,
+                cached_bytes: None,
             },
             open_files: Arc::new(OpenFiles::new(10)),
             lock: Arc::downgrade(&taken.lock),

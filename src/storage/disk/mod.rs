@@ -235,6 +235,9 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         true
     }
 
+    /// Advises the system to drop the flushed pages of a range from the page cache.
+    fn evict(&self, _position: u64, _length: u64) {}
+
     /// Returns the range without copying, if the file is in memory and the range is contiguous.
     fn share_at(&self, _position: u64, _length: usize) -> Option<Bytes> {
         None

@@ -297,10 +297,16 @@ impl DiskFile for SystemFile {
         let is_unused = |at| platform::is_cached(&self.file, at) == Some(false);
         let was_unused = probes(position, buffer.len()).all(is_unused);
         let read = self.read_at(buffer, position)?;
-        if was_unused && let Some(length) = NonZeroU64::new(read as u64) {
-            platform::evict(&self.file, position, length);
+        if was_unused {
+            self.evict(position, read as u64);
         }
         Ok(read)
+    }
+
+    fn evict(&self, position: u64, length: u64) {
+        if let Some(length) = NonZeroU64::new(length) {
+            platform::evict(&self.file, position, length);
+        }
     }
 
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> Result<(), StorageError> {

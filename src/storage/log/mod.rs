@@ -14,6 +14,7 @@ mod active_segment;
 mod append;
 mod append_replicated;
 mod append_run;
+mod cache_trim;
 mod clean_shutdown;
 mod cleanable;
 mod cleaning;
@@ -44,6 +45,7 @@ use std::sync::Arc;
 pub use append::{AppendError, Appended};
 pub use append_replicated::Replicated;
 pub use append_run::{RUN_BATCHES_MAX, RUN_BYTES_MAX};
+pub use cache_trim::CacheTrim;
 pub use cleanable::Cleanable;
 pub use cleaning::{Cleaning, CleaningHold};
 pub use flush_job::{FlushJob, Flushed};
@@ -219,6 +221,7 @@ impl Log {
             epochs: recovered.epochs,
             damages: Damages::recovered(&recovered.report),
             inspection_generation: 0,
+            cache_window: Default::default(),
         };
         let latest = view.epochs.latest();
         Log {

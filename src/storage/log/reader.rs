@@ -21,7 +21,7 @@ use super::shared::SharedLog;
 use super::view::{RecentBatch, View};
 
 /// The number of bytes at the end of the active segment assumed to be in the page cache.
-const WARM_BYTES: u64 = 16 << 20;
+pub(super) const WARM_BYTES: u64 = 16 << 20;
 /// The number of planning attempts when segments disappear between lookup and open.
 const ATTEMPTS: usize = 3;
 
@@ -297,6 +297,7 @@ impl LogReader {
                 let range = range_from(&search, first, end, &wanted.up_to(&intact_range))?;
                 let warm = first.position >= warm_from;
                 let mut view = self.shared.view();
+                view.cache_window.note_read((info.base_offset, range.start));
                 let offset = range.end.next_offset;
                 let position = range.end.position;
                 if view.replacements == replacements {
@@ -398,6 +399,7 @@ fn locate(view: &mut View, wanted: &ReadRequest) -> Result<Location, ReadError> 
         && !view.damages.touch(info.base_offset)
         && let Some(range) = in_tail(view, &wanted)
     {
+        view.cache_window.note_read((info.base_offset, range.start));
         return Ok(Location::Tail {
             segment: info.base_offset,
             warm: range.start >= warm_from,

@@ -12,6 +12,7 @@ use crate::segment::list::SegmentList;
 use crate::time_index::TimeEntry;
 use milena_wire::model::Offset;
 
+use super::cache_trim::CacheWindow;
 use super::damaged_ranges::Damages;
 
 /// The number of latest batches whose positions are cached.
@@ -35,6 +36,7 @@ pub(super) struct View {
     pub(super) damages: Damages,
     /// Incremented by truncations and compaction swaps, which invalidate running inspections.
     pub(super) inspection_generation: u32,
+    pub(super) cache_window: CacheWindow,
 }
 
 /// The cached state of the end of the active segment.

@@ -29,6 +29,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(1_048_576)
         .doc("The number of written but unflushed bytes per log directory up to which appends go directly to the page cache. Above it, appends are queued on the directory's disk threads.")
         .deviates(MILENA_SPECIFIC),
+    long("milena.log.cache.bytes", "-1")
+        .at_least(-1)
+        .doc("The number of most recently appended bytes per log that stay in the page cache, at least 16 MiB. After each flush, older appends are dropped from the cache, so that their memory is reused. That pauses for 30 seconds whenever a consumer or follower has read older records, and does not apply to compacted or tiered topics. -1 leaves the cache to the kernel.")
+        .deviates(MILENA_SPECIFIC),
     int("milena.sendfile.bytes.min", "262144")
         .at_least(0)
         .doc("The minimum size, in bytes, of a log range that is sent with sendfile(2), without a copy through the broker's memory. Smaller ranges are read into the response, which is then sent in one write.")

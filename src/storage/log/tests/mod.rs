@@ -2,6 +2,7 @@
 
 mod append;
 mod append_run;
+mod cache_trim;
 mod call_counts;
 mod clean_shutdown;
 mod compaction;

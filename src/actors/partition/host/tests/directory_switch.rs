@@ -50,6 +50,7 @@ fn other(disk: &Arc<dyn Disk>) -> (Arc<LogDir>, ManualJobs) {
         limits: LogDirLimits {
             unflushed_bytes_max: 1 << 30,
             write_back_bytes: 1 << 20,
+            cached_bytes: None,
         },
         open_files: Arc::new(OpenFiles::new(OPEN_FILES_MAX)),
         lock: Arc::downgrade(&lock),

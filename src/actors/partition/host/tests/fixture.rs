@@ -51,6 +51,7 @@ pub(crate) const OPEN_FILES_MAX: usize = 3;
 const LIMITS: LogDirLimits = LogDirLimits {
     unflushed_bytes_max: 1 << 30,
     write_back_bytes: 1 << 20,
+    cached_bytes: None,
 };
 /// The default timeout of a write.
 const TIMEOUT: Duration = Duration::from_secs(30);
