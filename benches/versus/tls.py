@@ -41,16 +41,20 @@ def certificate(directory):
     return both, chain
 
 
-def start(kind, directory, keystore):
+def start(kind, directory, keystore, overrides=()):
     """Start a server with an additional TLS listener, and return it with that listener's address."""
-    server = brokers.BROKERS[kind](directory / kind)
+    server = brokers.BROKERS[kind](directory / kind, overrides)
     protected = f"127.0.0.1:{server.port + 2}"
     listeners = f"PLAINTEXT://{server.address},SSL://{protected}"
     if kind == "kafka":
         listeners += f",CONTROLLER://127.0.0.1:{server.port + 1}"
         server.overrides += ["ssl.keystore.type=PEM", f"advertised.listeners={listeners}"]
     server.overrides += [f"listeners={listeners}", f"ssl.keystore.location={keystore}"]
-    server.start()
+    try:
+        server.start()
+    except BaseException:
+        server.discard()
+        raise
     return server, protected
 
 
