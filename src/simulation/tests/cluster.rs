@@ -285,7 +285,7 @@ fn every_node_describes_the_quorum_and_rejects_malformed_node_requests() {
 
 #[test]
 fn a_killed_quorum_leader_is_replaced_and_rejoins_as_a_follower() {
-    for seed in 0..env_number("MILENA_SEEDS", 2) {
+    for seed in seeds(2) {
         Simulation::run(seed, async |simulation| {
             let mut cluster = Cluster::form(simulation.clone()).await;
             cluster.create_topic(1, "before").await;
@@ -321,7 +321,7 @@ fn a_request_right_after_a_controller_failure_reaches_the_new_controller() {
 
 #[test]
 fn config_changes_succeed_during_a_controlled_shutdown_of_the_controller() {
-    for seed in 0..env_number("MILENA_SEEDS", 5) {
+    for seed in seeds(5) {
         Simulation::run(seed, async |simulation| {
             let cluster = Cluster::form(simulation).await;
             cluster.create_topic(1, "letters").await;
@@ -360,7 +360,7 @@ fn a_node_without_a_majority_reports_no_leader() {
 
 #[test]
 fn the_quorum_commits_again_after_it_regains_its_majority() {
-    for seed in 0..env_number("MILENA_SEEDS", 4) {
+    for seed in seeds(4) {
         Simulation::run(seed, async |simulation| {
             let mut cluster = Cluster::form(simulation.clone()).await;
             let leader = cluster.leader().await;
@@ -530,8 +530,7 @@ async fn inject_fault(cluster: &mut Cluster) {
 
 #[test]
 fn created_topics_survive_a_series_of_single_node_faults() {
-    let from = env_number("MILENA_SEED_FROM", 0);
-    for seed in from..from + env_number("MILENA_SEEDS", 2) {
+    for seed in seeds(2) {
         eprintln!("seed {seed}");
         Simulation::run(seed, async |simulation| {
             let mut cluster = Cluster::form(simulation.clone()).await;

@@ -126,8 +126,7 @@ fn id(number: usize) -> BrokerId {
 }
 
 fn for_each_seed(scenario: impl AsyncFn(u64, Simulation)) {
-    let from = env_number("MILENA_SEED_FROM", 0);
-    for seed in from..from + env_number("MILENA_SEEDS", 2) {
+    for seed in seeds(2) {
         Simulation::run(seed, async |simulation| scenario(seed, simulation).await);
     }
 }

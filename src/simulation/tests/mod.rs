@@ -53,7 +53,7 @@ use std::io::Write as _;
 use std::path::PathBuf;
 
 use self::plan::{Plan, Workload};
-use self::seeds::{env_number, try_seeds};
+use self::seeds::{env_number, seeds, try_seeds};
 use super::*;
 use crate::broker::ProducerRecord;
 use crate::config::ServerConfig;

@@ -1,6 +1,7 @@
 //! Runs many trials on all cores, and continues after a seed fails.
 
 use std::cell::Cell;
+use std::ops::Range;
 use std::sync::{Mutex, Once};
 use std::{panic, thread};
 
@@ -19,12 +20,17 @@ pub(super) fn env_number(variable: &str, default: u64) -> u64 {
         .map_or(default, |text| text.parse().expect("a number"))
 }
 
+/// Returns `count` seeds from 0, unless `MILENA_SEEDS` or `MILENA_SEED_FROM` selects others.
+pub(super) fn seeds(count: u64) -> Range<u64> {
+    let from = env_number("MILENA_SEED_FROM", 0);
+    from..from + env_number("MILENA_SEEDS", count)
+}
+
 /// Runs this many trials of this many minutes, unless the environment overrides the numbers, and
 /// prints the reach report.
-pub(super) fn try_seeds(plan: DrawPlan, seeds: u64, minutes: u64) {
-    let from = env_number("MILENA_SEED_FROM", 0);
+pub(super) fn try_seeds(plan: DrawPlan, count: u64, minutes: u64) {
     let minutes = env_number("MILENA_MINUTES", minutes);
-    let seeds = Mutex::new(from..from + env_number("MILENA_SEEDS", seeds));
+    let seeds = Mutex::new(seeds(count));
     let next_seed = || seeds.lock().unwrap().next();
     let failed = Mutex::new(Vec::new());
     let report = Mutex::new(ReachReport::default());

@@ -558,9 +558,8 @@ fn trial(seed: u64, rounds: u64) -> usize {
 
 #[test]
 fn transactions_are_atomic_under_broker_failures() {
-    let from = super::env_number("MILENA_SEED_FROM", 0);
     let rounds = super::env_number("MILENA_ROUNDS", 3);
-    for seed in from..from + super::env_number("MILENA_SEEDS", 1) {
+    for seed in super::seeds(1) {
         eprintln!("seed {seed}");
         let committed = trial(seed, rounds);
         assert!(committed > 10, "only {committed} transactions");

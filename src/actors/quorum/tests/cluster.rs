@@ -321,10 +321,11 @@ impl Cluster {
     }
 }
 
-/// Returns the seeds to run: `MILENA_SEEDS` of them if that is set, otherwise `usual`.
+/// Returns `usual` seeds from 0, unless `MILENA_SEEDS` or `MILENA_SEED_FROM` selects others.
 pub(super) fn seeds(usual: u64) -> std::ops::Range<u64> {
-    let wanted = std::env::var("MILENA_SEEDS").ok();
-    0..wanted.and_then(|n| n.parse().ok()).unwrap_or(usual)
+    let number = |name| std::env::var(name).ok()?.parse().ok();
+    let from = number("MILENA_SEED_FROM").unwrap_or(0);
+    from..from + number("MILENA_SEEDS").unwrap_or(usual)
 }
 
 /// Waits in simulated time.
