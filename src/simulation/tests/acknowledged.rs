@@ -25,7 +25,7 @@ fn three_nodes(simulation: &Simulation) -> [Node; 3] {
 }
 
 /// Completes when the node on `host` next reaches `point`.
-fn reached(host: &'static str, point: Point) -> impl Future<Output = ()> {
+pub(super) fn reached(host: &'static str, point: Point) -> impl Future<Output = ()> {
     let signal = Rc::new(Notify::new());
     let observer = Rc::clone(&signal);
     probe::observe(move |event| {
@@ -41,7 +41,7 @@ fn reached(host: &'static str, point: Point) -> impl Future<Output = ()> {
     }
 }
 
-fn letters(broker: &BrokerHandle) -> PartitionImage {
+pub(super) fn letters(broker: &BrokerHandle) -> PartitionImage {
     broker.image().topic("letters").unwrap().partitions[0].clone()
 }
 
@@ -141,7 +141,7 @@ fn lower_min_isr_behind_a_paused_leader(seed: u64) {
 }
 
 /// Returns the configuration of broker 1 or 2, or of their dedicated controller, node 11.
-fn dedicated(id: usize) -> ServerConfig {
+pub(super) fn dedicated(id: usize) -> ServerConfig {
     let (roles, listener) = if is_broker(id) {
         ("broker", format!("PLAINTEXT://{}:9092", host(id)))
     } else {

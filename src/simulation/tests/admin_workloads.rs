@@ -160,14 +160,24 @@ pub(super) async fn set_for_all_brokers(simulation: &Simulation, key: &str, valu
 pub(super) async fn set_config(
     client: &Client,
     topic: Option<&str>,
-    (key, value): (&str, u64),
+    setting: (&str, u64),
 ) -> Result<i16, CallError> {
     const TOPIC: i8 = 2;
     const BROKER: i8 = 4;
+    let resource = topic.map_or((BROKER, ""), |name| (TOPIC, name));
+    alter_config(client, resource, setting).await
+}
+
+/// Sets a key for the resource of this type and name. Returns Kafka's error code.
+pub(super) async fn alter_config(
+    client: &Client,
+    (resource_type, name): (i8, &str),
+    (key, value): (&str, u64),
+) -> Result<i16, CallError> {
     let request = message!(IncrementalAlterConfigsRequest {
         resources: vec![message!(AlterConfigsResource {
-            resource_type: if topic.is_some() { TOPIC } else { BROKER },
-            resource_name: topic.unwrap_or_default().into(),
+            resource_type: resource_type,
+            resource_name: name.into(),
             configs: vec![message!(AlterableConfig {
                 name: key.into(),
                 value: Some(value.to_string().into()),
@@ -177,7 +187,7 @@ pub(super) async fn set_config(
     Ok(client.send(request).await?.responses[0].error_code)
 }
 
-async fn elect(client: &Client, (topic, partition): (&str, i32)) {
+pub(super) async fn elect(client: &Client, (topic, partition): (&str, i32)) {
     let partitions = message!(TopicPartitions {
         topic: topic.into(),
         partitions: vec![partition],

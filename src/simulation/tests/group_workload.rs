@@ -70,7 +70,7 @@ pub(super) async fn consume_in_group(trial: &Trial, name: &str) {
         match trial.simulation.below(300) {
             0 => member.leave(trial).await,
             // Stall long enough for the session to expire and the partitions to be reassigned.
-            1 => trial.sleep_random(120_000).await,
+            1 => trial.sleep_random_while_running(120_000).await,
             2..10 if trial.cluster.is_healthy() => member.check_commits(trial).await,
             _ => {}
         }

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use super::admin_workloads::set_config;
+use super::admin_workloads::alter_config;
 use super::client::Client;
 use super::convergence::MetadataHistory;
 use super::faults::LinkFault;
@@ -262,9 +262,12 @@ impl Machines {
 
 /// Appends this many entries to the metadata log.
 async fn write_history(simulation: &Simulation, entries: u64) {
+    const CLIENT_METRICS: i8 = 16;
     let client = Client::of(simulation, "historian", &host(1), 9092);
     for entry in 0..entries {
-        let setting = ("log.retention.bytes", (1 << 40) + entry);
-        assert_eq!(set_config(&client, None, setting).await, Ok(0));
+        // Unlike a broker's setting, this one does not make every component read its settings.
+        let setting = ("interval.ms", 60_000 + entry);
+        let response = alter_config(&client, (CLIENT_METRICS, "history"), setting);
+        assert_eq!(response.await, Ok(0));
     }
 }

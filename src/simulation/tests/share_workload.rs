@@ -7,6 +7,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::client::{Client, read};
 use super::history::Outcome;
 use super::plan::choose;
@@ -50,8 +52,8 @@ impl QueueHistory {
         let mut log = BTreeMap::new();
         let mut worker = Worker::new(trial, "judge");
         worker.is_reliable = true;
+        worker.drain().await;
         for partition in 0..PARTITIONS {
-            worker.drain(partition).await;
             let mut next = 0;
             loop {
                 let topic = trial.topics.kept;
@@ -204,27 +206,35 @@ impl<'a> Worker<'a> {
         self.client.invalidate_leader_on_error(self.target(), -1);
     }
 
-    /// Fetches until the partition has been idle for longer than any lock lasts.
-    async fn drain(&mut self, partition: i32) {
-        while !self.assignment.contains(&partition) {
+    /// Fetches from the partitions in turn, until all have been idle for longer than any lock
+    /// lasts.
+    async fn drain(&mut self) {
+        while self.assignment.len() < PARTITIONS as usize {
             self.heartbeat().await;
             self.trial.simulation.pass(Duration::from_secs(1)).await;
         }
-        self.switch_to(partition);
-        let mut idle = Duration::ZERO;
-        while idle < 2 * LOCK_DURATION {
-            let started = tokio::time::Instant::now();
-            self.fetch().await;
-            if self.session_epoch == 0 {
-                self.trial.sleep_random(1000).await;
+        let mut idle_since = Instant::now();
+        loop {
+            let round_started = Instant::now();
+            for partition in 0..PARTITIONS {
+                self.switch_to(partition);
+                while !self.fetch_finds_nothing().await {
+                    idle_since = Instant::now();
+                }
             }
-            let is_idle = self.session_epoch > 0 && self.pending.is_empty();
-            idle = if is_idle {
-                idle + started.elapsed()
-            } else {
-                Duration::ZERO
-            };
+            if round_started >= idle_since + 2 * LOCK_DURATION {
+                return;
+            }
         }
+    }
+
+    /// Fetches once, and returns whether that succeeded without delivering records.
+    async fn fetch_finds_nothing(&mut self) -> bool {
+        self.fetch().await;
+        if self.session_epoch == 0 {
+            self.trial.sleep_random(1000).await;
+        }
+        self.session_epoch > 0 && self.pending.is_empty()
     }
 
     async fn heartbeat(&mut self) {

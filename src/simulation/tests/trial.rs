@@ -397,7 +397,6 @@ async fn verify(trial: &Trial) {
         consume(trial, "judge", partition, ReadMode::Final).await;
     }
     check_compaction(trial).await;
-    check_retention(trial).await;
     if trial.plan.has(Workload::ConsumerGroup) {
         trial.commits.verify(trial).await;
     }
@@ -406,9 +405,13 @@ async fn verify(trial: &Trial) {
     }
     trial.trimmed.verify(trial).await;
     trial.list.verify(trial).await;
-    if trial.plan.has(Workload::ShareGroup) {
-        trial.queue.verify(trial).await;
-    }
+    // Both mostly wait.
+    let check_queue = async {
+        if trial.plan.has(Workload::ShareGroup) {
+            trial.queue.verify(trial).await;
+        }
+    };
+    tokio::join!(biased; check_retention(trial), check_queue);
     let anomalies = violations(&trial.history.borrow());
     let first = &anomalies[..anomalies.len().min(20)];
     assert!(
