@@ -66,6 +66,8 @@
 pub mod network;
 mod node;
 mod pause;
+#[cfg(test)]
+mod spin_guard;
 mod wake_filter;
 
 use std::cell::RefCell;

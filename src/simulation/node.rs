@@ -97,6 +97,8 @@ impl Node {
             drop(tasks);
             notify_stopped();
         });
+        #[cfg(test)]
+        let broker_task = super::spin_guard::guard(self.name.clone(), broker_task);
         self.broker_task = Some(tokio::task::spawn_local(
             self.pause.clone().run(broker_task),
         ));

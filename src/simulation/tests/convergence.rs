@@ -268,12 +268,17 @@ fn compare_bytes(
     for (id, batches) in &replicas {
         let (other, expected) = &replicas[0];
         let differs = batches.iter().zip(expected).position(|(a, b)| a.1 != b.1);
-        let ends = [batches.len(), expected.len()];
         assert!(
-            differs.is_none() && ends[0] == ends[1],
-            "{name} {offsets:?} differs on {id} and {other}: at batch {differs:?} of {ends:?}"
+            differs.is_none() && batches.len() == expected.len(),
+            "the replicas of {name} differ: broker {id} has batches at {:?}, and broker {other} at {:?}; the first difference is at index {differs:?} of {offsets:?}",
+            base_offsets(batches),
+            base_offsets(expected),
         );
     }
+}
+
+fn base_offsets(batches: &[(BatchHeader, &[u8])]) -> Vec<i64> {
+    batches.iter().map(|(it, _)| it.base_offset.0).collect()
 }
 
 /// The newest record of a key.

@@ -209,10 +209,16 @@ pub(super) async fn consume(trial: &Trial, name: &str, partition: i32, mode: Rea
     let process = trial.new_process();
     let key = u32::try_from(partition).unwrap();
     let mut next = 0;
+    let mut observers = std::collections::BTreeMap::new();
     while to_the_end || trial.is_running() {
         let wait = Duration::from_secs(if to_the_end { 0 } else { 10 });
-        let fetched = client.fetch(trial.topics.kept, partition, next, wait).await;
-        let Some(fetched) = fetched.ok().filter(|fetched| fetched.error_code == 0) else {
+        let kept = trial.topics.kept;
+        let fetched = async {
+            let leader_epoch = client.leader_epoch((kept.name, partition)).await.ok()?;
+            let fetched = client.fetch(kept, partition, next, wait).await.ok()?;
+            (fetched.error_code == 0).then_some((leader_epoch, fetched))
+        };
+        let Some((leader_epoch, fetched)) = fetched.await else {
             trial.sleep_random(1000).await;
             continue;
         };
@@ -224,14 +230,14 @@ pub(super) async fn consume(trial: &Trial, name: &str, partition: i32, mode: Rea
         };
         let (records, next_offset) = read(fetched.records.as_ref(), next);
         // As in Kafka, a new leader serves older records while its high watermark is still stale.
-        // The high watermark of such a response is not compared with that of other responses.
-        let may_be_stale = mode == ReadMode::CatchUp && !records.is_empty();
-        let observer = if may_be_stale {
-            trial.new_process()
-        } else {
-            process
-        };
-        trial.record(observer, Outcome::Ok, Action::Offsets(key, offsets));
+        // Such a response is compared only with those of the same leader epoch.
+        let observer = observers
+            .entry(leader_epoch)
+            .or_insert_with(|| trial.new_process());
+        trial.record(*observer, Outcome::Ok, Action::Offsets(key, offsets));
+        if mode != ReadMode::CatchUp || records.is_empty() {
+            trial.record(process, Outcome::Ok, Action::Offsets(key, offsets));
+        }
         next = next_offset;
         if !records.is_empty() {
             let reads = records
