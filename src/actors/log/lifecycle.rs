@@ -20,6 +20,9 @@ use milena_storage::log_dir::{DirectoryRole, PartitionDirectory, rename_partitio
 use milena_storage::{ClosedLog, DeletedFiles, Log, StorageError};
 use milena_wire::model::{Offset, Uuid};
 
+/// The maximum segments that one disk job deletes. Each needs a flush, and appends wait for the job.
+const SEGMENTS_PER_JOB_MAX: usize = 16;
+
 /// Deletes expired segments, expires idle producers and closes idle files. Replies when done.
 #[derive(Message)]
 #[rtype(result = "()")]
@@ -93,9 +96,11 @@ impl Handler<ApplyRetention> for LogActor {
                 hanging.check(log, idle_ms, now);
                 log.advance_high_watermark(high_watermark);
                 log.expire_producers(now);
+                let job_end = log.end_of_oldest(SEGMENTS_PER_JOB_MAX);
+                let limit = job_end.map_or(high_watermark, |end| end.min(high_watermark));
                 let deleted = match local_retention {
-                    Some(retention) => retention.apply(log, now, high_watermark),
-                    None => log.delete_retained(now, high_watermark),
+                    Some(retention) => retention.apply(log, now, limit),
+                    None => log.delete_retained(now, limit),
                 };
                 let deleted = deleted.unwrap_or_else(|error| {
                     log::warn!("retention failed and will be retried: {error}");
@@ -118,8 +123,10 @@ impl Handler<ApplyRetention> for LogActor {
         let delay = self.file_delete_delay();
         let device = Arc::clone(&self.device);
         let partition = self.partition.clone();
+        let actor = ctx.address();
         Box::pin(async move {
             let deleted = deleted.await.unwrap_or_default();
+            let may_have_more = deleted.len() >= SEGMENTS_PER_JOB_MAX;
             if !deleted.is_empty() {
                 if let Some(partition) = partition {
                     partition.do_send(FromLog::SegmentsDeleted);
@@ -129,6 +136,10 @@ impl Handler<ApplyRetention> for LogActor {
                     .segments_deleted
                     .inc_by(deleted.len() as u64);
                 actix_rt::spawn(unlink_later(deleted, device, delay));
+            }
+            if may_have_more {
+                // A log whose actor has stopped needs no retention.
+                let _ = actor.send(ApplyRetention { high_watermark }).await;
             }
         })
     }

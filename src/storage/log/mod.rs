@@ -402,6 +402,12 @@ impl Log {
         }
     }
 
+    /// Returns the id of the log's topic, if it was opened with one.
+    #[doc(hidden)]
+    pub fn topic_id(&self) -> Option<TopicId> {
+        self.topic_id
+    }
+
     /// Poisons the log on any non-transient error, since the on-disk state is then unknown.
     fn note_failure<T>(&mut self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         if let Err(error) = &result

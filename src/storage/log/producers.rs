@@ -107,13 +107,14 @@ impl Log {
         base_offset: Offset,
         entry: AbortedTransaction,
     ) -> Result<(), StorageError> {
-        let disk: &Arc<dyn Disk> = &self.shared.disk;
+        let disk: Arc<dyn Disk> = Arc::clone(&self.shared.disk);
         let name = FileName::live(base_offset, FileKind::TransactionIndex).to_string();
         let path = self.shared.directory.join(name);
-        let mut index = TransactionIndex::open(&**disk, path, base_offset)?;
-        index.append(&**disk, entry)?;
+        let mut index = TransactionIndex::open(&*disk, path, base_offset)?;
+        // The removal of a partial entry must be flushed too.
         self.directory_dirty = true;
         self.note_unflushed(index.path());
+        index.append(&*disk, entry)?;
         if let Some(info) = self.shared.view().segments.last_mut() {
             info.has_aborted = true;
         }

@@ -2,7 +2,9 @@
 //!
 //! The log actor calls this in each retention pass. Files are renamed at once and unlinked later,
 //! so that recovery can finish an interrupted deletion and reads in progress keep their data.
-//! Nothing at or above the high watermark is deleted.
+//!
+//! Invariants: nothing at or above the high watermark is deleted. Each segment's deletion is
+//! durable before the next begins, so a power loss leaves no gap between the remaining segments.
 
 use std::path::PathBuf;
 
@@ -142,6 +144,11 @@ impl Log {
             due.is_empty() || first_kept.is_some_and(|start| start <= limit),
             "retention would delete up to {first_kept:?}, beyond the limit {limit}"
         );
+        if !due.is_empty() {
+            // The next segment may be new. Without its name, a power loss would lower the log end.
+            let flushed = self.shared.disk.sync_dir(&self.shared.directory);
+            self.note_failure(flushed)?;
+        }
         let mut deleted = Vec::new();
         for some in due.chunks(REMOVAL_CHUNK) {
             self.remove_oldest(some.len());
@@ -173,6 +180,13 @@ impl Log {
             unless_transient(written)?;
         }
         Ok(deleted)
+    }
+
+    /// Returns the offset at which the oldest `count` segments end, if the log has more.
+    #[doc(hidden)]
+    pub fn end_of_oldest(&self, count: usize) -> Option<Offset> {
+        let view = self.shared.view();
+        view.segments.get(count).map(|next| next.base_offset)
     }
 
     /// Advances the log start offset (DeleteRecords) and returns whether it changed. The next
@@ -288,6 +302,9 @@ impl Log {
     }
 
     /// Renames the given files of a segment to `.deleted`. The segment must be out of the view.
+    ///
+    /// The rename of the log file is flushed at once. Otherwise a power loss could restore that file
+    /// without its transaction index, or without a segment that was deleted later.
     pub(super) fn rename_kinds(
         &mut self,
         segment: &SegmentInfo,
@@ -303,11 +320,17 @@ impl Log {
                 .shared
                 .directory
                 .join(format!("{name}{DELETED_SUFFIX}"));
-            match self.shared.disk.rename(&live, &gone) {
-                Ok(()) => {
-                    paths.push(gone);
-                    renamed.push(live);
+            let result = self.shared.disk.rename(&live, &gone).and_then(|()| {
+                paths.push(gone);
+                renamed.push(live);
+                // The `.swap` file of a compaction already replaces the segment durably.
+                if *kind == FileKind::Log && reason != DeletionReason::Compaction {
+                    self.shared.disk.sync_dir(&self.shared.directory)?;
                 }
+                Ok(())
+            });
+            match result {
+                Ok(()) => {}
                 Err(error) if error.is_not_found() => {}
                 Err(error) => {
                     // A rename can fail on a full disk. Undo the others and leave the segment for

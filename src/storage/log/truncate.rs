@@ -110,10 +110,12 @@ impl Log {
             (last, view.segments.change(|all| all.split_off(kept)))
         };
         let mut deleted = Vec::new();
-        for segment in &gone {
+        // The newest first, so that a crash leaves no gap.
+        for segment in gone.iter().rev() {
             self.shared.handles.forget(segment.base_offset);
             deleted.push(self.rename_deleted(segment, DeletionReason::Truncation)?);
         }
+        deleted.reverse();
         if let Some(last) = last {
             self.cut_segment(&last, offset)?;
         }
@@ -156,7 +158,10 @@ impl Log {
             self.note_unflushed(&self.shared.directory.join(name));
         }
         search.log.truncate(position)?;
-        // Otherwise a power loss could restore the truncated bytes over the new leader's data.
+        // Otherwise a power loss could restore the truncated bytes over the new leader's data, or
+        // their index entries, which recovery trusts below the recovery point.
+        index.sync_data()?;
+        times.sync_data()?;
         search.log.sync_data()
     }
 

@@ -13,7 +13,7 @@ use crate::offset_index::OffsetEntry;
 use crate::segment::names::FileKind;
 use crate::time_index::TimeEntry;
 use milena_wire::model::{Offset, Timestamp};
-use milena_wire::record::HEADER_SIZE;
+use milena_wire::record::{BatchHeader, HEADER_SIZE};
 
 use super::context::RecoveryContext;
 use super::inventory::SegmentFiles;
@@ -78,6 +78,14 @@ impl ExistingIndexes {
             before = Some(entry);
             self.times.push_back(entry);
         }
+    }
+
+    /// Whether the first time entry is right, if it refers to the segment's first batch. An entry
+    /// that a power loss has zeroed refers to that batch, and no earlier entry contradicts it.
+    pub(super) fn agrees_with_first(&self, batch: &BatchHeader) -> bool {
+        self.times.front().is_none_or(|entry| {
+            entry.offset > batch.last_offset() || entry.timestamp == batch.max_timestamp
+        })
     }
 
     /// Removes and returns the entries up to and including `offset`.

@@ -255,10 +255,13 @@ fn write<const SIZE: usize, E: IndexEntry<SIZE>>(
     match file.write_at(&rest, same as u64) {
         Ok(()) => {}
         Err(error) if error.is_out_of_space() => {
-            // A shorter index makes reads slower, not wrong; a log must open on a full disk.
+            // A log must open on a full disk. A shorter offset index only makes reads slower, but
+            // the last entry of a time index counts as the segment's largest timestamp.
             log::warn!("cannot complete an index of segment {base_offset}: {error}");
-            file.truncate(same as u64)?;
-            return Ok(count(same));
+            let kept = if kind == FileKind::TimeIndex { 0 } else { same };
+            file.truncate(kept as u64)?;
+            file.sync_data()?;
+            return Ok(count(kept));
         }
         Err(error) => return Err(error),
     }

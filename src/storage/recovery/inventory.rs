@@ -273,6 +273,32 @@ fn end_of(
     Ok(end)
 }
 
+/// Sets a segment aside and leaves an empty one in its place, in one step even after a crash.
+pub(super) fn replace_with_empty(
+    context: &RecoveryContext<'_>,
+    base_offset: Offset,
+    report: &mut RecoveryReport,
+) -> Result<SegmentFiles, StorageError> {
+    let swap = FileName {
+        stage: Stage::Swap,
+        ..FileName::live(base_offset, FileKind::Log)
+    };
+    let swap = context.directory.join(swap.to_string());
+    context.disk.open(&swap, OpenMode::Truncate)?;
+    context.disk.sync_dir(context.directory)?;
+    set_aside(context, base_offset, report)?;
+    context.disk.sync_dir(context.directory)?;
+    let live = context.path(base_offset, FileKind::Log);
+    context.disk.rename(&swap, &live)?;
+    Ok(SegmentFiles {
+        length: 0,
+        modified: None,
+        offset_index: None,
+        time_index: None,
+        has_aborted: false,
+    })
+}
+
 /// Removes a segment from the log by renaming its log file and deleting its indexes.
 pub(super) fn set_aside(
     context: &RecoveryContext<'_>,

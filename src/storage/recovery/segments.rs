@@ -19,7 +19,7 @@ use super::context::RecoveryContext;
 use super::damaged_segment::{index_valid_batches, walk_over_damage};
 use super::existing_indexes::ExistingIndexes;
 use super::index_builder::{IndexBuilder, later, no_timestamp};
-use super::inventory::{Inventory, SegmentFiles, set_aside};
+use super::inventory::{Inventory, SegmentFiles, replace_with_empty, set_aside};
 use super::recovered::{ActiveSegmentState, RecoveryInput, RecoveryReport};
 
 /// The number of scanned bytes between two progress reports.
@@ -81,6 +81,10 @@ impl Loader<'_> {
             let torn = inspected.torn.is_some();
             if self.belongs(&inspected) {
                 loaded.push(inspected);
+            } else if loaded.segments.is_empty() && *base_offset > self.input.log_start_offset {
+                // Only this name shows that earlier offsets were used, and then deleted.
+                let empty = replace_with_empty(self.context, *base_offset, self.report)?;
+                loaded.push(self.scan(*base_offset, &empty)?);
             } else {
                 set_aside(self.context, *base_offset, self.report)?;
             }
@@ -391,7 +395,8 @@ impl Loader<'_> {
         };
         let batch = at(indexed.position.into())?;
         let batch = batch.filter(|batch| batch.header.last_offset() == indexed.offset);
-        Ok(at(0)?.zip(batch))
+        let first = at(0)?.filter(|first| existing.agrees_with_first(&first.header));
+        Ok(first.zip(batch))
     }
 
     /// Truncates the log file from `length` to `size` bytes.

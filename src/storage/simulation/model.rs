@@ -151,13 +151,15 @@ impl Model {
         self.cuts += 1;
     }
 
-    /// Returns the log end offset after a truncation to `offset`.
+    /// Returns the log end offset after a truncation to `offset`. If the log starts within the
+    /// removed batch, it continues at its start offset.
     pub(super) fn boundary(&self, offset: i64) -> i64 {
         let holds = |kept: &&StoredBatch| (kept.base()..kept.next()).contains(&offset);
         self.batches
             .iter()
             .find(holds)
             .map_or(offset.min(self.end), StoredBatch::base)
+            .max(self.start.min(offset))
     }
 
     /// Returns the batches that are not entirely below the log start offset.

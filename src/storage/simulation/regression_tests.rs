@@ -2,7 +2,7 @@
 
 use super::run;
 use super::script::Flaw::Valid;
-use super::script::{CrashKind::*, LogSettings, Script, Step, Step::*};
+use super::script::{CrashKind::*, LogSettings, Script, Step, Step::*, script};
 use super::world::InjectedBug;
 use crate::disk::Call;
 use crate::disk::seeded::Fault;
@@ -171,5 +171,66 @@ fn log_truncated_below_its_recovery_point_is_rescanned() {
             Crash(PowerLoss),
         ];
         assert_passes(disk, SETTINGS, &steps);
+    }
+}
+
+const FLUSH: [Step; 2] = [BeginFlush { log: 0 }, EndFlush { log: 0 }];
+const EXPIRING: LogSettings = LogSettings {
+    retention_ms: Some(5_000),
+    ..SETTINGS
+};
+const EXPIRE_ALL: [Step; 3] = [
+    HighWatermark { log: 0, share: 100 },
+    Wait { ms: 20_000 },
+    ApplyRetention { log: 0 },
+];
+
+#[test]
+fn power_loss_after_retention_restores_only_whole_segments_without_gaps() {
+    let segment = [append(0, 5, 2), end(5, false), Roll { log: 0 }];
+    for disk in 0..60 {
+        let written = [&segment.repeat(4)[..], &FLUSH, &[Checkpoint]].concat();
+        let steps = [&written[..], &EXPIRE_ALL, &[Crash(PowerLoss)]];
+        assert_passes(disk, EXPIRING, &steps.concat());
+    }
+}
+
+#[test]
+fn torn_first_batch_after_retention_does_not_lower_the_log_end() {
+    for disk in 0..100 {
+        let torn = [append(0, 0, 4), Crash(PowerLoss)];
+        let steps = [&[append(0, 0, 3)][..], &FLUSH, &EXPIRE_ALL, &torn];
+        assert_passes(disk, EXPIRING, &steps.concat());
+    }
+}
+
+#[test]
+fn interrupted_truncation_leaves_no_gap() {
+    let segment = [append(0, 0, 2), Roll { log: 0 }];
+    for calls in 0..30 {
+        let written = [&segment.repeat(5)[..], &FLUSH, &[Checkpoint]].concat();
+        let crash = CrashAfter { calls, end: Kill };
+        let steps = [&written[..], &[crash, Truncate { log: 0, share: 90 }]];
+        assert_passes(calls, SETTINGS, &steps.concat());
+    }
+}
+
+#[test]
+fn partial_transaction_index_entry_does_not_return_after_a_power_loss() {
+    for disk in 0..40 {
+        let failed_abort = [append(0, 5, 4), LimitSpace { bytes: 10 }, end(5, false)];
+        let closed = [Repair, end(5, true), append(0, 0, 1), Roll { log: 0 }];
+        let flushed = [&[append(0, 0, 1)][..], &FLUSH, &[Checkpoint]].concat();
+        let steps = [&failed_abort[..], &closed, &flushed, &[Crash(PowerLoss)]];
+        assert_passes(disk, SETTINGS, &steps.concat());
+    }
+}
+
+/// Each of these seeds once left a time index without the segment's largest timestamp: on a full
+/// disk, after a truncation, and with a zeroed first entry.
+#[test]
+fn largest_timestamp_of_a_segment_survives_recovery() {
+    for seed in [632_473_549, 603_797_875, 603_799_786] {
+        assert_eq!(run(&script(seed), InjectedBug::Nothing), Ok(()), "{seed}");
     }
 }

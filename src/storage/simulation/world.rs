@@ -347,7 +347,13 @@ impl World {
     fn checkpoints(&self) -> Checkpoints {
         let mut checkpoints = self.carried.clone();
         for partition in &self.partitions {
-            let Some(log) = &partition.log else { continue };
+            let Some(log) = &partition.log else {
+                // A log that has failed stays registered, and so keeps its start offset.
+                let start = self.written.log_starts.get_key_value(&partition.name);
+                let start = start.map(|(name, start)| (name.clone(), *start));
+                checkpoints.log_starts.extend(start);
+                continue;
+            };
             if log.log_end_offset() == Offset::ZERO {
                 continue;
             }
@@ -425,10 +431,12 @@ impl World {
         if together {
             let lock = self.disk.open(&directory.join(".lock"), OpenMode::Create)?;
             self.disk.sync_all(lock.as_ref())?;
+            // No later flush restores what a failed one has lost.
+            let is_intact = |log: &Log| !log.is_poisoned();
             let online = self
                 .partitions
                 .iter_mut()
-                .filter(|partition| partition.log.is_some());
+                .filter(|partition| partition.log.as_ref().is_some_and(is_intact));
             for partition in online.filter(|partition| partition.model.visible().next().is_some()) {
                 partition.model.flushed = partition.model.end;
             }
@@ -709,9 +717,8 @@ fn reconcile(
         want = want.min(model.boundary(cut));
     }
     ensure!(end >= want, "it ends at {end}, but must reach {want}");
-    let from = settled.iter().filter(|kept| kept.next() > model.start);
     let mut expected = None;
-    for kept in from {
+    for kept in &settled {
         let gap = expected.is_some_and(|expected| expected != kept.base());
         ensure!(!gap, "a hole before {} of {start} to {end}", kept.base());
         expected = Some(kept.next());
