@@ -209,7 +209,7 @@ impl Cluster {
                     let end = offset(node.log.len());
                     node.led_from = Some((role.epoch, end));
                     node.machine
-                        .handle_epoch_started(role.epoch, end, &mut effects);
+                        .handle_epoch_started(role.epoch, end, self.now, &mut effects);
                 }
             }
             Some(Task::Append(write, number)) => {

@@ -116,9 +116,18 @@ impl Followers {
         self.states.is_empty()
     }
 
-    /// Records that the log has switched to this leader epoch at `log_end`.
-    pub(super) fn begin(&mut self, log_end: Offset) {
-        self.epoch_start.get_or_insert(log_end);
+    /// Records that the log has switched to this leader epoch at `log_end`. Followers could not
+    /// fetch until now, so their lag counts from now.
+    pub(super) fn begin(&mut self, log_end: Offset, now: Moment) {
+        if self.has_begun() {
+            return;
+        }
+        self.epoch_start = Some(log_end);
+        self.advance_time(now);
+        for follower in self.states.values_mut() {
+            follower.caught_up_at = follower.caught_up_at.map(|_| now);
+            follower.last_fetch = (now, log_end);
+        }
     }
 
     /// Whether the log has switched to this leader epoch.
@@ -326,6 +335,9 @@ impl Followers {
         log_end: Offset,
         lag_max: Duration,
     ) -> Option<Moment> {
+        if !self.has_begun() {
+            return None;
+        }
         let lags_from = self.states.iter().filter_map(|(id, follower)| {
             let from = follower.lags_from(log_end, lag_max)?;
             if assignment.isr.contains(id) {

@@ -189,7 +189,7 @@ fn nothing_is_committed_before_the_log_switches_to_the_new_epoch() {
     };
     leader.handle_assignment(next, Moment(0), &mut Vec::new());
     leader.handle_appended(Offset(10), Offset(11), false, None, &mut Vec::new());
-    leader.handle_epoch_started(LeaderEpoch(5), Offset(11), &mut Vec::new());
+    leader.handle_epoch_started(LeaderEpoch(5), Offset(11), Moment(0), &mut Vec::new());
     assert_eq!(leader.high_watermark(), Offset(10));
     let follower = FollowerFetch {
         current_epoch: Some(LeaderEpoch(6)),
@@ -201,7 +201,7 @@ fn nothing_is_committed_before_the_log_switches_to_the_new_epoch() {
         not_yet,
         "the log may still be truncated"
     );
-    leader.handle_epoch_started(LeaderEpoch(6), Offset(11), &mut Vec::new());
+    leader.handle_epoch_started(LeaderEpoch(6), Offset(11), Moment(0), &mut Vec::new());
     assert_eq!(leader.high_watermark(), Offset(11));
     assert_eq!(leader.check_follower(&follower), Ok(()));
 }

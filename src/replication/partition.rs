@@ -52,7 +52,7 @@ impl Partition {
         let followers = (assignment.leader == broker).then(|| {
             let mut followers = Followers::new(&assignment, log_end, now);
             // A log that was just opened has no queued follower appends or truncations.
-            followers.begin(log_end);
+            followers.begin(log_end, now);
             followers
         });
         let mut partition = Partition {
@@ -253,13 +253,14 @@ impl Partition {
         &mut self,
         epoch: LeaderEpoch,
         end: Offset,
+        now: Moment,
         effects: &mut Vec<Effect>,
     ) {
         if epoch != self.assignment.leader_epoch {
             return;
         }
         if let Some(followers) = &mut self.followers {
-            followers.begin(end);
+            followers.begin(end, now);
             self.advance(effects);
         }
     }
@@ -473,6 +474,10 @@ impl Partition {
             self.advance(effects);
             self.maybe_change_isr(effects);
         }
+        debug_assert!(
+            self.next_timeout().is_none_or(|at| at > now),
+            "a deadline that stays due would keep the actor in a busy loop"
+        );
     }
 
     /// When [`Self::handle_timeout`] is due.

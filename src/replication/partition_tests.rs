@@ -226,7 +226,7 @@ fn delayed_writes_survive_an_epoch_bump_with_the_same_leader() {
     assert_eq!(append(&mut partition, (1, 2), Acks::All, 2), []);
     let done = |ticket| Effect::Respond(Ticket(ticket), WriteOutcome::Done);
     assert_eq!(append(&mut partition, (2, 3), Acks::Leader, 3), [done(3)]);
-    partition.handle_epoch_started(LeaderEpoch(6), Offset(3), &mut effects);
+    partition.handle_epoch_started(LeaderEpoch(6), Offset(3), Moment(0), &mut effects);
     assert_eq!(effects, []);
     let committed = Effect::Committed(Offset(3));
     assert_eq!(fetched(&mut partition, 2, 3), [committed, done(1), done(2)]);

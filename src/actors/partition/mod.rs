@@ -396,8 +396,12 @@ impl Handler<FromLog> for PartitionActor {
             }
             FromLog::Appended(appended) => self.appended(appended, ctx),
             FromLog::Led { epoch, end } => {
-                self.partition
-                    .handle_epoch_started(epoch, end, &mut self.effects);
+                self.partition.handle_epoch_started(
+                    epoch,
+                    end,
+                    self.clock.now(),
+                    &mut self.effects,
+                );
                 self.apply_effects(ctx);
                 self.retry_pending_views(ctx);
             }
