@@ -354,6 +354,7 @@ impl Fetcher {
             }
             (ErrorCode::None, None) => {
                 let append = Step::Append {
+                    from: position.log_end,
                     high_watermark: response.high_watermark,
                     log_start: response.log_start,
                 };

@@ -70,6 +70,7 @@ fn the_next_fetch_waits_for_the_previous_response_to_be_appended() {
         .handle_partition_response(key(0), &response(true, 3), Moment(5))
         .unwrap();
     let expected = Step::Append {
+        from: Offset(0),
         high_watermark: Offset(3),
         log_start: Offset(0),
     };

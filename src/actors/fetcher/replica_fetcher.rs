@@ -219,6 +219,7 @@ impl ReplicaFetcher {
     /// reply comes back as [`Done`].
     fn replicate(&self, task: Task, bytes: Bytes, ctx: &mut Context<Self>) -> Option<Replicate> {
         let Step::Append {
+            from,
             high_watermark,
             log_start,
         } = task.step
@@ -228,6 +229,7 @@ impl ReplicaFetcher {
         let fetcher = ctx.address();
         let length = bytes.len();
         Some(Replicate {
+            from,
             bytes,
             epoch: task.epoch,
             high_watermark,

@@ -10,7 +10,7 @@ use actix::dev::ToEnvelope;
 use actix::prelude::*;
 
 use super::requests;
-use crate::log::messages::{FollowerReply, Truncate};
+use crate::log::messages::{FollowerReply, ReadPosition, Truncate};
 use crate::partition::PartitionActor;
 use crate::partition::host::PartitionRouter;
 use crate::partition::messages::PartitionRequest;
@@ -37,10 +37,14 @@ impl FollowedLog {
             Step::ReadPosition | Step::Append { .. } => {
                 self.router.opened(task.key).await;
                 // A fetcher that follows an outdated epoch must not replace the current one.
-                let view = self.fetch_view(task).await?;
+                let epoch = task.epoch;
+                let reply = self.call(task, |slot| ReadPosition { epoch, slot }).await;
+                let position = reply
+                    .ok_or("the partition is offline")?
+                    .map_err(|refusal| refusal.to_string())?;
                 let fetched_by = FetchedBy(self.fetcher.clone());
                 self.router.send(vec![(task.key, fetched_by)]);
-                Ok(position(&view))
+                Ok(position)
             }
             Step::Truncate(diverging) => {
                 let View {
@@ -119,15 +123,5 @@ pub(super) fn task_result(reply: Option<FollowerReply>) -> Result<Position, Stri
         Some(Ok(position)) => Ok(position),
         Some(Err(refusal)) => Err(refusal.to_string()),
         None => Err("the local log has failed".to_owned()),
-    }
-}
-
-fn position(view: &View) -> Position {
-    let (log_start, log_end) = view.log.bounds();
-    Position {
-        log_start,
-        log_end,
-        last_epoch: view.log.epoch_for(log_end + -1),
-        high_watermark: view.high_watermark,
     }
 }

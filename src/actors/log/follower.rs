@@ -1,7 +1,8 @@
 //! The follower operations of a log: appending the leader's batches, and truncating.
 //!
 //! Sent by the partition actor. Invariants: an operation runs only in the leader epoch for which it
-//! was decided, and a rejected operation changes nothing.
+//! was decided, fetched batches are appended only at the offset from which they were fetched, and
+//! a rejected operation changes nothing.
 
 use std::sync::Arc;
 
@@ -9,7 +10,8 @@ use actix::prelude::*;
 
 use super::lifecycle::unlink_later;
 use super::messages::{
-    FollowerReply, FromLog, NotFollowed, Replicate, Replicated, Truncate, transactions_of,
+    FollowerReply, FromLog, NotFollowed, ReadPosition, Replicate, Replicated, Truncate,
+    transactions_of,
 };
 use super::{Done, LogActor, Ownership, Queued, Written, publish_gauges};
 use crate::runtime::gather::Slot;
@@ -27,6 +29,9 @@ pub(super) type Step = Box<dyn FnOnce(&mut Log) -> StepResult + Send>;
 pub(super) enum StepResult {
     Written(Box<Written>),
     Led(LeaderEpoch, Offset),
+    /// The log ends at this offset.
+    Position(Offset, Slot<FollowerReply>),
+    Refused(NotFollowed, Slot<FollowerReply>),
     Replicated {
         result: Result<milena_storage::Replicated, AppendError>,
         replicated: Replicated,
@@ -68,6 +73,10 @@ impl LogActor {
         match stepped {
             StepResult::Written(written) => self.report_results(vec![Done::Written(*written)], ctx),
             StepResult::Led(epoch, end) => self.notify_partition(FromLog::Led { epoch, end }),
+            StepResult::Position(end, slot) => {
+                self.notify_partition(FromLog::Position { end, slot })
+            }
+            StepResult::Refused(reason, slot) => slot.reply(Err(reason)),
             StepResult::Replicated {
                 result: Err(error),
                 replicated,
@@ -121,12 +130,31 @@ impl LogActor {
     }
 }
 
+impl Handler<ReadPosition> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, ReadPosition { epoch, slot }: ReadPosition, ctx: &mut Context<Self>) {
+        if !self.follows_in(epoch) {
+            return slot.reply(Err(NotFollowed::OtherEpoch));
+        }
+        let step = move |log: &mut Log| match log.refuse_if_poisoned() {
+            Ok(()) => StepResult::Position(log.log_end_offset(), slot),
+            Err(error) => StepResult::Refused(AppendError::Storage(error).into(), slot),
+        };
+        self.take_step(false, Box::new(step), ctx);
+    }
+}
+
 impl Handler<Replicate> for LogActor {
     type Result = ();
 
     fn handle(&mut self, replicate: Replicate, ctx: &mut Context<Self>) {
         let Replicate {
-            bytes, epoch, slot, ..
+            from,
+            bytes,
+            epoch,
+            slot,
+            ..
         } = replicate;
         if !self.follows_in(epoch) {
             return slot.reply(Err(NotFollowed::OtherEpoch));
@@ -136,6 +164,11 @@ impl Handler<Replicate> for LogActor {
         let blocks = !self.device.keeps_up() || self.makes_files_for(&bytes);
         let step = move |log: &mut Log| {
             let start = log.log_end_offset();
+            if start != from {
+                // The log accepts gaps, which compaction leaves, and so cannot detect this itself.
+                let log_end = start;
+                return StepResult::Refused(NotFollowed::Moved { from, log_end }, slot);
+            }
             let result = log.append_run_as_follower(&bytes, now);
             let stored = result.as_ref().is_ok_and(|stored| stored.bytes > 0);
             StepResult::Replicated {

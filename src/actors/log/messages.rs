@@ -74,11 +74,26 @@ pub struct PendingDelete {
     pub slot: Slot<Result<Offset, DeleteRecordsError>>,
 }
 
+/// Returns the position from which a follower fetches.
+///
+/// Unlike a view of the log, it includes the appends and truncations of earlier leader epochs that
+/// are still waiting for the disk.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct ReadPosition {
+    /// The leader epoch in which the partition is followed.
+    pub epoch: LeaderEpoch,
+    /// Receives the reply once the log satisfies the topic's flush policy.
+    pub slot: Slot<FollowerReply>,
+}
+
 /// Appends the batches of a leader's fetch response unchanged.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Replicate {
-    /// The batches, starting at the log end offset. May be empty.
+    /// The fetch offset, which must still be the log end offset.
+    pub from: Offset,
+    /// The batches. May be empty.
     pub bytes: Bytes,
     /// The leader epoch in which they were fetched.
     pub epoch: LeaderEpoch,
@@ -109,6 +124,9 @@ pub enum NotFollowed {
     /// The leader epoch has changed, or this broker is the leader now.
     #[error("this broker is not a follower in that leader epoch")]
     OtherEpoch,
+    /// The log has changed since the batches were requested.
+    #[error("the batches were fetched from offset {from}, but the log now ends at {log_end}")]
+    Moved { from: Offset, log_end: Offset },
     /// The log rejected the operation or failed.
     #[error(transparent)]
     Log(#[from] AppendError),
@@ -143,6 +161,12 @@ pub enum FromLog {
         epoch: LeaderEpoch,
         /// The log end offset at the start of the epoch.
         end: Offset,
+    },
+    /// The log has run all operations before a [`ReadPosition`].
+    Position {
+        /// The log end offset.
+        end: Offset,
+        slot: Slot<FollowerReply>,
     },
     /// The leader's batches were appended.
     Replicated(Replicated),

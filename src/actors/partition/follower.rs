@@ -8,7 +8,9 @@ use actix::prelude::*;
 
 use super::PartitionActor;
 use super::messages::{FetchedBy, LogStartMoved};
-use crate::log::messages::{FollowerReply, MoveLogStart, Replicate, Replicated, Truncate};
+use crate::log::messages::{
+    FollowerReply, MoveLogStart, ReadPosition, Replicate, Replicated, Truncate,
+};
 use crate::runtime::gather::Slot;
 use crate::runtime::probe::{self, Event, Point};
 use milena_replication::fetcher::Position;
@@ -37,6 +39,14 @@ impl Handler<FetchedBy> for PartitionActor {
 
     fn handle(&mut self, FetchedBy(fetcher): FetchedBy, _: &mut Context<Self>) {
         self.fetcher = Some(fetcher);
+    }
+}
+
+impl Handler<ReadPosition> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, read: ReadPosition, _: &mut Context<Self>) {
+        self.log.do_send(read);
     }
 }
 
@@ -80,6 +90,16 @@ impl PartitionActor {
         self.bytes_uncommitted = self.bytes_uncommitted.saturating_add(bytes);
         self.partition
             .handle_appended(start, end, flush_owed, None, &mut self.effects);
+        self.reply_when_stored(end, slot, ctx);
+    }
+
+    /// Sends the fetcher its position once the records before `end` satisfy the flush policy.
+    pub(super) fn reply_when_stored(
+        &mut self,
+        end: Offset,
+        slot: Slot<FollowerReply>,
+        ctx: &mut Context<Self>,
+    ) {
         self.pending_replies.0.push((end, slot));
         self.apply_effects(ctx);
     }

@@ -8,7 +8,7 @@ use actix::{Message, Recipient};
 use super::delayed_fetch::FetchWaker;
 use super::session_watch::WatchedBy;
 use super::throttles::Throttles;
-use crate::log::messages::{NotFollowed, Replicate, Truncate};
+use crate::log::messages::{NotFollowed, ReadPosition, Replicate, Truncate};
 use crate::runtime::disk_threads::DiskThreads;
 use crate::runtime::gather::Slot;
 use milena_replication::{Acks, AppendRefusal, FetchRefusal};
@@ -285,6 +285,12 @@ impl PartitionRequest for ListProducers {
 
 impl PartitionRequest for Listen {
     fn refuse(self) {}
+}
+
+impl PartitionRequest for ReadPosition {
+    fn refuse(self) {
+        self.slot.reply(Err(NotFollowed::OtherEpoch));
+    }
 }
 
 impl PartitionRequest for Replicate {

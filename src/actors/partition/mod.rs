@@ -405,6 +405,7 @@ impl Handler<FromLog> for PartitionActor {
                 self.apply_effects(ctx);
                 self.retry_pending_views(ctx);
             }
+            FromLog::Position { end, slot } => self.reply_when_stored(end, slot, ctx),
             FromLog::Replicated(replicated) => self.replicated(replicated, ctx),
             FromLog::Truncated { end, slot } => self.truncated(end, slot, ctx),
             FromLog::OnDisk(end) => {

@@ -111,6 +111,8 @@ pub enum Step {
     ReadPosition,
     /// Append the fetched records, if any, and adopt the leader's offsets.
     Append {
+        /// The offset from which they were fetched.
+        from: Offset,
         /// The leader's high watermark.
         high_watermark: Offset,
         /// The leader's log start offset.

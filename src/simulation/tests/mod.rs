@@ -31,6 +31,7 @@ mod reach;
 mod reassignment;
 mod rebalancing;
 mod replicas;
+mod role_changes;
 mod routing;
 mod scenario;
 mod seeds;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::leader::{elect, epochs};
-use crate::log::messages::{FollowerReply, Replicate, Truncate};
+use crate::log::messages::{FollowerReply, ReadPosition, Replicate, Truncate};
 use crate::partition::host::tests::fixture::*;
 use crate::partition::messages::{GetView, ListProducers, View};
 use crate::runtime::gather::{Gathered, gather};
@@ -15,7 +15,7 @@ use milena_replication::Truncation;
 use milena_storage::checkpoint::{RECOVERY_POINT_CHECKPOINT, read_offsets};
 use milena_storage::disk::{Disk, MemoryDisk};
 use milena_wire::model::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
-use milena_wire::record::BatchBuilder;
+use milena_wire::record::{BatchBuilder, BatchHeader};
 
 const LEADER: BrokerId = BrokerId(2);
 
@@ -50,8 +50,19 @@ fn replicate(
     bytes: Bytes,
     committed: i64,
 ) -> Gathered<FollowerReply> {
+    let from = BatchHeader::parse(&bytes).unwrap().base_offset;
+    replicate_from(fixture, epoch, (from, bytes), committed)
+}
+
+fn replicate_from(
+    fixture: &Fixture,
+    epoch: i32,
+    (from, bytes): (Offset, Bytes),
+    committed: i64,
+) -> Gathered<FollowerReply> {
     let (mut slots, gathered) = gather(1);
     let replicate = Replicate {
+        from,
         bytes,
         epoch: LeaderEpoch(epoch),
         high_watermark: Offset(committed),
@@ -70,6 +81,16 @@ fn truncate(fixture: &Fixture, epoch: i32, to: Truncation) -> Gathered<FollowerR
         slot: slots.pop().unwrap(),
     };
     fixture.ask(1, truncate);
+    gathered
+}
+
+fn read_position(fixture: &Fixture, epoch: i32) -> Gathered<FollowerReply> {
+    let (mut slots, gathered) = gather(1);
+    let read = ReadPosition {
+        epoch: LeaderEpoch(epoch),
+        slot: slots.pop().unwrap(),
+    };
+    fixture.ask(1, read);
     gathered
 }
 
@@ -101,7 +122,8 @@ async fn a_follower_adopts_the_batches_and_high_watermark_of_its_leader() {
     fixture.work_all().await;
     assert_eq!(end(first).await, Ok(3));
     assert_eq!(view(&fixture).await.high_watermark, Offset(2));
-    assert_eq!(end(replicate(&fixture, 1, Bytes::new(), 9)).await, Ok(3));
+    let empty = replicate_from(&fixture, 1, (Offset(3), Bytes::new()), 9);
+    assert_eq!(end(empty).await, Ok(3));
     assert_eq!(view(&fixture).await.high_watermark, Offset(3));
     assert_eq!(
         view(&fixture).await.log.epoch_for(Offset(2)),
@@ -257,4 +279,44 @@ async fn a_follower_replies_when_the_flush_policy_is_met() {
         fixture.dir.logs.list()[0].1.gauges.recovery_point(),
         Offset(1)
     );
+}
+
+#[actix::test]
+async fn the_position_for_a_new_leader_includes_a_truncation_that_waits_for_the_disk() {
+    tokio::time::pause();
+    let mut fixture = follower(memory(), &[]).await;
+    let _taken = replicate(&fixture, 1, sent(0, &["a", "b", "c"]), 0);
+    fixture.work_all().await;
+    let _cut = truncate(&fixture, 1, Truncation::To(Offset(1)));
+    let _elected = fixture.send_change(&[elect(BrokerId(3))]);
+    fixture.settle().await;
+    let position = read_position(&fixture, 2);
+    fixture.work_all().await;
+    assert_eq!(end(position).await, Ok(1));
+}
+
+#[actix::test]
+async fn the_position_is_reported_only_when_the_flush_policy_is_met() {
+    tokio::time::pause();
+    let fixture = follower(memory(), &[("flush.messages", "1")]).await;
+    let _taken = replicate(&fixture, 1, sent(0, &["a"]), 0);
+    assert_eq!(fixture.work().await, 1, "the append");
+    let mut position = Box::pin(end(read_position(&fixture, 1)));
+    let early = tokio::time::timeout(Duration::from_secs(1), &mut position).await;
+    assert!(early.is_err(), "{early:?}");
+    assert_eq!(fixture.work().await, 1, "the flush");
+    assert_eq!(position.await, Ok(1));
+}
+
+#[actix::test]
+async fn batches_that_were_fetched_before_a_truncation_leave_no_gap() {
+    tokio::time::pause();
+    let fixture = follower(memory(), &[]).await;
+    let _taken = replicate(&fixture, 1, sent(0, &["a", "b", "c"]), 0);
+    let _cut = truncate(&fixture, 1, Truncation::To(Offset(1)));
+    let late = replicate(&fixture, 1, sent(3, &["d"]), 0);
+    fixture.work_all().await;
+    let why = "the batches were fetched from offset 3, but the log now ends at 1";
+    assert_eq!(end(late).await, Err(why.to_owned()));
+    assert_eq!(view(&fixture).await.log.log_end_offset(), Offset(1));
 }
