@@ -388,6 +388,17 @@ impl Partition {
         }
     }
 
+    /// Raises the high watermark to an offset that is committed according to other evidence: the
+    /// log start offset, or the end of the remote tier. A checkpoint can be older than both.
+    pub fn handle_known_committed(&mut self, offset: Offset, effects: &mut Vec<Effect>) {
+        let offset = offset.min(self.log_end);
+        if offset > self.high_watermark {
+            self.high_watermark = offset;
+            effects.push(Effect::Committed(offset));
+            self.advance(effects);
+        }
+    }
+
     /// Records that a follower's log was truncated or reset, and now ends at `end`.
     pub fn handle_truncated(&mut self, end: Offset) {
         assert!(

@@ -121,6 +121,8 @@ impl PartitionActor {
             probe::report(Event::TruncatedCommitted((self.key.0, &self.name), end));
         }
         self.partition.handle_truncated(end);
+        self.partition
+            .handle_known_committed(self.reader.log_start_offset(), &mut self.effects);
         self.publish_offsets();
         self.pending_replies.clear();
         if let Some(dir) = self.dirs.directory_of(&self.name) {

@@ -14,6 +14,8 @@ pub(super) fn load(
     high_watermark: Offset,
     now: Moment,
 ) -> Partition {
+    // Retention deletes only committed records, and may have run after the checkpoint.
+    let high_watermark = high_watermark.max(log.log_start_offset());
     let ends = (high_watermark, log.log_end_offset());
     let mut partition = Partition::new(broker, assignment, config, ends, now);
     let transactions = transactions_of(log, partition.high_watermark());

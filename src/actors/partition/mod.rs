@@ -279,7 +279,11 @@ impl PartitionActor {
     /// because retention does not wait for open transactions.
     fn last_stable_offset(&self) -> Offset {
         let log_start = self.reader.log_start_offset();
-        self.partition.last_stable_offset().max(log_start)
+        let high_watermark = self.partition.high_watermark();
+        self.partition
+            .last_stable_offset()
+            .max(log_start)
+            .min(high_watermark)
     }
 
     fn ends(&self) -> Ends {
@@ -632,6 +636,11 @@ impl Handler<Reassign> for PartitionActor {
             .handle_metadata(assignment, config, self.clock.now(), &mut self.effects);
         let leadership = self.partition.leadership();
         let leads = leadership.role == Role::Leader;
+        // A leader's log continues the tier, which has only committed records.
+        if let Some(remote) = self.remote().filter(|_| leads) {
+            self.partition
+                .handle_known_committed(remote.resume_offset(), &mut self.effects);
+        }
         probe::reach_if(Point::BelowMinIsr, || {
             leads && self.partition.is_below_min_isr()
         });

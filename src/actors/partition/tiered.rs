@@ -209,13 +209,8 @@ impl PartitionActor {
         let Some(deferred) = tiered.deferred.take() else {
             return;
         };
-        let epoch = deferred.assignment.leader_epoch;
-        tiered.prepared_for = Some(epoch);
+        tiered.prepared_for = Some(deferred.assignment.leader_epoch);
         let tier = tiered.assignment;
-        // Everything in the tier was committed.
-        let committed = tier.remote.resume_offset();
-        self.partition
-            .handle_leader_offsets(epoch, committed, Offset::ZERO, &mut self.effects);
         let reassign = Reassign {
             assignment: deferred.assignment,
             config: deferred.config,
