@@ -98,6 +98,7 @@ impl Disks {
             cluster: cluster_id,
             taken,
             unusable,
+            absent,
             gone,
             metadata_lock,
         } = open_directories(
@@ -145,7 +146,7 @@ impl Disks {
         let start = |(index, dir)| start_dir_actor(config, dir, index == 0, metrics, world);
         let dir_actors = dirs.iter().enumerate().map(start).collect();
         let log_dirs =
-            LogDirs::new(dirs, found.first).with_faults(unusable, found.duplicates, gone);
+            LogDirs::new(dirs, found.first).with_faults(unusable, absent, found.duplicates, gone);
         Ok(Disks {
             tier,
             cluster_id,

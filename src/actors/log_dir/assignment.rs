@@ -35,6 +35,8 @@ pub struct LogDirs {
     dirs: Vec<Arc<LogDir>>,
     /// Directories that could not be opened at startup.
     unusable: Vec<PathBuf>,
+    /// The ids of the previous run's directories that were not opened and are not marked as lost.
+    absent: Vec<DirectoryId>,
     /// Directories that the operator has marked as permanently lost.
     gone: BTreeSet<DirectoryId>,
     locations: Mutex<Locations>,
@@ -137,6 +139,7 @@ impl LogDirs {
         LogDirs {
             dirs,
             unusable: Vec::new(),
+            absent: Vec::new(),
             gone: BTreeSet::new(),
             locations: Mutex::new(locations),
             is_started: AtomicBool::new(false),
@@ -144,16 +147,18 @@ impl LogDirs {
         }
     }
 
-    /// Adds the unusable directories, the partitions that were found more than once, and the
-    /// permanently lost directories.
+    /// Adds the unusable and the absent directories, the partitions that were found more than once,
+    /// and the permanently lost directories.
     pub fn with_faults(
         mut self,
         unusable: Vec<PathBuf>,
+        absent: Vec<DirectoryId>,
         duplicates: BTreeMap<TopicPartition, Vec<usize>>,
         gone: BTreeSet<DirectoryId>,
     ) -> LogDirs {
         self.gone = gone;
         self.unusable = unusable;
+        self.absent = absent;
         self.locations().duplicates = duplicates;
         self
     }
@@ -166,6 +171,15 @@ impl LogDirs {
     /// The directories that could not be opened at startup.
     pub fn unusable(&self) -> &[PathBuf] {
         &self.unusable
+    }
+
+    /// Returns the directory in which a replica must be if it has records but was not found, or
+    /// [`LOST_DIRECTORY`] if there are several candidates.
+    pub(crate) fn missing_directory(&self) -> DirectoryId {
+        match *self.absent {
+            [only] if self.unusable.len() <= 1 => only,
+            _ => LOST_DIRECTORY,
+        }
     }
 
     /// Returns the directory with this path.

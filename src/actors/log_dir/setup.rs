@@ -66,6 +66,8 @@ pub struct FoundDirectories {
     pub taken: Vec<OpenedDirectory>,
     /// The directories that cannot be used, with the reason. They stay offline until a restart.
     pub unusable: Vec<(PathBuf, StorageError)>,
+    /// The ids of the previous start's directories that are not among `taken` or `gone`.
+    pub absent: Vec<DirectoryId>,
     /// The directories that the operator has marked as permanently lost.
     pub gone: BTreeSet<DirectoryId>,
     /// The lock of the metadata directory; held as long as the broker runs.
@@ -126,7 +128,14 @@ pub fn open_directories(
         &check.known,
         &taken,
     ))?;
+    let is_absent = |id: &DirectoryId| taken.iter().all(|dir| dir.id != *id);
     Ok(FoundDirectories {
+        absent: check
+            .known
+            .by_path
+            .into_values()
+            .filter(is_absent)
+            .collect(),
         gone: check.known.gone,
         cluster: opener.cluster,
         taken,

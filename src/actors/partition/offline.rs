@@ -6,7 +6,7 @@
 use super::messages::PartitionKey;
 use crate::log_dir::assignment::OfflineReason;
 use milena_metadata::Image;
-use milena_wire::model::{BrokerId, DirectoryId, LOST_DIRECTORY, TopicPartition};
+use milena_wire::model::{BrokerId, DirectoryId, TopicPartition};
 
 /// The maximum partitions named in one log line.
 const NAMED_MAX: usize = 10;
@@ -19,8 +19,8 @@ pub(super) struct OfflinePartitions {
     failed: Vec<String>,
     /// The partitions that were recreated empty.
     recreated: Vec<String>,
-    /// The replicas to report to the controller as lost.
-    lost: Vec<(PartitionKey, DirectoryId)>,
+    /// The missing replicas that have no directory in the metadata.
+    unassigned: Vec<PartitionKey>,
 }
 
 impl OfflinePartitions {
@@ -31,7 +31,7 @@ impl OfflinePartitions {
             missing: Vec::new(),
             failed: Vec::new(),
             recreated: Vec::new(),
-            lost: Vec::new(),
+            unassigned: Vec::new(),
         }
     }
 
@@ -52,7 +52,7 @@ impl OfflinePartitions {
             OfflineReason::Missing => {
                 self.missing.push(name.to_string());
                 if recorded.is_zero() {
-                    self.lost.push((key, LOST_DIRECTORY));
+                    self.unassigned.push(key);
                 }
             }
         }
@@ -63,8 +63,9 @@ impl OfflinePartitions {
         self.recreated.push(name.to_string());
     }
 
-    /// Logs the partitions, and returns those to report to the controller as lost.
-    pub(super) fn finish(self) -> Vec<(PartitionKey, DirectoryId)> {
+    /// Logs the partitions, and returns those to report to the controller as being in the `missing`
+    /// directory.
+    pub(super) fn finish(self, missing: DirectoryId) -> Vec<(PartitionKey, DirectoryId)> {
         for (names, why) in [
             (self.missing, OfflineReason::Missing),
             (self.failed, OfflineReason::Failed),
@@ -81,7 +82,10 @@ impl OfflinePartitions {
                 named(self.recreated)
             );
         }
-        self.lost
+        self.unassigned
+            .into_iter()
+            .map(|key| (key, missing))
+            .collect()
     }
 }
 

@@ -333,7 +333,8 @@ impl PartitionOpener {
                 .or_insert_with(|| (dir, Vec::new()));
             sites.push(site);
         }
-        self.dirs.report(offline.finish());
+        self.dirs
+            .report(offline.finish(self.dirs.missing_directory()));
         sites
     }
 
@@ -390,10 +391,11 @@ impl PartitionOpener {
                     // The log was not recovered now, so the next start must do it.
                     dir.device.mark_unclean();
                     dir.device.fail_if_device(&error);
-                    // A failed directory is reported as a whole. Its replicas keep their assignment
-                    // for its return.
-                    let is_reported = dir.device.is_offline() && site.recorded == dir.device.id();
-                    if site.assignment.replicas.len() > 1 && !is_reported {
+                    // A replica keeps its assignment to a failed directory, and returns with it.
+                    let is_assigned = [DirectoryId::ZERO, dir.device.id()].contains(&site.recorded);
+                    if dir.device.is_offline() && is_assigned {
+                        placed.push((site.key, dir.device.id()));
+                    } else if site.assignment.replicas.len() > 1 {
                         placed.push((site.key, LOST_DIRECTORY));
                     }
                 }

@@ -49,7 +49,8 @@ impl Planner<'_, '_> {
 
     /// Records which directory holds each of a broker's replicas. Deleted partitions, and
     /// partitions without a replica on that broker, are skipped; the broker sees those changes in
-    /// the metadata.
+    /// the metadata. An offline directory is recorded like any other, so that its replicas return
+    /// with it.
     pub(super) fn assign_directories(
         &mut self,
         broker: BrokerId,
@@ -60,12 +61,6 @@ impl Planner<'_, '_> {
         let known = self.registered(broker)?;
         let mut leaders_may_change = false;
         for (directory, topics) in assignments {
-            // A directory that is not online on the broker counts as lost.
-            let directory = if known.has_online(directory) {
-                directory
-            } else {
-                LOST_DIRECTORY
-            };
             let mut moved: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
             for (topic, partitions) in topics {
                 let Some(image) = self.image().topic_by_id(&topic) else {
@@ -79,7 +74,7 @@ impl Planner<'_, '_> {
                     if !partition.replicas.contains(&broker) || before == directory {
                         continue;
                     }
-                    leaders_may_change |= directory == LOST_DIRECTORY || !known.has_online(before);
+                    leaders_may_change |= !known.has_online(directory) || !known.has_online(before);
                     moved.entry(topic).or_default().push(index);
                 }
             }

@@ -20,6 +20,7 @@ mod group_workload;
 mod history;
 mod isolation;
 mod large_requests;
+mod lost_directories;
 mod machines;
 mod maintenance;
 mod membership;
