@@ -5,6 +5,7 @@
 //! replaced atomically, so a reader never sees a partial write.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -92,28 +93,42 @@ pub(super) fn parse_lines<T>(
 
 /// Formats an offset checkpoint, sorted by topic and partition.
 pub fn offsets_to_text(offsets: &BTreeMap<TopicPartition, Offset>) -> String {
+    format_by_partition(offsets)
+}
+
+fn format_by_partition(values: &BTreeMap<TopicPartition, impl Display>) -> String {
     write_lines(
-        offsets.iter().map(|(partition, offset)| {
-            format!("{} {} {offset}", partition.topic, partition.partition)
-        }),
+        values
+            .iter()
+            .map(|(name, value)| format!("{} {} {value}", name.topic, name.partition)),
     )
 }
 
 /// Parses an offset checkpoint. If a partition occurs twice, the later line wins.
 pub fn parse_offsets(text: &str) -> Result<BTreeMap<TopicPartition, Offset>, InvalidCheckpoint> {
+    parse_by_partition(text, parse_offset)
+}
+
+fn parse_offset(text: &str) -> Option<Offset> {
+    text.parse().ok().map(Offset)
+}
+
+fn parse_by_partition<T>(
+    text: &str,
+    parse_value: fn(&str) -> Option<T>,
+) -> Result<BTreeMap<TopicPartition, T>, InvalidCheckpoint> {
     // A topic can have very many partitions. Their lines are adjacent, so they share one name.
     let mut last: Arc<str> = "".into();
     let entries = parse_lines(text, |line| {
         let mut words = line.split_ascii_whitespace();
         let topic = words.next()?;
         let partition = words.next()?;
-        let offset = words.next()?;
+        let value = parse_value(words.next()?)?;
         if *last != *topic {
             last = topic.into();
         }
         let partition = TopicPartition::new(Arc::clone(&last), partition.parse().ok()?);
-        let offset = Offset(offset.parse().ok()?);
-        words.next().is_none().then_some((partition, offset))
+        words.next().is_none().then_some((partition, value))
     })?;
     Ok(entries.into_iter().collect())
 }
@@ -127,10 +142,18 @@ pub fn read_offsets(
     disk: &dyn Disk,
     path: &Path,
 ) -> Result<BTreeMap<TopicPartition, Offset>, StorageError> {
-    match read_text(disk, path, LENGTH_MAX)? {
-        Some(text) => parse_offsets(&text).map_err(|e| StorageError::corrupt(path, e.to_string())),
-        None => Ok(BTreeMap::new()),
-    }
+    read_by_partition(disk, path, parse_offset)
+}
+
+/// Reads a file that has the format of an offset checkpoint, with values of any type.
+pub(super) fn read_by_partition<T>(
+    disk: &dyn Disk,
+    path: &Path,
+    parse_value: fn(&str) -> Option<T>,
+) -> Result<BTreeMap<TopicPartition, T>, StorageError> {
+    let text = read_text(disk, path, LENGTH_MAX)?.unwrap_or_default();
+    parse_by_partition(&text, parse_value)
+        .map_err(|error| StorageError::corrupt(path, error.to_string()))
 }
 
 /// Replaces an offset checkpoint atomically.
@@ -139,7 +162,16 @@ pub fn write_offsets(
     path: &Path,
     offsets: &BTreeMap<TopicPartition, Offset>,
 ) -> Result<(), StorageError> {
-    disk.write_file_atomically(path, offsets_to_text(offsets).as_bytes())
+    write_by_partition(disk, path, offsets)
+}
+
+/// Atomically replaces a file that has the format of an offset checkpoint.
+pub(super) fn write_by_partition(
+    disk: &dyn Disk,
+    path: &Path,
+    values: &BTreeMap<TopicPartition, impl Display>,
+) -> Result<(), StorageError> {
+    disk.write_file_atomically(path, format_by_partition(values).as_bytes())
 }
 
 /// Reads a small text file. Returns `None` if the file does not exist.

@@ -7,6 +7,8 @@
 #![warn(missing_docs)]
 
 pub mod checkpoint;
+#[doc(hidden)]
+pub mod checkpoint_topics;
 mod checkpoints;
 mod cleaner;
 pub mod closed_logs;

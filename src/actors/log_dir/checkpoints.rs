@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::open_logs::OpenLogs;
-use crate::log::device::lock;
+use crate::log::device::{Device, lock};
+use milena_storage::checkpoint_topics::{self, CheckpointTopics};
 use milena_storage::{Checkpoints, StorageError};
-use milena_wire::model::{Offset, TopicPartition};
+use milena_wire::model::{Offset, TopicId, TopicPartition};
 
 impl OpenLogs {
     /// Writes the checkpoints that changed, or all of them if `force` is set. Blocks.
@@ -21,16 +22,33 @@ impl OpenLogs {
     pub fn write_checkpoints(&self, force: bool) -> Result<(), StorageError> {
         self.device().fail_if_gone();
         let mut written = lock(&self.written);
-        if !force && self.matches_files(&written) {
+        let mut written_topics = lock(&self.written_topics);
+        let has_topics = written_topics.keys().eq(written.high_watermarks.keys());
+        if !force && has_topics && self.matches_files(&written) {
             return Ok(());
         }
+        let mut topics = written_topics.clone();
+        topics.extend(self.open_topics());
         let current = self.checkpoints();
+        topics.retain(|name, _| current.high_watermarks.contains_key(name));
         self.refuse_if_offline()?;
         let before = (!force).then_some(&*written);
         let device = self.device();
         current.write(before, device.disk().as_ref(), device.path())?;
         *written = current;
+        if topics != *written_topics {
+            checkpoint_topics::write(device.disk().as_ref(), device.path(), &topics)?;
+            *written_topics = topics;
+        }
         Ok(())
+    }
+
+    /// Returns the topic id of each open log.
+    fn open_topics(&self) -> Vec<(TopicPartition, TopicId)> {
+        self.by_name()
+            .iter()
+            .filter_map(|(name, log)| Some((name.clone(), log.topic_id?)))
+            .collect()
     }
 
     /// Fails if the directory is offline: its logs have been removed, so the computed checkpoints
@@ -180,6 +198,14 @@ impl OpenLogs {
         all.extend(cleaned.iter().map(|(name, upto)| (name.clone(), *upto)));
         all
     }
+}
+
+/// Reads the topic ids that belong to a directory's checkpoints. Blocks.
+pub(super) fn read_topics(device: &Device) -> CheckpointTopics {
+    checkpoint_topics::read(device.disk().as_ref(), device.path()).unwrap_or_else(|error| {
+        log::warn!("{error}; the file is ignored, and is replaced with the next checkpoints");
+        CheckpointTopics::new()
+    })
 }
 
 /// Writes a directory's checkpoints on one of its disk threads.

@@ -47,9 +47,11 @@ pub struct LogDir {
 impl LogDir {
     pub fn new(parts: DeviceParts, last_run: LastRun) -> LogDir {
         let device = Arc::new(Device::new(parts));
+        let topics = checkpoints::read_topics(&device);
+        let logs = OpenLogs::new(Arc::clone(&device), &last_run.checkpoints, topics.clone());
         LogDir {
-            logs: Arc::new(OpenLogs::new(Arc::clone(&device), &last_run.checkpoints)),
-            startup: Startup::new(Arc::clone(&device), last_run),
+            logs: Arc::new(logs),
+            startup: Startup::new(Arc::clone(&device), last_run, topics),
             device,
         }
     }

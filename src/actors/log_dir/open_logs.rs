@@ -17,13 +17,15 @@ use super::suspects::Suspects;
 use crate::log::LogActor;
 use crate::log::device::{Device, lock};
 use crate::log::gauges::PartitionGauges;
+use milena_storage::checkpoint_topics::CheckpointTopics;
 use milena_storage::scrub::{DamagedRanges, read_damaged_ranges};
 use milena_storage::{Checkpoints, LogConfig, LogReader};
-use milena_wire::model::{Offset, TopicPartition};
+use milena_wire::model::{Offset, TopicId, TopicPartition};
 
 /// An open log of the directory.
 #[derive(Clone)]
 pub struct OpenLog {
+    pub topic_id: Option<TopicId>,
     pub reader: LogReader,
     /// The published high watermark and recovery point.
     pub gauges: Arc<PartitionGauges>,
@@ -49,6 +51,8 @@ pub struct OpenLogs {
     pub(super) carried: Mutex<Checkpoints>,
     /// The contents of the checkpoint files. Only disk threads lock it, while they write them.
     pub(super) written: Mutex<Checkpoints>,
+    /// The topic ids that were written with them. It is locked after `written`.
+    pub(super) written_topics: Mutex<CheckpointTopics>,
     /// The number of `checkpoint_bounds` calls. `bounds_kept` is how many of them a completed write
     /// covers.
     pub(super) bounds_moved: AtomicU64,
@@ -57,7 +61,11 @@ pub struct OpenLogs {
 
 impl OpenLogs {
     /// Creates an empty registry with the previous run's checkpoints.
-    pub(super) fn new(device: Arc<Device>, checkpoints: &Checkpoints) -> OpenLogs {
+    pub(super) fn new(
+        device: Arc<Device>,
+        checkpoints: &Checkpoints,
+        topics: CheckpointTopics,
+    ) -> OpenLogs {
         OpenLogs {
             by_name: Mutex::default(),
             future: Mutex::default(),
@@ -67,6 +75,7 @@ impl OpenLogs {
             expected_damages: Mutex::new(expected_damages(&device)),
             carried: Mutex::new(checkpoints.clone()),
             written: Mutex::new(checkpoints.clone()),
+            written_topics: Mutex::new(topics),
             bounds_moved: AtomicU64::new(0),
             bounds_kept: tokio::sync::Mutex::default(),
             device,

@@ -11,9 +11,10 @@ use super::recovery_progress::RecoveryProgress;
 use crate::log::device::{Device, lock};
 use crate::runtime::disk_threads::DiskThreads;
 use milena_replication::PartitionKey;
+use milena_storage::checkpoint_topics::CheckpointTopics;
 use milena_storage::closed_logs::{ClosedLogs, write_closed_logs};
 use milena_storage::{Checkpoints, ClosedLog, StorageError};
-use milena_wire::model::TopicPartition;
+use milena_wire::model::{TopicId, TopicPartition};
 
 /// The state that the previous run left in a directory.
 #[derive(Default)]
@@ -29,6 +30,7 @@ pub struct LastRun {
 pub struct Startup {
     device: Arc<Device>,
     checkpoints: Checkpoints,
+    checkpoint_topics: CheckpointTopics,
     stopped_cleanly: bool,
     /// The state of closed logs: from the previous run until they are opened, and from this run
     /// during shutdown.
@@ -44,10 +46,15 @@ pub struct Startup {
 }
 
 impl Startup {
-    pub(super) fn new(device: Arc<Device>, last_run: LastRun) -> Startup {
+    pub(super) fn new(
+        device: Arc<Device>,
+        last_run: LastRun,
+        checkpoint_topics: CheckpointTopics,
+    ) -> Startup {
         Startup {
             device,
             checkpoints: last_run.checkpoints,
+            checkpoint_topics,
             stopped_cleanly: last_run.stopped_cleanly,
             closed: Mutex::new(last_run.closed_logs),
             progress: RecoveryProgress::new(last_run.stopped_cleanly),
@@ -62,6 +69,15 @@ impl Startup {
     /// The checkpoints as they were at startup.
     pub fn checkpoints(&self) -> &Checkpoints {
         &self.checkpoints
+    }
+
+    /// Whether the checkpoints of this name are known to belong to a topic with another id.
+    pub(crate) fn has_checkpoints_of_other_topic(
+        &self,
+        name: &TopicPartition,
+        id: TopicId,
+    ) -> bool {
+        self.checkpoint_topics.get(name).is_some_and(|it| *it != id)
     }
 
     /// Whether the previous run shut down after flushing everything.

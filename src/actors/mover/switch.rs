@@ -171,10 +171,12 @@ impl LogActor {
         self.device = Arc::clone(&to.device);
         log.set_config(Arc::clone(&self.config));
         let reader = log.reader();
+        let topic_id = log.topic_id();
         publish_gauges(&log, &self.gauges);
         self.bytes_unflushed = 0;
         self.ownership = Ownership::Here(log);
         let open_log = OpenLog {
+            topic_id,
             reader: reader.clone(),
             gauges: Arc::clone(&self.gauges),
             actor: ctx.address(),

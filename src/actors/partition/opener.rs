@@ -459,6 +459,7 @@ impl PartitionOpener {
         dir.logs.add(
             name.clone(),
             OpenLog {
+                topic_id: Some(site.key.0),
                 reader,
                 gauges,
                 actor: log.clone(),

@@ -33,6 +33,7 @@ use super::checkpoint::{
     CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT,
     read_text,
 };
+use super::checkpoint_topics::CHECKPOINT_TOPICS_FILE;
 use super::closed_logs::CLOSED_LOGS_FILE;
 use super::disk::{Disk, DiskFile};
 use super::scrub::{DAMAGED_RANGES_FILE, SCRUB_PROGRESS_FILE};
@@ -59,7 +60,7 @@ const KRAFT_DIRECTORY: &str = "__cluster_metadata-0";
 /// The known subdirectories that are not partitions.
 const OWN_DIRECTORIES: [&str; 3] = [QUORUM_DIRECTORY, KRAFT_DIRECTORY, "lost+found"];
 /// The files that Milena or Kafka keep in a log directory.
-const OWN_FILES: [&str; 15] = [
+const OWN_FILES: [&str; 16] = [
     FIRST_USERS_FILE,
     TIER_CACHE_FILE,
     META_PROPERTIES,
@@ -74,6 +75,7 @@ const OWN_FILES: [&str; 15] = [
     HIGH_WATERMARK_CHECKPOINT,
     LOG_START_CHECKPOINT,
     CLEANER_CHECKPOINT,
+    CHECKPOINT_TOPICS_FILE,
     "bootstrap.checkpoint",
 ];
 
