@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::connection_acceptor::AcceptorParts;
 use super::controller_listeners::Cluster;
@@ -28,8 +28,8 @@ use milena_actors::quorum::controller::{
 use milena_actors::quorum::messages::{Propose, Subscriber};
 use milena_actors::quorum::metadata::MetadataActor;
 use milena_actors::quorum::{
-    ChangeMember, NoPeers, Peers, QuorumActor, QuorumConfig, QuorumFailed, QuorumParts,
-    QuorumStatus, Shutdown, Subscribe,
+    ChangeMember, NoPeers, Peers, QuorumActor, QuorumConfig, QuorumDescription, QuorumFailed,
+    QuorumParts, QuorumStatus, Shutdown, Subscribe,
 };
 use milena_actors::runtime::disk_threads::DiskThreads;
 use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
@@ -51,8 +51,9 @@ const KEPT_ENTRIES: u64 = 1_000;
 /// The segment size of the metadata log.
 const FILE_BYTES: u64 = 16 << 20;
 
-/// How long a sole voter may take to elect itself.
-const LEADERSHIP_DEADLINE: Duration = Duration::from_secs(30);
+/// The most that one attempt counts towards the registration timeout. An attempt that takes longer
+/// may have included a pause of this process.
+const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(1);
 /// The delay before retrying a request to a busy controller.
 const BUSY_BACKOFF: Duration = Duration::from_millis(1);
 
@@ -167,12 +168,11 @@ impl Quorum {
         mut registration: BrokerRegistration,
     ) -> Result<i64, String> {
         registration.fenced = self.heartbeats.is_some();
-        let deadline = Instant::now() + LEADERSHIP_DEADLINE;
-        let mut in_use_since = None;
-        let timed_out = || "no leader was elected in time".to_owned();
+        let mut in_use_for = Duration::ZERO;
         loop {
+            let attempt_started = Instant::now();
             // This request also opens the partitions. Recovery after a crash can take arbitrarily
-            // long, so the deadline does not apply to it.
+            // long, so it has no deadline.
             let request = Request::RegisterBroker(registration.clone());
             match self.controller.send(ControllerRequest(request)).await {
                 Ok(Ok(Reply::RegisterBroker(Ok(epoch)))) => match &self.cluster {
@@ -185,32 +185,51 @@ impl Quorum {
                 },
                 Ok(Ok(Reply::RegisterBroker(Err(refusal)))) => {
                     let is_in_use = matches!(refusal, Refusal::DuplicateBrokerRegistration(_));
-                    let since = *in_use_since.get_or_insert_with(Instant::now);
-                    if !is_in_use || since.elapsed() >= self.sessions.registration {
+                    if !is_in_use || in_use_for >= self.sessions.registration {
                         return Err(refusal.to_string());
                     }
                     // The session of an earlier incarnation may still be open, and every new
                     // controller renews it.
                     self.back_off().await?;
+                    in_use_for += attempt_started.elapsed().min(ATTEMPT_TIME_MAX);
                 }
                 Ok(Ok(_)) => return Err("unexpected reply from the controller".to_owned()),
                 Ok(Err(_)) if self.cluster.is_some() => {
-                    in_use_since = None;
+                    in_use_for = Duration::ZERO;
                     self.back_off().await?;
                 }
-                // The quorum has not elected its only voter yet.
                 Ok(Err(ControllerUnavailable::NotController { .. })) => {
-                    let elected = self.own.send(AwaitLeadership);
-                    // If the actor has stopped, the next request reports that.
-                    let _ = timeout_at(deadline, elected)
-                        .await
-                        .map_err(|_| timed_out())?;
+                    self.wait_for_own_election(registration.broker).await?;
                 }
-                Ok(Err(_)) if Instant::now() < deadline => tokio::time::sleep(BUSY_BACKOFF).await,
-                Ok(Err(_)) => return Err(timed_out()),
+                Ok(Err(_)) => tokio::time::sleep(BUSY_BACKOFF).await,
                 Err(_) => return Err("the controller has stopped".to_owned()),
             }
         }
+    }
+
+    /// Waits until a node that runs alone has elected itself. That depends only on its disk, so
+    /// there is no deadline: a broker that was suspended during its start continues.
+    async fn wait_for_own_election(&self, node: BrokerId) -> Result<(), String> {
+        let mut elected = std::pin::pin!(self.own.send(AwaitLeadership));
+        // If the actor has stopped, the next request reports that.
+        while tokio::time::timeout(LEADER_BACKOFF, &mut elected)
+            .await
+            .is_err()
+        {
+            let voters = self.read_status().await?.voters;
+            if let Some(other) = voters.iter().find(|voter| voter.id != node) {
+                return Err(format!(
+                    "this node is configured to run alone, but node {} is a voter of its metadata quorum; restore controller.quorum.voters and the controller listener",
+                    other.id
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_status(&self) -> Result<QuorumDescription, String> {
+        let status = self.quorum.send(QuorumStatus).await;
+        status.map_err(|_| "the metadata quorum has stopped".to_owned())
     }
 
     /// Makes the node pause its heartbeats while a directory is stalled, and withdraw from the
@@ -236,17 +255,10 @@ impl Quorum {
 
     /// Waits until the quorum has a leader.
     pub(super) async fn wait_for_leader(&self) -> Result<(), String> {
-        loop {
-            let status = self
-                .quorum
-                .send(QuorumStatus)
-                .await
-                .map_err(|_| "the metadata quorum has stopped".to_owned())?;
-            if status.leader.is_some() {
-                return Ok(());
-            }
+        while self.read_status().await?.leader.is_none() {
             self.back_off().await?;
         }
+        Ok(())
     }
 
     /// Writes the initial records of an imported single-node cluster. Must be called before the

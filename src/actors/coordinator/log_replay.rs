@@ -9,7 +9,7 @@
 use bytes::BytesMut;
 
 use crate::partition::messages::View;
-use crate::runtime::disk_threads::DiskThreadsEnded;
+use crate::runtime::disk_threads::JobFailure;
 use milena_storage::{LogReader, ReadError, StorageError};
 use milena_wire::model::{Offset, ProducerId};
 use milena_wire::record::{BatchHeader, Scratch, batches, records, verify_crc};
@@ -30,7 +30,7 @@ pub(crate) enum LoadError {
         why: String,
     },
     #[error(transparent)]
-    Threads(#[from] DiskThreadsEnded),
+    Threads(#[from] JobFailure),
 }
 
 /// A record from a shard's log.

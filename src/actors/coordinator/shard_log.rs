@@ -15,6 +15,7 @@ use crate::partition::host::PartitionRouter;
 use crate::partition::messages::{
     Append, ForwardMarkersTo, GetView, HighWatermarkMoved, Listen, WriteError, WriteMarker,
 };
+use crate::runtime::disk_threads::JobFailure;
 use crate::runtime::gather::gather;
 use crate::runtime::unfinished::{Finished, Unfinished};
 use milena_replication::Acks;
@@ -208,7 +209,7 @@ impl ShardLog {
         if self.state == ShardState::Loading {
             // An offline partition has already been logged where it went offline.
             let level = match error {
-                LoadError::Absent => log::Level::Debug,
+                LoadError::Absent | LoadError::Threads(JobFailure::Stopped) => log::Level::Debug,
                 _ => log::Level::Error,
             };
             log::log!(

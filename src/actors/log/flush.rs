@@ -97,7 +97,7 @@ impl LogActor {
                     actor.with_log(Log::flush_failed);
                     actor.fail(&error);
                 }
-                Err(_) => actor.handle_job_panic(ctx),
+                Err(failure) => actor.handle_job_failure(failure, ctx),
             }
         }));
     }

@@ -39,6 +39,7 @@ use self::messages::{
 use self::requests::{Append, AppendInfo, DescribedProducer, ListProducers, WriteError};
 use self::tiering::LocalRetention;
 use crate::runtime::clock::Clock;
+use crate::runtime::disk_threads::JobFailure;
 use crate::runtime::panic_watch::PanicWatch;
 use milena_replication::{AppendRefusal, Leadership, Role, Transactions};
 use milena_storage::{AppendError, Log, LogConfig, RUN_BATCHES_MAX, RUN_BYTES_MAX, StorageError};
@@ -206,15 +207,18 @@ impl LogActor {
         let job = async move { threads.run(job).await }.into_actor(self);
         ctx.spawn(job.map(|result, actor, ctx| match result {
             Ok((log, done)) => actor.take_back(log, done, ctx),
-            Err(_) => actor.handle_job_panic(ctx),
+            Err(failure) => actor.handle_job_failure(failure, ctx),
         }));
     }
 
-    /// Takes the partition offline after a job panicked, because the log was dropped with it.
-    pub(crate) fn handle_job_panic(&mut self, ctx: &mut Context<Self>) {
+    /// Takes the partition offline after a job failed to return, because the log was dropped with
+    /// it.
+    pub(crate) fn handle_job_failure(&mut self, failure: JobFailure, ctx: &mut Context<Self>) {
         self.device.mark_unclean();
-        self.notify_partition(FromLog::Broken);
-        self.watch.report();
+        if failure == JobFailure::Panicked {
+            self.notify_partition(FromLog::Broken);
+            self.watch.report();
+        }
         ctx.stop();
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::LogDir;
 use crate::runtime::clock::Clock;
-use crate::runtime::disk_threads::DiskThreadsEnded;
+use crate::runtime::disk_threads::JobFailure;
 use milena_storage::scrub::{
     DamagedRanges, ScrubProgress, read_scrub_progress, write_damaged_ranges, write_scrub_progress,
 };
@@ -90,10 +90,10 @@ impl Scrubber {
     /// Runs until the future is dropped, the directory fails or the disk threads stop.
     pub async fn run(mut self) {
         // The disk threads stop when the broker shuts down.
-        let _: Result<(), DiskThreadsEnded> = self.work().await;
+        let _: Result<(), JobFailure> = self.work().await;
     }
 
-    async fn work(&mut self) -> Result<(), DiskThreadsEnded> {
+    async fn work(&mut self) -> Result<(), JobFailure> {
         let mut round = self.resume().await?;
         loop {
             while let Some((suspect, again)) = self.dir.logs.suspects().take() {
@@ -124,7 +124,7 @@ impl Scrubber {
     }
 
     /// Loads the progress of the previous run.
-    async fn resume(&self) -> Result<Round, DiskThreadsEnded> {
+    async fn resume(&self) -> Result<Round, JobFailure> {
         let dir = Arc::clone(&self.dir);
         let read = move || read_scrub_progress(dir.device.disk().as_ref(), dir.device.path());
         let progress = self.dir.device.threads().run(read).await?;
@@ -211,18 +211,14 @@ impl Scrubber {
         }
     }
 
-    async fn end_round(&mut self, round: &mut Round) -> Result<(), DiskThreadsEnded> {
+    async fn end_round(&mut self, round: &mut Round) -> Result<(), JobFailure> {
         round.in_progress = false;
         round.progress.done_with = None;
         self.save_progress(round, true).await?;
         self.save_damages().await
     }
 
-    async fn inspect_suspect(
-        &mut self,
-        suspect: Suspect,
-        again: bool,
-    ) -> Result<(), DiskThreadsEnded> {
+    async fn inspect_suspect(&mut self, suspect: Suspect, again: bool) -> Result<(), JobFailure> {
         let now = self.clock.now();
         self.recent
             .retain(|(_, inspected_at)| now.since(*inspected_at) < SUSPECT_AGAIN);
@@ -243,7 +239,7 @@ impl Scrubber {
         log: &LogReader,
         segment: Offset,
         bytes_per_second: u64,
-    ) -> Result<(), DiskThreadsEnded> {
+    ) -> Result<(), JobFailure> {
         let threads = self.dir.device.threads().clone();
         let reader = log.clone();
         let begun = threads.run(move || reader.inspect(segment)).await?;
@@ -288,7 +284,7 @@ impl Scrubber {
     }
 
     /// Persists the known corrupt ranges, so that the next run has them from the start.
-    async fn save_damages(&mut self) -> Result<(), DiskThreadsEnded> {
+    async fn save_damages(&mut self) -> Result<(), JobFailure> {
         let ranges = self.dir.logs.known_damages();
         if ranges == self.written {
             return Ok(());
@@ -308,7 +304,7 @@ impl Scrubber {
         Ok(())
     }
 
-    async fn save_progress(&self, round: &mut Round, now: bool) -> Result<(), DiskThreadsEnded> {
+    async fn save_progress(&self, round: &mut Round, now: bool) -> Result<(), JobFailure> {
         let is_due = self.clock.now().since(round.saved) >= PROGRESS_EVERY;
         if !now && !is_due {
             return Ok(());

@@ -116,21 +116,22 @@ impl LogActor {
                 let settled = step.finish(copy, &log);
                 (log, settled)
             });
-            let (log, settled) = settled.await.ok()?;
+            let (log, settled) = settled.await?;
             let new = match settled {
                 Ok(new) => new,
-                Err(refused) => return Some((log, Err(refused))),
+                Err(refused) => return Ok((log, Err(refused))),
             };
             let threads = from.threads().clone();
             // If these threads have stopped, the next start resolves the leftover directory.
             let left = threads
                 .run(move || retire_old_log(log, &from, unique))
                 .await;
-            Some((new, Ok(left.ok().flatten())))
+            Ok((new, Ok(left.ok().flatten())))
         };
         ctx.spawn(job.into_actor(self).map(move |done, actor, ctx| {
-            let Some((log, outcome)) = done else {
-                return actor.handle_job_panic(ctx);
+            let (log, outcome) = match done {
+                Ok(done) => done,
+                Err(failure) => return actor.handle_job_failure(failure, ctx),
             };
             actor.switching.in_progress = false;
             let result = match outcome {

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::oneshot;
 
 use super::stored_records::UnreadableRecord;
-use crate::runtime::disk_threads::{DiskThreads, DiskThreadsEnded};
+use crate::runtime::disk_threads::{DiskThreads, JobFailure};
 use milena_storage::StorageError;
 use milena_storage::quorum_log::QuorumLog;
 use milena_storage::quorum_log::codec::CodecError;
@@ -93,9 +93,16 @@ impl QuorumDisk {
             Some(thread) => thread.begin(job),
         }
         let first_failure = Rc::clone(&self.first_failure);
+        let log = Arc::downgrade(&self.log);
         async move {
-            let ended = |_| Err(DiskFailure(DiskThreadsEnded.to_string()));
-            let result = result.await.unwrap_or_else(ended);
+            let result = result.await.unwrap_or_else(|_| {
+                let reason = if log.upgrade().is_some_and(|log| log.is_poisoned()) {
+                    JobFailure::Panicked
+                } else {
+                    JobFailure::Stopped
+                };
+                Err(DiskFailure(reason.to_string()))
+            });
             if let Err(failure) = &result {
                 let mut first = first_failure.borrow_mut();
                 first.get_or_insert_with(|| failure.clone());

@@ -7,6 +7,7 @@
 //! Invariants: the pool never blocks an arbiter ([`DiskThreads::run`] waits asynchronously when it
 //! is full), and a job whose result is awaited is never dropped for lack of room.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -121,10 +122,15 @@ impl Simulated {
     }
 }
 
-/// A job returned no result, because it panicked or the pool was stopped.
+/// The reason why a job returned no result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a disk job panicked, or the disk threads of this log directory have stopped")]
-pub struct DiskThreadsEnded;
+pub enum JobFailure {
+    #[error("a disk job panicked; see the panic message above")]
+    Panicked,
+    /// The pool was stopped before the job ran.
+    #[error("the broker is stopping")]
+    Stopped,
+}
 
 impl DiskThreads {
     /// Starts `count` threads named after `name`.
@@ -233,20 +239,21 @@ impl DiskThreads {
     pub async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, DiskThreadsEnded> {
+    ) -> Result<T, JobFailure> {
         let permits = Arc::clone(&self.permits);
         let permit = permits
             .acquire_owned()
             .await
-            .map_err(|_| DiskThreadsEnded)?;
+            .map_err(|_| JobFailure::Stopped)?;
         let (done, result) = oneshot::channel();
         self.begin(move || {
             let _permit = permit;
+            let outcome = catch_unwind(AssertUnwindSafe(job));
             // The receiver is gone if the calling actor has stopped.
-            let _ = done.send(job());
+            let _ = done.send(outcome.map_err(|_| JobFailure::Panicked));
         });
         // A stopped pool drops the job, which closes the channel.
-        result.await.map_err(|_| DiskThreadsEnded)
+        result.await.unwrap_or(Err(JobFailure::Stopped))
     }
 
     /// Queues a job immediately, ignoring the limits. For callers that have few jobs in flight and
@@ -293,7 +300,7 @@ fn run_worker(queue: Receiver<Option<Job>>) {
 
 /// Runs a job and catches its panic. The caller sees a closed channel, and the thread survives.
 fn run_job(job: Job) {
-    let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));
+    let _ = catch_unwind(AssertUnwindSafe(job));
 }
 
 /// The job queue of a pool from [`DiskThreads::manual`].
@@ -316,7 +323,7 @@ mod tests {
     async fn a_panicking_job_returns_an_error_and_the_thread_survives() {
         let threads = DiskThreads::start("test-disk", 1).unwrap();
         let broken: Result<(), _> = threads.run(|| panic!("expected in this test")).await;
-        assert_eq!(broken, Err(DiskThreadsEnded));
+        assert_eq!(broken, Err(JobFailure::Panicked));
         assert_eq!(threads.run(|| 7).await, Ok(7));
     }
 
@@ -328,6 +335,6 @@ mod tests {
         let clone = threads.clone();
         threads.end().await;
         assert_eq!(receiver.recv(), Ok(1));
-        assert_eq!(clone.run(|| 7).await, Err(DiskThreadsEnded));
+        assert_eq!(clone.run(|| 7).await, Err(JobFailure::Stopped));
     }
 }

@@ -23,7 +23,7 @@ pub use self::topic_deletion::delete_topics;
 use crate::quorum::controller::ControllerRequest;
 use crate::runtime::byte_throttle::{ByteThrottle, RateSource};
 use crate::runtime::clock::Clock;
-use crate::runtime::disk_threads::DiskThreadsEnded;
+use crate::runtime::disk_threads::JobFailure;
 use milena_metadata::Refusal;
 use milena_metadata::controller::{Reply, Request};
 use milena_storage::StorageError;
@@ -80,8 +80,8 @@ pub(crate) enum TieringError {
     Stopped,
 }
 
-impl From<DiskThreadsEnded> for TieringError {
-    fn from(_: DiskThreadsEnded) -> TieringError {
+impl From<JobFailure> for TieringError {
+    fn from(_: JobFailure) -> TieringError {
         TieringError::Stopped
     }
 }

@@ -24,7 +24,7 @@ use milena_replication::tiering::Limits;
 use milena_storage::LogReader;
 use milena_storage::producer_state::ProducerStates;
 use milena_telemetry::tier_metrics::{PartitionTierMetrics, TierCount, TierOperation};
-use milena_tier::{Manifest, PartitionTier};
+use milena_tier::{Manifest, PartitionTier, TierError};
 use milena_wire::model::{BrokerId, LeaderEpoch, RemoteLog, RemoteLogChange, TopicPartition};
 
 /// The backoff after the first failure. It doubles up to the task interval.
@@ -81,8 +81,13 @@ impl Attempts<'_> {
             }
             Err(error) => error,
         };
-        // These two precede a leader change or a shutdown, which cancels the task.
-        if matches!(error, TieringError::Stopped | TieringError::Rejected(_)) {
+        // These precede a leader change or a shutdown, which cancels the task.
+        if matches!(
+            error,
+            TieringError::Stopped
+                | TieringError::Store(TierError::Stopped)
+                | TieringError::Rejected(_)
+        ) {
             log::debug!("{name}: {description} was interrupted: {error}");
         } else {
             replica.metrics.failed(self.operation, &error);

@@ -32,6 +32,7 @@ mod reach;
 mod reassignment;
 mod rebalancing;
 mod replicas;
+mod restarts;
 mod role_changes;
 mod routing;
 mod scenario;
