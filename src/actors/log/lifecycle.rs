@@ -124,6 +124,7 @@ impl Handler<ApplyRetention> for LogActor {
         let device = Arc::clone(&self.device);
         let partition = self.partition.clone();
         let actor = ctx.address();
+        let gauges = Arc::clone(&self.gauges);
         Box::pin(async move {
             let deleted = deleted.await.unwrap_or_default();
             let may_have_more = deleted.len() >= SEGMENTS_PER_JOB_MAX;
@@ -138,6 +139,8 @@ impl Handler<ApplyRetention> for LogActor {
                 actix_rt::spawn(unlink_later(deleted, device, delay));
             }
             if may_have_more {
+                // The log may have been truncated in the meantime.
+                let high_watermark = high_watermark.min(gauges.high_watermark());
                 // A log whose actor has stopped needs no retention.
                 let _ = actor.send(ApplyRetention { high_watermark }).await;
             }

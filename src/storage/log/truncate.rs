@@ -49,14 +49,17 @@ impl Log {
     /// Deletes all segments and restarts the log at `offset`.
     ///
     /// # Errors
-    /// Fails if a file cannot be renamed. A non-transient error poisons the log.
+    /// Fails and poisons the log if a file cannot be renamed.
     pub fn truncate_fully(&mut self, offset: Offset) -> Result<Vec<DeletedFiles>, StorageError> {
         self.refuse_if_poisoned()?;
         let segments = self.shared.view().segments.change(std::mem::take);
         let mut deleted = Vec::new();
         for segment in &segments {
             self.shared.handles.forget(segment.base_offset);
-            deleted.push(self.rename_deleted(segment, DeletionReason::Truncation)?);
+            let renamed = self.rename_deleted(segment, DeletionReason::Truncation);
+            // The remaining files are out of the view, and a retry would leave them behind.
+            self.poisoned |= renamed.is_err();
+            deleted.push(renamed?);
         }
         if !deleted.is_empty() {
             let directory = &self.shared.directory;

@@ -198,6 +198,7 @@ fn finish_interrupted(
     for name in names(Stage::Deleted).chain(names(Stage::Cleaned)) {
         remove(context, name)?;
     }
+    finish_replacing_with_empty(context, entries, &swaps)?;
     remove_replaced(context, entries, &swaps)?;
     context.disk.sync_dir(context.directory)?;
     if !swaps.is_empty() {
@@ -211,6 +212,29 @@ fn finish_interrupted(
         context.disk.sync_dir(context.directory)?;
     }
     Ok(true)
+}
+
+/// Sets aside the log file that an interrupted [`replace_with_empty`] has left in place, so that the
+/// empty `.swap` file does not overwrite it.
+fn finish_replacing_with_empty(
+    context: &RecoveryContext<'_>,
+    entries: &Listed,
+    swaps: &[&FileName],
+) -> Result<(), StorageError> {
+    let length_of = |wanted: FileName| {
+        let found = entries.iter().find(|(name, _)| *name == wanted);
+        found.map(|(_, entry)| entry.length)
+    };
+    match swaps {
+        [swap]
+            if swap.kind == FileKind::Log
+                && length_of(**swap) == Some(0)
+                && length_of(FileName::live(swap.offset, FileKind::Log)).is_some() =>
+        {
+            rename_aside(context, swap.offset).map(drop)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Removes the segments that complete `.swap` files replace. A live file with the same offset as a
@@ -274,37 +298,42 @@ fn end_of(
 }
 
 /// Sets a segment aside and leaves an empty one in its place, in one step even after a crash.
+/// Returns the files of the empty segment, or `None` if the disk has no space for it.
 pub(super) fn replace_with_empty(
     context: &RecoveryContext<'_>,
     base_offset: Offset,
     report: &mut RecoveryReport,
-) -> Result<SegmentFiles, StorageError> {
+) -> Result<Option<SegmentFiles>, StorageError> {
     let swap = FileName {
         stage: Stage::Swap,
         ..FileName::live(base_offset, FileKind::Log)
     };
     let swap = context.directory.join(swap.to_string());
-    context.disk.open(&swap, OpenMode::Truncate)?;
+    match context.disk.open(&swap, OpenMode::Truncate) {
+        Err(error) if error.is_out_of_space() => {
+            return set_aside(context, base_offset, report).map(|()| None);
+        }
+        created => drop(created?),
+    }
     context.disk.sync_dir(context.directory)?;
     set_aside(context, base_offset, report)?;
     context.disk.sync_dir(context.directory)?;
     let live = context.path(base_offset, FileKind::Log);
     context.disk.rename(&swap, &live)?;
-    Ok(SegmentFiles {
+    Ok(Some(SegmentFiles {
         length: 0,
         modified: None,
         offset_index: None,
         time_index: None,
         has_aborted: false,
-    })
+    }))
 }
 
-/// Removes a segment from the log by renaming its log file and deleting its indexes.
-pub(super) fn set_aside(
+/// Renames a segment's log file, and returns its new path.
+fn rename_aside(
     context: &RecoveryContext<'_>,
     base_offset: Offset,
-    report: &mut RecoveryReport,
-) -> Result<(), StorageError> {
+) -> Result<PathBuf, StorageError> {
     let path = context.path(base_offset, FileKind::Log);
     let mut aside = path.clone().into_os_string();
     aside.push(SET_ASIDE_SUFFIX);
@@ -314,7 +343,16 @@ pub(super) fn set_aside(
         aside.display()
     );
     context.disk.rename(&path, &aside)?;
-    report.set_aside.push(aside);
+    Ok(aside)
+}
+
+/// Removes a segment from the log by renaming its log file and deleting its indexes.
+pub(super) fn set_aside(
+    context: &RecoveryContext<'_>,
+    base_offset: Offset,
+    report: &mut RecoveryReport,
+) -> Result<(), StorageError> {
+    report.set_aside.push(rename_aside(context, base_offset)?);
     for kind in [
         FileKind::OffsetIndex,
         FileKind::TimeIndex,

@@ -83,8 +83,9 @@ impl Loader<'_> {
                 loaded.push(inspected);
             } else if loaded.segments.is_empty() && *base_offset > self.input.log_start_offset {
                 // Only this name shows that earlier offsets were used, and then deleted.
-                let empty = replace_with_empty(self.context, *base_offset, self.report)?;
-                loaded.push(self.scan(*base_offset, &empty)?);
+                if let Some(empty) = replace_with_empty(self.context, *base_offset, self.report)? {
+                    loaded.push(self.scan(*base_offset, &empty)?);
+                }
             } else {
                 set_aside(self.context, *base_offset, self.report)?;
             }
