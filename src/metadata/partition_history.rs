@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::image::{Image, PartitionImage};
 use super::records::{FencingReason, MetadataRecord};
-use milena_wire::model::{BrokerId, LOST_DIRECTORY, Timestamp, TopicId};
+use milena_wire::model::{BrokerId, Timestamp, TopicId};
 
 /// The capacity of the history, which takes one or two megabytes.
 const CHANGES_MAX: usize = 16_384;
@@ -125,7 +125,11 @@ impl PartitionHistory {
             }
             MetadataRecord::AssignDirectory {
                 broker, directory, ..
-            } if *directory == LOST_DIRECTORY => {
+            } if image
+                .brokers
+                .get(broker)
+                .is_some_and(|it| !it.has_online(*directory)) =>
+            {
                 self.broker_events
                     .insert(*broker, BrokerEvent::LostDirectory);
             }

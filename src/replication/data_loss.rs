@@ -58,7 +58,10 @@ impl OtherReplicas {
         match self {
             OtherReplicas::Complete => directory != MissingDirectory::MayReturn,
             OtherReplicas::AlsoElectable | OtherReplicas::MaybeBehind => false,
-            OtherReplicas::None => directory == MissingDirectory::DeclaredLost,
+            OtherReplicas::None => matches!(
+                directory,
+                MissingDirectory::DeclaredLost | MissingDirectory::Unknown
+            ),
         }
     }
 }
@@ -70,6 +73,9 @@ pub enum MissingDirectory {
     DeclaredLost,
     /// All configured directories work, so it is none of them.
     NotConfigured,
+    /// All configured directories work, and the metadata does not say which directory it was. The
+    /// replica had not been reported when a directory failed, and most likely had no records yet.
+    Unknown,
     /// It may be one of the configured directories that are unusable or have failed.
     MayReturn,
 }
@@ -279,6 +285,10 @@ mod tests {
         assert_eq!(
             allowed(MissingDirectory::NotConfigured),
             [true, false, false, false]
+        );
+        assert_eq!(
+            allowed(MissingDirectory::Unknown),
+            [true, false, false, true]
         );
         assert_eq!(allowed(MissingDirectory::MayReturn), [false; 4]);
     }

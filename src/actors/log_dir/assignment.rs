@@ -352,10 +352,12 @@ impl LogDirs {
         let works = |dir: &Arc<LogDir>| !dir.device.is_offline();
         if self.gone.contains(&recorded) {
             MissingDirectory::DeclaredLost
-        } else if self.unusable.is_empty() && self.dirs.iter().all(works) {
-            MissingDirectory::NotConfigured
-        } else {
+        } else if !self.unusable.is_empty() || !self.dirs.iter().all(works) {
             MissingDirectory::MayReturn
+        } else if recorded == LOST_DIRECTORY {
+            MissingDirectory::Unknown
+        } else {
+            MissingDirectory::NotConfigured
         }
     }
 

@@ -6,7 +6,7 @@ use super::reassignment::{connect, create};
 use super::*;
 use crate::broker::BrokerHandle;
 use milena_actors::runtime::probe::{self, Point};
-use milena_wire::model::BrokerId;
+use milena_wire::model::{BrokerId, LOST_DIRECTORY};
 
 const SETTLE: Duration = Duration::from_secs(15);
 /// How long each report to the controller is delayed.
@@ -67,6 +67,20 @@ fn an_unreported_replica_returns_with_the_directory_that_was_missing_at_a_start(
         let broker = node.start(dedicated(1)).await.unwrap();
         simulation.pass(SETTLE).await;
         assert_eq!(letters(&broker).leader, BrokerId::NONE);
+        assert_returns(&simulation, &mut node).await;
+    });
+}
+
+#[test]
+fn an_unreported_replica_returns_with_a_missing_directory_whose_id_was_unknown() {
+    Simulation::run(1, async |simulation| {
+        let ([_controller, mut node], _handles) = place_replica(&simulation).await;
+        node.kill().await;
+        node.write_file("/metadata/milena-log-dirs".as_ref(), b"");
+        node.fail_directory("/two");
+        let broker = node.start(dedicated(1)).await.unwrap();
+        simulation.pass(SETTLE).await;
+        assert_eq!(letters(&broker).directory_of(BrokerId(1)), LOST_DIRECTORY);
         assert_returns(&simulation, &mut node).await;
     });
 }
