@@ -12,7 +12,7 @@ use super::open_logs::OpenLogs;
 use crate::log::device::{Device, lock};
 use milena_storage::checkpoint_topics::{self, CheckpointTopics};
 use milena_storage::{Checkpoints, StorageError};
-use milena_wire::model::{Offset, TopicId, TopicPartition};
+use milena_wire::model::{Offset, TopicPartition};
 
 impl OpenLogs {
     /// Writes the checkpoints that changed, or all of them if `force` is set. Blocks.
@@ -22,33 +22,46 @@ impl OpenLogs {
     pub fn write_checkpoints(&self, force: bool) -> Result<(), StorageError> {
         self.device().fail_if_gone();
         let mut written = lock(&self.written);
-        let mut written_topics = lock(&self.written_topics);
-        let has_topics = written_topics.keys().eq(written.high_watermarks.keys());
-        if !force && has_topics && self.matches_files(&written) {
-            return Ok(());
+        if force || !self.matches_files(&written) {
+            let current = self.checkpoints();
+            self.refuse_if_offline()?;
+            let before = (!force).then_some(&*written);
+            let device = self.device();
+            current.write(before, device.disk().as_ref(), device.path())?;
+            *written = current;
         }
-        let mut topics = written_topics.clone();
-        topics.extend(self.open_topics());
-        let current = self.checkpoints();
-        topics.retain(|name, _| current.high_watermarks.contains_key(name));
-        self.refuse_if_offline()?;
-        let before = (!force).then_some(&*written);
-        let device = self.device();
-        current.write(before, device.disk().as_ref(), device.path())?;
-        *written = current;
-        if topics != *written_topics {
-            checkpoint_topics::write(device.disk().as_ref(), device.path(), &topics)?;
-            *written_topics = topics;
-        }
-        Ok(())
+        self.write_topics(&written)
     }
 
-    /// Returns the topic id of each open log.
-    fn open_topics(&self) -> Vec<(TopicPartition, TopicId)> {
-        self.by_name()
+    /// Writes the topic ids of the partitions in `checkpoints`, if they have changed.
+    fn write_topics(&self, checkpoints: &Checkpoints) -> Result<(), StorageError> {
+        let mut written = lock(&self.written_topics);
+        let open_logs = self.by_name();
+        // One pass without lookups, for the usual case that nothing has changed.
+        let open_topics = open_logs
             .iter()
-            .filter_map(|(name, log)| Some((name.clone(), log.topic_id?)))
-            .collect()
+            .filter(|(_, log)| log.reader.log_end_offset() > Offset::ZERO)
+            .filter_map(|(name, log)| Some((name, log.topic_id.as_ref()?)));
+        if written.len() == checkpoints.high_watermarks.len() && open_topics.eq(written.iter()) {
+            return Ok(());
+        }
+        let topic_of = |name: &TopicPartition| {
+            let open = open_logs.get(name).and_then(|log| log.topic_id);
+            Some((name.clone(), open.or_else(|| written.get(name).copied())?))
+        };
+        let topics: CheckpointTopics = checkpoints
+            .high_watermarks
+            .keys()
+            .filter_map(topic_of)
+            .collect();
+        drop(open_logs);
+        if topics == *written {
+            return Ok(());
+        }
+        let device = self.device();
+        checkpoint_topics::write(device.disk().as_ref(), device.path(), &topics)?;
+        *written = topics;
+        Ok(())
     }
 
     /// Fails if the directory is offline: its logs have been removed, so the computed checkpoints

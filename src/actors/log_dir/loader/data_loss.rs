@@ -26,6 +26,10 @@ impl LogLoader {
                 )));
             }
         }
+        let startup = &self.dir.startup;
+        if startup.has_checkpoints_of_other_topic(&self.name, self.topic_id) {
+            return Ok(());
+        }
         self.refuse_if_short(path, Offset::ZERO..Offset::ZERO)
     }
 
@@ -60,19 +64,21 @@ impl LogLoader {
         }
     }
 
-    /// Returns the checkpointed recovery point and high watermark. They are zero if the checkpoints
-    /// belong to an earlier topic of the same name, as for any partition created after startup.
+    /// Returns the checkpointed recovery point and high watermark. For a partition created after
+    /// startup they would belong to an earlier topic of the same name, so they are zero.
     fn checkpointed(&self) -> (Offset, Offset) {
         let startup = &self.dir.startup;
         let is_of_last_run = !startup.has_ended() || startup.lost().contains(&self.key());
-        if !is_of_last_run || startup.has_checkpoints_of_other_topic(&self.name, self.topic_id) {
-            return (Offset::ZERO, Offset::ZERO);
-        }
-        let or_zero = |offset: Option<&Offset>| offset.copied().unwrap_or(Offset::ZERO);
+        let of_last_run = |offset: Option<&Offset>| {
+            offset
+                .filter(|_| is_of_last_run)
+                .copied()
+                .unwrap_or(Offset::ZERO)
+        };
         let checkpoints = startup.checkpoints();
         (
-            or_zero(checkpoints.recovery_points.get(&self.name)),
-            or_zero(checkpoints.high_watermarks.get(&self.name)),
+            of_last_run(checkpoints.recovery_points.get(&self.name)),
+            of_last_run(checkpoints.high_watermarks.get(&self.name)),
         )
     }
 
