@@ -9,11 +9,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::Addr;
+use actix::prelude::*;
 use tokio::sync::{oneshot, watch};
 
 use super::{Tiering, TieringError, manifest_id, manifest_ref};
 use crate::log::LogActor;
+use crate::log::messages::{FollowerReply, ReadPosition};
 use crate::log::tiering::{LocalRetention, RestartFromTier, SetLocalRetention};
 use crate::runtime::disk_threads::DiskThreads;
 use crate::runtime::gather::Slot;
@@ -254,9 +255,11 @@ impl Replica {
     }
 
     async fn try_prepare_to_lead(&self, epoch: LeaderEpoch) -> Result<(), TieringError> {
+        // Batches of the previous leader may still be queued for the log.
+        let position = self.call_log(|slot| ReadPosition { epoch, slot });
+        let log_end = position.await?.log_end;
         let remote = self.remote();
         let resume = remote.resume_offset();
-        let log_end = self.reader.log_end_offset();
         if log_end >= resume {
             // Epoch caches may differ where compaction has left gaps. Only a batch is proof.
             let found = self.read_log(move |log| log.batch_epoch(remote.end + -1));
@@ -301,16 +304,29 @@ impl Replica {
     ) -> Result<Position, TieringError> {
         self.metrics.add(TierCount::BuildAuxStateRequests, 1);
         let producers = self.producer_snapshot(remote).await?;
-        let (reply_tx, reply) = oneshot::channel();
-        self.log.do_send(RestartFromTier {
+        self.call_log(|slot| RestartFromTier {
             offset: remote.resume_offset(),
             producers: producers.unwrap_or_else(|| ProducerStates::new(0).to_snapshot()),
             epoch,
-            slot: Slot::calling(move |result| {
-                // The task may have been cancelled.
-                let _ = reply_tx.send(result);
-            }),
-        });
+            slot,
+        })
+        .await
+    }
+
+    /// Sends the log a follower operation, and returns its position afterwards.
+    async fn call_log<M>(
+        &self,
+        operation: impl FnOnce(Slot<FollowerReply>) -> M,
+    ) -> Result<Position, TieringError>
+    where
+        M: Message<Result = ()> + Send + 'static,
+        LogActor: Handler<M> + Actor<Context = Context<LogActor>>,
+    {
+        let (reply_tx, reply) = oneshot::channel();
+        self.log.do_send(operation(Slot::calling(move |result| {
+            // The task may have been cancelled.
+            let _ = reply_tx.send(result);
+        })));
         let reply = reply.await.ok().flatten();
         Ok(reply.ok_or(TieringError::Stopped)??)
     }
