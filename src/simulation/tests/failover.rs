@@ -170,13 +170,16 @@ fn an_isolated_broker_loses_its_leaderships_after_the_session_timeout_and_rejoin
     for_each_seed(async |seed, simulation| {
         let cluster = Cluster::form(&simulation).await;
         let silent = 1 + usize::try_from(simulation.below(3)).unwrap();
+        // A new controller is elected first, and gives every broker a full session.
+        let is_controller = silent == cluster.controller().await;
+        let limit = Duration::from_secs(if is_controller { 12 } else { 10 });
         simulation.network().isolate(&format!("broker-{silent}"));
         let cut_off = cluster.brokers.borrow_mut()[silent - 1].take();
         let took = cluster
             .wait_until("leadership has moved", is_led_without(silent))
             .await;
         eprintln!("seed {seed}: {took:?} after a broker was isolated");
-        assert!(took < Duration::from_secs(10), "seed {seed}: {took:?}");
+        assert!(took < limit, "seed {seed}: {took:?}");
         simulation.network().heal();
         cluster.brokers.borrow_mut()[silent - 1] = cut_off;
         let is_back = |image: &Image| !image.brokers[&id(silent)].fenced;
