@@ -30,7 +30,7 @@ case $MILENA_SEED_FROM in
 2) exec sleep 600 ;;
 3) kill -ABRT $$ ;;
 5) echo "test result: ok. 0 passed" ;;
-*) echo "test result: ok. 1 passed" ;;
+*) echo "test tests::a_cluster_keeps_records ... ok" ;;
 esac
 """
 
@@ -63,7 +63,7 @@ def test_a_campaign_continues_after_each_kind_of_failure_and_groups_them(tmp_pat
         "1 × SIGABRT: the process ended without a panic",
         "    tests/simulate replay cluster 3",
         "",
-        "1 × no test: no test has this name; update SIMULATIONS in tests/simulate",
+        "1 × no test: no test is named a_cluster_keeps; update tests/simulate",
         "    tests/simulate replay cluster 5",
         "",
         "2 passed, 5 failed",
