@@ -40,7 +40,16 @@ impl Commits {
     pub(super) async fn verify(&self, trial: &Trial) {
         let client = trial.client("judge");
         for partition in 0..PARTITIONS {
-            let committed = client.committed(GROUP, trial.topics.kept, partition).await;
+            let fetch = || client.committed(GROUP, trial.topics.kept, partition);
+            let mut committed = fetch().await;
+            // Even in a healthy cluster, the coordinator may be moving to the preferred replica.
+            for _ in 0..10 {
+                if committed.is_ok() {
+                    break;
+                }
+                trial.simulation.pass(Duration::from_millis(200)).await;
+                committed = fetch().await;
+            }
             self.check(partition, committed.expect("fetch the committed offset"));
         }
     }
