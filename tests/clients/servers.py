@@ -64,6 +64,8 @@ class Milena(Server):
     name = "milena"
     process = None
     starts = 0
+    # A command that prepares the process and then executes its arguments, such as `env NAME=VALUE`.
+    launcher: tuple[str, ...] = ()
 
     @staticmethod
     def install(profile="release"):
@@ -82,7 +84,7 @@ class Milena(Server):
         return before if before and self.starts % 2 else self.install()
 
     def start(self):
-        command = [str(self.binary()), "serve", "--override", f"listeners=PLAINTEXT://{self.bootstrap}",
+        command = [*self.launcher, str(self.binary()), "serve", "--override", f"listeners=PLAINTEXT://{self.bootstrap}",
                    "--override", f"log.dirs={self.data_dir}"]
         for override in self.overrides:
             command += ["--override", override]

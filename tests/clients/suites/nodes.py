@@ -15,11 +15,11 @@ sys.path.insert(0, os.environ["CLIENTS"])
 import servers  # noqa: E402
 
 
-def wait_until(what: str, condition: Callable[[], object], seconds: int = 120) -> None:
+def wait_until(what: str, condition: Callable[[], object], seconds: int = 120, every: float = 0.2) -> None:
     deadline = time.monotonic() + seconds
     while not condition():
         true(time.monotonic() < deadline, f"not within {seconds} s: {what}")
-        time.sleep(0.2)
+        time.sleep(every)
 
 
 def milena(*arguments: object, status: int | None = 0, stdin: str = "") -> str:

@@ -49,8 +49,13 @@ def record_batch(size, timestamp):
             break
     else:
         raise ValueError(f"no batch has {size} bytes")
-    behind = struct.pack(">hiqqqhii", 0, 0, timestamp, timestamp, -1, -1, -1, 1) + record
-    return struct.pack(">qiibI", 0, size - 12, -1, 2, crc32c(behind)) + behind
+    return batch_of(record, 1, timestamp)
+
+
+def batch_of(records: bytes, count: int, timestamp: int, codec: int = 0) -> bytes:
+    """A batch of `count` encoded records, which are already compressed with `codec`."""
+    behind = struct.pack(">hiqqqhii", codec, count - 1, timestamp, timestamp, -1, -1, -1, count) + records
+    return struct.pack(">qiibI", 0, len(behind) + 9, -1, 2, crc32c(behind)) + behind
 
 
 def text(value):
@@ -67,6 +72,17 @@ def many(items):
 
 def compact_many(items):
     return unsigned(len(items) + 1) + b"".join(items)
+
+
+def frame(key: int, version: int, body: bytes, flexible: bool = False) -> bytes:
+    """A request with its size and header."""
+    head = struct.pack(">hhi", key, version, 7) + text("wire") + (b"\0" if flexible else b"")
+    return struct.pack(">i", len(head) + len(body)) + head + body
+
+
+def produce_frame(topic: str, partition: int, batch: bytes, acks: int, timeout_ms: int) -> bytes:
+    data = many([text(topic) + many([struct.pack(">ii", partition, len(batch)) + batch])])
+    return frame(PRODUCE, 7, struct.pack(">hhi", -1, acks, timeout_ms) + data)
 
 
 class Reader:
@@ -117,8 +133,7 @@ class Connection:
         self.socket.settimeout(30)
 
     def send(self, key, version, body, flexible=False):
-        head = struct.pack(">hhi", key, version, 7) + text("wire") + (b"\0" if flexible else b"")
-        self.socket.sendall(struct.pack(">i", len(head) + len(body)) + head + body)
+        self.socket.sendall(frame(key, version, body, flexible))
 
     def receive(self):
         def exactly(count):
@@ -176,8 +191,7 @@ class Connection:
         return answer.take("h")
 
     def produce(self, topic, partition, batch, acks=1):
-        data = many([text(topic) + many([struct.pack(">ii", partition, len(batch)) + batch])])
-        self.send(PRODUCE, 7, struct.pack(">hhi", -1, acks, 10000) + data)
+        self.socket.sendall(produce_frame(topic, partition, batch, acks, 10000))
 
     def produced(self):
         """Receive a Produce response and return (error code, base offset)."""
