@@ -1,0 +1,142 @@
+"""Runs overload scenarios, each against new brokers, and prints one line per run: ok or FAIL, and the figures that it observed.
+
+Every scenario also checks that no broker exits or exceeds its memory bound, and that the controller and the ISRs do not change.
+The exit status is 1 if a run failed. The logs of a failed run are kept.
+"""
+import argparse
+import contextlib
+import multiprocessing
+import os
+import pathlib
+import resource
+import shutil
+import signal
+import sys
+import tempfile
+import time
+import traceback
+from collections.abc import Callable
+
+import servers
+
+from . import connections, disks, large_requests, producers, small_memory
+from .deployment import Deployment
+
+Scenario = Callable[[Deployment], None]
+RUN_SECONDS_MAX = 600
+BOTH = (1, 3)
+# Each scenario with the cluster sizes to which it applies.
+SCENARIOS: dict[str, tuple[Scenario, tuple[int, ...]]] = {
+    "small-requests": (producers.small_requests, BOTH),
+    "large-requests": (producers.large_requests, BOTH),
+    "paused-small": (producers.paused_small, (3,)),
+    "paused-large": (producers.paused_large, (3,)),
+    "small-pool": (producers.small_pool, BOTH),
+    "librdkafka": (producers.librdkafka, BOTH),
+    "slow-disk": (disks.slow_disk, BOTH),
+    "backlog": (disks.backlog, BOTH),
+    "stalled-consumers": (connections.stalled_consumers, BOTH),
+    "reconnect-storm": (connections.reconnect_storm, BOTH),
+    "connection-limit": (connections.connection_limit, (3,)),
+    "all-features": (small_memory.all_features, BOTH),
+    "compaction": (small_memory.compaction, BOTH),
+    "console": (small_memory.console, BOTH),
+    "console-128": (small_memory.console_in_128_mib, BOTH),
+    "streams-join": (large_requests.streams_join, BOTH),
+    "streams-state": (large_requests.streams_state, BOTH),
+    "share-fetch": (large_requests.share_fetch, BOTH),
+    "share-session": (large_requests.share_session, BOTH),
+    "long-strings": (large_requests.long_strings, BOTH),
+}
+
+
+def time_out(*_: object) -> None:
+    raise TimeoutError(f"the scenario did not end within {RUN_SECONDS_MAX} s")
+
+
+def describe(error: BaseException) -> str:
+    frames = traceback.extract_tb(error.__traceback__)[1:4]
+    places = " ".join(f"{os.path.basename(frame.filename)}:{frame.lineno}" for frame in frames)
+    return f"{type(error).__name__}: {str(error)[:600]} ({places})"
+
+
+def run(name: str, nodes: int, options: argparse.Namespace) -> None:
+    """Run one scenario, and end the process with its result. That also ends clients that are blocked on a failed broker."""
+    began = time.monotonic()
+    directory = pathlib.Path(tempfile.mkdtemp(prefix=f"milena-overload-{name}-"))
+    cluster = Deployment(directory, nodes, is_full_size=options.full, may_use_cgroups=not options.no_cgroups)
+    signal.signal(signal.SIGALRM, time_out)
+    signal.alarm(RUN_SECONDS_MAX)
+    failures = []
+    try:
+        SCENARIOS[name][0](cluster)
+        cluster.check_stability()
+    except (Exception, KeyboardInterrupt) as error:
+        failures.append(describe(error))
+    finally:
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGALRM):
+            signal.signal(number, signal.SIG_IGN)
+        failures = cluster.close() + failures
+    if failures:
+        cluster.note(f"logs in {directory}")
+    else:
+        shutil.rmtree(directory)
+    title = f"{name}, {nodes} node{'s' * (nodes > 1)}, {time.monotonic() - began:.0f} s"
+    print(f"{'FAIL' if failures else 'ok':4} {title}: {'; '.join(failures + cluster.notes)}", flush=True)
+    os._exit(bool(failures))
+
+
+def passes(name: str, nodes: int, options: argparse.Namespace) -> bool:
+    child = multiprocessing.get_context("fork").Process(target=run, args=(name, nodes, options))
+    child.start()
+    try:
+        child.join()
+    finally:
+        child.terminate()
+        child.join()
+    if child.exitcode not in (0, 1):
+        print(f"FAIL {name}: the scenario's process ended with status {child.exitcode}", flush=True)
+    return child.exitcode == 0
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser("tests/clients/overload", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--full", action="store_true", help="run the loads at full size")
+    parser.add_argument("--binary", help="the broker (default: $MILENA_BIN, or target/release/milena)")
+    parser.add_argument("--nodes", type=int, choices=BOTH, help="run only on this number of nodes")
+    parser.add_argument("--no-cgroups", action="store_true", help="limit memory with milena.memory.bytes even if a cgroup can be created")
+    parser.add_argument("--list", action="store_true", help="list the scenarios")
+    parser.add_argument("scenario", nargs="*", help="the scenarios to run (default: all)")
+    options = parser.parse_args()
+    if unknown := set(options.scenario) - set(SCENARIOS):
+        parser.error(f"unknown scenario {', '.join(unknown)}; the scenarios are {', '.join(SCENARIOS)}")
+    options.runs = [(name, nodes) for name in options.scenario or SCENARIOS for nodes in SCENARIOS[name][1]
+                    if options.nodes in (None, nodes)]
+    if not options.runs:
+        parser.error(f"these scenarios do not apply to --nodes {options.nodes}")
+    return options
+
+
+def main() -> int:
+    options = parse_options()
+    if options.list:
+        for name, (scenario, _) in SCENARIOS.items():
+            print(f"{name:18} {(scenario.__doc__ or '').splitlines()[0]}")
+        return 0
+    if options.binary:
+        os.environ["MILENA_BIN"] = options.binary
+    try:
+        os.environ["MILENA_BIN"] = str(servers.Milena.install().absolute())
+    except RuntimeError as error:
+        sys.exit(str(error))
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    with contextlib.suppress(KeyboardInterrupt):
+        results = [passes(name, nodes, options) for name, nodes in options.runs]
+        print(f"{results.count(True)} passed, {results.count(False)} failed")
+        return 0 if all(results) else 1
+    return 130
+
+
+sys.exit(main())

@@ -1,0 +1,95 @@
+"""Scenarios in which the disk is the bottleneck: slow flushes, and reads that miss the page cache."""
+import collections
+import contextlib
+import os
+import pathlib
+import time
+
+import installs
+import servers
+import wire
+from checks import equal, true
+
+from .deployment import BOUNDED, Deployment
+from .flood import Flood
+from .load import Load
+from .memory import MIB
+from .producers import SMALL_BYTES
+from .workers import GroupConsumer, Transactions, read_to_end
+
+FLUSH_DELAY_MS = 100
+# The prefixes of the names of data threads.
+DATA_THREADS = ("actix-rt|", "milena-data")
+# Page faults in the binary also count as reads of a data thread.
+DATA_THREAD_SHARE_MAX = 0.02
+
+
+def slow_disk(cluster: Deployment) -> None:
+    """Every flush takes 100 ms, while producers write at full speed and one topic flushes each append."""
+    library, counter = cluster.directory / "slow_sync.so", cluster.directory / "delayed-flushes"
+    source = pathlib.Path(__file__).with_name("slow_sync.c")
+    installs.build(["cc", "-shared", "-fPIC", f"-DDELAY_MS={FLUSH_DELAY_MS}", "-o", library, source])
+    for node in cluster.nodes:
+        node.launcher += ("env", f"LD_PRELOAD={library}", f"SLOW_SYNC_FILE={counter}")
+    cluster.start(f"milena.unflushed.bytes.max={16 * MIB}")
+    floods = [Flood(cluster.create("buffered", 6, BOUNDED), cluster.size(300, 1000), SMALL_BYTES),
+              Flood(cluster.create("flushed", 3, {**BOUNDED, "flush.messages": 1}), 30, SMALL_BYTES)]
+    load = Load(cluster, floods, [Transactions(cluster), GroupConsumer(cluster)])
+    counter.touch()
+    flushes = cluster.size(20, 500) * len(cluster.nodes)
+    load.wait(f"{flushes} flushes are delayed", lambda: counter.stat().st_size >= flushes, 180)
+    load.advance(cluster.size(3_000, 50_000), cluster.size(300, 3_000), rounds=1)
+    load.finish()
+    cluster.note(f"{counter.stat().st_size} delayed flushes")
+
+
+def evict(node: servers.Milena, topic: str) -> None:
+    """Drop the files of a topic from the page cache. Dirty pages cannot be dropped, so they are written first."""
+    for path in node.data_dir.glob(f"{topic}-*/*"):
+        with contextlib.suppress(FileNotFoundError), open(path, "rb") as file:
+            os.fdatasync(file)
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+def device_reads(cluster: Deployment) -> collections.Counter[str]:
+    """Return the bytes that the brokers have read from the device: in `all` threads, and in `data` threads."""
+    def read_bytes(directory: pathlib.Path) -> int:
+        return int(dict(line.split(": ") for line in (directory / "io").read_text().splitlines())["read_bytes"])
+    reads: collections.Counter[str] = collections.Counter()
+    for node in cluster.nodes:
+        process = pathlib.Path(f"/proc/{node.process.pid}")
+        data_threads = []
+        for task in (process / "task").iterdir():
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                if (task / "comm").read_text().startswith(DATA_THREADS):
+                    data_threads.append(read_bytes(task))
+        true(data_threads, f"no thread's name starts with one of {DATA_THREADS}")
+        reads.update({"all": read_bytes(process), "data": sum(data_threads)})
+    return reads
+
+
+def backlog(cluster: Deployment) -> None:
+    """A consumer drains 32 partitions that were evicted from the page cache. The data threads must not read from the device."""
+    cluster.start()
+    targets = cluster.create("backlog", 32)
+    batch = wire.record_batch(64 * 1024, int(time.time() * 1000))
+    batches = cluster.size(3, 12) * MIB // len(batch)
+    for target in targets:
+        connection = wire.Connection(target.address)
+        for _ in range(batches):
+            connection.produce(target.topic, target.partition, batch, acks=-1)
+        equal({connection.produced()[0] for _ in range(batches)}, {0}, "the error codes")
+    load = Load(cluster, [], [GroupConsumer(cluster)])
+    for node in cluster.nodes:
+        evict(node, "backlog")
+    before = device_reads(cluster)
+    offsets = collections.defaultdict(list)
+    for message in read_to_end(cluster, "backlog", len(targets)):
+        offsets[message.partition()].append(message.offset())
+    reads = device_reads(cluster) - before
+    equal(dict(offsets), {target.partition: list(range(batches)) for target in targets}, "the received offsets")
+    load.finish()
+    backlog_bytes = len(targets) * batches * len(batch)
+    cluster.note(f"data threads read {reads['data'] / MIB:.1f} of {reads['all'] / MIB:.0f} MiB")
+    true(reads["all"] > backlog_bytes / 2, "the backlog was not read from a device; set TMPDIR to a directory on a disk")
+    true(reads["data"] < backlog_bytes * DATA_THREAD_SHARE_MAX, "the data threads read from the device")
