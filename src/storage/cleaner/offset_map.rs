@@ -1,9 +1,9 @@
-//! A fixed-size map from each key in the dirty range to its latest offset.
+//! A bounded map from each key in the dirty range to its latest offset.
 //!
-//! Each cleaner thread owns one and reuses it across rounds. An entry takes 24 bytes, because the
-//! key is replaced by a 128-bit hash (Kafka's `SkimpyOffsetMap` uses MD5). The hash is seeded, so
-//! collisions cannot be crafted. The map never grows, and a small log touches only the part it
-//! needs.
+//! An entry takes 24 bytes, because the key is replaced by a 128-bit hash (Kafka's
+//! `SkimpyOffsetMap` uses MD5). The hash is seeded, so collisions cannot be crafted. The map starts
+//! small and grows with its keys, up to the size that the dirty range can need. Invariant: while it
+//! grows, it exceeds its limit by at most an eighth.
 
 use std::hash::{DefaultHasher, Hasher};
 
@@ -12,15 +12,22 @@ use milena_wire::model::Offset;
 /// The size of a slot: the hash and the offset plus one. Zero marks an empty slot.
 const SLOT_BYTES: usize = 24;
 
+/// The factor by which the map grows.
+const GROWTH: usize = 8;
+/// The most slots with which a round starts.
+const FIRST_SLOTS_MAX: usize = 4096;
+
 type Slot = [u64; 3];
 
 /// The latest offset of each key, as collected by a compaction round.
 pub struct OffsetMap {
     slots: Vec<Slot>,
     load_factor: f64,
-    /// The number of slots used by the current round.
-    used_slots: usize,
+    slots_max: usize,
+    /// The number of slots to which the current round may grow.
+    round_slots: usize,
     keys: usize,
+    /// The number of keys that fit into `slots`.
     keys_max: usize,
     hashers: [DefaultHasher; 2],
 }
@@ -42,7 +49,7 @@ pub(crate) enum Put {
 }
 
 impl OffsetMap {
-    /// Creates a map of `bytes` bytes (one thread's share of `log.cleaner.dedupe.buffer.size`) that
+    /// Creates a map of up to `bytes` bytes (one thread's share of `log.cleaner.dedupe.buffer.size`) that
     /// fills up to `load_factor` (`log.cleaner.io.buffer.load.factor`). `seed` must be random.
     pub fn new(bytes: usize, load_factor: f64, seed: [u8; 16]) -> OffsetMap {
         let hashers = [0u8, 1].map(|prefix| {
@@ -52,10 +59,10 @@ impl OffsetMap {
             hasher
         });
         let mut map = OffsetMap {
-            // Zeroed pages are mapped lazily, so unused slots take no physical memory.
-            slots: vec![[0; 3]; (bytes / SLOT_BYTES).max(2)],
+            slots: Vec::new(),
             load_factor: load_factor.clamp(0.01, 0.99),
-            used_slots: 0,
+            slots_max: (bytes / SLOT_BYTES).max(2),
+            round_slots: 0,
             keys: 0,
             keys_max: 0,
             hashers,
@@ -64,44 +71,60 @@ impl OffsetMap {
         map
     }
 
-    /// Clears the map and sizes its used part for at most `keys_expected` keys.
+    /// Clears the map, for a round with at most `keys_expected` keys.
     pub(crate) fn begin(&mut self, keys_expected: u64) {
-        // Do not touch the slots of an empty map, which may not be mapped yet.
-        if self.keys > 0 {
-            self.slots[..self.used_slots].fill([0; 3]);
-        }
         let wanted = (keys_expected as f64 / self.load_factor).ceil() as usize;
-        self.used_slots = wanted.saturating_add(1).clamp(2, self.slots.len());
-        // Keep one slot empty, so that every probe terminates.
-        let loaded = (self.used_slots as f64 * self.load_factor) as usize;
-        self.keys_max = loaded.clamp(1, self.used_slots - 1);
+        self.round_slots = wanted.saturating_add(1).clamp(2, self.slots_max);
+        self.slots = Vec::new();
         self.keys = 0;
+        self.grow();
+    }
+
+    /// Moves the keys into the next larger table. The sizes are such that the last step is a whole
+    /// one.
+    fn grow(&mut self) {
+        let mut size = self.round_slots;
+        while size > FIRST_SLOTS_MAX && size / GROWTH > self.slots.len() {
+            size /= GROWTH;
+        }
+        let old = std::mem::replace(&mut self.slots, vec![[0; 3]; size]);
+        self.keys_max = self.capacity_of(size);
+        for slot in old.into_iter().filter(|slot| slot[2] != 0) {
+            let at = self.place_of([slot[0], slot[1]]);
+            self.slots[at] = slot;
+        }
+    }
+
+    /// Returns the number of keys for a table. One slot stays empty, so that every probe ends.
+    fn capacity_of(&self, slots: usize) -> usize {
+        ((slots as f64 * self.load_factor) as usize).clamp(1, slots - 1)
     }
 
     /// Sets the latest offset of a key. Offsets must be inserted in ascending order.
     pub(crate) fn put(&mut self, key: &[u8], offset: Offset) -> Put {
-        let (at, hash) = self.find(key);
-        let Some(slot) = self.slots.get_mut(at) else {
-            return Put::Full;
-        };
-        if slot[2] == 0 {
-            if self.keys >= self.keys_max {
-                return Put::Full;
+        let (mut at, hash) = self.find(key);
+        if self.slots[at][2] == 0 {
+            while self.keys >= self.keys_max {
+                if self.slots.len() == self.round_slots {
+                    return Put::Full;
+                }
+                self.grow();
+                at = self.place_of(hash);
             }
             self.keys += 1;
         }
-        *slot = [hash[0], hash[1], offset.0.cast_unsigned().wrapping_add(1)];
+        self.slots[at] = [hash[0], hash[1], offset.0.cast_unsigned().wrapping_add(1)];
         Put::Done
     }
 
     /// Returns the latest offset of a key.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Offset> {
         let (at, _) = self.find(key);
-        let noted = self.slots.get(at)?[2].checked_sub(1)?;
+        let noted = self.slots[at][2].checked_sub(1)?;
         Some(Offset(noted.cast_signed()))
     }
 
-    /// Returns the key's hash and the index of its slot, or of the empty slot where it belongs.
+    /// Returns the index of the key's slot, and the key's hash.
     fn find(&self, key: &[u8]) -> (usize, [u64; 2]) {
         let [first, second] = &self.hashers;
         let hash = [first, second].map(|hasher| {
@@ -109,16 +132,25 @@ impl OffsetMap {
             hasher.write(key);
             hasher.finish()
         });
-        let slots = self.slots.get(..self.used_slots).unwrap_or_default();
-        let start = (u128::from(hash[0]) * slots.len() as u128) >> 64;
+        (self.place_of(hash), hash)
+    }
+
+    /// Returns the index of the slot with this hash, or of the empty slot where it belongs.
+    fn place_of(&self, hash: [u64; 2]) -> usize {
+        let start = (u128::from(hash[0]) * self.slots.len() as u128) >> 64;
         let start = usize::try_from(start).unwrap_or(0);
-        let (before, behind) = slots.split_at(start);
+        let (before, behind) = self.slots.split_at(start);
         let fits = |slot: &Slot| slot[2] == 0 || slot[..2] == hash;
-        let found = match behind.iter().position(fits) {
-            Some(at) => start + at,
-            None => before.iter().position(fits).unwrap_or(usize::MAX),
-        };
-        (found, hash)
+        let behind = behind.iter().position(fits).map(|at| start + at);
+        behind
+            .or_else(|| before.iter().position(fits))
+            .expect("one slot is always empty")
+    }
+
+    /// Returns the memory that the map has allocated, in bytes.
+    #[doc(hidden)]
+    pub fn bytes(&self) -> usize {
+        self.slots.len() * SLOT_BYTES
     }
 
     /// Returns the number of keys in the map.
@@ -128,12 +160,12 @@ impl OffsetMap {
 
     /// Returns the capacity of the whole map in keys.
     pub fn keys_max(&self) -> usize {
-        ((self.slots.len() as f64 * self.load_factor) as usize).clamp(1, self.slots.len() - 1)
+        self.capacity_of(self.slots_max)
     }
 
     /// Returns the fraction of all slots in use (`max-buffer-utilization-percent`).
     pub fn utilization(&self) -> f64 {
-        self.keys as f64 / self.slots.len() as f64
+        self.keys as f64 / self.slots_max as f64
     }
 }
 
@@ -175,6 +207,20 @@ mod tests {
             assert_eq!(map.get(&key(0)), Some(Offset(500)));
             assert_eq!(map.get(&key(199)), None);
         }
+    }
+
+    #[test]
+    fn memory_follows_the_keys_and_not_the_limit_or_the_dirty_range() {
+        let mut map = OffsetMap::new(128 << 20, 0.9, [1; 16]);
+        map.begin(50_000_000);
+        let mut sizes = Vec::new();
+        for number in 0..100_000 {
+            assert_eq!(map.put(&key(number), Offset(number as i64)), Put::Done);
+            sizes.push(map.bytes() >> 10);
+        }
+        sizes.dedup();
+        assert_eq!(sizes, [31, 255, 2047, 16_383]);
+        assert!((0..100_000).all(|number| map.get(&key(number)) == Some(Offset(number as i64))));
     }
 
     #[test]
