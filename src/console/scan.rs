@@ -146,7 +146,7 @@ impl RangeReader {
         let consumer = cx.client()?.consumer(&[
             ("allow.auto.create.topics", "false"),
             ("auto.offset.reset", "earliest"),
-            ("fetch.max.bytes", "4194304"),
+            ("fetch.max.bytes", "1048576"),
             ("fetch.max.wait.ms", "100"),
             ("max.partition.fetch.bytes", "262144"),
         ])?;

@@ -20,6 +20,14 @@ use milena_wire::record::{ConsumerRecord, ConsumerRecords, RecordFault};
 /// The maximum initial capacity of the vector that a poll returns.
 const RECORDS_EXPECTED: usize = 512;
 
+/// What one poll may still return. It returns at least one record, whatever its size.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PollLimits {
+    pub(super) records: usize,
+    /// The size of the records after decompression.
+    pub(super) bytes: usize,
+}
+
 /// A message from the actor to the application side.
 pub(super) enum Event {
     /// Records were fetched.
@@ -171,19 +179,20 @@ impl FetchBuffer {
         self.errors.pop_front().map(|failure| failure.error)
     }
 
-    /// Appends buffered records to `records`, up to `records_max`. Corrupt data is queued as an
+    /// Appends buffered records to `records`, up to the limits. Corrupt data is queued as an
     /// error, which is returned after the preceding records.
-    pub(super) fn take(&mut self, records_max: usize, records: &mut Vec<ConsumerRecord>) {
+    pub(super) fn take(&mut self, mut limits: PollLimits, records: &mut Vec<ConsumerRecord>) {
         let mut index = 0;
         while self.errors.is_empty() {
             let Some(chunk) = self.chunks.get_mut(index) else {
                 return;
             };
             if chunk.progress.is_paused() && !chunk.progress.is_invalidated() {
+                chunk.records.release_buffers();
                 index += 1;
                 continue;
             }
-            let taken = chunk.take(records_max, records);
+            let taken = chunk.take(&mut limits, records);
             let last = self.returned.last();
             if !last.is_some_and(|last| Arc::ptr_eq(last, &chunk.progress)) {
                 self.returned.push(Arc::clone(&chunk.progress));
@@ -203,7 +212,7 @@ impl FetchBuffer {
 
 /// The result of reading from a chunk.
 enum Taken {
-    /// The record limit was reached. The chunk may have more records.
+    /// A limit was reached. The chunk may have more records.
     Enough,
     /// The chunk is exhausted.
     All,
@@ -212,20 +221,21 @@ enum Taken {
 }
 
 impl Chunk {
-    fn take(&mut self, records_max: usize, records: &mut Vec<ConsumerRecord>) -> Taken {
+    fn take(&mut self, limits: &mut PollLimits, records: &mut Vec<ConsumerRecord>) -> Taken {
         if self.progress.is_invalidated() {
             return Taken::All;
         }
         let mut offset = self.records.position();
         let taken = loop {
-            if records.len() >= records_max {
+            if records.len() >= limits.records || limits.bytes == 0 && !records.is_empty() {
                 break Taken::Enough;
             }
             match self.records.next() {
                 Some(Ok(record)) => {
                     if records.is_empty() {
-                        records.reserve(records_max.min(RECORDS_EXPECTED));
+                        records.reserve(limits.records.min(RECORDS_EXPECTED));
                     }
+                    limits.bytes = limits.bytes.saturating_sub(record.memory_bytes());
                     records.push(record);
                     offset = self.records.position();
                 }

@@ -42,7 +42,11 @@ fn fetch_buffer() -> FetchBuffer {
 fn take(fetch_buffer: &mut FetchBuffer, records_max: usize) -> Vec<i64> {
     let mut records = Vec::new();
     fetch_buffer.begin();
-    fetch_buffer.take(records_max, &mut records);
+    let limits = PollLimits {
+        records: records_max,
+        bytes: usize::MAX,
+    };
+    fetch_buffer.take(limits, &mut records);
     records.iter().map(|record| record.offset.0).collect()
 }
 
@@ -144,4 +148,37 @@ fn aborted_transaction_is_hidden_but_the_producers_next_one_is_not() {
     chunk.records = chunk.records.without_aborted(vec![(PRODUCER, Offset(0))]);
     fetch_buffer.handle(Event::Fetched(chunk));
     assert_eq!(take(&mut fetch_buffer, 9), [1, 3]);
+}
+
+#[test]
+fn a_poll_unpacks_only_as_much_of_a_large_batch_as_it_returns() {
+    use milena_wire::record::Codec;
+    const MIB: usize = 1 << 20;
+    let value = "x".repeat(MIB);
+    for codec in [Codec::Gzip, Codec::Lz4, Codec::Zstd] {
+        let bytes = built(builder(0, 1).codec(codec), &[value.as_str(); 8]);
+        let letters = progress(0);
+        let offsets = Offset(0)..Offset(8);
+        let mut fetch_buffer = fetch_buffer();
+        fetch_buffer.handle(Event::Fetched(Box::new(Chunk {
+            records: ConsumerRecords::new(letters.partition(), bytes.into(), offsets, 99 * MIB),
+            progress: letters,
+            held: None,
+        })));
+        let limits = PollLimits {
+            records: 500,
+            bytes: 3 * MIB,
+        };
+        for expected in [0..3, 3..6, 6..8] {
+            let mut records = Vec::new();
+            fetch_buffer.take(limits, &mut records);
+            assert!(records.iter().map(|it| it.offset.0).eq(expected));
+            let first = records.swap_remove(0).value.unwrap();
+            assert!(first == value && first.is_unique(), "it has its own buffer");
+            // As for a paused partition.
+            if let Some(chunk) = fetch_buffer.chunks.front_mut() {
+                chunk.records.release_buffers();
+            }
+        }
+    }
 }

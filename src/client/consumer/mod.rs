@@ -33,7 +33,7 @@ pub use self::offsets::OffsetAndTimestamp;
 pub use self::stream::ConsumerStream;
 
 use self::actor::{Command, ConsumerActor, Ctx, Reply, Wake};
-use self::fetch_buffer::FetchBuffer;
+use self::fetch_buffer::{FetchBuffer, PollLimits};
 use self::group::Subscribed;
 use self::listener::{AnyListener, Change};
 use self::poll_timer::PollTimer;
@@ -78,6 +78,8 @@ struct Shared {
     fetch_buffer: Mutex<FetchBuffer>,
     poll_timer: Arc<PollTimer>,
     poll_records_max: usize,
+    /// `fetch.max.bytes`, which also limits the decompressed records of one poll.
+    poll_bytes_max: usize,
     commits: bool,
 }
 
@@ -94,6 +96,7 @@ impl Client {
         let (events, receiver) = mpsc::unbounded_channel();
         let poll_timer = Arc::new(PollTimer::new(Instant::now()));
         let poll_records_max = settings.poll_records_max;
+        let poll_bytes_max = usize::try_from(settings.fetch.bytes_max).unwrap_or(0);
         let commits = settings.auto_commit.is_some();
         let context = self.context.clone();
         let actor_pulse = Arc::clone(&poll_timer);
@@ -106,6 +109,7 @@ impl Client {
             fetch_buffer: Mutex::new(FetchBuffer::new(receiver)),
             poll_timer,
             poll_records_max,
+            poll_bytes_max,
             commits,
         })))
     }
@@ -265,13 +269,17 @@ impl Consumer {
         fetch_buffer.begin();
         let mut records = Vec::new();
         let mut wait = None;
+        let limits = PollLimits {
+            records: records_max,
+            bytes: self.0.poll_bytes_max,
+        };
         loop {
             fetch_buffer.receive();
             self.rebalance(&mut fetch_buffer).await;
             if let Some(error) = fetch_buffer.take_error() {
                 return Err(error);
             }
-            fetch_buffer.take(records_max, &mut records);
+            fetch_buffer.take(limits, &mut records);
             if !records.is_empty() {
                 return Ok(records);
             }

@@ -6,10 +6,16 @@ use std::task::{Context, Poll, ready};
 use futures_core::Stream;
 
 use super::Consumer;
+use super::fetch_buffer::PollLimits;
 use crate::ClientError;
 use milena_wire::record::ConsumerRecord;
 
 type Filling = Pin<Box<dyn Future<Output = Result<Vec<ConsumerRecord>, ClientError>> + Send>>;
+
+const ONE_RECORD: PollLimits = PollLimits {
+    records: 1,
+    bytes: usize::MAX,
+};
 
 /// A stream of a consumer's records. It continues after an error and ends when the consumer is
 /// closed.
@@ -63,7 +69,7 @@ impl Consumer {
         fetch_buffer.receive();
         if !fetch_buffer.is_interrupted() {
             fetch_buffer.begin();
-            fetch_buffer.take(1, records);
+            fetch_buffer.take(ONE_RECORD, records);
         }
         Ok(())
     }

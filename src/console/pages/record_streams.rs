@@ -136,7 +136,8 @@ impl Tail {
         while !self.reader.pending.is_empty() {
             for record in self.reader.poll().await? {
                 if self.filter.matches(&record) {
-                    rows.push_back(record);
+                    // The row is short, while the record keeps its batch in memory.
+                    rows.push_back((record.timestamp.0, records::row(&record).into_string()));
                 }
                 if rows.len() > TAIL_ROWS {
                     rows.pop_front();
@@ -145,13 +146,13 @@ impl Tail {
             }
         }
         rows.make_contiguous()
-            .sort_by_key(|record| record.timestamp.0);
+            .sort_by_key(|(timestamp, _)| *timestamp);
         let mut event = format!(
             "id: {}\ndata: {skipped}\n",
             scan::format_cursor(&self.cursor)
         );
-        for record in &rows {
-            let _ = writeln!(event, "data: {}", records::row(record).into_string());
+        for (_, row) in &rows {
+            let _ = writeln!(event, "data: {row}");
         }
         Ok(event + "\n")
     }

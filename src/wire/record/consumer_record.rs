@@ -1,15 +1,23 @@
 //! Decodes fetched batches into the records that an application receives.
 //!
 //! Used by the consumer, `Fetched::consumer_records` and `RecordStream`. Invariant: records are
-//! yielded in offset order, and only their header keys are copied.
+//! yielded in offset order, and only their header keys are copied. A batch that expands to more than
+//! [`UNPACKED_BYTES_MAX`] is decompressed one record at a time.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 
-use super::{BatchHeader, RecordFault, Scratch, SharedRecords, TimestampType, batches, verify_crc};
+use super::streamed_records::StreamedRecords;
+use super::{
+    BatchHeader, RecordFault, RecordView, Scratch, SharedRecords, TimestampType, batches,
+    verify_crc,
+};
 use crate::model::{LeaderEpoch, Offset, ProducerId, Timestamp, TopicPartition};
+
+/// The most that is decompressed into one buffer.
+const UNPACKED_BYTES_MAX: usize = 4 << 20;
 
 /// A record read from a partition.
 ///
@@ -44,6 +52,56 @@ impl ConsumerRecord {
     pub fn header(&self, key: &str) -> Option<&Bytes> {
         let (_, value) = self.headers.iter().rfind(|(name, _)| name == key)?;
         value.as_ref()
+    }
+
+    /// Returns the memory of the key, the value and the headers.
+    #[doc(hidden)]
+    pub fn memory_bytes(&self) -> usize {
+        let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+        let headers = self.headers.iter();
+        let headers =
+            headers.map(|header| size_of_val(header) + header.0.len() + length(&header.1));
+        length(&self.key) + length(&self.value) + headers.sum::<usize>()
+    }
+}
+
+/// The records of the batch that is being read.
+#[derive(Debug)]
+enum OpenRecords {
+    Shared(SharedRecords),
+    Streamed(Box<StreamedRecords>),
+}
+
+impl OpenRecords {
+    fn new(
+        header: &BatchHeader,
+        batch: &Bytes,
+        bytes_max: usize,
+        scratch: &mut Scratch,
+    ) -> Result<OpenRecords, RecordFault> {
+        let may_stream =
+            bytes_max > UNPACKED_BYTES_MAX && header.codec().is_ok_and(StreamedRecords::supports);
+        let at_once = if may_stream {
+            UNPACKED_BYTES_MAX
+        } else {
+            bytes_max
+        };
+        match SharedRecords::new(header, batch, at_once, scratch) {
+            Err(RecordFault::DecompressedTooLarge { .. }) if may_stream => {
+                *scratch = Scratch::new();
+                let records = StreamedRecords::new(header, batch, bytes_max)?;
+                Ok(OpenRecords::Streamed(Box::new(records)))
+            }
+            records => records.map(OpenRecords::Shared),
+        }
+    }
+
+    #[inline]
+    fn next(&mut self) -> Result<Option<(RecordView<'_>, &Bytes)>, RecordFault> {
+        match self {
+            OpenRecords::Shared(records) => records.next(),
+            OpenRecords::Streamed(records) => records.next(),
+        }
     }
 }
 
@@ -87,9 +145,9 @@ impl AbortedTransactions {
 pub struct ConsumerRecords {
     topic: Arc<str>,
     partition: i32,
-    /// The batches that have not been opened yet.
+    /// The open batch and those after it.
     bytes: Bytes,
-    batch: Option<(BatchHeader, SharedRecords)>,
+    batch: Option<(BatchHeader, OpenRecords)>,
     position: Offset,
     /// The leader epoch of the last batch that was read or skipped.
     leader_epoch: LeaderEpoch,
@@ -157,6 +215,15 @@ impl ConsumerRecords {
         self.position
     }
 
+    /// Frees the decompressed records. The rest of the open batch is decompressed again when the
+    /// iteration continues.
+    #[doc(hidden)]
+    pub fn release_buffers(&mut self) {
+        let is_compressed = |header: &BatchHeader| header.codec() != Ok(super::Codec::None);
+        self.batch.take_if(|(header, _)| is_compressed(header));
+        self.scratch = Scratch::new();
+    }
+
     fn find_next(&mut self) -> Result<Option<ConsumerRecord>, RecordFault> {
         while self.batch.is_some() || self.begin_batch()? {
             if let Some(record) = self.next_of_batch()? {
@@ -180,8 +247,7 @@ impl ConsumerRecords {
             return Err(RecordFault::Malformed("the header of its batch"));
         };
         let batch = self.bytes.slice_ref(batch);
-        self.bytes.advance(batch.len());
-        self.batch = Some((header, SharedRecords::default()));
+        self.batch = Some((header, OpenRecords::Shared(SharedRecords::default())));
         if self.aborted.is_aborted(&header) || header.is_control() {
             return Ok(true);
         }
@@ -189,7 +255,7 @@ impl ConsumerRecords {
             return Err(RecordFault::Malformed("the checksum of its batch"));
         }
         let max = self.decompressed_bytes_max;
-        let records = SharedRecords::new(&header, &batch, max, &mut self.scratch)?;
+        let records = OpenRecords::new(&header, &batch, max, &mut self.scratch)?;
         self.batch = Some((header, records));
         Ok(true)
     }
@@ -227,6 +293,7 @@ impl ConsumerRecords {
 
     fn end_batch(&mut self) {
         if let Some((header, _)) = self.batch.take() {
+            self.bytes.advance(header.size());
             self.position = self.position.max(header.next_offset());
             self.leader_epoch = header.partition_leader_epoch;
         }

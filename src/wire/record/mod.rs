@@ -35,6 +35,7 @@ mod record_view;
 mod rewrite;
 mod rules;
 mod shared_records;
+mod streamed_records;
 mod validation;
 mod varint;
 mod window;
