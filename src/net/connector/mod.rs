@@ -47,7 +47,7 @@ use self::task::{Peer, Task};
 pub use self::versions::{NODE_REPORT, NODE_STATUS};
 use super::network::Network;
 use milena_wire::protocol::messages::{Request, RequestResponsePair};
-use milena_wire::protocol::{ProtocolError, decode_body, encode_body, supported_versions};
+use milena_wire::protocol::{ProtocolError, decode_body, encode_request_body, supported_versions};
 
 /// The minimum charge of a request against the limit on queued bytes. It also bounds the number of
 /// requests.
@@ -304,6 +304,6 @@ fn encoded<R: Request + Send + 'static>(request: R) -> EncodedRequest {
         api_key,
         versions: supported_versions(api_key).unwrap_or_default(),
         bytes: request.retained_size().heap_bytes(),
-        body: Box::new(move |version| Ok(vec![encode_body(&request, version)?])),
+        body: Box::new(move |version| Ok(vec![encode_request_body(&request, version)?])),
     }
 }

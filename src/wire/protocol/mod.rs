@@ -20,6 +20,7 @@ pub mod messages;
 mod outbound;
 pub mod produce;
 mod reader;
+mod request_size;
 mod response;
 #[cfg(test)]
 mod sample_tests;
@@ -37,11 +38,15 @@ pub use error::ProtocolError;
 pub use frame::{
     RequestHead, api_name, decode_body, encode_response, parse_request, supported_versions,
 };
+#[doc(hidden)]
+pub use outbound::encode_request_body;
 pub use outbound::{
     decode_answer, decode_response, encode_body, encode_request, encode_request_head,
     split_response,
 };
-pub use reader::{ARRAY_ELEMENTS_MAX, TAGGED_FIELDS_MAX};
+pub use reader::{ARRAY_ELEMENTS_MAX, STRING_BYTES_MAX, TAGGED_FIELDS_MAX};
+#[doc(hidden)]
+pub use request_size::count_elements;
 pub use response::{FileRange, RangeSource, Response, Segment};
 
 use bytes::Bytes;

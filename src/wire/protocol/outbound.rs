@@ -12,7 +12,8 @@ use super::api_key;
 use super::error::ProtocolError;
 use super::frame::{decode_body, decode_within, flexibility};
 use super::messages::StrBytes;
-use super::reader::Reader;
+use super::reader::{Reader, STRING_BYTES_MAX};
+use super::request_size::count_elements;
 
 /// The maximum size of a response body, equal to the connector's frame limit.
 const RESPONSE_BYTES_MAX: usize = 100 * 1024 * 1024;
@@ -107,6 +108,27 @@ pub fn encode_body<M: KafkaMessage>(message: &M, api_version: i16) -> Result<Byt
         .encode_into(&mut buffer, ApiVersion::new(api_version))
         .map_err(|error| ProtocolError::Unencodable(format!("{}: {error}", M::NAME)))?;
     Ok(buffer.freeze())
+}
+
+/// Like [`encode_body`], but rejects a request for which a broker would close the connection.
+///
+/// # Errors
+/// [`ProtocolError::Unencodable`] as [`encode_body`], or if a string is too long.
+pub fn encode_request_body<R: KafkaRequest>(
+    request: &R,
+    api_version: i16,
+) -> Result<Bytes, ProtocolError> {
+    let body = encode_body(request, api_version)?;
+    if body.len() > STRING_BYTES_MAX
+        && let Err(ProtocolError::Malformed(problem)) =
+            count_elements(R::API_KEY.value(), api_version, &body)
+    {
+        return Err(ProtocolError::Unencodable(format!(
+            "{}: {problem}",
+            R::NAME
+        )));
+    }
+    Ok(body)
 }
 
 /// Splits a response frame without its length prefix into the correlation id and the undecoded

@@ -13,6 +13,9 @@ use crate::model::Uuid;
 pub const ARRAY_ELEMENTS_MAX: usize = 1_000_000;
 /// The maximum number of tagged fields in one structure. Kafka 4.4 has the same limit.
 pub const TAGGED_FIELDS_MAX: usize = 10_000;
+/// The maximum length of a string in a request or response. Flexible versions can encode more, but
+/// Kafka's brokers and Java clients reject it.
+pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
 type Result<T> = std::result::Result<T, ProtocolError>;
 
@@ -29,7 +32,7 @@ pub(super) struct Reader<'a> {
 impl<'a> Reader<'a> {
     /// Creates a reader over a frame from the network.
     ///
-    /// Owned fields are slices of the frame. Arrays are limited to [`ARRAY_ELEMENTS_MAX`], and
+    /// Owned fields are slices of the frame. Arrays and strings are limited, and
     /// tagged fields are checked strictly; see [`Self::tagged_fields`].
     pub(super) fn for_frame(frame: &'a Bytes) -> Reader<'a> {
         Reader {
@@ -90,7 +93,7 @@ impl<'a> Reader<'a> {
         Ok(*bytes)
     }
 
-    fn slice(&mut self, length: usize) -> Result<&'a [u8]> {
+    pub(super) fn slice(&mut self, length: usize) -> Result<&'a [u8]> {
         let (bytes, rest) = self
             .rest
             .split_at_checked(length)
@@ -151,7 +154,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the length of an array or a byte field.
-    fn nullable_length(&mut self, flexible: bool) -> Result<Option<usize>> {
+    pub(super) fn nullable_length(&mut self, flexible: bool) -> Result<Option<usize>> {
         if flexible {
             return self.compact_length();
         }
@@ -160,13 +163,16 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the bytes of a string without checking that they are UTF-8.
-    fn raw_string(&mut self, flexible: bool) -> Result<Option<&'a [u8]>> {
+    pub(super) fn raw_string(&mut self, flexible: bool) -> Result<Option<&'a [u8]>> {
         let length = if flexible {
             self.compact_length()?
         } else {
             let length = self.i16()?;
             self.signed_length(length.into())?
         };
+        if self.frame.is_some() && length.is_some_and(|length| length > STRING_BYTES_MAX) {
+            return Err(self.malformed("a string of more than 32767 bytes"));
+        }
         length.map(|length| self.slice(length)).transpose()
     }
 
