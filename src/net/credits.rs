@@ -1,14 +1,16 @@
 //! The request memory budget of all connections (Kafka's `queued.max.request.bytes`).
 //!
-//! A request is charged for the bytes received, never for its announced size, and releases them
-//! when it completes. A connection needs admission before it reads more of a large request or
-//! starts a complete one. A request is admitted if it holds less than is free. One client can
-//! therefore take half of the budget, three together leave a quarter, and a new request still finds
-//! memory. Other requests wait in a FIFO queue. The head of the queue may exceed the budget until
-//! it completes, which prevents deadlock and admits requests larger than the budget.
+//! A request is charged for the bytes received, never for its announced size, and for the memory
+//! that handling it takes. A connection needs admission before it reads more of a request that it
+//! has no buffer for, and before it starts a complete one. A request is admitted if it needs less
+//! than is free. One client can therefore take half of the budget, three together leave a quarter,
+//! and a new request still finds memory. Other requests wait in a FIFO queue. The head of the queue
+//! may exceed the budget until it completes, which prevents deadlock and admits requests larger
+//! than the budget.
 //!
-//! Invariant: the budget is exceeded by at most one request, plus one read per thread and the first
-//! bytes of each connection. Small requests have a separate pool, so large ones never block them.
+//! Invariant: the budget is exceeded by at most one request, plus one read per thread and
+//! [`FREE_BYTES`] per connection. Small requests have a separate pool, so large ones never block
+//! them. Other nodes are not charged.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,10 +19,13 @@ use std::task::{Context, Poll, Waker};
 
 /// Larger frames are charged as they arrive and may have to wait for memory.
 pub(crate) const LARGE_FRAME_BYTES: usize = 64 * 1024;
-/// The maximum size of the pool for small requests.
-const SMALL_BYTES_MAX: usize = 256 * LARGE_FRAME_BYTES;
-/// Small requests get 1/`SMALL_PART` of the budget, up to [`SMALL_BYTES_MAX`].
+/// A connection without a request in flight may read and start one of this size without admission,
+/// so that logins and heartbeats never wait for memory.
+pub(crate) const FREE_BYTES: usize = 4096;
+/// Small requests get 1/`SMALL_PART` of the budget.
 const SMALL_PART: usize = 4;
+/// How many waiting requests a release considers. It keeps a release cheap under overload.
+const WAITERS_CONSIDERED: usize = 32;
 
 /// The request memory budget. Clones share it.
 #[derive(Debug, Clone, Default)]
@@ -34,6 +39,8 @@ pub struct Credits {
 pub struct Charge {
     budget: Option<Arc<Budget>>,
     bytes: usize,
+    /// The bytes that are added on admission.
+    planned: usize,
     /// The request's position in the wait queue.
     ticket: Option<u64>,
     has_room: bool,
@@ -65,7 +72,7 @@ struct Waiter {
 impl Credits {
     /// Creates a budget of `bytes`.
     pub fn new(bytes: usize) -> Credits {
-        let small = SMALL_BYTES_MAX.min(bytes / SMALL_PART);
+        let small = bytes / SMALL_PART;
         Credits {
             budgets: Some([small, bytes - small].map(|max| Arc::new(Budget::new(max)))),
         }
@@ -88,10 +95,44 @@ impl Credits {
         });
         let mut charge = Charge {
             budget,
-            ..Charge::default()
+            bytes: 0,
+            planned: 0,
+            ticket: None,
+            has_room: false,
         };
         charge.add(arrived);
         charge
+    }
+
+    /// Like [`Credits::charge`], but up to [`FREE_BYTES`] are charged only on admission. Otherwise
+    /// the first bytes of many waiting connections would fill the pool.
+    pub(crate) fn charge_received(&self, size: usize, arrived: usize) -> Charge {
+        let planned = if arrived <= FREE_BYTES { arrived } else { 0 };
+        let mut charge = self.charge(size, arrived - planned);
+        charge.planned = planned;
+        charge
+    }
+
+    /// Whether half of the pool for small requests is free, so that connections may read ahead.
+    pub(crate) fn allows_read_ahead(&self) -> bool {
+        self.budgets
+            .as_ref()
+            .is_none_or(|[small, _]| small.held.load(Ordering::Relaxed) < small.max / 2)
+    }
+
+    /// Prepares the charge of a complete frame for `working_bytes` more, which are charged once
+    /// the request is admitted.
+    pub(crate) fn plan_work(&self, charge: &mut Charge, working_bytes: usize) {
+        let frame_bytes = charge.needed();
+        if working_bytes > LARGE_FRAME_BYTES && frame_bytes <= LARGE_FRAME_BYTES {
+            *charge = self.charge_received(frame_bytes + working_bytes, frame_bytes);
+        }
+        if charge.has_room && working_bytes <= FREE_BYTES {
+            charge.add(working_bytes);
+        } else {
+            charge.planned += working_bytes;
+            charge.has_room = false;
+        }
     }
 
     /// The bytes currently charged. Always 0 for an unlimited budget.
@@ -107,26 +148,61 @@ impl Credits {
 impl Charge {
     /// Charges additional received bytes.
     pub fn add(&mut self, bytes: usize) {
-        if let Some(budget) = &self.budget {
+        if let (Some(budget), 1..) = (&self.budget, bytes) {
             budget.held.fetch_add(bytes, Ordering::SeqCst);
             self.bytes += bytes;
         }
     }
 
+    /// Moves `bytes` into a charge of their own, which can be released earlier.
+    pub(crate) fn split_off(&mut self, bytes: usize) -> Charge {
+        let bytes = bytes.min(self.bytes);
+        self.bytes -= bytes;
+        Charge {
+            budget: self.budget.clone(),
+            bytes,
+            planned: 0,
+            ticket: None,
+            has_room: true,
+        }
+    }
+
     /// Ready when the request is admitted and may proceed.
     pub fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let needed = self.needed();
         let room = match &self.budget {
             None => Poll::Ready(()),
-            Some(budget) if self.ticket.is_none() && budget.has_room(self.bytes) => Poll::Ready(()),
-            Some(budget) => budget.poll_queue(cx, &mut self.ticket, self.bytes),
+            Some(budget) if self.ticket.is_none() && budget.has_room(needed) => Poll::Ready(()),
+            Some(budget) => budget.poll_queue(cx, &mut self.ticket, needed),
         };
-        self.has_room = room.is_ready();
-        room
+        self.has_room = false;
+        room.map(|()| self.admit())
+    }
+
+    /// Admits the request at once if it needs at most [`FREE_BYTES`].
+    pub(crate) fn admit_if_free(&mut self) {
+        if self.needed() <= FREE_BYTES {
+            if let (Some(budget), Some(ticket)) = (&self.budget, self.ticket.take()) {
+                budget.leave_queue(Some(ticket));
+            }
+            self.admit();
+        }
+    }
+
+    fn admit(&mut self) {
+        let planned = std::mem::take(&mut self.planned);
+        self.add(planned);
+        self.has_room = true;
     }
 
     /// Whether the last [`poll_room`](Charge::poll_room) admitted the request.
     pub fn has_room(&self) -> bool {
         self.has_room
+    }
+
+    /// The bytes that are charged once the request is admitted.
+    pub(crate) fn needed(&self) -> usize {
+        self.bytes.saturating_add(self.planned)
     }
 
     /// The bytes charged.
@@ -163,7 +239,7 @@ impl Budget {
         }
     }
 
-    /// Whether a request that already holds `bytes` is admitted.
+    /// Whether a request that needs `bytes` is admitted.
     fn has_room(&self, bytes: usize) -> bool {
         self.held.load(Ordering::SeqCst).saturating_add(bytes) < self.max
     }
@@ -218,6 +294,7 @@ impl Budget {
         let fitting = queue
             .waiting
             .values()
+            .take(WAITERS_CONSIDERED)
             .find(|waiting| self.has_room(waiting.bytes))
             .map(|waiting| waiting.waker.clone());
         drop(queue);

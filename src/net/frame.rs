@@ -3,15 +3,16 @@
 //! Each connection owns a [`FrameReader`]. Memory is allocated as bytes arrive, not according to
 //! the size prefix. Frames up to 64 KiB are read into a buffer that adapts to the client's usual
 //! read size. Larger frames grow in steps, are charged for the bytes received, and are read only
-//! while [`Credits`] admits them. Frames are slices of the buffer, so small frames share one
-//! allocation. An idle connection holds no buffer.
+//! while [`Credits`] admits them. When memory is scarce, every frame above [`FREE_BYTES`] is read
+//! that way. Frames are slices of the buffer, so small frames share one allocation. An idle
+//! connection holds no buffer.
 
 use std::io;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::credits::{Charge, Credits, LARGE_FRAME_BYTES};
+use super::credits::{Charge, Credits, FREE_BYTES, LARGE_FRAME_BYTES};
 use super::transport::Transport;
 
 /// The length of the size prefix.
@@ -20,8 +21,6 @@ const SIZE_BYTES: usize = 4;
 /// producer, so that they are appended together and few are split across buffers and copied.
 const BUFFER_BYTES_MIN: usize = 512;
 const BUFFER_BYTES_MAX: usize = 2 * LARGE_FRAME_BYTES;
-/// The buffer size after a large frame, when the next one is probably large too.
-const BUFFER_BYTES_BEFORE_LARGE: usize = 4096;
 /// The initial allocation for a large frame, capped at its size. The buffer then grows to four
 /// times the bytes received, so that copying costs a fraction of reading.
 const LARGE_STEP_BYTES: usize = 1024 * 1024;
@@ -53,6 +52,10 @@ pub(crate) struct FrameReader {
     usual_bytes: usize,
     /// The charge for the large frame that is being received.
     charge: Option<Charge>,
+    /// The size of the buffer's allocation, if it is not for one charged frame alone.
+    read_ahead_bytes: usize,
+    /// The charge for that allocation, while the connection waits with bytes in it.
+    read_ahead: Charge,
 }
 
 impl FrameReader {
@@ -63,7 +66,34 @@ impl FrameReader {
             credits,
             usual_bytes: BUFFER_BYTES_MIN,
             charge: None,
+            read_ahead_bytes: 0,
+            read_ahead: Charge::default(),
         }
+    }
+
+    /// The budget that frames are charged to.
+    pub(crate) fn credits(&self) -> &Credits {
+        &self.credits
+    }
+
+    /// Stops charging the frames that follow.
+    pub(crate) fn exempt(&mut self) {
+        self.credits = Credits::unlimited();
+    }
+
+    /// Charges the buffer if it holds bytes. Call it before the connection waits, so that a buffer
+    /// that is emptied in the same turn costs no atomic operation.
+    pub(crate) fn charge_buffer(&mut self) {
+        let is_held = self.has_begun() && self.read_ahead_bytes > FREE_BYTES;
+        let bytes = if is_held { self.read_ahead_bytes } else { 0 };
+        if bytes != self.read_ahead.bytes() {
+            self.read_ahead = self.credits.charge(0, bytes);
+        }
+    }
+
+    /// The charge for bytes that were read ahead.
+    pub(crate) fn read_ahead(&self) -> &Charge {
+        &self.read_ahead
     }
 
     /// Sets the maximum frame size.
@@ -87,7 +117,7 @@ impl FrameReader {
         self.charge.as_ref()
     }
 
-    /// Ready when the memory budget allows reading more. Small frames never wait.
+    /// Ready when the memory budget allows reading more. Only a charged frame waits.
     pub(crate) fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         match &mut self.charge {
             Some(charge) => charge.poll_room(cx),
@@ -99,6 +129,7 @@ impl FrameReader {
     pub(crate) fn forget(&mut self) {
         self.buffer = BytesMut::new();
         self.charge = None;
+        self.read_ahead = Charge::default();
     }
 
     /// The unvalidated size prefix of the current frame.
@@ -135,13 +166,19 @@ impl FrameReader {
             let charge = self
                 .charge
                 .take()
-                .unwrap_or_else(|| self.credits.charge(size, size));
+                .unwrap_or_else(|| self.credits.charge_received(size, size));
             return Cut::Frame(frame.freeze(), charge);
         }
-        if size > LARGE_FRAME_BYTES && self.charge.is_none() {
-            self.charge = Some(self.credits.charge(size, arrived));
+        if self.charge.is_none() && self.needs_admission(size) {
+            self.charge = Some(self.credits.charge_received(size, arrived));
         }
         Cut::Incomplete
+    }
+
+    /// Whether the rest of a frame of `size` bytes may only be read with admission.
+    fn needs_admission(&self, size: usize) -> bool {
+        let needs_buffer = size + SIZE_BYTES > self.buffer.capacity().max(FREE_BYTES);
+        size > LARGE_FRAME_BYTES || needs_buffer && !self.credits.allows_read_ahead()
     }
 
     /// Reads once into the buffer and returns the byte count; 0 means end of stream.
@@ -182,20 +219,27 @@ impl FrameReader {
             (capacity >= first_step, next_step)
         } else {
             let total = total.min(LARGE_FRAME_BYTES + SIZE_BYTES);
-            (capacity >= total, total.max(self.usual_bytes))
+            let usual = if self.credits.allows_read_ahead() {
+                self.usual_bytes
+            } else {
+                self.usual_bytes.min(FREE_BYTES)
+            };
+            (capacity >= total, total.max(usual))
         };
         if enough && length < capacity {
             return;
         }
         let mut larger = BytesMut::with_capacity(wanted.max(length + 1));
         larger.extend_from_slice(&self.buffer);
+        self.read_ahead_bytes = if self.charge.is_some() { 0 } else { wanted };
         self.buffer = larger;
     }
 
     /// Adapts the buffer size to the last read, so that the next burst needs only one system call.
     fn adapt_buffer_size(&mut self, read: usize, room: usize) {
         if self.charge.is_some() {
-            self.usual_bytes = BUFFER_BYTES_BEFORE_LARGE;
+            // The next frame is probably large too.
+            self.usual_bytes = FREE_BYTES;
         } else if read == room {
             self.usual_bytes = (self.usual_bytes * 2).min(BUFFER_BYTES_MAX);
         } else {

@@ -10,7 +10,7 @@
 //!
 //! Invariant: memory is bounded for each connection ([`ConnectionLimits`]) and for all of them
 //! together ([`Credits`] for requests that are being received or handled, [`WaitingBytes`] for
-//! unsent responses and long polls).
+//! unsent responses and long polls). Another node ([`Peer::Node`]) waits for neither.
 
 mod access_token;
 pub mod connection;
@@ -24,6 +24,7 @@ mod hyper_io;
 mod limits;
 pub mod listener;
 mod network;
+mod node_identity;
 mod quota;
 mod reserved_port;
 mod round_trip;
@@ -44,13 +45,14 @@ use milena_telemetry::request_metrics::RequestTimes;
 use milena_wire::protocol::Response;
 
 pub use access_token::issuer_tls_settings;
-pub use connection::{CloseReason, ConnectionContext, serve};
+pub use connection::{CloseReason, ConnectionContext, serve, serve_in_slot};
 pub use credits::{Charge, Credits};
 pub use error::NetError;
 pub use limits::ConnectionLimits;
 pub use network::{Connecting, Network, SystemNetwork};
+pub use node_identity::{NodeIdentity, NodeNetwork};
 pub use quota::ListenerLimits;
-pub use quota::{Admission, ConnectionQuota, ConnectionSlot, QuotaLimits};
+pub use quota::{Admission, ConnectionQuota, ConnectionSlot, QuotaLimits, STANDBY_CONNECTIONS_MAX};
 pub use reserved_port::ReservedPort;
 pub use round_trip::round_trip;
 pub use sasl::SaslNetwork;
@@ -71,6 +73,17 @@ pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 pub trait Service: 'static {
     /// Whether the request may start while earlier pipelined requests are in flight.
     fn may_pipeline(&self, frame: &[u8]) -> bool;
+
+    /// Identifies the sender of a request that is about to start. It is not called again once it
+    /// has returned [`Peer::Node`].
+    fn peer(&self, _frame: &[u8]) -> Peer {
+        Peer::Client
+    }
+
+    /// Estimates the memory of a request before it is decoded.
+    fn memory(&self, _frame: &Bytes) -> RequestMemory {
+        RequestMemory::default()
+    }
 
     /// Whether the request is a long poll without side effects, which may be dropped so that it
     /// does not delay shutdown.
@@ -112,6 +125,28 @@ pub trait Service: 'static {
     /// frame is examined, so the work before its first `await` happens in request order. The future
     /// is dropped if the connection fails.
     fn call(&self, frame: Bytes) -> LocalBoxFuture<'static, Reply>;
+}
+
+/// The other end of an accepted connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Peer {
+    /// A client, which shares the limits with all others.
+    Client,
+    /// It claims to be a node that this one does not know yet, and is treated as a client.
+    UnknownNode,
+    /// Another node of the cluster. Clients may be waiting for its requests, so it never waits for
+    /// memory or for a connection slot.
+    Node,
+}
+
+/// The memory that a request uses.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RequestMemory {
+    /// The bytes that it uses until it completes, in addition to its frame.
+    pub working_bytes: usize,
+    /// Whether the frame is dropped before the request completes, and never kept beyond that. It is
+    /// then charged only for as long as it exists.
+    pub drops_frame: bool,
 }
 
 /// The outcome of a request.

@@ -145,7 +145,8 @@ impl Listener {
 
     /// Accepts connections until shutdown and passes each to `hand_over`, which must not block.
     /// Connections above the per-address limit are closed. Connections above the total limit stay
-    /// in the kernel's accept queue.
+    /// in the kernel's accept queue. On the listener for other brokers, both may get a standby
+    /// slot instead.
     pub async fn run(
         mut self,
         quota: ConnectionQuota,

@@ -1,5 +1,9 @@
 //! Connection limits of the broker, of each listener and of each address (`max.connections`,
 //! `max.connection.creation.rate`, `max.connections.per.ip`, `max.connections.per.ip.overrides`).
+//!
+//! On the listener that other brokers use, a connection beyond the limits is put on [`standby`].
+
+mod standby;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -9,6 +13,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+pub use self::standby::STANDBY_CONNECTIONS_MAX;
+use self::standby::{Standby, StandbyConnections};
 use milena_security::TokenBucket;
 use milena_telemetry::connection_metrics::ConnectionMetrics;
 use milena_wire::model::Moment;
@@ -72,6 +78,9 @@ struct State {
     /// The used connection rates, by listener; `None` is the rate of all listeners together.
     rates: HashMap<Option<Arc<str>>, TokenBucket>,
     started: Instant,
+    standby: StandbyConnections,
+    /// The connections on standby, and those of nodes that began on standby.
+    uncounted: usize,
 }
 
 impl State {
@@ -79,6 +88,35 @@ impl State {
         let open = self.by_listener.get(listener).copied().unwrap_or(0);
         let limit = self.listener_limits.connections.get(listener);
         self.total >= self.limits.total || limit.is_some_and(|limit| open >= *limit)
+    }
+
+    fn has_room_for(&self, address: IpAddr) -> bool {
+        let limit = self.limits.overrides.get(&address);
+        let open = self.by_address.get(&address).copied().unwrap_or(0);
+        open < limit.copied().unwrap_or(self.limits.per_address)
+    }
+
+    fn count(&mut self, listener: &Arc<str>, address: Option<IpAddr>) {
+        self.total += 1;
+        *self.by_listener.entry(Arc::clone(listener)).or_default() += 1;
+        if let Some(address) = address {
+            *self.by_address.entry(address).or_default() += 1;
+        }
+    }
+
+    fn uncount(&mut self, listener: &str, address: Option<IpAddr>) {
+        self.total = self.total.saturating_sub(1);
+        if let Some(open) = self.by_listener.get_mut(listener) {
+            *open = open.saturating_sub(1);
+        }
+        if let Some(address) = address
+            && let Some(open) = self.by_address.get_mut(&address)
+        {
+            *open = open.saturating_sub(1);
+            if *open == 0 {
+                self.by_address.remove(&address);
+            }
+        }
     }
 
     /// Counts one new connection against the rates, and returns how long it must wait.
@@ -107,6 +145,16 @@ pub struct ConnectionSlot {
     /// `None` for an in-process connection.
     address: Option<IpAddr>,
     listener: Arc<str>,
+    kind: SlotKind,
+}
+
+#[derive(Debug)]
+enum SlotKind {
+    /// The connection counts against the limits.
+    Counted,
+    Standby(Standby),
+    /// Another node has connected while a limit was reached.
+    Node,
 }
 
 impl ConnectionQuota {
@@ -124,6 +172,8 @@ impl ConnectionQuota {
                     by_listener: HashMap::new(),
                     rates: HashMap::new(),
                     started: Instant::now(),
+                    standby: StandbyConnections::default(),
+                    uncounted: 0,
                 }),
                 changed: Notify::new(),
             }),
@@ -142,7 +192,7 @@ impl ConnectionQuota {
     /// Replaces the connection rates and the limits of listeners. Open connections stay open.
     pub fn set_listener_limits(&self, limits: ListenerLimits) {
         self.shared.lock().listener_limits = limits;
-        self.shared.changed.notify_waiters();
+        self.shared.notify();
     }
 
     /// Waits until the connection rates allow one more connection.
@@ -161,10 +211,11 @@ impl ConnectionQuota {
     /// Replaces the limits.
     pub fn set_limits(&self, limits: QuotaLimits) {
         self.shared.lock().limits = limits;
-        self.shared.changed.notify_waiters();
+        self.shared.notify();
     }
 
-    /// Waits until the total and listener limits allow another connection.
+    /// Waits until the total and listener limits allow another connection, or until one can be put
+    /// on standby.
     pub async fn room(&self) {
         loop {
             let changed = self.shared.changed.notified();
@@ -174,7 +225,12 @@ impl ConnectionQuota {
             if !self.is_full() {
                 return;
             }
-            changed.await;
+            let standby_at = self.shared.lock().standby.room_at(&self.listener);
+            match standby_at {
+                Some(at) if at <= Instant::now() => return,
+                Some(at) => drop(tokio::time::timeout_at(at, changed).await),
+                None => changed.await,
+            }
         }
     }
 
@@ -184,30 +240,30 @@ impl ConnectionQuota {
     }
 
     /// Takes a slot for a connection from `address`. Returns `None` if a count or rate limit is
-    /// reached.
+    /// reached, unless the connection can be put on standby.
     pub fn enter(&self, address: IpAddr) -> Option<ConnectionSlot> {
         let mut state = self.shared.lock();
-        let limit = state
-            .limits
-            .overrides
-            .get(&address)
-            .copied()
-            .unwrap_or(state.limits.per_address);
-        let open = state.by_address.get(&address).copied().unwrap_or(0);
-        if open >= limit {
-            self.shared.metrics.refused("max.connections.per.ip");
-            return None;
-        }
-        if state.is_full(&self.listener) {
-            return None;
-        }
+        let is_full = state.is_full(&self.listener);
+        let has_standby = state.standby.room_at(&self.listener).is_some();
         let admission = self.shared.admission.get();
-        if admission.is_some_and(|admission| !admission.admits(address)) {
-            self.shared.metrics.refused("connection_creation_rate");
+        let refusal = if !state.has_room_for(address) {
+            Some("max.connections.per.ip")
+        } else if is_full && !has_standby {
             return None;
+        } else if admission.is_some_and(|admission| !admission.admits(address)) {
+            Some("connection_creation_rate")
+        } else {
+            None
+        };
+        if refusal.is_none() && !is_full && !state.standby.has_clients(&self.listener) {
+            return Some(self.slot(&mut state, Some(address), SlotKind::Counted));
         }
-        state.by_address.insert(address, open + 1);
-        Some(self.slot(&mut state, Some(address)))
+        let Some(standby) = state.standby.enter(&self.listener, refusal) else {
+            let reason = refusal.unwrap_or("max.connections");
+            self.shared.metrics.refused(reason);
+            return None;
+        };
+        Some(self.slot(&mut state, Some(address), SlotKind::Standby(standby)))
     }
 
     /// Takes a slot for an in-process connection. Returns `None` if the quota is full.
@@ -216,21 +272,21 @@ impl ConnectionQuota {
         if state.is_full(&self.listener) {
             return None;
         }
-        Some(self.slot(&mut state, None))
+        Some(self.slot(&mut state, None, SlotKind::Counted))
     }
 
-    fn slot(&self, state: &mut State, address: Option<IpAddr>) -> ConnectionSlot {
-        state.total += 1;
-        *state
-            .by_listener
-            .entry(Arc::clone(&self.listener))
-            .or_default() += 1;
+    fn slot(&self, state: &mut State, address: Option<IpAddr>, kind: SlotKind) -> ConnectionSlot {
+        match kind {
+            SlotKind::Counted => state.count(&self.listener, address),
+            SlotKind::Standby(_) | SlotKind::Node => state.uncounted += 1,
+        }
         self.shared.metrics.opened.inc();
         self.shared.metrics.open.inc();
         ConnectionSlot {
             shared: self.shared.clone(),
             address,
             listener: Arc::clone(&self.listener),
+            kind,
         }
     }
 
@@ -249,11 +305,18 @@ impl ConnectionQuota {
 
     /// The number of open connections.
     pub fn open(&self) -> usize {
-        self.shared.lock().total
+        let state = self.shared.lock();
+        state.total + state.uncounted
     }
 }
 
 impl Shared {
+    /// Wakes everything that waits for a slot.
+    fn notify(&self) {
+        self.lock().standby.wake_clients();
+        self.changed.notify_waiters();
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -262,21 +325,19 @@ impl Shared {
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut state = self.shared.lock();
-        state.total = state.total.saturating_sub(1);
-        if let Some(open) = state.by_listener.get_mut(&self.listener) {
-            *open = open.saturating_sub(1);
-        }
-        self.shared.metrics.open.dec();
-        if let Some(address) = self.address
-            && let Some(open) = state.by_address.get_mut(&address)
-        {
-            *open = open.saturating_sub(1);
-            if *open == 0 {
-                state.by_address.remove(&address);
+        match &self.kind {
+            SlotKind::Counted => state.uncount(&self.listener, self.address),
+            SlotKind::Node => state.uncounted -= 1,
+            SlotKind::Standby(standby) => {
+                state.uncounted -= 1;
+                state.standby.leave(standby.ticket);
+                let reason = standby.refusal.unwrap_or("max.connections");
+                self.shared.metrics.refused(reason);
             }
         }
         drop(state);
-        self.shared.changed.notify_waiters();
+        self.shared.metrics.open.dec();
+        self.shared.notify();
     }
 }
 

@@ -1,12 +1,14 @@
 //! The actor that serves one accepted connection.
 //!
-//! The handshake and [`serve`] run as a single future inside this actor, so a panic in a request
+//! The handshake and [`serve_in_slot`] run as a single future inside this actor, so a panic in a request
 //! handler closes only this connection.
 
 use actix::prelude::*;
 
 use super::panic_watch::PanicWatch;
-use milena_net::{ConnectionContext, ConnectionSlot, LocalBoxFuture, Service, Transport, serve};
+use milena_net::{
+    ConnectionContext, ConnectionSlot, LocalBoxFuture, Service, Transport, serve_in_slot,
+};
 
 /// An accepted connection.
 pub enum Opening {
@@ -25,8 +27,8 @@ impl From<Transport> for Opening {
 /// Runs one connection and stops when it closes.
 pub struct ConnectionActor<S: Service> {
     parts: Option<(Opening, S, ConnectionContext)>,
-    /// Counts against the connection limits until the actor is dropped.
-    _slot: Option<ConnectionSlot>,
+    /// Counts against the connection limits until the connection has closed.
+    slot: Option<ConnectionSlot>,
     _watch: PanicWatch,
 }
 
@@ -41,7 +43,7 @@ impl<S: Service + Unpin> ConnectionActor<S> {
     ) -> ConnectionActor<S> {
         ConnectionActor {
             parts: Some((opening.into(), service, context)),
-            _slot: slot,
+            slot,
             _watch: watch,
         }
     }
@@ -54,13 +56,18 @@ impl<S: Service + Unpin> Actor for ConnectionActor<S> {
         let Some((opening, service, context)) = self.parts.take() else {
             return ctx.stop();
         };
+        let mut slot = self.slot.take();
+        if let Some(slot) = &mut slot {
+            let dismissal = slot.dismissal().into_actor(self);
+            ctx.spawn(dismissal.map(|(), _, ctx| ctx.stop()));
+        }
         let served = async move {
             let transport = match opening {
                 Opening::Open(transport) => Some(transport),
                 Opening::ShakingHands(opening) => opening.await,
             };
             if let Some(transport) = transport {
-                serve(transport, service, context).await;
+                serve_in_slot(transport, service, context, slot).await;
             }
         };
         ctx.spawn(served.into_actor(self).map(|(), _, ctx| ctx.stop()));

@@ -18,6 +18,8 @@ use super::super::limits::ConnectionLimits;
 pub(super) const PROGRESS_BYTES: usize = 16 * 1024;
 /// Under memory pressure, a client must move 1/`PARTS` of the memory it holds between two checks.
 const PARTS: usize = 8;
+/// How often a request checks whether there is room for its response again.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Which deadline was missed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +58,8 @@ pub(super) struct WaitState {
     pub(super) login: bool,
     /// A request is waiting for memory.
     pub(super) room: bool,
+    /// Nothing wakes the connection when that memory is released.
+    pub(super) rechecks: bool,
     /// The memory that is held until the client makes progress.
     pub(super) held_bytes: usize,
     /// Other connections are waiting for that memory.
@@ -228,6 +232,11 @@ impl Deadlines {
         if due <= now {
             return Poll::Ready(kind);
         }
+        let due = if awaited.rechecks {
+            due.min(now + RECHECK_INTERVAL)
+        } else {
+            due
+        };
         let timer = self
             .timer
             .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(due)));

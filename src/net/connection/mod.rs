@@ -11,6 +11,9 @@
 //!   many response bytes are unsent. The memory of a connection is therefore bounded.
 //! - A connection runs for at most one `Turn` before it yields to the others on its thread.
 
+mod admission;
+#[cfg(test)]
+mod admission_tests;
 mod close_reason;
 mod deadlines;
 mod requests;
@@ -24,9 +27,9 @@ use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use bytes::Bytes;
 use tokio::time::Instant;
 
+use self::admission::NextRequest;
 pub use self::close_reason::CloseReason;
 use self::deadlines::{Deadlines, PROGRESS_BYTES, Timeout, WaitState};
 use self::requests::{Options, Requests, SlowRequest, Timer};
@@ -34,6 +37,7 @@ use super::Service;
 use super::credits::{Charge, Credits};
 use super::frame::{Cut, FrameReader, is_tls};
 use super::limits::ConnectionLimits;
+use super::quota::ConnectionSlot;
 use super::shutdown::{Shutdown, Watch};
 use super::transport::Transport;
 use super::turn::Turn;
@@ -64,13 +68,29 @@ pub struct ConnectionContext {
 
 /// Serves a connection until it closes, then logs and returns the reason. Dropping the future
 /// aborts the connection.
-pub async fn serve<S: Service>(
+pub fn serve<S: Service>(
     transport: Transport,
     service: S,
     context: ConnectionContext,
-) -> CloseReason {
-    let peer = transport.peer_address();
+) -> impl Future<Output = CloseReason> {
+    serve_in_slot(transport, service, context, None)
+}
+
+/// Like [`serve`], for a connection that counts against the connection limits.
+pub fn serve_in_slot<S: Service>(
+    transport: Transport,
+    service: S,
+    context: ConnectionContext,
+    slot: Option<ConnectionSlot>,
+) -> impl Future<Output = CloseReason> {
+    // Created outside the future, which would otherwise keep room for the arguments too.
     let mut connection = Connection::new(transport, service, context);
+    connection.slot = slot;
+    async move { serve_until_closed(&mut connection).await }
+}
+
+async fn serve_until_closed<S: Service>(connection: &mut Connection<S>) -> CloseReason {
+    let peer = connection.transport.peer_address();
     let reason = poll_fn(|cx| connection.poll(cx)).await;
     reason.log(peer, &connection.warnings);
     connection.metrics.closed(reason.label());
@@ -96,8 +116,10 @@ struct Connection<S> {
     limits: Arc<ConnectionLimits>,
     shutdown: Watch,
     reader: FrameReader,
-    /// A complete frame that is waiting for earlier requests or for memory, and its charge.
-    next: Option<(Bytes, Charge)>,
+    /// A complete frame that is waiting for earlier requests or for admission.
+    next: Option<NextRequest>,
+    /// Whether the peer is another node.
+    is_node: bool,
     requests: Requests,
     writer: Writer,
     turn: Turn,
@@ -107,6 +129,8 @@ struct Connection<S> {
     ending: Ending,
     metrics: Arc<ConnectionMetrics>,
     warnings: Arc<RateLimitedWarnings>,
+    /// The last field, so that it is released after everything else.
+    slot: Option<ConnectionSlot>,
 }
 
 impl<S: Service> Connection<S> {
@@ -121,6 +145,8 @@ impl<S: Service> Connection<S> {
             limits: context.limits,
             shutdown: context.shutdown.watch(),
             next: None,
+            is_node: false,
+            slot: None,
             requests: Requests::default(),
             writer: Writer::default(),
             waiting: context.waiting.nothing(),
@@ -227,13 +253,16 @@ impl<S: Service> Connection<S> {
                 }
                 return false;
             }
-            let Some((frame, charge)) = self.next.take() else {
+            let Some(next) = self.next.take() else {
                 return false;
             };
+            let working_bytes = next.working_bytes();
+            let (frame, charge) = next.into_parts();
             let options = Options {
                 pipelined: self.service.may_pipeline(&frame),
                 abandonable: self.service.may_abandon(&frame),
                 ends_with_client: self.service.ends_with_client(&frame),
+                working_bytes,
             };
             let timer = self.service.times(&frame).map(|times| Timer {
                 begun: now,
@@ -252,13 +281,15 @@ impl<S: Service> Connection<S> {
 
     /// Whether the next frame is complete and is not blocked by earlier requests, limits or memory.
     fn may_begin(&self) -> bool {
-        let Some((frame, charge)) = &self.next else {
-            return false;
-        };
-        charge.has_room()
-            && self.is_below_write_limit()
-            && (self.requests.is_empty()
-                || self.service.may_pipeline(frame) && self.requests.has_room(&self.limits))
+        self.next.as_ref().is_some_and(|next| {
+            self.is_in_turn(&next.frame) && self.is_below_write_limit() && self.is_admitted(next)
+        })
+    }
+
+    /// Whether the requests in flight on this connection allow a frame to start.
+    fn is_in_turn(&self, frame: &[u8]) -> bool {
+        self.requests.is_empty()
+            || self.service.may_pipeline(frame) && self.requests.has_room(&self.limits)
     }
 
     /// Whether the unsent responses are below the limit.
@@ -277,7 +308,7 @@ impl<S: Service> Connection<S> {
             match self.reader.cut() {
                 Cut::Frame(frame, charge) => {
                     self.deadlines.stop_frame_timeout();
-                    self.next = Some((frame, charge));
+                    self.next = Some(self.examine(frame, charge));
                 }
                 Cut::Incomplete => return,
                 // The stream cannot be parsed any further. Requests in flight still complete.
@@ -287,11 +318,8 @@ impl<S: Service> Connection<S> {
                 }
             }
         }
-        // A large frame was already admitted when its last chunk was read.
-        if let Some((_, charge)) = &mut self.next
-            && !charge.has_room()
-        {
-            let _ = charge.poll_room(cx);
+        if let Err(reason) = self.seek_admission(cx) {
+            self.finish(CloseReason::Refused(reason.to_owned()), now);
         }
     }
 
@@ -380,19 +408,34 @@ impl<S: Service> Connection<S> {
 
     /// Updates the count of held memory, and returns the state that selects the deadlines.
     fn awaited(&mut self) -> WaitState {
-        let held = self.writer.memory_bytes() + self.requests.waiting_bytes();
-        let above = held >= self.limits.pending_write_bytes_max;
-        self.waiting.set(if above { held } else { 0 });
-        let next = self.next.as_ref().map(|(_, charge)| charge);
-        let request = next.or(self.reader.large());
-        let has_room = request.is_none_or(Charge::has_room);
-        let paused = request.filter(|_| self.is_client_awaited(has_room));
+        self.reader.charge_buffer();
+        if !self.is_node {
+            let polls = self.requests.waiting_bytes();
+            let is_large = polls >= self.limits.pending_write_bytes_max;
+            let responses = self.writer.memory_bytes();
+            self.waiting
+                .set(responses, if is_large { polls } else { 0 });
+        }
+        let next = self.next.as_ref();
+        let request = next.map(|next| &next.charge).or(self.reader.large());
+        let is_behind_own_requests = next.is_some_and(|next| !self.is_in_turn(&next.frame));
+        let has_room = is_behind_own_requests || request.is_none_or(Charge::has_room);
+        let is_held_back =
+            !is_behind_own_requests && next.is_some_and(|next| !self.has_response_room(next));
+        let read_ahead = Some(self.reader.read_ahead()).filter(|charge| charge.bytes() > 0);
+        let paused = request.into_iter().chain(read_ahead);
+        let is_awaited = paused.clone().next().is_some() && self.is_client_awaited(has_room);
+        let paused = paused.filter(|_| is_awaited);
+        // Even a request without any bytes may hold the head of the queue.
+        let paused_bytes: usize = paused.clone().map(|charge| charge.needed().max(1)).sum();
+        let is_needed = paused.clone().any(Charge::is_needed);
         WaitState {
             idle: next.is_none() && has_room && self.requests.is_empty() && self.writer.is_empty(),
             login: self.service.awaits_login(),
-            room: !has_room,
-            held_bytes: self.waiting.bytes() + paused.map_or(0, Charge::bytes),
-            is_needed: self.waiting.is_too_much() || paused.is_some_and(Charge::is_needed),
+            room: !has_room || is_held_back,
+            rechecks: is_held_back,
+            held_bytes: self.waiting.bytes() + paused_bytes,
+            is_needed: self.waiting.is_too_much() || is_needed,
         }
     }
 
@@ -430,6 +473,9 @@ impl<S: Service> Connection<S> {
                 }
                 Timeout::Login => CloseReason::NoLogin,
                 Timeout::Write => CloseReason::WriteStalled,
+                Timeout::Room if self.is_on_standby() => {
+                    CloseReason::Refused(admission::NO_SLOT.to_owned())
+                }
                 Timeout::Room => CloseReason::NoRoom,
                 Timeout::Needed => CloseReason::MemoryNeeded(awaited.held_bytes),
                 Timeout::ShutdownGrace => match std::mem::replace(&mut self.ending, Ending::No) {

@@ -36,6 +36,8 @@ pub(super) struct Options {
     pub(super) abandonable: bool,
     /// It may be dropped when the client closes its sending side.
     pub(super) ends_with_client: bool,
+    /// The memory that it uses in addition to its frame.
+    pub(super) working_bytes: usize,
 }
 
 /// One request in flight.
@@ -141,13 +143,13 @@ impl Requests {
         None
     }
 
-    /// The size of the pending long poll, if any. It can wait for minutes, so its charge on the
+    /// The memory of the pending long poll, if any. It can wait for minutes, so its charge on the
     /// request memory budget has been released.
     pub(super) fn waiting_bytes(&self) -> usize {
         let first = self.slots.front();
         first.map_or(0, |slot| {
             if slot.is_pending_long_poll() {
-                slot.bytes
+                slot.bytes + slot.options.working_bytes
             } else {
                 0
             }
@@ -232,6 +234,7 @@ mod tests {
                     pipelined: false,
                     abandonable,
                     ends_with_client: false,
+                    working_bytes: 0,
                 };
                 let charge = Charge::default();
                 requests.begin(cx, response, charge, 1, options, Some(timer));

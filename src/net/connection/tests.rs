@@ -9,13 +9,13 @@ use std::os::unix::fs::FileExt;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, LocalSet};
 
 use super::*;
-use crate::{LocalBoxFuture, Reply};
+use crate::{LocalBoxFuture, Peer, Reply, RequestMemory};
 use milena_wire::protocol::{FileRange, RangeSource, Response, Segment};
 
 /// A service that is controlled by the first letter of each frame: `p` is pipelined, `w` (or `pw`)
@@ -40,6 +40,22 @@ impl Drop for OnDrop {
 impl Service for Script {
     fn may_pipeline(&self, frame: &[u8]) -> bool {
         frame.first() == Some(&b'p')
+    }
+
+    fn peer(&self, frame: &[u8]) -> Peer {
+        match frame {
+            b"node" => Peer::Node,
+            b"stranger" => Peer::UnknownNode,
+            _ => Peer::Client,
+        }
+    }
+
+    /// Each `+` in a frame takes 10,000 bytes, and a `pw drop` request drops its frame.
+    fn memory(&self, frame: &Bytes) -> RequestMemory {
+        RequestMemory {
+            working_bytes: 10_000 * frame.iter().filter(|byte| **byte == b'+').count(),
+            drops_frame: frame.starts_with(b"pw drop"),
+        }
     }
 
     fn may_abandon(&self, frame: &[u8]) -> bool {
@@ -84,6 +100,10 @@ impl Service for Script {
 }
 
 impl Script {
+    pub(super) fn is_waiting(&self, text: &str) -> bool {
+        self.waiting.borrow().contains_key(text)
+    }
+
     pub(super) fn complete(&self, text: &str) {
         let sender = self.waiting.borrow_mut().remove(text).expect("in flight");
         sender.send(()).expect("still in flight");
@@ -132,9 +152,22 @@ pub(super) fn start_with(limits: ConnectionLimits, pipe_bytes: usize) -> Fixture
 }
 
 pub(super) fn start_in(context: ConnectionContext, pipe_bytes: usize) -> Fixture {
+    start_in_slot(context, pipe_bytes, None)
+}
+
+pub(super) fn start_in_slot(
+    context: ConnectionContext,
+    pipe_bytes: usize,
+    slot: Option<ConnectionSlot>,
+) -> Fixture {
     let (client, server) = tokio::io::duplex(pipe_bytes);
     let script = Script::default();
-    let serving = serve(Transport::Pipe(server), script.clone(), context.clone());
+    let serving = serve_in_slot(
+        Transport::Pipe(server),
+        script.clone(),
+        context.clone(),
+        slot,
+    );
     Fixture {
         client,
         script,
@@ -576,7 +609,7 @@ fn a_client_with_unread_responses_is_closed_early_under_memory_pressure() {
             };
             let mut connection = start_with(limits, 100);
             let mut held = connection.context.waiting.nothing();
-            held.set(others);
+            held.set(others, 0);
             for _ in 0..10 {
                 connection.send(&["x-a-text-of-20-bytes"]).await;
             }

@@ -1,0 +1,139 @@
+//! Decides whether a complete request may start as far as other connections are concerned.
+//!
+//! A client's request needs a connection slot, request memory, and room for its response, in this
+//! order. Invariant: the request of another node needs none of them.
+
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+
+use super::Connection;
+use crate::credits::{Charge, FREE_BYTES};
+use crate::quota::ConnectionSlot;
+use crate::{Peer, RequestMemory, Service};
+
+/// Why a connection on standby is closed.
+pub(super) const NO_SLOT: &str = "it exceeds max.connections, max.connections.per.ip or its address's connection_creation_rate quota";
+
+/// A complete request that has not started.
+pub(super) struct NextRequest {
+    pub(super) frame: Bytes,
+    pub(super) charge: Charge,
+    memory: RequestMemory,
+    peer: Peer,
+}
+
+/// A frame that releases its charge when its last slice is dropped.
+struct ChargedFrame {
+    frame: Bytes,
+    _charge: Charge,
+}
+
+impl AsRef<[u8]> for ChargedFrame {
+    fn as_ref(&self) -> &[u8] {
+        &self.frame
+    }
+}
+
+impl NextRequest {
+    pub(super) fn working_bytes(&self) -> usize {
+        self.memory.working_bytes
+    }
+
+    /// Returns the frame, and the charge that lasts until the request completes.
+    pub(super) fn into_parts(mut self) -> (Bytes, Charge) {
+        // A small frame is not worth the allocation.
+        if !self.memory.drops_frame || self.frame.len() <= FREE_BYTES {
+            return (self.frame, self.charge);
+        }
+        let owner = ChargedFrame {
+            _charge: self.charge.split_off(self.frame.len()),
+            frame: self.frame,
+        };
+        (Bytes::from_owner(owner), self.charge)
+    }
+}
+
+impl<S: Service> Connection<S> {
+    /// Determines the sender and the memory of a request that has just been received.
+    pub(super) fn examine(&mut self, frame: Bytes, mut charge: Charge) -> NextRequest {
+        let peer = if self.is_node {
+            Peer::Node
+        } else {
+            self.service.peer(&frame)
+        };
+        if peer == Peer::Node && !self.is_node {
+            self.exempt_from_limits();
+            charge = Charge::default();
+        }
+        let memory = if self.is_node {
+            RequestMemory::default()
+        } else {
+            self.service.memory(&frame)
+        };
+        let credits = self.reader.credits();
+        credits.plan_work(&mut charge, memory.working_bytes);
+        NextRequest {
+            frame,
+            charge,
+            memory,
+            peer,
+        }
+    }
+
+    fn exempt_from_limits(&mut self) {
+        self.is_node = true;
+        self.reader.exempt();
+        self.waiting.set(0, 0);
+        if let Some(slot) = &mut self.slot {
+            slot.admit_node();
+        }
+    }
+
+    /// Requests a slot and memory for the next request. Fails if the connection must close.
+    pub(super) fn seek_admission(&mut self, cx: &mut Context<'_>) -> Result<(), &'static str> {
+        let is_in_turn = self
+            .next
+            .as_ref()
+            .is_some_and(|it| self.is_in_turn(&it.frame));
+        // A request that could not start anyway must not become the head of the queue.
+        let Some(next) = self.next.as_mut().filter(|_| is_in_turn) else {
+            return Ok(());
+        };
+        match self.slot.as_mut().map(|slot| slot.poll_admitted(cx)) {
+            Some(Poll::Ready(false)) => return Err(NO_SLOT),
+            // The node reconnects at once, and is known by then.
+            Some(Poll::Pending) if next.peer == Peer::UnknownNode => return Err(NO_SLOT),
+            Some(Poll::Pending) => return Ok(()),
+            Some(Poll::Ready(true)) | None => {}
+        }
+        if !next.charge.has_room() && self.requests.is_empty() {
+            next.charge.admit_if_free();
+        }
+        if !next.charge.has_room() {
+            let _ = next.charge.poll_room(cx);
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_admitted(&self, next: &NextRequest) -> bool {
+        next.charge.has_room() && !self.is_on_standby() && self.has_response_room(next)
+    }
+
+    pub(super) fn is_on_standby(&self) -> bool {
+        self.slot
+            .as_ref()
+            .is_some_and(ConnectionSlot::is_on_standby)
+    }
+
+    /// Whether all connections together have room for the request to wait or to respond. Pipelined
+    /// requests are writes, whose responses are small.
+    pub(super) fn has_response_room(&self, next: &NextRequest) -> bool {
+        let is_large =
+            next.frame.len() + next.working_bytes() >= self.limits.pending_write_bytes_max;
+        let is_large_poll = is_large && self.service.may_abandon(&next.frame);
+        self.is_node
+            || self.waiting.has_room(is_large_poll)
+            || self.service.may_pipeline(&next.frame)
+    }
+}
