@@ -24,6 +24,25 @@ pub fn is_cached(file: &File, position: u64) -> Option<bool> {
     None
 }
 
+/// Loads a range into the page cache without copying it, and waits until it is there. Returns
+/// `false` if that failed or is unsupported, in which case the caller reads the range.
+pub fn load(file: &File, mut position: u64, length: usize) -> bool {
+    let end = position.saturating_add(length as u64);
+    on_linux!({
+        let Ok(sink) = File::options().write(true).open("/dev/null") else {
+            return false;
+        };
+        while position < end {
+            let left = usize::try_from(end - position).unwrap_or(usize::MAX);
+            if rustix::fs::sendfile(&sink, file, Some(&mut position), left).unwrap_or(0) == 0 {
+                return false;
+            }
+        }
+        true
+    });
+    false
+}
+
 /// Advises the kernel not to read ahead in this file.
 pub fn disable_read_ahead(file: &File) {
     on_linux!({

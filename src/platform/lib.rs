@@ -15,8 +15,9 @@ macro_rules! on_linux {
 }
 
 // The fallbacks ignore some of their arguments.
-#[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables, unused_mut))]
 pub mod file;
+pub mod memory;
 pub mod process;
 #[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
 pub mod socket;

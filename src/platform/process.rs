@@ -24,6 +24,11 @@ pub fn lower_thread_priority() {
     });
 }
 
+/// Returns the soft limit on open files, or `None` if unlimited.
+pub fn open_files_limit() -> Option<u64> {
+    getrlimit(Resource::Nofile).current
+}
+
 /// Raises the soft limit on open files as far as possible, as the JVM does for Kafka. Returns the
 /// resulting limit, or `None` if unlimited.
 pub fn raise_open_files() -> Option<u64> {

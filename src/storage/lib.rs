@@ -44,7 +44,7 @@ pub use log::{
     Verdict,
 };
 #[doc(hidden)]
-pub use log::{Backlog, CacheTrim, SegmentExport, SegmentSummary};
+pub use log::{Backlog, CacheTrim, DeferredRead, SegmentExport, SegmentSummary};
 pub use log_config::LogConfig;
 pub use read_plan::ReadPlan;
 pub use recovery::{ClosedLog, Progress, RecoveryInput, RecoveryReport};

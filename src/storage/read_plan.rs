@@ -208,6 +208,9 @@ impl ReadPlan {
         let Some((file, position)) = &self.range else {
             return Ok(());
         };
+        if file.load(*position, self.length) {
+            return Ok(());
+        }
         let mut chunk = vec![0; WARM_UP_CHUNK.min(self.length)];
         let mut done = 0;
         while done < self.length {

@@ -12,10 +12,22 @@ use super::transactions::Transactions;
 use super::{CleaningError, CleaningStats, OffsetMap, Pace};
 
 /// Reusable buffers for decoding the records of a batch.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct DecodeBuffers {
     pub(crate) scratch: Scratch,
     pub(crate) plain: Vec<u8>,
+    /// The maximum size of a batch after decompression.
+    pub(crate) bytes_max: usize,
+}
+
+impl Default for DecodeBuffers {
+    fn default() -> DecodeBuffers {
+        DecodeBuffers {
+            scratch: Scratch::new(),
+            plain: Vec::new(),
+            bytes_max: BATCH_BYTES_MAX,
+        }
+    }
 }
 
 /// Adds the keys of dirty segments to an [`OffsetMap`], one segment at a time.
@@ -72,9 +84,12 @@ impl OffsetMapBuilder<'_> {
     ) -> Result<bool, CleaningError> {
         let header = &located.header;
         let fault = |fault| record_error(path, located, fault);
-        let DecodeBuffers { scratch, plain } = &mut *self.decode;
-        let mut walk =
-            plain_records(header, bytes, BATCH_BYTES_MAX, scratch, plain).map_err(fault)?;
+        let DecodeBuffers {
+            scratch,
+            plain,
+            bytes_max,
+        } = &mut *self.decode;
+        let mut walk = plain_records(header, bytes, *bytes_max, scratch, plain).map_err(fault)?;
         while let Some((record, _)) = walk.next().map_err(fault)? {
             let offset = header.base_offset + i64::from(record.offset_delta);
             if let Some(key) = record.key
@@ -96,8 +111,12 @@ pub(crate) fn control_type(
     path: &Path,
 ) -> Result<Option<ControlType>, CleaningError> {
     let fault = |fault| record_error(path, located, fault);
-    let DecodeBuffers { scratch, plain } = decode;
-    let walk = plain_records(&located.header, bytes, BATCH_BYTES_MAX, scratch, plain);
+    let DecodeBuffers {
+        scratch,
+        plain,
+        bytes_max,
+    } = decode;
+    let walk = plain_records(&located.header, bytes, *bytes_max, scratch, plain);
     let first = walk.map_err(fault)?.next().map_err(fault)?;
     // An unparsable control record ends no transaction and is retained.
     let unreadable = ControlType::Unknown(-1);

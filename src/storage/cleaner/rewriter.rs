@@ -253,9 +253,12 @@ impl<'a> GroupRewriter<'a> {
         let fault = |fault| record_error(path, located, fault);
         let Buffers { decode, kept, .. } = &mut *self.buffers;
         kept.clear();
-        let DecodeBuffers { scratch, plain } = decode;
-        let mut walk =
-            plain_records(header, bytes, BATCH_BYTES_MAX, scratch, plain).map_err(fault)?;
+        let DecodeBuffers {
+            scratch,
+            plain,
+            bytes_max,
+        } = decode;
+        let mut walk = plain_records(header, bytes, *bytes_max, scratch, plain).map_err(fault)?;
         let horizon_passed = self.rules.horizon_passed(header);
         let mut tombstones = false;
         while let Some((record, place)) = walk.next().map_err(fault)? {

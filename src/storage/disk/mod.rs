@@ -235,6 +235,12 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         true
     }
 
+    /// Loads a range into the page cache without copying it. Returns `false` if the range must be
+    /// read instead.
+    fn load(&self, _position: u64, _length: usize) -> bool {
+        false
+    }
+
     /// Advises the system to drop the flushed pages of a range from the page cache.
     fn evict(&self, _position: u64, _length: u64) {}
 

@@ -292,6 +292,10 @@ impl DiskFile for SystemFile {
         })
     }
 
+    fn load(&self, position: u64, length: usize) -> bool {
+        platform::load(&self.file, position, length)
+    }
+
     fn read_aside(&self, buffer: &mut [u8], position: u64) -> Result<usize, StorageError> {
         platform::disable_read_ahead(&self.file);
         let is_unused = |at| platform::is_cached(&self.file, at) == Some(false);

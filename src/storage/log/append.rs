@@ -324,6 +324,7 @@ impl Log {
                 info.size = size;
                 info.max_timestamp = Some(max_timestamp);
             }
+            view.tail.fresh.note(header.base_offset, position, now);
             view.tail.push(RecentBatch {
                 base_offset: header.base_offset,
                 next_offset: header.next_offset(),

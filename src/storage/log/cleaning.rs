@@ -163,6 +163,13 @@ impl Cleaning {
         self.keeps_for_replicas = true;
     }
 
+    /// Lowers the size to which a batch may be decompressed. A larger one fails the round.
+    #[doc(hidden)]
+    pub fn limit_batches(&mut self, bytes_max: usize) {
+        let decode = &mut self.buffers.decode;
+        decode.bytes_max = decode.bytes_max.min(bytes_max);
+    }
+
     /// Builds the offset map from as much of the dirty range as fits into it.
     ///
     /// # Errors

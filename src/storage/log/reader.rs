@@ -1,7 +1,8 @@
 //! Plans fetches: finds the byte range to return, concurrently with the writer.
 //!
 //! Partitions and request handlers hold clones of [`LogReader`]. Near the log end a plan comes from
-//! memory. Further back it takes a few small reads of the index and of batch headers.
+//! memory. Further back it takes a few small reads of the index and of batch headers, which an
+//! arbiter leaves to a disk thread (`deferred_read`).
 
 use std::sync::Arc;
 
@@ -107,7 +108,7 @@ enum Location {
 
 impl LogReader {
     /// Returns the log's current state, following any moves between directories.
-    fn current(&self) -> &Arc<SharedLog> {
+    pub(super) fn current(&self) -> &Arc<SharedLog> {
         let mut current = &self.shared;
         while let Some(next) = current.successor.get() {
             current = next;
@@ -312,7 +313,7 @@ impl LogReader {
     }
 }
 
-fn empty_plan(view: &View, from: Offset) -> Result<ReadPlan, ReadError> {
+pub(super) fn empty_plan(view: &View, from: Offset) -> Result<ReadPlan, ReadError> {
     let log_start_offset = view.log_start_offset;
     let log_end_offset = view.log_end_offset;
     if from < log_start_offset || from > log_end_offset {
@@ -435,6 +436,17 @@ fn first_of(
         return Ok(Some(first));
     }
     search.batch_reaching(from)
+}
+
+/// Returns the bytes from `from` up to `upper`, if the cached recent batches reach back far enough.
+pub(super) fn bytes_in_tail(view: &View, from: Offset, upper: Offset) -> Option<u64> {
+    let wanted = ReadRequest {
+        from,
+        bytes_max: u64::MAX,
+        upper,
+        min_one_batch: true,
+    };
+    in_tail(view, &wanted).map(|range| range.readable.saturating_sub(range.start))
 }
 
 /// Finds the range among the cached recent batches, if they reach back far enough.

@@ -14,6 +14,7 @@ use milena_wire::model::Offset;
 
 use super::cache_trim::CacheWindow;
 use super::damaged_ranges::Damages;
+use super::deferred_read::FreshRecords;
 
 /// The number of latest batches whose positions are cached.
 const RECENT_BATCHES: usize = 64;
@@ -50,6 +51,7 @@ pub(super) struct Tail {
     pub(super) pending_times: Vec<TimeEntry>,
     /// The position from which data was written since the log was opened.
     pub(super) written_from: u64,
+    pub(super) fresh: FreshRecords,
     /// The end positions of recent reads, where the next ones will probably start. These are hints,
     /// so the batch there is verified before use.
     read_hints: VecDeque<ReadHint>,

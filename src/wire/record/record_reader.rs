@@ -37,6 +37,14 @@ impl Scratch {
         Scratch::default()
     }
 
+    /// Empty buffers that reject a batch whose codec needs a window of more than `bytes_max`.
+    #[doc(hidden)]
+    pub fn with_window_limit(bytes_max: usize) -> Scratch {
+        let mut scratch = Scratch::new();
+        scratch.codecs.window_bytes_max = Some(bytes_max);
+        scratch
+    }
+
     /// Releases buffers that have grown unusually large. Validation calls this itself; other
     /// readers may call it between batches.
     pub fn trim(&mut self) {

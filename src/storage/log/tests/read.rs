@@ -347,3 +347,45 @@ fn plan_in_a_closed_segment_is_complete() {
     let may_grow = |from| behind(&plan(&fixture, from, 1, 11, true)).1;
     assert_eq!([3, 9, 10].map(may_grow), [false, false, true]);
 }
+
+/// Plans a read of 40 batches as an arbiter does, `age_ms` after they were appended.
+fn plan_later(
+    fixture: &Fixture,
+    from: i64,
+    age_ms: i64,
+) -> (ReadPlan, Option<crate::DeferredRead>) {
+    let reader = fixture.log.reader();
+    let now = Timestamp(NOW.0 + age_ms);
+    let planned = reader.plan_or_defer((Offset(from), Offset(40)), 1 << 20, true, now);
+    planned.unwrap()
+}
+
+#[test]
+fn only_fresh_records_and_a_short_end_of_the_log_are_read_without_a_detour() {
+    let mut fixture = Fixture::new(LogConfig::default());
+    for _ in 0..40 {
+        fixture.write(&[&"x".repeat(10_000)]);
+    }
+    for (from, age_ms) in [(0, 0), (38, 60_000), (40, 60_000)] {
+        let (plan, deferred) = plan_later(&fixture, from, age_ms);
+        assert!(deferred.is_none() && plan.is_warm());
+        assert_eq!(offsets(&plan), (from..40).collect::<Vec<_>>());
+    }
+    let (estimate, deferred) = plan_later(&fixture, 0, 60_000);
+    let loaded = deferred.unwrap().run().unwrap().unwrap();
+    assert_eq!(
+        (estimate.length(), estimate.available()),
+        (0, loaded.length())
+    );
+    assert_eq!(offsets(&loaded), (0..40).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_deferred_read_returns_nothing_from_a_log_that_was_truncated_since() {
+    let mut fixture = Fixture::new(small());
+    fill(&mut fixture, 40);
+    let (_, deferred) = plan_later(&fixture, 0, 60_000);
+    fixture.log.truncate_to(Offset(1), NOW).unwrap();
+    fixture.write(&["of another leader"]);
+    assert!(deferred.unwrap().run().unwrap().is_none());
+}

@@ -35,6 +35,8 @@ pub(super) struct CodecScratch {
     /// The current decompressed snappy block.
     block: Vec<u8>,
     zstd: Option<DCtx<'static>>,
+    /// The most memory that a zstd window may fill. `None` is the library's limit.
+    pub(super) window_bytes_max: Option<usize>,
 }
 
 impl CodecScratch {
@@ -84,6 +86,7 @@ impl<'a> Decompressor<'a> {
             Codec::Zstd => Decompressor::Zstd(ZstdReader::new(
                 input,
                 scratch.zstd.get_or_insert_with(DCtx::create),
+                scratch.window_bytes_max.unwrap_or(usize::MAX),
             )),
         })
     }

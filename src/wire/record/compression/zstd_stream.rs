@@ -12,16 +12,25 @@ pub(crate) struct ZstdReader<'a> {
     /// Whether the last step ended a frame.
     between_frames: bool,
     fresh: bool,
+    /// The most memory that the frame's window may fill.
+    window_bytes_max: usize,
+    produced_bytes: usize,
 }
 
 impl<'a> ZstdReader<'a> {
     /// Creates a reader over `input`. The first read resets `context`.
-    pub(super) fn new(input: &'a [u8], context: &'a mut DCtx<'static>) -> Self {
+    pub(super) fn new(
+        input: &'a [u8],
+        context: &'a mut DCtx<'static>,
+        window_bytes_max: usize,
+    ) -> Self {
         ZstdReader {
             input,
             context,
             between_frames: false,
             fresh: true,
+            window_bytes_max,
+            produced_bytes: 0,
         }
     }
 
@@ -46,6 +55,14 @@ impl<'a> ZstdReader<'a> {
             let produced = output.pos();
             self.input = &self.input[consumed..];
             self.between_frames = hint == 0;
+            self.produced_bytes += produced;
+            // The window takes memory only as far as it has been filled.
+            let max = self.window_bytes_max;
+            if self.produced_bytes > max && self.context.sizeof() > max {
+                return Err(format!(
+                    "its window needs more than {max} bytes of the broker's memory; lower the compression level or the batch size"
+                ));
+            }
             if produced > 0 {
                 return Ok(produced);
             }

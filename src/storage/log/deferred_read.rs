@@ -1,0 +1,152 @@
+//! Decides which reads an arbiter may do itself, and defers the others to a thread that may wait.
+//!
+//! Asking the kernel whether a range is cached makes the asking thread read ahead, so age decides:
+//! records that were appended within the last moments count as cached. Invariant: a deferred read
+//! returns nothing from a log that was truncated after the read was deferred.
+
+use milena_wire::model::{Offset, Timestamp};
+
+use super::reader::{LogReader, ReadError, WARM_BYTES, bytes_in_tail, empty_plan};
+use crate::read_plan::ReadPlan;
+
+/// How long appended records count as cached, in milliseconds.
+const FRESH_MS: i64 = 250;
+/// The largest older range at the end of a log for which the kernel is asked. It spares consumers
+/// that poll rarely a detour for each of their partitions.
+const PROBED_BYTES_MAX: u64 = 128 << 10;
+
+/// The start of the last two periods of appends to the active segment. A period covers half of
+/// [`FRESH_MS`] or of [`WARM_BYTES`].
+#[derive(Debug, Default)]
+pub(super) struct FreshRecords([Option<Period>; 2]);
+
+#[derive(Debug, Clone, Copy)]
+struct Period {
+    offset: Offset,
+    position: u64,
+    begun: Timestamp,
+}
+
+impl Period {
+    fn age_ms(&self, now: Timestamp) -> i64 {
+        now.0.saturating_sub(self.begun.0).saturating_abs()
+    }
+}
+
+impl FreshRecords {
+    /// Records the append of a batch.
+    pub(super) fn note(&mut self, offset: Offset, position: u64, now: Timestamp) {
+        let [_, latest] = self.0;
+        let is_current = |period: Period| {
+            period.age_ms(now) < FRESH_MS / 2 && position < period.position + WARM_BYTES / 2
+        };
+        if !latest.is_some_and(is_current) {
+            let period = Period {
+                offset,
+                position,
+                begun: now,
+            };
+            self.0 = [latest, Some(period)];
+        }
+    }
+
+    fn contain(&self, offset: Offset, now: Timestamp) -> bool {
+        let mut periods = self.0.iter().flatten();
+        periods.any(|period| offset >= period.offset && period.age_ms(now) <= FRESH_MS)
+    }
+}
+
+/// A read that may have to wait for the device.
+#[derive(Debug, Clone)]
+#[doc(hidden)]
+pub struct DeferredRead {
+    reader: LogReader,
+    from: Offset,
+    bytes_max: usize,
+    bound: Offset,
+    min_one_batch: bool,
+    /// The log's count of truncations and compaction swaps when the read was deferred.
+    generation: u32,
+}
+
+impl LogReader {
+    /// Like [`LogReader::plan`], but never waits for the device. If the records may not be in
+    /// memory, the plan is empty apart from an estimate of the available bytes, and the caller must
+    /// run the deferred read.
+    ///
+    /// # Errors
+    /// As [`LogReader::plan`].
+    #[doc(hidden)]
+    pub fn plan_or_defer(
+        &self,
+        (from, bound): (Offset, Offset),
+        bytes_max: usize,
+        min_one_batch: bool,
+        now: Timestamp,
+    ) -> Result<(ReadPlan, Option<DeferredRead>), ReadError> {
+        let shared = self.current();
+        let plan = |warm| {
+            let plan = self.plan(from, bytes_max, bound, min_one_batch)?;
+            Ok::<_, ReadError>(ReadPlan { warm, ..plan })
+        };
+        let view = shared.view();
+        let mut estimate = empty_plan(&view, from)?;
+        let upper = bound.min(view.log_end_offset);
+        if from >= upper {
+            return Ok((estimate, None));
+        }
+        if view.tail.fresh.contain(from, now) || !shared.disk.waits() {
+            drop(view);
+            return Ok((plan(true)?, None));
+        }
+        let in_tail = bytes_in_tail(&view, from, upper);
+        let generation = view.inspection_generation;
+        drop(view);
+        if in_tail.is_some_and(|bytes| bytes <= PROBED_BYTES_MAX) && shared.handles.count() > 0 {
+            let plan = plan(false)?;
+            if plan.is_in_memory() {
+                return Ok((ReadPlan { warm: true, ..plan }, None));
+            }
+        }
+        let known = in_tail.and_then(|bytes| usize::try_from(bytes).ok());
+        estimate.available = known.unwrap_or(usize::MAX).min(bytes_max).max(1);
+        estimate.complete = known.is_none();
+        let deferred = DeferredRead {
+            reader: self.pinned(),
+            from,
+            bytes_max,
+            bound: upper,
+            min_one_batch,
+            generation,
+        };
+        Ok((estimate, Some(deferred)))
+    }
+}
+
+impl DeferredRead {
+    /// Returns the log and the first offset of the read.
+    pub fn source(&self) -> (&LogReader, Offset) {
+        (&self.reader, self.from)
+    }
+
+    /// Plans the read and loads its range into the page cache. Blocks. Returns `None` if the log
+    /// has changed, so that the partition must be asked again.
+    ///
+    /// # Errors
+    /// If the next batch is damaged, or a file cannot be read.
+    pub fn run(&self) -> Result<Option<ReadPlan>, ReadError> {
+        let reader = &self.reader;
+        let planned = reader.plan(self.from, self.bytes_max, self.bound, self.min_one_batch);
+        let loaded = planned.and_then(|plan| {
+            plan.warm_up()?;
+            Ok(ReadPlan { warm: true, ..plan })
+        });
+        let has_changed =
+            reader.has_moved() || reader.shared.view().inspection_generation != self.generation;
+        match loaded {
+            Err(ReadError::OffsetOutOfRange { .. }) => Ok(None),
+            _ if has_changed => Ok(None),
+            loaded => loaded.map(Some),
+        }
+    }
+}
