@@ -171,7 +171,7 @@ pub fn group_code(error: &GroupError) -> ErrorCode {
         GroupError::FencedInstanceId => ErrorCode::FencedInstanceId,
         GroupError::UnreleasedInstanceId => ErrorCode::UnreleasedInstanceId,
         GroupError::GroupMaxSizeReached => ErrorCode::GroupMaxSizeReached,
-        GroupError::TooManyGroups => ErrorCode::PolicyViolation,
+        GroupError::TooManyGroups | GroupError::OutOfMemory => ErrorCode::PolicyViolation,
         GroupError::GroupIdNotFound(_) => ErrorCode::GroupIdNotFound,
         GroupError::NonEmptyGroup => ErrorCode::NonEmptyGroup,
         GroupError::InvalidGroupId => ErrorCode::InvalidGroupId,

@@ -408,6 +408,9 @@ pub enum GroupError {
     /// POLICY_VIOLATION.
     #[error("the broker has reached its limit of groups (milena.groups.max)")]
     TooManyGroups,
+    /// POLICY_VIOLATION. A retriable error would have the assignment computed again and again.
+    #[error("the groups on this broker have used up their memory (milena.group.state.bytes.max)")]
+    OutOfMemory,
     /// GROUP_ID_NOT_FOUND.
     #[error("{0}")]
     GroupIdNotFound(String),

@@ -30,6 +30,16 @@ pub(super) trait Membership {
     /// Whether any member subscribes to the topic, which protects its committed offsets.
     fn is_subscribed_to(&self, topic: &str) -> bool;
 
+    /// Returns the approximate memory of the state that no record contains.
+    fn unstored_bytes(&self) -> usize {
+        0
+    }
+
+    /// Returns the part of [`Membership::unstored_bytes`] that belongs to one member.
+    fn unstored_bytes_of(&self, _member: &str) -> usize {
+        0
+    }
+
     /// Returns the group's ListGroups entry.
     fn summary(&self) -> Summary;
 

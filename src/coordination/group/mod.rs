@@ -8,6 +8,7 @@ pub mod classic;
 pub mod consumer;
 mod decisions;
 mod epochs;
+mod footprint;
 mod history;
 mod kind;
 mod membership;
@@ -30,6 +31,7 @@ use milena_wire::protocol::consumer_offsets::{GroupRecord, Record};
 use classic::ClassicGroup;
 use consumer::ConsumerGroup;
 use decisions::{Decision, MemberLabel};
+use footprint::Footprint;
 use kind::{Kind, Kinds, Membership};
 use migration::Migration;
 use offsets::CommittedOffsets;
@@ -51,6 +53,7 @@ pub struct Group {
     kinds: Kinds,
     migration: Migration,
     offsets: CommittedOffsets,
+    footprint: Footprint,
     /// Deletions that span several steps.
     removals: Removals,
     /// The history for `milena why group`. Soft state, like `loaded`.
@@ -68,6 +71,7 @@ impl Group {
             kinds: Kinds::default(),
             migration: Migration::default(),
             offsets: CommittedOffsets::default(),
+            footprint: Footprint::default(),
             removals: Removals::default(),
             decisions: Recent::default(),
             loaded: None,
@@ -230,6 +234,7 @@ impl Group {
 
     /// Applies a record to the hard state. The record must belong to this group.
     pub fn replay(&mut self, record: &GroupRecord) {
+        self.footprint.replay(record);
         let id = &self.id;
         let is_tombstone = record.is_tombstone();
         match record {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::Ticket;
+use crate::group::footprint::classic_member_bytes;
 use crate::messages::Client;
 
 /// A member of a classic group.
@@ -41,6 +42,12 @@ impl Member {
             .iter()
             .find(|(name, _)| **name == *protocol)
             .map(|(_, metadata)| metadata)
+    }
+
+    /// Returns the approximate memory of the member, apart from its assignment.
+    pub(super) fn bytes(&self) -> usize {
+        let names = [&self.client.id].into_iter().chain(&self.instance_id);
+        classic_member_bytes(names, &self.protocols)
     }
 
     /// Whether the member has a parked request and therefore need not send heartbeats.

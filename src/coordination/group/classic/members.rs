@@ -1,7 +1,7 @@
 //! The member set of a classic group, with derived indexes and counts.
 //!
-//! Invariant: `statics`, `supported` and `joining` equal what a scan of all members would compute;
-//! they exist so that a join needs no scan. `leader` is a member or `None`.
+//! Invariant: `statics`, `supported`, `joining` and `bytes` equal what a scan of all members would
+//! compute; they exist so that a join needs no scan. `leader` is a member or `None`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +22,8 @@ pub(super) struct Members {
     supported: BTreeMap<Arc<str>, usize>,
     /// The number of members with a parked join.
     joining: usize,
+    /// The approximate memory of all members.
+    bytes: usize,
     leader: Option<Arc<str>>,
 }
 
@@ -32,6 +34,10 @@ impl Members {
 
     pub(super) fn is_empty(&self) -> bool {
         self.by_id.is_empty()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// Returns the number of members with a parked join.
@@ -89,6 +95,7 @@ impl Members {
         }
         self.leader.get_or_insert_with(|| member.id.clone());
         self.count(&member.protocols);
+        self.bytes += member.bytes();
         self.joining += usize::from(member.join.is_some());
         self.by_id.insert(member.id.clone(), member);
     }
@@ -97,6 +104,7 @@ impl Members {
     pub(super) fn remove(&mut self, member_id: &str) -> Option<Member> {
         let member = self.by_id.remove(member_id)?;
         self.uncount(&member.protocols);
+        self.bytes -= member.bytes();
         self.joining -= usize::from(member.join.is_some());
         if let Some(instance_id) = &member.instance_id
             && self.of_instance(instance_id) == Some(&member.id)
@@ -124,7 +132,9 @@ impl Members {
         if let Some(member) = self.by_id.get_mut(member_id) {
             member.rebalance_timeout_ms = rebalance_timeout_ms;
             member.session_timeout_ms = session_timeout_ms;
+            self.bytes -= member.bytes();
             let before = std::mem::replace(&mut member.protocols, protocols);
+            self.bytes += member.bytes();
             self.uncount(&before);
         }
     }

@@ -26,6 +26,14 @@ impl Membership for ClassicGroup {
         ClassicGroup::is_subscribed_to(self, topic)
     }
 
+    fn unstored_bytes(&self) -> usize {
+        self.members.bytes() + self.pending.len() * self.pending_id_bytes_max
+    }
+
+    fn unstored_bytes_of(&self, member: &str) -> usize {
+        self.members.get(member).map_or(0, super::Member::bytes)
+    }
+
     fn summary(&self) -> Summary {
         ClassicGroup::summary(self)
     }

@@ -68,6 +68,8 @@ pub struct ClassicGroup {
     members: Members,
     /// Member ids returned with MEMBER_ID_REQUIRED that have not joined yet (KIP-394).
     pending: BTreeSet<Arc<str>>,
+    /// The memory of the largest of them so far.
+    pending_id_bytes_max: usize,
     /// Members of this generation that have not sent SyncGroup yet.
     pending_sync: BTreeSet<Arc<str>>,
     initial: Option<InitialRebalance>,
@@ -145,6 +147,7 @@ impl ClassicGroup {
             subscribed_topics: None,
             members: Members::default(),
             pending: BTreeSet::new(),
+            pending_id_bytes_max: 0,
             pending_sync: BTreeSet::new(),
             initial: None,
             deadlines: Timers::default(),

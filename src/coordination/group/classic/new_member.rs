@@ -13,6 +13,7 @@ use super::member::{Member, duration};
 use super::{ClassicGroup, Deadline, State, reject_join};
 use crate::config::GroupConfig;
 use crate::group::decisions::Decision;
+use crate::group::footprint::RECORD_BYTES;
 use crate::messages::{GroupError, Join};
 use crate::{Now, Step, Ticket};
 use milena_wire::model::Uuid;
@@ -88,6 +89,8 @@ impl ClassicGroup {
             return;
         }
         self.pending.insert(member_id.clone());
+        let bytes = RECORD_BYTES + member_id.len();
+        self.pending_id_bytes_max = self.pending_id_bytes_max.max(bytes);
         self.deadlines.set(
             Deadline::Session(member_id.clone()),
             now.moment + duration(join.session_timeout_ms),

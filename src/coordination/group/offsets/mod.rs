@@ -18,11 +18,11 @@ use crate::messages::GroupError;
 use milena_wire::model::{Offset, ProducerId, Timestamp};
 use milena_wire::protocol::consumer_offsets::{OffsetValue, Record};
 
-use pending::PendingOffsets;
+use pending::{PendingOffsets, pending_bytes};
 pub use removal::{BatchSpace, Expiry, RECORD_OVERHEAD, Removal};
 #[cfg(test)]
 pub(super) use table::PACKED_BYTES;
-use table::TopicOffsets;
+use table::{TOPIC_BYTES, TopicOffsets, offset_bytes};
 
 /// The records to append, and one result per requested partition, in request order.
 pub type Planned = (Vec<Record>, Vec<Result<(), GroupError>>);
@@ -33,6 +33,8 @@ pub type Planned = (Vec<Record>, Vec<Result<(), GroupError>>);
 pub struct CommittedOffsets {
     topics: BTreeMap<Arc<str>, TopicOffsets>,
     count: usize,
+    /// The approximate memory of `topics`.
+    bytes: usize,
     /// Offsets of open transactions.
     pending: PendingOffsets,
 }
@@ -41,6 +43,29 @@ impl CommittedOffsets {
     /// Returns the number of committed offsets.
     pub fn len(&self) -> usize {
         self.count
+    }
+
+    /// Returns the approximate memory of the committed and the pending offsets.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes + self.pending.bytes()
+    }
+
+    /// Returns how much storing an offset adds to [`CommittedOffsets::bytes`]. Only the offset that
+    /// `starts_topic` in a request pays for a new topic.
+    pub(super) fn growth(
+        &self,
+        (topic, partition): (&str, i32),
+        value: &OffsetValue,
+        starts_topic: bool,
+        is_pending: bool,
+    ) -> usize {
+        let bytes = offset_bytes(&value.metadata);
+        let growth = match self.topics.get(topic) {
+            Some(offsets) => bytes.saturating_sub(offsets.bytes_of(partition)),
+            None if starts_topic => bytes + TOPIC_BYTES + topic.len(),
+            None => bytes,
+        };
+        growth + usize::from(is_pending) * pending_bytes(value)
     }
 
     /// Whether there are neither committed nor pending offsets.
@@ -116,19 +141,26 @@ impl CommittedOffsets {
         // Two lookups avoid cloning the `Arc` when the topic already has an entry.
         let known = match self.topics.get_mut(topic) {
             Some(offsets) => offsets,
-            None => self.topics.entry(Arc::clone(topic)).or_default(),
+            None => {
+                self.bytes += TOPIC_BYTES + topic.len();
+                self.topics.entry(Arc::clone(topic)).or_default()
+            }
         };
-        if known.put(partition, value) {
-            self.count += 1;
+        self.bytes += offset_bytes(&value.metadata);
+        match known.put(partition, value) {
+            Some(replaced) => self.bytes -= replaced,
+            None => self.count += 1,
         }
     }
 
     fn remove(&mut self, topic: &Arc<str>, partition: i32) {
         if let Some(offsets) = self.topics.get_mut(topic) {
-            if offsets.remove(partition) {
+            if let Some(bytes) = offsets.remove(partition) {
+                self.bytes -= bytes;
                 self.count -= 1;
             }
             if offsets.is_empty() {
+                self.bytes -= TOPIC_BYTES + topic.len();
                 self.topics.remove(topic);
             }
         }

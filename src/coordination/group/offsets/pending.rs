@@ -12,7 +12,16 @@ use milena_wire::protocol::consumer_offsets::OffsetValue;
 
 /// Offsets by producer, topic and partition.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct PendingOffsets(BTreeMap<ProducerId, BTreeMap<Arc<str>, BTreeMap<i32, Pending>>>);
+pub(super) struct PendingOffsets {
+    by_producer: BTreeMap<ProducerId, BTreeMap<Arc<str>, BTreeMap<i32, Pending>>>,
+    /// The approximate memory of all of them.
+    bytes: usize,
+}
+
+/// Returns the approximate memory of a pending offset.
+pub(super) fn pending_bytes(value: &OffsetValue) -> usize {
+    256 + value.metadata.len()
+}
 
 #[derive(Debug, Clone, PartialEq)]
 struct Pending {
@@ -34,31 +43,40 @@ pub(super) struct Ended {
 
 impl PendingOffsets {
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_producer.is_empty()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     pub(super) fn has_topic(&self, topic: &str) -> bool {
-        self.0.values().any(|topics| topics.contains_key(topic))
+        self.by_producer
+            .values()
+            .any(|topics| topics.contains_key(topic))
     }
 
     pub(super) fn has(&self, topic: &str, partition: i32) -> bool {
-        self.0
+        self.by_producer
             .values()
             .filter_map(|topics| topics.get(topic))
             .any(|partitions| partitions.contains_key(&partition))
     }
 
     pub(super) fn producers(&self) -> impl Iterator<Item = ProducerId> {
-        self.0.keys().copied()
+        self.by_producer.keys().copied()
     }
 
     /// Iterates over all pending offsets. A partition appears once per transaction.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, i32, &OffsetValue)> {
-        self.0.values().flatten().flat_map(|(topic, partitions)| {
-            partitions
-                .iter()
-                .map(move |(partition, pending)| (topic, *partition, &pending.value))
-        })
+        self.by_producer
+            .values()
+            .flatten()
+            .flat_map(|(topic, partitions)| {
+                partitions
+                    .iter()
+                    .map(move |(partition, pending)| (topic, *partition, &pending.value))
+            })
     }
 
     pub(super) fn put(
@@ -68,20 +86,23 @@ impl PendingOffsets {
         (topic, partition): (&Arc<str>, i32),
         value: &OffsetValue,
     ) {
-        let topics = self.0.entry(producer).or_default();
+        let topics = self.by_producer.entry(producer).or_default();
         let partitions = topics.entry(Arc::clone(topic)).or_default();
         let pending = Pending {
             value: value.clone(),
             at,
             is_overtaken: false,
         };
-        partitions.insert(partition, pending);
+        self.bytes += pending_bytes(value);
+        if let Some(replaced) = partitions.insert(partition, pending) {
+            self.bytes -= pending_bytes(&replaced.value);
+        }
     }
 
     /// Marks the partition's pending offsets before log offset `at` as superseded, or all of them
     /// if `at` is `None`.
     pub(super) fn overtake(&mut self, topic: &str, partition: i32, at: Option<Offset>) {
-        for topics in self.0.values_mut() {
+        for topics in self.by_producer.values_mut() {
             let pending = topics.get_mut(topic).and_then(|it| it.get_mut(&partition));
             if let Some(pending) = pending {
                 pending.is_overtaken |= at.is_none_or(|at| pending.at < at);
@@ -97,7 +118,7 @@ impl PendingOffsets {
     /// Removes and returns the producer's offsets that precede its marker.
     pub(super) fn end(&mut self, producer: ProducerId, marker: Offset) -> Vec<Ended> {
         let mut ended = Vec::new();
-        let Some(topics) = self.0.get_mut(&producer) else {
+        let Some(topics) = self.by_producer.get_mut(&producer) else {
             return ended;
         };
         for (topic, partitions) in &mut *topics {
@@ -120,12 +141,13 @@ impl PendingOffsets {
     }
 
     fn retain(&mut self, stays: impl Fn(&str, i32, &Pending) -> bool) {
-        self.0.retain(|_, topics| {
+        self.by_producer.retain(|_, topics| {
             topics.retain(|topic, partitions| {
                 partitions.retain(|partition, pending| stays(topic, *partition, pending));
                 !partitions.is_empty()
             });
             !topics.is_empty()
         });
+        self.bytes = self.iter().map(|(_, _, value)| pending_bytes(value)).sum();
     }
 }

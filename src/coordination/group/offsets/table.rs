@@ -37,13 +37,35 @@ struct Rare {
 #[cfg(test)]
 pub(in super::super) const PACKED_BYTES: usize = size_of::<Packed>();
 
+/// The memory of a topic's first offset, without the topic's name.
+pub(super) const TOPIC_BYTES: usize = 512;
+
+/// Returns the approximate memory of an offset with this metadata.
+pub(super) fn offset_bytes(metadata: &str) -> usize {
+    match metadata.len() {
+        0 => 64,
+        length => 160 + length,
+    }
+}
+
+impl Packed {
+    fn bytes(&self) -> usize {
+        offset_bytes(self.rare.as_ref().map_or("", |rare| &rare.metadata))
+    }
+}
+
 impl TopicOffsets {
+    /// Returns the memory of a partition's offset, or 0 if it has none.
+    pub(super) fn bytes_of(&self, partition: i32) -> usize {
+        self.partitions.get(&partition).map_or(0, Packed::bytes)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.partitions.is_empty()
     }
 
-    /// Stores an offset. Returns `true` if the partition had none.
-    pub(super) fn put(&mut self, partition: i32, value: &OffsetValue) -> bool {
+    /// Stores an offset. Returns the memory of the one that it replaces.
+    pub(super) fn put(&mut self, partition: i32, value: &OffsetValue) -> Option<usize> {
         // A recreated topic has a new id. Adopt it if no other offset refers to the old one.
         let alone = match self.partitions.len() {
             0 => true,
@@ -54,12 +76,14 @@ impl TopicOffsets {
             self.id = value.topic_id;
         }
         let packed = self.pack(value);
-        self.partitions.insert(partition, packed).is_none()
+        self.partitions
+            .insert(partition, packed)
+            .map(|it| it.bytes())
     }
 
-    /// Removes an offset. Returns `true` if there was one.
-    pub(super) fn remove(&mut self, partition: i32) -> bool {
-        self.partitions.remove(&partition).is_some()
+    /// Removes an offset. Returns its memory if there was one.
+    pub(super) fn remove(&mut self, partition: i32) -> Option<usize> {
+        self.partitions.remove(&partition).map(|it| it.bytes())
     }
 
     pub(super) fn get(&self, partition: i32) -> Option<OffsetValue> {

@@ -9,6 +9,7 @@ use super::{Deadline, StreamsGroup, label};
 use crate::config::GroupConfig;
 use crate::group::decisions::{Decision, MemberList, TimeoutKind};
 use crate::group::epochs::{Committer, LEAVING_STATIC, check_commit_epoch};
+use crate::group::footprint::ENTRY_BYTES;
 use crate::group::history::CurrentStatus;
 use crate::group::kind::Membership;
 use crate::messages::{CommitOffsets, GroupError, Summary};
@@ -34,6 +35,18 @@ impl Membership for StreamsGroup {
 
     fn is_subscribed_to(&self, topic: &str) -> bool {
         !self.is_empty() && self.inputs().any(|(input, _)| input == topic)
+    }
+
+    fn unstored_bytes(&self) -> usize {
+        let members = self.soft.task_offsets.values();
+        let members = members.chain(self.soft.task_end_offsets.values());
+        members.map(|offsets| offsets.len() * 2 * ENTRY_BYTES).sum()
+    }
+
+    fn unstored_bytes_of(&self, member: &str) -> usize {
+        let reports = [&self.soft.task_offsets, &self.soft.task_end_offsets];
+        let reports = reports.into_iter().filter_map(|it| it.get(member));
+        reports.map(|offsets| offsets.len() * 2 * ENTRY_BYTES).sum()
     }
 
     fn summary(&self) -> Summary {

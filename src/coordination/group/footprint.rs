@@ -1,0 +1,275 @@
+//! Estimates the memory of a group, so that a broker can limit what all of its groups hold.
+//!
+//! Stored state is counted per record key as it is replayed. Each type of group adds the state that
+//! it has not stored. Invariant: no estimate walks the state of the whole group.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::Group;
+use super::kind::Membership;
+use crate::GroupStep;
+use crate::messages::Request;
+use milena_wire::protocol::consumer_offsets::share::{ShareRecord, StateTopics};
+use milena_wire::protocol::consumer_offsets::streams::{self, Entry, Pairs, Subtopology};
+use milena_wire::protocol::consumer_offsets::{
+    Assignment, ClassicMemberValue, GroupRecord, MemberValue, Record,
+};
+
+/// A group without members, including its actor.
+const GROUP_BYTES: usize = 2048;
+/// A member, or any other record, without its strings and lists.
+pub(super) const RECORD_BYTES: usize = 320;
+/// An entry of a tree, or the allocation of a string.
+pub(super) const ENTRY_BYTES: usize = 72;
+
+/// The type of a record, and the member id or regular expression in its key.
+type Key = (u8, Option<Arc<str>>);
+
+/// The size of a group's live records, apart from committed offsets.
+#[derive(Debug, Default)]
+pub(super) struct Footprint {
+    by_key: BTreeMap<Key, usize>,
+    bytes: usize,
+}
+
+impl Footprint {
+    pub(super) fn replay(&mut self, record: &GroupRecord) {
+        let Some((key, bytes)) = measure(record) else {
+            return;
+        };
+        let replaced = match bytes {
+            0 => self.by_key.remove(&key),
+            _ => self.by_key.insert(key, bytes),
+        };
+        self.bytes = self.bytes + bytes - replaced.unwrap_or(0);
+    }
+}
+
+impl Group {
+    /// Returns the approximate memory of the group.
+    pub fn memory_bytes(&self) -> usize {
+        let unstored: usize = self.kinds.all().map(Membership::unstored_bytes).sum();
+        GROUP_BYTES + self.id.len() + self.footprint.bytes + self.offsets.bytes() + unstored
+    }
+
+    /// Returns how much a request can add to the state that is not stored.
+    pub fn growth_by_request(&self, request: &Request) -> usize {
+        let current = self.kinds.current();
+        let (member, bytes) = match request {
+            Request::Join(join) => {
+                let names = [&join.client.id].into_iter().chain(&join.instance_id);
+                (
+                    &join.member_id,
+                    classic_member_bytes(names, &join.protocols),
+                )
+            }
+            Request::StreamsHeartbeat(heartbeat) => {
+                let offsets = heartbeat.task_offsets.iter();
+                let offsets = offsets.chain(&heartbeat.task_end_offsets);
+                let count: usize = offsets.map(BTreeMap::len).sum();
+                (&heartbeat.member_id, count * 2 * ENTRY_BYTES)
+            }
+            _ => return 0,
+        };
+        bytes.saturating_sub(current.map_or(0, |kind| kind.unstored_bytes_of(member)))
+    }
+
+    /// Returns how much the records of a step add to the memory of the group.
+    pub fn growth_by_step(&self, step: &GroupStep) -> usize {
+        let mut added = 0;
+        let mut removed = 0;
+        let mut last_topic = None;
+        for record in &step.records {
+            if let Some((key, bytes)) = measure(record) {
+                added += bytes;
+                removed += self.footprint.by_key.get(&key).copied().unwrap_or(0);
+            } else if let GroupRecord::Base(Record::Offset {
+                topic,
+                partition,
+                value: Some(value),
+                ..
+            }) = record
+            {
+                let starts_topic = last_topic.replace(topic) != Some(topic);
+                let is_pending = step.transaction.is_some();
+                let key = (&**topic, *partition);
+                added += self.offsets.growth(key, value, starts_topic, is_pending);
+            }
+        }
+        added.saturating_sub(removed)
+    }
+}
+
+/// Returns the size of a classic member with this client id and instance id, which its member id
+/// repeats.
+pub(super) fn classic_member_bytes<'a>(
+    names: impl Iterator<Item = &'a Arc<str>>,
+    protocols: &[(Arc<str>, bytes::Bytes)],
+) -> usize {
+    RECORD_BYTES + 2 * texts(names) + protocols_bytes(protocols)
+}
+
+fn protocols_bytes(protocols: &[(Arc<str>, bytes::Bytes)]) -> usize {
+    let metadata = protocols.iter().map(|(_, metadata)| metadata.len());
+    texts(protocols.iter().map(|(name, _)| name)) + metadata.sum::<usize>()
+}
+
+/// Returns the key of a record and the size of its value, which is 0 for a tombstone. Returns
+/// `None` for a committed offset.
+fn measure(record: &GroupRecord) -> Option<(Key, usize)> {
+    let (kind, second, bytes) = match record {
+        GroupRecord::Base(record) => measure_base(record)?,
+        GroupRecord::Share(record) => measure_share(record),
+        GroupRecord::Streams(record) => measure_streams(&record.entry),
+    };
+    let bytes = bytes.map_or(0, |bytes| RECORD_BYTES + texts(second) + bytes);
+    Some(((kind, second.cloned()), bytes))
+}
+
+/// The parts of a [`Key`], and the size of the value if there is one.
+type Measured<'a> = (u8, Option<&'a Arc<str>>, Option<usize>);
+
+fn measure_base(record: &Record) -> Option<Measured<'_>> {
+    Some(match record {
+        Record::ClassicGroup { value, .. } => {
+            let members = value.as_ref().map(|it| it.members.iter());
+            (0, None, members.map(|it| it.map(stored_member).sum()))
+        }
+        Record::Member { member, value, .. } => (1, Some(member), value.as_ref().map(consumer)),
+        Record::TargetMember { member, value, .. } => {
+            (2, Some(member), value.as_ref().map(assignment))
+        }
+        Record::CurrentMember { member, value, .. } => {
+            let parts = value
+                .as_ref()
+                .map(|it| [&it.assigned, &it.pending_revocation]);
+            // Each partition also has an epoch, and an entry in the index of owners.
+            (
+                3,
+                Some(member),
+                parts.map(|it| 4 * (assignment(it[0]) + assignment(it[1]))),
+            )
+        }
+        Record::RegularExpression {
+            expression, value, ..
+        } => (
+            4,
+            Some(expression),
+            value.as_ref().map(|it| texts(&it.topics)),
+        ),
+        Record::Offset { .. } | Record::ConsumerGroup { .. } | Record::TargetEpoch { .. } => {
+            return None;
+        }
+    })
+}
+
+fn measure_share(record: &ShareRecord) -> Measured<'_> {
+    match record {
+        ShareRecord::Member { member, value, .. } => {
+            let bytes = value.as_ref().map(|it| {
+                texts(it.subscribed_topics.iter().chain(&it.rack_id)) + it.client_id.len()
+            });
+            (10, Some(member), bytes)
+        }
+        ShareRecord::TargetMember { member, value, .. } => {
+            (11, Some(member), value.as_ref().map(assignment))
+        }
+        ShareRecord::CurrentMember { member, value, .. } => (
+            12,
+            Some(member),
+            value.as_ref().map(|it| assignment(&it.assigned)),
+        ),
+        ShareRecord::StatePartitions { value, .. } => {
+            let bytes = |it: &StateTopics| -> usize {
+                let topics = it.values();
+                topics
+                    .map(|it| RECORD_BYTES + 8 * it.partitions.len())
+                    .sum()
+            };
+            let value = value.as_ref();
+            (
+                13,
+                None,
+                value.map(|it| bytes(&it.initializing) + bytes(&it.initialized)),
+            )
+        }
+        ShareRecord::Group { .. } | ShareRecord::TargetEpoch { .. } => (14, None, None),
+    }
+}
+
+fn measure_streams(entry: &Entry) -> Measured<'_> {
+    match entry {
+        Entry::Member(id, value) => (20, Some(id), value.as_deref().map(streams_member)),
+        Entry::TargetMember(id, tasks) => (
+            21,
+            Some(id),
+            tasks.as_ref().map(|it| it.len() * ENTRY_BYTES),
+        ),
+        Entry::CurrentMember(id, value) => {
+            let tasks = value.as_ref();
+            let tasks = tasks.map(|it| it.assigned.len() + it.pending_revocation.len());
+            (22, Some(id), tasks.map(|count| count * ENTRY_BYTES))
+        }
+        Entry::Topology(topology) => {
+            let parts = topology.as_ref().map(|it| it.subtopologies.iter());
+            // The resolved topology is as large again.
+            (
+                23,
+                None,
+                parts.map(|it| 2 * it.map(subtopology).sum::<usize>()),
+            )
+        }
+        Entry::Group(_) | Entry::TargetEpoch(_) => (24, None, None),
+    }
+}
+
+fn texts<'a>(texts: impl IntoIterator<Item = &'a Arc<str>>) -> usize {
+    texts.into_iter().map(|text| ENTRY_BYTES + text.len()).sum()
+}
+
+fn pairs(pairs: &Pairs) -> usize {
+    texts(pairs.keys().chain(pairs.values()))
+}
+
+fn assignment(assignment: &Assignment) -> usize {
+    let topics = assignment.values();
+    topics.map(|it| ENTRY_BYTES + 8 * it.len()).sum()
+}
+
+fn stored_member(member: &ClassicMemberValue) -> usize {
+    RECORD_BYTES + member.subscription.len() + member.assignment.len()
+}
+
+fn consumer(member: &MemberValue) -> usize {
+    let optional = [
+        &member.instance_id,
+        &member.rack_id,
+        &member.subscribed_regex,
+    ];
+    let classic = member.classic.as_ref();
+    texts(
+        optional
+            .into_iter()
+            .flatten()
+            .chain(&member.subscribed_topics),
+    ) + member.client_id.len()
+        + classic.map_or(0, |it| protocols_bytes(&it.supported_protocols))
+}
+
+fn streams_member(member: &streams::MemberValue) -> usize {
+    let host = member.endpoint.iter().map(|it| &it.host);
+    let optional = host.chain(&member.instance_id).chain(&member.rack_id);
+    texts(optional.chain([&member.client_id, &member.process_id])) + pairs(&member.client_tags)
+}
+
+fn subtopology(it: &Subtopology) -> usize {
+    let internal = it.changelogs.iter().chain(&it.repartition_sources);
+    let internal = internal.map(|it| ENTRY_BYTES + it.name.len() + pairs(&it.configs));
+    let groups = it.copartition_groups.iter();
+    let groups =
+        groups.map(|it| ENTRY_BYTES + 2 * (it.sources.len() + it.repartition_sources.len()));
+    RECORD_BYTES
+        + texts(it.sources.iter().chain(&it.repartition_sinks))
+        + internal.chain(groups).sum::<usize>()
+}
