@@ -73,6 +73,7 @@ mod jwks;
 mod lifecycle;
 mod listeners;
 mod load_reports;
+mod memory_pools;
 mod metadata_listeners;
 pub(crate) mod object_store;
 mod quorum;
@@ -222,7 +223,7 @@ impl Broker {
         let image = Arc::new(ArcSwap::from_pointee(Image::default()));
         let authorization = authorization(&config, &environment, &image);
         let cluster = Cluster::enter(&config, &environment, &world, &authorization, &tls).await?;
-        let world = tls.to_brokers(&world);
+        let world = tls.to_brokers(&world).with_new_incarnation(&environment);
         let disks = Disks::take(&config, &environment, &world, Cluster::id_of(&cluster))?;
         let (fatal_tx, fatal) = fatal::channel(disks.watch_gone());
         let fatal_panic = fatal::on_panic(&environment, fatal_tx.clone());
@@ -238,6 +239,11 @@ impl Broker {
             &fatal_panic,
         );
         let mut parts = MetadataListeners::start(&config, &environment, &world, &disks, &threads);
+        if cluster.is_some() {
+            parts
+                .quota
+                .reserve_for_nodes(&config.listeners.inter_broker);
+        }
         let metadata = start_metadata(&image, &mut parts, &services, &fatal_panic, &config, &world);
         let quorum = Quorum::start(
             &config,
@@ -255,7 +261,7 @@ impl Broker {
         services.connect(&quorum, &parts.router);
         parts.controller_tasks.start(&quorum, &parts.opening);
         let mut running = Running {
-            registration: startup::registration(&config, parts.incarnation, &disks, &bound),
+            registration: startup::registration(&config, world.incarnation, &disks, &bound),
             image,
             authorization,
             client_metrics: Arc::new(ClientMetrics::new(&config.tables(), world.clock)),
@@ -268,6 +274,8 @@ impl Broker {
             share_state: parts.share_state,
             shares: parts.shares.connect(&quorum),
             cleaner: parts.cleaner,
+            cleaner_memory: parts.cleaner_memory,
+            group_memory: parts.group_memory,
             fetchers: parts.fetchers,
             quorum,
             metadata: metadata.clone(),
@@ -343,7 +351,7 @@ fn start_metadata(
         return metadata.start();
     }
     metadata
-        .after_registration(config.node.id, listeners.incarnation)
+        .after_registration(config.node.id, world.incarnation)
         .with_partition_history(world.clock)
         .start()
 }
@@ -412,11 +420,18 @@ impl Running {
             image: Arc::clone(&self.image),
             clock: world.clock,
         });
+        let pools = memory_pools::Pools {
+            connections: &parts.context,
+            groups: &self.group_memory,
+            cleaner: &self.cleaner_memory,
+            disks: &self.disks,
+        };
+        memory_pools::report(config, &pools, &environment.metrics.memory);
         self.quorum.serve_admin_requests(&parts);
         let acceptors = acceptors(&self.threads.list(), &parts);
         let network = Arc::clone(&world.network);
         self.open_listeners(config, network, bound, Arc::clone(&acceptors));
-        let network = world.to_brokers(config, environment);
+        let network = world.for_own_clients(config, environment);
         let world = World { network, ..world };
         token_expiry::begin(&self, config, world.clock);
         load_reports::begin(&self);

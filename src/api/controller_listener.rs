@@ -19,12 +19,12 @@ use super::gateway::{Gateway, QuorumClient};
 use super::node_request::respond;
 pub use super::node_request::{NODE_REQUEST, NODE_REQUEST_VERSIONS, Refused, read_node_response};
 use super::request_context::{
-    Connection, Operation, Principal, RequestContext, Resource, authorize,
+    Connection, Operation, Principal, RequestContext, Resource, authorize, authorize_quietly,
 };
 use super::{api_versions, dispatch, handler, table};
 use milena_actors::runtime::clock::Clock;
 use milena_metadata::Image;
-use milena_net::{LocalBoxFuture, Reply, Service};
+use milena_net::{LocalBoxFuture, Peer, Reply, Service};
 use milena_wire::message;
 use milena_wire::model::{ClusterId, ErrorCode};
 use milena_wire::protocol::messages::api_versions_response::ApiVersion;
@@ -93,6 +93,9 @@ pub trait GatewaySource: Send + Sync {
     fn gateway(&self) -> Rc<Gateway>;
 }
 
+/// The maximum number of array elements in one of the requests in [`SERVED`], which have few.
+const SERVED_ELEMENTS_MAX: usize = 1_000;
+
 /// Serves one connection to the controller listener.
 pub struct ControllerDispatcher {
     pub node: Rc<dyn NodeRequestHandler>,
@@ -141,6 +144,22 @@ impl Service for ControllerDispatcher {
     /// be flushed.
     fn may_pipeline(&self, frame: &[u8]) -> bool {
         is_node_request(frame)
+    }
+
+    /// Whoever may send node requests is part of the cluster.
+    fn peer(&self, frame: &[u8]) -> Peer {
+        let is_allowed = || {
+            authorize_quietly(
+                &self.context("Node"),
+                Operation::ClusterAction,
+                Resource::Cluster,
+            )
+        };
+        if is_node_request(frame) && is_allowed() {
+            Peer::Node
+        } else {
+            Peer::Client
+        }
     }
 
     /// Nodes retry their requests.
@@ -213,6 +232,7 @@ async fn serve_client(
             ))
         })?;
     dispatch::check_version(row, row.max, &head)?;
+    dispatch::check_size(row, &head, SERVED_ELEMENTS_MAX)?;
     let id = head.correlation_id;
     let version = head.api_version;
     let may = |operation| authorize(context, operation, Resource::Cluster);

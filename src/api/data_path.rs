@@ -19,6 +19,7 @@ use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::alarm::Alarm;
 use milena_actors::runtime::clock::Clock;
 use milena_metadata::{CompressionType, Image, PartitionImage, TopicImage, TopicSettings};
+use milena_net::WaitingBytes;
 use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::{BrokerId, ErrorCode, Timestamp, TopicId};
 use milena_wire::protocol::{CurrentLeader, TopicKey};
@@ -29,12 +30,50 @@ use milena_wire::record::{Codec, ProduceRules, Scratch, TimestampType, TopicComp
 pub struct DataLimits {
     /// The maximum decompressed size of one batch.
     pub decompressed_bytes_max: usize,
+    /// The most memory that one operation may buffer, such as a decompressed batch or a response
+    /// with descriptions.
+    pub buffer_bytes_max: usize,
+    /// The maximum number of array elements in a client's request.
+    pub request_elements_max: usize,
     /// The minimum size of a file range that is sent with sendfile(2).
     pub sendfile_bytes_min: usize,
     /// `fetch.max.bytes`: the maximum size of a Fetch response, regardless of the request.
     pub fetch_bytes_max: usize,
     /// The timeout of a query to a partition.
     pub query_timeout: Duration,
+}
+
+impl DataLimits {
+    /// The maximum decompressed size of a batch in a topic. The cleaner needs a batch in one piece.
+    pub fn batch_bytes_max(&self, settings: &TopicSettings) -> usize {
+        if settings.compacts {
+            self.decompressed_bytes_max.min(self.buffer_bytes_max)
+        } else {
+            self.decompressed_bytes_max
+        }
+    }
+}
+
+/// The most record bytes that one response copies into memory.
+const COPIED_BYTES_MAX: usize = 1 << 20;
+
+/// Decides which record ranges of a response are copied into it. The others stay in their files,
+/// so that a client that does not read holds little memory.
+#[derive(Debug)]
+pub(crate) struct CopyBudget {
+    sendfile_bytes_min: usize,
+    left: usize,
+}
+
+impl CopyBudget {
+    /// Returns whether a range is copied, and counts it if so.
+    pub(crate) fn take(&mut self, bytes: usize) -> bool {
+        let is_copied = bytes < self.sendfile_bytes_min && bytes <= self.left;
+        if is_copied {
+            self.left -= bytes;
+        }
+        is_copied
+    }
 }
 
 /// The arbiter's block of unassigned producer ids, shared by its connections.
@@ -75,6 +114,8 @@ pub struct DataPath {
     /// The buffer in which responses are encoded. Its memory is reused once the response has been
     /// written to the socket.
     pub scratch: RefCell<BytesMut>,
+    /// The memory that all connections hold in unread responses.
+    pub waiting: WaitingBytes,
 }
 
 impl DataPath {
@@ -98,8 +139,18 @@ impl DataPath {
             settings,
             rules: RefCell::default(),
             rules_version: Cell::new(0),
-            codec_scratch: RefCell::new(Scratch::new()),
+            codec_scratch: RefCell::new(Scratch::with_window_limit(limits.buffer_bytes_max)),
+            waiting: WaitingBytes::new(usize::MAX),
             scratch: RefCell::default(),
+        }
+    }
+
+    /// Returns how much the next response may copy.
+    pub(crate) fn copy_budget(&self) -> CopyBudget {
+        let is_scarce = self.waiting.is_scarce();
+        CopyBudget {
+            sendfile_bytes_min: self.limits.sendfile_bytes_min,
+            left: if is_scarce { 0 } else { COPIED_BYTES_MAX },
         }
     }
 
@@ -122,7 +173,7 @@ impl DataPath {
     pub fn produce_rules(&self, settings: &TopicSettings, api_version: i16) -> ProduceRules {
         produce_rules(
             settings,
-            self.limits.decompressed_bytes_max,
+            self.limits.batch_bytes_max(settings),
             api_version >= 7,
             self.clock.wall(),
         )

@@ -5,7 +5,7 @@
 //! malformed or unsupported request has no effect and closes the connection. The exception is an
 //! unsupported version of ApiVersions, which gets a response (KIP-511).
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -21,9 +21,15 @@ use super::request_context::{Connection, RequestContext};
 use super::security::impersonation;
 use super::table;
 use super::throttling;
-use milena_net::{LocalBoxFuture, Reply, Service};
+use milena_net::{LocalBoxFuture, NodeIdentity, Peer, Reply, RequestMemory, Service};
 use milena_telemetry::request_metrics::RequestTimes;
-use milena_wire::protocol::{RequestHead, api_key, parse_request};
+use milena_wire::protocol::{
+    RequestHead, STRING_BYTES_MAX, api_key, count_elements, parse_request,
+};
+
+/// The memory that one array element of a request is assumed to take in the decoded request, the
+/// handler and the response together.
+pub const ELEMENT_BYTES: usize = 512;
 
 /// Serves the requests of one connection.
 pub struct Dispatcher {
@@ -31,6 +37,8 @@ pub struct Dispatcher {
     connection: Rc<Connection>,
     /// Replaces `connection` once a node has switched to the principal of one of its clients.
     impersonated: OnceCell<Rc<Connection>>,
+    /// The node that the peer says it is.
+    claimed: Cell<Option<NodeIdentity>>,
     /// Present only in test brokers.
     faults: Option<ConnectionFaults>,
 }
@@ -41,6 +49,7 @@ impl Dispatcher {
             gateway,
             connection: connection.into(),
             impersonated: OnceCell::new(),
+            claimed: Cell::new(None),
             faults: None,
         }
     }
@@ -106,6 +115,34 @@ impl Service for Dispatcher {
             Some(api_key::PRODUCE | api_key::WRITE_SHARE_GROUP_STATE)
         );
         appends && !self.is_throttled() && !self.is_isolated()
+    }
+
+    /// A claim is checked again with each request, because the metadata may not have the node's
+    /// registration yet.
+    fn peer(&self, frame: &[u8]) -> Peer {
+        let Some(claimed) = NodeIdentity::claimed_by(frame).or(self.claimed.get()) else {
+            return Peer::Client;
+        };
+        self.claimed.set(Some(claimed));
+        let image = self.gateway.image.load();
+        let registered = image.brokers.get(&claimed.id);
+        if registered.is_none_or(|broker| broker.incarnation != claimed.incarnation) {
+            return Peer::UnknownNode;
+        }
+        self.connection.note_node();
+        Peer::Node
+    }
+
+    /// A request that is going to be rejected needs no memory.
+    fn memory(&self, frame: &Bytes) -> RequestMemory {
+        let elements_max = self.gateway.data.limits.request_elements_max;
+        let head = parse_request(frame.clone());
+        let elements = head.and_then(|it| count_elements(it.api_key, it.api_version, &it.body));
+        let elements = elements.ok().filter(|count| *count <= elements_max);
+        RequestMemory {
+            working_bytes: elements.unwrap_or(0) * ELEMENT_BYTES,
+            drops_frame: key_of(frame) == Some(api_key::PRODUCE),
+        }
     }
 
     /// Fetches, JoinGroup and SyncGroup may wait for minutes, and a disconnected client retries them.
@@ -183,7 +220,13 @@ pub fn dispatch(
     connection: Rc<Connection>,
     frame: Bytes,
 ) -> LocalBoxFuture<'static, Reply> {
-    match find_row(frame, gateway.config.has_two_phase_commit) {
+    let found = find_row(frame, gateway.config.has_two_phase_commit).and_then(|(row, head)| {
+        if !connection.is_node() {
+            check_size(row, &head, gateway.data.limits.request_elements_max)?;
+        }
+        Ok((row, head))
+    });
+    match found {
         Ok((row, head)) => {
             let client_id = head.client_id.as_deref().unwrap_or_default();
             connection.note_client(client_id);
@@ -193,6 +236,7 @@ pub fn dispatch(
                 // Never throttled: coordinators send it, and `read_committed` consumers wait for
                 // it.
                 api_key::WRITE_TXN_MARKERS => None,
+                _ if connection.is_node() => None,
                 _ => {
                     let user = &connection.principal().name;
                     gateway
@@ -231,6 +275,22 @@ fn find_row(
     };
     check_version(row, row.max_with(has_two_phase_commit), &head)?;
     Ok((row, head))
+}
+
+/// Rejects a request with a string that is too long, or with too many array elements in total.
+pub(super) fn check_size(row: &Row, head: &RequestHead, elements_max: usize) -> Result<(), Reply> {
+    // An element takes at least one byte.
+    if head.body.len() <= elements_max.min(STRING_BYTES_MAX) {
+        return Ok(());
+    }
+    match count_elements(head.api_key, head.api_version, &head.body) {
+        Ok(count) if count <= elements_max => Ok(()),
+        Ok(count) => Err(Reply::Close(format!(
+            "{} has {count} array elements, and this broker's memory allows {elements_max}; split the request",
+            row.name
+        ))),
+        Err(error) => Err(Reply::Close(format!("{}: {error}", row.name))),
+    }
 }
 
 /// Rejects a request version outside `row.min..=max`.

@@ -260,6 +260,8 @@ impl TransactionClient for FakeTransactions {
 /// A data path without partition hosts, so that every partition is offline.
 fn no_partitions(tables: ConfigTables) -> DataPath {
     let limits = DataLimits {
+        buffer_bytes_max: 128 << 20,
+        request_elements_max: 250_000,
         decompressed_bytes_max: 1 << 20,
         sendfile_bytes_min: 1 << 18,
         fetch_bytes_max: 1 << 20,
@@ -346,7 +348,11 @@ impl Fixture {
                 client: milena_actors::share_state::ShareStateClient::in_memory(),
                 router: Default::default(),
             },
-            shares: crate::gateway::ShareDelivery::new(Default::default(), 2, Default::default()),
+            shares: crate::gateway::ShareDelivery::new(
+                Default::default(),
+                (2, 1_000_000),
+                Default::default(),
+            ),
             loggers: Rc::clone(&node) as Rc<dyn Loggers>,
             listeners: Rc::new(NoListenerSettings),
             warnings: Arc::new(milena_telemetry::warnings::RateLimitedWarnings::new(

@@ -8,8 +8,11 @@ use std::time::Duration;
 use super::gateway::Gateway;
 use super::request_context::RequestContext;
 use milena_net::{LocalBoxFuture, Reply};
-use milena_wire::protocol::messages::{Answer, Message};
-use milena_wire::protocol::{ProtocolError, RequestHead, api_key, decode_body, encode_response};
+use milena_wire::model::truncate_utf8;
+use milena_wire::protocol::messages::{Answer, Message, StrBytes};
+use milena_wire::protocol::{
+    ProtocolError, RequestHead, STRING_BYTES_MAX, api_key, decode_body, encode_response,
+};
 
 /// Decodes a request, handles it and encodes the response.
 pub type Serve = fn(Rc<Gateway>, RequestContext, RequestHead) -> LocalBoxFuture<'static, Reply>;
@@ -58,6 +61,17 @@ pub(crate) fn refused(error: &ProtocolError) -> Reply {
     Reply::Close(error.to_string())
 }
 
+/// Converts stored text to a string of a response. Earlier releases stored strings that are longer
+/// than clients can read. Those are shortened, and end in an ellipsis.
+pub(crate) fn stored_text(text: &str) -> StrBytes {
+    const ELLIPSIS: &str = "…";
+    if text.len() <= STRING_BYTES_MAX {
+        return text.into();
+    }
+    let start = truncate_utf8(text, STRING_BYTES_MAX - ELLIPSIS.len());
+    format!("{start}{ELLIPSIS}").into()
+}
+
 /// How long a request without a timeout field waits for the controller: the default of Kafka's
 /// `request.timeout.ms`.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -73,4 +87,17 @@ pub(crate) fn repeated<'a, T: Hash + Eq + Clone + 'a>(
 ) -> HashSet<T> {
     let mut seen = HashSet::new();
     items.filter(|item| !seen.insert(*item)).cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_text_is_shortened_only_beyond_what_clients_can_read() {
+        let longest = "a".repeat(STRING_BYTES_MAX);
+        assert_eq!(stored_text(&longest).as_str(), longest);
+        let shortened = stored_text(&"€".repeat(STRING_BYTES_MAX));
+        assert!(shortened.len() <= STRING_BYTES_MAX && shortened.ends_with("€…"));
+    }
 }

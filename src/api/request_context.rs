@@ -61,6 +61,7 @@ pub struct Connection {
     software: RefCell<Option<ClientSoftware>>,
     client_id: RefCell<String>,
     follows: Cell<bool>,
+    is_node: Cell<bool>,
     another: Notify,
     pub(super) throttle: Throttle,
     /// Set once the connection has opened a share session.
@@ -83,6 +84,7 @@ impl Connection {
             software: RefCell::new(None),
             client_id: RefCell::default(),
             follows: Cell::new(false),
+            is_node: Cell::new(false),
             another: Notify::new(),
             throttle: Throttle::default(),
             share_sessions: OnceCell::new(),
@@ -187,6 +189,16 @@ impl Connection {
     /// Whether the latest Fetch came from a follower.
     pub(super) fn follows(&self) -> bool {
         self.follows.get()
+    }
+
+    /// Records that the peer has proven to be another broker.
+    pub(super) fn note_node(&self) {
+        self.is_node.set(true);
+    }
+
+    /// Whether the peer has proven to be another broker.
+    pub(super) fn is_node(&self) -> bool {
+        self.is_node.get()
     }
 
     /// The client's software, once it has sent ApiVersions v3+.

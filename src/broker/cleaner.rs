@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use actix::prelude::*;
+use prometheus_client::metrics::gauge::Gauge;
 
 use super::Environment;
 use super::disks::Disks;
@@ -12,14 +13,15 @@ use milena_actors::cleaner::settings::CleanerSettings;
 use milena_actors::cleaner::{CleanerActor, CleanerParts};
 use milena_metadata::{ConfigTables, Image};
 
-/// Starts the cleaner of all log directories.
+/// Starts the cleaner of all log directories. The gauge counts the memory of its offset maps.
 pub(super) fn start(
     config: &ServerConfig,
     environment: &Environment,
     disks: &Disks,
     world: &World,
     tables: &ConfigTables,
-) -> Addr<CleanerActor> {
+) -> (Addr<CleanerActor>, Gauge) {
+    let map_bytes = Gauge::default();
     let node = config.node.id;
     let tables = tables.clone();
     let settings = CleanerSettings::resolve(&Image::default(), &tables, node);
@@ -31,6 +33,8 @@ pub(super) fn start(
         metrics: environment.metrics.cleaner.clone(),
         random: Arc::clone(&environment.random),
         threads: world.threads.clone(),
+        batch_bytes_max: config.memory().buffer_bytes(),
+        map_bytes: map_bytes.clone(),
     };
-    CleanerActor::new(parts).start()
+    (CleanerActor::new(parts).start(), map_bytes)
 }

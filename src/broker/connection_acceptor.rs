@@ -60,8 +60,6 @@ use milena_telemetry::warnings::RateLimitedWarnings;
 
 /// The timeout of a request to a partition actor.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(30);
-/// The maximum number of partitions in all fetch sessions of one arbiter.
-const SESSION_PARTITIONS_MAX: usize = 1_000_000;
 const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
 /// The dependencies of a connection acceptor, which are sent to its arbiter.
@@ -90,6 +88,8 @@ pub(super) struct AcceptorParts {
     pub(super) limits: DataLimits,
     pub(super) settings: SettingsSource,
     pub(super) sessions_max: usize,
+    /// The maximum number of partitions in all fetch sessions of one arbiter.
+    pub(super) session_partitions_max: usize,
     pub(super) random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
     pub(super) context: ConnectionContext,
     pub(super) metrics: Metrics,
@@ -105,6 +105,8 @@ pub(super) fn data_limits(config: &ServerConfig) -> DataLimits {
     DataLimits {
         decompressed_bytes_max: usize::try_from(config.limits.decompressed_bytes_max)
             .unwrap_or(usize::MAX),
+        buffer_bytes_max: config.memory().buffer_bytes(),
+        request_elements_max: config.memory().request_elements(),
         sendfile_bytes_min: config.engine.sendfile_bytes_min,
         fetch_bytes_max: config.limits.fetch_bytes_max,
         query_timeout: PARTITION_TIMEOUT,
@@ -250,18 +252,20 @@ fn data_path(parts: &AcceptorParts) -> DataPath {
         let bytes = random();
         u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
     };
-    DataPath::new(
+    let mut data = DataPath::new(
         parts.router.clone(),
         parts.clock,
         parts.limits,
         Arc::clone(&parts.settings),
         FetchSessions::new(
             parts.sessions_max,
-            SESSION_PARTITIONS_MAX,
+            parts.session_partitions_max,
             parts.metrics.fetch_sessions.clone(),
         ),
         Box::new(random_u32),
-    )
+    );
+    data.waiting = parts.context.waiting.clone();
+    data
 }
 
 /// Creates an authenticator for each SASL listener.

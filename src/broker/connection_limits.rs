@@ -15,7 +15,7 @@ use milena_actors::quorum::metadata::MetadataChanged;
 use milena_metadata::dynamic_limits::parse_overrides;
 use milena_metadata::listener_keys::LISTENER_PREFIX;
 use milena_metadata::{ConfigLayers, ConfigTables, EffectiveConfig, Image, ResourceKind};
-use milena_net::{ConnectionQuota, ListenerLimits, QuotaLimits};
+use milena_net::{ConnectionQuota, ListenerLimits, QuotaLimits, STANDBY_CONNECTIONS_MAX};
 use milena_wire::model::BrokerId;
 
 /// File descriptors that are neither connections nor segments: listeners, runtimes, locks,
@@ -31,7 +31,7 @@ pub(crate) fn connections_beside_logs(files: u64, open_files_max: usize) -> usiz
     let logs = open_files_max.min(files / 2);
     files
         .saturating_sub(logs)
-        .saturating_sub(FILES_FOR_OTHERS)
+        .saturating_sub(FILES_FOR_OTHERS + STANDBY_CONNECTIONS_MAX)
         .max(1)
 }
 

@@ -14,6 +14,7 @@ use super::connection_acceptor::AcceptorParts;
 use super::tls::Tls;
 use super::{Environment, StartError, World, connection_acceptor, jwks, listeners};
 use crate::cluster::{QuorumNode, SharedNode, background_tasks, bootstrap};
+use crate::config::memory::is_lowered;
 use crate::config::{Listener as ListenerConfig, QuorumNodes, ServerConfig};
 use milena_actors::log_dir::setup::{ConfiguredDirectories, find_cluster};
 use milena_actors::runtime::connection::ConnectionActor;
@@ -25,7 +26,7 @@ use milena_api::sasl::{Authenticated, Authenticator, ControllerUsers};
 use milena_metadata::EffectiveConfig;
 use milena_net::listener::{Accepted, Listener};
 use milena_net::tls::TlsAcceptor;
-use milena_net::{ConnectionContext, Shutdown};
+use milena_net::{ConnectionContext, ConnectionLimits, Shutdown};
 use milena_storage::quorum_log::QuorumLog;
 use milena_wire::model::{ClusterId, Uuid};
 
@@ -190,8 +191,13 @@ fn listen(
     let shutdown = Shutdown::new();
     // Separate from the clients' limits, so that clients cannot exhaust the connections or the
     // memory.
-    let context =
+    let mut context =
         connection_acceptor::context(config, shutdown.clone(), metrics.connections.clone());
+    if is_lowered(&config.values, "socket.request.max.bytes") {
+        // Nodes with more memory may have committed a large entry.
+        Arc::make_mut(&mut context.limits).frame_bytes_max =
+            ConnectionLimits::default().frame_bytes_max;
+    }
     let quota = connection_acceptor::quota(config, &metrics);
     let on_panic: OnPanic = Arc::new(move |_| metrics.actor_panicked("connection"));
     let listeners = &config.listeners.controller;

@@ -306,10 +306,12 @@ fn start_directory(
 ) -> Result<Arc<LogDir>, StartError> {
     let disk = Arc::clone(&environment.disk);
     let count = config.engine.disk_threads_per_log_dir;
-    let threads = world
-        .threads
-        .start(disk.as_ref(), "milena-disk", count)
-        .map_err(StartError::Threads)?;
+    let start = |name, count| {
+        let started = world.threads.start(disk.as_ref(), name, count);
+        started.map_err(StartError::Threads)
+    };
+    let readers = start("milena-read", count + 1)?;
+    let threads = start("milena-disk", count)?.with_read_threads(&readers, count + 1);
     let deleted = taken.deleted;
     if !deleted.is_empty() {
         let disk = Arc::clone(&disk);
@@ -321,9 +323,10 @@ fn start_directory(
             }
         });
     }
-    let recovery_threads = config.engine.recovery_threads_per_log_dir;
-    let recovery_threads =
-        (world.threads).start(disk.as_ref(), "milena-recovery", recovery_threads);
+    let recovery_threads = start(
+        "milena-recovery",
+        config.engine.recovery_threads_per_log_dir,
+    )?;
     let parts = DeviceParts {
         id: taken.id,
         path: taken.path,
@@ -344,8 +347,7 @@ fn start_directory(
         closed_logs: taken.closed_logs,
     };
     let dir = LogDir::new(parts, last_run);
-    dir.startup
-        .set_recovery_threads(recovery_threads.map_err(StartError::Threads)?);
+    dir.startup.set_recovery_threads(recovery_threads);
     Ok(Arc::new(dir))
 }
 

@@ -6,6 +6,7 @@ use crate::broker::Environment;
 use crate::config::ServerConfig;
 use milena_actors::groups::context::{CoordinatorSettings, GroupQuota};
 use milena_actors::groups::host::GroupHost;
+use milena_actors::groups::memory::GroupMemory;
 use milena_actors::groups::router::GroupRouter;
 use milena_actors::groups::settings::group_settings;
 use milena_actors::partition::host::{PartitionRouter, Share};
@@ -50,6 +51,7 @@ pub(super) fn start_hosts(
 pub(super) fn settings(
     config: &ServerConfig,
     environment: &Environment,
+    incarnation: Uuid,
     tables: &ConfigTables,
     topics: &SettingsSource,
 ) -> CoordinatorSettings {
@@ -58,7 +60,7 @@ pub(super) fn settings(
     let codec: usize = file.read("offsets.topic.compression.codec");
     CoordinatorSettings {
         broker: config.node.id,
-        incarnation: Uuid::from_random((environment.random)()),
+        incarnation,
         groups: group_settings(tables.clone(), config.node.id, Arc::clone(topics)),
         topics: Arc::clone(topics),
         codec: Codec::ALL.get(codec).copied().unwrap_or_default(),
@@ -68,6 +70,7 @@ pub(super) fn settings(
         decompressed_bytes_max: usize::try_from(config.limits.decompressed_bytes_max)
             .unwrap_or(usize::MAX),
         quota: GroupQuota::new(file.read("milena.groups.max")),
+        memory: GroupMemory::new(file.read("milena.group.state.bytes.max")),
         verifier: None,
         share_state: ShareStateClient::default(),
         on_panic: Arc::new(move |_| metrics.actor_panicked("group")),

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use actix::prelude::*;
+use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::mpsc;
 
 use super::connection_limits::ConnectionLimitUpdater;
@@ -22,6 +23,7 @@ use super::{
 use crate::config::ServerConfig;
 use milena_actors::cleaner::CleanerActor;
 use milena_actors::fetcher::ReplicaFetchers;
+use milena_actors::groups::memory::GroupMemory;
 use milena_actors::groups::router::GroupRouter;
 use milena_actors::partition::host::PartitionRouter;
 use milena_actors::partition::isr_changes::{AlterIsr, send_isr_changes};
@@ -30,7 +32,6 @@ use milena_actors::quorum::metadata::MetadataChanged;
 use milena_actors::transactions::router::TransactionRouter;
 use milena_api::gateway::ShareStateAccess;
 use milena_net::ConnectionQuota;
-use milena_wire::model::Uuid;
 
 /// The started components, and the order in which they are notified.
 pub(super) struct MetadataListeners {
@@ -44,8 +45,10 @@ pub(super) struct MetadataListeners {
     pub(super) fetchers: Addr<ReplicaFetchers>,
     /// The connection limits, which follow the dynamic configuration.
     pub(super) quota: ConnectionQuota,
-    /// Identifies this start of the broker.
-    pub(super) incarnation: Uuid,
+    /// The memory of all groups.
+    pub(super) group_memory: GroupMemory,
+    /// The memory of the cleaner's offset maps.
+    pub(super) cleaner_memory: Gauge,
     /// The listeners. Stages are notified in order, and the listeners within a stage concurrently.
     pub(super) stages: Vec<Vec<Recipient<MetadataChanged>>>,
     pub(super) controller_tasks: ControllerTasks,
@@ -100,7 +103,13 @@ impl MetadataListeners {
         let router = startup::start_hosts(&places, &opening)
             .with_lease(lease)
             .with_tier_reader(reader);
-        let mut settings = groups::settings(config, environment, &tables, &opening.settings);
+        let mut settings = groups::settings(
+            config,
+            environment,
+            world.incarnation,
+            &tables,
+            &opening.settings,
+        );
         settings.verifier = opening.verifier.clone();
         settings.share_state = share_state.client.clone();
         let groups = groups::start_hosts(&places, clock, &router, &settings);
@@ -115,7 +124,7 @@ impl MetadataListeners {
         let sources = (&router, &share_state.client);
         let mut shares = ShareHosts::start(config, environment, world, disks, sources, &places);
         others.append(&mut shares.listeners);
-        let cleaner = cleaner::start(config, environment, disks, world, &tables);
+        let (cleaner, cleaner_memory) = cleaner::start(config, environment, disks, world, &tables);
         let targets = (&router, &opening.throttles);
         let logs = (disks, image);
         let fetchers = fetchers::start(config, environment, world, &tables, targets, places, logs);
@@ -133,7 +142,8 @@ impl MetadataListeners {
             cleaner,
             fetchers,
             quota,
-            incarnation: settings.incarnation,
+            group_memory: settings.memory,
+            cleaner_memory,
             stages: vec![hosts.collect(), others],
             shares,
             router,

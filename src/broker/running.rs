@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use actix::Addr;
 use arc_swap::ArcSwap;
+use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::{mpsc, watch};
 
 use super::connection_acceptor::{self, AcceptorParts};
@@ -28,6 +29,7 @@ use crate::embedding::{AddListenerError, Command};
 use crate::monitoring::{BrokerView, Monitoring, Peers, Stage};
 use milena_actors::cleaner::{CleanerActor, StopCleaning};
 use milena_actors::fetcher::{ReplicaFetchers, StopFetching};
+use milena_actors::groups::memory::GroupMemory;
 use milena_actors::groups::router::GroupRouter;
 use milena_actors::log::device::Device;
 use milena_actors::log_dir::reporter::Registered;
@@ -67,6 +69,9 @@ pub(super) struct Running {
     pub(super) share_state: ShareStateAccess,
     pub(super) shares: ShareDelivery,
     pub(super) cleaner: Addr<CleanerActor>,
+    /// The memory of the cleaner's offset maps.
+    pub(super) cleaner_memory: Gauge,
+    pub(super) group_memory: GroupMemory,
     pub(super) fetchers: Addr<ReplicaFetchers>,
     pub(super) quorum: Quorum,
     pub(super) metadata: Addr<MetadataActor>,
@@ -286,6 +291,7 @@ impl Running {
             limits: connection_acceptor::data_limits(config),
             settings,
             sessions_max: config.limits.fetch_sessions_max,
+            session_partitions_max: config.memory().session_partitions(),
             random: Arc::clone(&environment.random),
             context: connection_acceptor::context(
                 config,

@@ -42,7 +42,7 @@ impl ShareHosts {
         let tables = config.tables();
         let file = EffectiveConfig::of_file(&tables);
         let clock = world.clock;
-        let decompressed_bytes_max = data_limits(config).decompressed_bytes_max;
+        let limits = data_limits(config);
         let metrics = environment.metrics.clone();
         let parts = ShareParts {
             broker: config.node.id,
@@ -59,7 +59,12 @@ impl ShareHosts {
                 timeout: file.millis("request.timeout.ms"),
             },
             produce_rules: Arc::new(move |settings| {
-                produce_rules(settings, decompressed_bytes_max, true, clock.wall())
+                produce_rules(
+                    settings,
+                    limits.batch_bytes_max(settings),
+                    true,
+                    clock.wall(),
+                )
             }),
             metrics: metrics.shares.clone(),
             on_panic: Arc::new(move |_| metrics.actor_panicked("share-partition")),
@@ -70,9 +75,10 @@ impl ShareHosts {
         };
         let hosts: Vec<Addr<ShareHost>> = threads.iter().map(start).collect();
         let sessions_max = file.read("group.share.max.share.sessions");
+        let session_limits = (sessions_max, config.memory().session_partitions());
         ShareHosts {
             listeners: hosts.iter().cloned().map(Addr::recipient).collect(),
-            delivery: ShareDelivery::new(ShareRouter::new(hosts), sessions_max, parts.metrics),
+            delivery: ShareDelivery::new(ShareRouter::new(hosts), session_limits, parts.metrics),
             controller: parts.controller,
         }
     }

@@ -37,6 +37,7 @@ pub(super) fn start(
     let bytes = file.limit("milena.tier.cache.bytes");
     let settings = CacheSettings {
         directory,
+        index_bytes: config.memory().tier_index_bytes(),
         bytes: bytes.map_or(CACHE_BYTES_DEFAULT, i64::cast_unsigned),
         read_ahead_bytes: file.read("milena.tier.read.ahead.bytes"),
         pending_max: file.read("remote.log.reader.max.pending.tasks"),

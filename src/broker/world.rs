@@ -13,9 +13,10 @@ use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::disk_threads::ThreadSource;
 use milena_api::faults::NodeFaults;
 use milena_metadata::MetadataRecord;
-use milena_net::{Network, SaslNetwork, SystemNetwork};
+use milena_net::{Network, NodeIdentity, NodeNetwork, SaslNetwork, SystemNetwork};
 use milena_security::sasl::ClientLogin;
 use milena_tier::ObjectStore;
+use milena_wire::model::Uuid;
 
 /// The parts of a broker's environment that are not public in [`Environment`].
 #[derive(Clone)]
@@ -34,6 +35,8 @@ pub(crate) struct World {
     pub(crate) object_store: Option<Arc<dyn ObjectStore>>,
     /// The faults that a test injects.
     pub(crate) faults: Option<NodeFaults>,
+    /// Identifies this start of the broker, once it has begun.
+    pub(crate) incarnation: Uuid,
 }
 
 impl World {
@@ -48,6 +51,7 @@ impl World {
             first_records: Arc::default(),
             object_store: None,
             faults: None,
+            incarnation: Uuid::default(),
         }
     }
 
@@ -60,9 +64,34 @@ impl World {
         }
     }
 
-    /// Returns the network for connections to other brokers, with SASL if their listener requires
-    /// it.
+    /// Draws the id of a new start.
+    pub(super) fn with_new_incarnation(self, environment: &Environment) -> World {
+        World {
+            incarnation: Uuid::from_random((environment.random)()),
+            ..self
+        }
+    }
+
+    /// Returns the network for this broker's own connections to other brokers, which identify it as
+    /// a node. They use SASL if the listener requires it.
     pub(super) fn to_brokers(
+        &self,
+        config: &ServerConfig,
+        environment: &Environment,
+    ) -> Arc<dyn Network> {
+        let identity = NodeIdentity {
+            id: config.node.id,
+            incarnation: self.incarnation,
+        };
+        let world = World {
+            network: Arc::new(NodeNetwork::over(Arc::clone(&self.network), identity)),
+            ..self.clone()
+        };
+        world.for_own_clients(config, environment)
+    }
+
+    /// Like [`World::to_brokers`], for the clients inside this process, which get no priority.
+    pub(super) fn for_own_clients(
         &self,
         config: &ServerConfig,
         environment: &Environment,

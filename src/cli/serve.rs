@@ -19,6 +19,7 @@ use super::{ServeArguments, daemon, fail, host, values_set};
 use crate::broker::connection_limits::connections_beside_logs;
 use crate::broker::{Broker, BrokerHandle, Environment};
 use crate::config::console::ConsoleConfig;
+use crate::config::memory::is_lowered;
 use crate::config::{Notice, ServerConfig};
 use milena_telemetry::log_levels::LogLevels;
 use milena_telemetry::log_setup;
@@ -47,6 +48,8 @@ pub(super) fn run(arguments: &ServeArguments) -> ExitCode {
         host::end_with_parent();
     }
     log::info!("milena {} is starting", env!("CARGO_PKG_VERSION"));
+    // The configuration derives defaults from the limit.
+    milena_platform::process::raise_open_files();
     let mut config = match arguments.sources.read() {
         Ok(config) => config,
         Err(message) => return fatal(&message),
@@ -97,10 +100,11 @@ fn log_notices(notices: &[Notice]) {
 /// Caps `max.connections` so that connections cannot exhaust the file descriptors that logs need.
 /// Any client can open connections, and a partition that cannot open its files goes offline.
 fn reserve_files_for_logs(config: &mut ServerConfig) {
-    let Some(files) = milena_platform::process::raise_open_files() else {
+    let Some(files) = milena_platform::process::open_files_limit() else {
         return;
     };
-    let is_explicit = config.values.get_set("max.connections").is_some();
+    let is_explicit = config.values.get_set("max.connections").is_some()
+        && !is_lowered(&config.values, "max.connections");
     let limits = &mut config.limits;
     let half = usize::try_from(files / 2).unwrap_or(usize::MAX);
     limits.open_files_max = limits.open_files_max.min(half);
@@ -265,9 +269,9 @@ mod tests {
 
     #[test]
     fn connections_leave_files_for_logs() {
-        assert_eq!(connections_beside_logs(20_000, 4096), 15_872);
-        assert_eq!(connections_beside_logs(1024, 4096), 480);
+        assert_eq!(connections_beside_logs(20_000, 4096), 15_808);
+        assert_eq!(connections_beside_logs(1024, 4096), 416);
         assert_eq!(connections_beside_logs(10, 4096), 1);
-        assert_eq!(connections_beside_logs(u64::MAX, 64), usize::MAX - 96);
+        assert_eq!(connections_beside_logs(u64::MAX, 64), usize::MAX - 160);
     }
 }

@@ -13,6 +13,7 @@ mod jaas_file;
 mod java_classes;
 mod listener_values;
 mod listeners;
+pub(crate) mod memory;
 mod monitoring;
 mod notice;
 mod object_store;

@@ -14,6 +14,7 @@ use super::authorizer::authorizer;
 use super::console::{self, Https};
 use super::error::ConfigError;
 use super::listeners::{Listeners, listeners};
+use super::memory::MemoryBudget;
 use super::monitoring::{MonitoringConfig, derive_http_ports, monitoring};
 use super::notice::Notice;
 use super::sasl::{SaslConfig, sasl};
@@ -249,6 +250,11 @@ impl ServerConfig {
         self.values.limit("milena.log.cache.bytes").ok().flatten()
     }
 
+    /// Returns the memory that the broker may use.
+    pub(crate) fn memory(&self) -> MemoryBudget {
+        self.values.memory
+    }
+
     /// As [`ServerConfig::load`], with everything that the environment of a process adds.
     pub(crate) fn load_for_process(
         sources: Sources<'_>,
@@ -269,6 +275,8 @@ impl ServerConfig {
             default_to_no_listeners(&mut values);
         }
         validation::resolve_node_id(&mut values)?;
+        values.memory = MemoryBudget::of(&values)?;
+        values.memory.lower_defaults(&mut values)?;
         validation::derive_request_memory(&mut values)?;
         cluster::validate(&values)?;
         validation::reject_conflicts(&values)?;
@@ -435,11 +443,26 @@ fn limits(values: &StaticValues) -> Result<LimitsConfig, ConfigError> {
         authentication_ms_max: values.number("milena.authentication.timeout.ms")?,
         write_stall_ms_max: values.number("milena.write.stall.ms")?,
         decompressed_bytes_max: values.number("milena.decompressed.bytes.max")?,
-        open_files_max: values.number("milena.open.files.max")?,
+        open_files_max: open_files_max(values)?,
         fetch_bytes_max: values.number("fetch.max.bytes")?,
         fetch_sessions_max: values.number("max.incremental.fetch.session.cache.slots")?,
         described_partitions_max: values.number("max.request.partition.size.limit")?,
     })
+}
+
+/// Returns `milena.open.files.max`, or else a quarter of the process's limit.
+fn open_files_max(values: &StaticValues) -> Result<usize, ConfigError> {
+    const KEY: &str = "milena.open.files.max";
+    /// The kernel's memory for an open file is about 1 KiB, and they may take a 64th of the budget.
+    const BUFFER_BYTES_PER_FILE: usize = 8 * 1024;
+    let limit = milena_platform::process::open_files_limit();
+    match limit.filter(|_| values.get_set(KEY).is_none()) {
+        Some(files) => Ok(usize::try_from(files / 4)
+            .unwrap_or(usize::MAX)
+            .min(values.memory.buffer_bytes() / BUFFER_BYTES_PER_FILE)
+            .max(16)),
+        None => values.number(KEY),
+    }
 }
 
 fn engine(values: &StaticValues) -> Result<EngineConfig, ConfigError> {

@@ -10,6 +10,7 @@ use super::cluster::is_one_node;
 use super::error::ConfigError;
 use super::keys;
 use super::listeners::Listeners;
+use super::memory;
 use super::notice::Notice;
 use super::values::{Place, StaticValues};
 use milena_metadata::config_check::check_log_defaults;
@@ -48,7 +49,8 @@ pub(super) fn derive_request_memory(values: &mut StaticValues) -> Result<(), Con
     let largest: i64 = values.number(LARGEST)?;
     let all: i64 = values.number(ALL)?;
     let table = Arc::clone(values.table());
-    if let (None, Some(key)) = (values.get_set(ALL), table.get(ALL))
+    let is_default = values.get_set(ALL).is_none() || memory::is_lowered(values, ALL);
+    if let Some(key) = table.get(ALL).filter(|_| is_default)
         && largest > all
     {
         values.set(key, largest.to_string(), Place::Derived(LARGEST));

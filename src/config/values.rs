@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use super::error::ConfigError;
+use super::memory::MemoryBudget;
 use milena_metadata::FileValues;
 use milena_metadata::config_layers::in_units;
 use milena_security::redaction::redact_url;
@@ -55,6 +56,8 @@ pub struct StaticValues {
     table: Arc<ConfigTable>,
     /// Whether the HTTP servers listen without an explicit address, as in a standalone process.
     pub(super) has_default_http_ports: bool,
+    /// The memory budget, once the configuration has been validated.
+    pub(super) memory: MemoryBudget,
     set: BTreeMap<&'static str, StaticValue>,
     /// The lazily created result of [`StaticValues::shared`].
     shared: OnceLock<FileValues>,
@@ -67,6 +70,7 @@ impl StaticValues {
         StaticValues {
             table,
             has_default_http_ports: false,
+            memory: MemoryBudget::UNKNOWN,
             set: BTreeMap::new(),
             shared: OnceLock::new(),
             of_listeners: BTreeMap::new(),

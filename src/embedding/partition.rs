@@ -15,6 +15,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::{AppendError, Fetched, ProducerRecord, ReadError};
 use milena_actors::partition::PartitionActor;
+use milena_actors::partition::cold_read::LoadError;
 use milena_actors::partition::delayed_fetch::{DelayedFetch, FetchWaker};
 use milena_actors::partition::host::PartitionRouter;
 use milena_actors::partition::messages::PartitionRequest;
@@ -142,7 +143,7 @@ impl PartitionHandle {
     /// Fails if the offset is out of range or the log cannot be read.
     pub async fn read(&self, offset: Offset, bytes_max: usize) -> Result<Fetched, ReadError> {
         let response = self.plan(self.find()?, offset, bytes_max, None).await?;
-        self.execute(offset, response).await
+        self.execute(offset, response)
     }
 
     /// Like [`PartitionHandle::read`], but waits up to `timeout` for records to arrive. Requires a
@@ -176,7 +177,7 @@ impl PartitionHandle {
             // missed.
             let response = self.plan(key, offset, bytes_max, Some(&waiter)).await?;
             if !response.plan.is_empty() {
-                return self.execute(offset, response).await;
+                return self.execute(offset, response);
             }
             // The response holds broker resources, which a waiting reader must not keep alive.
             drop(response);
@@ -275,12 +276,13 @@ impl PartitionHandle {
         let (key, settings) = self.target()?;
         let rules = produce_rules(
             &settings,
-            self.context.limits.decompressed_bytes_max,
+            self.context.limits.batch_bytes_max(&settings),
             true,
             self.context.clock.wall(),
         );
         let limit = settings.record_bytes_max();
-        let batch = validate_produce_within(batch, &rules, limit, &mut Scratch::new())?;
+        let mut scratch = Scratch::with_window_limit(self.context.limits.buffer_bytes_max);
+        let batch = validate_produce_within(batch, &rules, limit, &mut scratch)?;
         if batch.header.is_transactional() {
             let why =
                 "a PartitionHandle cannot append transactional batches; use a producer".to_owned();
@@ -304,8 +306,33 @@ impl PartitionHandle {
         }
     }
 
-    /// Plans a read. Below the local start offset, this waits for the download.
+    /// Plans a read, and waits until its records are in the page cache.
     async fn plan(
+        &self,
+        key: PartitionKey,
+        offset: Offset,
+        bytes_max: usize,
+        waiter: Option<&DelayedFetch>,
+    ) -> Result<PlannedRead, ReadError> {
+        loop {
+            let planned = self.locate(key, offset, bytes_max, waiter).await?;
+            match planned.load().await {
+                Ok(Some(loaded)) => return Ok(loaded),
+                Ok(None) => {}
+                Err(LoadError::Log(error)) => {
+                    return Err(ReadError::of_read(
+                        error.into(),
+                        &self.topic,
+                        self.partition,
+                    ));
+                }
+                Err(LoadError::Job(_)) => return Err(self.unavailable()),
+            }
+        }
+    }
+
+    /// Plans a read. Below the local start offset, this waits for the download.
+    async fn locate(
         &self,
         key: PartitionKey,
         mut offset: Offset,
@@ -363,21 +390,14 @@ impl PartitionHandle {
         }
     }
 
-    async fn execute(&self, asked: Offset, response: PlannedRead) -> Result<Fetched, ReadError> {
-        let PlannedRead { plan, threads, .. } = response;
+    fn execute(&self, asked: Offset, response: PlannedRead) -> Result<Fetched, ReadError> {
+        let plan = response.plan;
         let next_offset = if plan.is_empty() {
             asked
         } else {
             plan.next_offset()
         };
-        let bytes = if plan.is_in_memory() {
-            read_now(&plan)?
-        } else {
-            threads
-                .run(move || read_now(&plan))
-                .await
-                .map_err(|_| self.unavailable())??
-        };
+        let bytes = read_now(&plan)?;
         response
             .counters
             .add(TopicCount::BytesOut, bytes.len() as u64);

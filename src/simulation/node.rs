@@ -226,6 +226,7 @@ impl Node {
             first_records: Arc::default(),
             object_store: self.object_store.clone(),
             faults: None,
+            incarnation: Default::default(),
         }
     }
 

@@ -9,6 +9,8 @@ pub mod exposition;
 pub mod kafka_loggers;
 pub mod log_levels;
 pub mod log_setup;
+#[doc(hidden)]
+pub mod memory_metrics;
 pub mod metrics;
 pub mod outcome_metrics;
 pub mod process_metrics;

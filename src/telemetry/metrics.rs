@@ -13,6 +13,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 use super::cleaner_metrics::CleanerMetrics;
 use super::connection_metrics::{ConnectionMetrics, ReasonLabel};
+use super::memory_metrics::MemoryMetrics;
 use super::outcome_metrics::OutcomeMetrics;
 use super::quota_metrics::QuotaMetrics;
 use super::record_metrics::RecordMetrics;
@@ -73,6 +74,9 @@ pub struct Metrics {
     /// Tiered storage metrics.
     #[doc(hidden)]
     pub tier: TierMetrics,
+    /// The memory pools.
+    #[doc(hidden)]
+    pub memory: MemoryMetrics,
 }
 
 impl Default for Metrics {
@@ -100,6 +104,7 @@ impl Default for Metrics {
             cleaner: CleanerMetrics::default(),
             replication: ReplicationMetrics::default(),
             tier: TierMetrics::default(),
+            memory: MemoryMetrics::default(),
         }
     }
 }
@@ -134,6 +139,7 @@ impl Metrics {
         self.share_state.register(&mut registry);
         self.register_broker(&mut registry);
         self.cleaner.register(&mut registry);
+        self.memory.register(&mut registry);
         self.replication.register(&mut registry);
         registry.register(
             "unclean_leader_elections",

@@ -16,7 +16,9 @@ use crate::runtime::disk_threads::DiskThreads;
 use milena_storage::{
     Cleanable, Cleaning, CleaningError, CleaningStats, OffsetMap, Replacement, StorageError,
 };
+use milena_telemetry::memory_metrics::Counted;
 use milena_wire::model::{Moment, Offset, Timestamp, TopicPartition};
+use prometheus_client::metrics::gauge::Gauge;
 
 /// The cleaner's thread pool, with the settings that it was started with.
 pub(super) struct CleanerPool {
@@ -25,6 +27,10 @@ pub(super) struct CleanerPool {
     /// The size of each thread's offset map.
     pub(super) dedupe_bytes: usize,
     pub(super) load_factor: f64,
+    /// The size to which each thread may decompress a batch.
+    pub(super) batch_bytes_max: usize,
+    /// The memory of the offset maps.
+    pub(super) map_bytes: Gauge,
 }
 
 /// A compacted log and its directory.
@@ -106,6 +112,8 @@ struct CleaningTask {
     seed: [u8; 16],
     /// Built by the first step.
     map: Option<OffsetMap>,
+    /// The map's part of the memory metric.
+    counted: Option<Counted>,
 }
 
 /// The result of one step.
@@ -133,6 +141,7 @@ pub(super) async fn clean(
         // The log's actor has stopped, but the log may stay listed for long, so back off.
         Err(_) => return Outcome::Nothing,
     };
+    cleaning.limit_batches(pool.batch_bytes_max);
     if candidate.is_under_replicated {
         cleaning.keep_for_replicas();
     }
@@ -143,6 +152,7 @@ pub(super) async fn clean(
         begun: clock.now(),
         seed,
         map: None,
+        counted: None,
     });
     loop {
         let held = Arc::clone(&pool);
@@ -210,6 +220,7 @@ impl CleaningTask {
                 let map = OffsetMap::new(pool.dedupe_bytes, pool.load_factor, self.seed);
                 let map = self.map.insert(map);
                 self.cleaning.fill(map, &mut pace)?;
+                self.counted = Some(Counted::new(&pool.map_bytes, map.bytes()));
                 map
             }
         };

@@ -44,6 +44,10 @@ pub struct CleanerParts {
     /// Resolves the settings under an image.
     pub source: CleanerSettingsSource,
     pub metrics: CleanerMetrics,
+    /// The size to which a thread may decompress a batch.
+    pub batch_bytes_max: usize,
+    /// Counts the memory of the offset maps.
+    pub map_bytes: prometheus_client::metrics::gauge::Gauge,
     /// Returns the seed of the offset map's hash, so that producers cannot choose colliding keys.
     pub random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
     /// The source of the cleaner's threads. Without real threads, nothing is throttled.
@@ -101,6 +105,8 @@ impl CleanerActor {
             throttle: SharedThrottle::new(rate, self.parts.clock, self.parts.threads.has_threads()),
             dedupe_bytes: settings.dedupe_bytes_per_thread(),
             load_factor: settings.load_factor,
+            batch_bytes_max: self.parts.batch_bytes_max,
+            map_bytes: self.parts.map_bytes.clone(),
         });
         self.pool = Some(Arc::clone(&pool));
         Some(pool)

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use actix::Recipient;
 
+use super::memory::GroupMemory;
 use super::topics::ImageTopics;
 pub use crate::coordinator::quota::EntryQuota as GroupQuota;
 use crate::partition::host::PartitionRouter;
@@ -50,6 +51,8 @@ pub struct CoordinatorSettings {
     pub decompressed_bytes_max: usize,
     /// `milena.groups.max`, counted over all arbiters.
     pub quota: GroupQuota,
+    /// `milena.group.state.bytes.max`, counted over all arbiters.
+    pub memory: GroupMemory,
     /// Verifies transactional offset commits. `None` disables verification.
     pub verifier: Option<Recipient<Verify>>,
     /// Initializes and deletes the delivery state of share groups.

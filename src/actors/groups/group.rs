@@ -15,6 +15,7 @@ use actix::prelude::*;
 use tokio::sync::oneshot;
 
 use super::context::GroupContext;
+use super::memory::Reservation;
 use super::messages::{
     AppendRecords, Appended, Committed, Configure, Expire, ForwardedRequest, FromGroup, GroupEvent,
     StepError, StopGroup, TopicsChanged, TransactionEnded,
@@ -30,7 +31,7 @@ use milena_coordination::messages::{GroupError, Reply, Request, TransactionalPro
 use milena_coordination::transaction::messages::TransactionError;
 use milena_coordination::work::Work;
 use milena_coordination::{GroupStep, Step, Ticket};
-use milena_wire::model::{CONSUMER_OFFSETS, Explanation, Moment, Offset};
+use milena_wire::model::{CONSUMER_OFFSETS, Explanation, Moment, Offset, shown};
 use milena_wire::protocol::consumer_offsets::share::{ShareRecord, StateTopics};
 use milena_wire::protocol::consumer_offsets::{GroupRecord, Record, streams};
 
@@ -78,6 +79,7 @@ pub(super) struct GroupActor {
     held_work: VecDeque<(Offset, Work)>,
     /// The actor's single timer, and when it fires.
     timer: Option<(Moment, SpawnHandle)>,
+    memory: Reservation,
     _permit: QuotaPermit,
     _watch: PanicWatch,
 }
@@ -86,6 +88,7 @@ impl GroupActor {
     pub(super) fn new(parts: GroupParts) -> GroupActor {
         let on_panic = Arc::clone(&parts.context.settings.on_panic);
         GroupActor {
+            memory: parts.context.settings.memory.reservation(),
             id: parts.id,
             group: parts.group,
             context: parts.context,
@@ -154,6 +157,23 @@ impl GroupActor {
             Ok(Err(StepError::NotLeader)) | Err(_) => ctx.stop(),
             Ok(Err(why)) => actor.handle_append_failure(why, replies, ctx),
         }));
+    }
+
+    /// Reserves memory for the group to grow by `bytes`, and logs it if there is none.
+    fn may_grow(&mut self, bytes: usize) -> bool {
+        if bytes == 0 {
+            return true;
+        }
+        let size = self.group.memory_bytes() + bytes;
+        let may_grow = self.memory.try_cover(size);
+        if !may_grow {
+            self.context.warnings.warn(format_args!(
+                "group {} may not grow to {size} bytes, because the groups on this broker hold {}; delete unused groups, or raise milena.group.state.bytes.max",
+                shown(&self.id),
+                self.context.settings.memory.held()
+            ));
+        }
+        may_grow
     }
 
     fn explain(&self) -> Result<Explanation, GroupError> {
@@ -260,6 +280,7 @@ impl GroupActor {
                 let sentence = "a name in the request is longer than 32767 bytes";
                 GroupError::InvalidRequest(sentence.to_owned())
             }
+            StepError::OutOfMemory => GroupError::OutOfMemory,
             StepError::Fenced => GroupError::InvalidProducerEpoch,
             StepError::TransactionEnded => {
                 GroupError::NotInTransaction(TransactionError::InvalidTxnState)
@@ -322,6 +343,10 @@ impl GroupActor {
     /// Runs after every step: starts work, reschedules the timer, and notifies the shard if the
     /// group is gone.
     fn after_step(&mut self, ctx: &mut Context<Self>) {
+        // A group that does not exist yet must not count as loaded.
+        let exists = !self.group.is_gone();
+        self.memory
+            .settle(if exists { self.group.memory_bytes() } else { 0 });
         self.start_work(ctx);
         self.reschedule_timer(ctx);
         // Uncommitted tombstones may be truncated, so the shard must not report the group as
@@ -397,6 +422,10 @@ impl Handler<ForwardedRequest> for GroupActor {
         }
         let ticket = Ticket(self.handled);
         self.handled += 1;
+        if !self.may_grow(self.group.growth_by_request(&request)) {
+            slot.reply(Reply::Failed(GroupError::OutOfMemory));
+            return self.after_step(ctx);
+        }
         let topics = self.context.topics();
         let now = self.context.now();
         let mut step = self.group.handle(now, request, ticket, &topics);
@@ -411,6 +440,9 @@ impl Handler<ForwardedRequest> for GroupActor {
             return self.after_step(ctx);
         }
         self.callers.insert(ticket, slot);
+        if !self.may_grow(self.group.growth_by_step(&step)) {
+            return self.handle_append_failure(StepError::OutOfMemory, step.replies, ctx);
+        }
         self.apply_step(step, ctx);
     }
 }

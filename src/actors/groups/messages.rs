@@ -109,6 +109,8 @@ pub(super) enum StepError {
     TooLarge(usize),
     /// A string is too long for the record format.
     NameTooLong,
+    /// The group may not grow by them.
+    OutOfMemory,
     /// The append failed.
     Failed,
     /// This broker no longer leads the partition.

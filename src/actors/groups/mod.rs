@@ -15,6 +15,7 @@ mod group;
 pub mod host;
 mod loader;
 mod markers;
+pub mod memory;
 pub mod messages;
 pub mod router;
 pub mod settings;

@@ -5,12 +5,13 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use actix::prelude::*;
 
+use super::write_back::{DirtyShare, InFlightBytes, UnflushedBytes};
 use crate::runtime::disk_threads::DiskThreads;
 use milena_storage::disk::{Disk, DiskFile};
 use milena_storage::log_dir::{LOCK_FILE, META_PROPERTIES};
@@ -24,7 +25,7 @@ const FULL_LOG_INTERVAL_MS: u64 = 10_000;
 /// The write-back and page cache limits of a log directory.
 #[derive(Debug, Clone, Copy)]
 pub struct LogDirLimits {
-    /// While more than this is being flushed, appends run on the disk threads. The kernel may then
+    /// While all logs together have more unflushed bytes, appends run on the disk threads. The kernel may then
     /// throttle writers, and must not stall an arbiter.
     pub unflushed_bytes_max: u64,
     /// The dirty bytes of a log at which a disk thread starts to flush it.
@@ -58,7 +59,7 @@ pub struct DeviceParts {
 /// The storage and health state that all logs of a directory share.
 pub struct Device {
     parts: DeviceParts,
-    bytes_in_flight: AtomicU64,
+    unflushed: Arc<UnflushedBytes>,
     offline: AtomicBool,
     /// Whether the directory is closed to new partitions (KIP-1066).
     cordoned: AtomicBool,
@@ -84,7 +85,7 @@ impl Device {
     pub fn new(parts: DeviceParts) -> Device {
         Device {
             parts,
-            bytes_in_flight: AtomicU64::new(0),
+            unflushed: Arc::default(),
             offline: AtomicBool::new(false),
             cordoned: AtomicBool::new(false),
             on_failure: OnceLock::new(),
@@ -123,7 +124,18 @@ impl Device {
 
     /// Whether the disk keeps up, so that an append may write on the arbiter.
     pub fn keeps_up(&self) -> bool {
-        self.bytes_in_flight.load(Ordering::Relaxed) <= self.parts.limits.unflushed_bytes_max
+        self.unflushed_bytes() <= self.parts.limits.unflushed_bytes_max
+    }
+
+    /// The bytes that count against [`LogDirLimits::unflushed_bytes_max`]. Where the directory
+    /// cannot be flushed as a whole, nothing would ever clear those of idle logs, so only running
+    /// flushes count.
+    pub fn unflushed_bytes(&self) -> u64 {
+        if self.can_flush_whole() {
+            self.unflushed.total()
+        } else {
+            self.unflushed.in_flight()
+        }
     }
 
     /// See [`LogDirLimits::write_back_bytes`].
@@ -136,13 +148,27 @@ impl Device {
         self.parts.limits.cached_bytes
     }
 
-    /// Counts `bytes` as being flushed until the guard is dropped.
-    pub fn count_in_flight(self: &Arc<Self>, bytes: u64) -> InFlightBytes {
-        self.bytes_in_flight.fetch_add(bytes, Ordering::Relaxed);
-        InFlightBytes {
-            device: Arc::clone(self),
-            bytes,
+    /// Counts bytes that a log has written, and flushes the directory if all logs together have
+    /// many.
+    pub(super) fn count_written(self: &Arc<Self>, share: &mut DirtyShare, bytes: u64) {
+        if self.unflushed.add(share, bytes) > self.parts.limits.unflushed_bytes_max / 2
+            && self.can_flush_whole()
+            && let Some(sweep) = self.unflushed.begin_sweep()
+        {
+            let device = Arc::clone(self);
+            self.parts.threads.begin(move || {
+                // The error is reported only once, so a later flush could succeed without the data.
+                if let Err(error) = device.flush_whole() {
+                    device.fail(&error);
+                }
+                drop(sweep);
+            });
         }
+    }
+
+    /// Counts a log's bytes as being flushed until the guard is dropped.
+    pub(super) fn count_in_flight(&self, share: &mut DirtyShare) -> InFlightBytes {
+        self.unflushed.begin_flush(share)
     }
 
     /// Records a write that was rejected for lack of space or file descriptors, and logs it at a
@@ -336,19 +362,6 @@ impl Device {
     /// See [`Self::is_cordoned`].
     pub fn set_cordoned(&self, cordoned: bool) {
         self.cordoned.store(cordoned, Ordering::Release);
-    }
-}
-
-/// A guard for bytes that are being flushed.
-pub struct InFlightBytes {
-    device: Arc<Device>,
-    bytes: u64,
-}
-
-impl Drop for InFlightBytes {
-    fn drop(&mut self) {
-        let in_flight = &self.device.bytes_in_flight;
-        in_flight.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 

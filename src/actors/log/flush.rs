@@ -73,9 +73,8 @@ impl LogActor {
         self.flush.in_progress = true;
         let device = Arc::clone(&self.device);
         let threads = device.threads().clone();
-        let in_flight = self
-            .device
-            .count_in_flight(std::mem::take(&mut self.bytes_unflushed));
+        self.bytes_unflushed = 0;
+        let in_flight = self.device.count_in_flight(&mut self.dirty);
         let seconds = self.device.metrics().log_flush_seconds.clone();
         let truncations = self.flush.truncations;
         let run = async move {
@@ -169,6 +168,7 @@ impl LogActor {
     /// kernel from throttling the arbiter.
     fn count_for_write_back(&mut self, bytes: usize, at_once: bool, ctx: &mut Context<Self>) {
         self.bytes_unflushed += bytes as u64;
+        self.device.count_written(&mut self.dirty, bytes as u64);
         if at_once || self.bytes_unflushed >= self.device.write_back_bytes() {
             self.start_flush(ctx);
         } else {

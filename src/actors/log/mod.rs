@@ -20,6 +20,7 @@ pub mod messages;
 pub mod repair;
 pub mod requests;
 pub mod tiering;
+mod write_back;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -38,6 +39,7 @@ use self::messages::{
 };
 use self::requests::{Append, AppendInfo, DescribedProducer, ListProducers, WriteError};
 use self::tiering::LocalRetention;
+use self::write_back::DirtyShare;
 use crate::runtime::clock::Clock;
 use crate::runtime::disk_threads::JobFailure;
 use crate::runtime::panic_watch::PanicWatch;
@@ -93,6 +95,8 @@ pub struct LogActor {
     flush: FlushState,
     pub(crate) gauges: Arc<PartitionGauges>,
     pub(crate) bytes_unflushed: u64,
+    /// The part of them that the directory counts.
+    pub(crate) dirty: DirtyShare,
     /// Whether the log was written since the last retention run.
     pub(crate) written_to: bool,
     hanging: Arc<HangingTransaction>,
@@ -133,6 +137,7 @@ impl LogActor {
             flush: FlushState::default(),
             gauges,
             bytes_unflushed: 0,
+            dirty: DirtyShare::default(),
             written_to: true,
             retired: false,
             failed: false,

@@ -175,6 +175,7 @@ impl LogActor {
         let topic_id = log.topic_id();
         publish_gauges(&log, &self.gauges);
         self.bytes_unflushed = 0;
+        self.dirty = Default::default();
         self.ownership = Ownership::Here(log);
         let open_log = OpenLog {
             topic_id,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use actix::{Message, Recipient};
 
+use super::cold_read::ColdRead;
 use super::delayed_fetch::FetchWaker;
 use super::session_watch::WatchedBy;
 use super::throttles::Throttles;
@@ -120,13 +121,18 @@ pub struct PlannedRead {
     /// Set if the offset is only in the remote tier. The plan is then empty, and the caller passes
     /// this to the tier reader.
     pub tiered: Option<Box<TieredRead>>,
-    /// The threads on which to read ranges that may not be in the page cache.
+    /// Set if the records may not be in the page cache. The plan is then empty, apart from an
+    /// estimate of its available bytes, and the caller loads this.
+    pub cold: Option<Box<ColdRead>>,
+    /// Whether the reader is a follower outside the ISR.
+    pub is_catching_up: bool,
+    /// The threads of the log's directory.
     pub threads: DiskThreads,
     /// The topic's counters, for the bytes that the caller sends.
     pub counters: Arc<TopicCounters>,
-    /// Set if the whole plan was charged to the leader throttle for an out-of-sync replica, so that
-    /// the caller can refund the bytes it does not send.
-    pub throttles: Option<Arc<Throttles>>,
+    /// Set if the leader throttle limits the reader, with the bytes that it was charged. The caller
+    /// corrects them to the bytes that it sends.
+    pub throttled: Option<(Arc<Throttles>, usize)>,
     /// The aborted transactions in the range, for `read_committed` consumers.
     pub aborted: Vec<AbortedTransaction>,
     pub high_watermark: Offset,

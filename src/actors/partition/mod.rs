@@ -5,6 +5,7 @@
 //! planned from memory, and the caller executes the plan. Invariant: every reply slot is eventually
 //! completed or dropped, because delayed requests have a deadline.
 
+pub mod cold_read;
 pub mod config_cache;
 mod consumer_watches;
 pub mod delayed_fetch;

@@ -1,5 +1,6 @@
 //! Serves reads from memory, by returning a plan that the caller executes. For an offset that is
-//! only in the remote tier, the caller gets a request for the tier reader instead.
+//! only in the remote tier, the caller gets a request for the tier reader instead, and for records
+//! that may not be in the page cache a [`ColdRead`].
 //!
 //! A follower's read also reports its progress. Invariant: that progress counts only if the
 //! follower is an assigned replica and its log does not diverge.
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 
 use super::PartitionActor;
+use super::cold_read::{ColdRead, aborted_in};
 use super::lookup::tiered_log;
 use super::messages::{FetchingReplica, PlannedRead, Read, ReadFailure, ReadReply};
 use super::session_watch::WatchedBy;
@@ -18,7 +20,6 @@ use milena_storage::{ReadError, ReadPlan};
 use milena_telemetry::topic_metrics::TopicCount;
 use milena_tier::reader::TieredRead;
 use milena_wire::model::{BrokerId, LeaderEpoch, Offset};
-use milena_wire::protocol::fetch::AbortedTransaction;
 
 impl Handler<Read> for PartitionActor {
     type Result = ();
@@ -206,7 +207,9 @@ impl PartitionActor {
             diverging: None,
             threads: self.threads.clone(),
             counters: Arc::clone(self.gauges.topic()),
-            throttles: None,
+            throttled: None,
+            cold: None,
+            is_catching_up: false,
             aborted: Vec::new(),
             plan,
             tiered: None,
@@ -214,7 +217,6 @@ impl PartitionActor {
     }
 
     fn read(&mut self, read: &Read) -> Result<PlannedRead, ReadFailure> {
-        let reader = reader_of(read);
         let bound = self.read_bound(read)?;
         let nearest = self.partition.nearest(&read.nearer, read.offset);
         let follower = self.follower_of(read);
@@ -234,31 +236,43 @@ impl PartitionActor {
             (None, None) => (read.offset, bound),
             _ => (self.reader.log_start_offset(), Offset::ZERO),
         };
-        let plan = self
-            .reader
-            .plan(offset, read.bytes_max, bound, read.whole_first_batch)?;
-        let is_rate_limited = is_throttled && self.is_out_of_sync(&read.replica);
+        let (plan, deferred) = self.reader.plan_or_defer(
+            (offset, bound),
+            read.bytes_max,
+            read.whole_first_batch,
+            self.clock.wall(),
+        )?;
+        let bytes = deferred
+            .as_ref()
+            .map_or(plan.length(), |_| plan.available());
+        let is_catching_up = follower.is_some() && self.is_out_of_sync(&read.replica);
         if is_throttled {
             let leader = &self.throttles.leader;
-            leader.count(plan.length(), !is_rate_limited, self.clock.now());
+            leader.count(bytes, !is_catching_up, self.clock.now());
         }
         if let (Some(fetch), None) = (&follower, diverging) {
             let now = self.clock.now();
             let effects = &mut self.effects;
             self.partition.handle_follower_fetched(fetch, now, effects);
-            if !plan.is_empty() && self.partition.take_repeated_fetches(fetch.follower) {
+            if bytes > 0 && self.partition.take_repeated_fetches(fetch.follower) {
                 self.verify_batches(fetch.offset, read.bytes_max);
             }
         }
-        let aborted = match reader {
-            Reader::CommittedConsumer if !plan.is_empty() => self.aborted(read.offset, &plan)?,
-            _ => Vec::new(),
-        };
+        let committed_only = reader_of(read) == Reader::CommittedConsumer;
+        let aborted = aborted_in(&self.reader, read.offset, &plan, committed_only)?;
         let local_start = plan.log_start_offset();
         let mut planned = self.planned(plan, local_start);
         planned.nearest = nearest;
         planned.diverging = diverging;
-        planned.throttles = is_rate_limited.then(|| Arc::clone(&self.throttles));
+        planned.throttled =
+            (is_throttled && is_catching_up).then(|| (Arc::clone(&self.throttles), bytes));
+        planned.is_catching_up = is_catching_up;
+        planned.cold = deferred.map(|read| {
+            Box::new(ColdRead::Deferred {
+                read,
+                committed_only,
+            })
+        });
         planned.aborted = aborted;
         Ok(planned)
     }
@@ -272,25 +286,6 @@ impl PartitionActor {
             // The threads stop only when the broker shuts down.
             let _ = threads.run(move || reader.check(from, bytes_max)).await;
         });
-    }
-
-    /// Returns the aborted transactions that overlap the planned range.
-    fn aborted(&self, from: Offset, plan: &ReadPlan) -> Result<Vec<AbortedTransaction>, ReadError> {
-        let aborted = self.reader.aborted_transactions(from, plan.next_offset())?;
-        // Retention may have deleted the planned segment meanwhile, with its transaction index.
-        let (log_start_offset, log_end_offset) = self.reader.bounds();
-        if from < log_start_offset {
-            return Err(ReadError::OffsetOutOfRange {
-                offset: from,
-                log_start_offset,
-                log_end_offset,
-            });
-        }
-        let converted = aborted.iter().map(|transaction| AbortedTransaction {
-            producer_id: transaction.producer_id,
-            first_offset: transaction.first_offset,
-        });
-        Ok(converted.collect())
     }
 
     /// Returns the diverging epoch and its end offset if the reader's log diverges from this one

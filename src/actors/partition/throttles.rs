@@ -191,6 +191,15 @@ impl Throttle {
         state.paid_at = state.paid_at.saturating_sub(state.micros_for(bytes));
     }
 
+    /// Corrects the charge of an out-of-sync replica from `charged` to `sent` bytes.
+    pub fn correct(&self, charged: usize, sent: usize, now: Moment) {
+        match sent.checked_sub(charged) {
+            Some(0) => {}
+            Some(more) => self.count(more, false, now),
+            None => self.take_back(charged - sent),
+        }
+    }
+
     /// Returns the time at which traffic may resume, or `None` if it may flow now.
     pub fn free_at(&self, now: Moment) -> Option<Moment> {
         let paid_at = Moment(self.state().paid_at / 1000);

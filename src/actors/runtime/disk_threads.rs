@@ -1,7 +1,7 @@
 //! The thread pool that runs a log directory's blocking I/O.
 //!
-//! Log actors submit flushes, appends under backpressure, cold reads, recovery and deletion as
-//! jobs. The pool does not order the jobs of a log; its actor has at most one of each kind in
+//! Log actors submit flushes, appends under backpressure, recovery and deletion as jobs. Fetches
+//! have further threads, so that a backlog delays no flush. The pool does not order the jobs of a log; its actor has at most one of each kind in
 //! flight. A simulation has no threads, and each job takes simulated time instead.
 //!
 //! Invariants: the pool never blocks an arbiter ([`DiskThreads::run`] waits asynchronously when it
@@ -79,6 +79,14 @@ pub struct DiskThreads {
     permits: Arc<Semaphore>,
     name: Arc<str>,
     workers: Arc<Mutex<Vec<Worker>>>,
+    reads: Option<Arc<ReadThreads>>,
+}
+
+/// Two handles to the threads for reads.
+struct ReadThreads {
+    of_nodes: DiskThreads,
+    /// Leaves one thread free.
+    of_clients: DiskThreads,
 }
 
 /// The way in which jobs are executed.
@@ -172,6 +180,7 @@ impl DiskThreads {
             permits,
             name: name.into(),
             workers: Arc::new(Mutex::new(workers)),
+            reads: None,
         })
     }
 
@@ -183,6 +192,7 @@ impl DiskThreads {
             permits: Arc::new(Semaphore::new(JOBS_MAX)),
             name: "inline".into(),
             workers: Arc::default(),
+            reads: None,
         }
     }
 
@@ -197,12 +207,47 @@ impl DiskThreads {
             permits: Arc::new(Semaphore::new(JOBS_MAX)),
             name: name.into(),
             workers: Arc::default(),
+            reads: None,
         }
+    }
+
+    /// Adds a pool of `count` threads for reads, of which clients may occupy all but one. Reads
+    /// wait outside the pool's queue, so that an abandoned read costs nothing.
+    pub fn with_read_threads(self, pool: &DiskThreads, count: usize) -> DiskThreads {
+        let limited = |jobs: usize| DiskThreads {
+            permits: Arc::new(Semaphore::new(jobs.max(1))),
+            ..pool.clone()
+        };
+        let reads = ReadThreads {
+            of_nodes: limited(count),
+            of_clients: limited(count.saturating_sub(1)),
+        };
+        DiskThreads {
+            reads: Some(Arc::new(reads)),
+            ..self
+        }
+    }
+
+    /// Returns the pool for the reads of clients.
+    pub fn for_client_reads(&self) -> &DiskThreads {
+        self.reads.as_ref().map_or(self, |reads| &reads.of_clients)
+    }
+
+    /// Returns the pool for the reads of other nodes.
+    pub fn for_node_reads(&self) -> &DiskThreads {
+        self.reads.as_ref().map_or(self, |reads| &reads.of_nodes)
     }
 
     /// Runs the queued jobs, then stops and joins the threads. Later jobs fail, also through
     /// clones.
     pub async fn end(&self) {
+        if let Some(reads) = &self.reads {
+            reads.of_nodes.end_own_threads().await;
+        }
+        self.end_own_threads().await;
+    }
+
+    async fn end_own_threads(&self) {
         let workers =
             std::mem::take(&mut *self.workers.lock().unwrap_or_else(PoisonError::into_inner));
         let jobs = match &self.jobs {
@@ -231,6 +276,7 @@ impl DiskThreads {
             permits: Arc::new(Semaphore::new(JOBS_MAX)),
             name: "manual".into(),
             workers: Arc::default(),
+            reads: None,
         };
         (threads, ManualJobs(queue))
     }
@@ -325,6 +371,29 @@ mod tests {
         let broken: Result<(), _> = threads.run(|| panic!("expected in this test")).await;
         assert_eq!(broken, Err(JobFailure::Panicked));
         assert_eq!(threads.run(|| 7).await, Ok(7));
+    }
+
+    #[tokio::test]
+    async fn stalled_reads_of_clients_delay_neither_a_flush_nor_a_follower() {
+        let readers = DiskThreads::start("test-read", 2).unwrap();
+        let threads = DiskThreads::start("test-disk", 1).unwrap();
+        let threads = threads.with_read_threads(&readers, 2);
+        let (release, stalled) = unbounded::<()>();
+        let mut reads = Vec::new();
+        for _ in 0..3 {
+            let stalled = stalled.clone();
+            let pool = threads.for_client_reads().clone();
+            reads.push(tokio::spawn(async move {
+                pool.run(move || stalled.recv()).await
+            }));
+        }
+        tokio::task::yield_now().await;
+        assert_eq!(threads.run(|| "flush").await, Ok("flush"));
+        assert_eq!(threads.for_node_reads().run(|| "read").await, Ok("read"));
+        drop(release);
+        for read in reads {
+            assert!(read.await.unwrap().is_ok());
+        }
     }
 
     #[tokio::test]

@@ -113,7 +113,10 @@ async fn first_within(
     let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
     let target = Timestamp(context.parts.clock.wall().0.saturating_sub(age_ms).max(0));
     let log = view.log.clone();
-    let search = view.threads.run(move || log.offset_for_timestamp(target));
+    let search = view
+        .threads
+        .for_client_reads()
+        .run(move || log.offset_for_timestamp(target));
     let local = search.await.map_err(|_| ResetError::NotReady)??;
     // Records only move from the local log to the tier, so searching the tier second misses none.
     let local_start = view.log.log_start_offset();

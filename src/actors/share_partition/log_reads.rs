@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::context::{Identity, RETRY_BACKOFF, ShareContext};
 use super::messages::ShareFailure;
+use crate::partition::cold_read::LoadError;
 use crate::partition::delayed_fetch::DelayedFetch;
 use crate::partition::messages::{PlannedRead, Read, ReadFailure};
 use crate::runtime::gather::gather;
@@ -79,7 +80,8 @@ pub(super) async fn read(
         return read_tier(context, *tiered, planned).await;
     }
     let plan = &planned.plan;
-    if plan.is_empty() || plan.available() < read.bytes_min && !plan.is_complete() {
+    let is_empty = plan.is_empty() && planned.cold.is_none();
+    if is_empty || plan.available() < read.bytes_min && !plan.is_complete() {
         let appended = async move {
             let _ = tokio::time::timeout(APPEND_WAIT, appends.woken()).await;
         };
@@ -152,13 +154,12 @@ async fn read_tier(
 
 /// Loads the batches into the page cache on a disk thread, unless they are there.
 async fn warm_up(planned: PlannedRead) -> Result<Found, ShareFailure> {
-    if !planned.plan.is_in_memory() {
-        let plan = planned.plan.clone();
-        let warmed = planned.threads.run(move || plan.warm_up()).await;
-        warmed
-            .map_err(|_| ShareFailure::Offline)?
-            .map_err(|error| ShareFailure::Read(error.into()))?;
-    }
+    let planned = match planned.load().await {
+        Ok(Some(planned)) if !planned.plan.is_empty() => planned,
+        Ok(_) => return Ok(Found::nothing_for_now()),
+        Err(LoadError::Log(error)) => return Err(ShareFailure::Read(error.into())),
+        Err(LoadError::Job(_)) => return Err(ShareFailure::Offline),
+    };
     Ok(Found::Batches(Batches {
         plan: planned.plan,
         aborted: planned.aborted,

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use super::config_resource::ResourceType;
 use crate::gateway::Gateway;
+use crate::handler::stored_text;
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_metadata::{Image, ResourceKind};
 use milena_wire::message;
@@ -71,7 +72,7 @@ fn names(image: &Image, kind: ResourceType) -> BTreeSet<StrBytes> {
             .configs
             .keys()
             .filter(|resource| resource.kind == kind)
-            .map(|resource| resource.name.as_str().into())
+            .map(|resource| stored_text(&resource.name))
             .collect()
     };
     match kind {

@@ -1,5 +1,7 @@
 //! DescribeProducers: returns the producer state of partitions (KIP-664).
 
+use std::collections::HashSet;
+
 use super::partition_queries::{find_named, query, target};
 use crate::errors;
 use crate::gateway::Gateway;
@@ -20,6 +22,7 @@ pub(crate) async fn handle(
 ) -> DescribeProducersResponse {
     let image = gateway.image.load_full();
     let mut queries = Vec::new();
+    let mut seen = HashSet::new();
     for topic in &request.topics {
         let found = match find_named(&image, context, Operation::Read, &topic.name) {
             Err(ErrorCode::UnknownTopicOrPartition)
@@ -29,8 +32,14 @@ pub(crate) async fn handle(
             }
             found => found,
         };
-        let indexes = topic.partition_indexes.iter();
-        queries.extend(indexes.map(|index| (target(found, *index), ())));
+        for index in &topic.partition_indexes {
+            // Each repetition would return all producers of the partition again.
+            let target = target(found, *index).and_then(|key| {
+                let is_first = seen.insert(key);
+                is_first.then_some(key).ok_or(ErrorCode::InvalidRequest)
+            });
+            queries.push((target, ()));
+        }
     }
     let message = |(), slot| ListProducers { slot };
     let listed = query(gateway, &queries, message, errors::fetch_refusal_code).await;

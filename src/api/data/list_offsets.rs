@@ -282,7 +282,12 @@ async fn search_locally(
     search: impl FnOnce(&LogReader) -> Result<Option<TimestampedOffset>, StorageError> + Send + 'static,
 ) -> Result<Option<TimestampedOffset>, ErrorCode> {
     let log = view.log.clone();
-    match view.threads.run(move || search(&log)).await {
+    match view
+        .threads
+        .for_client_reads()
+        .run(move || search(&log))
+        .await
+    {
         Ok(Ok(found)) => Ok(found),
         Ok(Err(error)) => {
             log::error!("ListOffsets cannot search the log: {error}");

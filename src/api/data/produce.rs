@@ -3,7 +3,8 @@
 //! Follows Kafka's `KafkaApis.handleProduceRequest` and `ReplicaManager.appendRecords`. Version 8
 //! adds record errors, 10 the current leader, 11 TRANSACTION_ABORTABLE, 12 implicit
 //! AddPartitionsToTxn (KIP-890) and 13 topic ids. The handler does not yield before the batches are
-//! sent, so the requests of a connection take effect in order.
+//! sent, so the requests of a connection take effect in order. While it waits for the replicas, it
+//! keeps no part of the frame, whose memory other requests need.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -35,6 +36,9 @@ use milena_wire::record::{InvalidBatch, ProduceRules, ValidBatch, validate_produ
 const FIRST_TO_ADD_PARTITIONS: i16 = 12;
 const FIRST_WITH_ABORTABLE: i16 = 11;
 
+/// The size up to which a frame stays in memory until the response, because copies would cost more.
+const RELEASED_BYTES_MIN: usize = 2048;
+
 /// Clients that may write to internal topics (Kafka's `AdminUtils.ADMIN_CLIENT_ID`).
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 
@@ -49,13 +53,19 @@ struct PendingProduce {
 /// Validates and sends the batches before returning. The future only awaits the replies.
 pub(crate) fn handle(
     gateway: Rc<Gateway>,
-    context: RequestContext,
+    mut context: RequestContext,
     head: RequestHead,
 ) -> LocalBoxFuture<'static, Reply> {
     let correlation_id = head.correlation_id;
     let api_version = head.api_version;
-    let begun = ProduceRequest::decode(head.body, api_version)
-        .map(|request| begin(&gateway, &context, request, api_version));
+    let is_worth_releasing = head.body.len() > RELEASED_BYTES_MIN;
+    let begun = ProduceRequest::decode(head.body, api_version).map(|mut request| {
+        if is_worth_releasing {
+            request.detach_from_frame();
+        }
+        begin(&gateway, &context, request, api_version)
+    });
+    context.client_id = None;
     Box::pin(async move {
         let begun = match begun {
             Ok(begun) => begun,

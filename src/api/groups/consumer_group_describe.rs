@@ -5,6 +5,7 @@
 use super::common::{bounded_once, consumer_protocol_is_on, failure, hidden_topics, owned};
 use crate::errors::ApiError;
 use crate::gateway::Gateway;
+use crate::handler::stored_text;
 use crate::request_context::{
     Operation, RequestContext, Resource, authorize, authorize_quietly, authorized_operations,
 };
@@ -117,7 +118,7 @@ fn describe(group: StrBytes, description: ConsumerDescription, image: &Image) ->
 }
 
 fn member(member: ConsumerMemberDescription, image: &Image) -> Member {
-    let text = |text: Option<std::sync::Arc<str>>| text.as_deref().map(StrBytes::from);
+    let text = |text: Option<std::sync::Arc<str>>| text.as_deref().map(stored_text);
     let topics = member.subscribed_topics.iter();
     message!(Member {
         member_id: (&*member.member_id).into(),
@@ -126,15 +127,11 @@ fn member(member: ConsumerMemberDescription, image: &Image) -> Member {
         member_epoch: member.member_epoch,
         client_id: (&*member.client.id).into(),
         client_host: (&*member.client.host).into(),
-        subscribed_topic_names: topics.map(|topic| (&**topic).into()).collect(),
+        subscribed_topic_names: topics.map(|topic| stored_text(topic)).collect(),
         // Kafka returns an empty string if there is no regex.
-        subscribed_topic_regex: Some(
-            member
-                .subscribed_regex
-                .as_deref()
-                .unwrap_or_default()
-                .into()
-        ),
+        subscribed_topic_regex: Some(stored_text(
+            member.subscribed_regex.as_deref().unwrap_or_default()
+        )),
         assignment: assignment(&member.assigned, image),
         target_assignment: assignment(&member.target, image),
         member_type: if member.is_classic {

@@ -6,6 +6,7 @@
 use super::common::{bounded_once, failure, owned};
 use crate::errors::ApiError;
 use crate::gateway::Gateway;
+use crate::handler::stored_text;
 use crate::request_context::{
     Operation, RequestContext, Resource, authorize, authorized_operations,
 };
@@ -107,7 +108,7 @@ fn describe(
 fn member(member: ClassicMemberDescription) -> DescribedGroupMember {
     message!(DescribedGroupMember {
         member_id: (&*member.member_id).into(),
-        group_instance_id: member.instance_id.as_deref().map(StrBytes::from),
+        group_instance_id: member.instance_id.as_deref().map(stored_text),
         client_id: (&*member.client.id).into(),
         client_host: (&*member.client.host).into(),
         member_metadata: member.metadata,

@@ -375,6 +375,8 @@ impl BrokerProcess {
         published: &Arc<ArcSwap<Image>>,
     ) -> Gateway {
         let limits = DataLimits {
+            buffer_bytes_max: 128 << 20,
+            request_elements_max: 250_000,
             decompressed_bytes_max: 1 << 20,
             sendfile_bytes_min: 1 << 18,
             fetch_bytes_max: 1 << 20,

@@ -20,7 +20,7 @@ use self::session::{FrameAction, Session};
 pub use self::token_keys::TokenKeys;
 pub use self::users::ControllerUsers;
 pub use self::users::{ClusterUsers, NoUsers};
-use milena_net::{LocalBoxFuture, Reply, Service};
+use milena_net::{LocalBoxFuture, Peer, Reply, RequestMemory, Service};
 use milena_telemetry::request_metrics::RequestTimes;
 
 /// A service that requires SASL authentication before it passes requests on.
@@ -50,6 +50,18 @@ impl<S: Service> Authenticated<S> {
 impl<S: Service> Service for Authenticated<S> {
     fn may_pipeline(&self, frame: &[u8]) -> bool {
         self.is_authenticated() && self.inner.may_pipeline(frame)
+    }
+
+    fn peer(&self, frame: &[u8]) -> Peer {
+        self.inner.peer(frame)
+    }
+
+    fn memory(&self, frame: &Bytes) -> RequestMemory {
+        if self.is_authenticated() {
+            self.inner.memory(frame)
+        } else {
+            RequestMemory::default()
+        }
     }
 
     fn may_abandon(&self, frame: &[u8]) -> bool {

@@ -6,7 +6,7 @@
 
 use crate::errors::ApiError;
 use crate::gateway::Gateway;
-use crate::handler::REQUEST_TIMEOUT;
+use crate::handler::{REQUEST_TIMEOUT, stored_text};
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_metadata::controller::{ACLS_PER_REQUEST_MAX, Reply, Request};
 use milena_security::acl::CLUSTER_NAME;
@@ -109,7 +109,7 @@ pub(crate) async fn describe(
         } = acls[0];
         message!(DescribeAclsResource {
             resource_type: *resource as i8,
-            resource_name: pattern.name().into(),
+            resource_name: stored_text(pattern.name()),
             pattern_type: pattern.code(),
             acls: acls.iter().map(|acl| described(acl)).collect(),
         })
@@ -121,8 +121,8 @@ pub(crate) async fn describe(
 
 fn described(acl: &Acl) -> AclDescription {
     message!(AclDescription {
-        principal: acl.principal.as_str().into(),
-        host: acl.host.as_str().into(),
+        principal: stored_text(&acl.principal),
+        host: stored_text(&acl.host),
         operation: acl.operation as i8,
         permission_type: acl.permission as i8,
     })
@@ -277,10 +277,10 @@ fn matching(acl: &Acl) -> DeleteAclsMatchingAcl {
     message!(DeleteAclsMatchingAcl {
         error_message: None,
         resource_type: acl.resource as i8,
-        resource_name: acl.pattern.name().into(),
+        resource_name: stored_text(acl.pattern.name()),
         pattern_type: acl.pattern.code(),
-        principal: acl.principal.as_str().into(),
-        host: acl.host.as_str().into(),
+        principal: stored_text(&acl.principal),
+        host: stored_text(&acl.host),
         operation: acl.operation as i8,
         permission_type: acl.permission as i8,
     })

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use crate::errors::ApiError;
 use crate::gateway::Gateway;
-use crate::handler::REQUEST_TIMEOUT;
+use crate::handler::{REQUEST_TIMEOUT, stored_text};
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_metadata::controller::{QuotaChange, Reply, Request};
 use milena_security::{QuotaEntity, QuotaName, QuotaValue};
@@ -94,7 +94,7 @@ fn parts(entity: &QuotaEntity) -> impl Iterator<Item = (&'static str, &QuotaName
 
 fn name_of(name: &QuotaName) -> Option<StrBytes> {
     match name {
-        QuotaName::Named(name) => Some(name.as_str().into()),
+        QuotaName::Named(name) => Some(stored_text(name)),
         QuotaName::Default => None,
     }
 }

@@ -7,7 +7,7 @@
 use crate::errors;
 use crate::errors::ApiError;
 use crate::gateway::{Gateway, TokenRules};
-use crate::handler::REQUEST_TIMEOUT;
+use crate::handler::{REQUEST_TIMEOUT, stored_text};
 use crate::request_context::{
     Operation, RequestContext, Resource, authorize, authorize_quietly, may_use_own_tokens,
 };
@@ -334,13 +334,13 @@ fn describe_token(
     let renewers = token.renewers.iter().map(|renewer| {
         let (kind, name) = parts(renewer);
         message!(DescribedDelegationTokenRenewer {
-            principal_type: kind.into(),
-            principal_name: name.into(),
+            principal_type: stored_text(kind),
+            principal_name: stored_text(name),
         })
     });
     let mut described = message!(DescribedDelegationToken {
-        principal_type: kind.into(),
-        principal_name: name.into(),
+        principal_type: stored_text(kind),
+        principal_name: stored_text(name),
         issue_timestamp: token.issued_ms,
         expiry_timestamp: token.expires_ms,
         max_timestamp: token.ends_ms,
@@ -349,8 +349,8 @@ fn describe_token(
         renewers: renewers.collect(),
     });
     if version >= FIRST_WITH_REQUESTER {
-        described.token_requester_principal_type = requester.0.into();
-        described.token_requester_principal_name = requester.1.into();
+        described.token_requester_principal_type = stored_text(requester.0);
+        described.token_requester_principal_name = stored_text(requester.1);
     }
     described
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::errors::ApiError;
 use crate::gateway::Gateway;
-use crate::handler::{REQUEST_TIMEOUT, repeated};
+use crate::handler::{REQUEST_TIMEOUT, repeated, stored_text};
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_metadata::controller::{Reply, Request, ScramChange};
 use milena_security::sasl::{ITERATIONS_MAX, ITERATIONS_MIN};
@@ -73,7 +73,7 @@ pub(crate) async fn describe(
             ApiError::NONE
         };
         message!(DescribeUserScramCredentialsResult {
-            user: user.into(),
+            user: stored_text(user),
             credential_infos: match error.code {
                 ErrorCode::None => found,
                 _ => Vec::new(),

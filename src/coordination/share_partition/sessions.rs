@@ -1,8 +1,9 @@
 //! The share sessions of one broker (KIP-932).
 //!
 //! A session belongs to a member of a group, and lists the partitions that the member fetches from
-//! this broker. It ends with its final request, or with the connection that opened it. Invariant:
-//! a rejected request changes no session.
+//! this broker. It ends with its final request, or with the connection that opened it. When a limit
+//! is reached, the connection that has most of it gives way to one that has less. Invariant: a
+//! rejected request changes no session.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,11 +14,12 @@ use milena_wire::model::TopicId;
 pub const INITIAL_EPOCH: i32 = 0;
 /// The epoch of the request that closes a session.
 pub const FINAL_EPOCH: i32 = -1;
-/// The maximum number of partitions in all share sessions of a broker.
-pub const SESSION_PARTITIONS_MAX: usize = 1_000_000;
 
 /// A topic id and a partition index.
 type Partition = (TopicId, i32);
+
+/// A closed session and its partitions.
+pub type ClosedSession = (SessionKey, Arc<[Partition]>);
 
 /// Identifies a share session.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,7 +29,7 @@ pub struct SessionKey {
 }
 
 /// Identifies a connection that has opened sessions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConnectionId(u64);
 
 /// The reason why a request does not fit a session.
@@ -48,6 +50,8 @@ pub struct SessionPartitions {
     pub all: Arc<[Partition]>,
     /// The partitions that the request added, sorted.
     pub added: Vec<Partition>,
+    /// The sessions that were closed to make room, with their partitions.
+    pub evicted: Vec<ClosedSession>,
 }
 
 #[derive(Debug)]
@@ -64,16 +68,19 @@ struct Session {
 pub struct ShareSessions {
     sessions: BTreeMap<SessionKey, Session>,
     sessions_max: usize,
+    partitions_max: usize,
     partition_count: usize,
     connection_count: u64,
 }
 
 impl ShareSessions {
-    /// `sessions_max` is `group.share.max.share.sessions`.
-    pub fn new(sessions_max: usize) -> ShareSessions {
+    /// `sessions_max` is `group.share.max.share.sessions`, and `partitions_max` limits the
+    /// partitions of all sessions together.
+    pub fn new(sessions_max: usize, partitions_max: usize) -> ShareSessions {
         ShareSessions {
             sessions: BTreeMap::new(),
             sessions_max,
+            partitions_max,
             partition_count: 0,
             connection_count: 0,
         }
@@ -100,12 +107,7 @@ impl ShareSessions {
         connection: ConnectionId,
         partitions: &BTreeSet<Partition>,
     ) -> Result<SessionPartitions, ShareSessionError> {
-        let replaced = self.sessions.get(key).map(|it| it.partitions.len());
-        let total = self.partition_count - replaced.unwrap_or(0) + partitions.len();
-        let is_full = replaced.is_none() && self.sessions.len() >= self.sessions_max;
-        if is_full || total > SESSION_PARTITIONS_MAX {
-            return Err(ShareSessionError::LimitReached);
-        }
+        let evicted = self.make_room(key, connection, partitions.len())?;
         let added: Vec<Partition> = partitions.iter().copied().collect();
         let all: Arc<[Partition]> = added.as_slice().into();
         let session = Session {
@@ -113,9 +115,66 @@ impl ShareSessions {
             connection,
             partitions: Arc::clone(&all),
         };
-        self.sessions.insert(key.clone(), session);
-        self.partition_count = total;
-        Ok(SessionPartitions { all, added })
+        let replaced = self.sessions.insert(key.clone(), session);
+        self.partition_count -= replaced.map_or(0, |it| it.partitions.len());
+        self.partition_count += all.len();
+        Ok(SessionPartitions {
+            all,
+            added,
+            evicted,
+        })
+    }
+
+    /// Closes sessions until the session `key` of a connection can have `size` partitions.
+    fn make_room(
+        &mut self,
+        key: &SessionKey,
+        connection: ConnectionId,
+        size: usize,
+    ) -> Result<Vec<ClosedSession>, ShareSessionError> {
+        let replaced = self.sessions.get(key).map(|it| it.partitions.len());
+        let total = self.partition_count - replaced.unwrap_or(0) + size;
+        let count = self.sessions.len() + usize::from(replaced.is_none());
+        let excess = total.saturating_sub(self.partitions_max);
+        let victims = if excess > 0 {
+            self.victims((key, connection, size), excess, |it| it.partitions.len())?
+        } else if count > self.sessions_max {
+            self.victims((key, connection, 1), 1, |_| 1)?
+        } else {
+            Vec::new()
+        };
+        let close = |victim| Some((self.close(&victim).ok()?, victim));
+        let closed = victims.into_iter().filter_map(close);
+        Ok(closed.map(|(partitions, key)| (key, partitions)).collect())
+    }
+
+    /// Selects sessions with a weight of `excess` from the heaviest connection, provided that it
+    /// is heavier than the requesting connection will be.
+    fn victims(
+        &self,
+        (key, connection, requested): (&SessionKey, ConnectionId, usize),
+        mut excess: usize,
+        weight: fn(&Session) -> usize,
+    ) -> Result<Vec<SessionKey>, ShareSessionError> {
+        let others = || self.sessions.iter().filter(|(other, _)| *other != key);
+        let mut weights = BTreeMap::from([(connection, requested)]);
+        for (_, session) in others() {
+            *weights.entry(session.connection).or_default() += weight(session);
+        }
+        // The margin keeps two similar connections from evicting each other in turn.
+        let own = weights[&connection];
+        let heaviest = weights.into_iter().max_by_key(|(_, weight)| *weight);
+        let (heaviest, _) = heaviest
+            .filter(|(_, weight)| *weight >= 2 * own.max(1))
+            .ok_or(ShareSessionError::LimitReached)?;
+        let mut victims = Vec::new();
+        for (key, session) in others().filter(|(_, it)| it.connection == heaviest) {
+            if excess > 0 {
+                excess = excess.saturating_sub(weight(session));
+                victims.push(key.clone());
+            }
+        }
+        Ok(victims)
     }
 
     /// Continues a session: checks the epoch, adds the `requested` partitions and removes the
@@ -130,8 +189,7 @@ impl ShareSessions {
         requested: &BTreeSet<Partition>,
         forgotten: &BTreeSet<Partition>,
     ) -> Result<SessionPartitions, ShareSessionError> {
-        let session = self.sessions.get_mut(key);
-        let session = session.ok_or(ShareSessionError::NotFound)?;
+        let session = self.sessions.get(key).ok_or(ShareSessionError::NotFound)?;
         if session.epoch != epoch {
             return Err(ShareSessionError::WrongEpoch);
         }
@@ -140,21 +198,24 @@ impl ShareSessions {
             .filter(|partition| session.partitions.binary_search(partition).is_err())
             .copied()
             .collect();
+        let mut all = Arc::clone(&session.partitions);
+        let mut evicted = Vec::new();
         if !added.is_empty() || !forgotten.is_empty() {
-            let mut all = [&*session.partitions, added.as_slice()].concat();
-            all.retain(|partition| !forgotten.contains(partition));
-            all.sort_unstable();
-            let total = self.partition_count - session.partitions.len() + all.len();
-            if total > SESSION_PARTITIONS_MAX {
-                return Err(ShareSessionError::LimitReached);
-            }
-            self.partition_count = total;
-            session.partitions = all.into();
+            let mut changed = [&*all, added.as_slice()].concat();
+            changed.retain(|partition| !forgotten.contains(partition));
+            changed.sort_unstable();
+            evicted = self.make_room(key, session.connection, changed.len())?;
+            self.partition_count = self.partition_count - all.len() + changed.len();
+            all = changed.into();
         }
-        session.epoch = next_epoch(epoch);
+        if let Some(session) = self.sessions.get_mut(key) {
+            session.epoch = next_epoch(epoch);
+            session.partitions = Arc::clone(&all);
+        }
         Ok(SessionPartitions {
-            all: Arc::clone(&session.partitions),
+            all,
             added,
+            evicted,
         })
     }
 
@@ -170,7 +231,7 @@ impl ShareSessions {
     }
 
     /// Closes the sessions that a connection has opened, and returns them with their partitions.
-    pub fn close_connection(&mut self, id: ConnectionId) -> Vec<(SessionKey, Arc<[Partition]>)> {
+    pub fn close_connection(&mut self, id: ConnectionId) -> Vec<ClosedSession> {
         let mut closed = Vec::new();
         self.sessions.retain(|key, session| {
             if session.connection == id {
@@ -210,7 +271,7 @@ mod tests {
 
     #[test]
     fn a_session_changes_only_with_the_expected_epoch() {
-        let mut sessions = ShareSessions::new(1);
+        let mut sessions = ShareSessions::new(1, 9);
         let connection = sessions.new_connection_id();
         let unknown = sessions.advance(&key("a"), 1, &set([]), &set([]));
         assert_eq!(unknown, Err(ShareSessionError::NotFound));
@@ -227,7 +288,7 @@ mod tests {
 
     #[test]
     fn a_full_broker_lets_a_member_replace_its_session() {
-        let mut sessions = ShareSessions::new(1);
+        let mut sessions = ShareSessions::new(1, 9);
         let old = sessions.new_connection_id();
         let new = sessions.new_connection_id();
         sessions.open(&key("a"), old, &set([0])).unwrap();
@@ -241,9 +302,8 @@ mod tests {
 
     #[test]
     fn the_partitions_of_all_sessions_are_limited() {
-        let mut sessions = ShareSessions::new(9);
+        let mut sessions = ShareSessions::new(9, 2);
         let connection = sessions.new_connection_id();
-        sessions.partition_count = SESSION_PARTITIONS_MAX - 2;
         sessions.open(&key("a"), connection, &set(0..2)).unwrap();
         let opened = sessions.open(&key("b"), connection, &set([0]));
         assert_eq!(opened, Err(ShareSessionError::LimitReached));
@@ -251,5 +311,25 @@ mod tests {
         assert_eq!(grown, Err(ShareSessionError::LimitReached));
         let swapped = sessions.advance(&key("a"), 1, &set([2]), &set([0]));
         assert_eq!(indexes(&swapped.unwrap().all), [1, 2]);
+    }
+
+    #[test]
+    fn a_connection_that_uses_up_a_limit_gives_way_to_another() {
+        // One large session, and many small ones.
+        for (members, partitions) in [(1, 100), (4, 1)] {
+            let mut sessions = ShareSessions::new(4, 100);
+            let greedy = sessions.new_connection_id();
+            let modest = sessions.new_connection_id();
+            for member in 0..members {
+                let key = key(&member.to_string());
+                sessions.open(&key, greedy, &set(0..partitions)).unwrap();
+            }
+            let opened = sessions.open(&key("modest"), modest, &set(0..3)).unwrap();
+            assert_eq!(opened.evicted.len(), 1);
+            let again = sessions.open(&key("0"), greedy, &set(0..partitions));
+            assert_eq!(again, Err(ShareSessionError::LimitReached));
+            let kept = sessions.advance(&key("modest"), 1, &set([]), &set([]));
+            assert_eq!(indexes(&kept.unwrap().all), [0, 1, 2]);
+        }
     }
 }

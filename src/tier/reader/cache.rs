@@ -27,7 +27,6 @@ const READ_AHEAD_CHUNKS_MAX: usize = 16;
 const MANIFESTS_MAX: u64 = 1024;
 const LOCATIONS_MAX: u64 = 16 << 10;
 const FAILURES_MAX: u64 = 4096;
-const INDEX_BYTES_MAX: u64 = 32 << 20;
 
 /// A manifest or a segment of a partition.
 type ObjectKey = (TopicId, i32, ObjectId);
@@ -138,7 +137,7 @@ impl Cache {
         Cache {
             manifests: Lru::new(MANIFESTS_MAX),
             locations: Lru::new(LOCATIONS_MAX),
-            indexes: Lru::new(INDEX_BYTES_MAX),
+            indexes: Lru::new(settings.index_bytes),
             chunks: Lru::new(settings.bytes),
             failures: Lru::new(FAILURES_MAX),
             unread: BTreeMap::new(),

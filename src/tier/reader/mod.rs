@@ -49,6 +49,8 @@ pub struct CacheSettings {
     pub read_ahead_bytes: u64,
     /// `remote.log.reader.max.pending.tasks`.
     pub pending_max: usize,
+    /// The memory for the indexes of remote segments.
+    pub index_bytes: u64,
 }
 
 /// The settings of a reader that can change while the broker runs.

@@ -44,6 +44,7 @@ impl Fixture {
             manifest: Manifest::default(),
             rate: Arc::new(AtomicU64::new(u64::MAX)),
             settings: CacheSettings {
+                index_bytes: 32 << 20,
                 directory: CACHE.into(),
                 bytes: 64 << 20,
                 read_ahead_bytes: 0,

@@ -12,9 +12,13 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .between(0, 1024)
         .doc("The number of event loops that serve connections and own partitions. 0 starts one for every two cores. Increase it if these threads are saturated while cores are idle.")
         .deviates(MILENA_SPECIFIC),
+    long("milena.memory.bytes", "0")
+        .at_least(0)
+        .doc("The memory that this broker may use, in bytes, from which the defaults of its pools and limits are derived. 0 is the limit of the process's cgroup, or else the machine's memory. Set it if the broker shares that memory with other brokers or programs. The minimum is 64 MiB.")
+        .deviates(MILENA_SPECIFIC),
     int("milena.disk.threads.per.log.dir", "4")
         .between(1, 256)
-        .doc("The number of threads per log directory for blocking I/O: flushes, reads that miss the page cache, recovery and deletion. Increase it for devices that serve many operations in parallel.")
+        .doc("The number of threads per log directory for blocking I/O: flushes, recovery and deletion. As many read older records for clients, and one more is reserved for followers. Increase it for devices that serve many operations in parallel.")
         .deviates(MILENA_SPECIFIC),
     long("milena.disk.stall.timeout.ms", "20000")
         .at_least(0)
@@ -25,9 +29,9 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .cluster_wide()
         .doc("The rate, in bytes per second, at which a broker works off the backlog of its out-of-sync replicas while records are being produced. New records are replicated in addition to it. It does not apply to partitions that are below `min.insync.replicas` or have a follower throttle. 0 disables the limit.")
         .deviates(MILENA_SPECIFIC),
-    long("milena.unflushed.bytes.max", "268435456")
+    long("milena.unflushed.bytes.max", "1073741824")
         .at_least(1_048_576)
-        .doc("The number of written but unflushed bytes per log directory up to which appends go directly to the page cache. Above it, appends are queued on the directory's disk threads.")
+        .doc("The number of written but unflushed bytes per log directory up to which appends go directly to the page cache. Above it, appends are queued on the directory's disk threads. At half of it, the directory's file system is flushed. The default is lower if `milena.memory.bytes` is small.")
         .deviates(MILENA_SPECIFIC),
     long("milena.log.cache.bytes", "-1")
         .at_least(-1)
@@ -35,11 +39,11 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates(MILENA_SPECIFIC),
     int("milena.sendfile.bytes.min", "262144")
         .at_least(0)
-        .doc("The minimum size, in bytes, of a log range that is sent with sendfile(2), without a copy through the broker's memory. Smaller ranges are read into the response, which is then sent in one write.")
+        .doc("The minimum size, in bytes, of a log range that is sent with sendfile(2), without a copy through the broker's memory. Smaller ranges are read into the response, up to 1 MiB in total, which is then sent in one write.")
         .deviates(MILENA_SPECIFIC),
     long("milena.decompressed.bytes.max", "268435456")
         .at_least(1_048_576)
-        .doc("The maximum decompressed size of a produced batch, in bytes; larger batches are rejected. Decompression is streamed, so this limits CPU time rather than memory.")
+        .doc("The maximum decompressed size of a produced batch, in bytes; larger batches are rejected. Decompression is streamed, so this limits CPU time rather than memory. In a compacted topic, a batch is also limited to an eighth of `milena.memory.bytes`.")
         .deviates(MILENA_SPECIFIC),
     int("milena.frame.stall.ms", "30000")
         .at_least(1)
@@ -55,7 +59,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates(MILENA_SPECIFIC),
     int("milena.open.files.max", "4096")
         .at_least(64)
-        .doc("The maximum number of segment files that are open at once. Beyond it, the least recently used file is closed. Increase it, together with the process's file descriptor limit, for brokers with many active partitions.")
+        .doc("The maximum number of segment files that are open at once. Beyond it, the least recently used file is closed. Unless it is set, it is a quarter of the process's limit on open files, and never more than half.")
         .deviates(MILENA_SPECIFIC),
     int("milena.requests.per.connection.max", "64")
         .between(1, 65_536)
@@ -68,6 +72,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
     int("milena.groups.max", "100000")
         .at_least(1)
         .doc("The maximum number of groups that this broker coordinates. Further groups are rejected, so that a client that generates group ids cannot exhaust the broker's memory.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.group.state.bytes.max", "2147483648")
+        .at_least(1)
+        .doc("The memory for the members, assignments and offsets of all groups that this broker coordinates, in bytes. A group may grow only to what stays free afterwards. A request that would exceed that fails with POLICY_VIOLATION. The default is lower if `milena.memory.bytes` is small.")
         .deviates(MILENA_SPECIFIC),
     int("milena.transactional.ids.max", "1000000")
         .at_least(1)

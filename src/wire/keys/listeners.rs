@@ -50,7 +50,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(0)
         .cluster_wide()
         .doc("The maximum number of open connections to this broker. Further connections wait until one closes. `listener.name.NAME.max.connections` limits a single listener.")
-        .deviates("Defaults to 100,000, and is lowered if necessary to leave file descriptors for logs; Kafka has no limit. The inter-broker listener is not exempt, so a dynamic value of 0 is rejected."),
+        .deviates("Defaults to 100,000, and is lowered if necessary to fit the memory and to leave file descriptors for logs; Kafka has no limit. Other brokers can always connect, but clients of the inter-broker listener are not exempt, so a dynamic value of 0 is rejected."),
     int("max.connections.per.ip", "50000")
         .at_least(0)
         .cluster_wide()

@@ -38,8 +38,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .doc("In Kafka, the maximum number of requests that wait for a handler thread.")
         .deviates("Without effect: `milena.requests.per.connection.max` and `queued.max.request.bytes` provide backpressure."),
     long("queued.max.request.bytes", "268435456")
-        .doc("The memory budget for the requests of all connections, in bytes, charged as the bytes arrive. A connection that holds more than is still free must wait, and one that stalls in mid-request while others wait is closed. Unread responses and long-polling requests have a second budget of the same size; when it is exceeded, connections that hold much of it are closed. 0 or less means no limit.")
-        .deviates("Defaults to 256 MiB or `socket.request.max.bytes`, whichever is larger, so that memory is bounded; Kafka has no limit."),
+        .doc("The memory budget for the requests of all connections, in bytes, charged as the bytes arrive, plus 512 bytes for each array element. Requests of other brokers are not charged. A request that needs more than is still free must wait, and a connection that stalls in mid-request while others wait is closed. Unread responses and long-polling requests have a second budget of the same size; when it is exceeded, connections that hold it without progress are closed. 0 or less means no limit.")
+        .deviates("Defaults to an eighth of `milena.memory.bytes`, at most 256 MiB and at least `socket.request.max.bytes`, so that memory is bounded; Kafka has no limit."),
     int("request.timeout.ms", "30000")
         .doc("How long this broker waits for a response from another broker, in milliseconds.")
         .deviates("Applies only to requests between transaction coordinators and partition leaders. Followers use `replica.socket.timeout.ms`, and requests to the controller time out after 30 s."),

@@ -105,9 +105,14 @@ impl Links {
     }
 }
 
-/// Identifies the sending node by the client id of its first request, such as `node-2` or
-/// `broker-2-fetcher-0`. Returns `None` until enough bytes have arrived.
+/// Identifies the sending node by its first request: a broker's greeting, or one with a client id
+/// such as `node-2`. Returns `None` until enough bytes have arrived.
 fn sender(request: &[u8]) -> Option<Node> {
+    let (size, frame) = request.split_first_chunk()?;
+    let frame = frame.get(..u32::from_be_bytes(*size) as usize)?;
+    if let Some(identity) = milena_net::NodeIdentity::claimed_by(frame) {
+        return Some(identity.id.0 as Node - 1);
+    }
     let (length, rest) = request.get(12..)?.split_first_chunk()?;
     let name = rest.get(..usize::from(u16::from_be_bytes(*length)))?;
     let name = String::from_utf8_lossy(name);

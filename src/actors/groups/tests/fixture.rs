@@ -113,6 +113,7 @@ impl GroupFixture {
             decompressed_bytes_max: 1 << 24,
             quota: quota.clone(),
             share_state: crate::share_state::ShareStateClient::in_memory(),
+            memory: crate::groups::memory::GroupMemory::new(usize::MAX),
             verifier: None,
             on_panic: Arc::new(|name| panic!("{name} panicked")),
             metrics: metrics.clone(),

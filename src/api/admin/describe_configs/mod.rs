@@ -9,6 +9,7 @@ use std::collections::HashSet;
 
 use self::resource::{Described, describe_resource};
 use crate::gateway::Gateway;
+use crate::handler::stored_text;
 use crate::request_context::RequestContext;
 use milena_net::in_turns;
 use milena_security::redaction::redact_url;
@@ -55,7 +56,7 @@ pub(crate) async fn handle(
     };
     let mut bytes = 0usize;
     let results = request.resources.into_iter().map(|resource| {
-        if bytes > DESCRIBED_BYTES_MAX {
+        if bytes > DESCRIBED_BYTES_MAX.min(gateway.data.limits.buffer_bytes_max) {
             return too_much(resource);
         }
         let result = describe(gateway, resource, options, context);
@@ -150,14 +151,14 @@ fn show(entry: Described, options: Options) -> DescribeConfigsResourceResult {
     };
     let synonyms = entry.synonyms.into_iter().filter(|_| options.synonyms);
     let mut result = message!(DescribeConfigsResourceResult {
-        name: entry.name.as_str().into(),
+        name: stored_text(&entry.name),
         read_only: entry.read_only,
         config_source: entry.source,
         is_sensitive: entry.sensitive,
         synonyms: synonyms
             .map(|synonym| {
                 message!(DescribeConfigsSynonym {
-                    name: (&*synonym.name).into(),
+                    name: stored_text(&synonym.name),
                     value: shown(Some(synonym.value)),
                     source: synonym.source.wire(),
                 })

@@ -19,15 +19,9 @@ pub(super) fn apply_response_limit(found: &mut [PartitionRead], bytes_max: usize
     for found in found {
         let room = if first { usize::MAX } else { left };
         // A partition that gets nothing is not read, and keeps its position in the session.
-        let offered = found.bytes();
         let plan = found.plan.take();
         found.plan = plan.filter(|plan| plan.first_batch_length() <= room);
         found.bytes_max = room;
-        if let Some(throttles) = &found.throttles {
-            throttles
-                .leader
-                .take_back(offered.saturating_sub(found.bytes()));
-        }
         left = left.saturating_sub(found.bytes());
         first &= found.plan.is_none();
     }

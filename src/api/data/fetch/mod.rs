@@ -2,10 +2,11 @@
 //!
 //! Follows Kafka's `KafkaApis.handleFetchRequest` and `DelayedFetch`, KIP-74 and KIP-227. The
 //! session selects the partitions (`fetch_session`). Each partition returns a read plan
-//! (`reader`), repeatedly until the fetch is complete (`limits`). The records are then
-//! copied into the response or sent with sendfile (`response`). Offsets below the local start
-//! offset are read from the remote tier (`tiered`).
+//! (`reader`), repeatedly until the fetch is complete (`limits`). Offsets below the local start
+//! offset are read from the remote tier (`tiered`), and older records are loaded into the page
+//! cache (`cold`). The records are then copied into the response or sent with sendfile (`response`).
 
+mod cold;
 mod limits;
 mod reader;
 mod response;
@@ -189,10 +190,14 @@ async fn fetch(
         // Boxed, so that the future of an untiered fetch does not grow.
         found = Box::pin(tiered::complete(&reader, &mut session, found, bytes_min)).await;
     }
+    if cold::find(&mut found) {
+        Box::pin(cold::load(&reader, &mut found, session.watch.as_ref())).await;
+    }
     reader.mask_stale_high_watermark(&mut found);
     // Applied in session order, which rotates so that no partition is starved.
     apply_response_limit(&mut found, reader.bytes_max);
-    response::encode(&reader, &session, found, identity).await
+    reader.correct_throttles(&found);
+    response::encode(&reader, &session, &found, identity)
 }
 
 fn needs_tier(found: &[PartitionRead]) -> bool {

@@ -9,6 +9,7 @@ use crate::errors;
 use crate::fetch_session::{FetchContext, FetchParams, PartitionKey};
 use crate::gateway::Gateway;
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
+use milena_actors::partition::cold_read::ColdRead;
 use milena_actors::partition::delayed_fetch::{DelayedFetch, FetchWaker};
 use milena_actors::partition::lookup::find;
 use milena_actors::partition::messages::{FetchingReplica, Read, ReadReply};
@@ -54,6 +55,10 @@ pub(super) struct PartitionRead {
     pub(super) plan: Option<ReadPlan>,
     /// The read from the remote tier, if the fetch offset is below the local start offset.
     pub(super) tiered: Option<Box<TieredRead>>,
+    /// The read that has to be loaded before there is a plan.
+    pub(super) cold: Option<Box<ColdRead>>,
+    /// Whether the reader is a follower outside the partition's ISR.
+    pub(super) is_catching_up: bool,
     /// The bytes available up to the partition limit, regardless of the response limit.
     pub(super) available: usize,
     /// Whether later appends cannot increase `available`.
@@ -64,8 +69,8 @@ pub(super) struct PartitionRead {
     pub(super) threads: Option<DiskThreads>,
     /// The topic's metrics.
     pub(super) counters: Option<Arc<TopicCounters>>,
-    /// The replication throttles, if the whole plan was charged to the leader throttle.
-    pub(super) throttles: Option<Arc<Throttles>>,
+    /// The replication throttles and the bytes charged, if the leader throttle limits the reader.
+    pub(super) throttled: Option<(Arc<Throttles>, usize)>,
     /// Whether the partition notifies the session of changes.
     pub(super) is_watched: bool,
     /// Whether a new leader has not established its high watermark yet.
@@ -93,7 +98,9 @@ impl PartitionRead {
             bytes_max: usize::MAX,
             threads: None,
             counters: None,
-            throttles: None,
+            throttled: None,
+            cold: None,
+            is_catching_up: false,
             is_watched: false,
             has_stale_high_watermark: false,
             is_known: true,
@@ -138,6 +145,16 @@ impl FetchReader<'_> {
         }
         for found in found.iter_mut().filter(|it| it.only_looks_like_the_end()) {
             *found = PartitionRead::failed(ErrorCode::OffsetNotAvailable);
+        }
+    }
+
+    /// Corrects the charges of the leader throttle to the bytes in the response.
+    pub(super) fn correct_throttles(&self, found: &[PartitionRead]) {
+        for found in found {
+            if let Some((throttles, charged)) = &found.throttled {
+                let now = self.gateway.data.clock.now();
+                throttles.leader.correct(*charged, found.bytes(), now);
+            }
         }
     }
 
@@ -295,7 +312,9 @@ impl FetchReader<'_> {
             bytes_max: usize::MAX,
             threads: Some(read.threads),
             counters: Some(read.counters),
-            throttles: read.throttles,
+            throttled: read.throttled,
+            cold: read.cold,
+            is_catching_up: read.is_catching_up,
             is_watched: read.is_watched,
             has_stale_high_watermark: read.has_stale_high_watermark,
             is_known: true,

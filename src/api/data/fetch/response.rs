@@ -1,17 +1,15 @@
 //! Encodes the Fetch response.
 //!
 //! Large ranges are left to sendfile. Small ones are read into the response buffer, so that it
-//! needs only one write. Ranges that may not be in the page cache are first loaded on a disk
-//! thread, because a cold read must not block the arbiter.
+//! needs only one write, until the response has copied as much as it may ([`CopyBudget`]).
 
 use std::io;
 
 use bytes::BytesMut;
-use prometheus_client::metrics::counter::Counter;
 
 use super::reader::{FetchReader, PartitionRead};
 use crate::data::leader_hints::endpoints;
-use crate::errors::read_storage_code;
+use crate::data_path::CopyBudget;
 use crate::fetch_session::{FetchContext, PartitionOutcome};
 use crate::gateway::Gateway;
 use milena_net::Reply;
@@ -62,13 +60,12 @@ pub(super) fn refuse(
 }
 
 /// Updates the session, metrics and quotas, and encodes the response for the partitions in `found`.
-pub(super) async fn encode(
+pub(super) fn encode(
     reader: &FetchReader<'_>,
     context: &FetchContext,
-    mut found: Vec<PartitionRead>,
+    found: &[PartitionRead],
     identity: Identity,
 ) -> Result<Reply, ProtocolError> {
-    warm_up(&mut found, &reader.gateway.records.cold_reads).await;
     let outcomes: Vec<PartitionOutcome> = found.iter().map(outcome).collect();
     let data = &reader.gateway.data;
     let finished =
@@ -83,7 +80,7 @@ pub(super) async fn encode(
     let included: Vec<(&TopicKey, i32, &PartitionRead)> = context
         .partitions
         .iter()
-        .zip(&found)
+        .zip(found)
         .zip(&finished.include)
         .filter(|(_, include)| **include)
         .map(|(((key, _), found), _)| (&key.topic, key.partition, found))
@@ -118,11 +115,11 @@ pub(super) async fn encode(
         throttle_time_ms,
         topics.len(),
     )?;
+    let mut copies = data.copy_budget();
     for run in topics {
         encoder.topic(run[0].0, run.len())?;
         for (_, index, found) in run {
-            let sendfile_bytes_min = data.limits.sendfile_bytes_min;
-            write(&mut encoder, identity, *index, found, sendfile_bytes_min)?;
+            write(&mut encoder, identity, *index, found, &mut copies)?;
         }
     }
     Ok(Reply::Respond(encoder.finish(&endpoints)?))
@@ -139,32 +136,6 @@ fn charge_quotas(reader: &FetchReader<'_>, included: &[(&TopicKey, i32, &Partiti
     let bytes = included.iter().map(|(_, _, found)| found.bytes()).sum();
     reader.context.charge_fetched(bytes, clock);
     reader.context.throttle_time_ms(clock)
-}
-
-/// Loads ranges that may be cold into the page cache, on the disk threads of their log directories.
-async fn warm_up(found: &mut [PartitionRead], cold_reads: &Counter) {
-    for found in found {
-        let Some(plan) = found.plan.take() else {
-            continue;
-        };
-        if plan.is_in_memory() {
-            found.plan = Some(plan);
-            continue;
-        }
-        let Some(threads) = found.threads.take() else {
-            continue;
-        };
-        cold_reads.inc();
-        let warmed = threads.run(move || plan.warm_up().map(|()| plan)).await;
-        match warmed {
-            Ok(Ok(plan)) => found.plan = Some(plan),
-            Ok(Err(error)) => {
-                log::error!("cannot read records: {error}");
-                *found = PartitionRead::failed(read_storage_code(&error));
-            }
-            Err(_) => *found = PartitionRead::failed(ErrorCode::KafkaStorageError),
-        }
-    }
 }
 
 fn outcome(found: &PartitionRead) -> PartitionOutcome {
@@ -190,7 +161,7 @@ fn write(
     identity: Identity,
     index: i32,
     found: &PartitionRead,
-    sendfile_bytes_min: usize,
+    copies: &mut CopyBudget,
 ) -> Result<(), ProtocolError> {
     let head = PartitionHead {
         index,
@@ -209,10 +180,12 @@ fn write(
     };
     let length = found.bytes();
     let cut = length < plan.length();
-    if length >= sendfile_bytes_min
-        && !cut
-        && let Some(range) = plan.file_range()
+    if !copies.take(length)
+        && let Some(mut range) = plan.file_range()
     {
+        if cut {
+            range.length = whole_batches_within(plan, length);
+        }
         return encoder.partition_files(&head, [range]);
     }
     encoder.partition_read(
@@ -224,6 +197,13 @@ fn write(
             PartitionHead::failed(index, identity.client_error(ErrorCode::KafkaStorageError))
         },
     )
+}
+
+/// Returns the size of the batches that end within the first `length` bytes of a plan.
+fn whole_batches_within(plan: &ReadPlan, length: usize) -> usize {
+    let headers = plan.headers().map_while(Result::ok);
+    let ends = headers.map(|(position, header)| position + header.size());
+    ends.take_while(|end| *end <= length).last().unwrap_or(0)
 }
 
 /// Reads the first `length` bytes of a plan. If `cut` is set, a trailing partial batch is dropped.

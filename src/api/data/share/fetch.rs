@@ -16,6 +16,7 @@ use super::acknowledgements::{self, Batches};
 use super::acquisition::Acquisition;
 use super::{identify, leader_hint, lock_timeout_ms, targets};
 use crate::data::leader_hints::endpoints;
+use crate::data_path::CopyBudget;
 use crate::errors::{ApiError, read_storage_code, share_session_code};
 use crate::gateway::Gateway;
 use crate::handler::{decode, refused, timeout};
@@ -36,6 +37,10 @@ use milena_wire::protocol::{RequestHead, Segment};
 
 /// The cap on `max_wait_ms`, as for Fetch.
 const WAIT_MAX: Duration = Duration::from_secs(300);
+
+/// The most partitions that a session may have although they do not exist. Each of them is in
+/// every response. A session with more is closed after its response.
+const UNKNOWN_PARTITIONS_MAX: usize = 1_000;
 
 /// The partitions of a response.
 type Responses = BTreeMap<PartitionKey, SharePartitionResponse>;
@@ -85,6 +90,9 @@ async fn serve(
         gateway.data.alarm.at(deadline).await;
     }
     let partitions = updated.map_err(share_session_code)?;
+    for (key, partitions) in &partitions.evicted {
+        gateway.shares.release(key, partitions);
+    }
     let may_renew = request.is_renew_ack;
     let pending = acknowledgements::send(gateway, context, &session, batches, may_renew);
     let acknowledged = pending.results(gateway);
@@ -107,13 +115,10 @@ async fn serve(
         responses.entry(key).or_default().acknowledge_error = (code, message);
     }
     // The handler does not yield from here on, so a confirmed delivery is in the response.
+    let mut copies = gateway.data.copy_budget();
     for (key, delivery) in deliveries {
-        add_records(
-            gateway,
-            context,
-            delivery,
-            responses.entry(key).or_default(),
-        );
+        let response = responses.entry(key).or_default();
+        add_records(gateway, context, delivery, &mut copies, response);
     }
     Ok(output(gateway, context, &session, responses))
 }
@@ -179,6 +184,7 @@ fn update_session(
         FINAL_EPOCH => Ok(SessionPartitions {
             all: shares.with_sessions(|all| all.close(session))?,
             added: Vec::new(),
+            evicted: Vec::new(),
         }),
         epoch => shares.with_sessions(|all| all.advance(session, epoch, &requested, &forgotten)),
     }
@@ -209,6 +215,19 @@ impl Fetcher<'_> {
                 Ok(key) => readable.push(key),
                 Err(code) => responses.entry(*key).or_default().error = (code, None),
             }
+        }
+        let is_unknown = |it: &&SharePartitionResponse| {
+            matches!(
+                it.error.0,
+                ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition
+            )
+        };
+        if responses.values().filter(is_unknown).count() > UNKNOWN_PARTITIONS_MAX {
+            let shares = &self.gateway.shares;
+            // The session may have been closed already.
+            let _ = shares.with_sessions(|all| all.close(self.session));
+            shares.release(self.session, &readable);
+            return Vec::new();
         }
         let added = partitions.added.iter().copied();
         let added: Vec<_> = added.filter(|key| !responses.contains_key(key)).collect();
@@ -265,9 +284,10 @@ fn add_records(
     gateway: &Gateway,
     context: &RequestContext,
     delivery: Delivery,
+    copies: &mut CopyBudget,
     response: &mut SharePartitionResponse,
 ) {
-    let segments = delivery.batches.iter().map(|plan| segment(gateway, plan));
+    let segments = delivery.batches.iter().map(|plan| segment(plan, copies));
     response.records = match segments.collect() {
         Ok(segments) => segments,
         Err(error) => {
@@ -291,8 +311,8 @@ fn add_records(
 }
 
 /// Returns the batches of a plan: a large range for sendfile, and a small one in memory.
-fn segment(gateway: &Gateway, plan: &ReadPlan) -> Result<Segment, StorageError> {
-    if plan.length() >= gateway.data.limits.sendfile_bytes_min
+fn segment(plan: &ReadPlan, copies: &mut CopyBudget) -> Result<Segment, StorageError> {
+    if !copies.take(plan.length())
         && let Some(range) = plan.file_range()
     {
         return Ok(Segment::File(range));

@@ -26,12 +26,16 @@ pub struct ShareDelivery {
 }
 
 impl ShareDelivery {
-    /// `sessions_max` is `group.share.max.share.sessions`.
-    pub fn new(router: ShareRouter, sessions_max: usize, metrics: ShareMetrics) -> ShareDelivery {
+    /// The limits are those of [`ShareSessions::new`].
+    pub fn new(
+        router: ShareRouter,
+        (sessions_max, partitions_max): (usize, usize),
+        metrics: ShareMetrics,
+    ) -> ShareDelivery {
         ShareDelivery {
             router,
             metrics,
-            sessions: Arc::new(Mutex::new(ShareSessions::new(sessions_max))),
+            sessions: Arc::new(Mutex::new(ShareSessions::new(sessions_max, partitions_max))),
         }
     }
 

@@ -4,6 +4,7 @@ use super::{check_group, result};
 use crate::errors::ApiError;
 use crate::gateway::Gateway;
 use crate::groups::common::{bounded_once, hidden_topics, owned};
+use crate::handler::stored_text;
 use crate::request_context::{
     Operation, RequestContext, Resource, authorize_quietly, authorized_operations,
 };
@@ -127,11 +128,11 @@ fn member(member: ShareMemberDescription, image: &Image) -> Member {
     let topics = member.subscribed_topics.iter();
     message!(Member {
         member_id: (&*member.member_id).into(),
-        rack_id: member.rack_id.as_deref().map(StrBytes::from),
+        rack_id: member.rack_id.as_deref().map(stored_text),
         member_epoch: member.member_epoch,
         client_id: (&*member.client.id).into(),
         client_host: (&*member.client.host).into(),
-        subscribed_topic_names: topics.map(|topic| (&**topic).into()).collect(),
+        subscribed_topic_names: topics.map(|topic| stored_text(topic)).collect(),
         assignment: message!(Assignment {
             topic_partitions: assigned.collect()
         }),

@@ -8,6 +8,7 @@ use super::check_access;
 use crate::errors::ApiError;
 use crate::gateway::Gateway;
 use crate::groups::common::{bounded_once, failure, owned};
+use crate::handler::stored_text;
 use crate::request_context::{
     Operation, RequestContext, Resource, authorize_quietly, authorized_operations,
 };
@@ -121,7 +122,7 @@ fn describe(
 }
 
 fn text(text: &Arc<str>) -> StrBytes {
-    (&**text).into()
+    stored_text(text)
 }
 
 fn subtopology(subtopology: &Subtopology) -> wire::Subtopology {

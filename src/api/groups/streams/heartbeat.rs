@@ -6,6 +6,7 @@ use super::{check_access, internal_topics, request};
 use crate::errors::ApiError;
 use crate::gateway::Gateway;
 use crate::groups::common::failure;
+use crate::handler::stored_text;
 use crate::request_context::{Operation, RequestContext};
 use milena_coordination::group::streams::messages::{
     EndpointPartitions, HeartbeatReply, StatusCode, TopicPartitions,
@@ -70,7 +71,7 @@ fn build_response(reply: HeartbeatReply, version: i16) -> StreamsGroupHeartbeatR
         .map(|status| {
             message!(wire::Status {
                 status_code: status.code as i8,
-                status_detail: status.detail.into(),
+                status_detail: stored_text(&status.detail),
             })
         });
     let tasks = |role| reply.assignment.as_ref().map(|tasks| task_ids(tasks, role));
@@ -119,7 +120,7 @@ fn endpoint(partitions: EndpointPartitions) -> wire::EndpointToPartitions {
     };
     message!(wire::EndpointToPartitions {
         user_endpoint: message!(wire::Endpoint {
-            host: (&*partitions.endpoint.host).into(),
+            host: stored_text(&partitions.endpoint.host),
             port: partitions.endpoint.port,
         }),
         active_partitions: topics(partitions.active),

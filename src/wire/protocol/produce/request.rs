@@ -94,6 +94,18 @@ impl ProduceRequest {
         self.partitions.len()
     }
 
+    /// Replaces the strings with copies, so that only the records keep the frame in memory.
+    #[doc(hidden)]
+    pub fn detach_from_frame(&mut self) {
+        let names = self.topics.iter_mut().filter_map(|it| match &mut it.topic {
+            TopicKey::Name(name) => Some(name),
+            TopicKey::Id(_) => None,
+        });
+        for text in names.chain(&mut self.transactional_id) {
+            *text = text.as_str().into();
+        }
+    }
+
     /// Moves the records of all partitions out, in the order of [`topics`](Self::topics). The rest
     /// of the request remains available for building the response.
     pub fn take_records(&mut self) -> impl Iterator<Item = Option<Bytes>> + '_ {

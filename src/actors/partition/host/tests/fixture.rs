@@ -18,6 +18,7 @@ use crate::log_dir::assignment::LogDirs;
 use crate::log_dir::setup::{ConfiguredDirectories, OpenedDirectory, open_directories};
 use crate::log_dir::startup::LastRun;
 use crate::log_dir::{LogDir, LogDirActor, LogDirIntervals};
+use crate::partition::cold_read::LoadError;
 use crate::partition::delayed_fetch::FetchWaker;
 use crate::partition::messages::{
     Append, AppendReply, DeleteRecords, DeleteRecordsError, Read, ReadReply,
@@ -291,6 +292,8 @@ impl Fixture {
             ..ConfigTables::default()
         };
         let parts = CleanerParts {
+            batch_bytes_max: usize::MAX,
+            map_bytes: Default::default(),
             dirs: Arc::clone(&self.dirs),
             clock: self.clock,
             settings,
@@ -387,7 +390,13 @@ impl Fixture {
             slot: slots.pop().unwrap(),
         };
         self.ask(topic, read);
-        gathered.all().await.pop().flatten().unwrap()
+        let mut planned = gathered.all().await.pop().flatten().unwrap()?;
+        // The test may run the directory's jobs by hand.
+        planned.threads = DiskThreads::inline();
+        match planned.load().await {
+            Err(LoadError::Log(error)) => Err(error.into()),
+            loaded => Ok(loaded.unwrap().expect("the log has not changed")),
+        }
     }
 
     /// Returns the offset and value of every readable record.

@@ -1,0 +1,102 @@
+//! Limits the memory that all groups of a broker hold (`milena.group.state.bytes.max`).
+//!
+//! A group may grow only to what stays free afterwards, so large groups leave room for small ones.
+//! State that was loaded from the log, or that grows without a request, is counted but never
+//! refused.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+/// A group reserves 1/`SLACK_PART` more than it needs, so that a rebalance or a transaction
+/// succeeds when the pool is full.
+const SLACK_PART: usize = 4;
+
+/// The memory of all groups. Clones share it.
+#[derive(Debug, Clone)]
+pub struct GroupMemory {
+    held: Arc<AtomicUsize>,
+    max: usize,
+}
+
+/// One group's part of the memory, released on drop.
+#[derive(Debug)]
+pub(super) struct Reservation {
+    pool: GroupMemory,
+    bytes: usize,
+}
+
+impl GroupMemory {
+    pub fn new(max: usize) -> GroupMemory {
+        GroupMemory {
+            held: Arc::default(),
+            max,
+        }
+    }
+
+    /// Returns the bytes that groups have reserved.
+    pub fn held(&self) -> usize {
+        self.held.load(Relaxed)
+    }
+
+    pub(super) fn reservation(&self) -> Reservation {
+        Reservation {
+            pool: self.clone(),
+            bytes: 0,
+        }
+    }
+}
+
+impl Reservation {
+    /// Reserves memory for a group of `bytes`. Returns `false` if the group may not be that large.
+    pub(super) fn try_cover(&mut self, bytes: usize) -> bool {
+        let others = self.pool.held() - self.bytes;
+        let fits = bytes <= self.bytes || others + 2 * with_slack(bytes) <= self.pool.max;
+        if fits && bytes > self.bytes {
+            self.resize(with_slack(bytes));
+        }
+        fits
+    }
+
+    /// Adapts the reservation to a group that has `bytes` now.
+    pub(super) fn settle(&mut self, bytes: usize) {
+        if bytes > self.bytes || bytes < self.bytes / 2 {
+            self.resize(with_slack(bytes));
+        }
+    }
+
+    fn resize(&mut self, bytes: usize) {
+        self.pool.held.fetch_add(bytes, Relaxed);
+        self.pool.held.fetch_sub(self.bytes, Relaxed);
+        self.bytes = bytes;
+    }
+}
+
+fn with_slack(bytes: usize) -> usize {
+    bytes + bytes / SLACK_PART
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_groups_leave_room_for_small_ones_and_loaded_groups_keep_working() {
+        let pool = GroupMemory::new(10_000);
+        let mut large: Vec<Reservation> = (0..9).map(|_| pool.reservation()).collect();
+        large.retain_mut(|group| group.try_cover(1600));
+        assert_eq!((large.len(), pool.held()), (4, 8000));
+        assert!(pool.reservation().try_cover(400));
+        let mut loaded = pool.reservation();
+        loaded.settle(4000);
+        assert!(loaded.try_cover(4900) && !loaded.try_cover(5100));
+        drop(large);
+        loaded.settle(100);
+        assert_eq!(pool.held(), 125);
+    }
+}

@@ -1,0 +1,121 @@
+//! The part of a read that may wait for the device, which the reader runs on a disk thread.
+//!
+//! The partition returns it in place of a plan, so that one cold partition delays neither the
+//! arbiter nor the other partitions of a fetch.
+
+use super::messages::PlannedRead;
+use crate::runtime::disk_threads::{DiskThreads, JobFailure};
+use milena_storage::{DeferredRead, LogReader, ReadError, ReadPlan};
+use milena_wire::model::Offset;
+use milena_wire::protocol::fetch::AbortedTransaction;
+
+/// A read whose records may not be in the page cache.
+#[derive(Debug)]
+pub enum ColdRead {
+    /// The range has yet to be found in the log.
+    Deferred {
+        read: DeferredRead,
+        committed_only: bool,
+    },
+    /// The range is known, as in a chunk from the remote tier.
+    Planned(ReadPlan, Vec<AbortedTransaction>),
+}
+
+/// Records that are in the page cache.
+#[derive(Debug)]
+pub struct LoadedRead {
+    pub plan: ReadPlan,
+    /// The aborted transactions in the range, for `read_committed` consumers.
+    pub aborted: Vec<AbortedTransaction>,
+}
+
+/// The reason why a cold read failed.
+#[derive(Debug, thiserror::Error)]
+pub enum LoadError {
+    #[error(transparent)]
+    Log(#[from] ReadError),
+    #[error(transparent)]
+    Job(#[from] JobFailure),
+}
+
+impl ColdRead {
+    /// Loads the records. Returns `None` if the log has changed, so that the partition must be
+    /// asked again.
+    ///
+    /// # Errors
+    /// If the log cannot be read, or the broker is stopping.
+    pub async fn load(self, threads: &DiskThreads) -> Result<Option<LoadedRead>, LoadError> {
+        match threads.run(move || self.run()).await? {
+            Err(ReadError::OffsetOutOfRange { .. }) => Ok(None),
+            loaded => Ok(loaded?),
+        }
+    }
+
+    fn run(self) -> Result<Option<LoadedRead>, ReadError> {
+        match self {
+            ColdRead::Planned(plan, aborted) => {
+                plan.warm_up()?;
+                Ok(Some(LoadedRead { plan, aborted }))
+            }
+            ColdRead::Deferred {
+                read,
+                committed_only,
+            } => {
+                let Some(plan) = read.run()? else {
+                    return Ok(None);
+                };
+                let (log, from) = read.source();
+                let aborted = aborted_in(log, from, &plan, committed_only)?;
+                Ok(Some(LoadedRead { plan, aborted }))
+            }
+        }
+    }
+}
+
+impl PlannedRead {
+    /// Loads the records into the page cache unless they are there, for a reader of one partition.
+    /// Returns `None` if the partition must be asked again.
+    ///
+    /// # Errors
+    /// As [`ColdRead::load`].
+    pub async fn load(mut self) -> Result<Option<PlannedRead>, LoadError> {
+        let cold = match self.cold.take() {
+            Some(cold) => *cold,
+            None if self.plan.is_in_memory() => return Ok(Some(self)),
+            None => ColdRead::Planned(self.plan.clone(), std::mem::take(&mut self.aborted)),
+        };
+        let loaded = cold.load(self.threads.for_client_reads()).await?;
+        Ok(loaded.map(|LoadedRead { plan, aborted }| PlannedRead {
+            plan,
+            aborted,
+            ..self
+        }))
+    }
+}
+
+/// Returns the aborted transactions that overlap the planned range, if the reader needs them.
+pub(super) fn aborted_in(
+    log: &LogReader,
+    from: Offset,
+    plan: &ReadPlan,
+    committed_only: bool,
+) -> Result<Vec<AbortedTransaction>, ReadError> {
+    if !committed_only || plan.is_empty() {
+        return Ok(Vec::new());
+    }
+    let aborted = log.aborted_transactions(from, plan.next_offset())?;
+    // Retention may have deleted the planned segment meanwhile, with its transaction index.
+    let (log_start_offset, log_end_offset) = log.bounds();
+    if from < log_start_offset {
+        return Err(ReadError::OffsetOutOfRange {
+            offset: from,
+            log_start_offset,
+            log_end_offset,
+        });
+    }
+    let converted = aborted.iter().map(|transaction| AbortedTransaction {
+        producer_id: transaction.producer_id,
+        first_offset: transaction.first_offset,
+    });
+    Ok(converted.collect())
+}

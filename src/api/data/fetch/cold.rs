@@ -1,0 +1,166 @@
+//! Loads the records of a fetch that may not be in the page cache, on the threads for reads.
+//!
+//! The partitions are loaded concurrently, and only as far as the response has room for them.
+//! Invariant: a partition that is not loaded in time has no records in the response, and a follower
+//! that catches up does not delay the partitions in which it is in sync.
+
+use std::future::pending;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+
+use super::reader::{FetchReader, PartitionRead};
+use crate::errors::read_code;
+use milena_actors::partition::cold_read::{ColdRead, LoadError, LoadedRead};
+use milena_actors::partition::session_watch::SessionWatch;
+use milena_wire::model::ErrorCode;
+
+/// How long a follower's fetch with other records waits for partitions that are catching up. A
+/// load that takes longer continues, so that a later fetch finds the records in the page cache.
+const CATCH_UP_WAIT: Duration = Duration::from_millis(5);
+
+/// Marks the ranges that are not in memory as cold, and returns whether any partition is cold.
+pub(super) fn find(found: &mut [PartitionRead]) -> bool {
+    for found in found.iter_mut() {
+        if let Some(plan) = found.plan.take_if(|plan| !plan.is_in_memory()) {
+            let aborted = found.aborted.clone().unwrap_or_default();
+            found.cold = Some(Box::new(ColdRead::Planned(plan, aborted)));
+        }
+    }
+    found.iter().any(|found| found.cold.is_some())
+}
+
+/// Replaces the cold reads that fit into the response with their plans.
+pub(super) async fn load(
+    reader: &FetchReader<'_>,
+    found: &mut [PartitionRead],
+    watch: Option<&SessionWatch>,
+) {
+    let data = &reader.gateway.data;
+    let deadline = data.clock.now() + data.limits.query_timeout;
+    let has_others = found
+        .iter()
+        .any(|it| it.available > 0 && !it.is_catching_up);
+    let mut impatience = std::pin::pin!(give_up_on_catching_up(reader, has_others, watch));
+    let mut is_impatient = false;
+    // A partition may have fewer bytes than estimated, which leaves room for another round.
+    loop {
+        let wave = next_wave(found, reader.bytes_max, is_impatient);
+        if wave.is_empty() {
+            return;
+        }
+        let mut urgent = wave
+            .iter()
+            .filter(|(at, _)| !found[*at].is_catching_up)
+            .count();
+        let mut loads: FuturesUnordered<_> = wave
+            .into_iter()
+            .map(|(at, read)| load_one(reader, at, read, &found[at]))
+            .collect();
+        while !loads.is_empty() && (urgent > 0 || !is_impatient) {
+            tokio::select! {
+                biased;
+                Some((at, loaded)) = loads.next() => {
+                    urgent -= usize::from(!found[at].is_catching_up);
+                    apply(&mut found[at], loaded);
+                }
+                () = &mut impatience, if !is_impatient => is_impatient = true,
+                () = data.alarm.at(deadline) => return,
+            }
+        }
+    }
+}
+
+/// Completes a short time after a follower has a reason to get its response.
+async fn give_up_on_catching_up(
+    reader: &FetchReader<'_>,
+    has_others: bool,
+    watch: Option<&SessionWatch>,
+) {
+    let data = &reader.gateway.data;
+    if reader.replica.is_none() {
+        return pending().await;
+    }
+    if !has_others {
+        let changed = async {
+            match watch {
+                Some(watch) => watch.woken().await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            () = changed => {}
+            () = reader.context.connection.request_blocked() => {}
+        }
+    }
+    data.alarm.at(data.clock.now() + CATCH_UP_WAIT).await;
+}
+
+/// Takes the cold reads that the response has room for, with their positions.
+fn next_wave(
+    found: &mut [PartitionRead],
+    bytes_max: usize,
+    skips_catching_up: bool,
+) -> Vec<(usize, ColdRead)> {
+    let mut wave = Vec::new();
+    // The first batch is returned whole even if the limit is 0.
+    let mut room = bytes_max.max(1);
+    for (at, found) in found.iter_mut().enumerate() {
+        if room == 0 {
+            break;
+        }
+        let is_skipped = skips_catching_up && found.is_catching_up;
+        let bytes = match found.cold.take_if(|_| !is_skipped) {
+            Some(read) => {
+                wave.push((at, *read));
+                found.available
+            }
+            None => found.bytes(),
+        };
+        room = room.saturating_sub(bytes);
+    }
+    wave
+}
+
+type Loaded = Result<Option<LoadedRead>, LoadError>;
+
+fn load_one(
+    reader: &FetchReader<'_>,
+    at: usize,
+    read: ColdRead,
+    found: &PartitionRead,
+) -> impl Future<Output = (usize, Loaded)> + use<> {
+    reader.gateway.records.cold_reads.inc();
+    let threads = found.threads.as_ref().map(|threads| {
+        if reader.context.connection.is_node() {
+            threads.for_node_reads().clone()
+        } else {
+            threads.for_client_reads().clone()
+        }
+    });
+    async move {
+        match threads {
+            Some(threads) => (at, read.load(&threads).await),
+            None => (at, Ok(None)),
+        }
+    }
+}
+
+fn apply(found: &mut PartitionRead, loaded: Loaded) {
+    let error = match loaded {
+        Ok(Some(LoadedRead { plan, aborted })) => {
+            found.aborted = found.aborted.take().map(|_| aborted);
+            found.plan = Some(plan).filter(|plan| !plan.is_empty());
+            return;
+        }
+        Ok(None) => return,
+        Err(LoadError::Log(error)) => read_code(&error.into()),
+        Err(LoadError::Job(_)) => ErrorCode::KafkaStorageError,
+    };
+    *found = PartitionRead {
+        throttled: found.throttled.take(),
+        ..PartitionRead::failed(error)
+    };
+}

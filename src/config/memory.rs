@@ -1,0 +1,192 @@
+//! The memory budget, and the defaults that follow from it.
+//!
+//! The budget is `milena.memory.bytes`, or else what the system allows. Invariant: it only ever
+//! lowers a default, and never changes a value that was set.
+
+use std::fmt;
+use std::sync::Arc;
+
+use super::error::ConfigError;
+use super::values::{Place, StaticValues};
+use milena_api::dispatch::ELEMENT_BYTES;
+use milena_platform::memory::{self, MemoryLimit};
+
+const KEY: &str = "milena.memory.bytes";
+const MIB: u64 = 1 << 20;
+/// The smallest budget. Below it, a batch of the default maximum size would not fit the limits.
+const BYTES_MIN: u64 = 64 * MIB;
+
+/// A key whose default is at most the budget divided by a number. For a count, that number is the
+/// inverse of the pool's share, times the bytes of one item.
+const SHARES: &[(&str, u64)] = &[
+    ("queued.max.request.bytes", 8),
+    ("socket.request.max.bytes", 16),
+    ("milena.group.state.bytes.max", 8),
+    ("log.cleaner.dedupe.buffer.size", 16),
+    (UNFLUSHED, 16),
+    ("fetch.max.bytes", 16),
+    ("replica.fetch.response.max.bytes", 64),
+    (RECORD, 16),
+    ("offsets.load.buffer.size", 128),
+    ("transaction.state.log.load.buffer.size", 128),
+    ("share.coordinator.load.buffer.size", 128),
+    ("max.connections", 4 * 8192),
+    ("milena.transactional.ids.max", 16 * 512),
+    ("milena.metrics.client.series.max", 64 * 512),
+    ("remote.log.manager.copier.thread.pool.size", 8 * 24 * MIB),
+    ("remote.log.reader.threads", 8 * 8 * MIB),
+];
+const UNFLUSHED: &str = "milena.unflushed.bytes.max";
+const RECORD: &str = "max.decompressed.message.bytes";
+
+/// The memory that a broker may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct MemoryBudget {
+    bytes: u64,
+    source: &'static str,
+}
+
+impl MemoryBudget {
+    /// The budget where the system does not tell. It lowers no default.
+    pub(super) const UNKNOWN: MemoryBudget = MemoryBudget {
+        bytes: 16 << 30,
+        source: "assumed, because the system does not tell",
+    };
+
+    /// Returns the configured budget, or else the system's.
+    pub(super) fn of(values: &StaticValues) -> Result<MemoryBudget, ConfigError> {
+        let (bytes, source) = match values.number(KEY)? {
+            0 => match memory::limit() {
+                Some(MemoryLimit::Cgroup(bytes)) => (bytes, "the cgroup's limit"),
+                Some(MemoryLimit::Machine(bytes)) => (bytes, "the machine's memory"),
+                None => return Ok(MemoryBudget::UNKNOWN),
+            },
+            bytes @ ..BYTES_MIN => {
+                return Err(ConfigError::combination(format!(
+                    "{KEY}={bytes} is too small; set at least {BYTES_MIN} (64 MiB), or 0 for the system's limit"
+                )));
+            }
+            bytes => (bytes, KEY),
+        };
+        Ok(MemoryBudget {
+            bytes: bytes.max(BYTES_MIN),
+            source,
+        })
+    }
+
+    /// Lowers the defaults that exceed their share.
+    pub(super) fn lower_defaults(self, values: &mut StaticValues) -> Result<(), ConfigError> {
+        let table = Arc::clone(values.table());
+        for &(name, divisor) in SHARES {
+            let share = self.share_of(name, divisor, values)?;
+            if let (None, Some(key)) = (values.get_set(name), table.get(name))
+                && share < values.number(name)?
+            {
+                values.set(key, share.to_string(), Place::Derived(KEY));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the share of a key, within the rules that relate it to other keys.
+    fn share_of(self, name: &str, divisor: u64, values: &StaticValues) -> Result<u64, ConfigError> {
+        let share = (self.bytes / divisor).max(1);
+        Ok(match name {
+            UNFLUSHED => (share / values.list("log.dirs").len().max(1) as u64).max(MIB),
+            "log.cleaner.dedupe.buffer.size" => {
+                share.max(2 * MIB * values.number::<u64>("log.cleaner.threads")?)
+            }
+            "socket.request.max.bytes" => {
+                share.max(values.number::<u64>("message.max.bytes")? + MIB)
+            }
+            // No record is larger than its batch.
+            RECORD if share >= values.number("milena.decompressed.bytes.max")? => u64::MAX,
+            _ => share,
+        })
+    }
+
+    fn part(self, divisor: u64, max: u64) -> usize {
+        usize::try_from((self.bytes / divisor).min(max)).unwrap_or(usize::MAX)
+    }
+
+    /// The most that one operation may buffer, such as a batch that the cleaner decompresses.
+    pub(crate) fn buffer_bytes(self) -> usize {
+        self.part(8, u64::MAX)
+    }
+
+    /// The maximum number of array elements in a request. The upper bound fits 100,000 partitions
+    /// even if each is of another topic.
+    pub(crate) fn request_elements(self) -> usize {
+        self.part(8 * ELEMENT_BYTES as u64, 250_000)
+    }
+
+    /// The maximum number of partitions in all fetch sessions, and in all share sessions.
+    pub(crate) fn session_partitions(self) -> usize {
+        self.part(32 * 256, 1_000_000)
+    }
+
+    /// The memory for the indexes of remote segments.
+    pub(crate) fn tier_index_bytes(self) -> u64 {
+        (self.bytes / 64).min(32 * MIB)
+    }
+}
+
+impl fmt::Display for MemoryBudget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} MiB ({})", self.bytes / MIB, self.source)
+    }
+}
+
+/// Whether the budget has lowered the default of a key.
+pub(crate) fn is_lowered(values: &StaticValues, name: &str) -> bool {
+    values
+        .get_set(name)
+        .is_some_and(|value| value.place == Place::Derived(KEY))
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect;
+
+    use super::*;
+    use crate::config::ServerConfig;
+
+    fn lowered(pairs: &[(&str, &str)]) -> String {
+        let values = ServerConfig::of(pairs).unwrap().values;
+        let names = SHARES.iter().filter(|(name, _)| is_lowered(&values, name));
+        names.map(|(name, _)| values.named(name) + "\n").collect()
+    }
+
+    #[test]
+    fn a_small_budget_lowers_the_defaults_that_were_not_set() {
+        expect![[r#"
+            queued.max.request.bytes=16777216
+            socket.request.max.bytes=8388608
+            milena.group.state.bytes.max=16777216
+            log.cleaner.dedupe.buffer.size=8388608
+            milena.unflushed.bytes.max=4194304
+            replica.fetch.response.max.bytes=2097152
+            max.decompressed.message.bytes=8388608
+            offsets.load.buffer.size=1048576
+            transaction.state.log.load.buffer.size=1048576
+            share.coordinator.load.buffer.size=1048576
+            max.connections=4096
+            milena.transactional.ids.max=16384
+            milena.metrics.client.series.max=4096
+            remote.log.manager.copier.thread.pool.size=1
+            remote.log.reader.threads=2
+        "#]]
+        .assert_eq(&lowered(&[
+            (KEY, "134217728"),
+            ("fetch.max.bytes", "99999999"),
+            ("log.dirs", "/a,/b"),
+        ]));
+    }
+
+    #[test]
+    fn a_large_budget_lowers_nothing_and_a_tiny_one_is_rejected() {
+        assert_eq!(lowered(&[(KEY, &(16 * 1024 * MIB).to_string())]), "");
+        let error = ServerConfig::of(&[(KEY, "128")]).unwrap_err().to_string();
+        assert!(error.contains("set at least 67108864"), "{error}");
+    }
+}
