@@ -132,10 +132,21 @@ impl Client {
             let key = key.as_ref().map(<[u8; 8]>::as_slice);
             builder.append(now, key, Some(&value.to_be_bytes()), &[]);
         }
+        let batch = builder.build().expect("a small batch");
+        self.produce_batch(topic, partition, batch).await
+    }
+
+    /// Like `produce`, for a batch that the caller has built.
+    pub(super) async fn produce_batch(
+        &self,
+        topic: Topic,
+        partition: i32,
+        batch: Bytes,
+    ) -> Result<(i16, i64), CallError> {
         let target = Target::Partition(topic.name, partition);
         let partition = message!(PartitionProduceData {
             index: partition,
-            records: Some(builder.build().expect("a small batch")),
+            records: Some(batch),
         });
         let data = message!(TopicProduceData {
             name: topic.name.into(),

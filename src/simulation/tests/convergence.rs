@@ -28,7 +28,7 @@ const LED_WITHIN: Duration = Duration::from_secs(15);
 const IN_SYNC_WITHIN: Duration = Duration::from_secs(60);
 const TICK: Duration = Duration::from_millis(250);
 const COMPACTED: [&str; 3] = ["latest", "__consumer_offsets", "__transaction_state"];
-const NOT_COMPACTED: [&str; 5] = ["kept", "trimmed", "passing", "risky", "moves"];
+const NOT_COMPACTED: [&str; 6] = ["kept", "trimmed", "passing", "risky", "moves", "burst"];
 
 /// The metadata that brokers have published so far.
 #[derive(Debug, Default)]

@@ -25,6 +25,7 @@ mod machines;
 mod maintenance;
 mod membership;
 mod nemesis;
+mod overload;
 mod plan;
 mod producers;
 mod queue_history;

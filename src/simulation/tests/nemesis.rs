@@ -45,6 +45,9 @@ impl Machines {
             if self.plan.has(Workload::SettingChanges) {
                 self.restore_settings().await;
             }
+            if self.plan.has(Workload::Bursts) {
+                self.check_burst().await;
+            }
             match self.simulation.below(8) {
                 0 if self.plan.has(Workload::Resizing) => self.resize().await,
                 1 if self.plan.has(Workload::DataLoss) => self.lose_data().await,
@@ -77,6 +80,7 @@ impl Machines {
                 Some(_) if simulation.below(2) == 0 => choose(&simulation, AIMED_FAULTS),
                 _ => choose(&simulation, &self.plan.faults),
             };
+            self.sometimes_burst();
             self.inject(fault, id).await;
             victims.retain(|victim| *victim != id);
             // An earlier victim recovers, so that the outage moves from node to node.
@@ -89,6 +93,13 @@ impl Machines {
         }
         self.wait_random_delay().await;
         self.sometimes_change_setting(2).await;
+    }
+
+    /// Starts a burst that the next fault hits. Its writes may have any outcome.
+    fn sometimes_burst(&self) {
+        if self.plan.has(Workload::Bursts) && self.simulation.below(4) == 0 {
+            self.draw_burst().map(tokio::task::spawn_local);
+        }
     }
 
     async fn sometimes_change_setting(&self, one_in: u64) {

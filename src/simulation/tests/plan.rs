@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use super::faults::Fault;
+use super::overload::TINY_REQUEST_BYTES;
 use super::tiering;
 use crate::config::ServerConfig;
 use crate::simulation::Simulation;
@@ -25,6 +26,8 @@ pub(super) const EXTRA_BROKER: usize = 4;
 /// and deletes segments.
 const COMMON: &[Setting] = &[
     ("log.dirs", "/one,/two"),
+    // The trial must not depend on the memory of the machine.
+    ("milena.memory.bytes", "17179869184"),
     ("milena.data.threads", "2"),
     ("log.roll.ms", "40000"),
     ("log.retention.check.interval.ms", "10000"),
@@ -74,6 +77,12 @@ const UNUSUAL: &[Setting] = &[
     ("num.replica.fetchers", "2"),
     ("broker.session.timeout.ms", "3000"),
     ("leader.imbalance.check.interval.seconds", "20"),
+    ("milena.memory.bytes", "67108864"),
+    ("milena.requests.per.connection.max", "2"),
+    ("milena.request.bytes.per.connection.max", "1000"),
+    ("milena.unflushed.bytes.max", "1048576"),
+    ("milena.sendfile.bytes.min", "0"),
+    ("max.connections", "96"),
 ];
 
 /// Which nodes a trial has.
@@ -113,6 +122,8 @@ pub(super) enum Workload {
     Resizing,
     /// Between rounds of faults, a node loses its unflushed writes or its disk.
     DataLoss,
+    /// Many clients connect and write at once, during faults and between them.
+    Bursts,
 }
 
 const SINGLE_BROKER_WORKLOADS: &[Workload] = &[
@@ -122,6 +133,7 @@ const SINGLE_BROKER_WORKLOADS: &[Workload] = &[
     Workload::DeleteRecords,
     Workload::TopicChurn,
     Workload::ConfigAppends,
+    Workload::Bursts,
 ];
 
 const CLUSTER_WORKLOADS: &[Workload] = &[
@@ -150,6 +162,8 @@ pub(super) struct Plan {
     pub(super) flushes: bool,
     replication_factor: &'static str,
     has_racks: bool,
+    /// Whether the request memory holds only a few small requests.
+    has_tiny_pools: bool,
     /// One list for all nodes, or several, of which each node takes one.
     unusual: Vec<Vec<Setting>>,
     /// The store that all nodes share, if the topics are tiered.
@@ -241,6 +255,7 @@ impl Plan {
             flushes: simulation.below(2) == 0,
             replication_factor: choose(simulation, &["2", "3"]),
             has_racks: simulation.below(3) == 0,
+            has_tiny_pools: simulation.below(2) == 0,
             unusual: unusual.collect(),
             store: None,
         }
@@ -290,6 +305,15 @@ impl Plan {
 
     /// The configuration of node `id` in a cluster with these voters.
     pub(super) fn config(&self, id: usize, voters: &[usize]) -> ServerConfig {
+        let mut config = self.validated_config(id, voters);
+        if self.has_tiny_pools {
+            // The key cannot be this low without also limiting the size of a request.
+            config.limits.queued_request_bytes_max = Some(TINY_REQUEST_BYTES);
+        }
+        config
+    }
+
+    fn validated_config(&self, id: usize, voters: &[usize]) -> ServerConfig {
         let flush = self.flushes.then_some(("log.flush.interval.messages", "1"));
         let unusual = &self.unusual[id % self.unusual.len()];
         let mut settings: Vec<(&str, &str)> = unusual.iter().copied().chain(flush).collect();

@@ -16,6 +16,7 @@ use super::delete_records::{ExpectedTrimmed, trim};
 use super::group_workload::{Commits, consume_in_group};
 use super::history::{Action, Offsets, Operation, Outcome, Part, Process, violations};
 use super::machines::{ClusterState, Machines};
+use super::overload::BURST_TOPIC;
 use super::plan::{Layout, Plan, Workload, choose, host};
 use super::producers::{produce, produce_at_risk, produce_keys};
 use super::reach::ReachReport;
@@ -363,6 +364,10 @@ async fn run_plan(simulation: Simulation, plan: Plan, duration: Duration) -> Tri
     if trial.plan.has(Workload::Transactions) {
         transactions =
             Some(TransactionWorkload::begin(&simulation, machines.first(), &[true; 2], 5000).await);
+    }
+    if trial.plan.has(Workload::Bursts) {
+        let created = machines.first().create_topic(BURST_TOPIC, 1, &[]);
+        created.await.unwrap();
     }
     if trial.plan.is_tiered() {
         enable_tiering(machines.first()).await;

@@ -1,0 +1,152 @@
+//! Bursts of clients against brokers with little memory and few connections, in trials and in
+//! scenarios.
+//!
+//! Invariant: a burst may be slow, but no write of it times out while all nodes are up.
+
+use std::rc::Rc;
+
+use tokio::task::spawn_local;
+
+use super::acknowledged::letters;
+use super::client::{Client, Topic};
+use super::cluster::config_with;
+use super::machines::Machines;
+use super::plan::choose;
+use super::reassignment::{admin, create};
+use super::*;
+use crate::broker::BrokerHandle;
+use milena_net::connector::CallError;
+use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::record::BatchBuilder;
+
+/// The topic that the bursts of a trial write to.
+pub(super) const BURST_TOPIC: &str = "burst";
+/// Larger than what a connection may send without admission.
+const RECORD_BYTES: usize = 4200;
+/// A request memory budget that holds one record of a burst.
+pub(super) const TINY_REQUEST_BYTES: u64 = 20_000;
+
+/// The error code of each write, or the reason why it got none.
+type Outcomes = Vec<Result<i16, CallError>>;
+
+/// Connects `clients` new clients, which each send `requests` writes to partition 0 at once.
+async fn burst(
+    simulation: Simulation,
+    (topic, brokers): (Topic, usize),
+    clients: usize,
+    requests: usize,
+) -> Outcomes {
+    let mut builder = BatchBuilder::new();
+    builder.append(simulation.now(), None, Some(&[0; RECORD_BYTES]), &[]);
+    let batch = builder.build().unwrap();
+    let mut writes = Vec::new();
+    for _ in 0..clients {
+        // The connection closes when its last write has ended.
+        let client = Rc::new(Client::new(&simulation, "crowd", brokers));
+        writes.extend((0..requests).map(|_| {
+            let client = Rc::clone(&client);
+            let batch = batch.clone();
+            spawn_local(async move { Ok(client.produce_batch(topic, 0, batch).await?.0) })
+        }));
+    }
+    let mut outcomes = Vec::new();
+    for write in writes {
+        outcomes.push(write.await.unwrap());
+    }
+    outcomes
+}
+
+fn topic_of(broker: &BrokerHandle, name: &'static str) -> Option<Topic> {
+    let id = broker.image().topic(name)?.id;
+    Some(Topic { name, id })
+}
+
+impl Machines {
+    /// Returns a burst of a random shape, or `None` if no broker is up.
+    pub(super) fn draw_burst(&self) -> Option<impl Future<Output = Outcomes> + use<>> {
+        let mut brokers = self.machines.iter().filter_map(|machine| machine.handle());
+        let topic = brokers.find_map(|broker| topic_of(broker, BURST_TOPIC))?;
+        let (clients, requests) = choose(&self.simulation, &[(8, 5), (8, 5), (20, 2), (100, 1)]);
+        let target = (topic, self.plan.brokers());
+        Some(burst(self.simulation.clone(), target, clients, requests))
+    }
+
+    /// Sends a burst to a cluster that has converged. Leaders may still move, and clients may be
+    /// turned away.
+    pub(super) async fn check_burst(&self) {
+        let outcomes = self.draw_burst().expect("a broker is up").await;
+        let timed_out = ErrorCode::RequestTimedOut.code();
+        let stuck = outcomes.iter().filter(|it| **it == Ok(timed_out)).count();
+        assert_eq!(stuck, 0, "writes of a burst timed out: {outcomes:?}");
+    }
+}
+
+/// Starts three nodes with these limits, and the topic `letters` that broker 1 leads.
+async fn start_limited(
+    simulation: &Simulation,
+    limit: impl Fn(&mut ServerConfig),
+) -> ([Node; 3], [BrokerHandle; 3]) {
+    let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
+    let config = |id| {
+        let mut config = config_with(&format!("broker-{id}"), id, &[]);
+        limit(&mut config);
+        config
+    };
+    let [one, two, three] = &mut nodes;
+    let started = tokio::join!(
+        one.start(config(1)),
+        two.start(config(2)),
+        three.start(config(3))
+    );
+    create(&admin(simulation), &[1, 2, 3]).await;
+    simulation.pass(Duration::from_secs(2)).await;
+    (nodes, [started.0, started.1, started.2].map(Result::unwrap))
+}
+
+#[test]
+fn writes_that_fill_the_request_memory_complete_when_the_followers_resume() {
+    Simulation::run(1, async |simulation| {
+        let tiny = |config: &mut ServerConfig| {
+            config.limits.queued_request_bytes_max = Some(TINY_REQUEST_BYTES);
+        };
+        let (mut nodes, brokers) = start_limited(&simulation, tiny).await;
+        let before = letters(&brokers[0]);
+        let topic = topic_of(&brokers[0], "letters").unwrap();
+        nodes[1..].iter_mut().for_each(|node| node.pause());
+        let writes = spawn_local(burst(simulation.clone(), (topic, 3), 30, 5));
+        simulation.pass(Duration::from_millis(500)).await;
+        nodes[1..].iter_mut().for_each(|node| node.resume());
+
+        assert_eq!(writes.await.unwrap(), vec![Ok(0); 150]);
+        assert_eq!(letters(&brokers[0]), before);
+    });
+}
+
+#[test]
+fn a_follower_rejoins_while_clients_hold_every_connection_of_the_leader() {
+    Simulation::run(1, async |simulation| {
+        let few = |config: &mut ServerConfig| config.limits.connections_max = 10;
+        let (mut nodes, brokers) = start_limited(&simulation, few).await;
+        nodes[2].kill().await;
+        simulation.pass(Duration::from_secs(12)).await;
+        assert!(!letters(&brokers[0]).isr.contains(&BrokerId(3)));
+        for _ in 0..100 {
+            let client = Client::of(&simulation, "crowd", "broker-1", 9092);
+            spawn_local(async move {
+                loop {
+                    // Most of them are turned away.
+                    let _ = client.new_producer().await;
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                }
+            });
+        }
+        simulation.pass(Duration::from_secs(2)).await;
+
+        let _third = nodes[2]
+            .start(config_with("broker-3", 3, &[]))
+            .await
+            .unwrap();
+        simulation.pass(Duration::from_secs(5)).await;
+        assert_eq!(letters(&brokers[0]).isr.len(), 3);
+    });
+}
