@@ -8,8 +8,11 @@ use super::*;
 use crate::dispatch::Dispatcher;
 use crate::fixture_tests::Fixture;
 use crate::request_context::Connection;
-use milena_net::{Reply, Service};
-use milena_wire::protocol::{api_key, supported_versions};
+use milena_net::{NodeIdentity, Peer, Reply, Service};
+use milena_wire::message;
+use milena_wire::model::{BrokerId, Uuid};
+use milena_wire::protocol::messages::ListGroupsRequest;
+use milena_wire::protocol::{api_key, encode_request, supported_versions};
 use milena_wire::random::SplitMix64;
 
 /// The versions in Kafka's schemas that a stock 4.4 broker does not serve: they are not stable yet.
@@ -106,4 +109,43 @@ fn random_request_bodies_cause_no_panic() {
             }
         }
     }
+}
+
+#[test]
+fn a_request_with_too_many_elements_closes_the_connection() {
+    let fixture = Fixture::new();
+    let elements_max = fixture.gateway.data.limits.request_elements_max;
+
+    let with_filters = |count: usize| {
+        let request = message!(ListGroupsRequest {
+            states_filter: vec![Default::default(); count]
+        });
+        fixture.send(encode_request(7, 4, None, &request).unwrap().slice(4..))
+    };
+    assert!(matches!(with_filters(elements_max), Reply::Respond(_)));
+    assert!(matches!(with_filters(elements_max + 1), Reply::Close(_)));
+}
+
+#[test]
+fn only_the_registered_incarnation_of_a_broker_is_a_node() {
+    let fixture = Fixture::new();
+    fixture.register(2, &[("PLAINTEXT", 9092)]);
+    let metadata = frame("0003 0001 00000001 ffff 00000000");
+    let connect = || {
+        let connection = Connection::anonymous("PLAINTEXT", "127.0.0.1");
+        Dispatcher::new(Rc::clone(&fixture.gateway), connection)
+    };
+    let greeting = |id, incarnation| {
+        let (id, incarnation) = (BrokerId(id), Uuid([incarnation; 16]));
+        NodeIdentity { id, incarnation }.greeting().slice(4..)
+    };
+    assert_eq!(connect().peer(&metadata), Peer::Client);
+    assert_eq!(connect().peer(&greeting(2, 2)), Peer::Node);
+    assert_eq!(connect().peer(&greeting(2, 9)), Peer::UnknownNode);
+
+    // A broker may connect before this one has seen its registration.
+    let early = connect();
+    assert_eq!(early.peer(&greeting(3, 3)), Peer::UnknownNode);
+    fixture.register(3, &[("PLAINTEXT", 9092)]);
+    assert_eq!(early.peer(&metadata), Peer::Node);
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::fixture_tests::Fixture;
+use milena_wire::protocol::{STRING_BYTES_MAX, encode_request};
 
 const MATCH: i8 = 2;
 const LITERAL: i8 = 3;
@@ -199,4 +200,48 @@ fn a_request_with_too_many_acls_is_rejected() {
     let created = create(&fixture, vec![creation(); ACLS_PER_REQUEST_MAX + 1]);
     assert!(created.iter().all(|(code, _)| *code == 44));
     assert_eq!(fixture.controller.request_count.get(), 0);
+}
+
+#[test]
+fn a_name_that_clients_could_not_read_is_not_stored() {
+    let fixture = Fixture::new().with_acls("root");
+    let mut long = creation();
+    long.resource_name = "a".repeat(STRING_BYTES_MAX + 1).into();
+    let request = message!(CreateAclsRequest {
+        creations: vec![long]
+    });
+    let frame = encode_request(7, 3, None, &request).unwrap();
+    let reply = fixture.send(frame.slice(4..));
+    assert!(matches!(reply, milena_net::Reply::Close(_)), "{reply:?}");
+    assert_eq!(fixture.controller.request_count.get(), 0);
+}
+
+#[test]
+fn a_long_name_that_an_earlier_release_stored_is_listed_shortened() {
+    let fixture = Fixture::new().with_acls("root");
+    let acl = Acl {
+        resource: ResourceType::Topic,
+        pattern: AclPattern::Literal("a".repeat(2 * STRING_BYTES_MAX)),
+        principal: "User:alice".into(),
+        host: "*".into(),
+        operation: AclOperation::Read,
+        permission: Permission::Allow,
+    };
+    let acls = vec![acl];
+    fixture.controller.plan(Request::CreateAcls { acls });
+    let request = message!(DescribeAclsRequest {
+        resource_type_filter: ANY,
+        resource_name_filter: None,
+        pattern_type_filter: ANY,
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+    });
+    for version in 1..=3 {
+        let response: DescribeAclsResponse = fixture.request(version, request.clone());
+        let name = &response.resources[0].resource_name;
+        assert_eq!(name.len(), STRING_BYTES_MAX);
+        assert!(name.ends_with("a…"));
+    }
 }
