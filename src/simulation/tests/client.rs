@@ -27,6 +27,9 @@ use milena_wire::protocol::messages::{
 };
 use milena_wire::record::{BatchBuilder, Scratch, batches, records, verify_crc};
 
+/// How long a leader waits for its followers.
+pub(super) const PRODUCE_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// A record of a trial: an optional key and a unique value.
 pub(super) type Written = (Option<u64>, u64);
 
@@ -155,7 +158,7 @@ impl Client {
         });
         let request = message!(ProduceRequest {
             acks: -1,
-            timeout_ms: 10_000,
+            timeout_ms: PRODUCE_TIMEOUT.as_millis() as i32,
             topic_data: vec![data],
         });
         let response = self.0.send_to(&target, request).await?;

@@ -5,18 +5,24 @@
 
 use std::rc::Rc;
 
+use bytes::Bytes;
 use tokio::task::spawn_local;
 
 use super::acknowledged::letters;
-use super::client::{Client, Topic};
-use super::cluster::config_with;
+use super::client::{Client, PRODUCE_TIMEOUT, Topic};
+use super::cluster::{config_with, start_three};
 use super::machines::Machines;
 use super::plan::choose;
-use super::reassignment::{admin, create};
+use super::reassignment::{admin, create, create_named};
 use super::*;
 use crate::broker::BrokerHandle;
 use milena_net::connector::CallError;
+use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use milena_wire::protocol::messages::{DeleteGroupsRequest, OffsetCommitRequest, wire_uuid};
 use milena_wire::record::BatchBuilder;
 
 /// The topic that the bursts of a trial write to.
@@ -28,6 +34,20 @@ pub(super) const TINY_REQUEST_BYTES: u64 = 20_000;
 
 /// The error code of each write, or the reason why it got none.
 type Outcomes = Vec<Result<i16, CallError>>;
+
+/// Writes to partition 0. A deposed leader also answers REQUEST_TIMED_OUT, because the outcome is
+/// unknown, but before the timeout. That answer is returned as NOT_LEADER_OR_FOLLOWER.
+async fn write(client: &Client, topic: Topic, batch: Bytes) -> Result<i16, CallError> {
+    let started = tokio::time::Instant::now();
+    let (code, _) = client.produce_batch(topic, 0, batch).await?;
+    let is_deposed =
+        code == ErrorCode::RequestTimedOut.code() && started.elapsed() < PRODUCE_TIMEOUT;
+    Ok(if is_deposed {
+        ErrorCode::NotLeaderOrFollower.code()
+    } else {
+        code
+    })
+}
 
 /// Connects `clients` new clients, which each send `requests` writes to partition 0 at once.
 async fn burst(
@@ -46,7 +66,7 @@ async fn burst(
         writes.extend((0..requests).map(|_| {
             let client = Rc::clone(&client);
             let batch = batch.clone();
-            spawn_local(async move { Ok(client.produce_batch(topic, 0, batch).await?.0) })
+            spawn_local(async move { write(&client, topic, batch).await })
         }));
     }
     let mut outcomes = Vec::new();
@@ -148,5 +168,124 @@ fn a_follower_rejoins_while_clients_hold_every_connection_of_the_leader() {
             .unwrap();
         simulation.pass(Duration::from_secs(5)).await;
         assert_eq!(letters(&brokers[0]).isr.len(), 3);
+    });
+}
+
+#[test]
+fn a_follower_that_reads_a_backlog_from_a_slow_disk_keeps_up_in_other_partitions() {
+    const READ_TIME: Duration = Duration::from_millis(200);
+    Simulation::run(1, async |simulation| {
+        let settings = [("replica.fetch.max.bytes", "1000")];
+        let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
+        let brokers = start_three(&mut nodes, &settings).await;
+        for name in ["letters", "backlog"] {
+            create_named(&admin(&simulation), name, &[1, 2, 3]).await;
+        }
+        simulation.pass(Duration::from_secs(2)).await;
+        let [live, backlog] = ["letters", "backlog"].map(|name| brokers[0].partition(name, 0));
+        live.send("the first segment").await.unwrap();
+        nodes[2].kill().await;
+        simulation.pass(Duration::from_secs(12)).await;
+        for _ in 0..100 {
+            backlog.send(vec![0; RECORD_BYTES]).await.unwrap();
+        }
+        nodes[0].slow_disk(READ_TIME..=READ_TIME);
+        let third = nodes[2].start(config_with("broker-3", 3, &settings));
+        let _third = third.await.unwrap();
+        simulation.pass(Duration::from_secs(5)).await;
+        let backlog_isr = || {
+            brokers[0].image().topic("backlog").unwrap().partitions[0]
+                .isr
+                .len()
+        };
+        assert_eq!((letters(&brokers[0]).isr.len(), backlog_isr()), (3, 2));
+
+        // If each write waited for one read of the backlog, they would take twice this long.
+        let writes = tokio::time::timeout(10 * READ_TIME, async {
+            for _ in 0..20 {
+                live.send("dear Milena").await.unwrap();
+            }
+        });
+        assert!(writes.await.is_ok());
+        simulation.pass(100 * READ_TIME).await;
+        assert_eq!(backlog_isr(), 3);
+    });
+}
+
+#[test]
+fn many_logs_together_are_flushed_although_each_has_written_little() {
+    const PARTITIONS: i32 = 60;
+    Simulation::run(1, async |simulation| {
+        let config = || ServerConfig::embedded(&[("milena.unflushed.bytes.max", "1048576")]);
+        let mut node = simulation.node("broker-1");
+        let broker = node.start(config().unwrap()).await.unwrap();
+        broker
+            .create_topic("letters", PARTITIONS, &[])
+            .await
+            .unwrap();
+        for index in 0..PARTITIONS {
+            let partition = broker.partition("letters", index);
+            partition.send(vec![1; 100_000]).await.unwrap();
+        }
+        node.lose_power().await;
+
+        let broker = node.start(config().unwrap()).await.unwrap();
+        // Only the last megabyte may be lost.
+        for index in 0..PARTITIONS - 11 {
+            let offsets = broker.partition("letters", index).offsets().await;
+            assert_eq!(offsets.unwrap().end, Offset(1), "partition {index}");
+        }
+    });
+}
+
+/// Commits the first `partitions` partitions with 4,000 bytes of metadata each.
+async fn commit_much(client: &Client, group: &str, topic: Topic, partitions: i32) -> i16 {
+    let partition = |index| {
+        message!(OffsetCommitRequestPartition {
+            partition_index: index,
+            committed_metadata: Some("m".repeat(4000).into()),
+        })
+    };
+    let topic = message!(OffsetCommitRequestTopic {
+        name: topic.name.into(),
+        topic_id: wire_uuid(topic.id),
+        partitions: (0..partitions).map(partition).collect(),
+    });
+    let request = message!(OffsetCommitRequest {
+        group_id: group.into(),
+        generation_id_or_member_epoch: -1,
+        topics: vec![topic],
+    });
+    client.send(request).await.unwrap().topics[0].partitions[0].error_code
+}
+
+#[test]
+fn large_groups_cannot_use_up_the_memory_of_all_groups() {
+    Simulation::run(1, async |simulation| {
+        let config = ServerConfig::of(&[
+            ("listeners", "PLAINTEXT://broker-1:9092"),
+            ("milena.group.state.bytes.max", "500000"),
+            ("offsets.topic.num.partitions", "1"),
+        ]);
+        let mut node = simulation.node("broker-1");
+        let broker = node.start(config.unwrap()).await.unwrap();
+        broker.create_topic("letters", 20, &[]).await.unwrap();
+        let topic = topic_of(&broker, "letters").unwrap();
+        let client = Client::new(&simulation, "member", 1);
+        client.find_coordinator("a").await.unwrap();
+        simulation.pass(Duration::from_secs(2)).await;
+        let commit = |group, partitions| commit_much(&client, group, topic, partitions);
+
+        let full = ErrorCode::PolicyViolation.code();
+        for (group, expected) in [("a", 0), ("b", 0), ("c", 0), ("d", full), ("a", 0)] {
+            assert_eq!(commit(group, 20).await, expected, "{group}");
+        }
+        assert_eq!(commit("small", 1).await, 0);
+        let groups_names = vec!["a".into()];
+        let delete = message!(DeleteGroupsRequest {
+            groups_names: groups_names
+        });
+        assert_eq!(client.send(delete).await.unwrap().results[0].error_code, 0);
+        assert_eq!(commit("d", 20).await, 0);
     });
 }

@@ -40,12 +40,17 @@ pub(super) fn connect(simulation: &Simulation, broker: &str) -> Connector {
 
 /// Creates `letters` with one partition on these brokers.
 pub(super) async fn create(admin: &Connector, replicas: &[i32]) {
+    create_named(admin, "letters", replicas).await;
+}
+
+/// Creates a topic with one partition on these brokers.
+pub(super) async fn create_named(admin: &Connector, name: &str, replicas: &[i32]) {
     let partition = message!(CreatableReplicaAssignment {
         partition_index: 0,
         broker_ids: replicas.to_vec(),
     });
     let topic = message!(CreatableTopic {
-        name: "letters".into(),
+        name: name.into(),
         num_partitions: -1,
         replication_factor: -1,
         assignments: vec![partition],
