@@ -239,13 +239,9 @@ impl Broker {
             &fatal_panic,
         );
         let mut parts = MetadataListeners::start(&config, &environment, &world, &disks, &threads);
-        if cluster.is_some() {
-            parts
-                .quota
-                .reserve_for_nodes(&config.listeners.inter_broker);
-        }
+        reserve_connections(&parts, &config, cluster.is_some());
         let metadata = start_metadata(&image, &mut parts, &services, &fatal_panic, &config, &world);
-        let quorum = Quorum::start(
+        let starting = Quorum::start(
             &config,
             &environment,
             &world,
@@ -253,12 +249,8 @@ impl Broker {
             metadata.clone(),
             fatal_tx,
             fatal_panic,
-        )
-        .await;
-        // The cleaner's timer would keep it alive after a failed start.
-        let quorum = quorum.inspect_err(|_| parts.cleaner.do_send(StopCleaning))?;
-        quorum.begin_with(&world.first_records).await?;
-        services.connect(&quorum, &parts.router);
+        );
+        let quorum = connect_quorum(starting.await, &world, &services, &parts).await?;
         parts.controller_tasks.start(&quorum, &parts.opening);
         let mut running = Running {
             registration: startup::registration(&config, world.incarnation, &disks, &bound),
@@ -296,6 +288,28 @@ impl Broker {
         let running = entering.await?;
         Ok(running.serve(&config, &environment, world, bound, settings, fatal))
     }
+}
+
+/// In a cluster, keeps the inter-broker listener open to nodes when clients hold every connection.
+fn reserve_connections(parts: &MetadataListeners, config: &ServerConfig, is_clustered: bool) {
+    if is_clustered {
+        let listener = &config.listeners.inter_broker;
+        parts.quota.reserve_for_nodes(listener);
+    }
+}
+
+/// Gives a quorum that has started its first records, and connects the directory services to it.
+async fn connect_quorum(
+    started: Result<Quorum, StartError>,
+    world: &World,
+    services: &DirectoryServices,
+    parts: &MetadataListeners,
+) -> Result<Quorum, StartError> {
+    // The cleaner's timer would keep it alive after a failed start.
+    let quorum = started.inspect_err(|_| parts.cleaner.do_send(StopCleaning))?;
+    quorum.begin_with(&world.first_records).await?;
+    services.connect(&quorum, &parts.router);
+    Ok(quorum)
 }
 
 /// Keeps the settings and drops the rest, which would prevent the log directories from being
