@@ -14,6 +14,7 @@ use super::reader::{FetchReader, PartitionRead};
 use crate::errors::read_code;
 use milena_actors::partition::cold_read::{ColdRead, LoadError, LoadedRead};
 use milena_actors::partition::session_watch::SessionWatch;
+use milena_storage::ReadError;
 use milena_wire::model::ErrorCode;
 
 /// How long a follower's fetch with other records waits for partitions that are catching up. A
@@ -156,7 +157,12 @@ fn apply(found: &mut PartitionRead, loaded: Loaded) {
             return;
         }
         Ok(None) => return,
-        Err(LoadError::Log(error)) => read_code(&error.into()),
+        Err(LoadError::Log(error)) => {
+            if let ReadError::Storage(cause) = &error {
+                log::error!("cannot read records: {cause}");
+            }
+            read_code(&error.into())
+        }
         Err(LoadError::Job(_)) => ErrorCode::KafkaStorageError,
     };
     *found = PartitionRead {
