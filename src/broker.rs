@@ -298,7 +298,7 @@ fn reserve_connections(parts: &MetadataListeners, config: &ServerConfig, is_clus
     }
 }
 
-/// Gives a quorum that has started its first records, and connects the directory services to it.
+/// Commits the initial metadata records, and connects the directory services to the quorum.
 async fn connect_quorum(
     started: Result<Quorum, StartError>,
     world: &World,

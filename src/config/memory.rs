@@ -47,10 +47,10 @@ pub(crate) struct MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// The budget where the system does not tell. It lowers no default.
+    /// The budget if the system's limit is unknown. It lowers no default.
     pub(super) const UNKNOWN: MemoryBudget = MemoryBudget {
         bytes: 16 << 30,
-        source: "assumed, because the system does not tell",
+        source: "assumed, because the system's limit is unknown",
     };
 
     /// Returns the configured budget, or else the system's.

@@ -14,7 +14,7 @@ pub enum MemoryLimit {
     Machine(u64),
 }
 
-/// Returns the limit of this process, or `None` if the system does not tell.
+/// Returns the limit of this process, or `None` if it is unknown.
 pub fn limit() -> Option<MemoryLimit> {
     on_linux!({ limit_from(&|path| std::fs::read_to_string(path).ok()) });
     None

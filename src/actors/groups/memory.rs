@@ -1,6 +1,7 @@
 //! Limits the memory that all groups of a broker hold (`milena.group.state.bytes.max`).
 //!
-//! A group may grow only to what stays free afterwards, so large groups leave room for small ones.
+//! A group may grow only while as much memory stays free as it holds,
+//! which leaves room for smaller ones.
 //! State that was loaded from the log, or that grows without a request, is counted but never
 //! refused.
 

@@ -109,7 +109,7 @@ pub(super) enum StepError {
     TooLarge(usize),
     /// A string is too long for the record format.
     NameTooLong,
-    /// The group may not grow by them.
+    /// The records would exceed `milena.group.state.bytes.max`.
     OutOfMemory,
     /// The append failed.
     Failed,

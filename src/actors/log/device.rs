@@ -25,8 +25,8 @@ const FULL_LOG_INTERVAL_MS: u64 = 10_000;
 /// The write-back and page cache limits of a log directory.
 #[derive(Debug, Clone, Copy)]
 pub struct LogDirLimits {
-    /// While all logs together have more unflushed bytes, appends run on the disk threads. The kernel may then
-    /// throttle writers, and must not stall an arbiter.
+    /// While all logs together have more unflushed bytes, appends run on the disk threads. The
+    /// kernel may then throttle writers, and must not stall an arbiter.
     pub unflushed_bytes_max: u64,
     /// The dirty bytes of a log at which a disk thread starts to flush it.
     pub write_back_bytes: u64,

@@ -2,8 +2,8 @@
 //!
 //! Each log flushes itself when it has enough dirty bytes, but many logs together can still exceed
 //! what the kernel allows, and the kernel then stalls the writing thread. The directory therefore
-//! flushes its whole file system when it has half of its limit. The count is an estimate: it
-//! ignores what the kernel writes back by itself.
+//! flushes its whole file system (a sweep) when it has half of its limit. The count is an estimate:
+//! it ignores what the kernel writes back by itself.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};

@@ -1,8 +1,9 @@
 //! The thread pool that runs a log directory's blocking I/O.
 //!
 //! Log actors submit flushes, appends under backpressure, recovery and deletion as jobs. Fetches
-//! have further threads, so that a backlog delays no flush. The pool does not order the jobs of a log; its actor has at most one of each kind in
-//! flight. A simulation has no threads, and each job takes simulated time instead.
+//! have further threads, so that a backlog delays no flush. The pool does not order the jobs of a
+//! log; its actor has at most one of each kind in flight. A simulation has no threads, and
+//! each job takes simulated time instead.
 //!
 //! Invariants: the pool never blocks an arbiter ([`DiskThreads::run`] waits asynchronously when it
 //! is full), and a job whose result is awaited is never dropped for lack of room.

@@ -1,7 +1,7 @@
 //! Estimates the memory of a group, so that a broker can limit what all of its groups hold.
 //!
 //! Stored state is counted per record key as it is replayed. Each type of group adds the state that
-//! it has not stored. Invariant: no estimate walks the state of the whole group.
+//! it has not stored. Only a streams group has to visit its members for that.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

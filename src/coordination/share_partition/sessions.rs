@@ -2,8 +2,8 @@
 //!
 //! A session belongs to a member of a group, and lists the partitions that the member fetches from
 //! this broker. It ends with its final request, or with the connection that opened it. When a limit
-//! is reached, the connection that has most of it gives way to one that has less. Invariant: a
-//! rejected request changes no session.
+//! is reached, the connection that uses the most loses sessions to one that uses less.
+//! Invariant: a rejected request changes no session.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

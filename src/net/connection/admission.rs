@@ -1,4 +1,4 @@
-//! Decides whether a complete request may start as far as other connections are concerned.
+//! Decides whether the limits that all connections share allow a complete request to start.
 //!
 //! A client's request needs a connection slot, request memory, and room for its response, in this
 //! order. Invariant: the request of another node needs none of them.

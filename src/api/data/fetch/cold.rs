@@ -43,38 +43,39 @@ pub(super) async fn load(
     let has_others = found
         .iter()
         .any(|it| it.available > 0 && !it.is_catching_up);
-    let mut impatience = std::pin::pin!(give_up_on_catching_up(reader, has_others, watch));
-    let mut is_impatient = false;
+    let mut timeout = std::pin::pin!(catch_up_timeout(reader, has_others, watch));
+    let mut skips_catching_up = false;
     // A partition may have fewer bytes than estimated, which leaves room for another round.
     loop {
-        let wave = next_wave(found, reader.bytes_max, is_impatient);
-        if wave.is_empty() {
+        let reads = take_next_reads(found, reader.bytes_max, skips_catching_up);
+        if reads.is_empty() {
             return;
         }
-        let mut urgent = wave
+        let mut required = reads
             .iter()
             .filter(|(at, _)| !found[*at].is_catching_up)
             .count();
-        let mut loads: FuturesUnordered<_> = wave
+        let mut loads: FuturesUnordered<_> = reads
             .into_iter()
             .map(|(at, read)| load_one(reader, at, read, &found[at]))
             .collect();
-        while !loads.is_empty() && (urgent > 0 || !is_impatient) {
+        while !loads.is_empty() && (required > 0 || !skips_catching_up) {
             tokio::select! {
                 biased;
                 Some((at, loaded)) = loads.next() => {
-                    urgent -= usize::from(!found[at].is_catching_up);
+                    required -= usize::from(!found[at].is_catching_up);
                     apply(&mut found[at], loaded);
                 }
-                () = &mut impatience, if !is_impatient => is_impatient = true,
+                () = &mut timeout, if !skips_catching_up => skips_catching_up = true,
                 () = data.alarm.at(deadline) => return,
             }
         }
     }
 }
 
-/// Completes a short time after a follower has a reason to get its response.
-async fn give_up_on_catching_up(
+/// Completes [`CATCH_UP_WAIT`] after a follower has other records to receive, or has sent another
+/// request. It never completes for a consumer.
+async fn catch_up_timeout(
     reader: &FetchReader<'_>,
     has_others: bool,
     watch: Option<&SessionWatch>,
@@ -100,12 +101,12 @@ async fn give_up_on_catching_up(
 }
 
 /// Takes the cold reads that the response has room for, with their positions.
-fn next_wave(
+fn take_next_reads(
     found: &mut [PartitionRead],
     bytes_max: usize,
     skips_catching_up: bool,
 ) -> Vec<(usize, ColdRead)> {
-    let mut wave = Vec::new();
+    let mut reads = Vec::new();
     // The first batch is returned whole even if the limit is 0.
     let mut room = bytes_max.max(1);
     for (at, found) in found.iter_mut().enumerate() {
@@ -115,14 +116,14 @@ fn next_wave(
         let is_skipped = skips_catching_up && found.is_catching_up;
         let bytes = match found.cold.take_if(|_| !is_skipped) {
             Some(read) => {
-                wave.push((at, *read));
+                reads.push((at, *read));
                 found.available
             }
             None => found.bytes(),
         };
         room = room.saturating_sub(bytes);
     }
-    wave
+    reads
 }
 
 type Loaded = Result<Option<LoadedRead>, LoadError>;

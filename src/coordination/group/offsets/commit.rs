@@ -5,12 +5,10 @@ use std::sync::Arc;
 use crate::config::GroupConfig;
 use crate::messages::{CommitOffset, CommitOffsets, GroupError};
 use milena_wire::model::{LeaderEpoch, Timestamp, TopicId};
+use milena_wire::protocol::STRING_BYTES_MAX;
 use milena_wire::protocol::consumer_offsets::{OffsetValue, Record};
 
 use super::{CommittedOffsets, Planned};
-
-/// The maximum string length in a non-flexible schema, which offsets with an explicit expiry use.
-const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
 impl CommittedOffsets {
     /// Plans a commit that has already passed the group's membership checks.
@@ -26,6 +24,7 @@ impl CommittedOffsets {
         let mut records = Vec::with_capacity(request.offsets.len());
         let mut results = Vec::with_capacity(request.offsets.len());
         for offset in &request.offsets {
+            // An offset with an explicit expiry is stored in a non-flexible schema.
             let unstorable = expires.is_some() && offset.metadata.len() > STRING_BYTES_MAX;
             if unstorable || is_too_long(&offset.metadata, config.offset_metadata_bytes_max) {
                 results.push(Err(GroupError::OffsetMetadataTooLarge));
