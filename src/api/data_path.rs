@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
+use super::descriptions::DescriptionTurns;
 use super::fetch_session::FetchSessions;
 use milena_actors::partition::host::PartitionRouter;
 use milena_actors::partition::settings::SettingsSource;
@@ -20,6 +21,7 @@ use milena_actors::runtime::alarm::Alarm;
 use milena_actors::runtime::clock::Clock;
 use milena_metadata::{CompressionType, Image, PartitionImage, TopicImage, TopicSettings};
 use milena_net::WaitingBytes;
+use milena_storage::ProducerMemory;
 use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::{BrokerId, ErrorCode, Timestamp, TopicId};
 use milena_wire::protocol::{CurrentLeader, TopicKey};
@@ -30,7 +32,7 @@ use milena_wire::record::{Codec, ProduceRules, Scratch, TimestampType, TopicComp
 pub struct DataLimits {
     /// The maximum decompressed size of one batch.
     pub decompressed_bytes_max: usize,
-    /// The most memory that one operation may buffer, such as a decompressed batch or a response
+    /// The most memory that one operation may buffer, such as a codec's window or a response
     /// with descriptions.
     pub buffer_bytes_max: usize,
     /// The maximum number of array elements in a client's request.
@@ -41,17 +43,6 @@ pub struct DataLimits {
     pub fetch_bytes_max: usize,
     /// The timeout of a query to a partition.
     pub query_timeout: Duration,
-}
-
-impl DataLimits {
-    /// The maximum decompressed size of a batch in a topic. The cleaner needs a batch in one piece.
-    pub fn batch_bytes_max(&self, settings: &TopicSettings) -> usize {
-        if settings.compacts {
-            self.decompressed_bytes_max.min(self.buffer_bytes_max)
-        } else {
-            self.decompressed_bytes_max
-        }
-    }
 }
 
 /// The most record bytes that one response copies into memory.
@@ -116,6 +107,9 @@ pub struct DataPath {
     pub scratch: RefCell<BytesMut>,
     /// The memory that all connections hold in unread responses.
     pub waiting: WaitingBytes,
+    pub descriptions: DescriptionTurns,
+    /// The memory of the producer state of all partitions.
+    pub producers: Arc<ProducerMemory>,
 }
 
 impl DataPath {
@@ -141,6 +135,8 @@ impl DataPath {
             rules_version: Cell::new(0),
             codec_scratch: RefCell::new(Scratch::with_window_limit(limits.buffer_bytes_max)),
             waiting: WaitingBytes::new(usize::MAX),
+            descriptions: DescriptionTurns::default(),
+            producers: Arc::default(),
             scratch: RefCell::default(),
         }
     }
@@ -173,7 +169,7 @@ impl DataPath {
     pub fn produce_rules(&self, settings: &TopicSettings, api_version: i16) -> ProduceRules {
         produce_rules(
             settings,
-            self.limits.batch_bytes_max(settings),
+            self.limits.decompressed_bytes_max,
             api_version >= 7,
             self.clock.wall(),
         )

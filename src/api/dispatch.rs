@@ -11,6 +11,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::api_versions;
+use super::descriptions;
 use super::faults::ConnectionFaults;
 use super::gateway::Gateway;
 use super::handler::{Row, refused, respond};
@@ -30,6 +31,29 @@ use milena_wire::protocol::{
 /// The memory that one array element of a request is assumed to take in the decoded request, the
 /// handler and the response together.
 pub const ELEMENT_BYTES: usize = 512;
+/// The requests whose response grows only with their own elements, and which clients need in order
+/// to keep working. Fetched records stay in their files when memory is scarce.
+const PROPORTIONAL_REQUESTS: &[i16] = &[
+    api_key::FETCH,
+    api_key::SHARE_FETCH,
+    api_key::SHARE_ACKNOWLEDGE,
+    api_key::LIST_OFFSETS,
+    api_key::OFFSET_COMMIT,
+    api_key::FIND_COORDINATOR,
+    api_key::HEARTBEAT,
+    api_key::CONSUMER_GROUP_HEARTBEAT,
+    api_key::SHARE_GROUP_HEARTBEAT,
+    api_key::STREAMS_GROUP_HEARTBEAT,
+    api_key::LEAVE_GROUP,
+    api_key::API_VERSIONS,
+    api_key::INIT_PRODUCER_ID,
+    api_key::ADD_PARTITIONS_TO_TXN,
+    api_key::ADD_OFFSETS_TO_TXN,
+    api_key::TXN_OFFSET_COMMIT,
+    api_key::END_TXN,
+];
+/// The number of elements up to which the response of such a request counts as small.
+const SMALL_RESPONSE_ELEMENTS_MAX: usize = 64;
 
 /// Serves the requests of one connection.
 pub struct Dispatcher {
@@ -104,6 +128,15 @@ impl Dispatcher {
         let clock = self.gateway.data.clock;
         self.current().throttle.is_throttled(|| clock.now())
     }
+
+    /// Whether a request waits regardless of the memory for it. A Fetch can do without.
+    fn must_wait(&self, frame: &[u8]) -> bool {
+        let waits = matches!(
+            key_of(frame),
+            Some(api_key::SHARE_FETCH | api_key::JOIN_GROUP | api_key::SYNC_GROUP)
+        );
+        waits || self.is_throttled() || self.is_isolated()
+    }
 }
 
 impl Service for Dispatcher {
@@ -139,8 +172,11 @@ impl Service for Dispatcher {
         let head = parse_request(frame.clone());
         let elements = head.and_then(|it| count_elements(it.api_key, it.api_version, &it.body));
         let elements = elements.ok().filter(|count| *count <= elements_max);
+        let elements = elements.unwrap_or(0);
+        let is_proportional = key_of(frame).is_some_and(|key| PROPORTIONAL_REQUESTS.contains(&key));
         RequestMemory {
-            working_bytes: elements.unwrap_or(0) * ELEMENT_BYTES,
+            working_bytes: elements * ELEMENT_BYTES,
+            has_small_response: is_proportional && elements <= SMALL_RESPONSE_ELEMENTS_MAX,
             drops_frame: key_of(frame) == Some(api_key::PRODUCE),
         }
     }
@@ -149,11 +185,11 @@ impl Service for Dispatcher {
     /// The group keeps the member until its session times out, as after any lost connection. A
     /// request on a throttled connection has not started yet.
     fn may_abandon(&self, frame: &[u8]) -> bool {
-        let waits = matches!(
-            key_of(frame),
-            Some(api_key::FETCH | api_key::SHARE_FETCH | api_key::JOIN_GROUP | api_key::SYNC_GROUP)
-        );
-        waits || self.is_throttled() || self.is_isolated()
+        key_of(frame) == Some(api_key::FETCH) || self.must_wait(frame)
+    }
+
+    fn is_waiting(&self) -> bool {
+        self.current().is_waiting.get()
     }
 
     /// A waiting ShareFetch would keep the share session open, and acquire records for a client
@@ -181,6 +217,7 @@ impl Service for Dispatcher {
     }
 
     fn call(&self, frame: Bytes) -> LocalBoxFuture<'static, Reply> {
+        self.current().is_waiting.set(self.must_wait(&frame));
         if impersonation::is_request(&frame) {
             return Box::pin(std::future::ready(self.impersonate(frame)));
         }
@@ -254,7 +291,7 @@ pub fn dispatch(
             };
             match context.quotas {
                 Some(_) => throttling::serve(row, gateway, context, head),
-                None => (row.serve)(gateway, context, head),
+                None => descriptions::serve(row, gateway, context, head),
             }
         }
         Err(outcome) => Box::pin(std::future::ready(outcome)),

@@ -16,6 +16,7 @@ mod cluster_view;
 pub mod controller_listener;
 mod data;
 pub mod data_path;
+pub mod descriptions;
 pub mod dispatch;
 pub mod errors;
 pub mod faults;

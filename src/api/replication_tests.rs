@@ -159,6 +159,7 @@ impl Cluster {
             transaction: None,
             acks: Acks::All,
             current_epoch: None,
+            may_add_producer: true,
             deadline: self.controller.clock.now() + TIMEOUT,
             slot: slots.pop().unwrap(),
         };

@@ -16,6 +16,7 @@ use super::authorization::{Authorization, DenialLogging};
 use super::data::share::sessions::SessionOwner;
 use super::quotas::{Quotas, Throttle};
 use milena_coordination::topic_access::{TopicAccess, TopicAuthorizer};
+use milena_net::WaitingBytes;
 use milena_security::acl::CLUSTER_NAME;
 use milena_security::sasl::Login;
 pub use milena_security::{AclOperation as Operation, Principal};
@@ -62,6 +63,10 @@ pub struct Connection {
     client_id: RefCell<String>,
     follows: Cell<bool>,
     is_node: Cell<bool>,
+    /// Whether the request in flight may wait for long.
+    pub(super) is_waiting: Cell<bool>,
+    /// Whether producer state has been full during a Produce request on this connection.
+    pub(super) has_seen_producers_full: Cell<bool>,
     another: Notify,
     pub(super) throttle: Throttle,
     /// Set once the connection has opened a share session.
@@ -85,6 +90,8 @@ impl Connection {
             client_id: RefCell::default(),
             follows: Cell::new(false),
             is_node: Cell::new(false),
+            is_waiting: Cell::new(false),
+            has_seen_producers_full: Cell::new(false),
             another: Notify::new(),
             throttle: Throttle::default(),
             share_sessions: OnceCell::new(),
@@ -199,6 +206,14 @@ impl Connection {
     /// Whether the peer has proven to be another broker.
     pub(super) fn is_node(&self) -> bool {
         self.is_node.get()
+    }
+
+    /// Moves the memory of a request of `bytes` to that of the waiting requests. Returns `false` if
+    /// there is no room for it.
+    pub(super) fn begin_waiting(&self, waiting: &WaitingBytes, bytes: usize) -> bool {
+        let has_room = self.is_node() || waiting.allows_waiting(bytes);
+        self.is_waiting.set(self.is_waiting.get() || has_room);
+        has_room
     }
 
     /// The client's software, once it has sent ApiVersions v3+.

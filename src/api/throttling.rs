@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use super::descriptions;
 use super::errors::ApiError;
 use super::gateway::Gateway;
 use super::handler::Row;
@@ -163,10 +164,10 @@ fn begin(
         .clone()
         .filter(|quotas| quotas.worked.is_some());
     let Some(quotas) = timed else {
-        return (row.serve)(gateway, context, head);
+        return descriptions::serve(row, gateway, context, head);
     };
     quotas.work.begin();
-    let reply = (row.serve)(gateway, context, head);
+    let reply = descriptions::serve(row, gateway, context, head);
     quotas.work.end();
     Box::pin(Timed { reply, quotas })
 }

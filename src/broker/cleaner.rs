@@ -33,7 +33,7 @@ pub(super) fn start(
         metrics: environment.metrics.cleaner.clone(),
         random: Arc::clone(&environment.random),
         threads: world.threads.clone(),
-        batch_bytes_max: config.memory().buffer_bytes(),
+        buffer_bytes_max: config.memory().buffer_bytes(),
         map_bytes: map_bytes.clone(),
     };
     (CleanerActor::new(parts).start(), map_bytes)

@@ -34,6 +34,7 @@ use milena_api::authorization::Authorization;
 use milena_api::client_metrics::ClientMetrics;
 use milena_api::controller_listener::GatewaySource;
 use milena_api::data_path::{DataLimits, DataPath};
+use milena_api::descriptions::DescriptionTurns;
 use milena_api::dispatch::Dispatcher;
 use milena_api::faults::{ConnectionFaults, NodeFaults};
 use milena_api::fetch_session::FetchSessions;
@@ -53,6 +54,7 @@ use milena_net::{
     Shutdown, Transport, WaitingBytes,
 };
 use milena_security::sasl::Rules;
+use milena_storage::ProducerMemory;
 use milena_telemetry::connection_metrics::ConnectionMetrics;
 use milena_telemetry::log_levels::LogLevels;
 use milena_telemetry::metrics::Metrics;
@@ -92,6 +94,8 @@ pub(super) struct AcceptorParts {
     pub(super) session_partitions_max: usize,
     pub(super) random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
     pub(super) context: ConnectionContext,
+    pub(super) descriptions: DescriptionTurns,
+    pub(super) producer_memory: Arc<ProducerMemory>,
     pub(super) metrics: Metrics,
     pub(super) on_panic: OnPanic,
     /// The SASL rules of each listener that requires SASL.
@@ -265,6 +269,8 @@ fn data_path(parts: &AcceptorParts) -> DataPath {
         Box::new(random_u32),
     );
     data.waiting = parts.context.waiting.clone();
+    data.descriptions = parts.descriptions.clone();
+    data.producers = Arc::clone(&parts.producer_memory);
     data
 }
 

@@ -23,7 +23,9 @@ use milena_actors::log_dir::{
     LastCheckpoint, LogDir, LogDirActor, LogDirIntervals, StopMaintenance,
 };
 use milena_actors::mover::UnfinishedCopy;
+use milena_metadata::EffectiveConfig;
 use milena_metadata::Image;
+use milena_storage::ProducerMemory;
 use milena_storage::disk::{Disk, DiskFile};
 use milena_storage::{OpenFiles, StorageError, log_dir};
 use milena_telemetry::metrics::Metrics;
@@ -53,6 +55,7 @@ pub(super) struct Disks {
     pub(super) copies: Vec<UnfinishedCopy>,
     pub(super) watchdog: DiskWatchdog,
     pub(super) tier: TierRuntime,
+    pub(super) producer_memory: Arc<ProducerMemory>,
     disk: Arc<dyn Disk>,
     random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
     dir_actors: Vec<Addr<LogDirActor>>,
@@ -116,7 +119,7 @@ impl Disks {
         let unusable = log_unusable(unusable);
         let unclean = taken.iter().any(OpenedDirectory::may_lack_records);
         let last_epoch = taken.iter().filter_map(OpenedDirectory::last_epoch).min();
-        let open_files = Arc::new(OpenFiles::new(config.limits.open_files_max));
+        let shared = SharedLimits::new(config);
         let mut locks: Vec<_> = metadata_lock.into_iter().collect();
         let mut dirs = Vec::new();
         let mut copies = Vec::new();
@@ -135,8 +138,7 @@ impl Disks {
                 path,
             }));
             locks.push(Arc::clone(&taken.lock));
-            let open_files = Arc::clone(&open_files);
-            let dir = start_directory(config, environment, world, taken, open_files)?;
+            let dir = start_directory(config, environment, world, taken, shared.clone())?;
             dir.startup.set_previous_run(left, unclean);
             dirs.push(dir);
         }
@@ -149,6 +151,7 @@ impl Disks {
             LogDirs::new(dirs, found.first).with_faults(unusable, absent, found.duplicates, gone);
         Ok(Disks {
             tier,
+            producer_memory: shared.producer_memory,
             cluster_id,
             log_dirs: Arc::new(log_dirs),
             unclean,
@@ -297,12 +300,30 @@ impl Drop for Disks {
     }
 }
 
+/// The limits that the logs of all directories share.
+#[derive(Clone)]
+struct SharedLimits {
+    open_files: Arc<OpenFiles>,
+    producer_memory: Arc<ProducerMemory>,
+}
+
+impl SharedLimits {
+    fn new(config: &ServerConfig) -> SharedLimits {
+        let tables = config.tables();
+        let bytes: u64 = EffectiveConfig::of_file(&tables).read("milena.producer.state.bytes.max");
+        SharedLimits {
+            open_files: Arc::new(OpenFiles::new(config.limits.open_files_max)),
+            producer_memory: Arc::new(ProducerMemory::new(bytes)),
+        }
+    }
+}
+
 fn start_directory(
     config: &ServerConfig,
     environment: &Environment,
     world: &World,
     taken: OpenedDirectory,
-    open_files: Arc<OpenFiles>,
+    shared: SharedLimits,
 ) -> Result<Arc<LogDir>, StartError> {
     let disk = Arc::clone(&environment.disk);
     let count = config.engine.disk_threads_per_log_dir;
@@ -337,7 +358,8 @@ fn start_directory(
             write_back_bytes: WRITE_BACK_BYTES,
             cached_bytes: config.log_cache_bytes(),
         },
-        open_files,
+        open_files: shared.open_files,
+        producer_memory: shared.producer_memory,
         lock: Arc::downgrade(&taken.lock),
         metrics: environment.metrics.clone(),
     };

@@ -1,6 +1,6 @@
 //! Reports how the memory budget is divided: in the log at startup, and as metrics.
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 use prometheus_client::metrics::gauge::Gauge;
 
@@ -51,6 +51,13 @@ pub(super) fn report(config: &ServerConfig, pools: &Pools<'_>, metrics: &MemoryM
         "groups",
         Some(limit),
         Box::new(move || groups.held() as u64),
+    );
+    let producers = Arc::clone(&pools.disks.producer_memory);
+    let limit = file.read("milena.producer.state.bytes.max");
+    add(
+        "producers",
+        Some(limit),
+        Box::new(move || producers.held_bytes()),
     );
     let maps = pools.cleaner.clone();
     let limit = file.read("log.cleaner.dedupe.buffer.size");

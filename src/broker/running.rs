@@ -293,6 +293,8 @@ impl Running {
             sessions_max: config.limits.fetch_sessions_max,
             session_partitions_max: config.memory().session_partitions(),
             random: Arc::clone(&environment.random),
+            descriptions: Default::default(),
+            producer_memory: Arc::clone(&self.disks.producer_memory),
             context: connection_acceptor::context(
                 config,
                 self.shutdown.clone(),

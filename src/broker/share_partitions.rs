@@ -59,12 +59,7 @@ impl ShareHosts {
                 timeout: file.millis("request.timeout.ms"),
             },
             produce_rules: Arc::new(move |settings| {
-                produce_rules(
-                    settings,
-                    limits.batch_bytes_max(settings),
-                    true,
-                    clock.wall(),
-                )
+                produce_rules(settings, limits.decompressed_bytes_max, true, clock.wall())
             }),
             metrics: metrics.shares.clone(),
             on_panic: Arc::new(move |_| metrics.actor_panicked("share-partition")),

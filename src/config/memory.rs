@@ -22,6 +22,7 @@ const SHARES: &[(&str, u64)] = &[
     ("queued.max.request.bytes", 8),
     ("socket.request.max.bytes", 16),
     ("milena.group.state.bytes.max", 8),
+    ("milena.producer.state.bytes.max", 8),
     ("log.cleaner.dedupe.buffer.size", 16),
     (UNFLUSHED, 16),
     ("fetch.max.bytes", 16),
@@ -33,6 +34,7 @@ const SHARES: &[(&str, u64)] = &[
     ("max.connections", 4 * 8192),
     ("milena.transactional.ids.max", 16 * 512),
     ("milena.metrics.client.series.max", 64 * 512),
+    ("milena.metrics.partitions.max", 16 * 4096),
     ("remote.log.manager.copier.thread.pool.size", 8 * 24 * MIB),
     ("remote.log.reader.threads", 8 * 8 * MIB),
 ];
@@ -109,7 +111,7 @@ impl MemoryBudget {
         usize::try_from((self.bytes / divisor).min(max)).unwrap_or(usize::MAX)
     }
 
-    /// The most that one operation may buffer, such as a batch that the cleaner decompresses.
+    /// The most that one operation may buffer, such as a record that the cleaner decompresses.
     pub(crate) fn buffer_bytes(self) -> usize {
         self.part(8, u64::MAX)
     }
@@ -163,6 +165,7 @@ mod tests {
             queued.max.request.bytes=16777216
             socket.request.max.bytes=8388608
             milena.group.state.bytes.max=16777216
+            milena.producer.state.bytes.max=16777216
             log.cleaner.dedupe.buffer.size=8388608
             milena.unflushed.bytes.max=4194304
             replica.fetch.response.max.bytes=2097152
@@ -173,6 +176,7 @@ mod tests {
             max.connections=4096
             milena.transactional.ids.max=16384
             milena.metrics.client.series.max=4096
+            milena.metrics.partitions.max=2048
             remote.log.manager.copier.thread.pool.size=1
             remote.log.reader.threads=2
         "#]]

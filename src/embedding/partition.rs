@@ -125,6 +125,7 @@ impl PartitionHandle {
             transaction: None,
             acks: Acks::All,
             current_epoch: None,
+            may_add_producer: true,
             deadline,
             slot,
         });
@@ -276,7 +277,7 @@ impl PartitionHandle {
         let (key, settings) = self.target()?;
         let rules = produce_rules(
             &settings,
-            self.context.limits.batch_bytes_max(&settings),
+            self.context.limits.decompressed_bytes_max,
             true,
             self.context.clock.wall(),
         );

@@ -92,6 +92,7 @@ impl AppendError {
             WriteError::Log(LogError::Sequence(error)) => error.into(),
             WriteError::Log(error) => AppendError::Refused(error.to_string()),
             WriteError::NotInTransaction(error) => AppendError::Refused(error.to_string()),
+            error @ WriteError::ProducerStateFull => AppendError::Refused(error.to_string()),
             WriteError::Ended(_) => AppendError::Undecided,
         }
     }

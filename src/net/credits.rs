@@ -8,11 +8,16 @@
 //! may exceed the budget until it completes, which prevents deadlock and admits requests larger
 //! than the budget.
 //!
-//! Invariant: the budget is exceeded by at most one request, plus one read per thread and
+//! Clients that stall within their requests can fill a pool until they are closed. A reserve
+//! therefore admits requests that would have to wait, but only those that have arrived completely,
+//! in the connection's buffer or its socket.
+//!
+//! Invariant: each pool is exceeded by at most one request, plus one read per thread and
 //! [`FREE_BYTES`] per connection. Small requests have a separate pool, so large ones never block
 //! them. Other nodes are not charged.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -22,7 +27,7 @@ pub(crate) const LARGE_FRAME_BYTES: usize = 64 * 1024;
 /// A connection without a request in flight may read and start one of this size without admission,
 /// so that logins and heartbeats never wait for memory.
 pub(crate) const FREE_BYTES: usize = 4096;
-/// Small requests get 1/`SMALL_PART` of the budget.
+/// Small requests get 1/`SMALL_PART` of the budget, and the reserve as much again.
 const SMALL_PART: usize = 4;
 /// How many waiting requests a release considers. It keeps a release cheap under overload.
 const WAITERS_CONSIDERED: usize = 32;
@@ -30,8 +35,8 @@ const WAITERS_CONSIDERED: usize = 32;
 /// The request memory budget. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct Credits {
-    /// The pools for small and for large requests; `None` if unlimited.
-    budgets: Option<[Arc<Budget>; 2]>,
+    /// The pools for small and for large requests, and the reserve; `None` if unlimited.
+    budgets: Option<[Arc<Budget>; 3]>,
 }
 
 /// The memory charged to one request. Dropping it releases the memory.
@@ -41,8 +46,11 @@ pub struct Charge {
     bytes: usize,
     /// The bytes that are added on admission.
     planned: usize,
+    /// The part of `bytes` that is still in the socket.
+    unread: usize,
+    is_on_reserve: bool,
     /// The request's position in the wait queue.
-    ticket: Option<u64>,
+    ticket: Option<NonZeroU64>,
     has_room: bool,
 }
 
@@ -59,8 +67,8 @@ struct Budget {
 struct WaitQueue {
     tickets: u64,
     /// The ticket of the request that may exceed the budget.
-    first: Option<u64>,
-    waiting: BTreeMap<u64, Waiter>,
+    first: Option<NonZeroU64>,
+    waiting: BTreeMap<NonZeroU64, Waiter>,
 }
 
 #[derive(Debug)]
@@ -73,8 +81,9 @@ impl Credits {
     /// Creates a budget of `bytes`.
     pub fn new(bytes: usize) -> Credits {
         let small = bytes / SMALL_PART;
+        let sizes = [small, bytes - 2 * small, small];
         Credits {
-            budgets: Some([small, bytes - small].map(|max| Arc::new(Budget::new(max)))),
+            budgets: Some(sizes.map(|max| Arc::new(Budget::new(max)))),
         }
     }
 
@@ -85,7 +94,7 @@ impl Credits {
 
     /// Charges the first `arrived` bytes of a request of `size` bytes.
     pub fn charge(&self, size: usize, arrived: usize) -> Charge {
-        let budget = self.budgets.as_ref().map(|[small, large]| {
+        let budget = self.budgets.as_ref().map(|[small, large, _]| {
             let budget = if size > LARGE_FRAME_BYTES {
                 large
             } else {
@@ -93,15 +102,27 @@ impl Credits {
             };
             Arc::clone(budget)
         });
-        let mut charge = Charge {
-            budget,
-            bytes: 0,
-            planned: 0,
-            ticket: None,
-            has_room: false,
-        };
-        charge.add(arrived);
-        charge
+        Charge::new(budget, arrived)
+    }
+
+    /// Admits a waiting request to the reserve, if it fits there. `unread` bytes of it are in the
+    /// socket, and `has_arrived` checks that.
+    pub(crate) fn admit_to_reserve(
+        &self,
+        charge: &mut Charge,
+        unread: usize,
+        has_arrived: impl FnOnce() -> bool,
+    ) {
+        let bytes = charge.needed().saturating_add(unread);
+        if let Some([.., reserve]) = &self.budgets
+            && reserve.has_room(bytes)
+            && has_arrived()
+        {
+            *charge = Charge::new(Some(Arc::clone(reserve)), bytes);
+            charge.unread = unread;
+            charge.is_on_reserve = true;
+            charge.has_room = true;
+        }
     }
 
     /// Like [`Credits::charge`], but up to [`FREE_BYTES`] are charged only on admission. Otherwise
@@ -117,7 +138,7 @@ impl Credits {
     pub(crate) fn allows_read_ahead(&self) -> bool {
         self.budgets
             .as_ref()
-            .is_none_or(|[small, _]| small.held.load(Ordering::Relaxed) < small.max / 2)
+            .is_none_or(|[small, ..]| small.held.load(Ordering::Relaxed) < small.max / 2)
     }
 
     /// Prepares the charge of a complete frame for `working_bytes` more, which are charged once
@@ -146,8 +167,18 @@ impl Credits {
 }
 
 impl Charge {
+    fn new(budget: Option<Arc<Budget>>, bytes: usize) -> Charge {
+        let mut charge = Charge::default();
+        charge.budget = budget;
+        charge.add(bytes);
+        charge
+    }
+
     /// Charges additional received bytes.
     pub fn add(&mut self, bytes: usize) {
+        let charged = bytes.min(self.unread);
+        self.unread -= charged;
+        let bytes = bytes - charged;
         if let (Some(budget), 1..) = (&self.budget, bytes) {
             budget.held.fetch_add(bytes, Ordering::SeqCst);
             self.bytes += bytes;
@@ -158,13 +189,9 @@ impl Charge {
     pub(crate) fn split_off(&mut self, bytes: usize) -> Charge {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
-        Charge {
-            budget: self.budget.clone(),
-            bytes,
-            planned: 0,
-            ticket: None,
-            has_room: true,
-        }
+        let mut part = Charge::new(self.budget.clone(), 0);
+        part.bytes = bytes;
+        part
     }
 
     /// Ready when the request is admitted and may proceed.
@@ -172,6 +199,7 @@ impl Charge {
         let needed = self.needed();
         let room = match &self.budget {
             None => Poll::Ready(()),
+            Some(_) if self.unread > 0 => Poll::Ready(()),
             Some(budget) if self.ticket.is_none() && budget.has_room(needed) => Poll::Ready(()),
             Some(budget) => budget.poll_queue(cx, &mut self.ticket, needed),
         };
@@ -210,11 +238,10 @@ impl Charge {
         self.bytes
     }
 
-    /// Whether any request is waiting for memory in the same pool.
+    /// Whether other requests need the memory: it is in the reserve, or they wait for its pool.
     pub fn is_needed(&self) -> bool {
-        self.budget
-            .as_ref()
-            .is_some_and(|budget| budget.waiting.load(Ordering::Relaxed) > 0)
+        let is_awaited = |budget: &Arc<Budget>| budget.waiting.load(Ordering::Relaxed) > 0;
+        self.is_on_reserve || self.budget.as_ref().is_some_and(is_awaited)
     }
 }
 
@@ -249,11 +276,16 @@ impl Budget {
     }
 
     /// Queues the request until memory is free or it reaches the head of the queue.
-    fn poll_queue(&self, cx: &Context<'_>, ticket: &mut Option<u64>, bytes: usize) -> Poll<()> {
+    fn poll_queue(
+        &self,
+        cx: &Context<'_>,
+        ticket: &mut Option<NonZeroU64>,
+        bytes: usize,
+    ) -> Poll<()> {
         let mut queue = self.lock();
         let place = *ticket.get_or_insert_with(|| {
             queue.tickets += 1;
-            queue.tickets
+            NonZeroU64::MIN.saturating_add(queue.tickets)
         });
         if queue.first == Some(place) {
             return Poll::Ready(());
@@ -277,7 +309,7 @@ impl Budget {
 
     /// Removes `ticket` from the queue, and wakes the new head and one waiter that fits. That
     /// waiter calls this in turn, so all waiters that fit are woken in a chain.
-    fn leave_queue(&self, ticket: Option<u64>) {
+    fn leave_queue(&self, ticket: Option<NonZeroU64>) {
         let mut queue = self.lock();
         if let Some(ticket) = ticket {
             queue.waiting.remove(&ticket);
@@ -314,7 +346,7 @@ mod tests {
 
     const KIB: usize = 1024;
     /// Large requests get 1000 KiB of this budget.
-    const BUDGET: usize = 1000 * KIB * SMALL_PART / (SMALL_PART - 1);
+    const BUDGET: usize = 1000 * KIB * SMALL_PART / (SMALL_PART - 2);
 
     fn large(credits: &Credits, arrived: usize) -> Charge {
         credits.charge(LARGE_FRAME_BYTES + 1, arrived)
@@ -396,6 +428,30 @@ mod tests {
         assert!(!one.is_needed());
         drop((one, two));
         assert_eq!(credits.held(), 0);
+    }
+
+    #[tokio::test]
+    async fn the_reserve_admits_only_requests_that_have_arrived_and_charges_them_once() {
+        let credits = Credits::new(BUDGET);
+        let _first = queue_head(&credits).await;
+        let stalled = large(&credits, 1000 * KIB);
+        let mut requests = [(); 3].map(|()| large(&credits, KIB));
+        for (request, has_arrived) in requests.iter_mut().zip([false, true, true]) {
+            assert!(!is_admitted(request).await);
+            credits.admit_to_reserve(request, 199 * KIB, || has_arrived);
+        }
+        assert_eq!(
+            requests.each_ref().map(Charge::has_room),
+            [false, true, true]
+        );
+        let mut too_large = large(&credits, 0);
+        credits.admit_to_reserve(&mut too_large, 100 * KIB, || true);
+        assert!(!too_large.has_room());
+        requests[1].add(100 * KIB);
+        assert!(is_admitted(&mut requests[1]).await);
+        requests[1].add(99 * KIB);
+        drop(stalled);
+        assert_eq!(credits.held(), 401 * KIB);
     }
 
     #[tokio::test]

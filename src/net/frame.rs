@@ -117,12 +117,18 @@ impl FrameReader {
         self.charge.as_ref()
     }
 
-    /// Ready when the memory budget allows reading more. Only a charged frame waits.
-    pub(crate) fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        match &mut self.charge {
-            Some(charge) => charge.poll_room(cx),
-            None => Poll::Ready(()),
+    /// Whether the memory budget allows reading more. Only a charged frame waits.
+    pub(crate) fn has_room(&mut self, cx: &mut Context<'_>, transport: &Transport) -> bool {
+        let (arrived, size) = self.progress();
+        let Some(charge) = &mut self.charge else {
+            return true;
+        };
+        if charge.poll_room(cx).is_pending() {
+            let unread = size.saturating_sub(arrived);
+            let has_arrived = || (unread..usize::MAX).contains(&transport.unread_bytes());
+            self.credits.admit_to_reserve(charge, unread, has_arrived);
         }
+        charge.has_room()
     }
 
     /// Discards the buffered bytes after the connection has stopped reading.

@@ -91,6 +91,12 @@ pub trait Service: 'static {
         false
     }
 
+    /// Whether the request in flight may now wait for long. Its memory then counts towards
+    /// [`WaitingBytes`] instead of [`Credits`].
+    fn is_waiting(&self) -> bool {
+        false
+    }
+
     /// Signals that another request is blocked behind those in flight. Called on every poll of the
     /// connection while that is the case.
     fn on_request_blocked(&self) {}
@@ -147,6 +153,8 @@ pub struct RequestMemory {
     /// Whether the frame is dropped before the request completes, and never kept beyond that. It is
     /// then charged only for as long as it exists.
     pub drops_frame: bool,
+    /// Whether the response takes only a few kilobytes, whatever the state of the broker.
+    pub has_small_response: bool,
 }
 
 /// The outcome of a request.
@@ -154,6 +162,8 @@ pub struct RequestMemory {
 pub enum Reply {
     /// Sends a response.
     Respond(Response),
+    /// Sends a response, and leaves the next request in the socket for this long.
+    RespondAndPause(Response, std::time::Duration),
     /// Sends no response, as for Produce with acks=0.
     Silent,
     /// Closes the connection after writing earlier responses, and logs the reason.

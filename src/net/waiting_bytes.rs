@@ -1,12 +1,17 @@
 //! Tracks the memory that all connections hold in unread responses and pending long polls.
 //!
 //! The request memory budget does not cover it: a small request can have a large response, and a
-//! long poll releases its charge. While the total is above the limit, the connections that hold it
-//! are closed unless they make progress. At twice the limit, requests that could add to it wait.
+//! request that waits releases its charge. Requests that can do without waiting use at most half
+//! of the limit. While the total is above the limit, the connections that hold much of it are
+//! closed unless they make progress. When responses or long polls take twice the limit, requests
+//! that could add to them wait.
+//!
 //! Invariant: the total is the sum of the last reports of the open connections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+
+use super::credits::FREE_BYTES;
 
 /// The total of all connections. Clones share it.
 #[derive(Debug, Clone)]
@@ -40,7 +45,11 @@ impl WaitingBytes {
 
     /// The current total.
     pub fn bytes(&self) -> usize {
-        self.response_bytes() + self.totals.polls.load(Ordering::Relaxed)
+        self.response_bytes() + self.poll_bytes()
+    }
+
+    fn poll_bytes(&self) -> usize {
+        self.totals.polls.load(Ordering::Relaxed)
     }
 
     fn response_bytes(&self) -> usize {
@@ -50,6 +59,16 @@ impl WaitingBytes {
     /// Whether unread responses take half of the limit, so that new ones should stay small.
     pub fn is_scarce(&self) -> bool {
         self.response_bytes() > self.max / 2
+    }
+
+    /// Whether unread responses exceed the limit.
+    pub fn is_full(&self) -> bool {
+        self.response_bytes() > self.max
+    }
+
+    /// Whether a request of `bytes` that can do without waiting may wait.
+    pub fn allows_waiting(&self, bytes: usize) -> bool {
+        bytes <= FREE_BYTES || self.poll_bytes().saturating_add(bytes) <= self.max / 2
     }
 
     pub(crate) fn nothing(&self) -> Held {
@@ -62,30 +81,34 @@ impl WaitingBytes {
 }
 
 impl Held {
-    /// Updates the connection's share. Does not touch the shared counters if it is unchanged.
+    /// Updates the connection's share. Does not touch the shared counters if it is unchanged, or
+    /// for a poll of up to [`FREE_BYTES`].
     pub(crate) fn set(&mut self, responses: usize, polls: usize) {
+        let polls = if polls > FREE_BYTES { polls } else { 0 };
         replace_share(&self.all.totals.responses, &mut self.responses, responses);
         replace_share(&self.all.totals.polls, &mut self.polls, polls);
     }
 
-    pub(crate) fn bytes(&self) -> usize {
-        self.responses + self.polls
+    /// The bytes for which the connection is closed if the total exceeds the limit. A poll of less
+    /// than `poll_bytes_min` is left to end by itself.
+    pub(crate) fn reclaimable_bytes(&self, poll_bytes_min: usize) -> usize {
+        let is_large = self.polls >= poll_bytes_min;
+        self.responses + if is_large { self.polls } else { 0 }
     }
 
-    /// Whether the total exceeds the limit and this connection contributes to it.
-    pub(crate) fn is_too_much(&self) -> bool {
-        self.bytes() > 0 && self.all.bytes() > self.all.max
+    /// Whether the total exceeds the limit.
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.all.bytes() > self.all.max
     }
 
-    /// Whether a request may start. Long polls hold back only other large long polls, because
-    /// they can last for minutes.
-    pub(crate) fn has_room(&self, is_large_poll: bool) -> bool {
-        let held = if is_large_poll {
-            self.all.bytes()
-        } else {
-            self.all.response_bytes()
-        };
-        held / 2 <= self.all.max
+    /// Whether a response of unknown size may be built.
+    pub(crate) fn has_room_for_response(&self) -> bool {
+        self.all.response_bytes() / 2 <= self.all.max
+    }
+
+    /// Whether a long poll of `bytes` may start.
+    pub(crate) fn has_room_for_poll(&self, bytes: usize) -> bool {
+        bytes <= FREE_BYTES || self.all.poll_bytes() / 2 <= self.all.max
     }
 }
 
@@ -108,29 +131,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_contributing_connections_are_over_the_limit() {
-        let all = WaitingBytes::new(100);
-        let mut a = all.nothing();
-        let mut b = all.nothing();
-        let c = all.nothing();
-        a.set(60, 0);
-        assert!(!a.is_too_much());
-        b.set(0, 50);
-        assert!(a.is_too_much() && b.is_too_much() && !c.is_too_much());
-        b.set(0, 40);
-        assert_eq!(all.bytes(), 100);
-        assert!(!a.is_too_much());
+    fn the_total_covers_the_open_connections_except_tiny_polls() {
+        let all = WaitingBytes::new(100_000);
+        let [mut a, mut b, mut c] = [(); 3].map(|()| all.nothing());
+        a.set(60_000, 0);
+        b.set(0, 50_000);
+        assert!(c.is_exceeded());
+        assert_eq!(
+            [50_000, 50_001].map(|min| b.reclaimable_bytes(min)),
+            [50_000, 0]
+        );
+        b.set(0, 40_000);
+        c.set(0, FREE_BYTES);
+        assert!(!c.is_exceeded());
         drop(a);
-        assert_eq!(all.bytes(), 40);
+        assert_eq!(all.bytes(), 40_000);
     }
 
     #[test]
-    fn long_polls_hold_back_only_large_long_polls() {
-        let all = WaitingBytes::new(100);
+    fn optional_waits_stop_first_and_polls_hold_back_no_responses() {
+        let all = WaitingBytes::new(100_000);
         let mut held = all.nothing();
-        held.set(0, 300);
-        assert!(held.has_room(false) && !held.has_room(true));
-        held.set(300, 0);
-        assert!(!held.has_room(false) && !held.has_room(true));
+        held.set(0, 40_000);
+        assert!(all.allows_waiting(10_000) && !all.allows_waiting(10_001));
+        assert!(held.has_room_for_poll(10_001));
+        held.set(0, 300_000);
+        assert!(all.allows_waiting(FREE_BYTES) && held.has_room_for_poll(FREE_BYTES));
+        assert!(held.has_room_for_response() && !held.has_room_for_poll(10_000));
+        held.set(300_000, 0);
+        assert!(!held.has_room_for_response() && held.has_room_for_poll(10_000));
     }
 }

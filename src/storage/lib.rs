@@ -46,7 +46,11 @@ pub use log::{
 #[doc(hidden)]
 pub use log::{Backlog, CacheTrim, DeferredRead, SegmentExport, SegmentSummary};
 pub use log_config::LogConfig;
+#[doc(hidden)]
+pub use producer_state::ProducerMemory;
 pub use read_plan::ReadPlan;
+#[doc(hidden)]
+pub use recovery::RecoveryOptions;
 pub use recovery::{ClosedLog, Progress, RecoveryInput, RecoveryReport};
 pub use scrub::damage::Damage;
 pub use segment::open_files::OpenFiles;

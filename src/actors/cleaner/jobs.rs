@@ -27,8 +27,8 @@ pub(super) struct CleanerPool {
     /// The size of each thread's offset map.
     pub(super) dedupe_bytes: usize,
     pub(super) load_factor: f64,
-    /// The size to which each thread may decompress a batch.
-    pub(super) batch_bytes_max: usize,
+    /// The memory of each thread for one decompressed record, and for a codec's window.
+    pub(super) buffer_bytes_max: usize,
     /// The memory of the offset maps.
     pub(super) map_bytes: Gauge,
 }
@@ -141,7 +141,7 @@ pub(super) async fn clean(
         // The log's actor has stopped, but the log may stay listed for long, so back off.
         Err(_) => return Outcome::Nothing,
     };
-    cleaning.limit_batches(pool.batch_bytes_max);
+    cleaning.limit_buffers(pool.buffer_bytes_max);
     if candidate.is_under_replicated {
         cleaning.keep_for_replicas();
     }

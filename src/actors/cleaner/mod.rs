@@ -44,8 +44,8 @@ pub struct CleanerParts {
     /// Resolves the settings under an image.
     pub source: CleanerSettingsSource,
     pub metrics: CleanerMetrics,
-    /// The size to which a thread may decompress a batch.
-    pub batch_bytes_max: usize,
+    /// The memory of a thread for one decompressed record, and for a codec's window.
+    pub buffer_bytes_max: usize,
     /// Counts the memory of the offset maps.
     pub map_bytes: prometheus_client::metrics::gauge::Gauge,
     /// Returns the seed of the offset map's hash, so that producers cannot choose colliding keys.
@@ -105,7 +105,7 @@ impl CleanerActor {
             throttle: SharedThrottle::new(rate, self.parts.clock, self.parts.threads.has_threads()),
             dedupe_bytes: settings.dedupe_bytes_per_thread(),
             load_factor: settings.load_factor,
-            batch_bytes_max: self.parts.batch_bytes_max,
+            buffer_bytes_max: self.parts.buffer_bytes_max,
             map_bytes: self.parts.map_bytes.clone(),
         });
         self.pool = Some(Arc::clone(&pool));

@@ -22,19 +22,32 @@ impl EntryQuota {
         }
     }
 
-    /// Reserves one entry, or returns `None` if the limit is reached.
-    pub(crate) fn try_acquire(&self) -> Option<QuotaPermit> {
-        let add = |held| (held < self.max).then_some(held + 1);
+    /// Reserves `entries`, or returns `None` if they exceed the limit.
+    pub(crate) fn try_acquire(&self, entries: usize) -> Option<QuotaPermit> {
+        let add = |held: usize| held.checked_add(entries).filter(|sum| *sum <= self.max);
         self.held
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
             .ok()
-            .map(|_| QuotaPermit(Arc::clone(&self.held)))
+            .map(|_| self.permit(entries))
     }
 
-    /// Reserves one entry regardless of the limit, for an entry loaded from the log.
-    pub(crate) fn acquire_loaded(&self) -> QuotaPermit {
-        self.held.fetch_add(1, Ordering::Relaxed);
-        QuotaPermit(Arc::clone(&self.held))
+    /// Reserves `entries` regardless of the limit, for state loaded from the log.
+    pub(crate) fn acquire_loaded(&self, entries: usize) -> QuotaPermit {
+        self.held.fetch_add(entries, Ordering::Relaxed);
+        self.permit(entries)
+    }
+
+    fn permit(&self, entries: usize) -> QuotaPermit {
+        QuotaPermit {
+            held: Arc::clone(&self.held),
+            entries,
+        }
+    }
+
+    /// Whether a permit may be resized to `entries`. Existing permits may grow to twice the limit,
+    /// so that they keep working when new ones are refused.
+    pub(crate) fn allows_resize(&self, permit: &QuotaPermit, entries: usize) -> bool {
+        entries <= permit.entries || self.held() / 2 < self.max
     }
 
     /// Returns the budget that the `milena why` histories of all entries share.
@@ -48,12 +61,25 @@ impl EntryQuota {
     }
 }
 
-/// The reservation for one entry, released on drop.
+/// The reservation of one group or id, released on drop. A large one counts as several entries.
 #[derive(Debug)]
-pub(crate) struct QuotaPermit(Arc<AtomicUsize>);
+pub(crate) struct QuotaPermit {
+    held: Arc<AtomicUsize>,
+    entries: usize,
+}
+
+impl QuotaPermit {
+    pub(crate) fn resize(&mut self, entries: usize) {
+        if entries != self.entries {
+            self.held.fetch_add(entries, Ordering::Relaxed);
+            self.held.fetch_sub(self.entries, Ordering::Relaxed);
+            self.entries = entries;
+        }
+    }
+}
 
 impl Drop for QuotaPermit {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.resize(0);
     }
 }

@@ -251,6 +251,7 @@ impl ShardLog {
                 transaction: None,
                 acks: Acks::Appended,
                 current_epoch: Some(self.leadership.epoch),
+                may_add_producer: true,
                 deadline,
                 slot,
             };
@@ -274,7 +275,7 @@ impl ShardLog {
                     log::warn!(target: target, "{name}: cannot append coordinator records: {error}");
                     Err(AppendFailure::Storage)
                 }
-                None => Err(AppendFailure::Storage),
+                Some(Err(WriteError::ProducerStateFull)) | None => Err(AppendFailure::Storage),
             }
         }
     }

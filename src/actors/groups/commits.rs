@@ -23,6 +23,9 @@ use milena_wire::protocol::consumer_offsets::share::StateTopics;
 /// How long a share group waits for the share coordinators. It is shorter than the caller's timeout,
 /// so that an unavailable coordinator does not hide the lag of the other groups.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(2);
+/// An offset counts once more for every this many bytes of its group's id, which each of its
+/// metric series repeats.
+const ID_BYTES_PER_OFFSET: usize = 256;
 
 /// An offset that a group has committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,7 +92,7 @@ impl Handler<ReadGroupCommits> for GroupActor {
             return;
         }
         let committed = self.committed_offsets();
-        let included = reserve(&read.room, committed.len());
+        let included = reserve(&read.room, id, committed.len());
         let offsets = committed
             .commits()
             .take(included)
@@ -108,10 +111,12 @@ impl Handler<ReadGroupCommits> for GroupActor {
 }
 
 /// Takes up to `count` offsets from the budget, and returns how many were available.
-fn reserve(room: &AtomicUsize, count: usize) -> usize {
-    let take = |room: usize| Some(room.saturating_sub(count));
+fn reserve(room: &AtomicUsize, group: &str, count: usize) -> usize {
+    let cost = 1 + group.len() / ID_BYTES_PER_OFFSET;
+    let included = |room: usize| count.min(room / cost);
+    let take = |room: usize| Some(room - included(room) * cost);
     let before = room.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
-    before.unwrap_or(0).min(count)
+    included(before.unwrap_or(0))
 }
 
 /// Reads the progress of a share group. Partitions are omitted if they have no start offset yet, or
@@ -123,7 +128,7 @@ fn read_share_group(
     room: &AtomicUsize,
 ) -> impl Future<Output = GroupCommits> + use<> {
     let count = topics.values().map(|topic| topic.partitions.len()).sum();
-    let included = reserve(room, count);
+    let included = reserve(room, group, count);
     let reads: Vec<_> = read_summaries(group, topics, client)
         .take(included)
         .collect();
@@ -147,5 +152,17 @@ fn read_share_group(
             }
         }
         commits
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn offsets_of_a_group_with_a_long_id_take_more_of_the_budget() {
+        let room = AtomicUsize::new(100);
+        assert_eq!(reserve(&room, &"g".repeat(10_000), 50), 2);
+        assert_eq!(reserve(&room, "g", 50), 20);
     }
 }

@@ -1,7 +1,7 @@
 //! Limits the memory that all groups of a broker hold (`milena.group.state.bytes.max`).
 //!
-//! A group may grow only while as much memory stays free as it holds,
-//! which leaves room for smaller ones.
+//! A group may grow only while as much memory stays free as it holds, which leaves room for smaller
+//! ones. New groups leave a part of the memory to the existing ones.
 //! State that was loaded from the log, or that grows without a request, is counted but never
 //! refused.
 
@@ -11,6 +11,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 /// A group reserves 1/`SLACK_PART` more than it needs, so that a rebalance or a transaction
 /// succeeds when the pool is full.
 const SLACK_PART: usize = 4;
+/// New groups leave 1/`EXISTING_PART` of the pool free.
+const EXISTING_PART: usize = 4;
 
 /// The memory of all groups. Clones share it.
 #[derive(Debug, Clone)]
@@ -51,7 +53,11 @@ impl Reservation {
     /// Reserves memory for a group of `bytes`. Returns `false` if the group may not be that large.
     pub(super) fn try_cover(&mut self, bytes: usize) -> bool {
         let others = self.pool.held() - self.bytes;
-        let fits = bytes <= self.bytes || others + 2 * with_slack(bytes) <= self.pool.max;
+        let max = self.pool.max;
+        let is_new = self.bytes == 0;
+        let fits = bytes <= self.bytes
+            || others + 2 * with_slack(bytes) <= max
+                && (!is_new || others <= max - max / EXISTING_PART);
         if fits && bytes > self.bytes {
             self.resize(with_slack(bytes));
         }
@@ -92,12 +98,22 @@ mod tests {
         let mut large: Vec<Reservation> = (0..9).map(|_| pool.reservation()).collect();
         large.retain_mut(|group| group.try_cover(1600));
         assert_eq!((large.len(), pool.held()), (4, 8000));
-        assert!(pool.reservation().try_cover(400));
+        large.pop();
+        assert!(pool.reservation().try_cover(1200));
         let mut loaded = pool.reservation();
         loaded.settle(4000);
         assert!(loaded.try_cover(4900) && !loaded.try_cover(5100));
         drop(large);
         loaded.settle(100);
         assert_eq!(pool.held(), 125);
+    }
+
+    #[test]
+    fn new_groups_leave_room_for_existing_ones_to_grow() {
+        let pool = GroupMemory::new(10_000);
+        let mut groups: Vec<Reservation> = (0..200).map(|_| pool.reservation()).collect();
+        groups.retain_mut(|group| group.try_cover(80));
+        assert_eq!(groups.len(), 76);
+        assert!(groups[0].try_cover(900));
     }
 }

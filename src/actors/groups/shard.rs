@@ -139,7 +139,7 @@ impl GroupShardActor {
         self.loaded_end = loaded.end;
         self.transactions = transactions;
         for (id, group) in in_order(groups.into_iter()) {
-            let permit = self.context.settings.quota.acquire_loaded();
+            let permit = self.context.settings.quota.acquire_loaded(1);
             self.start_group(id, group, permit, ctx);
         }
     }
@@ -188,7 +188,7 @@ impl GroupShardActor {
             if !may_create(&request) {
                 return slot.reply(self.reply_for_missing_group(id, request));
             }
-            let Some(permit) = self.context.settings.quota.try_acquire() else {
+            let Some(permit) = self.context.settings.quota.try_acquire(1) else {
                 return slot.reply(Reply::Failed(GroupError::TooManyGroups));
             };
             let group = Group::new(Arc::clone(&id), self.context.group_config(&id));

@@ -15,7 +15,7 @@ use super::write_back::{DirtyShare, InFlightBytes, UnflushedBytes};
 use crate::runtime::disk_threads::DiskThreads;
 use milena_storage::disk::{Disk, DiskFile};
 use milena_storage::log_dir::{LOCK_FILE, META_PROPERTIES};
-use milena_storage::{OpenFiles, StorageError, log_dir};
+use milena_storage::{OpenFiles, ProducerMemory, StorageError, log_dir};
 use milena_telemetry::metrics::Metrics;
 use milena_wire::model::{DirectoryId, Moment};
 
@@ -51,6 +51,8 @@ pub struct DeviceParts {
     pub limits: LogDirLimits,
     /// Limits the open files of all logs, across directories.
     pub open_files: Arc<OpenFiles>,
+    /// Limits the producer state of all logs, across directories.
+    pub producer_memory: Arc<ProducerMemory>,
     /// The directory's lock file, which stays open while the broker runs.
     pub lock: Weak<dyn DiskFile>,
     pub metrics: Metrics,
@@ -116,6 +118,11 @@ impl Device {
     /// The limit on the open files of all logs.
     pub fn open_files(&self) -> &Arc<OpenFiles> {
         &self.parts.open_files
+    }
+
+    /// The limit on the producer state of all logs.
+    pub fn producer_memory(&self) -> &Arc<ProducerMemory> {
+        &self.parts.producer_memory
     }
 
     pub fn metrics(&self) -> &Metrics {

@@ -31,6 +31,22 @@ pub struct ApplyRetention {
     pub high_watermark: Offset,
 }
 
+/// Expires idle producers.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct ExpireProducers;
+
+impl Handler<ExpireProducers> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, _: ExpireProducers, _: &mut Context<Self>) {
+        let now = self.clock.wall();
+        if !self.retired {
+            self.with_log(move |log| log.expire_producers(now));
+        }
+    }
+}
+
 /// Closes the log for a clean shutdown, and returns the state that lets the next start skip
 /// recovery. Nothing is written afterwards.
 #[derive(Message)]

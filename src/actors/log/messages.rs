@@ -30,6 +30,14 @@ pub struct AppendToLog {
 }
 
 impl AppendToLog {
+    /// Whether the batch would add a producer to the log, and may not.
+    pub(super) fn adds_excess_producer(&self, log: &Log) -> bool {
+        let header = &self.append.batch.header;
+        !self.append.may_add_producer
+            && header.has_producer_id()
+            && log.producers().get(header.producer_id).is_none()
+    }
+
     /// Rejects the first batch of a producer if an earlier one is missing.
     pub(super) fn check_first_sequence(&self, log: &Log) -> Result<(), SequenceError> {
         let header = &self.append.batch.header;

@@ -428,6 +428,14 @@ fn step(
             _ => Vec::new(),
         };
     };
+    if first.adds_excess_producer(log) {
+        if let Some(Queued::Append(first)) = queue.pop_front() {
+            first.append.slot.reply(Err(WriteError::ProducerStateFull));
+        }
+        return Vec::new();
+    }
+    let is_acceptable =
+        |it: &AppendToLog| !it.adds_excess_producer(log) && it.check_first_sequence(log).is_ok();
     let results = if let Err(error) = first.check_first_sequence(log) {
         vec![Err(AppendError::Sequence(error))]
     } else {
@@ -436,7 +444,7 @@ fn step(
         let batches: Vec<_> = queue
             .iter()
             .map_while(|queued| match queued {
-                Queued::Append(next) if next.check_first_sequence(log).is_ok() => {
+                Queued::Append(next) if is_acceptable(next) => {
                     Some((&next.append.batch, next.epoch))
                 }
                 _ => None,

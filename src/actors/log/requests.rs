@@ -35,6 +35,8 @@ pub struct Append {
     /// The leader epoch that the caller expects; in any other, nothing is stored. Set by
     /// coordinators, whose decisions rest on the state that they loaded in that epoch.
     pub current_epoch: Option<LeaderEpoch>,
+    /// Whether the batch may come from a producer that the partition does not know yet.
+    pub may_add_producer: bool,
     /// When the write times out.
     pub deadline: Moment,
     pub slot: Slot<AppendReply>,
@@ -65,6 +67,11 @@ pub enum WriteError {
     /// The transaction could not be verified to include the partition. Nothing was stored.
     #[error("Unable to verify the partition has been added to the transaction: {0}")]
     NotInTransaction(TransactionError),
+    /// There is no memory for the state of another producer. Nothing was stored.
+    #[error(
+        "the state of idempotent producers has reached milena.producer.state.bytes.max; idle ones are removed after 5 to 10 minutes"
+    )]
+    ProducerStateFull,
     /// The batch was appended locally but did not meet its `acks`. Never [`WriteOutcome::Done`].
     #[error("{0}")]
     Ended(WriteOutcome),

@@ -12,13 +12,15 @@ use actix::prelude::*;
 use super::LogDir;
 use super::checkpoints::write_checkpoints;
 use super::scrubber::Scrubber;
-use crate::log::lifecycle::ApplyRetention;
+use crate::log::lifecycle::{ApplyRetention, ExpireProducers};
 use milena_storage::StorageError;
 use milena_wire::model::Offset;
 
 /// The maximum logs per directory that apply retention concurrently. Each is lent to a disk thread
 /// meanwhile, and writes queue behind these jobs.
 const RETENTION_AT_A_TIME: usize = 4;
+/// How often a directory checks whether the memory for producer state is scarce.
+const PRODUCER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The intervals of a directory's periodic tasks.
 #[derive(Debug, Clone, Copy)]
@@ -79,6 +81,15 @@ impl LogDirActor {
         }));
     }
 
+    /// Expires producers without waiting for the next retention check, if their memory is scarce.
+    fn release_producers(&mut self, _: &mut Context<Self>) {
+        if self.dir.device.producer_memory().is_scarce() {
+            for (_, log) in self.dir.logs.list() {
+                log.actor.do_send(ExpireProducers);
+            }
+        }
+    }
+
     /// Applies retention to all logs, a few at a time.
     fn apply_retention(&mut self, ctx: &mut Context<Self>) {
         if self.dir.device.is_offline() || std::mem::replace(&mut self.deleting, true) {
@@ -118,6 +129,7 @@ impl Actor for LogDirActor {
             ctx.run_later(self.intervals.first_retention, LogDirActor::apply_retention);
         }
         ctx.run_interval(self.intervals.retention, LogDirActor::apply_retention);
+        ctx.run_interval(PRODUCER_CHECK_INTERVAL, LogDirActor::release_producers);
         if let Some(scrubber) = self.scrubber.take() {
             ctx.spawn(scrubber.run().into_actor(self));
         }

@@ -248,8 +248,9 @@ impl Finalizer {
             Err(error) => Err(error.into()),
         };
         match opened {
-            Ok(new) => {
+            Ok(mut new) => {
                 new.bound_open_files(Arc::clone(self.to.device.open_files()));
+                new.bound_producers(self.to.device.producer_memory());
                 new.watch_damage(Arc::clone(self.to.logs.suspects()) as Arc<_>);
                 log.refer_to(&new);
                 Ok(Box::new(new))

@@ -57,6 +57,7 @@ impl Handler<WriteMarker> for PartitionActor {
                 transaction: None,
                 acks: Acks::All,
                 current_epoch: None,
+                may_add_producer: true,
                 deadline,
                 slot,
             });
@@ -78,6 +79,7 @@ impl Handler<WriteForwardedMarker> for PartitionActor {
             transaction: None,
             acks: Acks::Appended,
             current_epoch: Some(write.current_epoch),
+            may_add_producer: true,
             deadline: write.deadline,
             slot: write.slot,
         });

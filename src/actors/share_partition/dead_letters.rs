@@ -322,6 +322,7 @@ async fn produce_locally(
         transaction: None,
         acks: Acks::All,
         current_epoch: None,
+        may_add_producer: true,
         deadline: context.parts.clock.now() + TIMEOUT,
         slot,
     });

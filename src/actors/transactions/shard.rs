@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 
-use self::entry::{Next, Step, Then, TransactionEntry};
+use self::entry::{Next, Step, Then, TransactionEntry, quota_entries};
 use super::context::TransactionContext;
 use super::loader::TransactionLoader;
 use super::markers::Job;
@@ -128,7 +128,7 @@ impl TransactionShardActor {
         for (id, mut transaction) in transactions {
             transaction.handle_loaded(wall);
             let is_completing = transaction.pending_markers().is_some();
-            let permit = quota.acquire_loaded();
+            let permit = quota.acquire_loaded(quota_entries(&id, transaction.value()));
             let entry = TransactionEntry::new(transaction, loaded.end, permit, &decisions);
             self.ids.insert(Arc::clone(&id), entry);
             // The previous coordinator may not have written all markers.
@@ -152,11 +152,12 @@ impl TransactionShardActor {
                 let reply = entry::reply_for_unknown_id(&call);
                 return call.slot.reply(reply);
             }
-            let Some(permit) = self.context.settings.quota.try_acquire() else {
+            let quota = &self.context.settings.quota;
+            let Some(permit) = quota.try_acquire(quota_entries(&id, None)) else {
                 let error = TransactionError::TooManyIds;
                 return call.slot.reply(Reply::Failed(error));
             };
-            let decisions = self.context.settings.quota.decisions();
+            let decisions = quota.decisions();
             let entry =
                 TransactionEntry::new(Transaction::default(), Offset::ZERO, permit, decisions);
             self.ids.insert(Arc::clone(&id), entry);
@@ -266,6 +267,13 @@ impl TransactionShardActor {
         {
             return self.reject(step, TransactionError::TooLarge, ctx);
         }
+        let entries = quota_entries(&step.record.id, value);
+        let quota = &self.context.settings.quota;
+        let entry = self.ids.get(&step.record.id);
+        if entry.is_some_and(|entry| !quota.allows_resize(&entry.permit, entries)) {
+            // The producer retries, and other transactions end meanwhile.
+            return self.reject(step, TransactionError::ConcurrentTransactions, ctx);
+        }
         let wall = self.context.clock.wall();
         self.appends.push(step, &encoded, None, wall);
         self.append_next(ctx);
@@ -320,7 +328,7 @@ impl TransactionShardActor {
         let Some(entry) = self.ids.get_mut(&id) else {
             return;
         };
-        entry.replay(value, end);
+        entry.replay(&id, value, end);
         if entry.transaction.pending_markers().is_some() {
             self.hold(end, Held::Markers(Arc::clone(&id)), ctx);
         }

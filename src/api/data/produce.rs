@@ -24,7 +24,7 @@ use milena_metadata::{Image, TopicImage};
 use milena_net::LocalBoxFuture;
 use milena_net::Reply;
 use milena_replication::Acks;
-use milena_wire::model::{BrokerId, ErrorCode, Moment};
+use milena_wire::model::{BrokerId, ErrorCode, Moment, shown};
 use milena_wire::protocol::produce::{
     PartitionAnswer, PartitionData, ProduceEncoder, ProduceRequest, RecordError,
 };
@@ -74,6 +74,8 @@ pub(crate) fn handle(
         let acks = begun.request.acks;
         let request = begun.request;
         let replies = begun.gathered.all().await;
+        let is_full = |reply: &_| matches!(reply, Some(Err(WriteError::ProducerStateFull)));
+        let is_refused = replies.iter().any(is_full);
         let results = merge_results(&gateway, &request, api_version, begun.rejections, replies);
         let codes = results.iter().map(|result| result.error_code);
         gateway.outcomes.count_errors("Produce", codes);
@@ -82,7 +84,7 @@ pub(crate) fn handle(
         }
         let leaders = results.iter().filter_map(|result| result.current_leader);
         let endpoints = endpoints(&gateway, &context.connection.listener, leaders);
-        encode(
+        let reply = encode(
             &gateway.data,
             correlation_id,
             api_version,
@@ -93,8 +95,41 @@ pub(crate) fn handle(
         )
         .unwrap_or_else(|error| {
             Reply::Close(format!("cannot encode the Produce response: {error}"))
-        })
+        });
+        if is_refused {
+            return after_refused_producer(&gateway, &context, reply);
+        }
+        reply
     })
+}
+
+/// Whether the batches of a request may add producers to their partitions.
+///
+/// A partition accepts any sequence from an unknown producer, so a batch must not overtake a
+/// refused one. The answer therefore stays `false` for the rest of a connection.
+fn may_add_producers(gateway: &Gateway, context: &RequestContext) -> bool {
+    let has_seen_full = &context.connection.has_seen_producers_full;
+    has_seen_full.set(has_seen_full.get() || gateway.data.producers.is_full());
+    !has_seen_full.get()
+}
+
+/// Logs the refusal of a producer. If there is room for it by now, closes the connection, so that
+/// the client sends all unacknowledged batches again, in order.
+fn after_refused_producer(gateway: &Gateway, context: &RequestContext, reply: Reply) -> Reply {
+    match reply {
+        Reply::Respond(response) if !gateway.data.producers.is_full() => {
+            let reason = "there is memory for its producer again, and it must reconnect to retry";
+            Reply::RespondAndClose(response, reason.to_owned())
+        }
+        reply => {
+            gateway.warnings.warn(format_args!(
+                "client {} must retry a write: {}",
+                shown(&context.connection.client_id()),
+                WriteError::ProducerStateFull
+            ));
+            reply
+        }
+    }
 }
 
 fn begin(
@@ -141,7 +176,9 @@ fn begin(
     let acks = validation.acks.unwrap_or(Acks::Leader);
     let deadline = validation.deadline;
     let transaction = transaction.ok().flatten();
+    let may_add_producer = may_add_producers(gateway, context);
     let append = |batch: ValidBatch, slot| Append {
+        may_add_producer,
         transaction: transaction
             .clone()
             .filter(|_| batch.header.is_transactional()),

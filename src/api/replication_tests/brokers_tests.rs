@@ -295,6 +295,7 @@ impl BrokerProcess {
                 cached_bytes: None,
             },
             open_files: Arc::new(OpenFiles::new(10)),
+            producer_memory: Arc::default(),
             lock: Arc::downgrade(&taken.lock),
             metrics: Default::default(),
         };

@@ -68,6 +68,10 @@ impl<S: Service> Service for Authenticated<S> {
         self.is_authenticated() && self.inner.may_abandon(frame)
     }
 
+    fn is_waiting(&self) -> bool {
+        self.is_authenticated() && self.inner.is_waiting()
+    }
+
     fn on_request_blocked(&self) {
         self.inner.on_request_blocked();
     }

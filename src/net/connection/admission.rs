@@ -1,6 +1,6 @@
 //! Decides whether the limits that all connections share allow a complete request to start.
 //!
-//! A client's request needs a connection slot, request memory, and room for its response, in this
+//! A client's request needs a connection slot, room for its response, and request memory, in this
 //! order. Invariant: the request of another node needs none of them.
 
 use std::task::{Context, Poll};
@@ -38,6 +38,10 @@ impl AsRef<[u8]> for ChargedFrame {
 impl NextRequest {
     pub(super) fn working_bytes(&self) -> usize {
         self.memory.working_bytes
+    }
+
+    pub(super) fn has_small_response(&self) -> bool {
+        self.memory.has_small_response
     }
 
     /// Returns the frame, and the charge that lasts until the request completes.
@@ -92,12 +96,8 @@ impl<S: Service> Connection<S> {
 
     /// Requests a slot and memory for the next request. Fails if the connection must close.
     pub(super) fn seek_admission(&mut self, cx: &mut Context<'_>) -> Result<(), &'static str> {
-        let is_in_turn = self
-            .next
-            .as_ref()
-            .is_some_and(|it| self.is_in_turn(&it.frame));
         // A request that could not start anyway must not become the head of the queue.
-        let Some(next) = self.next.as_mut().filter(|_| is_in_turn) else {
+        let Some(next) = self.next.as_ref().filter(|it| self.is_in_turn(&it.frame)) else {
             return Ok(());
         };
         match self.slot.as_mut().map(|slot| slot.poll_admitted(cx)) {
@@ -107,13 +107,22 @@ impl<S: Service> Connection<S> {
             Some(Poll::Pending) => return Ok(()),
             Some(Poll::Ready(true)) | None => {}
         }
-        if !next.charge.has_room() && self.requests.is_empty() {
-            next.charge.admit_if_free();
-        }
-        if !next.charge.has_room() {
-            let _ = next.charge.poll_room(cx);
+        if !next.charge.has_room() && self.has_response_room(next) {
+            self.seek_memory(cx);
         }
         Ok(())
+    }
+
+    fn seek_memory(&mut self, cx: &mut Context<'_>) {
+        let Some(NextRequest { charge, .. }) = &mut self.next else {
+            return;
+        };
+        if self.requests.is_empty() {
+            charge.admit_if_free();
+        }
+        if !charge.has_room() && charge.poll_room(cx).is_pending() {
+            self.reader.credits().admit_to_reserve(charge, 0, || true);
+        }
     }
 
     pub(super) fn is_admitted(&self, next: &NextRequest) -> bool {
@@ -129,11 +138,18 @@ impl<S: Service> Connection<S> {
     /// Whether all connections together have room for the request to wait or to respond. Pipelined
     /// requests are writes, whose responses are small.
     pub(super) fn has_response_room(&self, next: &NextRequest) -> bool {
-        let is_large =
-            next.frame.len() + next.working_bytes() >= self.limits.pending_write_bytes_max;
-        let is_large_poll = is_large && self.service.may_abandon(&next.frame);
-        self.is_node
-            || self.waiting.has_room(is_large_poll)
-            || self.service.may_pipeline(&next.frame)
+        if self.is_node || self.service.may_pipeline(&next.frame) {
+            return true;
+        }
+        let is_negligible = next.has_small_response() && self.writer.is_empty();
+        let bytes = next.frame.len() + next.working_bytes();
+        (is_negligible || self.waiting.has_room_for_response())
+            && (self.waiting.has_room_for_poll(bytes) || !self.service.may_abandon(&next.frame))
+    }
+
+    /// Whether the request in flight must not run, because it could build its response. Many may
+    /// have started before the first of their responses was counted.
+    pub(super) fn is_response_held_back(&self) -> bool {
+        self.requests.needs_response_room() && !self.waiting.has_room_for_response()
     }
 }

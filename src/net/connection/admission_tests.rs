@@ -11,7 +11,7 @@ use crate::{ConnectionQuota, QuotaLimits, STANDBY_CONNECTIONS_MAX};
 const PIPE_BYTES: usize = 1 << 20;
 const ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
-/// Small requests get 100,000 bytes of this budget, and large ones 300,000.
+/// Small requests and the reserve get 100,000 bytes of this budget each, and large ones 200,000.
 fn scarce() -> ConnectionContext {
     ConnectionContext {
         credits: Credits::new(400_000),
@@ -72,8 +72,8 @@ fn small_requests_that_need_much_memory_run_a_few_at_a_time() {
         let context = scarce();
         let request = format!("w{}", "+".repeat(10));
         let crowd = crowd(&context, &request).await;
-        // Two fit, and the head of the queue may exceed the budget.
-        assert_eq!(begun(&crowd), 3);
+        // One fits, and the head of the queue may exceed the budget.
+        assert_eq!(begun(&crowd), 2);
         for client in &crowd {
             assert!(context.credits.held() < 400_000);
             client.script.complete(&request);
@@ -112,19 +112,48 @@ fn connections_that_cannot_start_their_requests_buffer_little_of_them() {
 }
 
 #[test]
-fn unread_responses_hold_back_clients_but_neither_writes_nor_nodes() {
+fn unread_responses_hold_back_clients_but_not_writes_heartbeats_or_nodes() {
     run(async {
         let context = scarce();
         let mut unread = context.waiting.nothing();
-        unread.set(1 << 20, 0);
-        let [mut reader, mut writer, mut node] = [(); 3].map(|()| start_in(context.clone(), 999));
-        reader.send(&["x"]).await;
-        writer.send(&["p"]).await;
-        node.send(&["node"]).await;
-        let counts = [&reader, &writer, &node].map(|it| it.begun().len());
-        assert_eq!(counts, [0, 1, 1]);
+        unread.set(1 << 30, 0);
+        let mut clients = [(); 4].map(|()| start_in(context.clone(), 999));
+        for (client, request) in clients.iter_mut().zip(["x+", "p", "heartbeat", "node"]) {
+            client.send(&[request]).await;
+        }
+        assert_eq!(clients.each_ref().map(|it| it.begun().len()), [0, 1, 1, 1]);
+        assert_eq!(context.credits.held(), 0);
         drop(unread);
-        assert_eq!(reader.receive().await, "x");
+        assert_eq!(clients[0].receive().await, "x+");
+    });
+}
+
+#[test]
+fn a_started_request_builds_its_response_only_when_there_is_room_for_it() {
+    run(async {
+        let context = scarce();
+        let mut client = start_in(context.clone(), 999);
+        client.send(&["w"]).await;
+        let mut unread = context.waiting.nothing();
+        unread.set(1 << 30, 0);
+        client.script.complete("w");
+        let response = tokio::time::timeout(Duration::from_secs(9), client.receive());
+        assert!(response.await.is_err());
+        drop(unread);
+        assert_eq!(client.receive().await, "w");
+    });
+}
+
+#[test]
+fn a_pause_leaves_the_next_request_in_the_socket() {
+    run(async {
+        let mut client = start_in(scarce(), 999);
+        client.send(&["z"]).await;
+        assert_eq!(client.receive().await, "z");
+        client.send(&["x"]).await;
+        tokio::time::sleep(Duration::from_secs(59)).await;
+        assert_eq!(client.begun(), ["z"]);
+        assert_eq!(client.receive().await, "x");
     });
 }
 

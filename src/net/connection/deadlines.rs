@@ -18,8 +18,10 @@ use super::super::limits::ConnectionLimits;
 pub(super) const PROGRESS_BYTES: usize = 16 * 1024;
 /// Under memory pressure, a client must move 1/`PARTS` of the memory it holds between two checks.
 const PARTS: usize = 8;
-/// How often a request checks whether there is room for its response again.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// A waiting request checks for memory at doubling intervals within these bounds, because only its
+/// own pool wakes it.
+const RECHECK_INTERVAL_MIN: Duration = Duration::from_millis(5);
+const RECHECK_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
 /// Which deadline was missed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,8 +60,6 @@ pub(super) struct WaitState {
     pub(super) login: bool,
     /// A request is waiting for memory.
     pub(super) room: bool,
-    /// Nothing wakes the connection when that memory is released.
-    pub(super) rechecks: bool,
     /// The memory that is held until the client makes progress.
     pub(super) held_bytes: usize,
     /// Other connections are waiting for that memory.
@@ -77,6 +77,8 @@ pub(super) struct Deadlines {
     room: Option<Instant>,
     /// Progress since the last memory pressure check.
     pressure_check: Option<Progress>,
+    /// When a pause in reading ends.
+    pause_end: Option<Instant>,
     ending: Option<Instant>,
     stopping: bool,
     timer: Option<Pin<Box<Sleep>>>,
@@ -92,6 +94,7 @@ impl Deadlines {
             write: None,
             room: None,
             pressure_check: None,
+            pause_end: None,
             ending: None,
             stopping: false,
             timer: None,
@@ -141,6 +144,20 @@ impl Deadlines {
         if let Some(pressure_check) = &mut self.pressure_check {
             pressure_check.bytes += bytes;
         }
+    }
+
+    /// Pauses reading until `end`.
+    pub(super) fn pause(&mut self, end: Instant) {
+        self.pause_end = Some(end);
+    }
+
+    /// Ends the pause if it is over.
+    pub(super) fn resume(&mut self, now: Instant) {
+        self.pause_end.take_if(|end| *end <= now);
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.pause_end.is_some()
     }
 
     /// Starts the grace period for the requests in flight on a closing connection.
@@ -226,16 +243,17 @@ impl Deadlines {
         if self.is_stalled_under_pressure(awaited, now) {
             return Poll::Ready(Timeout::Needed);
         }
-        let Some((due, kind)) = self.earliest(awaited) else {
-            return Poll::Pending;
-        };
-        if due <= now {
+        let earliest = self.earliest(awaited);
+        if let Some((_, kind)) = earliest.filter(|(due, _)| *due <= now) {
             return Poll::Ready(kind);
         }
-        let due = if awaited.rechecks {
-            due.min(now + RECHECK_INTERVAL)
-        } else {
-            due
+        let recheck = self.room.map(|since| {
+            let waited = now.saturating_duration_since(since);
+            now + waited.clamp(RECHECK_INTERVAL_MIN, RECHECK_INTERVAL_MAX)
+        });
+        let wake_ups = [earliest.map(|(due, _)| due), recheck, self.pause_end];
+        let Some(due) = wake_ups.into_iter().flatten().min() else {
+            return Poll::Pending;
         };
         let timer = self
             .timer

@@ -21,6 +21,7 @@ mod requests;
 mod sharing_tests;
 #[cfg(test)]
 mod tests;
+mod wait_state;
 
 use std::future::poll_fn;
 use std::io;
@@ -31,10 +32,10 @@ use tokio::time::Instant;
 
 use self::admission::NextRequest;
 pub use self::close_reason::CloseReason;
-use self::deadlines::{Deadlines, PROGRESS_BYTES, Timeout, WaitState};
+use self::deadlines::{Deadlines, Timeout};
 use self::requests::{Options, Requests, SlowRequest, Timer};
 use super::Service;
-use super::credits::{Charge, Credits};
+use super::credits::Credits;
 use super::frame::{Cut, FrameReader, is_tls};
 use super::limits::ConnectionLimits;
 use super::quota::ConnectionSlot;
@@ -121,6 +122,8 @@ struct Connection<S> {
     /// Whether the peer is another node.
     is_node: bool,
     requests: Requests,
+    /// Whether the last poll skipped the request in flight.
+    is_held_back: bool,
     writer: Writer,
     turn: Turn,
     /// This connection's contribution to [`WaitingBytes`].
@@ -148,6 +151,7 @@ impl<S: Service> Connection<S> {
             is_node: false,
             slot: None,
             requests: Requests::default(),
+            is_held_back: false,
             writer: Writer::default(),
             waiting: context.waiting.nothing(),
             ending: Ending::No,
@@ -165,7 +169,11 @@ impl<S: Service> Connection<S> {
             self.finish(CloseReason::Shutdown, now);
             self.deadlines.stop();
         }
-        self.requests.drive(cx);
+        self.deadlines.resume(now);
+        self.is_held_back = self.is_response_held_back();
+        if !self.is_held_back {
+            self.requests.drive(cx);
+        }
         if let Some(slow) = self.requests.take_slow() {
             self.log_slow_request(&slow);
         }
@@ -189,6 +197,7 @@ impl<S: Service> Connection<S> {
                 }
             }
             if self.turn.is_over() {
+                self.count_waiting_bytes();
                 self.turn.give_way(cx);
                 return Poll::Pending;
             }
@@ -240,7 +249,7 @@ impl<S: Service> Connection<S> {
     /// if it stopped only to flush or to yield, so that more requests may be ready.
     fn begin_requests(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         for begun in 0..STARTS_PER_FLUSH_MAX {
-            if let Some(reason) = self.requests.retire(&mut self.writer) {
+            if let Some(reason) = self.requests.retire(&mut self.writer, &mut self.deadlines) {
                 self.drain(CloseReason::Refused(reason), now);
             }
             if begun > 0 && self.turn.is_over() {
@@ -256,14 +265,8 @@ impl<S: Service> Connection<S> {
             let Some(next) = self.next.take() else {
                 return false;
             };
-            let working_bytes = next.working_bytes();
+            let options = self.options_of(&next);
             let (frame, charge) = next.into_parts();
-            let options = Options {
-                pipelined: self.service.may_pipeline(&frame),
-                abandonable: self.service.may_abandon(&frame),
-                ends_with_client: self.service.ends_with_client(&frame),
-                working_bytes,
-            };
             let timer = self.service.times(&frame).map(|times| Timer {
                 begun: now,
                 times,
@@ -277,6 +280,17 @@ impl<S: Service> Connection<S> {
             self.deadlines.active(now);
         }
         true
+    }
+
+    fn options_of(&self, next: &NextRequest) -> Options {
+        let pipelined = self.service.may_pipeline(&next.frame);
+        Options {
+            pipelined,
+            abandonable: self.service.may_abandon(&next.frame),
+            ends_with_client: self.service.ends_with_client(&next.frame),
+            working_bytes: next.working_bytes(),
+            needs_response_room: !(self.is_node || pipelined || next.has_small_response()),
+        }
     }
 
     /// Whether the next frame is complete and is not blocked by earlier requests, limits or memory.
@@ -368,7 +382,7 @@ impl<S: Service> Connection<S> {
     /// Reads from the transport. Reading pauses while a complete frame is waiting, or while a large
     /// frame could not start or has no memory. The bytes then stay in the socket as backpressure.
     fn fill(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<io::Result<()>> {
-        if !self.may_read() || self.reader.poll_room(cx).is_pending() {
+        if !self.may_read() || !self.reader.has_room(cx, &self.transport) {
             self.deadlines.stop_frame_timeout();
             return Poll::Pending;
         }
@@ -403,51 +417,8 @@ impl<S: Service> Connection<S> {
         };
         matches!(self.ending, Ending::No)
             && self.next.is_none()
+            && !self.deadlines.is_paused()
             && (self.reader.large().is_none() || could_begin())
-    }
-
-    /// Updates the count of held memory, and returns the state that selects the deadlines.
-    fn awaited(&mut self) -> WaitState {
-        self.reader.charge_buffer();
-        if !self.is_node {
-            let polls = self.requests.waiting_bytes();
-            let is_large = polls >= self.limits.pending_write_bytes_max;
-            let responses = self.writer.memory_bytes();
-            self.waiting
-                .set(responses, if is_large { polls } else { 0 });
-        }
-        let next = self.next.as_ref();
-        let request = next.map(|next| &next.charge).or(self.reader.large());
-        let is_behind_own_requests = next.is_some_and(|next| !self.is_in_turn(&next.frame));
-        let has_room = is_behind_own_requests || request.is_none_or(Charge::has_room);
-        let is_held_back =
-            !is_behind_own_requests && next.is_some_and(|next| !self.has_response_room(next));
-        let read_ahead = Some(self.reader.read_ahead()).filter(|charge| charge.bytes() > 0);
-        let paused = request.into_iter().chain(read_ahead);
-        let is_awaited = paused.clone().next().is_some() && self.is_client_awaited(has_room);
-        let paused = paused.filter(|_| is_awaited);
-        // Even a request without any bytes may hold the head of the queue.
-        let paused_bytes: usize = paused.clone().map(|charge| charge.needed().max(1)).sum();
-        let is_needed = paused.clone().any(Charge::is_needed);
-        WaitState {
-            idle: next.is_none() && has_room && self.requests.is_empty() && self.writer.is_empty(),
-            login: self.service.awaits_login(),
-            room: !has_room || is_held_back,
-            rechecks: is_held_back,
-            held_bytes: self.waiting.bytes() + paused_bytes,
-            is_needed: self.waiting.is_too_much() || is_needed,
-        }
-    }
-
-    /// Whether progress depends on the client, which must read responses or send the rest of its
-    /// request. A client whose request waits for memory is expected to keep the socket buffer
-    /// filled.
-    fn is_client_awaited(&self, has_room: bool) -> bool {
-        let has_sent = || {
-            let (arrived, size) = self.reader.progress();
-            self.transport.unread_bytes() >= PROGRESS_BYTES.min(size.saturating_sub(arrived))
-        };
-        !self.is_below_write_limit() || self.may_read() && (has_room || !has_sent())
     }
 
     /// Suspends the connection until the client or a request handler makes progress.
@@ -462,7 +433,7 @@ impl<S: Service> Connection<S> {
 
     /// Arms the timer for the next deadline, or returns the close reason if one has expired.
     fn watch_deadlines(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<CloseReason> {
-        let awaited = self.awaited();
+        let awaited = self.wait_state();
         self.deadlines
             .poll(cx, now, awaited)
             .map(|overdue| match overdue {

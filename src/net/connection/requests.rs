@@ -10,6 +10,7 @@ use super::super::credits::Charge;
 use super::super::limits::ConnectionLimits;
 use super::super::writer::Writer;
 use super::super::{LocalBoxFuture, Reply};
+use super::deadlines::Deadlines;
 use milena_telemetry::request_metrics::RequestTimes;
 
 /// Requests in flight. Either all of them may be pipelined, or there is one.
@@ -18,7 +19,7 @@ pub(super) struct Requests {
     slots: VecDeque<Slot>,
     bytes: usize,
     /// The latest slow request that has not been logged yet.
-    slow: Option<SlowRequest>,
+    slow: Option<Box<SlowRequest>>,
 }
 
 /// A request that took longer than `milena.slow.request.ms`.
@@ -38,6 +39,8 @@ pub(super) struct Options {
     pub(super) ends_with_client: bool,
     /// The memory that it uses in addition to its frame.
     pub(super) working_bytes: usize,
+    /// Its response may be large.
+    pub(super) needs_response_room: bool,
 }
 
 /// One request in flight.
@@ -45,7 +48,8 @@ struct Slot {
     state: State,
     bytes: usize,
     options: Options,
-    charge: Charge,
+    /// `None` once the request has begun to wait.
+    charge: Option<Charge>,
     timer: Option<Timer>,
 }
 
@@ -88,14 +92,11 @@ impl Requests {
             state: State::Running(response),
             bytes,
             options,
-            charge,
+            charge: Some(charge),
             timer,
         };
         let slow = slot.drive(cx);
         self.note_slow(slow);
-        if slot.is_pending_long_poll() {
-            slot.charge = Charge::default();
-        }
         self.bytes += bytes;
         self.slots.push_back(slot);
     }
@@ -110,19 +111,29 @@ impl Requests {
     }
 
     fn note_slow(&mut self, slow: Option<SlowRequest>) {
-        if slow.is_some() {
-            self.slow = slow;
+        if let Some(slow) = slow {
+            self.slow = Some(Box::new(slow));
         }
     }
 
     /// Returns the latest slow request since the previous call.
     pub(super) fn take_slow(&mut self) -> Option<SlowRequest> {
-        self.slow.take()
+        self.slow.take().map(|slow| *slow)
+    }
+
+    /// Whether the request in flight may have a large response.
+    pub(super) fn needs_response_room(&self) -> bool {
+        let first = self.slots.front();
+        first.is_some_and(|slot| slot.options.needs_response_room)
     }
 
     /// Queues the responses of the completed requests at the front. Returns the reason if one of
     /// them closes the connection.
-    pub(super) fn retire(&mut self, writer: &mut Writer) -> Option<String> {
+    pub(super) fn retire(
+        &mut self,
+        writer: &mut Writer,
+        deadlines: &mut Deadlines,
+    ) -> Option<String> {
         while let Some(Slot {
             state: State::Done(_),
             ..
@@ -132,6 +143,10 @@ impl Requests {
             self.bytes = self.bytes.saturating_sub(slot.bytes);
             match slot.state {
                 State::Done(Reply::Respond(response)) => writer.push(response),
+                State::Done(Reply::RespondAndPause(response, pause)) => {
+                    writer.push(response);
+                    deadlines.pause(Instant::now() + pause);
+                }
                 State::Done(Reply::Close(reason)) => return Some(reason),
                 State::Done(Reply::RespondAndClose(response, reason)) => {
                     writer.push(response);
@@ -143,16 +158,12 @@ impl Requests {
         None
     }
 
-    /// The memory of the pending long poll, if any. It can wait for minutes, so its charge on the
-    /// request memory budget has been released.
-    pub(super) fn waiting_bytes(&self) -> usize {
-        let first = self.slots.front();
-        first.map_or(0, |slot| {
-            if slot.is_pending_long_poll() {
-                slot.bytes + slot.options.working_bytes
-            } else {
-                0
-            }
+    /// Releases the charge of the request in flight, which may wait for minutes, and returns its
+    /// memory.
+    pub(super) fn release_waiting(&mut self) -> usize {
+        self.slots.front_mut().map_or(0, |slot| {
+            slot.charge = None;
+            slot.bytes + slot.options.working_bytes
         })
     }
 
@@ -235,6 +246,7 @@ mod tests {
                     abandonable,
                     ends_with_client: false,
                     working_bytes: 0,
+                    needs_response_room: false,
                 };
                 let charge = Charge::default();
                 requests.begin(cx, response, charge, 1, options, Some(timer));

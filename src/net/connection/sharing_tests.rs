@@ -6,7 +6,7 @@ use super::tests::{Fixture, Script, context, framed, run, settle, start_in};
 use super::*;
 
 /// Large requests get 1,200,000 bytes of this budget.
-const BUDGET: usize = 1_600_000;
+const BUDGET: usize = 2_400_000;
 
 fn shared(limits: ConnectionLimits) -> ConnectionContext {
     ConnectionContext {

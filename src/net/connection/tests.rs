@@ -19,8 +19,8 @@ use crate::{LocalBoxFuture, Peer, Reply, RequestMemory};
 use milena_wire::protocol::{FileRange, RangeSource, Response, Segment};
 
 /// A service that is controlled by the first letter of each frame: `p` is pipelined, `w` (or `pw`)
-/// waits until the test completes it, `c` closes the connection, `s` has no response, and `f`
-/// responds with the file range `big`. Other frames are echoed.
+/// waits until the test completes it, `c` closes the connection, `s` has no response, `z` pauses
+/// the connection for a minute, and `f` responds with the file range `big`. Other frames are echoed.
 #[derive(Clone, Default)]
 pub(super) struct Script {
     begun: Rc<RefCell<Vec<String>>>,
@@ -55,11 +55,19 @@ impl Service for Script {
         RequestMemory {
             working_bytes: 10_000 * frame.iter().filter(|byte| **byte == b'+').count(),
             drops_frame: frame.starts_with(b"pw drop"),
+            has_small_response: frame.starts_with(b"heartbeat"),
         }
     }
 
     fn may_abandon(&self, frame: &[u8]) -> bool {
         frame.starts_with(b"wait for news")
+    }
+
+    fn is_waiting(&self) -> bool {
+        let begun = self.begun.borrow();
+        begun
+            .last()
+            .is_some_and(|it| self.may_abandon(it.as_bytes()))
     }
 
     fn ends_with_client(&self, frame: &[u8]) -> bool {
@@ -92,6 +100,10 @@ impl Service for Script {
             match text.as_bytes().first() {
                 Some(b'c') => Reply::Close("close requested".to_owned()),
                 Some(b's') => Reply::Silent,
+                Some(b'z') => {
+                    let response = Response::from_bytes(framed(&text));
+                    Reply::RespondAndPause(response, std::time::Duration::from_secs(60))
+                }
                 Some(b'f') => Reply::Respond(script.file_response()),
                 _ => Reply::Respond(Response::from_bytes(framed(&text))),
             }

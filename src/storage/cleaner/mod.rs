@@ -6,6 +6,7 @@
 //! never change, and live segments are never written.
 
 pub(crate) mod batch_reader;
+pub(crate) mod decoder;
 pub(crate) mod map_builder;
 mod offset_map;
 pub(crate) mod rewriter;
@@ -77,15 +78,17 @@ pub enum CleaningError {
     Changed,
     /// The keys of a single batch exceed the map, so cleaning cannot progress. Increase
     /// `log.cleaner.dedupe.buffer.size`.
-    #[error("the keys of the batch at offset {offset} do not fit into a map of {keys_max}")]
+    #[error(
+        "the keys of the batch at offset {offset} do not fit into a map of {keys_max}; raise log.cleaner.dedupe.buffer.size"
+    )]
     MapTooSmall {
         /// The first offset of the batch.
         offset: Offset,
         /// The capacity of the map in keys.
         keys_max: u64,
     },
-    /// A batch, or its decompressed form, exceeds the cleaner's memory limit.
-    #[error("the batch at byte {position} of {} has {bytes} bytes, more than {bytes_max}", .path.display())]
+    /// A batch, one of its decompressed records or its codec's window exceeds the cleaner's limit.
+    #[error("the batch at byte {position} of {} needs more than the {bytes_max} bytes that compaction may use for it; a record or a compression window may take an eighth of milena.memory.bytes", .path.display())]
     TooLarge {
         /// The segment's file.
         path: PathBuf,

@@ -4,7 +4,7 @@
 //! A fully retained batch is copied unchanged. A group of one fully retained segment is not
 //! rewritten.
 
-use std::io;
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -12,13 +12,12 @@ use crate::LogConfig;
 use crate::StorageError;
 use crate::disk::{Disk, DiskFile};
 use crate::segment::SegmentInfo;
-use crate::segment::scan::Located;
 use crate::transaction_index::AbortedTransaction;
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
-use milena_wire::record::{BuildError, KeptRecords, empty_batch, plain_records, rewrite_batch};
+use milena_wire::record::{BatchHeader, RecordView, empty_batch};
 
-use super::batch_reader::{BATCH_BYTES_MAX, BatchReader};
-use super::map_builder::{DecodeBuffers, control_type, record_error};
+use super::batch_reader::BatchReader;
+use super::decoder::{Decoder, InputBatch};
 use super::rules::{BatchVerdict, RecordVerdict, Rules, delete_horizon};
 use super::segment_writer::{CleanedSegment, SegmentWriter};
 use super::transactions::{Marker, Transactions};
@@ -27,9 +26,8 @@ use super::{CleaningError, CleaningStats, Pace};
 /// Buffers reused across batches and groups.
 #[derive(Debug, Default)]
 pub(crate) struct Buffers {
-    pub(crate) decode: DecodeBuffers,
+    pub(crate) decoder: Decoder,
     pub(crate) input: Vec<u8>,
-    kept: KeptRecords,
     out: Vec<u8>,
     copied: Vec<u8>,
 }
@@ -151,8 +149,13 @@ impl<'a> GroupRewriter<'a> {
             self.stats.bytes_read += bytes.len() as u64;
             self.stats.batches_read += 1;
             self.stats.records_read += records;
-            let (verdict, index_changed) = self.batch_verdict(&located, bytes, &segment.path)?;
-            let mut retain = self.pick(&located, bytes, verdict, &segment.path)?;
+            let batch = InputBatch {
+                located: &located,
+                bytes,
+                path: &segment.path,
+            };
+            let (verdict, index_changed) = self.batch_verdict(batch)?;
+            let mut retain = self.pick(batch, verdict)?;
             let ends_group = segment.is_last && located.end() == segment.info.size;
             let epoch = header.partition_leader_epoch;
             let begins_epoch = self.leader_epoch.replace(epoch) != Some(epoch);
@@ -168,16 +171,8 @@ impl<'a> GroupRewriter<'a> {
                 self.copy_before(&mut target, segment, located.position, pace)?;
                 self.target = Some(target);
             }
-            match retain {
-                Retain::Unchanged => self.stats.records_kept += records,
-                Retain::Records(_) => {
-                    self.stats.records_kept +=
-                        u64::from(self.buffers.kept.records().unsigned_abs());
-                }
-                Retain::Header | Retain::Bound | Retain::Nothing => {}
-            }
             self.stats.batches_kept += u64::from(retain != Retain::Nothing);
-            self.write(&located, bytes, retain, &segment.path, pace)?;
+            self.write(batch, retain, pace)?;
         }
         Ok(())
     }
@@ -185,16 +180,14 @@ impl<'a> GroupRewriter<'a> {
     /// Returns the verdict for a batch, and whether its transaction index entry is dropped.
     fn batch_verdict(
         &mut self,
-        located: &Located,
-        bytes: &[u8],
-        path: &Path,
+        batch: InputBatch<'_>,
     ) -> Result<(BatchVerdict, bool), CleaningError> {
-        let header = &located.header;
+        let header = &batch.located.header;
         if !header.is_control() {
             let aborted = self.transactions.on_records(header);
             return Ok((self.rules.of_records(header, aborted), false));
         }
-        let control = control_type(located, bytes, &mut self.buffers.decode, path)?;
+        let control = self.buffers.decoder.control_type(batch)?;
         let marker = self.transactions.on_control(header, control);
         if let Marker::Retain(Some(transaction)) = marker {
             self.aborted.push(transaction);
@@ -203,22 +196,19 @@ impl<'a> GroupRewriter<'a> {
         Ok((self.rules.of_control(header, marker), index_changed))
     }
 
-    /// Selects the records to retain and decides how to write the batch.
+    /// Decides how to write the batch.
     fn pick(
         &mut self,
-        located: &Located,
-        bytes: &[u8],
+        batch: InputBatch<'_>,
         verdict: BatchVerdict,
-        path: &Path,
     ) -> Result<Retain, CleaningError> {
-        let header = &located.header;
-        let tombstones = if verdict.discards_records {
-            self.buffers.kept.clear();
-            false
+        let header = &batch.located.header;
+        let (kept, tombstones) = if verdict.discards_records {
+            (0, false)
         } else {
-            self.pick_records(located, bytes, path)?
+            self.count_retained(batch)?
         };
-        let kept = self.buffers.kept.records();
+        self.stats.records_kept += u64::from(kept.unsigned_abs());
         let all = kept == header.records_count;
         if kept == 0 {
             return Ok(if !verdict.keep_header {
@@ -242,56 +232,38 @@ impl<'a> GroupRewriter<'a> {
         })
     }
 
-    /// Selects the records to retain and returns whether they include tombstones.
-    fn pick_records(
-        &mut self,
-        located: &Located,
-        bytes: &[u8],
-        path: &Path,
-    ) -> Result<bool, CleaningError> {
-        let header = &located.header;
-        let fault = |fault| record_error(path, located, fault);
-        let Buffers { decode, kept, .. } = &mut *self.buffers;
-        kept.clear();
-        let DecodeBuffers {
-            scratch,
-            plain,
-            bytes_max,
-        } = decode;
-        let mut walk = plain_records(header, bytes, *bytes_max, scratch, plain).map_err(fault)?;
-        let horizon_passed = self.rules.horizon_passed(header);
+    /// Returns the number of records to retain, and whether they include tombstones.
+    fn count_retained(&mut self, batch: InputBatch<'_>) -> Result<(i32, bool), CleaningError> {
+        let header = &batch.located.header;
+        let verdict_of = record_rule(&self.rules, header);
+        let mut kept = 0;
         let mut tombstones = false;
-        while let Some((record, place)) = walk.next().map_err(fault)? {
-            let verdict = if header.is_control() {
-                RecordVerdict::Retain
-            } else {
-                self.rules.of_record(header, horizon_passed, &record)
-            };
-            match verdict {
+        self.buffers.decoder.visit(batch, |record| {
+            match verdict_of(record) {
                 RecordVerdict::Retain => {
                     // A tombstone beyond the map's range is not yet known to be its key's latest
                     // record.
                     tombstones |= record.value.is_none()
                         && header.base_offset + i64::from(record.offset_delta)
                             <= self.rules.map_until;
-                    kept.keep(place, header.record_timestamp(record.timestamp_delta));
+                    kept += 1;
                 }
                 RecordVerdict::Discard => {}
                 RecordVerdict::HasNoKey => self.stats.records_without_key += 1,
             }
-        }
-        Ok(tombstones)
+            ControlFlow::<()>::Continue(())
+        })?;
+        Ok((kept, tombstones))
     }
 
     /// Writes the retained part of a batch.
     fn write(
         &mut self,
-        located: &Located,
-        bytes: &[u8],
+        batch: InputBatch<'_>,
         retain: Retain,
-        path: &Path,
         pace: &mut dyn Pace,
     ) -> Result<(), CleaningError> {
+        let InputBatch { located, bytes, .. } = batch;
         let Some(target) = &mut self.target else {
             return Ok(());
         };
@@ -311,16 +283,10 @@ impl<'a> GroupRewriter<'a> {
                 header
             }
             Retain::Records(horizon) => {
-                let Buffers { decode, kept, .. } = &mut *self.buffers;
-                // The decode buffer still holds the decompressed records.
-                let plain: &[u8] = match located.header.codec() {
-                    Ok(milena_wire::record::Codec::None) => bytes
-                        .get(milena_wire::record::HEADER_SIZE..)
-                        .unwrap_or_default(),
-                    _ => &decode.plain,
-                };
-                rewrite_batch(&located.header, plain, kept, horizon, &mut target.out)
-                    .map_err(|error| build_error(path, located, error))?
+                let verdict_of = record_rule(&self.rules, &located.header);
+                let is_kept = |it: &RecordView<'_>| verdict_of(it) == RecordVerdict::Retain;
+                let decoder = &mut self.buffers.decoder;
+                decoder.filter(batch, is_kept, horizon, &mut target.out)?
             }
         };
         target.added(header, pace)
@@ -364,17 +330,17 @@ impl<'a> GroupRewriter<'a> {
     }
 }
 
-fn build_error(path: &Path, located: &Located, error: BuildError) -> CleaningError {
-    match error {
-        BuildError::TooLarge { bytes, .. } => CleaningError::TooLarge {
-            path: path.to_owned(),
-            position: located.position,
-            bytes: bytes as u64,
-            bytes_max: BATCH_BYTES_MAX as u64,
-        },
-        BuildError::Compression { .. } => {
-            let source = io::Error::other(error);
-            StorageError::from_io("rewrite", path, source).into()
+/// Returns the rule for the records of a batch that is not discarded as a whole.
+fn record_rule<'a>(
+    rules: &'a Rules<'_>,
+    header: &'a BatchHeader,
+) -> impl Fn(&RecordView<'_>) -> RecordVerdict + 'a {
+    let horizon_passed = rules.horizon_passed(header);
+    move |record| {
+        if header.is_control() {
+            RecordVerdict::Retain
+        } else {
+            rules.of_record(header, horizon_passed, record)
         }
     }
 }

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::StorageError;
 use crate::cleaner::batch_reader::BatchReader;
+use crate::cleaner::decoder::Decoder;
 use crate::cleaner::map_builder::OffsetMapBuilder;
 use crate::cleaner::rewriter::{Buffers, Destination, GroupRewriter};
 use crate::cleaner::rules::{ActiveProducers, Rules};
@@ -163,11 +164,11 @@ impl Cleaning {
         self.keeps_for_replicas = true;
     }
 
-    /// Lowers the size to which a batch may be decompressed. A larger one fails the round.
+    /// Limits the memory for one decompressed record, and for a codec's window. A batch that needs
+    /// more fails the round.
     #[doc(hidden)]
-    pub fn limit_batches(&mut self, bytes_max: usize) {
-        let decode = &mut self.buffers.decode;
-        decode.bytes_max = decode.bytes_max.min(bytes_max);
+    pub fn limit_buffers(&mut self, bytes_max: usize) {
+        self.buffers.decoder = Decoder::with_limit(bytes_max);
     }
 
     /// Builds the offset map from as much of the dirty range as fits into it.
@@ -190,7 +191,7 @@ impl Cleaning {
             first_dirty_offset: from,
             transactions: Transactions::new(aborted),
             until: from + -1,
-            decode: &mut self.buffers.decode,
+            decoder: &mut self.buffers.decoder,
             stats: &mut stats,
         };
         let first = floor(&self.segments, from);

@@ -64,9 +64,10 @@ use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId};
 
 use super::disk::Disk;
 use super::leader_epochs::LEADER_EPOCH_CHECKPOINT;
-use super::producer_state::ProducerStates;
+use super::producer_state::{ProducerShare, ProducerStates};
 use super::recovery::{
-    self, ClosedLog, Progress, Recovered, RecoveryContext, RecoveryInput, RecoveryReport,
+    self, ClosedLog, Progress, Recovered, RecoveryContext, RecoveryInput, RecoveryOptions,
+    RecoveryReport,
 };
 use super::segment::SegmentInfo;
 use super::segment::open_files::OpenFiles;
@@ -108,6 +109,8 @@ pub struct Log {
     shared: Arc<SharedLog>,
     config: Arc<LogConfig>,
     producers: ProducerStates,
+    /// The part of a shared limit that `producers` takes.
+    producer_share: Option<ProducerShare>,
     /// The active segment, or `None` before the first append.
     active: Option<ActiveSegment>,
     log_end_offset: Offset,
@@ -182,9 +185,26 @@ impl Log {
         progress: &dyn Progress,
         closed: Option<&ClosedLog>,
     ) -> Result<(Log, RecoveryReport), StorageError> {
-        let context = RecoveryContext {
+        let options = RecoveryOptions {
             progress,
             closed,
+            producer_memory: None,
+        };
+        Log::open_with(disk, directory, config, input, now, options)
+    }
+
+    /// Like [`Self::open`], with options.
+    #[doc(hidden)]
+    pub fn open_with(
+        disk: Arc<dyn Disk>,
+        directory: PathBuf,
+        config: Arc<LogConfig>,
+        input: &RecoveryInput,
+        now: Timestamp,
+        options: RecoveryOptions<'_>,
+    ) -> Result<(Log, RecoveryReport), StorageError> {
+        let context = RecoveryContext {
+            options,
             ..RecoveryContext::of(&disk, &directory, &config)
         };
         let recovered = recovery::recover(&context, input, now)?;
@@ -230,6 +250,7 @@ impl Log {
             shared: Arc::new(SharedLog::new(disk, directory, view)),
             config,
             producers: recovered.producers,
+            producer_share: None,
             active,
             log_end_offset: recovered.log_end_offset,
             recovery_point: recovered.recovery_point,
@@ -329,6 +350,9 @@ impl Log {
     /// Removes producers that have been idle for longer than `producer.id.expiration.ms`.
     pub fn expire_producers(&mut self, now: Timestamp) {
         self.producers.expire(now);
+        if let Some(share) = &mut self.producer_share {
+            share.expire_early(&mut self.producers, now);
+        }
     }
 
     /// Updates the high watermark, which determines when completed transactions become stable.

@@ -7,7 +7,8 @@ use crate::StorageError;
 use crate::disk::Disk;
 use crate::producer_state::batches::{marker_of, note};
 use crate::producer_state::{
-    ProducerBatch, RecentBatch, SequenceError, Verdict, snapshot_path, write_snapshot,
+    ProducerBatch, ProducerMemory, ProducerShare, RecentBatch, SequenceError, Verdict,
+    snapshot_path, write_snapshot,
 };
 use crate::segment::names::{FileKind, FileName};
 use crate::transaction_index::{AbortedTransaction, TransactionIndex};
@@ -64,6 +65,23 @@ impl Log {
     pub(super) fn note_producer(&mut self, header: &BatchHeader, bytes: &[u8]) {
         // An aborted transaction was already indexed before the write.
         let _ = note(&mut self.producers, header, bytes);
+        if let Some(share) = &mut self.producer_share {
+            share.update(&mut self.producers);
+        }
+    }
+
+    /// Makes this log's producers count towards a shared limit.
+    #[doc(hidden)]
+    pub fn bound_producers(&mut self, memory: &Arc<ProducerMemory>) {
+        self.producer_share = Some(ProducerShare::new(memory));
+        self.note_replaced_producers();
+    }
+
+    /// Counts a producer state that has replaced the previous one.
+    pub(super) fn note_replaced_producers(&mut self) {
+        if let Some(share) = &mut self.producer_share {
+            share.replace(&mut self.producers);
+        }
     }
 
     /// If the batch is an abort marker, adds its transaction to the index and returns `true`. This

@@ -251,6 +251,7 @@ impl Log {
         producers.forget_open_transactions();
         let deleted = self.restart_at(offset)?;
         self.producers = producers;
+        self.note_replaced_producers();
         let written = write_snapshot(&*self.shared.disk, self.directory(), &self.producers, true);
         // On a full disk the state stays in memory, and the next roll writes it.
         let written = self.note_failure(written);

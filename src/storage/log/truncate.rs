@@ -73,6 +73,7 @@ impl Log {
         self.recovery_point = offset;
         self.dirty_from = Offset::ZERO;
         self.producers.restart_at(offset);
+        self.note_replaced_producers();
         self.latest_epoch = LeaderEpoch::NONE;
         self.epochs_changed = true;
         let mut view = self.shared.view();
@@ -171,7 +172,11 @@ impl Log {
     /// Reloads the log's state from disk.
     fn reload(&mut self, offset: Offset, now: Timestamp) -> Result<(), StorageError> {
         let config = Arc::clone(&self.config);
-        let context = RecoveryContext::of(&self.shared.disk, &self.shared.directory, &config);
+        // The old state must not count while the new one is built. A failure poisons the log.
+        let share = self.producer_share.take();
+        let memory = share.map(|share| Arc::clone(share.memory()));
+        let mut context = RecoveryContext::of(&self.shared.disk, &self.shared.directory, &config);
+        context.options.producer_memory = memory.as_ref();
         let input = RecoveryInput {
             recovery_point: self.recovery_point,
             log_start_offset: self.log_start_offset().min(offset),
@@ -186,6 +191,9 @@ impl Log {
             ActiveSegment::opened(info, &facts, &config, &mut self.random, now)
         });
         self.producers = recovered.producers;
+        if let Some(memory) = &memory {
+            self.bound_producers(memory);
+        }
         self.log_end_offset = recovered.log_end_offset;
         self.recovery_point = self.recovery_point.min(recovered.log_end_offset);
         let latest = recovered.epochs.latest();

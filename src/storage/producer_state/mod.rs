@@ -10,6 +10,7 @@
 pub(crate) mod batches;
 mod entry;
 mod files;
+mod memory;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,9 @@ pub use files::{
     SNAPSHOT_SUFFIX, delete_snapshots, list_snapshots, load_newest_of, load_newest_snapshot,
     load_snapshot, snapshot_path, write_snapshot,
 };
+#[doc(hidden)]
+pub use memory::ProducerMemory;
+pub(crate) use memory::ProducerShare;
 pub use snapshot::InvalidSnapshot;
 #[doc(hidden)]
 pub use snapshot::decode as decode_snapshot;
@@ -159,7 +163,8 @@ pub struct CompletedTransaction {
 /// The producers of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProducerStates {
-    producers: HashMap<ProducerId, ProducerEntry>,
+    /// The entries are boxed, because up to half of the table is unused.
+    producers: HashMap<ProducerId, Box<ProducerEntry>>,
     /// Open transactions by their first offset.
     ongoing: BTreeMap<Offset, ProducerId>,
     /// Completed transactions whose marker is not yet below the high watermark: first to last
@@ -197,7 +202,7 @@ impl ProducerStates {
                 states.ongoing.insert(first_offset, producer_id);
             }
             if !states.is_expired(&entry, now) {
-                states.producers.insert(producer_id, entry);
+                states.producers.insert(producer_id, Box::new(entry));
             }
         }
         Ok(states)
@@ -205,7 +210,7 @@ impl ProducerStates {
 
     /// Encodes the state as a snapshot file, sorted by producer id.
     pub fn to_snapshot(&self) -> Vec<u8> {
-        let mut producers: Vec<_> = self.producers.iter().map(|(id, e)| (*id, e)).collect();
+        let mut producers: Vec<_> = self.iter().collect();
         producers.sort_unstable_by_key(|(id, _)| *id);
         snapshot::encode(producers.into_iter())
     }
@@ -252,7 +257,7 @@ impl ProducerStates {
         let entry = self
             .producers
             .entry(batch.producer_id)
-            .or_insert_with(|| ProducerEntry::new(batch.producer_epoch));
+            .or_insert_with(|| Box::new(ProducerEntry::new(batch.producer_epoch)));
         let last_offset = first_offset + i64::from(batch.offset_delta);
         entry.move_to_epoch(batch.producer_epoch);
         match batch.first_sequence {
@@ -297,7 +302,7 @@ impl ProducerStates {
         let is_open_at = |entry: &&ProducerEntry| {
             entry.transaction_first_offset.is_some() && entry.producer_epoch == epoch
         };
-        let open = self.producers.get(&marker.producer_id).filter(is_open_at);
+        let open = self.get(marker.producer_id).filter(is_open_at);
         match open {
             Some(_) if epoch.0 < i16::MAX => Err(SequenceError::LateMarker {
                 producer_id: marker.producer_id,
@@ -340,7 +345,7 @@ impl ProducerStates {
         let entry = self
             .producers
             .entry(marker.producer_id)
-            .or_insert_with(|| ProducerEntry::new(marker.producer_epoch));
+            .or_insert_with(|| Box::new(ProducerEntry::new(marker.producer_epoch)));
         entry.move_to_epoch(marker.producer_epoch);
         entry.coordinator_epoch = marker.coordinator_epoch;
         entry.last_timestamp = marker.timestamp;
@@ -387,7 +392,7 @@ impl ProducerStates {
         self.ongoing
             .iter()
             .filter_map(|(first_offset, producer)| {
-                Some((*first_offset, *producer, self.producers.get(producer)?))
+                Some((*first_offset, *producer, self.get(*producer)?))
             })
             .min_by_key(|(_, _, entry)| entry.last_timestamp)
             .filter(|(_, _, entry)| now.0.saturating_sub(entry.last_timestamp.0) > idle_ms)
@@ -409,8 +414,32 @@ impl ProducerStates {
     /// Removes expired producers, except those with an open transaction.
     pub fn expire(&mut self, now: Timestamp) {
         let expiration_ms = self.expiration_ms;
+        self.remove_if(|entry| has_expired(entry, now, expiration_ms));
+    }
+
+    /// Removes the selected producers, except those with an open transaction.
+    fn remove_if(&mut self, is_removed: impl Fn(&ProducerEntry) -> bool) {
         self.producers
-            .retain(|_, entry| !has_expired(entry, now, expiration_ms));
+            .retain(|_, entry| entry.transaction_first_offset.is_some() || !is_removed(entry));
+        self.producers.shrink_to(2 * self.producers.len());
+    }
+
+    /// Removes the half of the producers without an open transaction whose last batches are oldest.
+    fn remove_older_half(&mut self) {
+        let age = |entry: &ProducerEntry| {
+            let last_offset = entry.last_batch().map(|batch| batch.last_offset);
+            (last_offset, entry.last_timestamp)
+        };
+        let mut ages: Vec<_> = self
+            .producers
+            .values()
+            .filter(|entry| entry.transaction_first_offset.is_none())
+            .map(|entry| age(entry))
+            .collect();
+        if let Some(middle) = (ages.len() / 2).checked_sub(1) {
+            let median = *ages.select_nth_unstable(middle).1;
+            self.remove_if(|entry| age(entry) <= median);
+        }
     }
 
     /// Sets the idle time after which producers expire.
@@ -444,12 +473,12 @@ impl ProducerStates {
 
     /// Returns the state of a producer.
     pub fn get(&self, producer_id: ProducerId) -> Option<&ProducerEntry> {
-        self.producers.get(&producer_id)
+        self.producers.get(&producer_id).map(Box::as_ref)
     }
 
     /// Returns all producers in arbitrary order, for DescribeProducers.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (ProducerId, &ProducerEntry)> {
-        self.producers.iter().map(|(id, entry)| (*id, entry))
+        self.producers.iter().map(|(id, entry)| (*id, &**entry))
     }
 
     /// Returns the number of producers.

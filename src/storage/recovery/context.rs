@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::LogConfig;
 use crate::disk::Disk;
+use crate::producer_state::ProducerMemory;
 use crate::segment::names::{FileKind, FileName};
 use milena_wire::model::Offset;
 
@@ -16,9 +17,18 @@ pub(crate) struct RecoveryContext<'a> {
     pub(crate) disk: &'a Arc<dyn Disk>,
     pub(crate) directory: &'a Path,
     pub(crate) config: &'a LogConfig,
-    pub(crate) progress: &'a dyn Progress,
+    pub(crate) options: RecoveryOptions<'a>,
+}
+
+/// The optional inputs of a recovery.
+#[doc(hidden)]
+#[derive(Clone, Copy)]
+pub struct RecoveryOptions<'a> {
+    pub progress: &'a dyn Progress,
     /// The log's summary from the last clean shutdown, if there is one.
-    pub(crate) closed: Option<&'a ClosedLog>,
+    pub closed: Option<&'a ClosedLog>,
+    /// The limit for the producer state that is rebuilt.
+    pub producer_memory: Option<&'a Arc<ProducerMemory>>,
 }
 
 /// Receives recovery progress. Called on the recovering thread.
@@ -40,7 +50,7 @@ impl Progress for NoProgress {
 }
 
 impl<'a> RecoveryContext<'a> {
-    /// Creates a context without progress reporting or a clean shutdown summary.
+    /// Creates a context without options.
     pub(crate) fn of(
         disk: &'a Arc<dyn Disk>,
         directory: &'a Path,
@@ -50,8 +60,11 @@ impl<'a> RecoveryContext<'a> {
             disk,
             directory,
             config,
-            progress: &NoProgress,
-            closed: None,
+            options: RecoveryOptions {
+                progress: &NoProgress,
+                closed: None,
+                producer_memory: None,
+            },
         }
     }
 

@@ -20,6 +20,8 @@ pub use closed_log::ClosedLog;
 pub(crate) use closed_log::ClosedSegment;
 pub use context::Progress;
 pub(crate) use context::RecoveryContext;
+#[doc(hidden)]
+pub use context::RecoveryOptions;
 pub(crate) use index_builder::{IndexBuilder, later};
 pub(crate) use recovered::{ActiveSegmentState, Recovered};
 pub use recovered::{RecoveryInput, RecoveryReport};
@@ -42,6 +44,7 @@ pub(crate) fn recover(
         return Ok(empty_log(context, input));
     };
     if let Some(closed) = context
+        .options
         .closed
         .filter(|closed| input.clean_shutdown && closed.is_of(input.topic_id))
     {

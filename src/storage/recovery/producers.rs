@@ -5,7 +5,7 @@
 use crate::StorageError;
 use crate::disk::OpenMode;
 use crate::producer_state::batches::note_batch;
-use crate::producer_state::{ProducerStates, load_newest_of, snapshot_path};
+use crate::producer_state::{ProducerShare, ProducerStates, load_newest_of, snapshot_path};
 use crate::segment::SegmentInfo;
 use crate::segment::names::{FileKind, FileName};
 use crate::segment::search::SegmentSearch;
@@ -61,10 +61,18 @@ pub(super) fn load_producers(
     let expiration_ms = context.config.producer_id_expiration_ms;
     let trusted = start..=end.min(range.snapshot_max);
     let mut states = load_newest_of(disk, context.directory, &kept, trusted, expiration_ms, now)?;
-    let replayed = replay(context, range, &mut states)?;
+    let mut share = context.options.producer_memory.map(ProducerShare::new);
+    let mut limit = |states: &mut ProducerStates, is_end| {
+        if let Some(share) = &mut share {
+            share.update_recovered(states, now, is_end);
+        }
+    };
+    limit(&mut states, false);
+    let replayed = replay(context, range, &mut states, &mut |it| limit(it, false))?;
     drop_aborts_without_marker(context, range)?;
     states.set_end_offset(end);
     states.expire(now);
+    limit(&mut states, true);
     Ok((states, replayed))
 }
 
@@ -87,6 +95,7 @@ fn replay(
     context: &RecoveryContext<'_>,
     range: &mut Range<'_>,
     states: &mut ProducerStates,
+    after_batch: &mut dyn FnMut(&mut ProducerStates),
 ) -> Result<u64, StorageError> {
     let from = states.end_offset();
     if from >= range.log_end_offset {
@@ -98,7 +107,7 @@ fn replay(
         if segment.size == 0 {
             continue;
         }
-        let (batches, written) = replay_segment(context, segment, from, states)?;
+        let (batches, written) = replay_segment(context, segment, from, states, after_batch)?;
         replayed += batches;
         range.rewritten.extend(written);
     }
@@ -110,6 +119,7 @@ fn replay_segment(
     segment: &mut SegmentInfo,
     from: Offset,
     states: &mut ProducerStates,
+    after_batch: &mut dyn FnMut(&mut ProducerStates),
 ) -> Result<(u64, Option<Box<str>>), StorageError> {
     let open = |kind| {
         let path = context.path(segment.base_offset, kind);
@@ -150,6 +160,7 @@ fn replay_segment(
             let stable = states.last_stable_offset(&completed);
             aborted.push(AbortedTransaction::new(&completed, stable));
         }
+        after_batch(states);
     }
     if let Some(begins) = begins
         && (segment.has_aborted || !aborted.is_empty())

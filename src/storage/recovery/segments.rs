@@ -63,7 +63,10 @@ struct Inspected {
 impl Loader<'_> {
     pub(super) fn load(&mut self, inventory: &Inventory) -> Result<Loaded, StorageError> {
         let mut loaded = Loaded::default();
-        self.context.progress.found(self.bytes_to_scan(inventory));
+        self.context
+            .options
+            .progress
+            .found(self.bytes_to_scan(inventory));
         let mut rest = inventory.iter().peekable();
         while let Some((base_offset, found)) = rest.next() {
             let next = rest.peek().map(|(next, _)| **next);
@@ -262,7 +265,10 @@ impl Loader<'_> {
             next_offset = located.header.next_offset();
             indexes.add(&located);
             if located.end() - reported >= PROGRESS_INTERVAL_BYTES {
-                self.context.progress.scanned(located.end() - reported);
+                self.context
+                    .options
+                    .progress
+                    .scanned(located.end() - reported);
                 reported = located.end();
             }
             self.epochs.note_batch(
@@ -272,7 +278,10 @@ impl Loader<'_> {
         }
         let size = scan.position();
         let torn = scan.torn().cloned();
-        self.context.progress.scanned(found.length - reported);
+        self.context
+            .options
+            .progress
+            .scanned(found.length - reported);
         if torn.is_some()
             && let Some(inspected) = self.load_damaged(&log, base_offset, found, next_offset)?
         {

@@ -75,11 +75,15 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates(MILENA_SPECIFIC),
     long("milena.group.state.bytes.max", "2147483648")
         .at_least(1)
-        .doc("The memory for the members, assignments and offsets of all groups that this broker coordinates, in bytes. A group may grow only to what stays free afterwards. A request that would exceed that fails with POLICY_VIOLATION. The default is lower if `milena.memory.bytes` is small.")
+        .doc("The memory for the members, assignments and offsets of all groups that this broker coordinates, in bytes. A group may grow only to what stays free afterwards, and new groups leave a quarter free. A request that would exceed that fails with POLICY_VIOLATION. The default is lower if `milena.memory.bytes` is small.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.producer.state.bytes.max", "2147483648")
+        .at_least(1)
+        .doc("The memory for the state of idempotent and transactional producers, in bytes. Each producer takes 200 bytes in every replica that it has written to. Above three quarters of the limit, producers that have been idle for 5 to 10 minutes expire early. At the limit, a producer's first write to a partition fails with the retriable NOT_ENOUGH_REPLICAS. The default is lower if `milena.memory.bytes` is small.")
         .deviates(MILENA_SPECIFIC),
     int("milena.transactional.ids.max", "1000000")
         .at_least(1)
-        .doc("The maximum number of transactional ids that this broker coordinates; further ids are rejected. Unused ids expire after `transactional.id.expiration.ms`.")
+        .doc("The maximum number of transactional ids that this broker coordinates; further ids are rejected. An id counts once more for every 512 bytes of its name and its open transaction. Unused ids expire after `transactional.id.expiration.ms`.")
         .deviates(MILENA_SPECIFIC),
     long("milena.share.state.prune.interval.ms", "60000")
         .at_least(1)
@@ -124,7 +128,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates(MILENA_SPECIFIC),
     int("milena.metrics.partitions.max", "20000")
         .at_least(0)
-        .doc("The maximum number of partitions, of topics, and of committed group offsets that get metric series of their own. `milena_metrics_left_out` counts the omitted ones. Lower it to reduce the cardinality of a scrape.")
+        .doc("The maximum number of partitions, of topics, and of committed group offsets that get metric series of their own. `milena_metrics_left_out` counts the omitted ones. Lower it to reduce the cardinality of a scrape. The default is lower if `milena.memory.bytes` is small.")
         .deviates(MILENA_SPECIFIC),
     int("milena.slow.request.ms", "10000")
         .at_least(0)

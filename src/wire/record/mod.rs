@@ -55,6 +55,8 @@ pub use control::{ControlError, ControlType, EndTransactionMarker};
 pub use producer_record::{Payload, ProducerRecord};
 pub use record_reader::{RecordReader, Scratch, records};
 pub use record_view::{HeaderView, Headers, RecordFault, RecordView};
+#[doc(hidden)]
+pub use rewrite::{FilterError, filter_batch};
 pub use rewrite::{KeptRecords, PlainRecords, empty_batch, plain_records, rewrite_batch};
 pub use rules::{InvalidBatch, ProduceRules, RecordError, TopicCompression, ValidBatch};
 pub use shared_records::SharedRecords;

@@ -37,12 +37,19 @@ impl Scratch {
         Scratch::default()
     }
 
-    /// Empty buffers that reject a batch whose codec needs a window of more than `bytes_max`.
+    /// Empty buffers that reject a batch whose codec, or the reading of one of whose records,
+    /// needs a window of more than `bytes_max`.
     #[doc(hidden)]
     pub fn with_window_limit(bytes_max: usize) -> Scratch {
         let mut scratch = Scratch::new();
         scratch.codecs.window_bytes_max = Some(bytes_max);
         scratch
+    }
+
+    /// Returns the limit if the codec's window has exceeded it, which explains a failure.
+    #[doc(hidden)]
+    pub fn exceeded_window_limit(&self) -> Option<usize> {
+        self.codecs.exceeded_window_limit()
     }
 
     /// Releases buffers that have grown unusually large. Validation calls this itself; other
@@ -94,6 +101,7 @@ pub fn records<'a>(
     if header.records_count < 0 {
         return Err(RecordFault::Malformed("negative count of records"));
     }
+    let record_bytes_max = scratch.codecs.window_bytes_max.unwrap_or(usize::MAX);
     let bytes = if header.records_count == 0 {
         // A batch that compaction emptied keeps its codec and has no stream.
         RecordBytes::Plain(batch.get(HEADER_SIZE..).unwrap_or_default())
@@ -102,6 +110,7 @@ pub fn records<'a>(
     };
     Ok(RecordReader {
         left: header.records_count,
+        record_bytes_max,
         bytes,
     })
 }
@@ -109,6 +118,7 @@ pub fn records<'a>(
 /// A lending iterator over the records of a batch.
 pub struct RecordReader<'a> {
     left: i32,
+    record_bytes_max: usize,
     bytes: RecordBytes<'a>,
 }
 
@@ -127,6 +137,13 @@ impl RecordReader<'_> {
         reason = "the item borrows from the reader, which Iterator cannot express"
     )]
     pub fn next(&mut self) -> Result<Option<RecordView<'_>>, RecordFault> {
+        let record = self.next_body()?.map(RecordView::parse).transpose();
+        record.map_err(RecordFault::Malformed)
+    }
+
+    /// Returns the unparsed body of the next record.
+    #[inline]
+    pub(super) fn next_body(&mut self) -> Result<Option<&[u8]>, RecordFault> {
         if self.left == 0 {
             return match &mut self.bytes {
                 RecordBytes::Plain(rest) => finish_plain(rest).map(|()| None),
@@ -135,12 +152,8 @@ impl RecordReader<'_> {
         }
         self.left -= 1;
         match &mut self.bytes {
-            RecordBytes::Plain(rest) => {
-                let body = take_body(rest)?;
-                let record = RecordView::parse(body).map_err(RecordFault::Malformed)?;
-                Ok(Some(record))
-            }
-            RecordBytes::Stream(window) => window.next_record().map(Some),
+            RecordBytes::Plain(rest) => take_body(rest).map(Some),
+            RecordBytes::Stream(window) => window.next_body(self.record_bytes_max).map(Some),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Rewrites batches for compaction, with some or all records removed (Kafka's
 //! `MemoryRecords.filterTo`).
 //!
-//! Called by the log cleaner. Invariant: offsets, sequences, the codec, the flags, and the contents
+//! The log cleaner uses [`filter_batch`], which holds one record at a time. Invariant: offsets, sequences, the codec, the flags, and the contents
 //! and timestamps of retained records are preserved. Only the base of the timestamp deltas may
 //! change.
 
@@ -13,9 +13,10 @@ use super::attributes::{Attributes, Codec, TimestampType};
 use super::batch_header::{BatchHeader, HEADER_SIZE, seal};
 use super::builder::{BATCH_BYTES_MAX, BuildError};
 use super::compression::Compressor;
-use super::record_reader::{RecordBytes, Scratch, finish_plain, open, take_body};
+use super::record_reader::{RecordBytes, RecordReader, Scratch, finish_plain, open, take_body};
 use super::record_view::{RecordFault, RecordView};
-use super::varint::{VARLONG_BYTES_MAX, put_varint, put_varlong, take_varlong};
+use super::varint::{put_varint, put_varlong, take_varlong, varint_size};
+use super::window::WINDOW_BYTES;
 
 /// The decompression buffer is shrunk to this capacity between batches.
 const PLAIN_BYTES_KEPT_MAX: usize = 4 << 20;
@@ -134,88 +135,133 @@ pub fn rewrite_batch(
     delete_horizon: Option<Timestamp>,
     out: &mut Vec<u8>,
 ) -> Result<BatchHeader, BuildError> {
-    let mut new = BatchHeader {
-        records_count: kept.records,
-        ..*header
-    };
-    if header.timestamp_type() == TimestampType::CreateTime {
-        new.max_timestamp = kept.max_timestamp;
-    }
-    let mut delta_change = None;
-    if let Some(horizon) = delete_horizon {
-        new.base_timestamp = horizon;
-        new.attributes = header.attributes.with_delete_horizon(true);
-        delta_change = Some(header.base_timestamp.0.wrapping_sub(horizon.0));
-    }
-    let start = out.len();
-    let sealed = append_records(&new, bytes, kept, delta_change, out);
-    if sealed.is_err() {
-        out.truncate(start);
-    }
-    sealed
-}
-
-fn append_records(
-    header: &BatchHeader,
-    bytes: &[u8],
-    kept: &KeptRecords,
-    delta_change: Option<i64>,
-    out: &mut Vec<u8>,
-) -> Result<BatchHeader, BuildError> {
-    let start = out.len();
-    out.extend_from_slice(&[0; HEADER_SIZE]);
+    let mut writer = FilteredBatch::new(header, delete_horizon)?;
     for run in &kept.runs {
-        let run = bytes.get(run.clone()).unwrap_or_default();
-        match delta_change {
-            None => out.extend_from_slice(run),
-            Some(change) => shift_records(run, change, out),
+        let mut run = bytes.get(run.clone()).unwrap_or_default();
+        while let Ok(body) = take_body(&mut run) {
+            writer.push(body)?;
         }
     }
-    let codec = header.codec().unwrap_or_default();
-    if codec != Codec::None {
-        let compressed = compress(codec, &out[start + HEADER_SIZE..])?;
-        out.truncate(start + HEADER_SIZE);
-        out.extend_from_slice(&compressed);
-    }
-    let size = out.len() - start;
-    if size > BATCH_BYTES_MAX {
-        return Err(BuildError::TooLarge {
-            bytes: size,
-            records: usize::try_from(kept.records).unwrap_or(0),
-        });
-    }
-    Ok(seal(*header, &mut out[start..]))
+    writer.finish(kept.max_timestamp, out)
 }
 
-/// Appends already validated records, adding `change` to each timestamp delta.
-fn shift_records(mut run: &[u8], change: i64, out: &mut Vec<u8>) {
-    let mut moved = Vec::with_capacity(VARLONG_BYTES_MAX);
-    while let Ok(body) = take_body(&mut run) {
-        let Some((attributes, mut rest)) = body.split_first() else {
-            return;
+/// Why [`filter_batch`] failed.
+#[doc(hidden)]
+#[derive(Debug, thiserror::Error)]
+pub enum FilterError {
+    #[error(transparent)]
+    Read(#[from] RecordFault),
+    #[error(transparent)]
+    Build(#[from] BuildError),
+}
+
+/// Like [`rewrite_batch`], for the remaining records of `reader` that `is_kept` selects.
+#[doc(hidden)]
+pub fn filter_batch(
+    header: &BatchHeader,
+    mut reader: RecordReader<'_>,
+    is_kept: impl Fn(&RecordView<'_>) -> bool,
+    delete_horizon: Option<Timestamp>,
+    out: &mut Vec<u8>,
+) -> Result<BatchHeader, FilterError> {
+    let mut writer = FilteredBatch::new(header, delete_horizon)?;
+    let mut max_timestamp = Timestamp::NONE;
+    while let Some(body) = reader.next_body()? {
+        let record = RecordView::parse(body).map_err(RecordFault::Malformed)?;
+        if is_kept(&record) {
+            max_timestamp = max_timestamp.max(header.record_timestamp(record.timestamp_delta));
+            writer.push(body)?;
+        }
+    }
+    Ok(writer.finish(max_timestamp, out)?)
+}
+
+/// A batch that is being built from some records of another.
+struct FilteredBatch {
+    header: BatchHeader,
+    /// What is added to each timestamp delta.
+    delta_change: i64,
+    compressor: Compressor,
+    /// Small pieces that have not been passed to the compressor yet.
+    pending: Vec<u8>,
+}
+
+impl FilteredBatch {
+    fn new(
+        original: &BatchHeader,
+        delete_horizon: Option<Timestamp>,
+    ) -> Result<FilteredBatch, BuildError> {
+        let mut header = BatchHeader {
+            records_count: 0,
+            ..*original
         };
-        let Some(delta) = take_varlong(&mut rest) else {
-            return;
-        };
-        moved.clear();
-        put_varlong(&mut moved, delta.wrapping_add(change));
-        let size = 1 + moved.len() + rest.len();
-        put_varint(out, i32::try_from(size).unwrap_or(i32::MAX));
-        out.push(*attributes);
-        out.extend_from_slice(&moved);
-        out.extend_from_slice(rest);
+        if let Some(horizon) = delete_horizon {
+            header.base_timestamp = horizon;
+            header.attributes = original.attributes.with_delete_horizon(true);
+        }
+        let codec = header.codec().unwrap_or_default();
+        let compressor = Compressor::new(codec, None, vec![0; HEADER_SIZE]);
+        Ok(FilteredBatch {
+            header,
+            delta_change: (original.base_timestamp.0).wrapping_sub(header.base_timestamp.0),
+            compressor: compressor.map_err(|reason| compression_error(&header, reason))?,
+            pending: Vec::new(),
+        })
+    }
+
+    /// Appends the body of a validated record.
+    fn push(&mut self, body: &[u8]) -> Result<(), BuildError> {
+        let (attributes, mut rest) = body.split_first().unwrap_or((&0, body));
+        let delta = take_varlong(&mut rest).unwrap_or(0);
+        let delta = delta.wrapping_add(self.delta_change);
+        let size = 1 + varint_size(delta) + rest.len();
+        put_varint(&mut self.pending, i32::try_from(size).unwrap_or(i32::MAX));
+        self.pending.push(*attributes);
+        put_varlong(&mut self.pending, delta);
+        self.header.records_count += 1;
+        if self.pending.len() + rest.len() < WINDOW_BYTES {
+            self.pending.extend_from_slice(rest);
+            return Ok(());
+        }
+        self.compress(rest)
+    }
+
+    /// Compresses the pending bytes, and then `more`.
+    fn compress(&mut self, more: &[u8]) -> Result<(), BuildError> {
+        let written = self.compressor.write(&self.pending);
+        self.pending.clear();
+        written
+            .and_then(|()| self.compressor.write(more))
+            .map_err(|reason| compression_error(&self.header, reason))
+    }
+
+    fn finish(
+        mut self,
+        max_timestamp: Timestamp,
+        out: &mut Vec<u8>,
+    ) -> Result<BatchHeader, BuildError> {
+        self.compress(&[])?;
+        let mut header = self.header;
+        let batch = self.compressor.finish();
+        let mut batch = batch.map_err(|reason| compression_error(&header, reason))?;
+        if batch.len() > BATCH_BYTES_MAX {
+            return Err(BuildError::TooLarge {
+                bytes: batch.len(),
+                records: usize::try_from(header.records_count).unwrap_or(0),
+            });
+        }
+        if header.timestamp_type() == TimestampType::CreateTime {
+            header.max_timestamp = max_timestamp;
+        }
+        let header = seal(header, &mut batch);
+        out.extend_from_slice(&batch);
+        Ok(header)
     }
 }
 
-fn compress(codec: Codec, records: &[u8]) -> Result<Vec<u8>, BuildError> {
-    let compressed = Compressor::new(codec, None, Vec::new()).and_then(|mut compressor| {
-        compressor.write(records)?;
-        compressor.finish()
-    });
-    compressed.map_err(|reason| BuildError::Compression {
-        codec: codec.name(),
-        reason,
-    })
+fn compression_error(header: &BatchHeader, reason: String) -> BuildError {
+    let codec = header.codec().unwrap_or_default().name();
+    BuildError::Compression { codec, reason }
 }
 
 /// Returns a header-only batch that preserves the last offset, producer and sequences of a batch

@@ -95,9 +95,13 @@ impl<'a> Window<'a> {
         RecordHead::parse(body)
     }
 
-    /// Returns the next record, growing the window to hold it.
-    pub(super) fn next_record(&mut self) -> Result<RecordView<'_>, RecordFault> {
+    /// Returns the body of the next record, growing the window to hold it if it has at most
+    /// `bytes_max` bytes.
+    pub(super) fn next_body(&mut self, bytes_max: usize) -> Result<&[u8], RecordFault> {
         let size = self.take_record_size()?;
+        if size > bytes_max {
+            return Err(RecordFault::DecompressedTooLarge { bytes_max });
+        }
         while self.available() < size {
             if self.available() == self.buffer.len() {
                 let grown = self.buffer.len().saturating_mul(2).min(size);
@@ -109,7 +113,7 @@ impl<'a> Window<'a> {
         }
         let body = &self.buffer[self.start..self.start + size];
         self.start += size;
-        RecordView::parse(body).map_err(RecordFault::Malformed)
+        Ok(body)
     }
 
     /// Checks that no bytes follow the last record.

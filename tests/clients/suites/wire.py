@@ -52,9 +52,9 @@ def record_batch(size, timestamp):
     return batch_of(record, 1, timestamp)
 
 
-def batch_of(records: bytes, count: int, timestamp: int, codec: int = 0) -> bytes:
-    """A batch of `count` encoded records, which are already compressed with `codec`."""
-    behind = struct.pack(">hiqqqhii", codec, count - 1, timestamp, timestamp, -1, -1, -1, count) + records
+def batch_of(records: bytes, count: int, timestamp: int, codec: int = 0, producer: tuple[int, int, int] = (-1, -1, -1)) -> bytes:
+    """A batch of `count` encoded records, which are already compressed with `codec`. `producer` is an id, an epoch and a sequence."""
+    behind = struct.pack(">hiqqqhii", codec, count - 1, timestamp, timestamp, *producer, count) + records
     return struct.pack(">qiibI", 0, len(behind) + 9, -1, 2, crc32c(behind)) + behind
 
 

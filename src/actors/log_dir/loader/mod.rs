@@ -16,7 +16,9 @@ use crate::runtime::clock::Clock;
 use milena_replication::data_loss::OtherReplicas;
 use milena_storage::log_dir::{DirectoryRole, current_directory_name, rename_partition};
 use milena_storage::partition_metadata::{read_partition_metadata, write_partition_metadata};
-use milena_storage::{ClosedLog, Log, LogConfig, RecoveryInput, RecoveryReport, StorageError};
+use milena_storage::{
+    ClosedLog, Log, LogConfig, RecoveryInput, RecoveryOptions, RecoveryReport, StorageError,
+};
 use milena_wire::model::{Offset, TopicId, TopicPartition, Uuid};
 
 /// The location and settings of a log that is about to be opened.
@@ -46,11 +48,12 @@ impl LogLoader {
             .path()
             .join(current_directory_name(&self.name));
         let closed = self.dir.startup.take_closed(&self.name);
-        let (log, is_known) = match self.reopen(&path, closed.as_ref())? {
+        let (mut log, is_known) = match self.reopen(&path, closed.as_ref())? {
             Some(log) => (log, true),
             None => self.recover(path, closed.as_ref())?,
         };
         log.bound_open_files(Arc::clone(self.dir.device.open_files()));
+        log.bound_producers(self.dir.device.producer_memory());
         log.watch_damage(Arc::clone(self.dir.logs.suspects()) as Arc<_>);
         let high_watermarks = &self.dir.startup.checkpoints().high_watermarks;
         let high_watermark = high_watermarks.get(&self.name).filter(|_| is_known);
@@ -94,8 +97,12 @@ impl LogLoader {
         };
         let input = self.input(is_known);
         let now = self.clock.wall();
-        let (mut log, report) =
-            Log::open_telling(disk, path.clone(), config, &input, now, &progress, closed)?;
+        let options = RecoveryOptions {
+            progress: &progress,
+            closed,
+            producer_memory: Some(self.dir.device.producer_memory()),
+        };
+        let (mut log, report) = Log::open_with(disk, path.clone(), config, &input, now, options)?;
         log_recovery(&self.name, &report);
         if is_known {
             self.dir.startup.progress().note_recovered(&path, &report);

@@ -31,6 +31,7 @@ async fn send(fixture: &Fixture, version: i8, sequence: i32) -> Gathered<AppendR
         transaction: Some(Arc::new(transaction)),
         acks: Acks::All,
         current_epoch: None,
+        may_add_producer: true,
         deadline: fixture.clock.now() + Duration::from_secs(30),
         slot: slots.pop().unwrap(),
     };

@@ -14,6 +14,21 @@ use milena_wire::protocol::transaction_state::{Record, TransactionValue};
 
 /// The maximum number of queued requests per transactional id.
 const WAITING_MAX: usize = 1_000;
+/// The memory that one entry of `milena.transactional.ids.max` stands for.
+const ENTRY_BYTES: usize = 512;
+/// The memory of a topic in a transaction without its name, and of each of its partitions.
+const TOPIC_BYTES: usize = 128;
+const PARTITION_BYTES: usize = 12;
+
+/// Returns how many entries of the quota an id takes: one, and more for a long name or a large
+/// open transaction.
+pub(super) fn quota_entries(id: &str, value: Option<&TransactionValue>) -> usize {
+    let topics = value.into_iter().flat_map(|value| &value.partitions);
+    let partition_bytes: usize = topics
+        .map(|(name, indexes)| TOPIC_BYTES + name.len() + PARTITION_BYTES * indexes.len())
+        .sum();
+    1 + (id.len() + partition_bytes) / ENTRY_BYTES
+}
 
 /// A transactional id that the shard coordinates.
 pub(super) struct TransactionEntry {
@@ -24,7 +39,7 @@ pub(super) struct TransactionEntry {
     pub(super) is_storing: bool,
     /// Queued requests, oldest first.
     pub(super) waiting: VecDeque<TransactionCall>,
-    _permit: QuotaPermit,
+    pub(super) permit: QuotaPermit,
 }
 
 /// A record to append, and the action that follows.
@@ -62,7 +77,7 @@ impl TransactionEntry {
             appended,
             is_storing: false,
             waiting: VecDeque::new(),
-            _permit: permit,
+            permit,
         }
     }
 
@@ -111,7 +126,8 @@ impl TransactionEntry {
     }
 
     /// Applies an appended record. `end` is the offset after it.
-    pub(super) fn replay(&mut self, value: Option<TransactionValue>, end: Offset) {
+    pub(super) fn replay(&mut self, id: &str, value: Option<TransactionValue>, end: Offset) {
+        self.permit.resize(quota_entries(id, value.as_ref()));
         self.transaction.replay(value);
         self.appended = end;
         self.is_storing = false;

@@ -18,9 +18,11 @@ use std::time::Duration;
 use self::limits::{apply_response_limit, bytes_awaited, is_due};
 use self::reader::{FetchReader, PartitionRead};
 use super::partition_queries::Target;
+use crate::dispatch::ELEMENT_BYTES;
 use crate::errors::session_code;
 use crate::fetch_session::{FetchContext, FetchParams, PartitionKey, SessionRequest};
 use crate::gateway::Gateway;
+use crate::handler::timeout;
 use crate::request_context::{Operation, RequestContext, Resource, authorize_quietly};
 use milena_actors::partition::delayed_fetch::DelayedFetch;
 use milena_actors::partition::messages::FetchingReplica;
@@ -41,6 +43,8 @@ const CONSUMER: BrokerId = BrokerId(-1);
 const ISOLATION_LEVELS: std::ops::RangeInclusive<i8> = 0..=1;
 /// The cap on `max_wait_ms`. An unbounded wait could outlive the client.
 const WAIT_MAX: Duration = Duration::from_secs(300);
+/// The longest pause that replaces a wait for which there is no memory.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 pub(crate) fn handle(
     gateway: Rc<Gateway>,
@@ -164,7 +168,8 @@ async fn fetch(
             .min(gateway.data.limits.fetch_bytes_max)
             .min(quota),
     };
-    let deadline = gateway.data.clock.now() + wait(request.max_wait_ms);
+    let (wait, pause) = wait_or_pause(gateway, context, request);
+    let deadline = gateway.data.clock.now() + wait;
     let mut found = if let Some(watch) = session.watch.clone() {
         match reader.replica {
             Some(_) => read_for_follower(&reader, &mut session, &watch, deadline).await,
@@ -197,15 +202,38 @@ async fn fetch(
     // Applied in session order, which rotates so that no partition is starved.
     apply_response_limit(&mut found, reader.bytes_max);
     reader.correct_throttles(&found);
-    response::encode(&reader, &session, &found, identity)
+    let needs_pause = !pause.is_zero() && found.iter().all(|found| found.bytes() == 0);
+    Ok(
+        match response::encode(&reader, &session, &found, identity)? {
+            Reply::Respond(response) if needs_pause => Reply::RespondAndPause(response, pause),
+            reply => reply,
+        },
+    )
 }
 
 fn needs_tier(found: &[PartitionRead]) -> bool {
     found.iter().any(|found| found.tiered.is_some())
 }
 
-fn wait(max_wait_ms: i32) -> Duration {
-    Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0)).min(WAIT_MAX)
+/// Returns how long the fetch may wait, and how long its connection pauses after an empty response.
+/// If there is no memory for another waiting fetch, the client waits with its next request in the
+/// socket instead.
+fn wait_or_pause(
+    gateway: &Gateway,
+    context: &RequestContext,
+    request: &FetchRequest,
+) -> (Duration, Duration) {
+    let wait = timeout(request.max_wait_ms).min(WAIT_MAX);
+    let elements = request.topics().map(|(_, partitions)| 1 + partitions.len());
+    let bytes = elements.sum::<usize>() * ELEMENT_BYTES;
+    if context
+        .connection
+        .begin_waiting(&gateway.data.waiting, bytes)
+    {
+        (wait, Duration::ZERO)
+    } else {
+        (Duration::ZERO, wait.min(PAUSE_MAX))
+    }
 }
 
 /// Reads the partitions that have changed. If there is nothing to return, waits for a change, for

@@ -40,6 +40,11 @@ pub(super) struct CodecScratch {
 }
 
 impl CodecScratch {
+    pub(super) fn exceeded_window_limit(&self) -> Option<usize> {
+        let bytes = self.zstd.as_ref()?.sizeof();
+        self.window_bytes_max.filter(|max| bytes > *max)
+    }
+
     /// Releases buffers that have grown unusually large.
     pub(super) fn trim(&mut self) {
         if self.block.capacity() > BLOCK_BYTES_KEPT_MAX {

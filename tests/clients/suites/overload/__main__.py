@@ -19,7 +19,7 @@ from collections.abc import Callable
 
 import servers
 
-from . import connections, disks, large_requests, producers, small_memory
+from . import connections, crowds, disks, large_requests, much_state, producers, small_memory
 from .deployment import Deployment
 
 Scenario = Callable[[Deployment], None]
@@ -38,8 +38,16 @@ SCENARIOS: dict[str, tuple[Scenario, tuple[int, ...]]] = {
     "stalled-consumers": (connections.stalled_consumers, BOTH),
     "reconnect-storm": (connections.reconnect_storm, BOTH),
     "connection-limit": (connections.connection_limit, (3,)),
+    "stalled-small": (crowds.stall_within_requests(2000, 60_000, 50_000), BOTH),
+    "stalled-large": (crowds.stall_within_requests(500, 200_000, 150_000), BOTH),
+    "long-polls": (crowds.long_polls, BOTH),
+    "descriptions": (crowds.unread_descriptions, BOTH),
+    "transactional-ids": (much_state.long_transactional_ids, BOTH),
+    "many-producers": (much_state.many_producers, BOTH),
+    "many-groups": (much_state.many_groups, BOTH),
     "all-features": (small_memory.all_features, BOTH),
     "compaction": (small_memory.compaction, BOTH),
+    "compaction-packed": (small_memory.compaction_of_packed_batches, BOTH),
     "console": (small_memory.console, BOTH),
     "console-128": (small_memory.console_in_128_mib, BOTH),
     "streams-join": (large_requests.streams_join, BOTH),

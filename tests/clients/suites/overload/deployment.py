@@ -74,13 +74,16 @@ class Deployment:
             node.overrides += settings
         self.server.start()
         self.memory.start()
-        for node in self.nodes:
-            self.wait(f"{node.bootstrap} is ready", lambda node=node: http(node.bootstrap, MONITORING, "/health/synced")[0] == 200)
+        self.wait_until_synced()
         self.admin = AdminClient(self.client_config())
         self.wait("all brokers are registered", lambda: len(self.admin.list_topics(timeout=30).brokers) == len(self.nodes))
         self.quorum_at_start = self.quorum()
         self.controller = self.nodes[self.quorum_at_start[0] - 1]
         self.others = [node for node in self.nodes if node is not self.controller]
+
+    def wait_until_synced(self) -> None:
+        for node in self.nodes:
+            self.wait(f"{node.bootstrap} is ready", lambda node=node: http(node.bootstrap, MONITORING, "/health/synced")[0] == 200)
 
     def client_config(self, settings: Mapping[str, object] | None = None) -> dict[str, Any]:
         return {"bootstrap.servers": self.bootstrap, "log_level": 0, **(settings or {})}

@@ -10,6 +10,7 @@ from wire import compact, compact_many
 NULL = NO_TAGS = b"\0"
 EMPTY = b"\1"
 FIND_COORDINATOR, CREATE_ACLS, CONSUMER_GROUP_HEARTBEAT, SHARE_FETCH, STREAMS_GROUP_HEARTBEAT = 10, 30, 68, 78, 88
+OFFSET_COMMIT, OFFSET_FETCH, INIT_PRODUCER_ID, DESCRIBE_CONFIGS = 8, 9, 22, 32
 
 
 class Request(NamedTuple):
@@ -69,3 +70,21 @@ def create_acl(topic: str, principal: str = "User:reader") -> Request:
     """A CreateAcls that allows a principal to read a topic."""
     creation = b"\2" + compact(topic) + b"\3" + compact(principal) + compact("*") + b"\3\3" + NO_TAGS
     return Request(CREATE_ACLS, 2, compact_many([creation]) + NO_TAGS, error_position=5)
+
+
+def partition_list(topic: str, partitions: range) -> bytes:
+    return wire.many([wire.text(topic) + wire.many([struct.pack(">i", index) for index in partitions])])
+
+
+def offset_commit(group: str, topic: str, partitions: range, metadata: str) -> bytes:
+    """The body of an OffsetCommit of version 5 from outside the group."""
+    offsets = wire.many([struct.pack(">iq", index, 0) + wire.text(metadata) for index in partitions])
+    return wire.text(group) + struct.pack(">i", -1) + wire.text("") + wire.many([wire.text(topic) + offsets])
+
+
+def commit_error(connection: wire.Connection, body: bytes) -> int:
+    """Send an OffsetCommit, and return the error code of its first partition."""
+    response = connection.ask(OFFSET_COMMIT, 5, body)
+    response.take("ii")
+    response.text()
+    return int(response.take("iih")[2])

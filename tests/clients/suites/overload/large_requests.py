@@ -18,6 +18,12 @@ MILLION = 1_000_000
 REQUEST_MIB_MAX = 96
 
 
+def coordinator_of(cluster: Deployment, group: str) -> str:
+    """Wait until a group has a coordinator, and return its address."""
+    cluster.wait(f"{group} has a coordinator", lambda: frames.find_coordinator(cluster.nodes[0].bootstrap, group))
+    return str(frames.find_coordinator(cluster.nodes[0].bootstrap, group))
+
+
 def send_to_coordinator(cluster: Deployment, group: str, request: frames.Request) -> int | None:
     """Return the coordinator's error code, or None if it closed the connection."""
     codes: list[int | None] = []

@@ -6,6 +6,8 @@ import urllib.request
 import wire
 import zstandard
 from checks import equal, true
+from confluent_kafka import Producer
+from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 from operator_tools import CONSOLE, http
 
 from .deployment import BOUNDED, Deployment
@@ -14,7 +16,7 @@ from .large_requests import join_small_streams_group
 from .load import Load
 from .memory import MIB
 from .producers import LARGE_BYTES, SMALL_BYTES
-from .workers import CompactedTable, ConsoleUser, GroupConsumer, ShareGroupConsumer, Transactions
+from .workers import CompactedTable, ConsoleUser, GroupConsumer, ShareGroupConsumer, Transactions, read_to_end
 
 SMALL_MIB = 128
 ZSTD = 4
@@ -80,6 +82,27 @@ def write_packed_topic(cluster: Deployment, partitions: int) -> None:
         connection = wire.Connection(target.address)
         connection.produce(target.topic, target.partition, batch, acks=-1)
         equal(connection.produced()[0], 0, "the error code")
+
+
+def compaction_of_packed_batches(cluster: Deployment) -> None:
+    """A topic with a stored batch that unpacks to 200 MB becomes a compacted topic, in 128 MiB."""
+    cluster.limit_memory(SMALL_MIB)
+    cluster.start()
+    write_packed_topic(cluster, 1)
+    settings = {"cleanup.policy": "compact", "max.compaction.lag.ms": "1", "segment.ms": "1"}
+    entries = [ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET) for key, value in settings.items()]
+    topic = ConfigResource(ResourceType.TOPIC, "packed", incremental_configs=entries)
+    cluster.admin.incremental_alter_configs([topic])[topic].result(30)
+    producer = Producer(cluster.client_config())
+
+    def is_compacted() -> bool:
+        # A write rolls the segment.
+        producer.produce("packed", key="roll", value="")
+        producer.flush(30)
+        return all(cluster.metric(node, "milena_cleanings_total") for node in cluster.nodes)
+    cluster.wait("every node has compacted the topic", is_compacted)
+    kept = [(it.offset(), it.key(), len(it)) for it in read_to_end(cluster, "packed", 1) if it.key() != b"roll"]
+    equal(kept, [(PACKED_RECORDS - 2, b"other", PACKED_VALUE_BYTES), (PACKED_RECORDS - 1, b"needle", PACKED_VALUE_BYTES)], "the records")
 
 
 def export(cluster: Deployment, search: str) -> tuple[int, str | None]:

@@ -53,6 +53,7 @@ fn other(disk: &Arc<dyn Disk>) -> (Arc<LogDir>, ManualJobs) {
             cached_bytes: None,
         },
         open_files: Arc::new(OpenFiles::new(OPEN_FILES_MAX)),
+        producer_memory: Arc::default(),
         lock: Arc::downgrade(&lock),
         metrics: Default::default(),
     };

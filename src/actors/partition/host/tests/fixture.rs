@@ -219,6 +219,7 @@ impl Fixture {
             threads,
             limits: LIMITS,
             open_files: Arc::new(OpenFiles::new(OPEN_FILES_MAX)),
+            producer_memory: Arc::default(),
             lock: Arc::downgrade(&taken.lock),
             metrics: Default::default(),
         };
@@ -292,7 +293,7 @@ impl Fixture {
             ..ConfigTables::default()
         };
         let parts = CleanerParts {
-            batch_bytes_max: usize::MAX,
+            buffer_bytes_max: usize::MAX,
             map_bytes: Default::default(),
             dirs: Arc::clone(&self.dirs),
             clock: self.clock,
@@ -360,6 +361,7 @@ impl Fixture {
             transaction: None,
             acks,
             current_epoch: None,
+            may_add_producer: true,
             deadline: self.clock.now() + timeout,
             slot: slots.pop().unwrap(),
         };

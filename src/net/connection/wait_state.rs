@@ -1,0 +1,65 @@
+//! Determines what a suspended connection waits for, and the memory that it holds meanwhile.
+//!
+//! The result selects the connection's deadlines. Invariant: a client is closed to release memory
+//! only if that memory is held because of the client, not because of the broker.
+
+use super::Connection;
+use super::deadlines::{PROGRESS_BYTES, WaitState};
+use crate::Service;
+use crate::credits::Charge;
+
+impl<S: Service> Connection<S> {
+    /// Reports the memory of unsent responses and of a waiting request. Call it before other
+    /// connections run.
+    pub(super) fn count_waiting_bytes(&mut self) {
+        if self.is_node {
+            return;
+        }
+        let polls = if self.service.is_waiting() {
+            self.requests.release_waiting()
+        } else {
+            0
+        };
+        self.waiting.set(self.writer.memory_bytes(), polls);
+    }
+
+    /// Updates the counts of held memory, and returns the state.
+    pub(super) fn wait_state(&mut self) -> WaitState {
+        self.reader.charge_buffer();
+        self.count_waiting_bytes();
+        let next = self.next.as_ref();
+        let request = next.map(|next| &next.charge).or(self.reader.large());
+        let is_behind_own_requests = next.is_some_and(|next| !self.is_in_turn(&next.frame));
+        let has_room = is_behind_own_requests || request.is_none_or(Charge::has_room);
+        let is_held_back = self.is_held_back
+            || !is_behind_own_requests && next.is_some_and(|next| !self.has_response_room(next));
+        let read_ahead = Some(self.reader.read_ahead()).filter(|charge| charge.bytes() > 0);
+        let paused = request.into_iter().chain(read_ahead);
+        let is_awaited = paused.clone().next().is_some() && self.is_client_awaited(has_room);
+        let paused = paused.filter(|_| is_awaited);
+        // Even a request without any bytes may hold the head of the queue.
+        let paused_bytes: usize = paused.clone().map(|charge| charge.needed().max(1)).sum();
+        let waiting_bytes = self
+            .waiting
+            .reclaimable_bytes(self.limits.pending_write_bytes_max);
+        WaitState {
+            idle: next.is_none() && has_room && self.requests.is_empty() && self.writer.is_empty(),
+            login: self.service.awaits_login(),
+            room: !has_room || is_held_back,
+            held_bytes: waiting_bytes + paused_bytes,
+            is_needed: waiting_bytes > 0 && self.waiting.is_exceeded()
+                || paused.clone().any(Charge::is_needed),
+        }
+    }
+
+    /// Whether progress depends on the client, which must read responses or send the rest of its
+    /// request. A client whose request waits for memory is expected to keep the socket buffer
+    /// filled.
+    fn is_client_awaited(&self, has_room: bool) -> bool {
+        let has_sent = || {
+            let (arrived, size) = self.reader.progress();
+            self.transport.unread_bytes() >= PROGRESS_BYTES.min(size.saturating_sub(arrived))
+        };
+        !self.is_below_write_limit() || self.may_read() && (has_room || !has_sent())
+    }
+}

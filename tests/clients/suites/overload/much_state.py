@@ -1,0 +1,99 @@
+"""Scenarios in which clients create more state than fits in 128 MiB. Existing clients continue, and the broker can restart."""
+import struct
+import time
+
+import wire
+from checks import equal, true
+
+from . import frames
+from .deployment import Deployment
+from .large_requests import coordinator_of, send_to_coordinator
+from .load import Load
+from .small_memory import SMALL_MIB
+from .workers import GroupConsumer, Transactions
+
+NOT_ENOUGH_REPLICAS, POLICY_VIOLATION = 19, 44
+PARTITIONS = 500
+# A record without a key or a value.
+RECORD = b"\x0c\0\0\0\1\1\0"
+
+
+def restart(cluster: Deployment) -> None:
+    """Kill a single broker and start it again."""
+    if len(cluster.nodes) == 1:
+        cluster.controller.kill()
+        cluster.controller.start()
+        cluster.wait_until_synced()
+        cluster.quorum_at_start = cluster.quorum()
+
+
+def long_transactional_ids(cluster: Deployment) -> None:
+    """A client initializes transactional ids of 32,000 bytes until they are refused."""
+    cluster.limit_memory(SMALL_MIB)
+    cluster.start()
+    load = Load(cluster, [], [Transactions(cluster)])
+    connections = [wire.Connection(node.bootstrap) for node in cluster.nodes]
+
+    def initialize(number: int) -> set[int]:
+        body = wire.text(str(number).ljust(32_000)) + struct.pack(">i", 60_000)
+        return {connection.ask(frames.INIT_PRODUCER_ID, 0, body).take("ih")[1] for connection in connections}
+    accepted = next(number for number in range(20_000) if POLICY_VIOLATION in initialize(number))
+    cluster.note(f"{accepted} ids before the first refusal")
+    load.advance()
+    load.finish()
+    restart(cluster)
+    connections = [wire.Connection(node.bootstrap) for node in cluster.nodes]
+    cluster.wait("the first id is initialized again", lambda: 0 in initialize(0))
+
+
+def write_everywhere(connection: wire.Connection, producer_id: int, sequence: int) -> list[int]:
+    """Write one record to every partition, and return the error codes."""
+    batch = wire.batch_of(RECORD, 1, int(time.time() * 1000), producer=(producer_id, 0, sequence))
+    partitions = wire.many([struct.pack(">ii", index, len(batch)) + batch for index in range(PARTITIONS)])
+    response = connection.ask(wire.PRODUCE, 7, struct.pack(">hhi", -1, -1, 30_000) + wire.many([wire.text("wide") + partitions]))
+    response.take("i")
+    response.text()
+    return [response.take("ihqqq")[1] for _ in range(response.take("i"))]
+
+
+def many_producers(cluster: Deployment) -> None:
+    """A thousand idempotent producers write to 500 partitions each. The excess must retry, and the others keep their state."""
+    cluster.limit_memory(SMALL_MIB)
+    cluster.start()
+    cluster.create("wide", PARTITIONS, leader=cluster.controller)
+    load = Load(cluster, [], [Transactions(cluster)])
+    connection = wire.Connection(cluster.controller.bootstrap)
+    codes = [code for producer_id in range(10**6, 10**6 + 1000) for code in write_everywhere(connection, producer_id, 0)]
+    equal(set(codes), {0, NOT_ENOUGH_REPLICAS}, "the error codes")
+    cluster.note(f"{codes.count(0)} first writes were accepted")
+    load.advance()
+    load.finish()
+    restart(cluster)
+    connection = wire.Connection(cluster.controller.bootstrap)
+    cluster.wait("a retry is acknowledged", lambda: not any(write_everywhere(connection, 10**6, 0)))
+    equal(set(write_everywhere(connection, 10**6, 1)), {0}, "the error codes of a known producer")
+    cluster.check_records("wide", codes.count(0) + PARTITIONS)
+
+
+def many_groups(cluster: Deployment) -> None:
+    """A client creates small groups until they are refused. A member can still join an existing group."""
+    cluster.limit_memory(SMALL_MIB)
+    cluster.start("milena.lag.interval.ms=1000")
+    cluster.memory_mib_max = SMALL_MIB // 2
+    cluster.create("input", 50)
+    load = Load(cluster, [], [GroupConsumer(cluster)])
+    coordinator_of(cluster, "0")
+    connections = [wire.Connection(node.bootstrap) for node in cluster.nodes]
+
+    def create(number: int) -> set[int]:
+        commit = frames.offset_commit(str(number), "input", range(50), "")
+        return {frames.commit_error(connection, commit) for connection in connections}
+    cluster.wait("the first group exists", lambda: 0 in create(0))
+    refusals = (number for number in range(1, 100_000) if POLICY_VIOLATION in create(number))
+    accepted = [next(refusals) for _ in range(100)][0]
+    cluster.note(f"{accepted} groups before the first refusal")
+    true(accepted > 500, "few groups were accepted")
+    equal(send_to_coordinator(cluster, "0", frames.consumer_join("0", "input", rack="r" * 20_000)), 0, "the error code of a join")
+    cluster.wait("the lag of the groups is exported", lambda: len(cluster.series(cluster.controller, "kafka_consumergroup_lag")) > 1000)
+    load.advance()
+    load.finish()
