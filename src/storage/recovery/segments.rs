@@ -63,10 +63,8 @@ struct Inspected {
 impl Loader<'_> {
     pub(super) fn load(&mut self, inventory: &Inventory) -> Result<Loaded, StorageError> {
         let mut loaded = Loaded::default();
-        self.context
-            .options
-            .progress
-            .found(self.bytes_to_scan(inventory));
+        let progress = self.context.options.progress;
+        progress.found(self.bytes_to_scan(inventory));
         let mut rest = inventory.iter().peekable();
         while let Some((base_offset, found)) = rest.next() {
             let next = rest.peek().map(|(next, _)| **next);
@@ -245,6 +243,7 @@ impl Loader<'_> {
     ) -> Result<Inspected, StorageError> {
         let log = self.open(base_offset, FileKind::Log)?;
         let config = self.context.config;
+        let progress = self.context.options.progress;
         let existing = ExistingIndexes::read(self.context, base_offset, found)?;
         let mut scan = BatchScan::new(log.clone(), base_offset, found.length);
         let mut first_timestamp = None;
@@ -265,23 +264,15 @@ impl Loader<'_> {
             next_offset = located.header.next_offset();
             indexes.add(&located);
             if located.end() - reported >= PROGRESS_INTERVAL_BYTES {
-                self.context
-                    .options
-                    .progress
-                    .scanned(located.end() - reported);
+                progress.scanned(located.end() - reported);
                 reported = located.end();
             }
-            self.epochs.note_batch(
-                located.header.partition_leader_epoch,
-                located.header.base_offset,
-            );
+            let epoch = located.header.partition_leader_epoch;
+            self.epochs.note_batch(epoch, located.header.base_offset);
         }
         let size = scan.position();
         let torn = scan.torn().cloned();
-        self.context
-            .options
-            .progress
-            .scanned(found.length - reported);
+        progress.scanned(found.length - reported);
         if torn.is_some()
             && let Some(inspected) = self.load_damaged(&log, base_offset, found, next_offset)?
         {
