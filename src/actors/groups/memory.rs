@@ -1,7 +1,7 @@
 //! Limits the memory that all groups of a broker hold (`milena.group.state.bytes.max`).
 //!
 //! A group may grow only while as much memory stays free as it holds, which leaves room for smaller
-//! ones. New groups leave a part of the memory to the existing ones.
+//! ones. The last quarter of the memory is only for existing groups that are small.
 //! State that was loaded from the log, or that grows without a request, is counted but never
 //! refused.
 
@@ -11,8 +11,10 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 /// A group reserves 1/`SLACK_PART` more than it needs, so that a rebalance or a transaction
 /// succeeds when the pool is full.
 const SLACK_PART: usize = 4;
-/// New groups leave 1/`EXISTING_PART` of the pool free.
-const EXISTING_PART: usize = 4;
+/// New and large groups leave 1/`RESERVED_PART` of the pool free.
+const RESERVED_PART: usize = 4;
+/// A group is small up to 1/`SMALL_PART` of the pool.
+const SMALL_PART: usize = 16;
 
 /// The memory of all groups. Clones share it.
 #[derive(Debug, Clone)]
@@ -54,10 +56,13 @@ impl Reservation {
     pub(super) fn try_cover(&mut self, bytes: usize) -> bool {
         let others = self.pool.held() - self.bytes;
         let max = self.pool.max;
-        let is_new = self.bytes == 0;
-        let fits = bytes <= self.bytes
-            || others + 2 * with_slack(bytes) <= max
-                && (!is_new || others <= max - max / EXISTING_PART);
+        let may_use_reserve = self.bytes > 0 && bytes <= max / SMALL_PART;
+        let limit = if may_use_reserve {
+            max
+        } else {
+            max - max / RESERVED_PART
+        };
+        let fits = bytes <= self.bytes || others + 2 * with_slack(bytes) <= limit;
         if fits && bytes > self.bytes {
             self.resize(with_slack(bytes));
         }
@@ -97,9 +102,9 @@ mod tests {
         let pool = GroupMemory::new(10_000);
         let mut large: Vec<Reservation> = (0..9).map(|_| pool.reservation()).collect();
         large.retain_mut(|group| group.try_cover(1600));
-        assert_eq!((large.len(), pool.held()), (4, 8000));
-        large.pop();
-        assert!(pool.reservation().try_cover(1200));
+        assert_eq!((large.len(), pool.held()), (2, 4000));
+        assert!(!large[0].try_cover(2300));
+        assert!(pool.reservation().try_cover(400));
         let mut loaded = pool.reservation();
         loaded.settle(4000);
         assert!(loaded.try_cover(4900) && !loaded.try_cover(5100));
@@ -113,7 +118,7 @@ mod tests {
         let pool = GroupMemory::new(10_000);
         let mut groups: Vec<Reservation> = (0..200).map(|_| pool.reservation()).collect();
         groups.retain_mut(|group| group.try_cover(80));
-        assert_eq!(groups.len(), 76);
-        assert!(groups[0].try_cover(900));
+        assert_eq!(groups.len(), 74);
+        assert!(groups[0].try_cover(600));
     }
 }

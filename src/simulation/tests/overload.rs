@@ -264,7 +264,7 @@ fn large_groups_cannot_use_up_the_memory_of_all_groups() {
     Simulation::run(1, async |simulation| {
         let config = ServerConfig::of(&[
             ("listeners", "PLAINTEXT://broker-1:9092"),
-            ("milena.group.state.bytes.max", "500000"),
+            ("milena.group.state.bytes.max", "666000"),
             ("offsets.topic.num.partitions", "1"),
         ]);
         let mut node = simulation.node("broker-1");
