@@ -2,7 +2,7 @@
 //!
 //! A tiny request can return all offsets, members or producers. Its memory is unknown until the
 //! response exists, so the dispatcher lets only a few requests of each type run. Invariant: a
-//! request that waits for its turn has not been decoded.
+//! request that waits for its turn holds only its frame.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

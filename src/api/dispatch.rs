@@ -129,7 +129,8 @@ impl Dispatcher {
         self.current().throttle.is_throttled(|| clock.now())
     }
 
-    /// Whether a request waits regardless of the memory for it. A Fetch can do without.
+    /// Whether a request waits even if the memory for waiting requests is full. A Fetch responds
+    /// immediately instead.
     fn must_wait(&self, frame: &[u8]) -> bool {
         let waits = matches!(
             key_of(frame),

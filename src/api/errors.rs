@@ -342,7 +342,7 @@ pub fn write_code(error: &WriteError) -> ErrorCode {
         WriteError::Refused(refusal) => append_refusal_code(*refusal),
         WriteError::Log(error) => append_code(error),
         WriteError::NotInTransaction(error) => transaction_code(*error),
-        // All clients retry this code, and know that nothing was written.
+        // A retriable code that tells the client that nothing was written.
         WriteError::ProducerStateFull => ErrorCode::NotEnoughReplicas,
         WriteError::Ended(outcome) => write_outcome_code(*outcome),
     }

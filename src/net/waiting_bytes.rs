@@ -1,7 +1,7 @@
 //! Tracks the memory that all connections hold in unread responses and pending long polls.
 //!
 //! The request memory budget does not cover it: a small request can have a large response, and a
-//! request that waits releases its charge. Requests that can do without waiting use at most half
+//! request that waits releases its charge. Requests whose wait is optional use at most half
 //! of the limit. While the total is above the limit, the connections that hold much of it are
 //! closed unless they make progress. When responses or long polls take twice the limit, requests
 //! that could add to them wait.
@@ -66,7 +66,7 @@ impl WaitingBytes {
         self.response_bytes() > self.max
     }
 
-    /// Whether a request of `bytes` that can do without waiting may wait.
+    /// Whether a request of `bytes` whose wait is optional may wait.
     pub fn allows_waiting(&self, bytes: usize) -> bool {
         bytes <= FREE_BYTES || self.poll_bytes().saturating_add(bytes) <= self.max / 2
     }

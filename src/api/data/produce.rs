@@ -106,7 +106,7 @@ pub(crate) fn handle(
 /// Whether the batches of a request may add producers to their partitions.
 ///
 /// A partition accepts any sequence from an unknown producer, so a batch must not overtake a
-/// refused one. The answer therefore stays `false` for the rest of a connection.
+/// refused one. The result therefore stays `false` for the rest of a connection.
 fn may_add_producers(gateway: &Gateway, context: &RequestContext) -> bool {
     let has_seen_full = &context.connection.has_seen_producers_full;
     has_seen_full.set(has_seen_full.get() || gateway.data.producers.is_full());
@@ -118,7 +118,7 @@ fn may_add_producers(gateway: &Gateway, context: &RequestContext) -> bool {
 fn after_refused_producer(gateway: &Gateway, context: &RequestContext, reply: Reply) -> Reply {
     match reply {
         Reply::Respond(response) if !gateway.data.producers.is_full() => {
-            let reason = "there is memory for its producer again, and it must reconnect to retry";
+            let reason = "its write was rejected while milena.producer.state.bytes.max was reached; it can reconnect and retry now";
             Reply::RespondAndClose(response, reason.to_owned())
         }
         reply => {

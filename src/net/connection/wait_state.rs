@@ -1,7 +1,7 @@
 //! Determines what a suspended connection waits for, and the memory that it holds meanwhile.
 //!
-//! The result selects the connection's deadlines. Invariant: a client is closed to release memory
-//! only if that memory is held because of the client, not because of the broker.
+//! The result selects the connection's deadlines. The memory for which a connection can be closed
+//! is that of unread responses, of a large waiting request, and of a request that has stalled.
 
 use super::Connection;
 use super::deadlines::{PROGRESS_BYTES, WaitState};

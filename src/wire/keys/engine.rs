@@ -43,7 +43,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates(MILENA_SPECIFIC),
     long("milena.decompressed.bytes.max", "268435456")
         .at_least(1_048_576)
-        .doc("The maximum decompressed size of a produced batch, in bytes; larger batches are rejected. Decompression is streamed, so this limits CPU time rather than memory. In a compacted topic, a batch is also limited to an eighth of `milena.memory.bytes`.")
+        .doc("The maximum decompressed size of a produced batch, in bytes; larger batches are rejected. Decompression is streamed, so this limits CPU time rather than memory.")
         .deviates(MILENA_SPECIFIC),
     int("milena.frame.stall.ms", "30000")
         .at_least(1)
@@ -79,7 +79,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates(MILENA_SPECIFIC),
     long("milena.producer.state.bytes.max", "2147483648")
         .at_least(1)
-        .doc("The memory for the state of idempotent and transactional producers, in bytes. Each producer takes 200 bytes in every replica that it has written to. Above three quarters of the limit, producers that have been idle for 5 to 10 minutes expire early. At the limit, a producer's first write to a partition fails with the retriable NOT_ENOUGH_REPLICAS. The default is lower if `milena.memory.bytes` is small.")
+        .doc("The memory for the state of idempotent and transactional producers, in bytes. Each producer takes 200 bytes in every replica that it has written to. Above three quarters of the limit, producers that have been idle for at least 5 minutes expire early. At the limit, a producer's first write to a partition fails with the retriable NOT_ENOUGH_REPLICAS. The default is lower if `milena.memory.bytes` is small.")
         .deviates(MILENA_SPECIFIC),
     int("milena.transactional.ids.max", "1000000")
         .at_least(1)
