@@ -4,13 +4,14 @@ import time
 
 import wire
 from checks import equal, true
+from confluent_kafka import KafkaError, Producer
 
 from . import frames
 from .deployment import Deployment
 from .large_requests import coordinator_of, send_to_coordinator
 from .load import Load
 from .small_memory import SMALL_MIB
-from .workers import GroupConsumer, Transactions
+from .workers import GroupConsumer, Transactions, read_to_end
 
 NOT_ENOUGH_REPLICAS, POLICY_VIOLATION = 19, 44
 PARTITIONS = 500
@@ -73,6 +74,29 @@ def many_producers(cluster: Deployment) -> None:
     cluster.wait("a retry is acknowledged", lambda: not any(write_everywhere(connection, 10**6, 0)))
     equal(set(write_everywhere(connection, 10**6, 1)), {0}, "the error codes of a known producer")
     cluster.check_records("wide", codes.count(0) + PARTITIONS)
+    check_refused_producer_resumes(cluster)
+
+
+def check_refused_producer_resumes(cluster: Deployment) -> None:
+    """A real producer retries while producer state is full, and its records are stored once and in order when there is room."""
+    leader = cluster.controller
+    cluster.create("late", 1, leader=leader)
+    producer = Producer(cluster.client_config({"enable.idempotence": True, "batch.num.messages": 10, "linger.ms": 0}))
+    errors: list[KafkaError | None] = []
+
+    def refusals() -> float:
+        producer.poll(0)
+        series = cluster.series(leader, "milena_request_errors_total")
+        return sum(count for labels, count in series.items() if "NotEnoughReplicas" in labels)
+    before = refusals()
+    for number in range(200):
+        producer.produce("late", str(number), on_delivery=lambda error, _: errors.append(error))
+    cluster.wait("the producer has been refused", lambda: refusals() > before + 2)
+    equal(errors, [], "the deliveries while producer state is full")
+    cluster.admin.delete_topics(["wide"])["wide"].result(30)
+    equal(producer.flush(60), 0, "the number of undelivered records")
+    equal(errors, [None] * 200, "the errors of the deliveries")
+    equal([int(message.value()) for message in read_to_end(cluster, "late", 1)], list(range(200)), "the stored records")
 
 
 def many_groups(cluster: Deployment) -> None:
