@@ -85,8 +85,8 @@ fn drop_aborts_without_marker(
     let Some(last) = range.segments.last_mut().filter(|last| last.has_aborted) else {
         return Ok(());
     };
-    let written = write_aborted(context, last, end, &[])?;
-    range.rewritten.push(written);
+    write_aborted(context, last, end, &[])?;
+    range.rewritten.push(index_name(last));
     Ok(())
 }
 
@@ -107,20 +107,38 @@ fn replay(
         if segment.size == 0 {
             continue;
         }
-        let (batches, written) = replay_segment(context, segment, from, states, after_batch)?;
-        replayed += batches;
-        range.rewritten.extend(written);
+        let found = replay_segment(context, segment, from, states, after_batch)?;
+        replayed += found.batches;
+        let has_index = segment.has_aborted || !found.aborted.is_empty();
+        let Some(begins) = found.begins.filter(|_| has_index) else {
+            continue;
+        };
+        if begins < range.snapshot_max {
+            rewrite_flushed(context, segment, begins, &found.aborted)?;
+        } else {
+            write_aborted(context, segment, begins, &found.aborted)?;
+            range.rewritten.push(index_name(segment));
+        }
     }
     Ok(replayed)
 }
 
+/// The result of replaying one segment.
+#[derive(Default)]
+struct Replayed {
+    batches: u64,
+    /// The base offset of the first replayed batch.
+    begins: Option<Offset>,
+    aborted: Vec<AbortedTransaction>,
+}
+
 fn replay_segment(
     context: &RecoveryContext<'_>,
-    segment: &mut SegmentInfo,
+    segment: &SegmentInfo,
     from: Offset,
     states: &mut ProducerStates,
     after_batch: &mut dyn FnMut(&mut ProducerStates),
-) -> Result<(u64, Option<Box<str>>), StorageError> {
+) -> Result<Replayed, StorageError> {
     let open = |kind| {
         let path = context.path(segment.base_offset, kind);
         context.disk.open(&path, OpenMode::Read)
@@ -138,46 +156,60 @@ fn replay_segment(
         Err(StorageError::Corrupt { .. }) => None,
         first => match first? {
             Some(first) => Some(first),
-            None => return Ok((0, None)),
+            None => return Ok(Replayed::default()),
         },
     };
     let mut headers = Headers::new(
         search.scan(first.map_or(0, |first| first.position)),
         &search,
     );
-    let mut replayed = 0;
-    let mut begins = None;
-    let mut aborted = Vec::new();
+    let mut found = Replayed::default();
     while let Some(located) = headers.next()? {
         if located.header.last_offset() < from {
             continue;
         }
-        begins.get_or_insert(located.header.base_offset);
-        replayed += 1;
+        found.begins.get_or_insert(located.header.base_offset);
+        found.batches += 1;
         if let Some(completed) = note_batch(states, &located, &*search.log)?
             && completed.aborted
         {
             let stable = states.last_stable_offset(&completed);
-            aborted.push(AbortedTransaction::new(&completed, stable));
+            found
+                .aborted
+                .push(AbortedTransaction::new(&completed, stable));
         }
         after_batch(states);
     }
-    if let Some(begins) = begins
-        && (segment.has_aborted || !aborted.is_empty())
-    {
-        let written = write_aborted(context, segment, begins, &aborted)?;
-        return Ok((replayed, Some(written)));
-    }
-    Ok((replayed, None))
+    Ok(found)
 }
 
-/// Replaces the transaction index entries from offset `from` on. Returns the file name to flush.
+/// Like [`write_aborted`], for entries that were already flushed.
+///
+/// A later recovery trusts the entries below its snapshot. So no snapshot may appear above `from`
+/// while they can be torn: neither a deleted one that a power loss restores, nor a new one.
+fn rewrite_flushed(
+    context: &RecoveryContext<'_>,
+    segment: &mut SegmentInfo,
+    from: Offset,
+    aborted: &[AbortedTransaction],
+) -> Result<(), StorageError> {
+    context.disk.sync_dir(context.directory)?;
+    let creates_file = !segment.has_aborted;
+    let index = write_aborted(context, segment, from, aborted)?;
+    index.file().map_or(Ok(()), |file| file.sync_data())?;
+    if creates_file {
+        context.disk.sync_dir(context.directory)?;
+    }
+    Ok(())
+}
+
+/// Replaces the transaction index entries from offset `from` on, without a flush.
 fn write_aborted(
     context: &RecoveryContext<'_>,
     segment: &mut SegmentInfo,
     from: Offset,
     aborted: &[AbortedTransaction],
-) -> Result<Box<str>, StorageError> {
+) -> Result<TransactionIndex, StorageError> {
     let disk = &**context.disk;
     let path = context.path(segment.base_offset, FileKind::TransactionIndex);
     // Entries from `from` on may be torn. Earlier ones were flushed and are kept.
@@ -186,6 +218,10 @@ fn write_aborted(
         index.append(disk, *entry)?;
     }
     segment.has_aborted = !index.entries().is_empty();
+    Ok(index)
+}
+
+fn index_name(segment: &SegmentInfo) -> Box<str> {
     let name = FileName::live(segment.base_offset, FileKind::TransactionIndex);
-    Ok(name.to_string().into())
+    name.to_string().into()
 }

@@ -234,3 +234,10 @@ fn largest_timestamp_of_a_segment_survives_recovery() {
         assert_eq!(run(&script(seed), InjectedBug::Nothing), Ok(()), "{seed}");
     }
 }
+
+/// In this seed, a recovery rewrites flushed entries of a transaction index, and a power loss then
+/// restores a deleted snapshot above them.
+#[test]
+fn aborted_transaction_survives_a_power_loss_after_a_recovery() {
+    assert_eq!(run(&script(452_793_752), InjectedBug::Nothing), Ok(()));
+}
