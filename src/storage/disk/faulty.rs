@@ -35,6 +35,8 @@ struct Faults {
     /// The kind of call to fail, and how many such calls succeed first.
     failing: Option<(Call, u64)>,
     broken: bool,
+    /// Whether each file vanishes just before its removal.
+    loses_removals: bool,
 }
 
 /// A wrapper around another disk that fails calls on demand.
@@ -115,6 +117,12 @@ impl FaultyDisk {
         faults.broken = false;
     }
 
+    /// Lets each removal find that another thread has just removed the file.
+    #[cfg(test)]
+    pub(crate) fn lose_removals(&self) {
+        lock(&self.faults).loses_removals = true;
+    }
+
     /// Clears all faults, including the space limit.
     pub fn repair(&self) {
         *lock(&self.faults) = Faults::default();
@@ -160,6 +168,9 @@ impl Disk for FaultyDisk {
     }
 
     fn remove_file(&self, path: &Path) -> Result<(), StorageError> {
+        if lock(&self.faults).loses_removals {
+            self.inner.remove_file(path)?;
+        }
         self.named(path, |disk| disk.remove_file(path))
     }
 

@@ -108,6 +108,14 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Removes a file.
     fn remove_file(&self, path: &Path) -> Result<(), StorageError>;
 
+    /// Removes a file, unless it is already gone.
+    fn remove_file_if_present(&self, path: &Path) -> Result<(), StorageError> {
+        match self.remove_file(path) {
+            Err(error) if error.is_not_found() => Ok(()),
+            removed => removed,
+        }
+    }
+
     /// Removes a directory recursively.
     fn remove_dir_all(&self, path: &Path) -> Result<(), StorageError>;
 

@@ -74,10 +74,7 @@ impl DeletedFiles {
     /// Fails if a file cannot be unlinked. The next startup tries again.
     pub fn unlink(&self, disk: &dyn Disk) -> Result<(), StorageError> {
         for path in &self.paths {
-            match disk.remove_file(path) {
-                Err(error) if !error.is_not_found() => return Err(error),
-                _ => {}
-            }
+            disk.remove_file_if_present(path)?;
         }
         Ok(())
     }

@@ -140,10 +140,7 @@ pub fn delete_snapshots(
 ) -> Result<(), StorageError> {
     for offset in list_snapshots(disk, directory)? {
         if is_unused(offset) {
-            match disk.remove_file(&snapshot_path(directory, offset)) {
-                Err(error) if !error.is_not_found() => return Err(error),
-                Ok(()) | Err(_) => (),
-            }
+            disk.remove_file_if_present(&snapshot_path(directory, offset))?;
         }
     }
     Ok(())

@@ -338,10 +338,8 @@ impl QuorumLog {
         if is_catching_up {
             return self.with_reserve(|log| log.disk.write_file_atomically(&path, &[]));
         }
-        match self.disk.remove_file(&path) {
-            Err(error) if !error.is_not_found() => Err(error),
-            _ => self.disk.sync_dir(&self.directory),
-        }
+        self.disk.remove_file_if_present(&path)?;
+        self.disk.sync_dir(&self.directory)
     }
 
     /// Saves the id of a committed entry.

@@ -163,10 +163,11 @@ fn is_small_file(name: &str) -> bool {
         || name.ends_with(SET_ASIDE_SUFFIX)
 }
 
+/// A truncation recovers a running log, whose deleted files another thread may be unlinking.
 fn remove(context: &RecoveryContext<'_>, name: &FileName) -> Result<(), StorageError> {
     context
         .disk
-        .remove_file(&context.directory.join(name.to_string()))
+        .remove_file_if_present(&context.directory.join(name.to_string()))
 }
 
 /// Completes or rolls back interrupted deletions and swaps, and returns whether anything changed.
@@ -358,13 +359,7 @@ pub(super) fn set_aside(
         FileKind::TimeIndex,
         FileKind::TransactionIndex,
     ] {
-        let path = context
-            .directory
-            .join(FileName::live(base_offset, kind).to_string());
-        match context.disk.remove_file(&path) {
-            Err(error) if !error.is_not_found() => return Err(error),
-            _ => {}
-        }
+        remove(context, &FileName::live(base_offset, kind))?;
     }
     Ok(())
 }

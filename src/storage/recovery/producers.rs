@@ -52,11 +52,7 @@ pub(super) fn load_producers(
     };
     let (kept, unused): (Vec<_>, Vec<_>) = range.snapshots.iter().copied().partition(is_kept);
     for unused in unused {
-        let removed = disk.remove_file(&snapshot_path(context.directory, unused));
-        match removed {
-            Err(error) if !error.is_not_found() => return Err(error),
-            _ => {}
-        }
+        disk.remove_file_if_present(&snapshot_path(context.directory, unused))?;
     }
     let expiration_ms = context.config.producer_id_expiration_ms;
     let trusted = start..=end.min(range.snapshot_max);

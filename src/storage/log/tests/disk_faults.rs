@@ -185,3 +185,16 @@ proptest! {
         prop_assert!(found.len() <= acknowledged.len() + 1);
     }
 }
+
+#[test]
+fn truncation_succeeds_while_the_files_of_deleted_segments_are_being_unlinked() {
+    let (disk, mut log) = failing(small());
+    for value in ["a", "b", "c"] {
+        append(&mut log, value).unwrap();
+        log.roll(NOW).unwrap();
+    }
+    disk.lose_removals();
+    log.truncate_to(Offset(1), NOW).unwrap();
+    append(&mut log, "d").unwrap();
+    assert_eq!(values(&log), ["a", "d"]);
+}
