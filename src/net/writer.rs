@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Buf;
 
 use super::transport::Transport;
 use super::turn::Turn;
@@ -15,7 +15,7 @@ const SLICES_MAX: usize = 32;
 /// The maximum length of one sendfile(2).
 const SEND_FILE_BYTES: usize = 1024 * 1024;
 /// The size of one file read where sendfile(2) is unavailable.
-const READ_BYTES: usize = 256 * 1024;
+const READ_BYTES: usize = 128 * 1024;
 
 /// The writing half of a connection.
 #[derive(Debug, Default)]
@@ -81,10 +81,18 @@ impl Writer {
                     Some(_) if transport.sends_files() => {
                         ready!(self.poll_write_file(cx, transport))?;
                     }
-                    _ => self.read_front()?,
+                    _ => ready!(self.poll_copy_file(cx, transport))?,
                 },
             }
         }
+        self.poll_flush_kept(cx, transport)
+    }
+
+    fn poll_flush_kept(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut Transport,
+    ) -> Poll<io::Result<()>> {
         if self.is_kept {
             ready!(transport.poll_flush(cx))?;
             self.is_kept = false;
@@ -157,34 +165,45 @@ impl Writer {
             Ok(0) => return Poll::Ready(Err(cut_short(range))),
             Ok(sent) => sent,
             // Some file systems do not support sendfile(2), so fall back to reading.
-            Err(error) if is_unsupported(&error) => return Poll::Ready(self.read_front()),
+            Err(error) if is_unsupported(&error) => return self.poll_copy_file(cx, transport),
             Err(error) => return Poll::Ready(Err(error)),
         };
-        self.written += sent as u64;
-        range.position += sent as u64;
-        range.length -= sent;
-        if range.length == 0 {
-            self.queue.pop_front();
-        }
+        self.advance_file(sent);
         Poll::Ready(Ok(()))
     }
 
-    /// Replaces the start of the leading file range with its bytes.
-    fn read_front(&mut self) -> io::Result<()> {
-        let Some(Segment::File(range)) = self.queue.front_mut() else {
-            return Ok(());
+    /// Reads and writes part of the leading file range. What the transport does not take is read
+    /// again later, so that a blocked connection holds no buffer.
+    fn poll_copy_file(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut Transport,
+    ) -> Poll<io::Result<()>> {
+        ready!(self.poll_flush_kept(cx, transport))?;
+        let Some(Segment::File(range)) = self.queue.front() else {
+            return Poll::Ready(Ok(()));
         };
-        let length = range.length.min(READ_BYTES);
-        let mut buffer = BytesMut::zeroed(length);
+        let mut buffer = vec![0; range.length.min(READ_BYTES)];
         range.file.read_exact_at(&mut buffer, range.position)?;
-        range.position += length as u64;
-        range.length -= length;
-        if range.length == 0 {
-            self.queue.pop_front();
+        let written = ready!(transport.poll_write(cx, &[IoSlice::new(&buffer)], false))?;
+        if written == 0 {
+            return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
         }
-        self.memory_bytes += length;
-        self.queue.push_front(Segment::Bytes(Bytes::from(buffer)));
-        Ok(())
+        self.is_kept = transport.keeps_bytes();
+        self.advance_file(written);
+        Poll::Ready(Ok(()))
+    }
+
+    /// Removes `sent` bytes from the leading file range.
+    fn advance_file(&mut self, sent: usize) {
+        self.written += sent as u64;
+        if let Some(Segment::File(range)) = self.queue.front_mut() {
+            range.position += sent as u64;
+            range.length -= sent;
+            if range.length == 0 {
+                self.queue.pop_front();
+            }
+        }
     }
 }
 
