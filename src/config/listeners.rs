@@ -305,6 +305,14 @@ fn controller_names(
     Ok(names)
 }
 
+/// Whether a listener uses TLS. Invalid listeners are ignored here, and reported by [`listeners`].
+pub(super) fn has_tls_listener(values: &StaticValues) -> bool {
+    let binds = named_addresses(values, "listeners").unwrap_or_default();
+    binds
+        .iter()
+        .any(|(name, _)| protocol(values, name, false).is_ok_and(SecurityProtocol::is_tls))
+}
+
 /// Returns a listener's security protocol. As in Kafka, an unmapped controller listener is
 /// PLAINTEXT if the map is not set.
 pub(super) fn protocol(

@@ -7,6 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::error::ConfigError;
+use super::listeners::has_tls_listener;
 use super::values::{Place, StaticValues};
 use milena_api::dispatch::ELEMENT_BYTES;
 use milena_platform::memory::{self, MemoryLimit};
@@ -32,12 +33,16 @@ const SHARES: &[(&str, u64)] = &[
     ("transaction.state.log.load.buffer.size", 128),
     ("share.coordinator.load.buffer.size", 128),
     ("max.connections", 4 * 8192),
+    ("milena.broker.partitions.max", 4 * 8192),
+    ("milena.settings.bytes.max", 16),
     ("milena.transactional.ids.max", 16 * 512),
     ("milena.metrics.client.series.max", 64 * 512),
     ("milena.metrics.partitions.max", 16 * 4096),
     ("remote.log.manager.copier.thread.pool.size", 8 * 24 * MIB),
     ("remote.log.reader.threads", 8 * 8 * MIB),
 ];
+/// A busy TLS connection holds buffers of about this many plaintext connections.
+const TLS_WEIGHT: u64 = 8;
 const UNFLUSHED: &str = "milena.unflushed.bytes.max";
 const RECORD: &str = "max.decompressed.message.bytes";
 
@@ -49,7 +54,8 @@ pub(crate) struct MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// The budget if the system's limit is unknown. It lowers no default.
+    /// The budget if the system's limit is unknown. It lowers no default, except that of TLS
+    /// connections.
     pub(super) const UNKNOWN: MemoryBudget = MemoryBudget {
         bytes: 16 << 30,
         source: "assumed, because the system's limit is unknown",
@@ -101,6 +107,7 @@ impl MemoryBudget {
             "socket.request.max.bytes" => {
                 share.max(values.number::<u64>("message.max.bytes")? + MIB)
             }
+            "max.connections" if has_tls_listener(values) => share / TLS_WEIGHT,
             // No record is larger than its batch.
             RECORD if share >= values.number("milena.decompressed.bytes.max")? => u64::MAX,
             _ => share,
@@ -174,6 +181,8 @@ mod tests {
             transaction.state.log.load.buffer.size=1048576
             share.coordinator.load.buffer.size=1048576
             max.connections=4096
+            milena.broker.partitions.max=4096
+            milena.settings.bytes.max=8388608
             milena.transactional.ids.max=16384
             milena.metrics.client.series.max=4096
             milena.metrics.partitions.max=2048
@@ -185,6 +194,19 @@ mod tests {
             ("fetch.max.bytes", "99999999"),
             ("log.dirs", "/a,/b"),
         ]));
+    }
+
+    #[test]
+    fn a_tls_listener_lowers_the_number_of_connections() {
+        let lowered = lowered(&[
+            (KEY, "134217728"),
+            (
+                "listeners",
+                "PLAINTEXT://127.0.0.1:9092,SSL://127.0.0.1:9094",
+            ),
+            ("ssl.keystore.location", "/broker.pem"),
+        ]);
+        assert!(lowered.contains("max.connections=512\n"), "{lowered}");
     }
 
     #[test]

@@ -109,6 +109,7 @@ impl Planner<'_, '_> {
                 resource.name
             )));
         }
+        self.require_room_for_values(resource, &after)?;
         Ok(after)
     }
 

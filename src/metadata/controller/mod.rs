@@ -9,6 +9,7 @@
 //! leadership resets it to `committed`.
 
 mod brokers;
+mod capacity;
 mod colliding_names;
 mod configs;
 mod directories;
@@ -47,6 +48,7 @@ pub use security::ACLS_PER_REQUEST_MAX;
 pub use sessions::{HeartbeatOutcome, Sessions};
 pub use unclean_elections::UncleanElection;
 
+use capacity::Usage;
 use colliding_names::CollidingNames;
 use operations::OperationsState;
 
@@ -89,6 +91,8 @@ pub struct Controller {
     stale: bool,
     /// An index of the topic names in `planned` that can collide.
     names: CollidingNames,
+    /// What `planned` uses of the limits on metadata.
+    usage: Usage,
     operations: OperationsState,
 }
 
@@ -110,6 +114,7 @@ impl Controller {
             uncommitted: 0,
             stale: false,
             names: CollidingNames::default(),
+            usage: Usage::default(),
             operations: OperationsState::default(),
         }
     }
@@ -181,6 +186,7 @@ impl Controller {
         if self.stale {
             self.planned = self.committed.clone();
             self.names = CollidingNames::of(&self.planned);
+            self.usage = Usage::of(&self.planned);
             self.stale = false;
         }
     }
@@ -320,10 +326,9 @@ impl Planner<'_, '_> {
 
     /// Adds a record to the plan and applies it to the planned image.
     fn write(&mut self, record: MetadataRecord) {
-        self.controller
-            .names
-            .note(&self.controller.planned, &record);
-        self.controller.planned.replay(&record);
+        let controller = &mut *self.controller;
+        controller.names.note(&controller.planned, &record);
+        controller.usage.replay(&mut controller.planned, &record);
         self.records.push(record);
     }
 }

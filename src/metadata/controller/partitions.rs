@@ -80,6 +80,7 @@ impl Planner<'_, '_> {
                 self.place(added, factor)?
             }
         };
+        self.require_room_for_partitions(&placed)?;
         Ok((topic.id, present, placed))
     }
 

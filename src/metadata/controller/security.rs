@@ -36,12 +36,18 @@ impl Planner<'_, '_> {
         self.image().security != SecurityImage::default()
     }
 
+    fn write_if_room(&mut self, record: MetadataRecord) -> Result<(), Refusal> {
+        self.require_room_for(std::slice::from_ref(&record))?;
+        self.write(record);
+        Ok(())
+    }
+
     /// Creates ACLs. Creating an existing ACL succeeds without a record.
     pub(super) fn create_acls(&mut self, acls: Vec<Acl>) -> Vec<Result<(), Refusal>> {
         let mut create = |acl| {
             self.require_security_records()?;
             if !self.image().security.acls.contains(&acl) {
-                self.write(MetadataRecord::Acl { acl });
+                self.write_if_room(MetadataRecord::Acl { acl })?;
             }
             Ok(())
         };
@@ -110,8 +116,7 @@ impl Planner<'_, '_> {
                     ));
                 }
             };
-            self.write(record);
-            Ok(())
+            self.write_if_room(record)
         };
         changes.into_iter().map(&mut alter).collect()
     }
@@ -124,13 +129,19 @@ impl Planner<'_, '_> {
     ) -> Vec<Result<(), Refusal>> {
         let mut alter = |change: QuotaChange| {
             self.require_security_records()?;
-            for (key, value) in change.values.into_iter().filter(|_| !validate_only) {
-                let values = self.image().security.quotas.get(&change.entity);
-                let known = values.and_then(|values| values.get(&key)).copied();
-                if known != value {
-                    let entity = change.entity.clone();
-                    self.write(MetadataRecord::ClientQuota { entity, key, value });
-                }
+            let known = self.image().security.quotas.get(&change.entity);
+            let changed = change
+                .values
+                .into_iter()
+                .filter(|(key, value)| known.and_then(|values| values.get(key)).copied() != *value);
+            let records = changed.map(|(key, value)| {
+                let entity = change.entity.clone();
+                MetadataRecord::ClientQuota { entity, key, value }
+            });
+            let records: Vec<_> = records.collect();
+            self.require_room_for(&records)?;
+            if !validate_only {
+                records.into_iter().for_each(|record| self.write(record));
             }
             Ok(())
         };
@@ -146,8 +157,7 @@ impl Planner<'_, '_> {
         if renews && !self.image().security.tokens.contains_key(&token.id) {
             return Err(Refusal::DelegationTokenNotFound);
         }
-        self.write(MetadataRecord::DelegationToken { token });
-        Ok(())
+        self.write_if_room(MetadataRecord::DelegationToken { token })
     }
 
     /// Removes tokens, ignoring ids that do not exist.

@@ -2,6 +2,7 @@
 //! broker.
 
 mod brokers_tests;
+mod capacity_tests;
 mod configs_tests;
 mod directories_tests;
 mod elections_tests;
@@ -52,7 +53,9 @@ impl Cluster {
             bytes[..8].copy_from_slice(&counter.wrapping_mul(0x9e37_79b9).to_le_bytes());
             bytes
         };
-        self.controller.handle(request, &mut random)
+        let plan = self.controller.handle(request, &mut random);
+        assert_eq!(self.controller.usage, Usage::of(self.controller.planned()));
+        plan
     }
 
     pub(super) fn commit(&mut self, records: &[MetadataRecord]) {

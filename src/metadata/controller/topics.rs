@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use super::PARTITIONS_PER_REQUEST_MAX;
 use super::Planner;
+use super::capacity::topic_resource;
 use super::partitions::{Replicas, too_many_partitions};
 use super::requests::{CreatedTopic, CreatedTopicConfig, DeletedTopic, NewTopic, TopicRef};
 use crate::config_check::{check_amount, check_topic};
 use crate::image::ConfigValues;
-use crate::records::{ConfigResource, MetadataRecord, ResourceKind};
+use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
 use milena_wire::model::{BrokerId, InvalidTopicName, Uuid, validate_topic_name};
 
@@ -54,6 +55,7 @@ impl Planner<'_, '_> {
         self.validate_name(&topic.name)?;
         let values = self.validate_configs(&topic)?;
         let placed = self.place_topic(&topic)?;
+        self.require_room_for_topic(&topic.name, &values, &placed)?;
         let created = CreatedTopic {
             id: Uuid::from_random((self.random)()),
             partitions: i32::try_from(placed.len()).unwrap_or(i32::MAX),
@@ -76,10 +78,7 @@ impl Planner<'_, '_> {
         });
         for (key, value) in values {
             self.write(MetadataRecord::Config {
-                resource: ConfigResource {
-                    kind: ResourceKind::Topic,
-                    name: name.clone(),
-                },
+                resource: topic_resource(&name),
                 key,
                 value: Some(value),
             });

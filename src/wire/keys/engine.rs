@@ -81,6 +81,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(1)
         .doc("The memory for the state of idempotent and transactional producers, in bytes. Each producer takes 200 bytes in every replica that it has written to. Above three quarters of the limit, producers that have been idle for at least 5 minutes expire early. At the limit, a producer's first write to a partition fails with the retriable NOT_ENOUGH_REPLICAS. The default is lower if `milena.memory.bytes` is small.")
         .deviates(MILENA_SPECIFIC),
+    int("milena.broker.partitions.max", "500000")
+        .at_least(1)
+        .doc("The maximum number of partition replicas on one broker. The controller refuses topics and partitions beyond its own value with POLICY_VIOLATION; reassignments and the internal topics are exempt. The default is lower if `milena.memory.bytes` is small.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.settings.bytes.max", "1073741824")
+        .at_least(1)
+        .doc("The memory for the cluster's dynamic configuration, ACLs, SCRAM credentials, quotas and delegation tokens, in bytes. The controller refuses additions beyond its own value with POLICY_VIOLATION. The default is lower if `milena.memory.bytes` is small.")
+        .deviates(MILENA_SPECIFIC),
     int("milena.transactional.ids.max", "1000000")
         .at_least(1)
         .doc("The maximum number of transactional ids that this broker coordinates; further ids are rejected. An id counts once more for every 512 bytes of its name and its open transaction. Unused ids expire after `transactional.id.expiration.ms`.")

@@ -1,6 +1,9 @@
 """Scenarios in which hundreds of connections do something cheap at the same moment, in 128 MiB, beside ordinary clients."""
+import concurrent.futures
 import contextlib
+import ssl
 import struct
+import subprocess
 import time
 from collections.abc import Callable
 
@@ -17,6 +20,8 @@ from .small_memory import SMALL_MIB
 from .workers import GroupConsumer, Transactions
 
 POLLED_PARTITIONS = 200
+# A budget of 128 MiB allows 512 connections if a listener uses TLS.
+TLS_CLIENTS = 480
 
 
 def connect(address: str, count: int) -> list[wire.Connection]:
@@ -49,6 +54,38 @@ def long_polls(cluster: Deployment) -> None:
         consumer.fetch(asks, 60_000, 1)
     equal({sum(size for *_, size in consumer.fetched()[2]) for consumer in early} | {100}, {100}, "the bytes of the second fetches")
     load.finish()
+
+
+def tls_crowd(cluster: Deployment) -> None:
+    """Nearly as many TLS clients as may connect each fetch 6 MB at once, and then each write 2 MB at once."""
+    cluster.limit_memory(SMALL_MIB)
+    broker, pem = cluster.nodes[0], cluster.directory / "broker.pem"
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=localhost",
+                    "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", pem, "-out", pem], check=True, capture_output=True)
+    address = f"127.0.0.1:{broker.port + 2}"
+    cluster.start(f"listeners=PLAINTEXT://{broker.bootstrap},SSL://{address}", f"ssl.keystore.location={pem}")
+    targets = cluster.create("stored", 6)
+    cluster.create("written", 1, BOUNDED)
+    batch = wire.record_batch(100_000, int(time.time() * 1000))
+    writer = wire.Connection(broker.bootstrap)
+    for target in targets * 10:
+        writer.produce(target.topic, target.partition, batch)
+        equal(writer.produced()[0], 0, "the error code")
+    context = ssl.create_default_context(cafile=pem)
+    clients = []
+    for _ in range(TLS_CLIENTS):
+        clients.append(wire.Connection(address))
+        clients[-1].socket = context.wrap_socket(clients[-1].socket, server_hostname="127.0.0.1")
+
+    def write(client: wire.Connection) -> set[int]:
+        client.socket.sendall(wire.produce_frame("written", 0, batch, -1, 30_000) * 20)
+        return {client.produced()[0] for _ in range(20)}
+    for client in clients:
+        client.fetch([(target.topic, target.partition, 0, 1 << 20) for target in targets], 500, 1)
+    equal({sum(size for *_, size in client.fetched()[2]) for client in clients}, {60 * len(batch)}, "the fetched bytes")
+    with concurrent.futures.ThreadPoolExecutor(len(clients)) as threads:
+        equal(set().union(*threads.map(write, clients)), {0}, "the error codes")
+    cluster.check_records("written", 20 * len(clients))
 
 
 def unread_descriptions(cluster: Deployment) -> None:

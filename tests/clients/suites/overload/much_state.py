@@ -5,6 +5,7 @@ import time
 import wire
 from checks import equal, true
 from confluent_kafka import KafkaError, Producer
+from confluent_kafka.admin import NewTopic
 
 from . import frames
 from .deployment import Deployment
@@ -121,3 +122,30 @@ def many_groups(cluster: Deployment) -> None:
     cluster.wait("the lag of the groups is exported", lambda: len(cluster.series(cluster.controller, "kafka_consumergroup_lag")) > 1000)
     load.advance()
     load.finish()
+
+
+def much_metadata(cluster: Deployment) -> None:
+    """A client creates partitions and then ACLs until they are refused. Every partition works, and so do new coordinators."""
+    cluster.limit_memory(SMALL_MIB)
+    cluster.start("authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS")
+    workers = [GroupConsumer(cluster), Transactions(cluster)]
+    connection = wire.Connection(cluster.controller.bootstrap)
+
+    def is_created(number: int) -> bool:
+        topic = NewTopic(f"filler-{number}", 500, len(cluster.nodes))
+        error = cluster.admin.create_topics([topic])[topic.topic].exception(60)
+        true(error is None or "milena.broker.partitions.max=4096" in str(error), f"creating a topic failed: {error}")
+        return error is None
+    topics = next(number for number in range(200) if not is_created(number))
+    acls = next(number for number in range(10_000) if frames.exchange(connection, frames.create_acl(str(number).ljust(30_000))))
+    equal(frames.exchange(connection, frames.create_acl("x" * 30_000)), POLICY_VIOLATION, "the error code of another ACL")
+    cluster.note(f"{500 * topics} partitions and {acls} long ACLs before the first refusals")
+
+    producer = Producer(cluster.client_config({"enable.idempotence": True}))
+    errors: list[KafkaError | None] = []
+    for number in range(500 * topics):
+        producer.produce(f"filler-{number // 500}", "x", partition=number % 500, on_delivery=lambda error, _: errors.append(error))
+    equal(producer.flush(120), 0, "the number of undelivered records")
+    equal(set(errors), {None}, "the errors of the deliveries")
+    Load(cluster, [], workers).finish()
+    restart(cluster)
