@@ -34,7 +34,7 @@ const SHARES: &[(&str, u64)] = &[
     ("share.coordinator.load.buffer.size", 128),
     ("max.connections", 4 * 8192),
     ("milena.broker.partitions.max", 4 * 8192),
-    ("milena.settings.bytes.max", 16),
+    ("milena.settings.bytes.max", 8),
     ("milena.transactional.ids.max", 16 * 512),
     ("milena.metrics.client.series.max", 64 * 512),
     ("milena.metrics.partitions.max", 16 * 4096),
@@ -182,7 +182,7 @@ mod tests {
             share.coordinator.load.buffer.size=1048576
             max.connections=4096
             milena.broker.partitions.max=4096
-            milena.settings.bytes.max=8388608
+            milena.settings.bytes.max=16777216
             milena.transactional.ids.max=16384
             milena.metrics.client.series.max=4096
             milena.metrics.partitions.max=2048

@@ -18,9 +18,11 @@ use milena_wire::model::{BrokerId, is_internal};
 const PARTITIONS_MAX: &str = "milena.broker.partitions.max";
 const SETTINGS_BYTES_MAX: &str = "milena.settings.bytes.max";
 /// The memory of a map entry or an ACL, without its text.
-const ENTRY_BYTES: usize = 512;
+const ENTRY_BYTES: usize = 768;
 /// The memory of a configuration value, without its text.
 const VALUE_BYTES: usize = 128;
+/// A node that is also a controller holds up to this many images, which share no memory.
+const IMAGES: usize = 3;
 /// An internal topic of up to this many partitions can always be created, because no group or
 /// transaction works without it.
 const INTERNAL_PARTITIONS_MAX: usize = 200;
@@ -251,7 +253,7 @@ impl Planner<'_, '_> {
 
     fn require_bytes(&self, bytes: usize) -> Result<(), Refusal> {
         let max = self.limit(SETTINGS_BYTES_MAX);
-        if bytes == 0 || self.controller.usage.settings_bytes + bytes <= max {
+        if bytes == 0 || IMAGES * (self.controller.usage.settings_bytes + bytes) <= max {
             return Ok(());
         }
         Err(Refusal::PolicyViolation(format!(

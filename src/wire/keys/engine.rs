@@ -85,9 +85,9 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(1)
         .doc("The maximum number of partition replicas on one broker. The controller refuses topics and partitions beyond its own value with POLICY_VIOLATION; reassignments and the internal topics are exempt. The default is lower if `milena.memory.bytes` is small.")
         .deviates(MILENA_SPECIFIC),
-    long("milena.settings.bytes.max", "1073741824")
+    long("milena.settings.bytes.max", "2147483648")
         .at_least(1)
-        .doc("The memory for the cluster's dynamic configuration, ACLs, SCRAM credentials, quotas and delegation tokens, in bytes. The controller refuses additions beyond its own value with POLICY_VIOLATION. The default is lower if `milena.memory.bytes` is small.")
+        .doc("The memory for the cluster's dynamic configuration, ACLs, SCRAM credentials, quotas and delegation tokens, in bytes. An ACL takes about 2.5 KB. The controller refuses additions beyond its own value with POLICY_VIOLATION. The default is lower if `milena.memory.bytes` is small.")
         .deviates(MILENA_SPECIFIC),
     int("milena.transactional.ids.max", "1000000")
         .at_least(1)

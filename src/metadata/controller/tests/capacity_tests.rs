@@ -58,7 +58,7 @@ fn partitions_beyond_the_limit_of_a_broker_are_refused_until_others_are_deleted(
 #[test]
 fn settings_beyond_the_limit_are_refused_but_existing_ones_can_change() {
     const KEY: &str = "milena.settings.bytes.max";
-    let mut cluster = limited(1, KEY, 4000);
+    let mut cluster = limited(1, KEY, 17_500);
     cluster.commit(&[MetadataRecord::FeatureLevel {
         name: RECORDS_VERSION.to_owned(),
         level: RECORDS_VERSION_MAX,
