@@ -31,7 +31,7 @@ use milena_wire::protocol::messages::metadata_request::MetadataRequestTopic;
 use milena_wire::protocol::messages::{
     DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest, Request, RequestResponsePair,
 };
-use milena_wire::protocol::{decode_answer, encode_body, supported_versions};
+use milena_wire::protocol::{decode_answer, encode_request_body, supported_versions};
 
 /// The first FindCoordinator version that takes a list of keys.
 const COORDINATOR_KEYS_FROM: i16 = 4;
@@ -549,7 +549,7 @@ async fn exchange<R: Request>(
         api_key: <R as Request>::API_KEY.value(),
         versions,
         bytes: 0,
-        body: Box::new(move |version| Ok(vec![encode_body(&build(version), version)?])),
+        body: Box::new(move |version| Ok(vec![encode_request_body(&build(version), version)?])),
     };
     connector.send_encoded(request, timeout).await
 }
