@@ -160,12 +160,13 @@ impl GroupActor {
     }
 
     /// Reserves memory for the group to grow by `bytes`, and logs it if there is none.
-    fn may_grow(&mut self, bytes: usize) -> bool {
+    fn may_grow(&mut self, bytes: usize, is_from_member: bool) -> bool {
         if bytes == 0 {
             return true;
         }
         let size = self.group.memory_bytes() + bytes;
-        let may_grow = self.memory.try_cover(size);
+        let may_grow =
+            self.memory.try_cover(size) || is_from_member && self.memory.try_cover_members(size);
         if !may_grow {
             self.context.warnings.warn(format_args!(
                 "group {} may not grow to {size} bytes, because the groups on this broker hold {}; delete unused groups, or raise milena.group.state.bytes.max",
@@ -422,7 +423,8 @@ impl Handler<ForwardedRequest> for GroupActor {
         }
         let ticket = Ticket(self.handled);
         self.handled += 1;
-        if !self.may_grow(self.group.growth_by_request(&request)) {
+        let is_from_member = self.group.is_from_member(&request);
+        if !self.may_grow(self.group.growth_by_request(&request), is_from_member) {
             slot.reply(Reply::Failed(GroupError::OutOfMemory));
             return self.after_step(ctx);
         }
@@ -440,7 +442,7 @@ impl Handler<ForwardedRequest> for GroupActor {
             return self.after_step(ctx);
         }
         self.callers.insert(ticket, slot);
-        if !self.may_grow(self.group.growth_by_step(&step)) {
+        if !self.may_grow(self.group.growth_by_step(&step), is_from_member) {
             return self.handle_append_failure(StepError::OutOfMemory, step.replies, ctx);
         }
         self.apply_step(step, ctx);

@@ -2,7 +2,8 @@
 //!
 //! A group may grow only while as much memory stays free as it holds, which leaves room for smaller
 //! ones. The last quarter of the memory is only for existing groups that are small.
-//! State that was loaded from the log, or that grows without a request, is counted but never
+//! Admitted members may use what stays free and half of that quarter, so that a refusal hits the
+//! newcomer and not the rebalance. State that was loaded from the log, or that grows without a request, is counted but never
 //! refused.
 
 use std::sync::Arc;
@@ -69,6 +70,17 @@ impl Reservation {
         fits
     }
 
+    /// Like [`Self::try_cover`], for growth that the group's admitted members cause.
+    pub(super) fn try_cover_members(&mut self, bytes: usize) -> bool {
+        let others = self.pool.held() - self.bytes;
+        let max = self.pool.max;
+        let fits = others + with_slack(bytes) <= max - max / (2 * RESERVED_PART);
+        if fits {
+            self.resize(with_slack(bytes));
+        }
+        fits
+    }
+
     /// Adapts the reservation to a group that has `bytes` now.
     pub(super) fn settle(&mut self, bytes: usize) {
         if bytes > self.bytes || bytes < self.bytes / 2 {
@@ -111,6 +123,14 @@ mod tests {
         drop(large);
         loaded.settle(100);
         assert_eq!(pool.held(), 125);
+    }
+
+    #[test]
+    fn the_members_of_a_group_that_may_not_grow_can_double_it() {
+        let pool = GroupMemory::new(10_000);
+        let mut group = pool.reservation();
+        assert!(group.try_cover(3000) && !group.try_cover(3800));
+        assert!(group.try_cover_members(7000) && !group.try_cover_members(7100));
     }
 
     #[test]

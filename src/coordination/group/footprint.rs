@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::Group;
 use super::kind::Membership;
+use super::share::messages::ShareRequest;
 use crate::GroupStep;
 use crate::messages::Request;
 use milena_wire::protocol::consumer_offsets::share::{ShareRecord, StateTopics};
@@ -51,6 +52,22 @@ impl Group {
     pub fn memory_bytes(&self) -> usize {
         let unstored: usize = self.kinds.all().map(Membership::unstored_bytes).sum();
         GROUP_BYTES + self.id.len() + self.footprint.bytes + self.offsets.bytes() + unstored
+    }
+
+    /// Whether a request is one with which an admitted member takes part in a rebalance.
+    pub fn is_from_member(&self, request: &Request) -> bool {
+        match request {
+            Request::Join(join) => {
+                let current = self.kinds.current();
+                current.is_some_and(|kind| kind.unstored_bytes_of(&join.member_id) > 0)
+            }
+            // These change nothing unless the group knows the member.
+            Request::Sync(_) => true,
+            Request::ConsumerHeartbeat(heartbeat) => heartbeat.member_epoch > 0,
+            Request::Share(ShareRequest::Heartbeat(heartbeat)) => heartbeat.member_epoch > 0,
+            Request::StreamsHeartbeat(heartbeat) => heartbeat.member_epoch > 0,
+            _ => false,
+        }
     }
 
     /// Returns how much a request can add to the state that is not stored.

@@ -75,7 +75,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates(MILENA_SPECIFIC),
     long("milena.group.state.bytes.max", "2147483648")
         .at_least(1)
-        .doc("The memory for the members, assignments and offsets of all groups that this broker coordinates, in bytes. A group may grow only to what stays free afterwards, and the last quarter is only for existing groups of up to a sixteenth. A request that would exceed that fails with POLICY_VIOLATION. The default is lower if `milena.memory.bytes` is small.")
+        .doc("The memory for the members, assignments and offsets of all groups that this broker coordinates, in bytes. A group may grow only to what stays free afterwards, and the last quarter is only for existing groups of up to a sixteenth and for the rebalances of admitted members. A request that would exceed that fails with POLICY_VIOLATION. The default is lower if `milena.memory.bytes` is small.")
         .deviates(MILENA_SPECIFIC),
     long("milena.producer.state.bytes.max", "2147483648")
         .at_least(1)
