@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
+use super::cold_read_limits::ColdReadLimits;
 use super::descriptions::DescriptionTurns;
 use super::fetch_session::FetchSessions;
 use milena_actors::partition::host::PartitionRouter;
@@ -108,6 +109,7 @@ pub struct DataPath {
     /// The memory that all connections hold in unread responses.
     pub waiting: WaitingBytes,
     pub descriptions: DescriptionTurns,
+    pub cold_reads: ColdReadLimits,
     /// The memory of the producer state of all partitions.
     pub producers: Arc<ProducerMemory>,
 }
@@ -136,13 +138,21 @@ impl DataPath {
             codec_scratch: RefCell::new(Scratch::with_window_limit(limits.buffer_bytes_max)),
             waiting: WaitingBytes::new(usize::MAX),
             descriptions: DescriptionTurns::default(),
+            cold_reads: ColdReadLimits::default(),
             producers: Arc::default(),
             scratch: RefCell::default(),
         }
     }
 
-    /// Returns how much the next response may copy.
+    /// Returns how much the next response may copy. While files are scarce it copies everything,
+    /// because a client that holds too much memory is closed.
     pub(crate) fn copy_budget(&self) -> CopyBudget {
+        if self.cold_reads.files.are_scarce() {
+            return CopyBudget {
+                sendfile_bytes_min: usize::MAX,
+                left: usize::MAX,
+            };
+        }
         let is_scarce = self.waiting.is_scarce();
         CopyBudget {
             sendfile_bytes_min: self.limits.sendfile_bytes_min,

@@ -13,6 +13,7 @@ mod api_versions;
 pub mod authorization;
 pub mod client_metrics;
 mod cluster_view;
+pub mod cold_read_limits;
 pub mod controller_listener;
 mod data;
 pub mod data_path;

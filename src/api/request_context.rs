@@ -21,6 +21,7 @@ use milena_security::acl::CLUSTER_NAME;
 use milena_security::sasl::Login;
 pub use milena_security::{AclOperation as Operation, Principal};
 use milena_security::{Action, ResourceType};
+use milena_wire::model::Moment;
 use milena_wire::protocol::messages::StrBytes;
 
 /// The client's software name and version, from ApiVersions v3+ (KIP-511).
@@ -62,6 +63,8 @@ pub struct Connection {
     software: RefCell<Option<ClientSoftware>>,
     client_id: RefCell<String>,
     follows: Cell<bool>,
+    /// Since when a follower's fetches have left out all partitions in which it is catching up.
+    pub(super) catch_up_skipped_since: Cell<Option<Moment>>,
     is_node: Cell<bool>,
     /// Whether the request in flight may wait for long.
     pub(super) is_waiting: Cell<bool>,
@@ -89,6 +92,7 @@ impl Connection {
             software: RefCell::new(None),
             client_id: RefCell::default(),
             follows: Cell::new(false),
+            catch_up_skipped_since: Cell::default(),
             is_node: Cell::new(false),
             is_waiting: Cell::new(false),
             has_seen_producers_full: Cell::new(false),

@@ -32,6 +32,7 @@ use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
 use milena_actors::transactions::router::TransactionRouter;
 use milena_api::authorization::Authorization;
 use milena_api::client_metrics::ClientMetrics;
+use milena_api::cold_read_limits::ColdReadLimits;
 use milena_api::controller_listener::GatewaySource;
 use milena_api::data_path::{DataLimits, DataPath};
 use milena_api::descriptions::DescriptionTurns;
@@ -96,6 +97,7 @@ pub(super) struct AcceptorParts {
     pub(super) context: ConnectionContext,
     pub(super) descriptions: DescriptionTurns,
     pub(super) producer_memory: Arc<ProducerMemory>,
+    pub(super) cold_reads: ColdReadLimits,
     pub(super) metrics: Metrics,
     pub(super) on_panic: OnPanic,
     /// The SASL rules of each listener that requires SASL.
@@ -270,6 +272,7 @@ fn data_path(parts: &AcceptorParts) -> DataPath {
     );
     data.waiting = parts.context.waiting.clone();
     data.descriptions = parts.descriptions.clone();
+    data.cold_reads = parts.cold_reads.clone();
     data.producers = Arc::clone(&parts.producer_memory);
     data
 }

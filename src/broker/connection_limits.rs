@@ -25,10 +25,12 @@ const MAX_CONNECTIONS: &str = "max.connections";
 const CREATION_RATE: &str = "max.connection.creation.rate";
 
 /// How many connections fit under a limit of `files` descriptors. The logs get `open_files_max` of
-/// them, but at most half.
+/// them and half as many again for their readers, but at most half of all.
 pub(crate) fn connections_beside_logs(files: u64, open_files_max: usize) -> usize {
     let files = usize::try_from(files).unwrap_or(usize::MAX);
-    let logs = open_files_max.min(files / 2);
+    let logs = open_files_max
+        .saturating_add(open_files_max / 2)
+        .min(files / 2);
     files
         .saturating_sub(logs)
         .saturating_sub(FILES_FOR_OTHERS + STANDBY_CONNECTIONS_MAX)

@@ -56,6 +56,7 @@ pub(super) struct Disks {
     pub(super) watchdog: DiskWatchdog,
     pub(super) tier: TierRuntime,
     pub(super) producer_memory: Arc<ProducerMemory>,
+    pub(super) open_files: Arc<OpenFiles>,
     disk: Arc<dyn Disk>,
     random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
     dir_actors: Vec<Addr<LogDirActor>>,
@@ -152,6 +153,7 @@ impl Disks {
         Ok(Disks {
             tier,
             producer_memory: shared.producer_memory,
+            open_files: shared.open_files,
             cluster_id,
             log_dirs: Arc::new(log_dirs),
             unclean,

@@ -44,6 +44,7 @@ use milena_actors::transactions::router::TransactionRouter;
 use milena_api::alter_replica_log_dirs::replica_here;
 use milena_api::authorization::Authorization;
 use milena_api::client_metrics::ClientMetrics;
+use milena_api::cold_read_limits::ColdReadLimits;
 use milena_api::gateway::{ShareDelivery, ShareStateAccess, StaticConfig};
 use milena_api::throttling::ClientQuotas;
 use milena_metadata::Image;
@@ -295,6 +296,10 @@ impl Running {
             random: Arc::clone(&environment.random),
             descriptions: Default::default(),
             producer_memory: Arc::clone(&self.disks.producer_memory),
+            cold_reads: ColdReadLimits::new(
+                Arc::clone(&self.disks.open_files),
+                config.memory().buffer_bytes(),
+            ),
             context: connection_acceptor::context(
                 config,
                 self.shutdown.clone(),

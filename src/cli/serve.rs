@@ -269,9 +269,9 @@ mod tests {
 
     #[test]
     fn connections_leave_files_for_logs() {
-        assert_eq!(connections_beside_logs(20_000, 4096), 15_808);
+        assert_eq!(connections_beside_logs(20_000, 4096), 13_760);
         assert_eq!(connections_beside_logs(1024, 4096), 416);
         assert_eq!(connections_beside_logs(10, 4096), 1);
-        assert_eq!(connections_beside_logs(u64::MAX, 64), usize::MAX - 160);
+        assert_eq!(connections_beside_logs(u64::MAX, 64), usize::MAX - 192);
     }
 }

@@ -11,7 +11,7 @@ use actix::prelude::*;
 
 use super::messages::FromLog;
 use super::{LogActor, Ownership};
-use milena_storage::{Flushed, Log};
+use milena_storage::{Flushed, Log, StorageError};
 use milena_wire::model::Offset;
 
 /// The delay before retrying a flush that hit the limit on open files.
@@ -92,6 +92,10 @@ impl LogActor {
             }
             match result {
                 Ok(Ok(flushed)) => actor.flushed(flushed, truncations, ctx),
+                // A directory could not be opened, so no flush has failed.
+                Ok(Err(StorageError::TooManyFiles { .. })) => {
+                    ctx.run_later(FLUSH_RETRY, LogActor::start_flush);
+                }
                 Ok(Err(error)) => {
                     actor.with_log(Log::flush_failed);
                     actor.fail(&error);

@@ -171,35 +171,48 @@ fn a_follower_rejoins_while_clients_hold_every_connection_of_the_leader() {
     });
 }
 
+/// The time of one read in [`start_catching_up`].
+const READ_TIME: Duration = Duration::from_millis(200);
+
+fn backlog_isr(leader: &BrokerHandle) -> usize {
+    leader.image().topic("backlog").unwrap().partitions[0]
+        .isr
+        .len()
+}
+
+/// Starts three nodes. Broker 3 is in sync in `letters`, and needs nearly 100 slow reads of broker
+/// 1 to catch up in `backlog`.
+async fn start_catching_up(simulation: &Simulation) -> ([Node; 3], [BrokerHandle; 3]) {
+    let settings = [("replica.fetch.max.bytes", "1000")];
+    let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
+    let mut brokers = start_three(&mut nodes, &settings).await;
+    for name in ["letters", "backlog"] {
+        create_named(&admin(simulation), name, &[1, 2, 3]).await;
+    }
+    simulation.pass(Duration::from_secs(2)).await;
+    let [live, backlog] = ["letters", "backlog"].map(|name| brokers[0].partition(name, 0));
+    live.send("the first segment").await.unwrap();
+    nodes[2].kill().await;
+    simulation.pass(Duration::from_secs(12)).await;
+    for _ in 0..100 {
+        backlog.send(vec![0; RECORD_BYTES]).await.unwrap();
+    }
+    nodes[0].slow_disk(READ_TIME..=READ_TIME);
+    let third = nodes[2].start(config_with("broker-3", 3, &settings));
+    brokers[2] = third.await.unwrap();
+    simulation.pass(Duration::from_secs(5)).await;
+    assert_eq!(
+        (letters(&brokers[0]).isr.len(), backlog_isr(&brokers[0])),
+        (3, 2)
+    );
+    (nodes, brokers)
+}
+
 #[test]
 fn a_follower_that_reads_a_backlog_from_a_slow_disk_keeps_up_in_other_partitions() {
-    const READ_TIME: Duration = Duration::from_millis(200);
     Simulation::run(1, async |simulation| {
-        let settings = [("replica.fetch.max.bytes", "1000")];
-        let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
-        let brokers = start_three(&mut nodes, &settings).await;
-        for name in ["letters", "backlog"] {
-            create_named(&admin(&simulation), name, &[1, 2, 3]).await;
-        }
-        simulation.pass(Duration::from_secs(2)).await;
-        let [live, backlog] = ["letters", "backlog"].map(|name| brokers[0].partition(name, 0));
-        live.send("the first segment").await.unwrap();
-        nodes[2].kill().await;
-        simulation.pass(Duration::from_secs(12)).await;
-        for _ in 0..100 {
-            backlog.send(vec![0; RECORD_BYTES]).await.unwrap();
-        }
-        nodes[0].slow_disk(READ_TIME..=READ_TIME);
-        let third = nodes[2].start(config_with("broker-3", 3, &settings));
-        let _third = third.await.unwrap();
-        simulation.pass(Duration::from_secs(5)).await;
-        let backlog_isr = || {
-            brokers[0].image().topic("backlog").unwrap().partitions[0]
-                .isr
-                .len()
-        };
-        assert_eq!((letters(&brokers[0]).isr.len(), backlog_isr()), (3, 2));
-
+        let (_nodes, brokers) = start_catching_up(&simulation).await;
+        let live = brokers[0].partition("letters", 0);
         // If each write waited for one read of the backlog, they would take twice this long.
         let writes = tokio::time::timeout(10 * READ_TIME, async {
             for _ in 0..20 {
@@ -208,7 +221,22 @@ fn a_follower_that_reads_a_backlog_from_a_slow_disk_keeps_up_in_other_partitions
         });
         assert!(writes.await.is_ok());
         simulation.pass(100 * READ_TIME).await;
-        assert_eq!(backlog_isr(), 3);
+        assert_eq!(backlog_isr(&brokers[0]), 3);
+    });
+}
+
+#[test]
+fn a_follower_catches_up_from_a_slow_disk_although_other_partitions_never_rest() {
+    Simulation::run(1, async |simulation| {
+        let (_nodes, brokers) = start_catching_up(&simulation).await;
+        let live = brokers[0].partition("letters", 0);
+        let catching_up = tokio::time::timeout(500 * READ_TIME, async {
+            while backlog_isr(&brokers[0]) < 3 {
+                live.send("dear Milena").await.unwrap();
+                simulation.pass(READ_TIME / 4).await;
+            }
+        });
+        assert!(catching_up.await.is_ok());
     });
 }
 

@@ -95,14 +95,17 @@ impl LogReader {
         if from >= upper {
             return Ok((estimate, None));
         }
-        if view.tail.fresh.contain(from, now) || !shared.disk.waits() {
+        // A plan keeps its file open, and the caller limits how many deferred reads it runs.
+        let may_plan = !shared.handles.are_scarce();
+        if may_plan && view.tail.fresh.contain(from, now) || !shared.disk.waits() {
             drop(view);
             return Ok((plan(true)?, None));
         }
         let in_tail = bytes_in_tail(&view, from, upper);
         let generation = view.inspection_generation;
         drop(view);
-        if in_tail.is_some_and(|bytes| bytes <= PROBED_BYTES_MAX) && shared.handles.count() > 0 {
+        let is_small = in_tail.is_some_and(|bytes| bytes <= PROBED_BYTES_MAX);
+        if may_plan && is_small && shared.handles.count() > 0 {
             let plan = plan(false)?;
             if plan.is_in_memory() {
                 return Ok((ReadPlan { warm: true, ..plan }, None));

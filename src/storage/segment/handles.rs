@@ -64,15 +64,12 @@ impl Handles {
     pub(crate) fn insert(&self, offset: Offset, kind: FileKind, file: Arc<dyn DiskFile>) {
         self.mark_used();
         let (closed, enqueue) = self.cache.with(|cache| {
-            let before = cache.open.len();
-            cache
-                .open
-                .retain(|entry| (entry.offset, entry.kind) != (offset, kind));
+            let is_replaced = |entry: &mut OpenFile| (entry.offset, entry.kind) == (offset, kind);
+            let mut closed: Vec<OpenFile> = cache.open.extract_if(.., is_replaced).collect();
             if cache.open.len() >= OPEN_MAX {
                 let at = eviction_candidate(&cache.open);
-                cache.open.remove(at);
+                closed.push(cache.open.remove(at));
             }
-            let closed = before - cache.open.len();
             cache.open.push(OpenFile { offset, kind, file });
             let bounded = self.limit.get().is_some();
             (
@@ -82,7 +79,7 @@ impl Handles {
         });
         if let Some(limit) = self.limit.get() {
             limit.note_opened(1);
-            limit.note_closed(closed);
+            limit.close(closed);
             if enqueue {
                 limit.enqueue(&self.cache);
             }
@@ -116,19 +113,24 @@ impl Handles {
                 .extract_if(.., |entry| entry.offset == offset)
                 .collect()
         });
-        self.note_closed(closed.len());
+        self.close(closed);
     }
 
     /// Closes all files and frees the cache's memory.
     pub(crate) fn clear(&self) {
         let closed = self.cache.with(|cache| std::mem::take(&mut cache.open));
-        self.note_closed(closed.len());
+        self.close(closed);
     }
 
-    fn note_closed(&self, count: usize) {
+    fn close(&self, files: Vec<OpenFile>) {
         if let Some(limit) = self.limit.get() {
-            limit.note_closed(count);
+            limit.close(files);
         }
+    }
+
+    /// See [`OpenFiles::are_scarce`].
+    pub(crate) fn are_scarce(&self) -> bool {
+        self.limit.get().is_some_and(|limit| limit.are_scarce())
     }
 
     /// Returns the number of open files.

@@ -30,11 +30,11 @@ impl Fixture {
         }
     }
 
-    fn open(&self, log: usize, kind: FileKind) {
+    fn open(&self, log: usize, kind: FileKind) -> Arc<dyn DiskFile> {
         let directory = Path::new("/logs").join(log.to_string());
         self.logs[log]
             .get(&self.disk, &directory, Offset(0), kind)
-            .unwrap();
+            .unwrap()
     }
 
     fn counts(&self) -> Vec<usize> {
@@ -119,4 +119,21 @@ fn find_log(handles: &Handles, base: i64) -> Option<Arc<dyn DiskFile>> {
     handles
         .cache
         .with(|cache| find(&mut cache.open, Offset(base), FileKind::Log))
+}
+
+#[test]
+fn files_that_readers_keep_count_towards_the_limit_until_they_are_dropped() {
+    let fixture = Fixture::new(100, 40);
+    let kept: Vec<_> = (0..100)
+        .take_while(|_| !fixture.limit.are_scarce())
+        .map(|log| fixture.open(log, FileKind::Log))
+        .collect();
+    assert!((40..=50).contains(&kept.len()), "{}", kept.len());
+    (50..100).for_each(|log| drop(fixture.open(log, FileKind::Log)));
+    assert_eq!(fixture.limit.count(), 10);
+
+    drop(kept);
+    assert!(!fixture.limit.are_scarce());
+    (0..100).for_each(|log| drop(fixture.open(log, FileKind::Log)));
+    assert_eq!(fixture.limit.count(), 40);
 }

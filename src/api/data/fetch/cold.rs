@@ -1,8 +1,11 @@
 //! Loads the records of a fetch that may not be in the page cache, on the threads for reads.
 //!
-//! The partitions are loaded concurrently, and only as far as the response has room for them.
+//! The partitions are loaded concurrently, and only as far as the response and the
+//! broker's limits (`cold_read_limits`) have room for them.
+//!
 //! Invariant: a partition that is not loaded in time has no records in the response, and a follower
-//! that catches up does not delay the partitions in which it is in sync.
+//! that catches up delays the partitions in which it is in sync only if it makes no progress
+//! otherwise.
 
 use std::future::pending;
 use std::time::Duration;
@@ -20,6 +23,10 @@ use milena_wire::model::ErrorCode;
 /// How long a follower's fetch with other records waits for partitions that are catching up. A
 /// load that takes longer continues, so that a later fetch finds the records in the page cache.
 const CATCH_UP_WAIT: Duration = Duration::from_millis(5);
+/// If such loads have missed that time for this long, one fetch waits up to as long again.
+/// Otherwise a busy disk or a small page cache would keep the follower out of the ISR for as long
+/// as other records arrive.
+const STARVATION: Duration = Duration::from_millis(500);
 
 /// Marks the ranges that are not in memory as cold, and returns whether any partition is cold.
 pub(super) fn find(found: &mut [PartitionRead]) -> bool {
@@ -38,16 +45,38 @@ pub(super) async fn load(
     found: &mut [PartitionRead],
     watch: Option<&SessionWatch>,
 ) {
+    let now = reader.gateway.data.clock.now();
+    let skipped_since = &reader.context.connection.catch_up_skipped_since;
+    let since = skipped_since.take().unwrap_or(now);
+    let is_starving = now.since(since) >= STARVATION;
+    let wait = if is_starving {
+        STARVATION
+    } else {
+        CATCH_UP_WAIT
+    };
+    load_in_rounds(reader, found, watch, wait).await;
+    let catching_up = || found.iter().filter(|it| it.is_catching_up);
+    if catching_up().any(|it| it.available > 0) && catching_up().all(|it| it.plan.is_none()) {
+        skipped_since.set(Some(since));
+    }
+}
+
+async fn load_in_rounds(
+    reader: &FetchReader<'_>,
+    found: &mut [PartitionRead],
+    watch: Option<&SessionWatch>,
+    catch_up_wait: Duration,
+) {
     let data = &reader.gateway.data;
     let deadline = data.clock.now() + data.limits.query_timeout;
     let has_others = found
         .iter()
         .any(|it| it.available > 0 && !it.is_catching_up);
-    let mut timeout = std::pin::pin!(catch_up_timeout(reader, has_others, watch));
+    let mut timeout = std::pin::pin!(catch_up_timeout(reader, has_others, watch, catch_up_wait));
     let mut skips_catching_up = false;
     // A partition may have fewer bytes than estimated, which leaves room for another round.
     loop {
-        let reads = take_next_reads(found, reader.bytes_max, skips_catching_up);
+        let reads = take_next_reads(reader, found, skips_catching_up);
         if reads.is_empty() {
             return;
         }
@@ -64,7 +93,7 @@ pub(super) async fn load(
                 biased;
                 Some((at, loaded)) = loads.next() => {
                     required -= usize::from(!found[at].is_catching_up);
-                    apply(&mut found[at], loaded);
+                    apply(reader, &mut found[at], loaded);
                 }
                 () = &mut timeout, if !skips_catching_up => skips_catching_up = true,
                 () = data.alarm.at(deadline) => return,
@@ -73,12 +102,13 @@ pub(super) async fn load(
     }
 }
 
-/// Completes [`CATCH_UP_WAIT`] after a follower has other records to receive, or has sent another
+/// Completes `wait` after a follower has other records to receive, or has sent another
 /// request. It never completes for a consumer.
 async fn catch_up_timeout(
     reader: &FetchReader<'_>,
     has_others: bool,
     watch: Option<&SessionWatch>,
+    wait: Duration,
 ) {
     let data = &reader.gateway.data;
     if reader.replica.is_none() {
@@ -97,31 +127,40 @@ async fn catch_up_timeout(
             () = reader.context.connection.request_blocked() => {}
         }
     }
-    data.alarm.at(data.clock.now() + CATCH_UP_WAIT).await;
+    data.alarm.at(data.clock.now() + wait).await;
 }
 
-/// Takes the cold reads that the response has room for, with their positions.
+/// Takes the cold reads that there is room for, with their positions.
 fn take_next_reads(
+    reader: &FetchReader<'_>,
     found: &mut [PartitionRead],
-    bytes_max: usize,
     skips_catching_up: bool,
 ) -> Vec<(usize, ColdRead)> {
+    let limits = &reader.gateway.data.cold_reads;
+    let is_node = reader.context.connection.is_node();
+    let has_records = found.iter().any(|it| it.plan.is_some());
     let mut reads = Vec::new();
+    if has_records && limits.files.are_scarce() {
+        return reads;
+    }
     // The first batch is returned whole even if the limit is 0.
-    let mut room = bytes_max.max(1);
+    let mut room = reader.bytes_max.max(1);
     for (at, found) in found.iter_mut().enumerate() {
-        if room == 0 {
+        if room == 0 || reads.len() == limits.files.per_reader() {
             break;
         }
-        let is_skipped = skips_catching_up && found.is_catching_up;
-        let bytes = match found.cold.take_if(|_| !is_skipped) {
-            Some(read) => {
-                reads.push((at, *read));
-                found.available
+        if found.cold.is_none() || skips_catching_up && found.is_catching_up {
+            room = room.saturating_sub(found.bytes());
+            continue;
+        }
+        if !is_node {
+            found.loaded = limits.try_reserve(found.available);
+            if found.loaded.is_none() && (has_records || !reads.is_empty()) {
+                break;
             }
-            None => found.bytes(),
-        };
-        room = room.saturating_sub(bytes);
+        }
+        reads.extend(found.cold.take().map(|read| (at, *read)));
+        room = room.saturating_sub(found.available);
     }
     reads
 }
@@ -150,7 +189,7 @@ fn load_one(
     }
 }
 
-fn apply(found: &mut PartitionRead, loaded: Loaded) {
+fn apply(reader: &FetchReader<'_>, found: &mut PartitionRead, loaded: Loaded) {
     let error = match loaded {
         Ok(Some(LoadedRead { plan, aborted })) => {
             found.aborted = found.aborted.take().map(|_| aborted);
@@ -160,7 +199,11 @@ fn apply(found: &mut PartitionRead, loaded: Loaded) {
         Ok(None) => return,
         Err(LoadError::Log(error)) => {
             if let ReadError::Storage(cause) = &error {
-                log::error!("cannot read records: {cause}");
+                let warnings = &reader.gateway.warnings;
+                warnings.log(
+                    log::Level::Error,
+                    format_args!("cannot read records: {cause}"),
+                );
             }
             read_code(&error.into())
         }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::cold_read_limits::LoadedBytes;
 use crate::data::leader_hints::new_leader;
 use crate::data::partition_queries::{Target, find_permitted, send};
 use crate::data_path::find_topic;
@@ -57,6 +58,8 @@ pub(super) struct PartitionRead {
     pub(super) tiered: Option<Box<TieredRead>>,
     /// The read that has to be loaded before there is a plan.
     pub(super) cold: Option<Box<ColdRead>>,
+    /// The reservation for the records of a cold read.
+    pub(super) loaded: Option<LoadedBytes>,
     /// Whether the reader is a follower outside the partition's ISR.
     pub(super) is_catching_up: bool,
     /// The bytes available up to the partition limit, regardless of the response limit.
@@ -100,6 +103,7 @@ impl PartitionRead {
             counters: None,
             throttled: None,
             cold: None,
+            loaded: None,
             is_catching_up: false,
             is_watched: false,
             has_stale_high_watermark: false,
@@ -314,6 +318,7 @@ impl FetchReader<'_> {
             counters: Some(read.counters),
             throttled: read.throttled,
             cold: read.cold,
+            loaded: None,
             is_catching_up: read.is_catching_up,
             is_watched: read.is_watched,
             has_stale_high_watermark: read.has_stale_high_watermark,

@@ -186,6 +186,9 @@ fn write(
         if cut {
             range.length = whole_batches_within(plan, length);
         }
+        if let Some(loaded) = &found.loaded {
+            loaded.attach_to(&mut range);
+        }
         return encoder.partition_files(&head, [range]);
     }
     encoder.partition_read(

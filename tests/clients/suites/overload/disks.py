@@ -1,5 +1,6 @@
 """Scenarios in which the disk is the bottleneck: slow flushes, and reads that miss the page cache."""
 import collections
+import concurrent.futures
 import contextlib
 import os
 import pathlib
@@ -11,10 +12,11 @@ import wire
 from checks import equal, true
 
 from .deployment import BOUNDED, Deployment
-from .flood import Flood
+from .flood import Flood, Target
 from .load import Load
 from .memory import MIB
 from .producers import SMALL_BYTES
+from .small_memory import SMALL_MIB
 from .workers import GroupConsumer, Transactions, read_to_end
 
 FLUSH_DELAY_MS = 100
@@ -22,6 +24,8 @@ FLUSH_DELAY_MS = 100
 DATA_THREADS = ("actix-rt|", "milena-data")
 # Page faults in the binary also count as reads of a data thread.
 DATA_THREAD_SHARE_MAX = 0.02
+# With little memory, the kernel evicts some pages before they are sent.
+CROWD_SHARE_MAX = 0.2
 
 
 def slow_disk(cluster: Deployment) -> None:
@@ -93,3 +97,54 @@ def backlog(cluster: Deployment) -> None:
     cluster.note(f"data threads read {reads['data'] / MIB:.1f} of {reads['all'] / MIB:.0f} MiB")
     true(reads["all"] > backlog_bytes / 2, "the backlog was not read from a device; set TMPDIR to a directory on a disk")
     true(reads["data"] < backlog_bytes * DATA_THREAD_SHARE_MAX, "the data threads read from the device")
+
+
+def write_to_each(targets: list[Target], batch: bytes) -> None:
+    connection = wire.Connection(targets[0].address)
+    for target in targets:
+        connection.produce(target.topic, target.partition, batch, acks=-1)
+        equal(connection.produced()[0], 0, f"the error code of partition {target.partition}")
+
+
+def backlog_crowd(cluster: Deployment) -> None:
+    """Forty consumers at once each fetch 8 MB from disk, which together exceeds the page cache of 128 MiB."""
+    cluster.limit_memory(SMALL_MIB)
+    cluster.start()
+    targets = cluster.create("backlog", 320)
+    batch = wire.record_batch(1_000_000, int(time.time() * 1000))
+    write_to_each(targets, batch)
+
+    def drain(first: int) -> None:
+        connection = wire.Connection(cluster.bootstrap)
+        missing = set(range(first, first + 8))
+        while missing:
+            connection.fetch([("backlog", partition, 0, len(batch)) for partition in missing], 100, 1)
+            received = {partition for _, partition, *_, size in connection.fetched()[2] if size == len(batch)}
+            true(received, "a fetch returned no partition")
+            missing -= received
+    # After the writes, the kernel keeps nearly the whole cache on its active list and evicts loaded pages at once. One pass ends that.
+    for _ in range(2):
+        evict(cluster.controller, "backlog")
+        before = device_reads(cluster)
+        with concurrent.futures.ThreadPoolExecutor(40) as threads:
+            list(threads.map(drain, range(0, len(targets), 8)))
+    reads = device_reads(cluster) - before
+    cluster.note(f"data threads read {reads['data'] / MIB:.1f} of {reads['all'] / MIB:.0f} MiB")
+    true(reads["data"] < reads["all"] * CROWD_SHARE_MAX, "the data threads read from the device")
+
+
+def few_files(cluster: Deployment) -> None:
+    """With 1,024 descriptors, consumers fetch 1,500 partitions and do not read. Writes, replication and other consumers continue."""
+    for node in cluster.nodes:
+        node.launcher += ("sh", "-c", 'ulimit -n 1024; exec "$@"', "sh")
+    cluster.start()
+    targets = cluster.create("wide", 1500, leader=cluster.controller)
+    batch = wire.record_batch(30_000, int(time.time() * 1000))
+    write_to_each(targets, batch)
+    stalled = [wire.Connection(cluster.controller.bootstrap) for _ in range(4)]
+    for consumer in stalled:
+        consumer.fetch([(target.topic, target.partition, 0, MIB) for target in targets], 100, 1)
+    write_to_each(targets, batch)
+    equal(len(list(read_to_end(cluster, "wide", len(targets)))), 2 * len(targets), "the number of received records")
+    cluster.check_records("wide", 2 * len(targets))
+    equal({error for consumer in stalled for _, _, error, *_ in consumer.fetched()[2]}, {0}, "the error codes of the stalled fetches")

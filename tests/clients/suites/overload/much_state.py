@@ -4,7 +4,7 @@ import time
 
 import wire
 from checks import equal, true
-from confluent_kafka import KafkaError, Producer
+from confluent_kafka import Consumer, KafkaError, Producer
 from confluent_kafka.admin import NewTopic
 
 from . import frames
@@ -122,6 +122,33 @@ def many_groups(cluster: Deployment) -> None:
     cluster.wait("the lag of the groups is exported", lambda: len(cluster.series(cluster.controller, "kafka_consumergroup_lag")) > 1000)
     load.advance()
     load.finish()
+
+
+def growing_group(cluster: Deployment) -> None:
+    """Members join a classic group until one is refused. The admitted ones keep all partitions assigned."""
+    cluster.start("milena.group.state.bytes.max=400000")
+    topics = [str(number).ljust(200, "x") for number in range(40)]
+    for future in cluster.admin.create_topics([NewTopic(topic, 30) for topic in topics]).values():
+        future.result(30)
+    config = cluster.client_config({"group.id": "growing", "heartbeat.interval.ms": 100, "partition.assignment.strategy": "range"})
+    members: list[Consumer] = []
+    refused: set[int] = set()
+
+    def has_settled() -> bool:
+        for number, member in enumerate(members):
+            message = member.poll(0)
+            if message and message.error() and message.error().code() == POLICY_VIOLATION:
+                refused.add(number)
+        counts = [len(member.assignment()) for number, member in enumerate(members) if number not in refused]
+        return all(counts) and sum(counts) == 30 * len(topics)
+    while not refused:
+        true(len(members) < 30, "no member was refused")
+        for _ in range(4):
+            members.append(Consumer(config))
+            members[-1].subscribe(topics)
+        cluster.wait(f"the group has settled with {len(members)} members", has_settled, 30)
+    true(min(refused) >= len(members) - 4, f"earlier members were refused: {refused}")
+    cluster.note(f"{len(members) - len(refused)} members were admitted")
 
 
 def much_metadata(cluster: Deployment) -> None:
