@@ -4,9 +4,11 @@
 //! the second, otherwise ignored one in a separate process.
 
 use std::fs;
+use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 
 use milena::broker::{Broker, BrokerHandle, Environment};
 use milena::config::ServerConfig;
@@ -43,16 +45,36 @@ fn stopped_brokers_leak_nothing_and_print_nothing() {
     }
 }
 
-/// Returns the process's thread count, descriptor count and mask of caught signals.
-fn process_resources() -> (usize, usize, String) {
-    let count = |path| fs::read_dir(path).expect("Linux").count();
+/// What a broker could leave behind in the process.
+#[derive(Debug, PartialEq)]
+struct Resources {
+    /// The names of the threads, sorted.
+    threads: Vec<String>,
+    descriptors: usize,
+    caught_signals: String,
+}
+
+fn process_resources() -> Resources {
+    let entries = |path| fs::read_dir(path).expect("Linux").flatten();
+    // A thread that has just ended has no name.
+    let name = |task: fs::DirEntry| fs::read_to_string(task.path().join("comm")).ok();
+    let mut threads: Vec<String> = entries("/proc/self/task").filter_map(name).collect();
+    threads.sort();
     let status = fs::read_to_string("/proc/self/status").expect("Linux");
     let caught = status.lines().find(|line| line.starts_with("SigCgt"));
-    (
-        count("/proc/self/task"),
-        count("/proc/self/fd"),
-        caught.unwrap_or_default().to_owned(),
-    )
+    Resources {
+        threads,
+        descriptors: entries("/proc/self/fd").count(),
+        caught_signals: caught.unwrap_or_default().to_owned(),
+    }
+}
+
+/// Waits until `is_expected` accepts the process's resources, and returns them. A failure
+/// shows what remains.
+fn wait_for_resources(description: &str, is_expected: impl Fn(&Resources) -> bool) -> Resources {
+    let check = || Some(process_resources()).filter(&is_expected);
+    std::panic::catch_unwind(AssertUnwindSafe(|| wait_until(description, check)))
+        .unwrap_or_else(|_| panic!("the process has {:?}", process_resources()))
 }
 
 async fn exercise(broker: &BrokerHandle) {
@@ -90,9 +112,11 @@ fn config_in(directory: &Path) -> ServerConfig {
 fn a_host() {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
+        .thread_keep_alive(Duration::from_millis(10))
         .enable_all()
         .build()
         .expect("a runtime");
+    let host_threads = process_resources().threads.len();
     let disk = Arc::new(MemoryDisk::volatile());
     let in_memory = Environment {
         disk: Arc::clone(&disk) as Arc<dyn Disk>,
@@ -117,13 +141,14 @@ fn a_host() {
     // Warm up, because the runtime and the standard library keep what they initialize once.
     run_broker(0);
     run_broker(1);
-    let before = process_resources();
+    // A thread is still listed for a moment after it was joined.
+    let before = wait_for_resources("the first brokers' threads to be gone", |now| {
+        now.threads.len() == host_threads
+    });
     for number in 0..RUNS {
         run_broker(number);
     }
-    wait_until("the threads to be gone", || {
-        (process_resources() == before).then_some(())
-    });
+    wait_for_resources("the threads to be gone", |now| *now == before);
 
     let dropped = runtime
         .block_on(Broker::spawn(config(), Environment::system()))
@@ -135,16 +160,12 @@ fn a_host() {
         "a running broker changes the counts"
     );
     drop(dropped);
-    wait_until("a dropped broker to be gone", || {
-        (process_resources() == before).then_some(())
-    });
+    wait_for_resources("a dropped broker to be gone", |now| *now == before);
     let mark = path.join(".kafka_cleanshutdown");
     assert!(mark.exists(), "the dropped broker shut down cleanly");
 
     in_a_system(config());
-    wait_until("the system to be gone", || {
-        (process_resources() == before).then_some(())
-    });
+    wait_for_resources("the system to be gone", |now| *now == before);
     drop(in_memory);
     assert_eq!(Arc::strong_count(&disk), 1, "the disk is still referenced");
     assert_eq!(log::max_level(), log::LevelFilter::Off);
