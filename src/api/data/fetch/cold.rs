@@ -74,9 +74,10 @@ async fn load_in_rounds(
         .any(|it| it.available > 0 && !it.is_catching_up);
     let mut timeout = std::pin::pin!(catch_up_timeout(reader, has_others, watch, catch_up_wait));
     let mut skips_catching_up = false;
+    let mut has_loaded = false;
     // A partition may have fewer bytes than estimated, which leaves room for another round.
     loop {
-        let reads = take_next_reads(reader, found, skips_catching_up);
+        let reads = take_next_reads(reader, found, skips_catching_up, has_loaded);
         if reads.is_empty() {
             return;
         }
@@ -94,6 +95,7 @@ async fn load_in_rounds(
                 Some((at, loaded)) = loads.next() => {
                     required -= usize::from(!found[at].is_catching_up);
                     apply(reader, &mut found[at], loaded);
+                    has_loaded |= found[at].plan.is_some();
                 }
                 () = &mut timeout, if !skips_catching_up => skips_catching_up = true,
                 () = data.alarm.at(deadline) => return,
@@ -130,17 +132,18 @@ async fn catch_up_timeout(
     data.alarm.at(data.clock.now() + wait).await;
 }
 
-/// Takes the cold reads that there is room for, with their positions.
+/// Takes the cold reads that there is room for, with their positions. The broker's limits
+/// always allow a fetch its first one.
 fn take_next_reads(
     reader: &FetchReader<'_>,
     found: &mut [PartitionRead],
     skips_catching_up: bool,
+    has_loaded: bool,
 ) -> Vec<(usize, ColdRead)> {
     let limits = &reader.gateway.data.cold_reads;
     let is_node = reader.context.connection.is_node();
-    let has_records = found.iter().any(|it| it.plan.is_some());
     let mut reads = Vec::new();
-    if has_records && limits.files.are_scarce() {
+    if has_loaded && limits.files.are_scarce() {
         return reads;
     }
     // The first batch is returned whole even if the limit is 0.
@@ -155,7 +158,7 @@ fn take_next_reads(
         }
         if !is_node {
             found.loaded = limits.try_reserve(found.available);
-            if found.loaded.is_none() && (has_records || !reads.is_empty()) {
+            if found.loaded.is_none() && (has_loaded || !reads.is_empty()) {
                 break;
             }
         }
