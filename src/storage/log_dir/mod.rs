@@ -171,6 +171,11 @@ pub fn take_clean_shutdown(
     let path = directory.join(CLEAN_SHUTDOWN_FILE);
     let bytes = match disk.read_file(&path, LENGTH_MAX) {
         Ok(bytes) => bytes,
+        // A killed startup may have removed the marker without a flush, and a power loss would
+        // restore it.
+        Err(error) if error.is_not_found() && disk.exists(directory)? => {
+            return disk.sync_dir(directory).map(|()| None);
+        }
         Err(error) if error.is_not_found() => return Ok(None),
         Err(StorageError::Corrupt { .. }) => Vec::new(),
         Err(error) => return Err(error),

@@ -4,6 +4,27 @@ use crate::disk::seeded::SeededDisk;
 use milena_wire::model::BrokerId;
 
 #[test]
+fn clean_shutdown_marker_that_a_killed_startup_removed_stays_removed() {
+    let directory = Path::new("/data");
+    for seed in 0..20 {
+        let disk = SeededDisk::new(seed);
+        disk.create_dir_all(directory).unwrap();
+        disk.sync_dir(Path::new("/")).unwrap();
+        write_clean_shutdown(&disk, directory, 14, None).unwrap();
+        disk.remove_file(&directory.join(CLEAN_SHUTDOWN_FILE))
+            .unwrap();
+        disk.end_process();
+        assert_eq!(take_clean_shutdown(&disk, directory).unwrap(), None);
+        disk.lose_power();
+        assert_eq!(
+            take_clean_shutdown(&disk, directory).unwrap(),
+            None,
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
 fn clean_shutdown_marker_is_consumed_when_read() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
