@@ -127,7 +127,10 @@ fn id(number: usize) -> BrokerId {
 
 fn for_each_seed(scenario: impl AsyncFn(u64, Simulation)) {
     for seed in seeds(2) {
-        Simulation::run(seed, async |simulation| scenario(seed, simulation).await);
+        Simulation::run(seed, async |simulation| {
+            init_logging(&simulation);
+            scenario(seed, simulation).await;
+        });
     }
 }
 
@@ -415,6 +418,8 @@ fn a_controller_with_a_full_disk_hands_over_leadership() {
         for name in ["one", "two", "three"] {
             let created = cluster.broker(first).create_topic(name, 1, &[]).await;
             assert!(created.is_ok(), "seed {seed}, topic {name}: {created:?}");
+            // The other two voters can commit the topic before a slow disk has tried to write it.
+            simulation.pass(Duration::from_secs(1)).await;
         }
         assert_ne!(cluster.controller().await, first, "seed {seed}");
     });
