@@ -80,9 +80,16 @@ def tls_crowd(cluster: Deployment) -> None:
     def write(client: wire.Connection) -> set[int]:
         client.socket.sendall(wire.produce_frame("written", 0, batch, -1, 30_000) * 20)
         return {client.produced()[0] for _ in range(20)}
-    for client in clients:
-        client.fetch([(target.topic, target.partition, 0, 1 << 20) for target in targets], 500, 1)
-    equal({sum(size for *_, size in client.fetched()[2]) for client in clients}, {60 * len(batch)}, "the fetched bytes")
+    # A response has fewer partitions while many old records are loaded.
+    missing = {client: set(range(len(targets))) for client in clients}
+    while missing:
+        for client, partitions in missing.items():
+            client.fetch([("stored", partition, 0, 1 << 20) for partition in partitions], 500, 1)
+        for client, partitions in missing.items():
+            sizes = {partition: size for _, partition, *_, size in client.fetched()[2] if size}
+            equal(set(sizes.values()), {10 * len(batch)}, "the fetched bytes of each partition")
+            partitions.difference_update(sizes)
+        missing = {client: partitions for client, partitions in missing.items() if partitions}
     with concurrent.futures.ThreadPoolExecutor(len(clients)) as threads:
         equal(set().union(*threads.map(write, clients)), {0}, "the error codes")
     cluster.check_records("written", 20 * len(clients))
