@@ -144,8 +144,8 @@ impl DataPath {
         }
     }
 
-    /// Returns how much the next response may copy. While files are scarce it copies everything,
-    /// because a client that holds too much memory is closed.
+    /// Returns how much the next response may copy. While file descriptors are scarce it copies
+    /// all records, so that it keeps no file open. The limit on unread responses bounds that memory.
     pub(crate) fn copy_budget(&self) -> CopyBudget {
         if self.cold_reads.files.are_scarce() {
             return CopyBudget {

@@ -63,7 +63,7 @@ pub struct Connection {
     software: RefCell<Option<ClientSoftware>>,
     client_id: RefCell<String>,
     follows: Cell<bool>,
-    /// Since when a follower's fetches have left out all partitions in which it is catching up.
+    /// When a follower's fetches began to omit all partitions in which it is catching up.
     pub(super) catch_up_skipped_since: Cell<Option<Moment>>,
     is_node: Cell<bool>,
     /// Whether the request in flight may wait for long.

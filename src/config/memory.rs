@@ -41,7 +41,7 @@ const SHARES: &[(&str, u64)] = &[
     ("remote.log.manager.copier.thread.pool.size", 8 * 24 * MIB),
     ("remote.log.reader.threads", 8 * 8 * MIB),
 ];
-/// A busy TLS connection holds buffers of about this many plaintext connections.
+/// A busy TLS connection uses about this many times the memory of a plaintext one.
 const TLS_WEIGHT: u64 = 8;
 const UNFLUSHED: &str = "milena.unflushed.bytes.max";
 const RECORD: &str = "max.decompressed.message.bytes";

@@ -45,7 +45,7 @@ fn stopped_brokers_leak_nothing_and_print_nothing() {
     }
 }
 
-/// What a broker could leave behind in the process.
+/// The process-wide resources that a broker could leak.
 #[derive(Debug, PartialEq)]
 struct Resources {
     /// The names of the threads, sorted.

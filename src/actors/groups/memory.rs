@@ -2,9 +2,9 @@
 //!
 //! A group may grow only while as much memory stays free as it holds, which leaves room for smaller
 //! ones. The last quarter of the memory is only for existing groups that are small.
-//! Admitted members may use what stays free and half of that quarter, so that a refusal hits the
-//! newcomer and not the rebalance. State that was loaded from the log, or that grows without a request, is counted but never
-//! refused.
+//! The rebalances of existing members may use up to seven eighths of the memory, so that new members
+//! are refused first. State that was loaded from the log, or that grows without a request, is
+//! counted but never refused.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

@@ -54,7 +54,7 @@ impl Group {
         GROUP_BYTES + self.id.len() + self.footprint.bytes + self.offsets.bytes() + unstored
     }
 
-    /// Whether a request is one with which an admitted member takes part in a rebalance.
+    /// Whether a request is a join, sync or heartbeat of an existing member.
     pub fn is_from_member(&self, request: &Request) -> bool {
         match request {
             Request::Join(join) => {

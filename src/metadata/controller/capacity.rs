@@ -1,8 +1,8 @@
-//! Refuses partitions and settings that the nodes have no memory for.
+//! Limits the partitions per broker, and the memory of configurations, ACLs and other settings.
 //!
-//! Metadata is stored, so a node that it has outgrown would also fail at each restart. Requests
-//! that add nothing are never refused, and neither are reassignments, which a cluster above its
-//! limits needs. Invariant: [`Usage`] equals that of the planned image.
+//! Metadata is persistent, so a node that ran out of memory for it would fail at every restart.
+//! Requests that add nothing are never refused. Reassignments are exempt, because they relieve a
+//! broker that is above its limit. Invariant: [`Usage`] matches the planned image.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ const IMAGES: usize = 3;
 /// transaction works without it.
 const INTERNAL_PARTITIONS_MAX: usize = 200;
 
-/// What an image uses of the limits.
+/// The replica counts and the settings memory of an image.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Usage {
     /// The number of replicas of each broker that has any.
@@ -142,7 +142,7 @@ fn affected_bytes(image: &Image, record: &MetadataRecord) -> usize {
     bytes.unwrap_or(0)
 }
 
-/// Returns the memory of what a security record stores.
+/// Returns the memory of the entry that a security record adds.
 fn stored_bytes(record: &MetadataRecord) -> usize {
     match record {
         MetadataRecord::Acl { acl } => acl_bytes(acl),

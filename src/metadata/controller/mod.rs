@@ -91,7 +91,7 @@ pub struct Controller {
     stale: bool,
     /// An index of the topic names in `planned` that can collide.
     names: CollidingNames,
-    /// What `planned` uses of the limits on metadata.
+    /// The replica counts and the settings memory of `planned`.
     usage: Usage,
     operations: OperationsState,
 }

@@ -181,8 +181,8 @@ fn replay_segment(
 
 /// Like [`write_aborted`], for entries that were already flushed.
 ///
-/// A later recovery trusts the entries below its snapshot. So no snapshot may appear above `from`
-/// while they can be torn: neither a deleted one that a power loss restores, nor a new one.
+/// A later recovery trusts the entries below its snapshot. The first directory flush keeps a power
+/// loss from restoring a deleted snapshot, and the file is flushed before a new one is written.
 fn rewrite_flushed(
     context: &RecoveryContext<'_>,
     segment: &mut SegmentInfo,

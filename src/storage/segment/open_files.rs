@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use super::cache::{Eviction, FileCache, OpenFile};
 use crate::disk::DiskFile;
 
-/// How many lingering files that are still open one count checks, which keeps the count cheap.
+/// A count stops after it has found this many lingering files still open, which bounds its cost.
 const LINGERING_CHECKS: usize = 8;
 
 /// The limit on open files shared by all logs of a broker.
@@ -86,8 +86,8 @@ impl OpenFiles {
         }
     }
 
-    /// Forgets some of the lingering files that have been closed, adds one, and returns the number
-    /// of those that remain.
+    /// Removes some closed files from the lingering ones, appends `added`, and returns their number.
+    /// The result is an upper bound.
     fn count_lingering(&self, added: Option<Weak<dyn DiskFile>>) -> usize {
         let mut files = lock(&self.lingering);
         let mut open = 0;

@@ -23,9 +23,8 @@ use milena_wire::model::ErrorCode;
 /// How long a follower's fetch with other records waits for partitions that are catching up. A
 /// load that takes longer continues, so that a later fetch finds the records in the page cache.
 const CATCH_UP_WAIT: Duration = Duration::from_millis(5);
-/// If such loads have missed that time for this long, one fetch waits up to as long again.
-/// Otherwise a busy disk or a small page cache would keep the follower out of the ISR for as long
-/// as other records arrive.
+/// After this long without a successful catch-up read, one fetch waits up to this long for it.
+/// Otherwise a busy disk or a small page cache would keep the follower out of the ISR under load.
 const STARVATION: Duration = Duration::from_millis(500);
 
 /// Marks the ranges that are not in memory as cold, and returns whether any partition is cold.
@@ -132,8 +131,8 @@ async fn catch_up_timeout(
     data.alarm.at(data.clock.now() + wait).await;
 }
 
-/// Takes the cold reads that there is room for, with their positions. The broker's limits
-/// always allow a fetch its first one.
+/// Takes the cold reads that fit into the response and the broker's limits, with their positions.
+/// The first read of a fetch is exempt from those limits.
 fn take_next_reads(
     reader: &FetchReader<'_>,
     found: &mut [PartitionRead],
