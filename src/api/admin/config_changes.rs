@@ -16,7 +16,7 @@ use crate::handler::{REQUEST_TIMEOUT, repeated};
 use crate::request_context::{self, RequestContext, authorize};
 use milena_metadata::controller::{ConfigOperation, Operation, Reply, Request};
 use milena_metadata::{ConfigResource, ResourceKind};
-use milena_wire::model::ErrorCode;
+use milena_wire::model::{BrokerId, ErrorCode};
 use milena_wire::protocol::messages::StrBytes;
 
 const ROOT_LOGGER: &str = "root";
@@ -60,13 +60,14 @@ pub(crate) async fn alter(
     let repeated = repeated(identities.iter());
     let mut outcomes = Vec::with_capacity(resources.len());
     let mut pending = Vec::new();
+    let nodes = addressable_nodes(gateway, context).await;
     for (resource, identity) in resources.into_iter().zip(&identities) {
         let validated = if repeated.contains(identity) {
             Err(ApiError::invalid_request(
                 "Each resource must appear at most once.",
             ))
         } else {
-            validate(gateway, resource, options, context)
+            validate(gateway, resource, options, context, &nodes)
         };
         match validated {
             Ok(Some(change)) => {
@@ -90,6 +91,19 @@ pub(crate) async fn alter(
 
 type ConfigChange = (ConfigResource, Vec<ConfigOperation>);
 
+/// Returns the nodes whose settings a controller listener accepts: the registered brokers and the
+/// members of the quorum. A broker listener accepts only its own.
+async fn addressable_nodes(gateway: &Gateway, context: &RequestContext) -> HashSet<BrokerId> {
+    if !context.connection.is_to_controller {
+        return HashSet::new();
+    }
+    let quorum = gateway.quorum.status().await;
+    let members = quorum.voters.iter().chain(&quorum.observers);
+    let image = gateway.image.load();
+    let brokers = image.brokers.keys().copied();
+    members.map(|member| member.id).chain(brokers).collect()
+}
+
 /// Validates the changes to a resource. Returns the change for the controller, or `None` if it was
 /// handled locally.
 fn validate(
@@ -97,6 +111,7 @@ fn validate(
     resource: RequestedResource,
     options: Options,
     context: &RequestContext,
+    nodes: &HashSet<BrokerId>,
 ) -> Result<Option<ConfigChange>, ApiError> {
     let name = resource.name.as_str();
     let unknown = || {
@@ -123,9 +138,17 @@ fn validate(
             alter_loggers(gateway, &operations, options.validate_only)?;
             return Ok(None);
         }
-        // Clients of a controller listener send the changes of every broker to the active
-        // controller, which validates the id.
-        ResourceType::Broker if context.connection.is_to_controller => {}
+        // Clients of a controller listener send the changes of every node to the active controller.
+        ResourceType::Broker if context.connection.is_to_controller => {
+            if let Some(id) = name
+                .parse()
+                .ok()
+                .filter(|id| !nodes.contains(&BrokerId(*id)))
+            {
+                let message = format!("No node with id {id} is in the cluster.");
+                return Err(ApiError::invalid_request(message));
+            }
+        }
         ResourceType::Broker if !name.is_empty() => {
             own_broker_id(gateway, name, "Node", |me, id| {
                 format!("Unexpected broker id, expected {me}, but received {id}")

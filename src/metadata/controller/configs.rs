@@ -211,8 +211,8 @@ impl Planner<'_, '_> {
             }
             ResourceKind::Broker if name.is_empty() => Ok(()),
             ResourceKind::Broker => match name.parse::<i32>() {
-                Ok(id) if self.image().brokers.contains_key(&BrokerId(id)) => Ok(()),
-                Ok(id) => reject(&format!("No broker with id {id} is registered.")),
+                // The image lacks dedicated controllers, so the handler checks that the node exists.
+                Ok(_) => Ok(()),
                 Err(_) => reject(&format!("Node id must be an integer, but it is: {name}")),
             },
             ResourceKind::Group if name.is_empty() => {

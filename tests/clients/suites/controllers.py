@@ -101,6 +101,12 @@ with check("dedicated: features, configuration and the quorum"):
     root.both("configs", "--describe --broker-defaults", "log.retention.bytes=123456789")
     root.both("quorum", "describe --status", "LeaderId:", "CurrentVoters:")
 
+with check("dedicated: each controller takes settings under its own id, and an unknown node takes none"):
+    for node in (1, 2, 3):
+        root.java("configs", f"--alter --broker {node} --add-config log.retention.ms=360000{node}")
+    root.both("configs", "--describe --broker 2", "log.retention.ms=3600002")
+    has(root.ours("configs", "--alter --broker 9 --add-config log.retention.ms=1", status=1), "No node with id 9")
+
 with check("dedicated: requests are authorized, and ACLs are managed"):
     has(alice.ours("features", "describe", status=1), "ClusterAuthorizationFailed")
     root.java("acls", "--add --allow-principal User:alice --operation Alter --cluster")

@@ -210,11 +210,6 @@ fn dynamic_broker_keys_can_be_set_per_broker_or_cluster_wide() {
             set("log.retention.ms", "5"),
             "Node id must be an integer, but it is: abc",
         ),
-        (
-            &resource(ResourceKind::Broker, "7"),
-            set("log.retention.ms", "5"),
-            "No broker with id 7 is registered.",
-        ),
     ] {
         let refusal = alter(&mut cluster, on, false, &changes);
         assert_eq!(refusal, Err(Refusal::InvalidRequest(message.to_owned())));
