@@ -1,12 +1,18 @@
-//! Serves the requests behind `milena cluster health` and the commands for stray directories.
+//! Serves the requests behind `milena cluster health`, the commands for stray directories and the
+//! dry run of an unclean election.
 //!
 //! The request is a version of the node request, so a broker that does not know it returns
 //! UNSUPPORTED_VERSION and keeps the connection. Invariant: it needs the same permissions as
 //! DescribeLogDirs and AlterReplicaLogDirs, which also name the partitions of all topics.
 
+use std::rc::Rc;
+
+use crate::errors::ApiError;
 use crate::gateway::Gateway;
+use crate::handler::REQUEST_TIMEOUT;
 use crate::node_request::{Refused, respond};
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
+use milena_metadata::controller;
 use milena_net::connector::NODE_STATUS;
 use milena_net::{LocalBoxFuture, Reply};
 use milena_wire::model::ErrorCode;
@@ -24,12 +30,15 @@ pub(crate) fn is_request(frame: &[u8]) -> bool {
 }
 
 pub(crate) fn serve(
-    gateway: &Gateway,
+    gateway: &Rc<Gateway>,
     context: &RequestContext,
     head: &RequestHead,
 ) -> LocalBoxFuture<'static, Reply> {
     let id = head.correlation_id;
     let response = admit(context, &head.body).and_then(|request| {
+        if let StatusRequest::PlanElections(topic) = request {
+            return Ok(plan_elections(Rc::clone(gateway), topic));
+        }
         let source = gateway.reports.as_ref();
         let unsupported = || refused(ErrorCode::UnsupportedVersion, "the broker has no status");
         Ok(source.ok_or_else(unsupported)?.status(request))
@@ -38,6 +47,26 @@ pub(crate) fn serve(
         match response {
             Ok(response) => respond(id, response.await),
             Err(refused) => respond(id, Err(refused)),
+        }
+    })
+}
+
+fn plan_elections(
+    gateway: Rc<Gateway>,
+    topic: Option<String>,
+) -> LocalBoxFuture<'static, Result<Vec<u8>, Refused>> {
+    Box::pin(async move {
+        let request = controller::Request::PlanElections { topic };
+        let internal = |reason: &str| refused(ErrorCode::UnknownServerError, reason);
+        match gateway.controller.send(request, REQUEST_TIMEOUT).await {
+            Ok(controller::Reply::PlanElections(plans)) => {
+                serde_json::to_vec(&plans).map_err(|error| internal(&error.to_string()))
+            }
+            Ok(_) => Err(internal("unexpected reply from the controller")),
+            Err(unavailable) => Err(refused(
+                ApiError::from(unavailable).code,
+                "no active controller has responded, or it runs an older release",
+            )),
         }
     })
 }
@@ -51,7 +80,7 @@ fn admit(context: &RequestContext, body: &[u8]) -> Result<StatusRequest, Refused
     let (operation, reason) = match request {
         // It qualifies the metadata, which every client may read.
         StatusRequest::Staleness => return Ok(request),
-        StatusRequest::Health | StatusRequest::ListStrays => (
+        StatusRequest::Health | StatusRequest::ListStrays | StatusRequest::PlanElections(_) => (
             Operation::Describe,
             "the request needs Describe on the cluster",
         ),
@@ -72,8 +101,6 @@ fn refused(code: ErrorCode, reason: &str) -> Refused {
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
-
     use bytes::Bytes;
 
     use super::*;
@@ -106,6 +133,7 @@ mod tests {
             ("eve", r#""Staleness""#, admitted),
             ("eve", r#""Health""#, denied),
             ("eve", r#""ListStrays""#, denied),
+            ("eve", r#"{"PlanElections":null}"#, denied),
             ("ada", r#""Health""#, admitted),
             ("ada", remove, denied),
             ("root", remove, admitted),

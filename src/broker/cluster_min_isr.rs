@@ -2,8 +2,8 @@
 //!
 //! Every node of a cluster does this before it serves clients, and again after a reload or a
 //! deletion of the default. It sends only `AlterConfigs`, which controllers of earlier releases
-//! accept too. Invariant: a default that this node has seen is never overwritten; a file that
-//! differs is logged.
+//! accept too. Invariants: a default that this node has seen is never overwritten, and a node that
+//! joins does not change the value that existing topics use. A file that differs is logged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use arc_swap::ArcSwap;
 
 use super::running::Running;
 use milena_actors::quorum::controller::ControllerRequest;
-use milena_metadata::controller::{ConfigOperation, Operation, Reply, Request};
+use milena_metadata::controller::{ConfigOperation, Operation, Reply, Request, records_level};
 use milena_metadata::min_isr::{self, MIN_ISR};
 use milena_metadata::{ConfigResource, ConfigTables, Image, ResourceKind};
 use milena_net::Shutdown;
@@ -22,10 +22,15 @@ use milena_net::Shutdown;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The resource name of the defaults of all brokers.
 const ALL_BROKERS: &str = "";
+/// At this level of `milena.metadata.version`, every node has stored its file's value. A cluster
+/// without a default then uses 1.
+const LEVEL_WITH_STORED_VALUES: i16 = 4;
 
 struct MinIsrTask {
     /// This node's id, as a resource name.
     node: String,
+    /// Whether this node is joining a cluster that is in use.
+    is_joining: bool,
     tables: ConfigTables,
     image: Arc<ArcSwap<Image>>,
     controller: WeakRecipient<ControllerRequest>,
@@ -41,6 +46,7 @@ pub(super) async fn start(running: &Running, tables: ConfigTables) {
     }
     let mut task = MinIsrTask {
         node: running.registration.broker.to_string(),
+        is_joining: is_joining(running),
         tables,
         image: Arc::clone(&running.image),
         controller: running.quorum.controller.downgrade(),
@@ -48,6 +54,16 @@ pub(super) async fn start(running: &Running, tables: ConfigTables) {
     };
     task.check().await;
     actix_rt::spawn(task.run(running.shutdown.clone()));
+}
+
+/// Whether the cluster has topics, and this node is new. A broker without replicas counts as new,
+/// because its first start may have been interrupted.
+fn is_joining(running: &Running) -> bool {
+    let image = running.image.load();
+    let mut partitions = image.topics.values().flat_map(|topic| &topic.partitions);
+    let has_replicas = partitions.any(|it| it.replicas.contains(&running.registration.broker));
+    let is_new = running.quorum.began_empty || running.is_broker && !has_replicas;
+    is_new && !image.topics.is_empty() && records_level(&image) >= LEVEL_WITH_STORED_VALUES
 }
 
 impl MinIsrTask {
@@ -68,6 +84,7 @@ impl MinIsrTask {
     /// A request that fails is repeated by the next check.
     async fn check(&mut self) {
         self.warn_if_file_differs();
+        self.is_joining &= self.pending_change().is_some();
         // The image may be stale. A validation is answered only when it has caught up.
         if self.pending_change().is_none() || !self.alter(ALL_BROKERS, None, true).await {
             return;
@@ -92,6 +109,8 @@ impl MinIsrTask {
         let of_broker = min_isr::dynamic_value(&image, &self.node);
         let initial = min_isr::initial_value(of_broker.max(min_isr::file_value(&self.tables)));
         match (min_isr::dynamic_value(&image, ALL_BROKERS), initial) {
+            // Otherwise this node would enforce its own value, and store it at its next start.
+            (None, Some(_)) if self.is_joining => Some(Change::Store(1)),
             (None, Some(value)) => Some(Change::Store(value)),
             _ => of_broker.map(Change::RemoveBrokerValue),
         }

@@ -1,4 +1,4 @@
-//! Starts the actors that manage the log directories: the reporter, which informs the controller,
+//! Starts the actors that manage the log directories: the reporters, which inform the controller,
 //! and the mover, which moves replicas between directories.
 
 use std::path::PathBuf;
@@ -12,6 +12,7 @@ use super::disks::Disks;
 use super::quorum::Quorum;
 use super::{Environment, Fatal, fatal};
 use crate::config::ServerConfig;
+use milena_actors::log_dir::log_end_reporter::LogEndReporter;
 use milena_actors::log_dir::reporter::{
     CordonedSource, Failures, LogDirReporter, SetController, SetHosts, StopReporting,
 };
@@ -28,11 +29,12 @@ use milena_wire::model::BrokerId;
 const ALL: &str = "*";
 const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
-/// The reporter and the mover of a broker. Dropping this stops the reporter, also after a failed
-/// start: the reporter and the directories refer to each other, so it would never stop by itself.
+/// The reporters and the mover of a broker. Dropping this stops the reporters, also after a failed
+/// start: they are part of reference cycles, and would never stop by themselves.
 pub(super) struct DirectoryServices {
     pub(super) reporter: Addr<LogDirReporter>,
     pub(super) mover: Addr<Mover>,
+    log_ends: Addr<LogEndReporter>,
 }
 
 impl DirectoryServices {
@@ -59,6 +61,7 @@ impl DirectoryServices {
         )
         .start();
         dirs.report_to(reporter.clone().recipient(), &reporter.clone().recipient());
+        let log_ends = LogEndReporter::new(node, Arc::clone(&dirs), watch("log ends")).start();
         let threads = EffectiveConfig::of_file(&tables).get("num.replica.alter.log.dirs.threads");
         let mover = Mover::new(MoverParts {
             threads: threads.unwrap_or(dirs.all().len()),
@@ -72,17 +75,23 @@ impl DirectoryServices {
         DirectoryServices {
             reporter,
             mover: mover.start(),
+            log_ends,
         }
     }
 
     /// Returns the first stage of metadata listeners.
     pub(super) fn stage(&self) -> Vec<Recipient<MetadataChanged>> {
-        vec![self.reporter.clone().recipient()]
+        vec![
+            self.reporter.clone().recipient(),
+            self.log_ends.clone().recipient(),
+        ]
     }
 
-    /// Connects the reporter to the controller and to the partition hosts.
+    /// Connects the reporters to the controller and to the partition hosts.
     pub(super) fn connect(&self, quorum: &Quorum, router: &PartitionRouter) {
         self.reporter
+            .do_send(SetController(quorum.controller.clone()));
+        self.log_ends
             .do_send(SetController(quorum.controller.clone()));
         let hosts = router.hosts().iter().map(|host| host.clone().recipient());
         self.reporter.do_send(SetHosts(hosts.collect()));
@@ -92,6 +101,7 @@ impl DirectoryServices {
 impl Drop for DirectoryServices {
     fn drop(&mut self) {
         self.reporter.do_send(StopReporting);
+        self.log_ends.do_send(StopReporting);
     }
 }
 

@@ -27,6 +27,7 @@ use milena_metadata::EffectiveConfig;
 use milena_metadata::Image;
 use milena_storage::ProducerMemory;
 use milena_storage::disk::{Disk, DiskFile};
+use milena_storage::log_dir::truncated::TruncatedRetention;
 use milena_storage::{OpenFiles, StorageError, log_dir};
 use milena_telemetry::metrics::Metrics;
 use milena_wire::model::{
@@ -359,6 +360,7 @@ fn start_directory(
             unflushed_bytes_max: config.engine.unflushed_bytes_max,
             write_back_bytes: WRITE_BACK_BYTES,
             cached_bytes: config.log_cache_bytes(),
+            truncated: truncated_retention(config),
         },
         open_files: shared.open_files,
         producer_memory: shared.producer_memory,
@@ -398,7 +400,16 @@ fn start_dir_actor(
         interval: Duration::from_millis(config.engine.scrub_interval_ms),
     };
     let scrubber = Scrubber::new(Arc::clone(dir), pace, world.clock, metrics.clone());
-    LogDirActor::new(Arc::clone(dir), intervals)
+    LogDirActor::new(Arc::clone(dir), intervals, world.clock)
         .scrubbing(scrubber)
         .start()
+}
+
+fn truncated_retention(config: &ServerConfig) -> TruncatedRetention {
+    let tables = config.tables();
+    let file = EffectiveConfig::of_file(&tables);
+    TruncatedRetention {
+        ms: file.read("milena.truncated.retention.ms"),
+        bytes: u64::try_from(file.read::<i64>("milena.truncated.retention.bytes")).ok(),
+    }
 }

@@ -1,5 +1,5 @@
 //! Reports the sizes of this broker's replicas and disks to the active controller, which plans
-//! rebalances with them.
+//! rebalances with them. The placement of new replicas in log directories uses the same measurement.
 //!
 //! Only a broker in a cluster reports, and only once the feature level shows that every controller
 //! can read the report.
@@ -81,15 +81,28 @@ async fn measure(broker: BrokerId, image: &Image, dirs: &LogDirs) -> LoadReport 
     for dir in dirs.all().iter().filter(|dir| !dir.device.is_offline()) {
         let measured = Arc::clone(dir);
         let space = move || measured.device.disk().space(measured.device.path());
-        if let Ok(Ok(space)) = dir.device.threads().run(space).await {
+        let space = dir.device.threads().run(space).await;
+        let mut to_copy = 0_u64;
+        for (name, log) in dir.logs.list() {
+            let Some(topic) = image.topic(&name.topic) else {
+                continue;
+            };
+            let key = (topic.id, name.partition);
+            let bytes = log.reader.size();
+            let incoming = image.operations.incoming_bytes(&key, broker);
+            to_copy = to_copy.saturating_add(incoming.saturating_sub(bytes));
+            replicas.extend((bytes > 0).then_some((key, bytes)));
+        }
+        if let Ok(Ok(space)) = space {
             let used = space.total.saturating_sub(space.free);
             disk.used = disk.used.saturating_add(used);
             disk.total = disk.total.saturating_add(space.total);
+            let expected = DiskUsage {
+                used: used.saturating_add(to_copy),
+                total: space.total,
+            };
+            dirs.note_usage(dir.device.id(), expected);
         }
-        replicas.extend(dir.logs.list().into_iter().filter_map(|(name, log)| {
-            let bytes = Some(log.reader.size()).filter(|bytes| *bytes > 0)?;
-            Some(((image.topic(&name.topic)?.id, name.partition), bytes))
-        }));
     }
     replicas.sort_unstable();
     LoadReport {

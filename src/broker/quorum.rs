@@ -34,8 +34,8 @@ use milena_actors::quorum::{
 use milena_actors::runtime::disk_threads::DiskThreads;
 use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
 use milena_metadata::controller::{
-    BrokerRegistration, Controller, ControllerConfig, RECORDS_VERSION, RECORDS_VERSION_MAX, Reply,
-    Request,
+    BrokerRegistration, Controller, ControllerConfig, ELECTION_INTERVAL, RECORDS_VERSION,
+    RECORDS_VERSION_MAX, Reply, Request,
 };
 use milena_metadata::{EffectiveConfig, MetadataRecord, Refusal};
 use milena_storage::log_dir::QUORUM_DIRECTORY;
@@ -79,6 +79,8 @@ pub(super) struct Quorum {
     cluster: Option<Cluster>,
     /// `None` on a single node.
     pub(super) heartbeats: Option<Heartbeats>,
+    /// Whether this node started without a metadata log.
+    pub(super) began_empty: bool,
     sessions: SessionTimes,
     disk_thread: DiskThreads,
 }
@@ -102,6 +104,7 @@ impl Quorum {
             None => true,
         };
         let is_short = log.is_short();
+        let began_empty = log.next_index() == 0;
         let disk = environment.disk.as_ref();
         let disk_thread = world
             .threads
@@ -128,7 +131,7 @@ impl Quorum {
             controller(config, environment, &quorum, &metadata, watch).with_space_check(space);
         if let Some(cluster) = &cluster {
             own = with_cluster_duties(own, cluster, config, world, sessions)
-                .with_operations(quorum.clone().recipient());
+                .with_operations(quorum.clone().recipient(), &environment.metrics);
         }
         let own = start_controller(own, &quorum);
         let (status, members, controller, heartbeats) = match &cluster {
@@ -156,6 +159,7 @@ impl Quorum {
             own,
             cluster,
             heartbeats,
+            began_empty,
             sessions,
             disk_thread,
         })
@@ -386,7 +390,8 @@ fn metadata_subscriber(metadata: &Addr<MetadataActor>) -> Subscriber {
     }
 }
 
-/// Adds what a controller does only in a cluster: failure detection and leader rebalancing.
+/// Adds what a controller does only in a cluster: failure detection, automatic unclean elections
+/// and leader rebalancing.
 fn with_cluster_duties(
     controller: ControllerActor,
     cluster: &Cluster,
@@ -395,8 +400,9 @@ fn with_cluster_duties(
     sessions: SessionTimes,
 ) -> ControllerActor {
     let has_ended = has_ended(&cluster.node);
-    let controller =
-        controller.with_failure_detection(config.node.id, world.clock, sessions.timeout, has_ended);
+    let controller = controller
+        .with_failure_detection(config.node.id, world.clock, sessions.timeout, has_ended)
+        .every(ELECTION_INTERVAL, || Request::AdvanceElections);
     balancing_leaders(controller, config)
 }
 

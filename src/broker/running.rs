@@ -238,6 +238,7 @@ impl Running {
             stalled: self.disks.watchdog.stalled.clone(),
             quorum: self.quorum.own_status(),
             leader_quorum: self.quorum.status.clone(),
+            controller: self.quorum.controller.downgrade(),
             clock: world.clock,
             token_keys: Default::default(),
             peers: Peers {

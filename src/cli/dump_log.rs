@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use clap::Args;
 
-use super::session::read_file;
-use super::{fail, print};
+use super::session::{Format, read_file};
+use super::{dump_records, fail, print};
 use milena_client::internal_records::{Decoded, Fields, InternalTopic};
 use milena_storage::disk::{Disk, SystemDisk};
 use milena_storage::producer_state::decode_snapshot;
@@ -22,7 +22,7 @@ use milena_wire::record::{
 };
 
 /// The maximum decompressed size of one batch.
-const BATCH_BYTES_MAX: usize = 1 << 30;
+pub(super) const BATCH_BYTES_MAX: usize = 1 << 30;
 /// The maximum number of characters printed for a key or value.
 const CHARS_MAX: usize = 1 << 20;
 
@@ -61,14 +61,28 @@ pub(super) struct DumpLogArguments {
     /// Read at most this many bytes of each log segment
     #[arg(long, value_name = "BYTES", default_value_t = usize::MAX, hide_default_value = true)]
     max_bytes: usize,
+    /// With json, print only the records of segments or of their directories, one per line, as
+    /// `milena produce --input json` reads them
+    #[arg(
+        long,
+        value_enum,
+        value_name = "FORMAT",
+        conflicts_with_all = ["deep_iteration", "print_data_log", "skip_record_metadata", "decoder", "index_sanity_check", "max_bytes"]
+    )]
+    output: Option<Format>,
 }
 
 /// Runs `milena dump-log`.
 pub(super) fn run(arguments: &DumpLogArguments) -> ExitCode {
     let mut status = ExitCode::SUCCESS;
     for path in arguments.files.iter().chain(&arguments.paths) {
-        print(&format!("Dumping {}\n", path.display()));
-        if let Err(message) = arguments.dump(path) {
+        let dumped = if arguments.output == Some(Format::Json) {
+            dump_records::print_json(path)
+        } else {
+            print(&format!("Dumping {}\n", path.display()));
+            arguments.dump(path)
+        };
+        if let Err(message) = dumped {
             status = fail(&message);
         }
     }

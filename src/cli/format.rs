@@ -23,7 +23,7 @@ use milena_storage::disk::Disk;
 use milena_storage::log_dir::{
     MetaProperties, QUORUM_DIRECTORY, read_meta_properties, write_meta_properties,
 };
-use milena_wire::model::Uuid;
+use milena_wire::model::{Uuid, shown};
 
 /// The arguments of `milena storage format`.
 #[derive(Debug, Args)]
@@ -175,7 +175,8 @@ fn message(error: StorageError) -> String {
     error.to_string()
 }
 
-/// Writes `meta.properties`, with the cluster id and node id, into every log directory.
+/// Writes `meta.properties`, with the cluster id and node id, into every log directory that has
+/// none.
 fn name_cluster(disk: &dyn Disk, config: &ServerConfig, cluster: &str) -> Result<(), String> {
     if cluster.parse::<Uuid>().is_err() {
         return Err(format!(
@@ -184,7 +185,6 @@ fn name_cluster(disk: &dyn Disk, config: &ServerConfig, cluster: &str) -> Result
     }
     let metadata = config.log_dirs.absolute_metadata();
     let quorum = metadata.join(QUORUM_DIRECTORY);
-    disk.create_dir_all(&quorum).map_err(message)?;
     let mut directories: Vec<PathBuf> = config.log_dirs.absolute();
     directories.retain(|directory| *directory != metadata);
     directories.push(metadata);
@@ -193,7 +193,23 @@ fn name_cluster(disk: &dyn Disk, config: &ServerConfig, cluster: &str) -> Result
         node_id: config.node.id,
         directory_id: None,
     };
+    let mut unformatted = Vec::new();
     for directory in directories {
+        match read_meta_properties(disk, &directory).map_err(message)? {
+            None => unformatted.push(directory),
+            Some(found) if (&*found.cluster_id, found.node_id) == (cluster, config.node.id) => {}
+            Some(found) => {
+                return Err(format!(
+                    "{} belongs to node {} of cluster {}; correct --cluster-id or the configuration",
+                    directory.display(),
+                    found.node_id,
+                    shown(&found.cluster_id)
+                ));
+            }
+        }
+    }
+    disk.create_dir_all(&quorum).map_err(message)?;
+    for directory in unformatted {
         disk.create_dir_all(&directory).map_err(message)?;
         write_meta_properties(disk, &directory, &properties).map_err(message)?;
     }

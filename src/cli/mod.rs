@@ -16,6 +16,7 @@ mod daemon;
 mod delegation_tokens;
 mod delete_records;
 mod dump_log;
+mod dump_records;
 mod elect_leaders;
 mod ephemeral;
 mod features;

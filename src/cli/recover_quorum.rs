@@ -23,7 +23,8 @@ use milena_metadata::Image;
 use milena_storage::StorageError;
 use milena_storage::disk::{Disk, SystemDisk};
 use milena_storage::log_dir::{
-    MetaProperties, QUORUM_DIRECTORY, find_use, lock, read_meta_properties, write_meta_properties,
+    CLEAN_SHUTDOWN_FILE, MetaProperties, QUORUM_DIRECTORY, epoch_of_this_boot, find_use, lock,
+    read_meta_properties, write_meta_properties,
 };
 use milena_wire::model::{BrokerId, ClusterId, Uuid, shown};
 
@@ -40,8 +41,8 @@ pub(super) struct RecoverQuorumArguments {
     /// Recover from another node's log: a directory with copies of its meta.properties and quorum/
     #[arg(long, value_name = "DIR")]
     from: Option<PathBuf>,
-    /// Set this node's metadata log aside and keep its partitions, so that it can join the
-    /// recovered quorum. With the position that the recovery printed, a newer log is refused
+    /// Set this node's metadata log aside, or replace a lost one, and keep its partitions, so that
+    /// it can join the quorum. With the position that the recovery printed, a newer log is refused
     #[arg(
         long,
         value_name = "EPOCH:OFFSET",
@@ -103,7 +104,7 @@ pub(super) fn run(arguments: &RecoverQuorumArguments) -> ExitCode {
 fn run_locked(config: &ServerConfig, arguments: &RecoverQuorumArguments) -> Result<String, Error> {
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
     let metadata = config.log_dirs.absolute_metadata();
-    if arguments.from.is_some() {
+    if arguments.from.is_some() || arguments.rejoin.is_some() {
         disk.create_dir_all(&metadata)?;
     } else if !disk.exists(&metadata)? {
         return refuse(no_log(&metadata));
@@ -171,7 +172,8 @@ fn recover(node: &Node, arguments: &RecoverQuorumArguments) -> Result<String, Er
         "Node {} is now the only voter. Next:\n  \
          1. Start this node.\n  \
          2. On every other node that has kept its disk, run this command with --rejoin={} --execute, and start that node.\n  \
-         3. Start the nodes that have lost their disks.\n",
+         3. Start the nodes that have lost their disks.\n  \
+         4. For partitions that stay offline, run: milena elect-leaders --election-type unclean --all-topic-partitions --dry-run\n",
         node.id, log.position
     ))
 }
@@ -181,6 +183,25 @@ const DRY_RUN: &str = "Dry run: nothing was changed. To execute this plan, add -
 impl Node {
     fn has_log(&self) -> Result<bool, StorageError> {
         self.disk.exists(&self.metadata.join(QUORUM_DIRECTORY))
+    }
+
+    /// Returns the cluster of the first directory that is formatted.
+    fn cluster_id(&self) -> Result<Option<ClusterId>, StorageError> {
+        for directory in std::iter::once(&self.metadata).chain(&self.log_dirs) {
+            if let Some(owner) = read_meta_properties(&*self.disk, directory)? {
+                return Ok(Some(owner.cluster_id));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether the node's machine may have lost power while it ran.
+    fn may_lack_records(&self) -> bool {
+        self.log_dirs.iter().any(|directory| {
+            let marker = directory.join(CLEAN_SHUTDOWN_FILE);
+            !self.disk.exists(&marker).unwrap_or(false)
+                && epoch_of_this_boot(&*self.disk, directory).is_none()
+        })
     }
 
     /// Refuses directories of another node or cluster, such as one that empty controllers created.
@@ -316,50 +337,67 @@ fn plan(node: &Node, log: &SurvivingLog, has_log: bool) -> String {
          What may be lost:\n  \
          - Metadata changes after position {}: topics, partitions, configurations, ACLs, users, reassignments, ISR changes\n    \
          and uploads to tiered storage. Run this command on every surviving node, and recover from the greatest position.\n  \
-         - If this log is outdated, a stale replica can become a leader, and the others then truncate newer records.\n",
+         - If this log is outdated, a stale replica can become a leader, and the others then truncate newer records and set them aside.\n",
         node.id, log.position
     );
-    let at_risk = partitions_of_others(node, &log.image);
-    if !at_risk.is_empty() {
-        let more = if at_risk.len() > NAMED_MAX {
-            ", ..."
-        } else {
-            ""
-        };
+    let (of_others, unverified) = partitions_at_risk(node, &log.image);
+    if !of_others.is_empty() {
         let _ = writeln!(
             text,
             "  - Partitions without an in-sync replica on this node: {}. Each stays offline until one of its brokers\n    \
-             returns with its data: {}{more}",
-            at_risk.len(),
-            at_risk[..at_risk.len().min(NAMED_MAX)].join(", ")
+             returns with its data: {}",
+            of_others.len(),
+            first_few(&of_others)
+        );
+    }
+    if !unverified.is_empty() {
+        let _ = writeln!(
+            text,
+            "  - Partitions that may lack their newest records on this node, because it was not shut down cleanly: {}.\n    \
+             If no other in-sync replica returns with its data, each needs an unclean election, which chooses the most\n    \
+             complete replica: {}",
+            unverified.len(),
+            first_few(&unverified)
         );
     }
     text + "\n"
 }
 
-/// Returns the partitions that `node` cannot lead, each with the brokers that can.
-fn partitions_of_others(node: &Node, image: &Image) -> Vec<String> {
+fn first_few(partitions: &[String]) -> String {
+    let more = if partitions.len() > NAMED_MAX {
+        ", ..."
+    } else {
+        ""
+    };
+    partitions[..partitions.len().min(NAMED_MAX)].join(", ") + more
+}
+
+/// Returns the partitions that `node` cannot lead, and those that it cannot lead because it may have
+/// lost power. Each has the brokers that were in sync.
+fn partitions_at_risk(node: &Node, image: &Image) -> (Vec<String>, Vec<String>) {
     let directory_id = |path: &PathBuf| read_meta_properties(&*node.disk, path).ok()??.directory_id;
     let kept: Vec<Uuid> = node.log_dirs.iter().filter_map(directory_id).collect();
     let registration = image.brokers.get(&node.id);
     let has_kept_all =
         registration.is_some_and(|it| it.directories.iter().all(|id| kept.contains(id)));
-    let mut found = Vec::new();
-    for topic in image
-        .topic_ids
-        .values()
-        .filter_map(|id| image.topic_by_id(id))
-    {
+    let may_lack_records = node.may_lack_records();
+    let mut of_others = Vec::new();
+    let mut unverified = Vec::new();
+    let mut topics: Vec<_> = image.topics.values().collect();
+    topics.sort_by_key(|topic| (topic.is_internal(), &topic.name));
+    for topic in topics {
         for (index, partition) in topic.partitions.iter().enumerate() {
-            let name = format!("{}-{index}", topic.name);
             let brokers = [&*partition.isr, &partition.special().eligible].concat();
+            let name = format!("{}-{index} [{}]", topic.name, list(brokers.iter().copied()));
             let has_data = has_kept_all || kept.contains(&partition.directory_of(node.id));
             if !has_data || !brokers.contains(&node.id) {
-                found.push(format!("{name} [{}]", list(brokers.into_iter())));
+                of_others.push(name);
+            } else if may_lack_records && brokers.len() > 1 {
+                unverified.push(name);
             }
         }
     }
-    found
+    (of_others, unverified)
 }
 
 fn rejoin(
@@ -367,10 +405,10 @@ fn rejoin(
     recovered: Option<LogPosition>,
     arguments: &RecoverQuorumArguments,
 ) -> Result<String, Error> {
-    let Some(owner) = read_meta_properties(&*node.disk, &node.metadata)? else {
+    let Some(cluster_id) = node.cluster_id()? else {
         return refuse("this node has no data, and can be started as it is");
     };
-    node.check_cluster(&owner.cluster_id)?;
+    node.check_cluster(&cluster_id)?;
     if node.quorum.names_only_itself() {
         return refuse(
             "the configuration names no other node, so this one would create a new cluster; add the recovered controller to controller.quorum.bootstrap.servers",
@@ -380,10 +418,10 @@ fn rejoin(
         Ok(None) if node.has_log()? => {
             return Ok("This node's metadata log is already empty. Start the node.\n".to_owned());
         }
-        // An earlier run was interrupted after it had moved the log.
-        Ok(None) => "nothing".to_owned(),
+        // The metadata disk is new, or an earlier run was interrupted after it had moved the log.
+        Ok(None) => return rejoin_without_log(node, arguments),
         Ok(Some(log)) => {
-            super::print(&describe(&node.metadata, &owner.cluster_id, &log));
+            super::print(&describe(&node.metadata, &cluster_id, &log));
             loss_by_rejoining(node.id, &log, recovered)?
         }
         Err(error) => format!("unknown, because the log cannot be read: {error}"),
@@ -400,6 +438,22 @@ fn rejoin(
     confirm(arguments)?;
     set_log_aside(&*node.disk, &node.metadata, &node.backup)?;
     Ok("Start this node after the recovered controller.\n".to_owned())
+}
+
+/// Creates an empty metadata log, without which a node that has partitions refuses to start.
+fn rejoin_without_log(node: &Node, arguments: &RecoverQuorumArguments) -> Result<String, Error> {
+    super::print(&format!(
+        "Plan:\n  - Create an empty metadata log in {}. All partition data stays unchanged.\n  \
+         - At its next start, the node replicates the metadata from the quorum.\n\n\
+         What may be lost: nothing. If the metadata disk is only not mounted, mount it instead.\n\n",
+        node.metadata.display()
+    ));
+    if !arguments.execute {
+        return Ok(DRY_RUN.to_owned());
+    }
+    confirm(arguments)?;
+    set_log_aside(&*node.disk, &node.metadata, &node.backup)?;
+    Ok("Start this node.\n".to_owned())
 }
 
 /// Describes what is lost by setting `log` aside, or refuses to do that.

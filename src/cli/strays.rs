@@ -53,7 +53,7 @@ impl StrayArguments {
         }
         for (broker, stray) in strays {
             let name = format!("{} on broker {broker}", stray.path);
-            if stray.reason == StrayDirectory::ONLY_COPY && self.path.is_empty() {
+            if stray.may_be_only_copy() && self.path.is_empty() {
                 let why = "kept, because it may be the only copy; name it with --path to delete it";
                 session.failed(name, &ClientError::Invalid(why.to_owned()));
                 continue;

@@ -58,7 +58,13 @@ async fn announce(node: &QuorumNode) {
     let mut is_checked = !node.names_only_itself;
     let mut reported_to = None;
     loop {
-        match node.change_member(&announce).await {
+        // A leader does not step down when it loses its majority.
+        let outcome = if node.leads_without_majority().await {
+            Err(MemberError::NotLeader { leader: None })
+        } else {
+            node.change_member(&announce).await
+        };
+        match outcome {
             Ok(()) => {
                 missing = wait();
                 node.report_features(&mut reported_to).await;

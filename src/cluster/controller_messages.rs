@@ -95,6 +95,10 @@ messages! {
     27 AdvanceOperations { without_vote }
     28 ReportLoad(report)
     29 DescribeLoad {}
+    30 ReportLogEnds(report)
+    31 AdvanceElections {}
+    32 PlanElections { topic }
+    33 DescribeSlowCopies {}
 }
 
 messages! {
@@ -125,6 +129,9 @@ messages! {
     24 Operate(plan)
     25 AdvanceOperations(drained)
     26 DescribeLoad(summary)
+    27 PlanElections(plans)
+    28 Done {}
+    29 DescribeSlowCopies(copies)
 }
 
 /// A reply with the metadata log index that it reflects.

@@ -183,6 +183,8 @@ impl HeartbeatSender {
         lease.renew(times.timeout);
         let mut was_expired = false;
         loop {
+            let is_needed = self.controller.node.is_in_every_majority().await;
+            lease.set_in_every_majority(is_needed);
             if let Ok(Ok(())) = timeout(times.timeout / 2, responses.changed()).await {
                 let responded_at = *responses.borrow_and_update();
                 let status = self.controller.node.status_of_leader().await;
@@ -193,8 +195,13 @@ impl HeartbeatSender {
             }
             let is_expired = lease.is_expired();
             if is_expired && !was_expired {
+                let effect = if is_needed {
+                    "it keeps leading its partitions, because no other leader can be elected without this node"
+                } else {
+                    "it stops leading partitions whose followers have stopped fetching"
+                };
                 log::warn!(
-                    "no controller has responded to this broker's heartbeats for {} ms; it stops leading partitions whose followers have stopped fetching",
+                    "no controller has responded to this broker's heartbeats for {} ms; {effect}",
                     times.timeout.as_millis()
                 );
             } else if was_expired && !is_expired {

@@ -52,6 +52,10 @@ pub(super) fn majority_silence(status: &QuorumDescription) -> Option<Duration> {
         .map(Duration::from_millis)
 }
 
+fn has_majority(status: &QuorumDescription) -> bool {
+    majority_silence(status).is_some_and(|silence| silence < SILENCE_MAX)
+}
+
 impl QuorumNode {
     /// Exchanges introductions with the node at an address, and learns the addresses that it knows.
     pub(super) async fn introduce_to(&self, contact: &Contact) -> Result<Introduction, PeerError> {
@@ -121,10 +125,22 @@ impl QuorumNode {
                 None => status.leader = None,
             }
         }
-        if majority_silence(&status).is_none_or(|silence| silence >= SILENCE_MAX) {
+        if !has_majority(&status) {
             status.leader = None;
         }
         status
+    }
+
+    /// Whether this node is the leader of a quorum whose majority has stopped responding.
+    pub(super) async fn leads_without_majority(&self) -> bool {
+        let status = self.quorum_status().await;
+        status.leader == Some(self.id) && !has_majority(&status)
+    }
+
+    /// Whether no metadata can be committed without this node: it is one of at most two voters.
+    pub(super) async fn is_in_every_majority(&self) -> bool {
+        let voters = self.quorum_status().await.voters;
+        voters.len() <= 2 && voters.iter().any(|voter| voter.id == self.id)
     }
 
     /// Returns the leader according to the first contact that knows one.

@@ -6,6 +6,7 @@
 
 mod nodes;
 mod partitions;
+mod settings;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ pub use self::status::{
     BrokerStatus, DirectoryState, DirectoryStatus, QuorumFacts, ReplicaStatus, Staleness,
     VoterFacts,
 };
+use super::config_layers::ConfigTables;
 use super::image::Image;
 use milena_wire::model::BrokerId;
 use milena_wire::model::health::{ClusterHealth, NodeHealth, Problem, Severity, kind};
@@ -26,6 +28,8 @@ pub struct Facts<'a> {
     /// The node that has collected them.
     pub node: BrokerId,
     pub image: &'a Image,
+    /// That node's configuration.
+    pub tables: &'a ConfigTables,
     pub quorum: &'a QuorumFacts,
     /// The status of each broker that has responded.
     pub brokers: &'a BTreeMap<BrokerId, BrokerStatus>,
@@ -39,6 +43,13 @@ impl Facts<'_> {
     fn is_broker_online(&self, id: BrokerId) -> bool {
         let is_unfenced = self.image.brokers.get(&id).is_some_and(|it| !it.fenced);
         is_unfenced && self.brokers.contains_key(&id)
+    }
+
+    /// Whether a follower fetches from a leader. One that cannot stays in the ISR of an idle
+    /// partition.
+    fn is_fetching(&self, follower: BrokerId, leader: BrokerId) -> bool {
+        let status = self.brokers.get(&leader);
+        status.is_none_or(|status| !status.silent_followers.contains(&follower))
     }
 
     /// Whether a broker can store new records. With a full or hanging disk it cannot, but it stays in
@@ -91,6 +102,7 @@ pub fn assess(facts: &Facts<'_>) -> ClusterHealth {
     let mut problems: Vec<Problem> = stale.iter().cloned().collect();
     problems.extend(nodes::problems(facts));
     problems.extend(counts.problems());
+    problems.extend(settings::problems(facts));
     problems.sort_by_key(|problem| problem.severity);
     ClusterHealth {
         reported_by: facts.node,

@@ -81,6 +81,17 @@ impl PartitionImage {
         min_isr.min(original.max(1))
     }
 
+    /// Returns the last ISR member if it may have lost records. It is then also a last known
+    /// eligible replica, and leads only after its log has been compared with the others.
+    pub fn unverified_isr_member(&self) -> Option<BrokerId> {
+        match *self.isr {
+            [last] if self.leader == BrokerId::NONE => {
+                self.special().last_known.contains(&last).then_some(last)
+            }
+            _ => None,
+        }
+    }
+
     /// Replays a `PartitionReassignment` or `EligibleLeaders` record.
     fn replay_special(&mut self, record: &MetadataRecord) {
         let mut special = self.special().clone();
@@ -124,6 +135,15 @@ pub struct TopicImage {
 }
 
 impl TopicImage {
+    /// Returns the lowest replication factor of its partitions.
+    pub fn replication_factor(&self) -> usize {
+        let factors = self
+            .partitions
+            .iter()
+            .map(PartitionImage::replication_factor);
+        factors.min().unwrap_or(0)
+    }
+
     /// Whether this is one of Kafka's internal topics.
     pub fn is_internal(&self) -> bool {
         is_internal(&self.name)

@@ -14,6 +14,7 @@ pub mod dynamic_limits;
 pub mod effective_config;
 pub mod health;
 pub mod image;
+pub mod internal_topics;
 pub mod listener_keys;
 pub mod min_isr;
 pub mod operations_image;
@@ -27,6 +28,7 @@ pub mod security_image;
 pub mod special_replicas;
 pub mod topic_defaults;
 pub mod topic_settings;
+pub mod waiting_moves;
 
 pub use config_layers::{
     ConfigLayers, ConfigSource, ConfigSynonym, ConfigTables, EffectiveValue, FileValues,

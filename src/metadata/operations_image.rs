@@ -58,6 +58,14 @@ impl OperationsImage {
             .filter(|id| !self.decommissioned.contains_key(id))
     }
 
+    /// Returns the size of the replica that a move in progress copies to `broker`, or 0.
+    pub fn incoming_bytes(&self, partition: &(TopicId, i32), broker: BrokerId) -> u64 {
+        let planned = self.started.get(partition);
+        planned
+            .filter(|planned| planned.adding().any(|id| id == broker))
+            .map_or(0, |planned| planned.bytes / planned.adding().count() as u64)
+    }
+
     /// Returns the rebalance, if it is running.
     pub fn running(&self) -> Option<&Rebalance> {
         self.rebalance

@@ -1,17 +1,21 @@
 //! Describes the brokers and the latest rebalance, for `milena balance status` and the console.
 //!
-//! Any broker computes this from its own image. Only the sizes come from the active controller, so
-//! the status is also available without one.
+//! Any broker computes this from its own image. Only the sizes and the slow copies come from the
+//! active controller, so the status is also available without one.
 
 use std::collections::BTreeMap;
 
 use super::controller::LoadSummary;
 use super::image::Image;
+use super::waiting_moves::{SlowCopies, Wait, waiting_moves};
 use milena_wire::model::BrokerId;
-use milena_wire::model::operations::{BrokerStatus, Load, OperationsStatus};
+use milena_wire::model::operations::{BrokerStatus, Load, OperationsStatus, WaitingMoves};
+
+/// The most partitions that are named for one cause of waiting.
+const NAMED_MAX: usize = 10;
 
 /// Returns the status of the cluster's operations.
-pub fn describe(image: &Image, sizes: &LoadSummary) -> OperationsStatus {
+pub fn describe(image: &Image, sizes: &LoadSummary, slow: &SlowCopies) -> OperationsStatus {
     let mut loads = BTreeMap::<BrokerId, Load>::new();
     for partition in image.topics.values().flat_map(|topic| &topic.partitions) {
         for replica in partition.replicas.iter() {
@@ -36,31 +40,46 @@ pub fn describe(image: &Image, sizes: &LoadSummary) -> OperationsStatus {
             disk_percent,
         }
     });
+    let waiting = waiting(image, slow);
+    let blocked = waiting.iter().find(|it| it.reason != Wait::Queued.reason());
+    let obstacle = blocked.map(|it| it.message.clone());
     OperationsStatus {
         brokers: brokers.collect(),
         decommissioned: operations.decommissioned.keys().copied().collect(),
         rebalance: operations.rebalance.as_deref().cloned(),
         bytes_in_progress: sizes.bytes_in_progress,
-        obstacle: blocked_move(image).or_else(|| blocked_decommission(image, &loads)),
+        obstacle: obstacle.or_else(|| blocked_decommission(image, &loads)),
+        waiting,
     }
 }
 
-fn blocked_move(image: &Image) -> Option<String> {
-    let operations = &image.operations;
-    let is_down = |id: &BrokerId| image.brokers.get(id).is_none_or(|broker| broker.fenced);
-    let mut moves = operations.started.iter().chain(&operations.pending);
-    moves.find_map(|((topic_id, index), planned)| {
-        if let Some(broker) = planned.adding().find(is_down) {
-            return Some(format!(
-                "broker {broker} is down and is to receive replicas; start it, or cancel the rebalance"
-            ));
+/// Groups the waiting moves by their cause.
+fn waiting(image: &Image, slow: &SlowCopies) -> Vec<WaitingMoves> {
+    let mut groups: Vec<(Wait, WaitingMoves)> = Vec::new();
+    for ((topic, index), wait) in waiting_moves(image, slow) {
+        let Some(topic) = image.topic_by_id(&topic) else {
+            continue;
+        };
+        let name = || format!("{}-{index}", topic.name);
+        match groups.iter_mut().find(|(known, _)| *known == wait) {
+            Some((_, group)) => {
+                group.moves += 1;
+                if group.partitions.len() < NAMED_MAX {
+                    group.partitions.push(name());
+                }
+            }
+            None => {
+                let group = WaitingMoves {
+                    reason: wait.reason().to_owned(),
+                    moves: 1,
+                    partitions: vec![name()],
+                    message: wait.describe(&name()),
+                };
+                groups.push((wait, group));
+            }
         }
-        let topic = image.topic_by_id(topic_id)?;
-        (topic.partition(*index)?.leader == BrokerId::NONE).then(|| {
-            let name = format!("{}-{index}", topic.name);
-            format!("{name} is offline and cannot be copied; run: milena why partition {name}")
-        })
-    })
+    }
+    groups.into_iter().map(|(_, group)| group).collect()
 }
 
 fn blocked_decommission(image: &Image, loads: &BTreeMap<BrokerId, Load>) -> Option<String> {

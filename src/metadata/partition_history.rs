@@ -187,7 +187,8 @@ impl PartitionHistory {
         let led = [old, new].into_iter().filter(|_| old != new);
         let mut involved = left.chain(joined).copied().chain(led);
         let cause = involved.find_map(|id| Some((id, *self.broker_events.get(&id)?)));
-        let has_all = before.isr.contains(&new) || before.special().eligible.contains(&new);
+        let was_in_sync = before.isr.contains(&new) && before.unverified_isr_member().is_none();
+        let has_all = was_in_sync || before.special().eligible.contains(&new);
         let is_alone = *after.isr == [new];
         Some(ChangeKind::LeaderOrIsr {
             before: LeaderAndIsr {

@@ -23,6 +23,7 @@ enum Fault {
     OfflineDirectory,
     Full,
     Unregistered,
+    Unverified,
     Lagging,
 }
 
@@ -35,6 +36,7 @@ impl Fault {
             Fault::OfflineDirectory => "has its replica in an offline log directory",
             Fault::Full => "has its replica on a full disk",
             Fault::Unregistered => "is not registered",
+            Fault::Unverified => "may have lost records in a power loss or a disk failure",
             Fault::Lagging => "is lagging",
         }
     }
@@ -57,6 +59,9 @@ impl Fault {
                 "free space on the disk of {brokers}, or enlarge it; writes resume automatically"
             ),
             Fault::Unregistered => format!("start {brokers}, or reassign the partition"),
+            Fault::Unverified => format!(
+                "the controller compares the log of {brokers} with the other replicas and elects the most complete, when all are up or after milena.unclean.recovery.wait.ms"
+            ),
             Fault::Lagging => format!(
                 "wait for {brokers} to catch up; if the lag does not shrink, check the follower's log, its disk, the network and the replication throttles"
             ),
@@ -147,6 +152,9 @@ fn fault(
     if let Some(full) = full {
         return Some((Fault::Full, format!(" ({})", shown(&full.path))));
     }
+    if partition.unverified_isr_member() == Some(id) {
+        return plain(Fault::Unverified);
+    }
     if partition.leader != BrokerId::NONE && partition.isr.contains(&id) {
         return None;
     }
@@ -172,9 +180,10 @@ fn advice(
         .filter(|(fault, _)| !is_offline || **fault != Fault::Lagging)
         .map(|(fault, ids)| fault.advice(&Brokers(ids)))
         .collect();
-    if is_offline && faults.contains_key(&Fault::Lagging) {
+    let electable = [Fault::Lagging, Fault::Unverified, Fault::OfflineDirectory];
+    if is_offline && electable.iter().any(|fault| faults.contains_key(fault)) {
         steps.push(format!(
-            "as a last resort, `milena elect-leaders --election-type unclean --topic {} --partition {index}` elects another replica and loses the records that it lacks",
+            "as a last resort, `milena elect-leaders --election-type unclean --topic {} --partition {index}` elects the most complete replica and loses the records that it lacks; add --dry-run to compare the replicas",
             topic.name
         ));
     }

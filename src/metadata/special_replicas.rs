@@ -16,7 +16,8 @@ pub struct SpecialReplicas {
     pub removing: Vec<BrokerId>,
     /// Eligible leader replicas: outside the ISR, but with every committed record (KIP-966).
     pub eligible: Vec<BrokerId>,
-    /// The last known eligible replicas, which were eligible until an unclean shutdown.
+    /// The last known eligible replicas, which were eligible until an unclean shutdown. See
+    /// also [`PartitionImage::unverified_isr_member`](super::PartitionImage::unverified_isr_member).
     pub last_known: Vec<BrokerId>,
 }
 

@@ -2,6 +2,7 @@
 //! and `/health/synced`.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 
 use tokio::sync::Semaphore;
 
@@ -67,7 +68,11 @@ impl HealthRoutes {
         if !self.has_synced.get() {
             // No other broker is queried, so one that is down does not slow the probe.
             let health = match view {
-                Some(view) => self.node.assess(view, Statuses::new()).await,
+                Some(view) => {
+                    self.node
+                        .assess(view, Statuses::new(), BTreeSet::new())
+                        .await
+                }
                 None => None,
             };
             if let Some(reason) = health.as_ref().map_or(Some(BUSY.to_owned()), not_synced) {

@@ -22,6 +22,7 @@ mod routes;
 mod scrape;
 mod status;
 mod status_requests;
+mod voter_check;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -29,7 +30,7 @@ use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use actix::Recipient;
+use actix::{Recipient, WeakRecipient};
 use arc_swap::ArcSwap;
 use tokio::runtime::RuntimeMetrics;
 use tokio::sync::mpsc;
@@ -48,6 +49,7 @@ use milena_actors::groups::router::GroupRouter;
 use milena_actors::log_dir::assignment::LogDirs;
 use milena_actors::partition::leader_lease::LeaderLease;
 use milena_actors::quorum::QuorumStatus;
+use milena_actors::quorum::controller::ControllerRequest;
 use milena_actors::runtime::clock::Clock;
 use milena_api::client_metrics::ClientMetrics;
 use milena_api::sasl::TokenKeys;
@@ -75,6 +77,8 @@ pub(crate) struct BrokerView {
     pub(crate) quorum: Recipient<QuorumStatus>,
     /// Forwards to the leader of the quorum.
     pub(crate) leader_quorum: Recipient<QuorumStatus>,
+    /// Forwards to the active controller.
+    pub(crate) controller: WeakRecipient<ControllerRequest>,
     pub(crate) clock: Clock,
     /// The OAUTHBEARER keys of each listener that accepts tokens.
     pub(crate) token_keys: OnceLock<BTreeMap<String, Arc<TokenKeys>>>,

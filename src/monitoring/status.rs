@@ -3,7 +3,7 @@
 //! `metadata::health` draws the conclusions. Invariant: every step has a timeout, so a check ends
 //! although nodes or disks hang.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,15 +12,16 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::BrokerView;
 use super::reports::{ClusterReports, Query, Reporter};
+use super::{BrokerView, voter_check};
 use milena_actors::log_dir::LogDir;
 use milena_actors::quorum::{QuorumDescription, QuorumReplica, QuorumStatus};
 use milena_metadata::health::{
     BrokerStatus, DirectoryState, DirectoryStatus, Facts, QuorumFacts, ReplicaStatus, VoterFacts,
     assess,
 };
-use milena_metadata::{Image, min_isr};
+use milena_metadata::{EffectiveConfig, Image, min_isr};
+use milena_storage::log_dir::truncated;
 use milena_wire::model::health::ClusterHealth;
 use milena_wire::model::{BrokerId, TopicPartition};
 
@@ -34,6 +35,8 @@ const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const STATUS_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The timeout for the free space of all directories.
 const SPACE_TIMEOUT: Duration = Duration::from_millis(300);
+/// A follower counts as silent if its next fetch is this much overdue.
+const FETCH_DELAY_MAX: Duration = Duration::from_secs(1);
 /// A disk with less free space counts as full even if no write has been attempted.
 const FREE_BYTES_MIN: u64 = 64 << 10;
 /// The maximum number of collections that run, and that wait.
@@ -83,8 +86,11 @@ impl Reporter {
     pub(crate) async fn cluster_health(&self) -> Option<ClusterHealth> {
         let view = self.view.load_full()?;
         let brokers = view.image.load().brokers.keys().copied().collect();
-        let statuses = self.statuses(brokers, None).await?;
-        self.assess(view, statuses).await
+        let (statuses, stalled) = tokio::join!(
+            self.statuses(brokers, None),
+            voter_check::stalled_voters(&view)
+        );
+        self.assess(view, statuses?, stalled).await
     }
 
     /// Returns why this node's metadata may be outdated, if it may.
@@ -94,20 +100,29 @@ impl Reporter {
         Some(quorum.staleness(&image)?.describe(view.broker))
     }
 
-    /// Returns the health of the cluster given these statuses. The metadata is read last, so that
-    /// it is at least as new as they are.
+    /// Returns the health of the cluster given these statuses and stalled voters. The metadata is
+    /// read last, so that it is at least as new as they are.
     pub(super) async fn assess(
         &self,
         view: Arc<BrokerView>,
         statuses: Statuses,
+        stalled: BTreeSet<BrokerId>,
     ) -> Option<ClusterHealth> {
-        let (quorum, image) = view.current_metadata().await;
+        let (mut quorum, image) = view.current_metadata().await;
+        for (_, voter) in quorum
+            .voters
+            .iter_mut()
+            .filter(|(id, _)| stalled.contains(id))
+        {
+            voter.silence = None;
+        }
         let node = view.broker;
         let tables = view.tables.clone();
         self.run_aside(move || {
             assess(&Facts {
                 node,
                 image: &image,
+                tables: &tables,
                 quorum: &quorum,
                 brokers: &statuses,
                 min_isr: &|topic| min_isr::of_topic(&image, &tables, node, topic),
@@ -145,7 +160,12 @@ impl Reporter {
                 log_end_offset: log.reader.log_end_offset(),
             })
         });
+        let fetch_wait = EffectiveConfig::of_file(&view.tables).millis("replica.fetch.wait.max.ms");
+        let fetch_timeout = fetch_wait + FETCH_DELAY_MAX;
         BrokerStatus {
+            silent_followers: view
+                .lease
+                .silent_followers(&view.image.load(), fetch_timeout),
             problem: self.health.ready(Some(view)).err(),
             directories: view.directories().await,
             replica,
@@ -214,7 +234,14 @@ impl BrokerView {
     async fn online_directory(&self, dir: &LogDir, deadline: Instant) -> DirectoryStatus {
         let device = Arc::clone(&dir.device);
         let space = dir.device.run(move || device.disk().space(device.path()));
-        let space = timeout_at(deadline, space).await.ok().and_then(Result::ok);
+        let device = Arc::clone(&dir.device);
+        let truncated = dir
+            .device
+            .run(move || truncated::list(device.disk().as_ref(), device.path()));
+        let (space, truncated) =
+            tokio::join!(timeout_at(deadline, space), timeout_at(deadline, truncated));
+        let space = space.ok().and_then(Result::ok);
+        let truncated = truncated.ok().and_then(Result::ok).unwrap_or_default();
         let (total_bytes, free_bytes) = space.map_or((0, 0), |space| (space.total, space.free));
         let is_full = dir.device.rejects_writes(self.clock.now())
             || total_bytes > 0 && free_bytes < FREE_BYTES_MIN;
@@ -227,6 +254,7 @@ impl BrokerView {
             },
             total_bytes,
             free_bytes,
+            committed_truncations: truncated.iter().filter(|it| it.is_committed).count(),
         }
     }
 }

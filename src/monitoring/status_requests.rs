@@ -30,6 +30,10 @@ pub(super) async fn execute(node: Reporter, request: StatusRequest) -> Result<Ve
         }
         StatusRequest::ListStrays => encode(&list_strays(&view).await?),
         StatusRequest::RemoveStray(path) => encode(&remove_stray(&view, path.into()).await?),
+        StatusRequest::PlanElections(_) => Err(refused(
+            ErrorCode::InvalidRequest,
+            "only the controller plans elections",
+        )),
     }
 }
 

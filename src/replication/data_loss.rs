@@ -4,8 +4,8 @@
 //! The broker collects the facts when it opens the log, and applies the [`Verdict`].
 //!
 //! Invariant: a replica that lacks committed records stays offline while it could be elected,
-//! because as the leader it would make all others truncate. The exceptions are the only replica,
-//! and the only electable one if it has some records left.
+//! because as the leader it would make all others truncate. The only replica is an exception. An
+//! unclean election compares the logs, so it needs no such protection.
 
 use std::ops::Range;
 
@@ -84,10 +84,8 @@ pub enum MissingDirectory {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpeningReplica {
     pub others: OtherReplicas,
-    /// Whether the partition has a leader.
-    pub has_leader: bool,
-    /// Whether an earlier attempt in this run ended with [`Verdict::StayOffline`].
-    pub was_kept_offline: bool,
+    /// Whether the controller will compare this log with the others before it elects a leader.
+    pub is_unverified: bool,
     /// The recovery point that the previous run checkpointed.
     pub recovery_point: Offset,
     /// The high watermark that the previous run checkpointed.
@@ -118,12 +116,13 @@ pub struct Loss {
 /// The way in which a replica that has lost records returns online.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Recovery {
-    /// The replica is no longer electable, but an unclean election could still choose it.
-    #[error("this replica has lost records and stays offline until another replica leads")]
-    AwaitLeader,
     /// Another electable replica has the records.
     #[error("{0}; it will be replicated again once another replica leads")]
     AwaitElection(Loss),
+    /// No other replica is electable, but one may have more records. Once the controller knows of
+    /// the loss, the replica is unverified and opens.
+    #[error("{0}; the controller will compare it with the other replicas")]
+    AwaitComparison(Loss),
     /// The log is empty, and the other replicas have at least some of the records.
     #[error(
         "{0}; no other replica was in the ISR, so restore its files or run `milena elect-leaders --election-type unclean`"
@@ -134,9 +133,6 @@ pub enum Recovery {
 impl OpeningReplica {
     /// Decides on a log that has the offsets `found`. A missing log has an empty range.
     pub fn check(&self, found: Range<Offset>) -> Verdict {
-        if self.was_kept_offline && self.others == OtherReplicas::Complete && !self.has_leader {
-            return Verdict::StayOffline(Recovery::AwaitLeader);
-        }
         // A power failure may lose unflushed records. That must not keep the replica offline.
         let committed = if self.may_lack_unflushed {
             self.recovery_point.min(self.high_watermark)
@@ -156,6 +152,9 @@ impl OpeningReplica {
             OtherReplicas::MaybeBehind if found.is_empty() => {
                 Verdict::StayOffline(Recovery::AwaitOperator(loss))
             }
+            OtherReplicas::MaybeBehind if !self.is_unverified => {
+                Verdict::StayOffline(Recovery::AwaitComparison(loss))
+            }
             OtherReplicas::MaybeBehind | OtherReplicas::None => Verdict::OpenWithLoss(loss),
         }
     }
@@ -172,8 +171,7 @@ mod tests {
     fn replica(others: OtherReplicas) -> OpeningReplica {
         OpeningReplica {
             others,
-            has_leader: true,
-            was_kept_offline: false,
+            is_unverified: false,
             recovery_point: Offset(400),
             high_watermark: Offset(900),
             may_lack_unflushed: false,
@@ -215,17 +213,22 @@ mod tests {
     }
 
     #[test]
-    fn a_short_log_stays_offline_only_if_another_electable_replica_has_the_records() {
+    fn a_short_log_stays_offline_while_it_could_lead_without_a_comparison() {
         let loss = loss(899, 900);
         assert_eq!(
             ALL.map(|others| replica(others).check(up_to(899))),
             [
                 Verdict::Open,
                 Verdict::StayOffline(Recovery::AwaitElection(loss)),
-                Verdict::OpenWithLoss(loss),
+                Verdict::StayOffline(Recovery::AwaitComparison(loss)),
                 Verdict::OpenWithLoss(loss),
             ]
         );
+        let unverified = OpeningReplica {
+            is_unverified: true,
+            ..replica(MaybeBehind)
+        };
+        assert_eq!(unverified.check(up_to(899)), Verdict::OpenWithLoss(loss));
     }
 
     #[test]
@@ -255,24 +258,6 @@ mod tests {
             replica.check(up_to(399)),
             Verdict::StayOffline(Recovery::AwaitElection(loss(399, 400)))
         );
-    }
-
-    #[test]
-    fn a_replica_that_was_kept_offline_waits_until_the_partition_has_a_leader() {
-        let check = |was_kept_offline, has_leader| {
-            let replica = OpeningReplica {
-                was_kept_offline,
-                has_leader,
-                ..replica(Complete)
-            };
-            replica.check(up_to(0))
-        };
-        assert_eq!(
-            check(true, false),
-            Verdict::StayOffline(Recovery::AwaitLeader)
-        );
-        assert_eq!(check(true, true), Verdict::Open);
-        assert_eq!(check(false, false), Verdict::Open);
     }
 
     #[test]

@@ -189,6 +189,12 @@ impl Node {
         self.disk.files()
     }
 
+    /// Returns the node's disk, for commands that run while the node is down.
+    #[cfg(test)]
+    pub(super) fn disk(&self) -> Arc<dyn milena_storage::disk::Disk> {
+        Arc::new(self.disk.clone())
+    }
+
     /// Flips one bit in the byte at `position` of a file, to simulate media corruption.
     #[cfg(test)]
     pub(super) fn flip_bit(&self, path: &std::path::Path, position: usize) {

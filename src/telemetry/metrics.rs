@@ -30,6 +30,7 @@ pub struct Metrics {
     /// Request latencies.
     pub requests: RequestMetrics,
     actor_panics: Family<ReasonLabel, Counter>,
+    waiting_moves: Family<ReasonLabel, Gauge>,
     /// Connection counts and traffic.
     pub connections: ConnectionMetrics,
     /// Client quota throttling.
@@ -101,6 +102,7 @@ impl Default for Metrics {
             damaged_ranges: Gauge::default(),
             group_records_skipped: Counter::default(),
             unclean_elections: Counter::default(),
+            waiting_moves: Family::default(),
             cleaner: CleanerMetrics::default(),
             replication: ReplicationMetrics::default(),
             tier: TierMetrics::default(),
@@ -127,6 +129,13 @@ impl Metrics {
         self.actor_panics.get_or_create(&label).inc();
     }
 
+    /// Sets the number of a rebalance's moves that wait for this reason.
+    #[doc(hidden)]
+    pub fn set_waiting_moves(&self, reason: &'static str, moves: i64) {
+        let label = ReasonLabel { reason };
+        self.waiting_moves.get_or_create(&label).set(moves);
+    }
+
     /// Encodes all metrics in the OpenMetrics text format.
     pub fn encode_text(&self) -> String {
         let mut registry = Registry::with_prefix("milena");
@@ -145,6 +154,11 @@ impl Metrics {
             "unclean_leader_elections",
             "Elections of a leader that may lack acknowledged records",
             self.unclean_elections.clone(),
+        );
+        registry.register(
+            "rebalance_moves_waiting",
+            "Moves of the rebalance that make no progress; 0 except on the active controller",
+            self.waiting_moves.clone(),
         );
         let mut text = String::new();
         match encode(&mut text, &registry) {

@@ -14,6 +14,7 @@ use actix::prelude::*;
 use super::write_back::{DirtyShare, InFlightBytes, UnflushedBytes};
 use crate::runtime::disk_threads::DiskThreads;
 use milena_storage::disk::{Disk, DiskFile};
+use milena_storage::log_dir::truncated::TruncatedRetention;
 use milena_storage::log_dir::{LOCK_FILE, META_PROPERTIES};
 use milena_storage::{OpenFiles, ProducerMemory, StorageError, log_dir};
 use milena_telemetry::metrics::Metrics;
@@ -22,7 +23,7 @@ use milena_wire::model::{DirectoryId, Moment};
 /// The minimum interval between two log lines about the same full directory.
 const FULL_LOG_INTERVAL_MS: u64 = 10_000;
 
-/// The write-back and page cache limits of a log directory.
+/// The limits of a log directory.
 #[derive(Debug, Clone, Copy)]
 pub struct LogDirLimits {
     /// While all logs together have more unflushed bytes, appends run on the disk threads. The
@@ -33,6 +34,7 @@ pub struct LogDirLimits {
     /// The bytes at the end of each log that stay in the page cache. `None` leaves that to the
     /// kernel.
     pub cached_bytes: Option<u64>,
+    pub truncated: TruncatedRetention,
 }
 
 /// A log directory failed while the broker runs.
@@ -153,6 +155,11 @@ impl Device {
     /// See [`LogDirLimits::cached_bytes`].
     pub fn cached_bytes(&self) -> Option<u64> {
         self.parts.limits.cached_bytes
+    }
+
+    /// The limits of the records that logs have truncated.
+    pub fn truncated_retention(&self) -> TruncatedRetention {
+        self.parts.limits.truncated
     }
 
     /// Counts bytes that a log has written, and flushes the directory if all logs together have

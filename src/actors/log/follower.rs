@@ -13,7 +13,7 @@ use super::messages::{
     FollowerReply, FromLog, NotFollowed, ReadPosition, Replicate, Replicated, Truncate,
     transactions_of,
 };
-use super::{Done, LogActor, Ownership, Queued, Written, publish_gauges};
+use super::{Done, LogActor, Ownership, Queued, Written, publish_gauges, truncation};
 use crate::runtime::gather::Slot;
 
 use milena_replication::{Leadership, Role, Transactions, Truncation};
@@ -210,8 +210,12 @@ impl Handler<Truncate> for LogActor {
         if !self.follows_in(epoch) {
             return slot.reply(Err(NotFollowed::OtherEpoch));
         }
+        let device = Arc::clone(&self.device);
+        let gauges = Arc::clone(&self.gauges);
         let truncate = move |log: &mut Log, now| match to {
-            Truncation::To(offset) => log.truncate_to(offset, now),
+            Truncation::To(offset) => {
+                truncation::truncate(log, &device, offset, gauges.high_watermark(), now)
+            }
             Truncation::RestartAt(offset) => log.restart_at(offset),
         };
         self.truncate_with(truncate, slot, ctx);

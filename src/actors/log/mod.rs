@@ -20,6 +20,7 @@ pub mod messages;
 pub mod repair;
 pub mod requests;
 pub mod tiering;
+mod truncation;
 mod write_back;
 
 use std::collections::VecDeque;

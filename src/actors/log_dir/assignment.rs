@@ -20,6 +20,7 @@ use super::open_logs::OpenLog;
 use crate::log::device::DirectoryFailed;
 
 use crate::runtime::unfinished::{Finished, Unfinished, unfinished};
+use milena_metadata::balance::DiskUsage;
 use milena_metadata::{Image, PartitionImage};
 use milena_replication::PartitionKey;
 use milena_replication::data_loss::{MissingDirectory, OtherReplicas};
@@ -29,6 +30,10 @@ use milena_wire::model::{DirectoryId, LOST_DIRECTORY, TopicPartition};
 /// The maximum number of preferred directories kept for partitions that do not exist here yet.
 /// Further requests are ignored.
 const REQUESTED_MAX: usize = 10_000;
+
+/// Up to this usage of their disks, directories receive partitions in turn. Above it, the emptiest
+/// one does.
+const EVEN_UP_TO_PERCENT: u64 = 70;
 
 /// All log directories, and the placement of partitions in them.
 pub struct LogDirs {
@@ -55,6 +60,8 @@ struct Locations {
     duplicates: BTreeMap<TopicPartition, Vec<usize>>,
     /// The number of partitions in each directory.
     counts: Vec<usize>,
+    /// The latest usage of each directory's disk, including the bytes that are still to be copied.
+    usage: BTreeMap<usize, DiskUsage>,
     /// The preferred directories of partitions that do not exist here yet.
     requested: BTreeMap<TopicPartition, usize>,
     /// Moves in progress, each with its cancellation flag.
@@ -250,14 +257,15 @@ impl LogDirs {
     ///
     /// The order of preference is: the directory that has the log; the `recorded` one from the
     /// metadata, if it is available; and, only if the log may start empty, the requested directory
-    /// or the one with the fewest partitions. `others` are the directories that this broker had in
-    /// its previous run.
+    /// or the emptiest one. `others` are the directories that this broker had in its previous run,
+    /// and `incoming_bytes` is the size that a rebalance expects the log to reach.
     pub(crate) fn locate(
         &self,
         name: &TopicPartition,
         recorded: DirectoryId,
         others: &[DirectoryId],
         other_replicas: OtherReplicas,
+        incoming_bytes: u64,
     ) -> Result<Location, NotLocated> {
         let mut locations = self.locations();
         if let Some(place) = locations.by_name.get(name).copied() {
@@ -270,7 +278,7 @@ impl LogDirs {
             Some(index) => index,
             None if !may_begin => return Err(OfflineReason::Missing.into()),
             None => self
-                .emptiest(&mut locations, name)
+                .emptiest(&mut locations, name, incoming_bytes)
                 .ok_or(OfflineReason::Failed)?,
         };
         let dir = &self.dirs[index];
@@ -283,6 +291,9 @@ impl LogDirs {
         };
         locations.by_name.insert(name.clone(), place);
         locations.counts[index] += 1;
+        if let Some(usage) = locations.usage.get_mut(&index) {
+            usage.used = usage.used.saturating_add(incoming_bytes);
+        }
         Ok(Location {
             dir: Arc::clone(dir),
             duplicates: Vec::new(),
@@ -347,6 +358,14 @@ impl LogDirs {
         self.is_started.load(Ordering::Acquire) || self.unusable.is_empty() && all_here()
     }
 
+    /// Whether a replica is in none of the configured directories, although all of them work.
+    pub(super) fn is_lost(&self, name: &TopicPartition, recorded: DirectoryId) -> bool {
+        !recorded.is_zero()
+            && self.index_of(recorded).is_none()
+            && self.directory_of(name).is_none()
+            && self.missing(recorded) != MissingDirectory::MayReturn
+    }
+
     /// Classifies a recorded directory that is not among the opened ones.
     fn missing(&self, recorded: DirectoryId) -> MissingDirectory {
         let works = |dir: &Arc<LogDir>| !dir.device.is_offline();
@@ -366,8 +385,13 @@ impl LogDirs {
     }
 
     /// Places a new partition in its requested directory, else in the uncordoned one with the
-    /// fewest partitions, else in the first one that is online.
-    fn emptiest(&self, locations: &mut Locations, name: &TopicPartition) -> Option<usize> {
+    /// fewest partitions among those that have room, else in the first one that is online.
+    fn emptiest(
+        &self,
+        locations: &mut Locations,
+        name: &TopicPartition,
+        bytes: u64,
+    ) -> Option<usize> {
         let works = |index: &usize| !self.dirs[*index].device.is_offline();
         if let Some(requested) = locations.requested.remove(name).filter(works) {
             return Some(requested);
@@ -379,8 +403,20 @@ impl LogDirs {
         let working = || (0..self.dirs.len()).filter(works);
         let emptiest = working()
             .filter(|index| !self.dirs[*index].device.is_cordoned())
-            .min_by_key(|index| locations.counts[*index] + future[*index]);
+            .min_by_key(|index| {
+                let usage = locations.usage.get(index);
+                let percent = usage.map_or(0, |usage| usage.percent_with(bytes));
+                let partitions = locations.counts[*index] + future[*index];
+                (percent.max(EVEN_UP_TO_PERCENT), partitions)
+            });
         emptiest.or_else(|| working().next())
+    }
+
+    /// Records the usage of a directory's disk, including the bytes that are still to be copied.
+    pub fn note_usage(&self, directory: DirectoryId, usage: DiskUsage) {
+        if let Some(index) = self.index_of(directory) {
+            self.locations().usage.insert(index, usage);
+        }
     }
 
     pub(crate) fn directory_of(&self, name: &TopicPartition) -> Option<Arc<LogDir>> {

@@ -13,8 +13,10 @@ use super::LogDir;
 use super::checkpoints::write_checkpoints;
 use super::scrubber::Scrubber;
 use crate::log::lifecycle::{ApplyRetention, ExpireProducers};
+use crate::runtime::clock::Clock;
 use milena_storage::StorageError;
-use milena_wire::model::Offset;
+use milena_storage::log_dir::truncated;
+use milena_wire::model::{Offset, Timestamp};
 
 /// The maximum logs per directory that apply retention concurrently. Each is lent to a disk thread
 /// meanwhile, and writes queue behind these jobs.
@@ -40,6 +42,7 @@ pub struct LogDirIntervals {
 pub struct LogDirActor {
     dir: Arc<LogDir>,
     intervals: LogDirIntervals,
+    clock: Clock,
     writing: bool,
     deleting: bool,
     /// Held until the actor starts.
@@ -47,10 +50,11 @@ pub struct LogDirActor {
 }
 
 impl LogDirActor {
-    pub fn new(dir: Arc<LogDir>, intervals: LogDirIntervals) -> LogDirActor {
+    pub fn new(dir: Arc<LogDir>, intervals: LogDirIntervals, clock: Clock) -> LogDirActor {
         LogDirActor {
             dir,
             intervals,
+            clock,
             writing: false,
             deleting: false,
             scrubber: None,
@@ -90,7 +94,7 @@ impl LogDirActor {
         }
     }
 
-    /// Applies retention to all logs, a few at a time.
+    /// Applies retention to the truncated records, and to all logs, a few at a time.
     fn apply_retention(&mut self, ctx: &mut Context<Self>) {
         if self.dir.device.is_offline() || std::mem::replace(&mut self.deleting, true) {
             return;
@@ -98,7 +102,9 @@ impl LogDirActor {
         let mut logs = self.dir.logs.list();
         // A log that never had a record has nothing to delete.
         logs.retain(|(_, log)| log.reader.log_end_offset() > Offset::ZERO);
+        let expired = expire_truncated(Arc::clone(&self.dir), self.clock.wall());
         let round = async move {
+            expired.await;
             for chunk in logs.chunks(RETENTION_AT_A_TIME) {
                 let pending: Vec<_> = chunk
                     .iter()
@@ -116,6 +122,23 @@ impl LogDirActor {
         };
         let round = round.into_actor(self);
         ctx.spawn(round.map(|(), actor, _| actor.deleting = false));
+    }
+}
+
+async fn expire_truncated(dir: Arc<LogDir>, now: Timestamp) {
+    let device = Arc::clone(&dir.device);
+    let retention = device.truncated_retention();
+    let expire = move || truncated::expire(device.disk().as_ref(), device.path(), retention, now);
+    match dir.device.run(expire).await {
+        Ok(deleted) => {
+            for records in deleted.iter().filter(|it| it.is_committed) {
+                log::warn!(
+                    "deleted {}, which has exceeded milena.truncated.retention.ms or .bytes",
+                    records.path(dir.device.path()).display()
+                );
+            }
+        }
+        Err(error) => log::warn!("truncated records were not expired: {error}"),
     }
 }
 

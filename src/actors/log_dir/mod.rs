@@ -8,6 +8,7 @@
 pub mod assignment;
 mod checkpoints;
 pub(crate) mod loader;
+pub mod log_end_reporter;
 mod maintenance;
 pub mod open_logs;
 mod ownership_check;

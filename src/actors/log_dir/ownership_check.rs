@@ -101,7 +101,7 @@ pub enum DirectoryRefused {
     },
     /// The directory has been used, but no configured directory has its cluster's metadata.
     #[error(
-        "the log directory {} has data ({trace}) of a cluster whose metadata is not in {}; mount the disk that has it, or set `metadata.log.dir` to the directory with `quorum` in it, or name empty directories in `log.dirs` for a new cluster",
+        "the log directory {} has data ({trace}) of a cluster whose metadata is not in {}; mount the disk that has it, or set `metadata.log.dir` to the directory with `quorum` in it, or name empty directories in `log.dirs` for a new cluster; if that disk is lost and other nodes have the metadata, `milena storage recover-quorum FILE --rejoin --execute` keeps this data",
         .path.display(), .metadata.display()
     )]
     MetadataMissing {

@@ -1,17 +1,18 @@
 //! Lists the partition directories that a broker does not use, and deletes one on an operator's
 //! request.
 //!
-//! These are the directories that were set aside with the suffix `-stray`, and those of topics that
-//! the metadata does not contain. Invariant: only such a directory can be deleted, whatever path is
-//! requested.
+//! These are the directories that were set aside with the suffix `-stray`, those of topics that the
+//! metadata does not contain, and those with truncated records. Invariant: only such a directory can
+//! be deleted, whatever path is requested.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::LogDir;
 use super::assignment::{LogDirs, partition_named};
 use milena_metadata::Image;
 use milena_storage::StorageError;
+use milena_storage::log_dir::truncated;
 use milena_storage::log_dir::{self, DirectoryRole, PartitionDirectory, rename_partition};
 use milena_wire::model::health::StrayDirectory;
 use milena_wire::model::{BrokerId, Uuid};
@@ -57,6 +58,11 @@ impl LogDirs {
         path: &Path,
         unique: Uuid,
     ) -> Result<(), RemoveStrayError> {
+        if let Some(dir) = path.ancestors().nth(2).and_then(|it| self.at(it))
+            && path.parent() == Some(&dir.device.path().join(truncated::TRUNCATED_DIRECTORY))
+        {
+            return remove_truncated(dir, path.to_owned()).await;
+        }
         let (dir, name, parsed) = self.parse_path(path).ok_or(RemoveStrayError::NotStray)?;
         let device = Arc::clone(&dir.device);
         let partition = parsed.partition;
@@ -110,6 +116,20 @@ impl LogDirs {
     }
 }
 
+async fn remove_truncated(dir: &LogDir, path: PathBuf) -> Result<(), RemoveStrayError> {
+    let device = Arc::clone(&dir.device);
+    let remove = move || {
+        let disk = device.disk().as_ref();
+        let all = truncated::list(disk, device.path())?;
+        if !all.iter().any(|it| it.path(device.path()) == path) {
+            return Ok(false);
+        }
+        disk.remove_dir_all(&path).map(|()| true)
+    };
+    let is_removed = dir.device.run(remove).await?;
+    is_removed.then_some(()).ok_or(RemoveStrayError::NotStray)
+}
+
 /// Lists the strays of one log directory. `unknown` has the paths that belong to no topic. Blocks.
 fn list(
     dir: &LogDir,
@@ -117,7 +137,7 @@ fn list(
     unknown: &[String],
 ) -> Result<Vec<StrayDirectory>, StorageError> {
     let disk = dir.device.disk().as_ref();
-    let mut strays = Vec::new();
+    let mut found = Vec::new();
     for (name, parsed) in log_dir::list(disk, dir.device.path())?.partitions {
         let path = dir.device.path().join(name);
         let reason = match (parsed.role, partition_named(image, &parsed.partition)) {
@@ -130,6 +150,18 @@ fn list(
             }
             _ => continue,
         };
+        found.push((path, reason));
+    }
+    for records in truncated::list(disk, dir.device.path())? {
+        let reason = if records.is_committed {
+            StrayDirectory::COMMITTED_RECORDS
+        } else {
+            "truncated records that were not known to be committed"
+        };
+        found.push((records.path(dir.device.path()), reason));
+    }
+    let mut strays = Vec::new();
+    for (path, reason) in found {
         let files = match disk.list(&path) {
             Err(error) if error.is_not_found() => continue,
             files => files?,

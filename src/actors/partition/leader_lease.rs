@@ -6,10 +6,11 @@
 //! not been elected, so leadership is suspended only for partitions with an electable replica that
 //! has stopped fetching. It resumes by itself when the controller or that replica is back. Records
 //! written with `acks=all` are safe without the lease; it limits the loss of those written with
-//! `acks=1` and moves clients to the new leader.
+//! `acks=1` and moves clients to the new leader. A node without which the quorum has no majority
+//! cannot be replaced unnoticed, and suspends nothing.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ pub struct LeaderLease {
     /// How long a follower that is alive may go without a fetch.
     fetch_timeout: Duration,
     expires_at: AtomicU64,
+    is_in_every_majority: AtomicBool,
     last_fetches: Mutex<BTreeMap<BrokerId, Moment>>,
 }
 
@@ -46,6 +48,7 @@ impl LeaderLease {
             clock,
             fetch_timeout,
             expires_at: AtomicU64::new(u64::MAX),
+            is_in_every_majority: AtomicBool::new(false),
             last_fetches: Mutex::default(),
         }
     }
@@ -54,6 +57,12 @@ impl LeaderLease {
     pub fn renew(&self, remaining: Duration) {
         let expires_at = self.clock.now() + remaining;
         self.expires_at.store(expires_at.0, Ordering::Relaxed);
+    }
+
+    /// Records whether the metadata quorum needs this node for every change.
+    pub fn set_in_every_majority(&self, is_needed: bool) {
+        self.is_in_every_majority
+            .store(is_needed, Ordering::Relaxed);
     }
 
     /// Whether the broker has had no contact with an active controller for its session timeout.
@@ -69,25 +78,35 @@ impl LeaderLease {
         }
     }
 
+    /// Returns the other brokers in `image` that have not fetched from this one within `timeout`.
+    pub fn silent_followers(&self, image: &Image, timeout: Duration) -> Vec<BrokerId> {
+        let others = image.brokers.keys().filter(|id| **id != self.broker);
+        others
+            .copied()
+            .filter(|id| self.is_silent(*id, timeout))
+            .collect()
+    }
+
+    fn is_silent(&self, follower: BrokerId, timeout: Duration) -> bool {
+        let last_fetch = self.last_fetches().get(&follower).copied();
+        last_fetch.is_none_or(|at| self.clock.now().since(at) > timeout)
+    }
+
     /// Whether the metadata names this broker as the leader of a partition that another broker may
     /// lead by now.
     pub fn suspends(&self, partition: &PartitionImage) -> bool {
-        if partition.leader != self.broker || !self.is_expired() {
+        if partition.leader != self.broker
+            || !self.is_expired()
+            || self.is_in_every_majority.load(Ordering::Relaxed)
+        {
             return false;
         }
-        let now = self.clock.now();
-        let last_fetches = self.last_fetches();
-        let is_silent = |replica: &BrokerId| {
-            last_fetches
-                .get(replica)
-                .is_none_or(|at| now.since(*at) > self.fetch_timeout)
-        };
         partition
             .isr
             .iter()
             .chain(&partition.special().eligible)
             .filter(|replica| **replica != self.broker)
-            .any(is_silent)
+            .any(|replica| self.is_silent(*replica, self.fetch_timeout))
     }
 
     /// Like [`suspends`](LeaderLease::suspends), for the partition with this key.

@@ -287,13 +287,14 @@ impl PartitionOpener {
                 &partition.isr,
                 &partition.special().eligible,
             );
+            let incoming = image.operations.incoming_bytes(&key, self.broker);
             let Location {
                 dir,
                 duplicates,
                 starts_empty,
             } = match self
                 .dirs
-                .locate(&name, recorded, offline.directories(), others)
+                .locate(&name, recorded, offline.directories(), others, incoming)
             {
                 Ok(location) => location,
                 Err(NotLocated::Taken(free)) => {
@@ -323,6 +324,7 @@ impl PartitionOpener {
                     topic_id: key.0,
                     others,
                     has_leader: partition.leader != BrokerId::NONE,
+                    is_unverified: partition.unverified_isr_member() == Some(self.broker),
                     config: Arc::clone(&rules.log),
                     random: (self.random)(),
                     clock: self.clock,

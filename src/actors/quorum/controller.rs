@@ -4,6 +4,7 @@
 //! a local caller gets its reply only after this node has published the change, or after
 //! `PUBLICATION_DEADLINE`.
 
+mod delayed_elections;
 mod liveness;
 mod operations;
 mod sliced_requests;
@@ -118,6 +119,8 @@ pub struct ControllerActor {
     unclean_elections: Counter,
     /// How many large requests are in progress.
     sliced_requests: usize,
+    /// How many requests wait for the reports of brokers.
+    delayed_elections: usize,
     _watch: PanicWatch,
 }
 
@@ -163,6 +166,7 @@ impl ControllerActor {
             periodic: Vec::new(),
             unclean_elections: Counter::default(),
             sliced_requests: 0,
+            delayed_elections: 0,
             _watch: watch,
         }
     }
@@ -288,6 +292,9 @@ impl ControllerActor {
                     }));
                 }
                 self.awaiting_space.push((request, caller));
+            }
+            (_, request) if self.awaits_reports(&request) => {
+                self.plan_when_reported(request, caller, ctx);
             }
             (_, request) => {
                 if let Request::RegisterBroker(registration) = &request {

@@ -6,11 +6,14 @@
 //! awaited.
 
 use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::io;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::stored_records::UnreadableRecord;
 use crate::runtime::disk_threads::{DiskThreads, JobFailure};
@@ -47,6 +50,17 @@ pub(super) struct QuorumDisk {
     log: Arc<Mutex<QuorumLog>>,
     thread: Option<DiskThreads>,
     first_failure: Rc<RefCell<Option<DiskFailure>>>,
+    pending: PendingJobs,
+}
+
+/// The times at which the unfinished jobs were queued, the oldest first.
+#[derive(Debug, Clone, Default)]
+struct PendingJobs(Arc<Mutex<VecDeque<Instant>>>);
+
+impl PendingJobs {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Instant>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl QuorumDisk {
@@ -55,6 +69,7 @@ impl QuorumDisk {
             log: Arc::new(Mutex::new(log)),
             thread,
             first_failure: Rc::default(),
+            pending: PendingJobs::default(),
         }
     }
 
@@ -83,9 +98,13 @@ impl QuorumDisk {
             )),
         };
         let (done, result) = oneshot::channel();
+        let pending = self.pending.clone();
+        pending.lock().push_back(Instant::now());
         let job = move || {
+            let result = locked();
+            pending.lock().pop_front();
             // The receiver is gone if the engine has stopped.
-            let _ = done.send(locked());
+            let _ = done.send(result);
         };
         match &self.thread {
             None => job(),
@@ -109,6 +128,11 @@ impl QuorumDisk {
             }
             result
         }
+    }
+
+    /// Returns how long the oldest unfinished job has been waiting or running.
+    pub(super) fn delay(&self) -> Option<Duration> {
+        self.pending.lock().front().map(Instant::elapsed)
     }
 
     /// Returns the first failure of any job.

@@ -126,7 +126,19 @@ pub struct QuorumDescription {
     pub silent_ms: BTreeMap<BrokerId, u64>,
 }
 
+/// The key of [`QuorumDescription::disk_delay`] in `silent_ms`. Earlier releases decode the
+/// description, so it cannot gain a field.
+const OWN_DISK: BrokerId = BrokerId::NONE;
+
 impl QuorumDescription {
+    /// Returns how long the describing node has been waiting for its metadata disk, if it is.
+    pub fn disk_delay(&self) -> Option<Duration> {
+        self.silent_ms
+            .get(&OWN_DISK)
+            .copied()
+            .map(Duration::from_millis)
+    }
+
     /// Returns the host and port of a member, if it has an address.
     pub fn address(&self, node: BrokerId) -> Option<(&str, u16)> {
         let (host, port) = self.addresses.get(&node)?.rsplit_once(':')?;
@@ -343,7 +355,12 @@ impl Handler<QuorumStatus> for QuorumActor {
 
     fn handle(&mut self, _: QuorumStatus, _: &mut Context<Self>) -> Self::Result {
         let described = self.raft.as_ref().map(engine::describe);
-        MessageResult(described.unwrap_or_default())
+        let mut described = described.unwrap_or_default();
+        if let Some(delay) = self.disk.delay() {
+            let ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
+            described.silent_ms.insert(OWN_DISK, ms);
+        }
+        MessageResult(described)
     }
 }
 

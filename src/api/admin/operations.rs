@@ -16,6 +16,7 @@ use crate::handler::{REQUEST_TIMEOUT, Row};
 use crate::request_context::{Operation as AclOperation, RequestContext, Resource, authorize};
 use milena_metadata::controller::{self, LoadSummary, Request, require_operations};
 use milena_metadata::operations_status;
+use milena_metadata::waiting_moves::SlowCopies;
 use milena_net::{LocalBoxFuture, Reply};
 use milena_wire::model::ErrorCode;
 use milena_wire::model::operations::{Operation, OperationResponse, RebalancePlan, VERSIONS};
@@ -84,8 +85,10 @@ async fn handle(
     if !is_describe {
         response.plan = submit(gateway, operation).await?;
     }
-    let sizes = sizes(gateway).await.unwrap_or_default();
-    response.status = operations_status::describe(&gateway.image.load(), &sizes);
+    let (sizes, slow) = tokio::join!(sizes(gateway), slow_copies(gateway));
+    let sizes = sizes.unwrap_or_default();
+    let slow = slow.unwrap_or_default();
+    response.status = operations_status::describe(&gateway.image.load(), &sizes, &slow);
     Ok(response)
 }
 
@@ -109,6 +112,15 @@ async fn sizes(gateway: &Gateway) -> Option<LoadSummary> {
         .await
     {
         Ok(controller::Reply::DescribeLoad(sizes)) => Some(sizes),
+        _ => None,
+    }
+}
+
+async fn slow_copies(gateway: &Gateway) -> Option<SlowCopies> {
+    gateway.image.load().operations.running()?;
+    let request = Request::DescribeSlowCopies;
+    match gateway.controller.send(request, SIZES_TIMEOUT).await {
+        Ok(controller::Reply::DescribeSlowCopies(copies)) => Some(copies),
         _ => None,
     }
 }

@@ -50,6 +50,7 @@ use milena_replication::fetcher::FetchLimits;
 use milena_storage::OpenFiles;
 use milena_storage::disk::Disk;
 use milena_storage::disk::seeded::SeededDisk;
+use milena_storage::log_dir::truncated::TruncatedRetention;
 use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::{BrokerId, Timestamp, Uuid};
 use milena_wire::random::SplitMix64;
@@ -293,6 +294,10 @@ impl BrokerProcess {
                 unflushed_bytes_max: 1 << 30,
                 write_back_bytes: 1 << 20,
                 cached_bytes: None,
+                truncated: TruncatedRetention {
+                    ms: 60_000,
+                    bytes: None,
+                },
             },
             open_files: Arc::new(OpenFiles::new(10)),
             producer_memory: Arc::default(),

@@ -193,7 +193,15 @@ pub(super) fn rebalance(status: &OperationsStatus) -> String {
         text += &format!(", throttled to {}/s", size(rate));
     }
     text += ".\n";
-    if let Some(obstacle) = &status.obstacle {
+    for waiting in &status.waiting {
+        let moves = count(waiting.moves, "move");
+        text += &format!("Waiting: {} ({moves}).\n", waiting.message);
+    }
+    if let Some(obstacle) = status
+        .obstacle
+        .as_ref()
+        .filter(|_| status.waiting.is_empty())
+    {
         text += &format!("Waiting: {obstacle}.\n");
     }
     if let Goal::Decommission { brokers, .. } = &rebalance.goal

@@ -144,7 +144,10 @@ impl ProgressDisplay {
             .take_if(|(_, _, throttle)| *throttle != rebalance.throttle);
         let (since, from, _) = *self.origin.get_or_insert((now, share, rebalance.throttle));
         let mut text = report::progress(rebalance, self.bytes_copied);
-        if let Some(left) = time_left(from, share, now - since) {
+        // Records that were written after the plan are copied too, which takes an unknown time.
+        let is_predictable = status.obstacle.is_none()
+            && (self.bytes_copied < rebalance.bytes || rebalance.bytes == 0);
+        if let Some(left) = time_left(from, share, now - since).filter(|_| is_predictable) {
             text += &format!(", {left} left");
         }
         if self.bar.is_seen() {

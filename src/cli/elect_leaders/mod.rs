@@ -1,5 +1,7 @@
 //! `milena elect-leaders`, the equivalent of `kafka-leader-election.sh`.
 
+mod candidates;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -8,7 +10,7 @@ use clap::{Args, ValueEnum};
 use serde_json::json;
 
 use super::partition_files;
-use super::session::{self, Failure, SessionArguments};
+use super::session::{self, Done, Failure, Session, SessionArguments};
 use milena_client::ElectionType;
 use milena_wire::model::{ErrorCode, TopicPartition};
 
@@ -30,6 +32,9 @@ pub(super) struct ElectLeadersArguments {
     /// JSON file with partitions: {"partitions":[{"topic":"orders","partition":0}]}
     #[arg(long, value_name = "FILE", group = "which")]
     path_to_json_file: Option<PathBuf>,
+    /// Show the replicas and what each would lose in an unclean election, and elect none
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     session: SessionArguments,
 }
@@ -38,7 +43,7 @@ pub(super) struct ElectLeadersArguments {
 enum Election {
     /// Elect the preferred (first) replica if it is in the ISR
     Preferred,
-    /// Elect any live replica if no ISR member is available; records may be lost
+    /// Elect the most complete live replica if no ISR member is available; records may be lost
     Unclean,
 }
 
@@ -63,40 +68,57 @@ impl ElectLeadersArguments {
 
 /// Runs `milena elect-leaders`.
 pub(super) fn run(arguments: &ElectLeadersArguments) -> ExitCode {
+    if arguments.dry_run && arguments.election_type == Election::Preferred {
+        return super::fail("--dry-run applies only to --election-type unclean");
+    }
     session::run(&arguments.session, &[], async |session| {
         let partitions = arguments.partitions()?;
-        let (kind, name) = match arguments.election_type {
-            Election::Preferred => (ElectionType::Preferred, "PREFERRED"),
-            Election::Unclean => (ElectionType::Unclean, "UNCLEAN"),
-        };
-        let mut elected = Vec::new();
-        let mut not_needed = Vec::new();
-        for (tp, result) in session.admin.elect_leaders(kind, partitions).await? {
-            let tp = format!("{}-{}", tp.topic, tp.partition);
-            match result {
-                Ok(()) => elected.push(tp),
-                Err(error) if error.code() == Some(ErrorCode::ElectionNotNeeded) => {
-                    not_needed.push(tp);
-                }
-                Err(error) => session.failed(tp, &error),
-            }
+        if arguments.dry_run {
+            return candidates::print_dry_run(session, partitions.as_ref()).await;
         }
-        if session.is_json() {
-            session.print_json(&json!({"elected": elected, "notNeeded": not_needed}));
-            return Ok(());
+        if arguments.election_type == Election::Unclean {
+            candidates::note(session, partitions.as_ref()).await;
         }
-        if !elected.is_empty() {
-            let all = elected.join(", ");
-            session.print(&format!(
-                "Successfully completed leader election ({name}) for partitions {all}\n"
-            ));
-        }
-        if !not_needed.is_empty() {
-            let all = not_needed.join(", ");
-            session.print(&format!(
-                "Valid replica already elected for partitions {all}\n"
-            ));
-        }
-        Ok(())
+        elect(session, arguments.election_type, partitions).await
     })
+}
+
+async fn elect(
+    session: &Session,
+    election: Election,
+    partitions: Option<BTreeSet<TopicPartition>>,
+) -> Done {
+    let (kind, name) = match election {
+        Election::Preferred => (ElectionType::Preferred, "PREFERRED"),
+        Election::Unclean => (ElectionType::Unclean, "UNCLEAN"),
+    };
+    let mut elected = Vec::new();
+    let mut not_needed = Vec::new();
+    for (tp, result) in session.admin.elect_leaders(kind, partitions).await? {
+        let tp = format!("{}-{}", tp.topic, tp.partition);
+        match result {
+            Ok(()) => elected.push(tp),
+            Err(error) if error.code() == Some(ErrorCode::ElectionNotNeeded) => {
+                not_needed.push(tp);
+            }
+            Err(error) => session.failed(tp, &error),
+        }
+    }
+    if session.is_json() {
+        session.print_json(&json!({"elected": elected, "notNeeded": not_needed}));
+        return Ok(());
+    }
+    if !elected.is_empty() {
+        let all = elected.join(", ");
+        session.print(&format!(
+            "Successfully completed leader election ({name}) for partitions {all}\n"
+        ));
+    }
+    if !not_needed.is_empty() {
+        let all = not_needed.join(", ");
+        session.print(&format!(
+            "Valid replica already elected for partitions {all}\n"
+        ));
+    }
+    Ok(())
 }

@@ -123,6 +123,7 @@ pub(super) fn spread(current: &Replicas, brokers: &[BrokerRack]) -> Result<Repli
         partitions.push(Partition {
             topic: *topics.entry(&tp.topic).or_insert(next),
             replicas: replicas.clone(),
+            out_of_sync: Vec::new(),
             bytes: 0,
             factor,
             is_pinned: false,

@@ -1,5 +1,5 @@
-//! The client side of `milena cluster health` and of the commands for stray directories: Milena's
-//! own status request.
+//! The client side of Milena's own status request, which serves `milena cluster health`, the
+//! commands for stray directories and the dry run of an unclean election.
 
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use super::{Admin, Each};
 use crate::ClientError;
 use crate::cluster::Purpose;
 use milena_net::connector::{CallError, Connector, EncodedRequest, NODE_STATUS};
+use milena_wire::model::election::ElectionPlans;
 use milena_wire::model::health::{ClusterHealth, StatusRequest, StrayDirectory};
 use milena_wire::model::{BrokerId, ErrorCode};
 
@@ -63,6 +64,30 @@ impl Admin {
             };
             let connector = call.cluster().connector_to(Purpose::General, &host, port);
             send(&connector, &StatusRequest::Staleness, STALENESS_TIMEOUT).await
+        })
+        .await
+    }
+
+    /// Returns the candidates of the partitions without a leader, of one topic or of all, and the
+    /// replica that an unclean election would choose.
+    ///
+    /// # Errors
+    /// Fails if no broker responds, or if it or the controller does not support the request.
+    #[doc(hidden)]
+    pub async fn plan_elections(
+        &self,
+        topic: Option<String>,
+    ) -> Result<ElectionPlans, ClientError> {
+        self.call(async move |call: Call| {
+            let mut result = Err(ClientError::Unreachable("no live brokers".to_owned()));
+            for broker in call.brokers().await? {
+                let request = StatusRequest::PlanElections(topic.clone());
+                result = send_to(call.clone(), broker, request).await;
+                if !matches!(result, Err(ClientError::Unreachable(_))) {
+                    break;
+                }
+            }
+            result
         })
         .await
     }

@@ -83,7 +83,10 @@ fn rebalance_card(rebalance: &Rebalance, status: &OperationsStatus, may_alter: b
         RebalanceState::Cancelled => (Tone::Plain, "Cancelled"),
     };
     html! {
-        @if let Some(obstacle) = &status.obstacle { p.notice.warn { "The rebalance is waiting: " (shown(obstacle).up_to(2_000)) "." } }
+        @for waiting in &status.waiting {
+            p.notice.warn[status.obstacle.is_some()] { "Waiting moves: " (format::count(waiting.moves)) ". " (shown(&waiting.message).up_to(2_000)) "." }
+        }
+        @if let Some(obstacle) = status.obstacle.as_ref().filter(|_| status.waiting.is_empty()) { p.notice.warn { "The rebalance is waiting: " (shown(obstacle).up_to(2_000)) "." } }
         section.card {
             header {
                 h2 { "Rebalance " (rebalance.id) ": " (name(&rebalance.goal)) }

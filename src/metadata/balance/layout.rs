@@ -113,6 +113,11 @@ impl<'a> Layout<'a> {
         !self.partitions[partition].replicas.contains(&id)
     }
 
+    pub(super) fn is_out_of_sync(&self, partition: usize, node: usize) -> bool {
+        let id = self.nodes[node].id;
+        self.partitions[partition].out_of_sync.contains(&id)
+    }
+
     pub(super) fn is_changed(&self, partition: usize) -> bool {
         let original = self.partitions[partition].replicas.iter().copied();
         !self.ids(partition).eq(original)

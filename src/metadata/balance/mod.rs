@@ -72,6 +72,8 @@ pub struct Partition {
     pub topic: usize,
     /// The current replicas, the preferred leader first.
     pub replicas: Vec<BrokerId>,
+    /// Those of them that are outside the ISR, for example on a failed disk.
+    pub out_of_sync: Vec<BrokerId>,
     /// The size of one replica.
     pub bytes: u64,
     /// The required number of replicas.

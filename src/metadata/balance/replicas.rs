@@ -50,6 +50,7 @@ fn least_useful(layout: &Layout<'_>, partition: usize) -> Option<usize> {
         let node = &layout.nodes[*index];
         (
             node.role == Role::Leaving,
+            layout.is_out_of_sync(partition, *index),
             node.role == Role::Frozen,
             layout.in_rack(partition, node.rack, None),
             node.replicas,

@@ -40,6 +40,7 @@ impl Cluster {
                 bytes,
                 factor: factor as usize,
                 is_pinned: false,
+                out_of_sync: Vec::new(),
             }
         }));
         self
@@ -63,6 +64,7 @@ impl Cluster {
                     bytes: random.below(size),
                     factor,
                     is_pinned: false,
+                    out_of_sync: Vec::new(),
                 });
             }
         }

@@ -9,19 +9,20 @@ use crate::config_layers::ConfigLayers;
 use crate::effective_config::EffectiveConfig;
 use crate::image::{Image, PartitionImage, TopicImage};
 use crate::records::{ConfigResource, ResourceKind};
-use milena_wire::model::BrokerId;
+use milena_wire::model::{BrokerId, TopicId};
 
 impl Planner<'_, '_> {
     /// Removes a broker from all leaderships and ISRs. After an unclean shutdown it may have lost
-    /// records, so it also stops being an eligible leader, but it stays in an ISR if no other
-    /// replica has the records.
+    /// records, so it also stops being an eligible leader. As the last ISR member it becomes
+    /// unverified, unless no other replica exists or it runs alone and so still leads.
     pub(super) fn remove_from_isrs(&mut self, broker: BrokerId, unclean_shutdown: bool) {
         let is_affected = |_: &Image, partition: &PartitionImage| {
             let eligible = &partition.special().eligible;
             let is_member = partition.isr.contains(&broker) || partition.leader == broker;
             let is_sole = *partition.isr == [broker] && eligible.is_empty();
+            let has_no_rival = partition.replicas.len() == 1 || partition.leader == broker;
             if unclean_shutdown {
-                (is_member && !is_sole) || eligible.contains(&broker)
+                (is_member && !(is_sole && has_no_rival)) || eligible.contains(&broker)
             } else {
                 is_member
             }
@@ -40,7 +41,10 @@ impl Planner<'_, '_> {
     pub(super) fn remove_from_offline_directories(&mut self, broker: BrokerId) {
         let is_affected = |image: &Image, partition: &PartitionImage| {
             let is_in_sync = partition.isr.contains(&broker) || partition.leader == broker;
-            let is_member = is_in_sync || partition.special().eligible.contains(&broker);
+            let special = partition.special();
+            let is_member = is_in_sync
+                || special.eligible.contains(&broker)
+                || special.last_known.contains(&broker);
             is_member && image.is_in_offline_directory(partition, broker)
         };
         self.change_partitions(is_affected, |builder| {
@@ -61,8 +65,8 @@ impl Planner<'_, '_> {
         self.change_partitions(is_affected, |_| {});
     }
 
-    /// Re-evaluates partitions after a configuration change, which may enable unclean elections or
-    /// change the eligible leaders through `min.insync.replicas`.
+    /// Re-evaluates partitions after a configuration change, which may change the eligible leaders
+    /// through `min.insync.replicas`.
     pub(super) fn reevaluate_partitions(&mut self, resource: &ConfigResource) {
         let is_affected = |_: &Image, partition: &PartitionImage| {
             partition.leader == BrokerId::NONE || !partition.special().eligible.is_empty()
@@ -87,6 +91,23 @@ impl Planner<'_, '_> {
             unclean: settings.read("unclean.leader.election.enable"),
             min_isr: settings.read("min.insync.replicas"),
         }
+    }
+
+    /// Applies `change` to one partition, if it exists.
+    pub(super) fn change_partition(
+        &mut self,
+        key: (TopicId, i32),
+        change: impl FnOnce(&mut PartitionChangeBuilder<'_>),
+    ) {
+        let image = self.image();
+        let topic = image.topic_by_id(&key.0);
+        let Some((topic, partition)) = topic.and_then(|it| Some((it, it.partition(key.1)?))) else {
+            return;
+        };
+        let mut builder = PartitionChangeBuilder::new(image, partition, self.election_rules(topic));
+        change(&mut builder);
+        let records = builder.records(key);
+        records.into_iter().for_each(|record| self.write(record));
     }
 
     /// Applies `change` to every partition for which `is_affected` returns true.

@@ -9,6 +9,7 @@
 //! leadership resets it to `committed`.
 
 mod brokers;
+mod candidates;
 mod capacity;
 mod colliding_names;
 mod configs;
@@ -30,7 +31,9 @@ mod sessions;
 mod slices;
 mod topics;
 mod unclean_elections;
+mod unclean_recovery;
 
+pub use candidates::{LogEndReport, ReportedReplica};
 pub use features::{
     FEATURES, GROUP_VERSION, METADATA_VERSION, METADATA_VERSION_MAX, METADATA_VERSION_MIN,
     RECORDS_VERSION, RECORDS_VERSION_MAX, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION,
@@ -47,10 +50,12 @@ pub use requests::{
 pub use security::ACLS_PER_REQUEST_MAX;
 pub use sessions::{HeartbeatOutcome, Sessions};
 pub use unclean_elections::UncleanElection;
+pub use unclean_recovery::{ELECTION_INTERVAL, REPORT_TIMEOUT};
 
 use capacity::Usage;
 use colliding_names::CollidingNames;
 use operations::OperationsState;
+use unclean_recovery::RecoveryState;
 
 use super::config_layers::{ConfigLayers, ConfigTables};
 use super::image::Image;
@@ -94,6 +99,7 @@ pub struct Controller {
     /// The replica counts and the settings memory of `planned`.
     usage: Usage,
     operations: OperationsState,
+    recovery: RecoveryState,
 }
 
 /// A source of 16 random bytes per call.
@@ -116,6 +122,7 @@ impl Controller {
             names: CollidingNames::default(),
             usage: Usage::default(),
             operations: OperationsState::default(),
+            recovery: RecoveryState::default(),
         }
     }
 
@@ -160,6 +167,7 @@ impl Controller {
         self.uncommitted = 0;
         self.stale = true;
         self.operations = OperationsState::default();
+        self.recovery = RecoveryState::default();
     }
 
     /// Replaces the state with the image of a snapshot, and discards uncommitted plans.
@@ -302,6 +310,18 @@ impl Planner<'_, '_> {
                 Reply::DescribeLoad(LoadSummary::default())
             }
             Request::DescribeLoad => Reply::DescribeLoad(self.describe_load()),
+            Request::DescribeSlowCopies => Reply::DescribeSlowCopies(self.controller.slow_copies()),
+            Request::ReportLogEnds(report) => {
+                self.report_log_ends(report);
+                Reply::Done
+            }
+            Request::AdvanceElections => {
+                self.advance_elections();
+                Reply::Done
+            }
+            Request::PlanElections { topic } => {
+                Reply::PlanElections(self.plan_elections(topic.as_deref()))
+            }
         }
     }
 

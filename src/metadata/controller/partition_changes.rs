@@ -7,7 +7,8 @@
 //! one cannot stay.
 //!
 //! Invariants: the leader is in the ISR. The ISR is never empty: its last member stays even when
-//! its broker is down, because it has every committed record.
+//! its broker is down, because it has every committed record. If it may have lost some, it is
+//! marked as unverified, and only [`super::unclean_recovery`] elects a leader.
 
 use crate::image::{Image, PartitionImage};
 use crate::records::MetadataRecord;
@@ -44,6 +45,8 @@ pub(super) struct PartitionChangeBuilder<'a> {
     pub(super) special: SpecialReplicas,
     /// Whether to elect the preferred replica if it can lead.
     pub(super) prefers_first: bool,
+    /// The replica to elect if none is known to have every committed record.
+    pub(super) unclean_leader: Option<BrokerId>,
     /// A broker that is being removed from the leadership and the ISR.
     lost: Option<(BrokerId, Loss)>,
 }
@@ -54,14 +57,17 @@ impl<'a> PartitionChangeBuilder<'a> {
         before: &'a PartitionImage,
         rules: ElectionRules,
     ) -> PartitionChangeBuilder<'a> {
+        let unverified = before.unverified_isr_member();
+        let in_sync = before.isr.iter().filter(|id| Some(**id) != unverified);
         PartitionChangeBuilder {
             image,
             before,
             rules,
             replicas: before.replicas.to_vec(),
-            isr: before.isr.to_vec(),
+            isr: in_sync.copied().collect(),
             special: before.special().clone(),
             prefers_first: false,
+            unclean_leader: None,
             lost: None,
         }
     }
@@ -74,6 +80,7 @@ impl<'a> PartitionChangeBuilder<'a> {
 
     /// Returns the records that apply this change, or none if the partition is unchanged.
     pub(super) fn records(mut self, (topic_id, partition): (TopicId, i32)) -> Vec<MetadataRecord> {
+        self.drop_fenced_members();
         self.complete_reassignment();
         self.update_eligible();
         let leader = self.elect();
@@ -128,6 +135,15 @@ impl<'a> PartitionChangeBuilder<'a> {
         );
     }
 
+    /// Removes the fenced ISR members once another member can lead. Only a quorum recovery leaves
+    /// several, and their disks may be lost: the leader must not rely on them when it stops.
+    fn drop_fenced_members(&mut self) {
+        if self.isr.iter().any(|id| self.can_lead(*id)) {
+            let image = self.image;
+            self.isr.retain(|id| is_alive(image, *id));
+        }
+    }
+
     /// Completes the reassignment once all adding replicas are in the ISR and the remaining ISR
     /// meets `min.insync.replicas`. If the replication factor shrinks, all remaining replicas must
     /// be in the ISR, so that the last good ones are not removed. Returns whether it completed.
@@ -176,8 +192,9 @@ impl<'a> PartitionChangeBuilder<'a> {
                 .filter(|(lost, _)| lost == id)
                 .map_or(Loss::Nothing, |(_, loss)| loss)
         };
-        let had_all_records =
-            |id: &BrokerId| special.eligible.contains(id) || self.before.isr.contains(id);
+        let unverified = self.before.unverified_isr_member();
+        let was_in_sync = |id: &BrokerId| self.before.isr.contains(id) && Some(*id) != unverified;
+        let had_all_records = |id: &BrokerId| special.eligible.contains(id) || was_in_sync(id);
         let eligible: Vec<BrokerId> = others
             .clone()
             .filter(|id| had_all_records(id) && lost(id) == Loss::Nothing)
@@ -206,8 +223,8 @@ impl<'a> PartitionChangeBuilder<'a> {
         !is_lost && can_lead(self.image, self.before, broker)
     }
 
-    /// Elects a leader: from the ISR, else from the eligible replicas, else any live replica if
-    /// unclean elections are enabled. Returns `BrokerId::NONE` if there is no candidate.
+    /// Elects a leader: from the ISR, else from the eligible replicas, else the unclean leader.
+    /// Returns `BrokerId::NONE` if there is no candidate.
     fn elect(&mut self) -> BrokerId {
         let can_lead = |id: &BrokerId| self.can_lead(*id);
         let replicas = || self.replicas.iter().copied();
@@ -230,9 +247,7 @@ impl<'a> PartitionChangeBuilder<'a> {
             self.isr = vec![leader];
             return leader;
         }
-        let known = special.last_known.iter().copied();
-        let any = known.chain(replicas()).find(can_lead);
-        match any.filter(|_| self.rules.unclean) {
+        match self.unclean_leader.filter(can_lead) {
             Some(leader) => {
                 self.special.eligible.clear();
                 self.special.last_known.clear();
@@ -243,22 +258,31 @@ impl<'a> PartitionChangeBuilder<'a> {
         }
     }
 
-    /// Refills an empty ISR with its last member, or with an eligible replica.
+    /// Refills an empty ISR with an eligible replica, preferably its last member. Without one, the
+    /// last member returns as unverified.
     fn keep_isr_non_empty(&mut self) {
         if !self.isr.is_empty() {
             return;
         }
         let was_in_sync = |id: &&BrokerId| self.before.isr.contains(id);
-        let eligible = &self.special.eligible;
-        let last = eligible.iter().find(was_in_sync).or(eligible.first());
-        let last = last.or_else(|| self.replicas.iter().find(was_in_sync));
-        self.isr = last
-            .or(self.replicas.first())
-            .copied()
-            .into_iter()
-            .collect();
-        let isr = &self.isr;
-        self.special.eligible.retain(|id| !isr.contains(id));
+        let special = &mut self.special;
+        let eligible = special.eligible.iter().find(was_in_sync);
+        if let Some(last) = eligible.or(special.eligible.first()).copied() {
+            special.eligible.retain(|id| *id != last);
+            self.isr.push(last);
+            return;
+        }
+        let last = self.replicas.iter().find(was_in_sync);
+        if let Some(last) = last.or(self.replicas.first()).copied() {
+            special.last_known.retain(|id| *id != last);
+            special.last_known.push(last);
+            self.isr.push(last);
+        }
+    }
+
+    /// Whether the ISR had a member outside `brokers` before this change.
+    pub(super) fn had_isr_member_outside(&self, brokers: &[BrokerId]) -> bool {
+        self.before.isr.iter().any(|id| !brokers.contains(id))
     }
 
     /// Returns the log directory of a replica; for a new replica, that of [`directory_on`].

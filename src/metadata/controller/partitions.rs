@@ -242,10 +242,7 @@ impl Planner<'_, '_> {
             validate_self_removal(self.image(), broker, partition, rules)?;
         }
         let mut builder = PartitionChangeBuilder::new(self.image(), partition, rules);
-        let requested = change.isr.iter().map(|(id, _)| *id);
-        builder.isr = requested
-            .filter(|id| !is_fenced_follower(self.image(), partition, *id))
-            .collect();
+        builder.isr = change.isr.iter().map(|(id, _)| *id).collect();
         let records = builder.records((change.topic_id, change.partition));
         records.into_iter().for_each(|record| self.write(record));
         let topic = self.image().topic_by_id(&change.topic_id);
@@ -322,9 +319,10 @@ fn validate_isr_change(
     Ok(())
 }
 
-/// Whether a fenced broker is still a follower in the ISR, as after a quorum recovery. In an empty
-/// partition it never lags, so the leader lists it in every request. The controller drops it then,
-/// because rejecting those requests would keep all other replicas out of the ISR.
+/// Whether a fenced broker is still a follower in the ISR, as after a quorum recovery by an earlier
+/// release. In an empty partition it never lags, so the leader lists it in every request. The
+/// controller drops it then, because rejecting those requests would keep all other replicas out of
+/// the ISR.
 fn is_fenced_follower(image: &Image, partition: &PartitionImage, broker: BrokerId) -> bool {
     broker != partition.leader && partition.isr.contains(&broker) && !is_alive(image, broker)
 }

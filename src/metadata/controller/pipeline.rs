@@ -145,6 +145,11 @@ impl<A> Pipeline<A> {
         self.controller.planned()
     }
 
+    /// Returns the controller, if this node is the active one.
+    pub fn active(&self) -> Option<&Controller> {
+        self.leads().then_some(&self.controller)
+    }
+
     /// Plans a request, or fails it if this node cannot plan now.
     pub fn handle(&mut self, request: Request, caller: A, random: Random<'_>) -> Vec<Step<A>> {
         if let Some(reason) = self.unavailable() {

@@ -90,7 +90,7 @@ impl PartitionChangeBuilder<'_> {
         self.replicas = without(&self.replicas, &adding);
         self.isr = without(&self.isr, &adding);
         let eligible = without(&self.special.eligible, &adding);
-        !self.isr.is_empty() || eligible.iter().any(|id| self.can_lead(*id))
+        self.had_isr_member_outside(&adding) || eligible.iter().any(|id| self.can_lead(*id))
     }
 }
 

@@ -1,11 +1,10 @@
 //! Preferred and unclean leader elections, triggered by ElectLeaders (KIP-183, KIP-460; Kafka's
 //! `electLeaders`) or by automatic leader rebalancing.
 //!
-//! A leader elected from outside the ISR becomes the only ISR member, because the previous members
-//! may have records that it lacks.
+//! [`super::unclean_recovery`] chooses the leader of an unclean election.
 
 use super::Planner;
-use super::partition_changes::{PartitionChangeBuilder, can_lead};
+use super::partition_changes::can_lead;
 use super::partitions::unknown;
 use super::requests::{Election, Elections};
 use crate::image::{Image, PartitionImage};
@@ -55,13 +54,12 @@ impl Planner<'_, '_> {
     fn elect_leader(&mut self, election: Election, topic: &str, index: i32) -> Result<(), Refusal> {
         let topic = self.image().topic(topic).ok_or_else(|| unknown("topic"))?;
         let partition = topic.partition(index).ok_or_else(|| unknown("partition"))?;
-        validate_election(self.image(), election, partition)?;
-        let mut builder =
-            PartitionChangeBuilder::new(self.image(), partition, self.election_rules(topic));
-        builder.prefers_first = election == Election::Preferred;
-        builder.rules.unclean |= election == Election::Unclean;
-        let records = builder.records((topic.id, index));
-        records.into_iter().for_each(|record| self.write(record));
+        let key = (topic.id, index);
+        if election == Election::Unclean {
+            return self.elect_on_request(key);
+        }
+        validate_preferred_election(self.image(), partition)?;
+        self.change_partition(key, |builder| builder.prefers_first = true);
         Ok(())
     }
 
@@ -74,7 +72,7 @@ impl Planner<'_, '_> {
         let mut elected = 0;
         for topic in topics.filter_map(|id| image.topic_by_id(id)) {
             for (partition, index) in topic.partitions.iter().zip(0..) {
-                if validate_election(&image, Election::Preferred, partition).is_err() {
+                if validate_preferred_election(&image, partition).is_err() {
                     continue;
                 }
                 if elected == ELECTIONS_PER_ROUND_MAX {
@@ -88,34 +86,20 @@ impl Planner<'_, '_> {
     }
 }
 
-/// Checks that the election is needed and has a candidate.
-pub(super) fn validate_election(
+/// Checks that the first replica does not lead, and can.
+pub(super) fn validate_preferred_election(
     image: &Image,
-    election: Election,
     partition: &PartitionImage,
 ) -> Result<(), Refusal> {
-    let can_lead = |id: &BrokerId| can_lead(image, partition, *id);
-    let first = partition.replicas.first();
-    let leader = partition.leader;
-    let (is_needed, is_possible, impossible) = match election {
-        Election::Preferred => (
-            first != Some(&leader),
-            first.is_some_and(|id| {
-                partition.isr.contains(id)
-                    && can_lead(id)
-                    && !image.operations.is_in_maintenance(*id)
-            }),
-            Refusal::PreferredLeaderNotAvailable,
-        ),
-        Election::Unclean => (
-            leader == BrokerId::NONE,
-            partition.replicas.iter().any(can_lead),
-            Refusal::EligibleLeadersNotAvailable,
-        ),
+    let is_available = |id: &BrokerId| {
+        partition.isr.contains(id)
+            && partition.unverified_isr_member().is_none()
+            && can_lead(image, partition, *id)
+            && !image.operations.is_in_maintenance(*id)
     };
-    match (is_needed, is_possible) {
-        (false, _) => Err(Refusal::ElectionNotNeeded),
-        (true, false) => Err(impossible),
-        (true, true) => Ok(()),
+    match partition.replicas.first() {
+        Some(first) if *first == partition.leader => Err(Refusal::ElectionNotNeeded),
+        Some(first) if is_available(first) => Ok(()),
+        _ => Err(Refusal::PreferredLeaderNotAvailable),
     }
 }

@@ -9,13 +9,16 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
+use super::candidates::LogEndReport;
 use super::operations::{LoadReport, LoadSummary};
 use crate::config_layers::ConfigSource;
 use crate::records::{ConfigResource, EndpointRecord, MetadataRecord};
 use crate::refusal::Refusal;
+use crate::waiting_moves::SlowCopies;
 use milena_security::{
     Acl, AclFilter, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramMechanism,
 };
+use milena_wire::model::election::ElectionPlans;
 use milena_wire::model::operations::{self, RebalancePlan};
 use milena_wire::model::{BrokerId, DirectoryId, LeaderEpoch, RemoteLogChange, TopicId, Uuid};
 
@@ -138,6 +141,14 @@ pub enum Request {
     ReportLoad(LoadReport),
     /// Returns the totals of the brokers' reports.
     DescribeLoad,
+    /// Returns the copies of the rebalance that make no progress.
+    DescribeSlowCopies,
+    /// Reports a broker's logs of partitions without a leader. The reply is [`Reply::Done`].
+    ReportLogEnds(LogEndReport),
+    /// Holds the automatic unclean elections that are due. The reply is [`Reply::Done`].
+    AdvanceElections,
+    /// Returns the outcomes that unclean elections would have, for one topic or for all.
+    PlanElections { topic: Option<String> },
 }
 
 impl Request {
@@ -159,6 +170,9 @@ impl Request {
                 | Request::AdvanceOperations { .. }
                 | Request::ReportLoad(_)
                 | Request::DescribeLoad
+                | Request::DescribeSlowCopies
+                | Request::ReportLogEnds(_)
+                | Request::AdvanceElections
         )
     }
 }
@@ -198,7 +212,7 @@ pub struct QuotaChange {
 pub enum Election {
     /// Elects the first replica, if it is in the ISR.
     Preferred,
-    /// Elects any live replica of a leaderless partition, even one that lacks records.
+    /// Elects the most complete live replica of a leaderless partition, even if it lacks records.
     Unclean,
 }
 
@@ -374,6 +388,10 @@ pub enum Reply {
     /// The drained brokers whose votes must be removed.
     AdvanceOperations(Vec<BrokerId>),
     DescribeLoad(LoadSummary),
+    DescribeSlowCopies(SlowCopies),
+    PlanElections(ElectionPlans),
+    /// The reply to a request that has no result.
+    Done,
 }
 
 impl Reply {

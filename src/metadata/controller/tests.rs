@@ -15,6 +15,7 @@ mod reassignments_tests;
 mod remote_logs_tests;
 mod security_tests;
 mod topics_tests;
+mod unclean_recovery_tests;
 
 pub(super) use super::test_support::{controller, register, topic};
 use super::*;

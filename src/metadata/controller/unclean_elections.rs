@@ -8,12 +8,14 @@ use crate::image::Image;
 use crate::records::MetadataRecord;
 use milena_wire::model::{BrokerId, TopicPartition};
 
-/// The election of a leader that was neither in the ISR nor an eligible leader replica.
+/// The election of a leader that was not known to have every committed record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UncleanElection {
     partition: TopicPartition,
     leader: BrokerId,
     previous_isr: Vec<i32>,
+    /// Whether the last ISR member may have lost records too.
+    was_unverified: bool,
 }
 
 impl UncleanElection {
@@ -34,8 +36,9 @@ impl UncleanElection {
         let special = before.special();
         // A leader in maintenance hands over to a replica in the record that adds it to the ISR.
         let has_joined = isr.as_ref().is_some_and(|isr| isr.contains(&before.leader));
-        let has_all_records =
-            has_joined || before.isr.contains(leader) || special.eligible.contains(leader);
+        let was_unverified = before.unverified_isr_member().is_some();
+        let was_in_sync = before.isr.contains(leader) && !was_unverified;
+        let has_all_records = has_joined || was_in_sync || special.eligible.contains(leader);
         // One record can add a replica to the ISR, complete a reassignment and make it the leader.
         let is_handover = replicas
             .as_ref()
@@ -46,17 +49,31 @@ impl UncleanElection {
             partition: TopicPartition::new(Arc::clone(&topic.name), *partition),
             leader: *leader,
             previous_isr: before.isr.iter().map(|id| id.0).collect(),
+            was_unverified,
         })
     }
 }
 
 impl fmt::Display for UncleanElection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let UncleanElection {
+            partition,
+            leader,
+            previous_isr,
+            ..
+        } = self;
         write!(
             f,
-            "unclean leader election for {}: broker {} was not in the ISR {:?}; acknowledged \
-             records that it lacks are lost",
-            self.partition, self.leader, self.previous_isr
-        )
+            "unclean leader election for {partition}: broker {leader} "
+        )?;
+        if self.was_unverified {
+            write!(
+                f,
+                "has the most complete log, after a power loss or a disk failure of the ISR {previous_isr:?}"
+            )?;
+        } else {
+            write!(f, "was not in the ISR {previous_isr:?}")?;
+        }
+        f.write_str("; acknowledged records that it lacks are lost")
     }
 }

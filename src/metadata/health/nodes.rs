@@ -36,7 +36,10 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
             ));
         }
         let directories = status.iter().flat_map(|status| &status.directories);
-        problems.extend(directories.filter_map(|it| directory_problem(broker.id, it)));
+        for directory in directories {
+            problems.extend(directory_problem(broker.id, directory));
+            problems.extend(truncation_problem(broker.id, directory));
+        }
     }
     // Only the leader knows the state of the voters.
     if facts.quorum.leader.is_some() {
@@ -116,6 +119,17 @@ fn directory_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<Pr
     let path = shown(&directory.path);
     let message = format!("directory {path} of broker {broker} {state}");
     Some(problem(severity, kind, message, advice))
+}
+
+fn truncation_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<Problem> {
+    let count = directory.committed_truncations;
+    let path = shown(&directory.path);
+    let plural = if count == 1 { "" } else { "s" };
+    let message = format!(
+        "directory {path} of broker {broker} has committed records that a new leader lacked, from {count} truncation{plural}"
+    );
+    let advice = "`milena log-dirs --list-strays` shows their paths; read them with `milena dump-log --output json PATH` before they expire, then delete them with `milena log-dirs --remove-strays --path PATH`";
+    (count > 0).then(|| problem(Severity::Warning, kind::RECORDS_TRUNCATED, message, advice))
 }
 
 /// Whether a voter responds to the leader and has nearly all committed entries.

@@ -11,7 +11,7 @@ use milena_wire::model::health::{Problem, Severity, kind};
 /// The number of partitions that a problem names.
 const EXAMPLES_MAX: usize = 5;
 const EXPLAIN: &str = "`milena why partition TOPIC-N` shows the cause";
-const WAIT: &str = "wait until the other replicas are in sync, and their disks accept writes";
+const WAIT: &str = "wait until the other replicas are in sync, fetch from their leaders, and have disks that accept writes";
 
 /// A topic name and a partition index.
 type Name<'a> = (&'a str, usize);
@@ -163,7 +163,11 @@ impl PartitionCounts {
     ) {
         for id in partition.isr.iter() {
             let others = partition.isr.iter().filter(|other| *other != id);
-            let remaining = others.filter(|it| facts.accepts_writes(**it)).count();
+            let remaining = others
+                .filter(|it| {
+                    facts.accepts_writes(**it) && facts.is_fetching(**it, partition.leader)
+                })
+                .count();
             if remaining >= min_isr {
                 continue;
             }

@@ -81,6 +81,8 @@ pub struct BrokerStatus {
     pub directories: Vec<DirectoryStatus>,
     /// Its replica of the requested partition, if that log is open.
     pub replica: Option<ReplicaStatus>,
+    /// The other brokers that have not fetched from this one recently.
+    pub silent_followers: Vec<BrokerId>,
 }
 
 /// The state of one log directory, or of a stalled metadata directory.
@@ -92,6 +94,8 @@ pub struct DirectoryStatus {
     /// The size of its file system, or 0 if that is unknown.
     pub total_bytes: u64,
     pub free_bytes: u64,
+    /// The number of truncations of committed records whose copies the directory has.
+    pub committed_truncations: usize,
 }
 
 impl DirectoryStatus {

@@ -67,11 +67,13 @@ impl Cluster {
                 state: DirectoryState::Online,
                 total_bytes: 100,
                 free_bytes: 60,
+                committed_truncations: 0,
             }],
             replica: Some(ReplicaStatus {
                 directory: "/data".to_owned(),
                 log_end_offset: Offset(900),
             }),
+            silent_followers: Vec::new(),
         };
         self.brokers.insert(id, status);
         self.set_voter(id.0, 0, 0);
@@ -91,6 +93,7 @@ impl Cluster {
         assess(&Facts {
             node: BrokerId(1),
             image: &self.image,
+            tables: &ConfigTables::default(),
             quorum: &self.quorum,
             brokers: &self.brokers,
             min_isr: &|_| 2,
@@ -303,4 +306,19 @@ fn an_explanation_reports_the_faults_of_isr_members() {
         check the device and the mount of broker 1; the broker gives up its leaderships until the write completes; check whether the process or the disk of broker 2 hangs; the controller fences a broker when its heartbeats stop
     "#]]
     .assert_eq(&cluster.explain());
+}
+
+#[test]
+fn an_isr_member_that_does_not_fetch_does_not_make_another_safe_to_stop() {
+    let mut cluster = Cluster::new(&[(ALL, ALL)]);
+    cluster.status(1).silent_followers = ids(&[3]);
+    assert_eq!(cluster.blockers(), ["under-min-isr", "under-min-isr", ""]);
+}
+
+#[test]
+fn truncated_committed_records_are_a_problem_until_they_are_removed() {
+    let mut cluster = Cluster::new(&[(ALL, ALL)]);
+    cluster.status(2).directories[0].committed_truncations = 1;
+    assert_eq!(cluster.problems(), ["records-truncated"]);
+    assert!(!cluster.health().is_healthy());
 }

@@ -264,7 +264,8 @@ fn an_empty_partition_regains_its_leader_when_its_failed_directory_returns() {
 
         one.repair_disk();
         let first = one.start(dedicated(1)).await.unwrap();
-        simulation.pass(SESSION).await;
+        // Broker 2 may have records that the directory has lost, so the election waits for it.
+        simulation.pass(Duration::from_secs(60) + SESSION).await;
         assert_eq!(letters(&first).leader, BrokerId(1));
     });
 }

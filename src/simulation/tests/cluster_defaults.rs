@@ -199,3 +199,25 @@ fn the_only_voter_replicates_internal_topics_once_other_brokers_have_joined() {
         assert_eq!(offsets.partitions[0].replicas.len(), 3);
     });
 }
+
+#[test]
+fn a_joining_broker_warns_instead_of_raising_the_minimum_of_existing_topics() {
+    Simulation::run(6, async |simulation| {
+        warnings::capture();
+        let mut nodes = three_nodes(&simulation);
+        let brokers = start_three(&mut nodes, &[]).await;
+        brokers[0].create_topic("older", 3, &[]).await.unwrap();
+        let mut added = simulation.node("broker-4");
+        let config = || with_role(4, "broker", &[(MIN_ISR, "2")]);
+        let _first = added.start(config()).await.unwrap();
+        create(&admin(&simulation), &[4, 2]).await;
+        let four = added.start(config()).await.unwrap();
+        simulation.pass(SETTLE).await;
+        nodes[1].kill().await;
+        simulation.pass(SETTLE).await;
+        assert_eq!(produce(&simulation, &four).await, 0);
+        assert_eq!(cluster_value(&brokers[0]).as_deref(), Some("1"));
+        let lines = warnings::containing("min.insync.replicas=2 in the configuration");
+        assert!(!lines.is_empty());
+    });
+}

@@ -84,6 +84,13 @@ impl Cluster {
         self.simulation.pass(SETTLE).await;
     }
 
+    /// Returns the path and the content of broker 1's segment.
+    fn segment(&self) -> (PathBuf, Vec<u8>) {
+        let (path, _) = logs(&self.nodes[0]).pop_first().unwrap();
+        let content = self.nodes[0].files().remove(&path).unwrap();
+        (path, content)
+    }
+
     fn partition(&self) -> milena_metadata::PartitionImage {
         self.brokers[1].image().topic("letters").unwrap().partitions[0].clone()
     }
@@ -245,5 +252,21 @@ fn a_replica_reassigned_away_and_back_while_isolated_reports_its_directory() {
         simulation.network().heal();
         simulation.pass(SETTLE).await;
         assert_eq!(cluster.partition().directory_of(BrokerId(1)), directory);
+    });
+}
+
+#[test]
+fn a_last_isr_member_with_a_short_log_yields_to_a_more_complete_replica() {
+    Simulation::run(1, async |simulation| {
+        let mut cluster = Cluster::with_replicas(simulation.clone(), &[1, 3]).await;
+        cluster.set("min.insync.replicas", "1").await;
+        let (segment, first_batch) = cluster.segment();
+        let letters = cluster.brokers[0].partition("letters", 0);
+        letters.send("last").await.unwrap();
+        simulation.pass(SETTLE).await;
+        cluster
+            .restart_after(|node| node.write_file(&segment, &first_batch))
+            .await;
+        assert_eq!(cluster.served().await, Some(RECORDS + 1));
     });
 }

@@ -270,3 +270,35 @@ fn a_broker_whose_disk_hangs_gives_up_its_leaderships_until_the_disk_responds() 
         scenario.assert_writable("letters").await;
     });
 }
+
+#[test]
+fn one_of_two_voters_keeps_leading_when_the_other_is_dead() {
+    for dead in [1, 2] {
+        Simulation::run(1, async |simulation| {
+            let mut scenario = Scenario::new(&simulation, "broker");
+            let config = |id| {
+                let mut settings = vec![
+                    (
+                        "controller.quorum.voters",
+                        "1@broker-1:9093,2@broker-2:9093",
+                    ),
+                    ("min.insync.replicas", "1"),
+                ];
+                if id == 3 {
+                    settings.push(("process.roles", "broker"));
+                    settings.push(("listeners", "PLAINTEXT://broker-3:9092"));
+                }
+                node_config(&host(id), id, &settings)
+            };
+            scenario.start(config).await;
+            scenario.create_topic("letters").await;
+            let alive = 3 - dead;
+            let partition = scenario.partition_led_by(alive, "letters");
+            scenario.node(dead).kill().await;
+            scenario.pass_seconds(30).await;
+            let produced = scenario.produce(alive, "letters", partition, 1).await;
+            assert_eq!(produced, ErrorCode::None);
+            assert_eq!(scenario.readiness(alive).await.0, 200);
+        });
+    }
+}

@@ -52,7 +52,10 @@ async fn write(brokers: &[&BrokerHandle], text: &str) -> Vec<String> {
 /// Returns the contents of all `letters` segments on a node's disk.
 pub(super) fn logs(node: &Node) -> BTreeMap<PathBuf, Vec<u8>> {
     let is_log = |path: &PathBuf| {
-        path.to_string_lossy().contains("/letters-") && path.extension().is_some_and(|e| e == "log")
+        let text = path.to_string_lossy();
+        text.contains("/letters-")
+            && !text.contains("/truncated/")
+            && path.extension().is_some_and(|e| e == "log")
     };
     let files = node.files().into_iter().filter(|(path, _)| is_log(path));
     // Strip the zeros that are preallocated at the end of an active segment.

@@ -230,10 +230,15 @@ impl Scenario {
 
     /// The status and the body of `/health/ready`.
     pub(super) async fn readiness(&self, id: i32) -> (u16, String) {
+        self.get(id, "/health/ready").await
+    }
+
+    /// Returns the status and the body of a monitoring route.
+    pub(super) async fn get(&self, id: i32, path: &str) -> (u16, String) {
         let client = self.simulation.network().host("client");
         let mut stream = client.open(&host(id), 9404).await.unwrap();
-        let request = b"GET /health/ready HTTP/1.1\r\nHost: broker\r\n\r\n";
-        stream.write_all(request).await.unwrap();
+        let request = format!("GET {path} HTTP/1.1\r\nHost: broker\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
         let mut response = String::new();
         stream.read_to_string(&mut response).await.unwrap();
         let (head, body) = response.split_once("\r\n\r\n").unwrap();

@@ -29,7 +29,8 @@ fn an_unclean_election_is_logged_once_and_clean_leader_changes_are_not() {
             .start(config_with("broker-2", 2, &settings))
             .await
             .unwrap();
-        simulation.pass(4 * SETTLE).await;
+        // Its log is empty, so the election first waits for broker 1.
+        simulation.pass(16 * SETTLE).await;
         let _one = nodes[0]
             .start(config_with("broker-1", 1, &settings))
             .await

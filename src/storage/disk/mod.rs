@@ -46,6 +46,28 @@ pub enum OpenMode {
     Truncate,
 }
 
+/// Copies the bytes of a file from `position` on into a new file, and flushes that.
+pub(crate) fn copy_tail(
+    disk: &(impl Disk + ?Sized),
+    from: &Path,
+    position: u64,
+    to: &Path,
+) -> Result<(), StorageError> {
+    const CHUNK_BYTES: usize = 256 << 10;
+    let source = disk.open(from, OpenMode::Read)?;
+    let target = disk.open(to, OpenMode::Truncate)?;
+    let mut buffer = vec![0; CHUNK_BYTES];
+    let mut copied = 0;
+    loop {
+        let length = source.read_at(&mut buffer, position + copied)?;
+        if length == 0 {
+            return target.sync_data();
+        }
+        target.write_at(&[IoSlice::new(&buffer[..length])], copied)?;
+        copied += length as u64;
+    }
+}
+
 /// An entry of a directory listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DirectoryEntry {
@@ -104,6 +126,12 @@ pub trait Disk: Send + Sync + fmt::Debug {
 
     /// Renames a file or directory, replacing any file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> Result<(), StorageError>;
+
+    /// Gives a file that is no longer written a second name, and flushes its content. The default
+    /// copies the file.
+    fn link(&self, from: &Path, to: &Path) -> Result<(), StorageError> {
+        copy_tail(self, from, 0, to)
+    }
 
     /// Removes a file.
     fn remove_file(&self, path: &Path) -> Result<(), StorageError>;

@@ -163,6 +163,14 @@ impl Disk for SystemDisk {
         with_context("rename", from, fs::rename(from, to))
     }
 
+    fn link(&self, from: &Path, to: &Path) -> Result<(), StorageError> {
+        match fs::hard_link(from, to) {
+            Ok(()) => self.open(to, OpenMode::Write)?.sync_data(),
+            // Some file systems have no hard links.
+            Err(_) => super::copy_tail(self, from, 0, to),
+        }
+    }
+
     fn remove_file(&self, path: &Path) -> Result<(), StorageError> {
         with_context("remove", path, fs::remove_file(path))
     }

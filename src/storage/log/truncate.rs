@@ -1,8 +1,10 @@
 //! Truncates a log, as a follower does when it has diverged from its leader.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use crate::StorageError;
+use crate::disk::copy_tail;
 use crate::index_file::IndexEntry;
 use crate::offset_index::{self, OffsetEntry};
 use crate::producer_state::delete_snapshots;
@@ -13,7 +15,6 @@ use crate::time_index::{self, TimeEntry};
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
 
 use super::active_segment::ActiveSegment;
-use super::damaged_ranges::IntactRange;
 use super::producers::cut_transaction_index;
 use super::retention::{DeletedFiles, DeletionReason};
 use super::{Log, first_unflushed_segment};
@@ -44,6 +45,50 @@ impl Log {
             self.poisoned = true;
         }
         cut
+    }
+
+    /// Saves the batches that [`Self::truncate_to`] would remove as segment files in `target`, a
+    /// new directory two levels below the log directory. They are durable when this returns.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be read or written. The log is unchanged, and `target` is removed.
+    #[doc(hidden)]
+    pub fn save_tail(&self, offset: Offset, target: &Path) -> Result<(), StorageError> {
+        self.refuse_if_poisoned()?;
+        let disk = &self.shared.disk;
+        let saved = disk.create_dir_all(target).and_then(|()| {
+            self.save_segments(offset, target)?;
+            target
+                .ancestors()
+                .take(3)
+                .try_for_each(|it| disk.sync_dir(it))
+        });
+        if saved.is_err() {
+            // Whatever remains expires like a complete copy.
+            let _ = disk.remove_dir_all(target);
+        }
+        saved
+    }
+
+    fn save_segments(&self, offset: Offset, target: &Path) -> Result<(), StorageError> {
+        let segments = self.shared.view().segments.to_vec();
+        let kept = segments.partition_point(|s| s.base_offset <= offset);
+        let file = |directory: &Path, base| {
+            directory.join(FileName::live(base, FileKind::Log).to_string())
+        };
+        let disk = &*self.shared.disk;
+        // This segment is truncated in place, so it cannot be linked.
+        if let Some(last) = segments[..kept].last() {
+            let position = self.truncation_position(last, offset)?;
+            if position < last.size {
+                let from = file(&self.shared.directory, last.base_offset);
+                copy_tail(disk, &from, position, &file(target, offset))?;
+            }
+        }
+        for base in segments[kept..].iter().map(|it| it.base_offset) {
+            disk.link(&file(&self.shared.directory, base), &file(target, base))?;
+        }
+        Ok(())
     }
 
     /// Deletes all segments and restarts the log at `offset`.
@@ -134,22 +179,31 @@ impl Log {
         Ok(deleted)
     }
 
-    fn cut_segment(&mut self, segment: &SegmentInfo, offset: Offset) -> Result<(), StorageError> {
-        let base = segment.base_offset;
-        let intact_range = self.shared.view().damages.intact_range(base, offset);
+    /// Returns the position of the first byte that a truncation at `offset` removes from a segment.
+    fn truncation_position(
+        &self,
+        segment: &SegmentInfo,
+        offset: Offset,
+    ) -> Result<u64, StorageError> {
+        let intact_range = self
+            .shared
+            .view()
+            .damages
+            .intact_range(segment.base_offset, offset);
         // A damaged range that spans the truncation point is removed entirely.
-        let (intact_range, damaged) = match intact_range {
-            Ok(intact_range) => (intact_range, None),
-            Err(damage) => (IntactRange::WHOLE, Some(damage.position)),
+        let intact_range = match intact_range {
+            Ok(intact_range) => intact_range,
+            Err(damage) => return Ok(damage.position),
         };
         let search = self.shared.search(*segment, Vec::new(), &intact_range)?;
-        let position = match damaged {
-            Some(position) => position,
-            None => match search.batch_reaching(offset)? {
-                Some(batch) => batch.position,
-                None => search.info.size,
-            },
-        };
+        let batch = search.batch_reaching(offset)?;
+        Ok(batch.map_or(search.info.size, |batch| batch.position))
+    }
+
+    fn cut_segment(&mut self, segment: &SegmentInfo, offset: Offset) -> Result<(), StorageError> {
+        let base = segment.base_offset;
+        let position = self.truncation_position(segment, offset)?;
+        let log = self.shared.handle(base, FileKind::Log)?;
         let index = self.shared.handle(base, FileKind::OffsetIndex)?;
         let entries = OffsetEntry::entries_below(&*index, segment.offset_entries, base, offset)?;
         index.truncate(u64::from(entries) * offset_index::ENTRY_SIZE as u64)?;
@@ -161,12 +215,12 @@ impl Log {
             let name = FileName::live(base, FileKind::TransactionIndex).to_string();
             self.note_unflushed(&self.shared.directory.join(name));
         }
-        search.log.truncate(position)?;
+        log.truncate(position)?;
         // Otherwise a power loss could restore the truncated bytes over the new leader's data, or
         // their index entries, which recovery trusts below the recovery point.
         index.sync_data()?;
         times.sync_data()?;
-        search.log.sync_data()
+        log.sync_data()
     }
 
     /// Reloads the log's state from disk.

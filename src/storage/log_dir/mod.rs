@@ -12,6 +12,8 @@ mod names;
 mod owner;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
+pub mod truncated;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -58,7 +60,12 @@ pub const TIER_CACHE_FILE: &str = "milena-tier-cache";
 /// partition and is never modified.
 const KRAFT_DIRECTORY: &str = "__cluster_metadata-0";
 /// The known subdirectories that are not partitions.
-const OWN_DIRECTORIES: [&str; 3] = [QUORUM_DIRECTORY, KRAFT_DIRECTORY, "lost+found"];
+const OWN_DIRECTORIES: [&str; 4] = [
+    QUORUM_DIRECTORY,
+    KRAFT_DIRECTORY,
+    truncated::TRUNCATED_DIRECTORY,
+    "lost+found",
+];
 /// The files that Milena or Kafka keep in a log directory.
 const OWN_FILES: [&str; 16] = [
     FIRST_USERS_FILE,

@@ -29,6 +29,19 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .cluster_wide()
         .doc("The rate, in bytes per second, at which a broker works off the backlog of its out-of-sync replicas while records are being produced. New records are replicated in addition to it. It does not apply to partitions that are below `min.insync.replicas` or have a follower throttle. 0 disables the limit.")
         .deviates(MILENA_SPECIFIC),
+    long("milena.unclean.recovery.wait.ms", "60000")
+        .at_least(0)
+        .cluster_wide()
+        .doc("How long the controller waits for replicas that are down before it elects the most complete of the others, in milliseconds. It applies when the last ISR member has returned from a power loss or a disk failure, and to an automatic unclean election that would choose an empty replica. Raise it if your machines take longer to return after a power loss.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.truncated.retention.ms", "604800000")
+        .at_least(0)
+        .doc("How long a log directory keeps the records that its replicas have truncated to match a new leader, in milliseconds. 0 deletes them at once.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.truncated.retention.bytes", "-1")
+        .at_least(-1)
+        .doc("The size up to which a log directory keeps truncated records, in bytes. -1 is a tenth of its file system. Records that were not known to be committed are deleted first, and committed ones not within a day.")
+        .deviates(MILENA_SPECIFIC),
     long("milena.unflushed.bytes.max", "1073741824")
         .at_least(1_048_576)
         .doc("The number of written but unflushed bytes per log directory up to which appends go directly to the page cache. Above it, appends are queued on the directory's disk threads. At half of it, the directory's file system is flushed. The default is lower if `milena.memory.bytes` is small.")

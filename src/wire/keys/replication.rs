@@ -13,7 +13,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .doc("The minimum ISR size at which produce requests with `acks=all` are accepted. With a replication factor of 3, set it to 2 so that acknowledged records survive the loss of a broker. A cluster stores the first value above 1 as the dynamic default for all brokers, which then overrides their files. Default for the topic key of the same name."),
     boolean("unclean.leader.election.enable", "false")
         .cluster_wide()
-        .doc("Whether a replica outside the ISR may be elected leader when no other replica is available. This restores availability and loses the records that the replica lacks. Default for the topic key of the same name.")
+        .doc("Whether a replica outside the ISR may be elected leader when no other replica is available. The controller chooses the most complete one. This restores availability and loses the records that the replica lacks. Default for the topic key of the same name.")
         .deviates(SEVERAL_NODES),
     boolean("auto.leader.rebalance.enable", "true")
         .doc("Whether the controller periodically moves leadership back to each partition's preferred replica.")

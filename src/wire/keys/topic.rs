@@ -145,6 +145,6 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .doc("The age at which a log rolls a new segment even if the active one is not full, in milliseconds. Lower it so that low-volume topics are deleted or compacted sooner."),
     boolean("unclean.leader.election.enable", "false")
         .synonym("unclean.leader.election.enable")
-        .doc("Whether a replica outside the ISR may be elected leader when no other replica is available. This restores availability and loses the records that the replica lacks.")
+        .doc("Whether a replica outside the ISR may be elected leader when no other replica is available. The controller chooses the most complete one. This restores availability and loses the records that the replica lacks.")
         .deviates("Applies only to multi-node clusters."),
 ];

@@ -20,6 +20,8 @@ pub enum StatusRequest {
     ListStrays,
     /// Deletes the stray directory with this path.
     RemoveStray(String),
+    /// Returns the [`ElectionPlans`](super::election::ElectionPlans) of one topic, or of all.
+    PlanElections(Option<String>),
 }
 
 /// The values of [`Problem::kind`]. Scripts depend on them.
@@ -37,11 +39,13 @@ pub mod kind {
     pub const DISK_FULL: &str = "disk-full";
     pub const DISK_NEARLY_FULL: &str = "disk-nearly-full";
     pub const NO_REDUNDANCY: &str = "no-redundancy";
+    pub const RECORDS_TRUNCATED: &str = "records-truncated";
+    pub const WEAK_SETTINGS: &str = "weak-settings";
     pub const REASSIGNMENT: &str = "reassignment";
     pub const MAINTENANCE: &str = "maintenance";
 
     /// The kinds that a check may ignore. A stale view invalidates every other result.
-    pub const IGNORABLE: [&str; 12] = [
+    pub const IGNORABLE: [&str; 14] = [
         BROKER_FENCED,
         BROKER_UNRESPONSIVE,
         BROKER_NOT_READY,
@@ -54,6 +58,8 @@ pub mod kind {
         DISK_FULL,
         DISK_NEARLY_FULL,
         NO_REDUNDANCY,
+        RECORDS_TRUNCATED,
+        WEAK_SETTINGS,
     ];
 }
 
@@ -234,4 +240,11 @@ pub struct StrayDirectory {
 impl StrayDirectory {
     /// The reason of a directory whose partition has no leader.
     pub const ONLY_COPY: &str = "set aside; its partition is offline, so this may be the only copy";
+    /// The reason of a directory with committed records that the leader lacks.
+    pub const COMMITTED_RECORDS: &str = "truncated records that were committed";
+
+    /// Whether the directory may have the only copy of committed records.
+    pub fn may_be_only_copy(&self) -> bool {
+        [Self::ONLY_COPY, Self::COMMITTED_RECORDS].contains(&&*self.reason)
+    }
 }

@@ -2,6 +2,8 @@
 //! error codes.
 
 pub mod config_key;
+#[doc(hidden)]
+pub mod election;
 mod error_code;
 mod explanation;
 #[doc(hidden)]

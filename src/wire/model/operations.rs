@@ -219,6 +219,22 @@ pub struct OperationsStatus {
     pub bytes_in_progress: u64,
     /// The reason why the running rebalance cannot finish, if there is one.
     pub obstacle: Option<String>,
+    /// Every move that makes no progress, grouped by cause. Earlier releases omit this.
+    #[serde(default)]
+    pub waiting: Vec<WaitingMoves>,
+}
+
+/// The moves that wait for the same cause.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct WaitingMoves {
+    /// The kind of the cause, such as `destination-down`.
+    pub reason: String,
+    pub moves: u64,
+    /// The first few of their partitions, as `topic-index`.
+    pub partitions: Vec<String>,
+    /// The cause and the remedy, for the first partition.
+    pub message: String,
 }
 
 impl OperationsStatus {

@@ -41,12 +41,10 @@ impl LogLoader {
         found: Range<Offset>,
     ) -> Result<(), StorageError> {
         let startup = &self.dir.startup;
-        let was_kept_offline = startup.lost().contains(&self.key());
         let (recovery_point, high_watermark) = self.checkpointed();
         let replica = OpeningReplica {
             others: self.others,
-            has_leader: self.has_leader,
-            was_kept_offline,
+            is_unverified: self.is_unverified,
             recovery_point,
             high_watermark,
             may_lack_unflushed: startup.may_lack_records(),

@@ -33,6 +33,8 @@ pub(crate) struct LogLoader {
     pub(crate) others: OtherReplicas,
     /// Whether the partition has a leader.
     pub(crate) has_leader: bool,
+    /// Whether this replica is the partition's unverified ISR member.
+    pub(crate) is_unverified: bool,
     pub(crate) config: Arc<LogConfig>,
     /// Random bytes for the segment jitter and for the name of a `-stray` directory.
     pub(crate) random: [u8; 16],

@@ -2,12 +2,16 @@
 //!
 //! The controller state machine makes every decision. Invariant: at most one step is in progress.
 
+use std::collections::BTreeMap;
+
 use actix::prelude::*;
 use tokio::sync::oneshot;
 
 use super::{ControllerActor, RemoteControllerRequest};
 use crate::quorum::{ChangeMember, MemberError};
-use milena_metadata::controller::{ADVANCE_INTERVAL, Reply, Request};
+use milena_metadata::controller::{ADVANCE_INTERVAL, Controller, Reply, Request};
+use milena_metadata::waiting_moves::{Wait, waiting_moves};
+use milena_telemetry::metrics::Metrics;
 use milena_wire::model::BrokerId;
 use milena_wire::model::operations::RebalanceState;
 
@@ -15,6 +19,7 @@ use milena_wire::model::operations::RebalanceState;
 pub(super) struct Operations {
     /// The local quorum actor.
     members: Recipient<ChangeMember>,
+    metrics: Metrics,
     is_advancing: bool,
     /// The id and state of the rebalance at the previous step.
     seen: Option<(u64, RebalanceState)>,
@@ -22,9 +27,14 @@ pub(super) struct Operations {
 
 impl ControllerActor {
     /// Enables the execution of rebalances, for a cluster that can have other brokers.
-    pub fn with_operations(mut self, members: Recipient<ChangeMember>) -> ControllerActor {
+    pub fn with_operations(
+        mut self,
+        members: Recipient<ChangeMember>,
+        metrics: &Metrics,
+    ) -> ControllerActor {
         self.operations = Some(Operations {
             members,
+            metrics: metrics.clone(),
             is_advancing: false,
             seen: None,
         });
@@ -44,6 +54,7 @@ impl ControllerActor {
         let rebalance = self.pipeline.planned().operations.rebalance.as_deref();
         let state = rebalance.map(|rebalance| (rebalance.id, rebalance.state));
         let has_changed = std::mem::replace(&mut operations.seen, state) != state;
+        count_waiting_moves(self.pipeline.active(), &operations.metrics);
         if !self.pipeline.leads() {
             return;
         }
@@ -62,6 +73,19 @@ impl ControllerActor {
                 operations.is_advancing = false;
             }
         }));
+    }
+}
+
+/// Updates the metrics. `controller` is `None` unless this node is the active one.
+fn count_waiting_moves(controller: Option<&Controller>, metrics: &Metrics) {
+    let mut counts = BTreeMap::from(Wait::REASONS.map(|reason| (reason, 0)));
+    if let Some(controller) = controller {
+        for (_, wait) in waiting_moves(controller.planned(), &controller.slow_copies()) {
+            *counts.entry(wait.reason()).or_default() += 1;
+        }
+    }
+    for (reason, moves) in counts {
+        metrics.set_waiting_moves(reason, moves);
     }
 }
 

@@ -9,9 +9,11 @@ use std::time::Duration;
 use super::ADVANCE_INTERVAL;
 use super::goals::Proposal;
 use crate::controller::Planner;
-use crate::controller::partition_changes::{PartitionChangeBuilder, is_alive};
+use crate::controller::partition_changes::is_alive;
 use crate::image::{Image, PartitionImage};
-use crate::records::{MetadataRecord, PlannedMove};
+use crate::internal_topics;
+use crate::min_isr::MIN_ISR;
+use crate::records::{ConfigResource, MetadataRecord, PlannedMove, ResourceKind};
 use milena_wire::model::operations::{Goal, Rebalance, RebalancePlan, RebalanceState};
 use milena_wire::model::{BrokerId, TopicId};
 
@@ -122,7 +124,11 @@ impl Planner<'_, '_> {
                     drained = self.advance_decommission(&mut rebalance, without_vote);
                     self.image().operations.draining().next().is_none()
                 }
-                Goal::FreeDisks | Goal::ReplicationFactor { .. } => true,
+                Goal::ReplicationFactor { ref topics, .. } => {
+                    self.raise_internal_min_isr(topics.as_deref());
+                    true
+                }
+                Goal::FreeDisks => true,
             };
             if is_finished {
                 rebalance.state = RebalanceState::Completed;
@@ -130,6 +136,31 @@ impl Planner<'_, '_> {
         }
         self.write_rebalance(rebalance);
         drained
+    }
+
+    /// Gives the internal topics among `topics`, or all of them, the `min.insync.replicas` with
+    /// which a new cluster would create them at their present replication factor.
+    fn raise_internal_min_isr(&mut self, topics: Option<&[String]>) {
+        let is_selected = |name: &&str| topics.is_none_or(|all| all.iter().any(|it| it == name));
+        for name in internal_topics::NAMES.into_iter().filter(is_selected) {
+            let Some(topic) = self.image().topic(name) else {
+                continue;
+            };
+            let factor = topic.replication_factor();
+            let wanted = internal_topics::min_isr(&self.config().tables, name, factor);
+            let current = self.election_rules(topic).min_isr;
+            if let Some(wanted) = wanted.filter(|wanted| (current + 1..factor).contains(wanted)) {
+                let resource = ConfigResource {
+                    kind: ResourceKind::Topic,
+                    name: name.to_owned(),
+                };
+                self.write(MetadataRecord::Config {
+                    resource,
+                    key: MIN_ISR.to_owned(),
+                    value: Some(wanted.to_string()),
+                });
+            }
+        }
     }
 
     /// Ends the rebalance, and reverts its moves in progress.
@@ -284,17 +315,5 @@ impl Planner<'_, '_> {
             partition,
             planned,
         });
-    }
-
-    fn change_partition(&mut self, key: Key, change: impl FnOnce(&mut PartitionChangeBuilder<'_>)) {
-        let image = self.image();
-        let Some((topic, partition)) = image.topic_by_id(&key.0).zip(partition_of(image, key))
-        else {
-            return;
-        };
-        let mut builder = PartitionChangeBuilder::new(image, partition, self.election_rules(topic));
-        change(&mut builder);
-        let records = builder.records(key);
-        records.into_iter().for_each(|record| self.write(record));
     }
 }

@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::balance::{self, DISK_TARGET_PERCENT, Role, Scope};
 use crate::controller::Planner;
-use crate::controller::requested_elections::validate_election;
-use crate::controller::requests::Election;
+use crate::controller::requested_elections::validate_preferred_election;
 use crate::image::{BrokerImage, PartitionImage, TopicImage};
 use crate::records::PlannedMove;
 use crate::refusal::Refusal;
@@ -165,7 +164,7 @@ impl Planner<'_, '_> {
         if *goal == Goal::Balance {
             let image = self.image();
             let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
-            let electable = |it: &&_| validate_election(image, Election::Preferred, it).is_ok();
+            let electable = |it: &&_| validate_preferred_election(image, it).is_ok();
             proposal.plan.elections = partitions.filter(electable).count() as u64;
         }
         Ok(proposal)
@@ -208,8 +207,10 @@ impl Planner<'_, '_> {
                     return refuse(unmovable(topic, index, is_offline));
                 }
                 input.sources.push((topic, index));
+                let out_of_sync = replicas.iter().filter(|id| !partition.isr.contains(id));
                 input.partitions.push(balance::Partition {
                     topic: number,
+                    out_of_sync: out_of_sync.copied().collect(),
                     replicas,
                     bytes: self.loads().partition_bytes((topic.id, index), partition),
                     factor,

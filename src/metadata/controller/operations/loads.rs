@@ -52,7 +52,7 @@ impl Loads {
             .unwrap_or(0)
     }
 
-    fn replica_bytes(&self, broker: BrokerId, key: (TopicId, i32)) -> Option<u64> {
+    pub(super) fn replica_bytes(&self, broker: BrokerId, key: (TopicId, i32)) -> Option<u64> {
         let replicas = &self.0.get(&broker)?.0.replicas;
         let place = replicas.binary_search_by_key(&key, |(key, _)| *key).ok()?;
         Some(replicas[place].1)

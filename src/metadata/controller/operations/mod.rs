@@ -13,6 +13,7 @@ mod execution;
 mod goals;
 mod loads;
 mod modes;
+mod progress;
 
 use std::time::Duration;
 
@@ -32,6 +33,7 @@ pub const ADVANCE_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(super) struct OperationsState {
     loads: loads::Loads,
+    copies: progress::Copies,
     triggers: automatic::Triggers,
     /// The time until the remaining replicas of a draining broker are planned again.
     replan_in: Duration,
@@ -90,6 +92,7 @@ impl Planner<'_, '_> {
     /// Advances the running rebalance, or starts an automatic one. `without_vote` are drained
     /// brokers whose votes have been removed. Returns the drained brokers that may still vote.
     pub(super) fn advance_operations(&mut self, without_vote: &[BrokerId]) -> Vec<BrokerId> {
+        self.track_copies();
         match self.running_rebalance() {
             Ok(rebalance) => {
                 self.controller.operations.triggers.reset();

@@ -8,6 +8,7 @@ use crate::image::{Image, PartitionImage};
 use crate::records::{BrokerMode, MetadataRecord};
 use crate::refusal::Refusal;
 use milena_wire::model::BrokerId;
+use milena_wire::model::operations::Goal;
 
 impl Planner<'_, '_> {
     /// Starts or ends maintenance mode, and moves the leaderships in the same log entry.
@@ -78,6 +79,13 @@ impl Planner<'_, '_> {
         if self.image().operations.decommissioned.contains_key(&broker) {
             let mode = BrokerMode::Active;
             self.write(MetadataRecord::BrokerMode { id: broker, mode });
+            // Its decommission may still be draining other brokers, and would remove it again.
+            if let Ok(mut rebalance) = self.running_rebalance()
+                && let Goal::Decommission { brokers, .. } = &mut rebalance.goal
+            {
+                brokers.retain(|id| *id != broker);
+                self.write_rebalance(rebalance);
+            }
         }
     }
 

@@ -232,6 +232,7 @@ fn unclean_elections_need_the_topic_setting() {
     cluster.submit(fence(1, true));
     assert_eq!(describe(partition(&cluster, "clean")), "-1@1 [1]");
     cluster.submit(fence(2, false));
+    super::unclean_recovery_tests::report(&mut cluster, 2, Some((0, 10)));
     assert_eq!(describe(partition(&cluster, "clean")), "-1@1 [1]");
     assert_eq!(describe(partition(&cluster, "unclean")), "2@2 [2]");
 }

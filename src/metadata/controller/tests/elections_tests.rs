@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn elect(cluster: &mut Cluster, election: Election, partitions: &[i32]) -> Vec<String> {
+pub(super) fn elect(cluster: &mut Cluster, election: Election, partitions: &[i32]) -> Vec<String> {
     let request = Request::ElectLeaders {
         election,
         topics: Some(vec![("t".to_owned(), partitions.to_vec())]),

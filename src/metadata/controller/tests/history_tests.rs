@@ -202,7 +202,7 @@ fn an_unclean_election_reports_data_loss() {
         1 broker 2 lagged for more than replica.lag.time.max.ms or ran out of disk space: ISR [1]
         3 broker 1 was fenced because it sent no heartbeat for broker.session.timeout.ms: no leader, last ISR [1]
         now: offline: no leader, last ISR [1]; broker 1 is fenced; broker 2 is lagging
-        helps: start broker 1, or check why no heartbeats reach the controller; as a last resort, `milena elect-leaders --election-type unclean --topic t --partition 0` elects another replica and loses the records that it lacks
+        helps: start broker 1, or check why no heartbeats reach the controller; as a last resort, `milena elect-leaders --election-type unclean --topic t --partition 0` elects the most complete replica and loses the records that it lacks; add --dry-run to compare the replicas
     "#]]);
     fixture.submit(Request::ElectLeaders {
         election: Election::Unclean,

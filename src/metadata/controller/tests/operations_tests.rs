@@ -3,6 +3,7 @@
 use super::*;
 use crate::balance::DiskUsage;
 use crate::image::PartitionImage;
+use crate::operations_status;
 use milena_wire::model::operations::{
     Goal, Operation as Op, Rebalance, RebalancePlan, RebalanceState,
 };
@@ -460,4 +461,109 @@ fn operations_need_level_4_and_then_prevent_a_downgrade() {
     assert!(set_level(&mut cluster, 4, UpgradeType::Upgrade));
     cluster.set_maintenance(2, true);
     assert!(!set_level(&mut cluster, 3, UpgradeType::SafeDowngrade));
+}
+
+#[test]
+fn a_recommissioned_broker_stays_while_its_decommission_drains_another() {
+    let mut cluster = with_topic(4, 3, 2);
+    let goal = Goal::Decommission {
+        brokers: ids(&[3, 4]),
+        allow_fewer_racks: false,
+    };
+    cluster.start_goal(goal).unwrap();
+    cluster.replicate_all();
+    assert_eq!(
+        cluster.advance(ids(&[4])),
+        ids(&[3]),
+        "broker 3 still votes"
+    );
+    cluster.operate(Op::Recommission(BrokerId(4))).unwrap();
+    cluster.submit(register(4, 2, false));
+    cluster.finish_rebalance();
+    let brokers: Vec<_> = cluster.image().brokers.keys().copied().collect();
+    assert_eq!(brokers, ids(&[1, 2, 4]));
+}
+
+#[test]
+fn lowering_the_replication_factor_drops_the_replica_on_a_failed_disk() {
+    for failed in 1..=3 {
+        let mut cluster = with_topic(3, 6, 3);
+        let broker = BrokerId(failed);
+        let broker_epoch = cluster.image().brokers[&broker].broker_epoch;
+        let partitions = vec![(cluster.image().topic("t").unwrap().id, (0..6).collect())];
+        cluster.submit(Request::AssignDirectories {
+            broker,
+            broker_epoch,
+            assignments: vec![(milena_wire::model::LOST_DIRECTORY, partitions)],
+        });
+        cluster.start_goal(factor(2, Some("t"))).unwrap();
+        cluster.idle(1);
+        assert!(!cluster.latest().is_running());
+        assert_eq!(cluster.held_by(failed).0, 0);
+    }
+}
+
+#[test]
+fn raising_the_replication_factor_gives_the_transaction_topic_the_minimum_of_a_new_cluster() {
+    let mut cluster = with_topic(3, 1, 1);
+    let name = "__transaction_state";
+    cluster.topic(topic(name, 1, 3));
+    cluster.configure(ResourceKind::Topic, name, "min.insync.replicas", "1");
+    cluster.start_goal(factor(3, None)).unwrap();
+    cluster.finish_rebalance();
+    let min_isr = |name| {
+        let values = cluster.image().config(ResourceKind::Topic, name)?;
+        values.get("min.insync.replicas").cloned()
+    };
+    assert_eq!((min_isr(name).as_deref(), min_isr("t")), (Some("2"), None));
+}
+
+impl Cluster {
+    /// Returns the reasons of the waiting moves, with their numbers.
+    fn waiting(&self) -> Vec<(String, u64)> {
+        let slow = self.controller.slow_copies();
+        let status = operations_status::describe(self.image(), &LoadSummary::default(), &slow);
+        let waiting = status.waiting.into_iter();
+        waiting.map(|it| (it.reason, it.moves)).collect()
+    }
+
+    /// Reports the sizes of the two replicas of `t-0` for 20 seconds.
+    fn copy(&mut self, sizes: impl Fn(u64) -> [u64; 2]) {
+        let key = (self.image().topic("t").unwrap().id, 0);
+        for second in 0..20 {
+            let replicas = self.partitions_of_t()[0].replicas.to_vec();
+            for (broker, bytes) in replicas.into_iter().zip(sizes(second)) {
+                self.submit(Request::ReportLoad(LoadReport {
+                    broker,
+                    disk: None,
+                    replicas: vec![(key, bytes)],
+                }));
+            }
+            self.idle(1);
+        }
+    }
+}
+
+#[test]
+fn a_copy_that_does_not_come_closer_to_its_leader_has_a_reason() {
+    let mut cluster = with_topic(1, 1, 1);
+    cluster.submit(register(2, 1, false));
+    cluster.start_goal(factor(2, None)).unwrap();
+    cluster.copy(|second| [1000, second]);
+    assert_eq!(cluster.waiting(), []);
+    cluster.copy(|second| [1100 + 5 * second, 20 + second]);
+    assert_eq!(cluster.waiting(), [("outrun-by-writes".to_owned(), 1)]);
+    cluster.copy(|_| [1200, 40]);
+    assert_eq!(cluster.waiting(), [("no-progress".to_owned(), 1)]);
+    cluster.set_fenced(2, true);
+    assert_eq!(cluster.waiting(), [("destination-down".to_owned(), 1)]);
+}
+
+#[test]
+fn a_move_that_needs_a_replica_which_is_out_of_sync_names_it() {
+    let mut cluster = with_topic(3, 1, 3);
+    cluster.set_fenced(2, true);
+    cluster.set_fenced(3, true);
+    cluster.start_goal(factor(2, Some("t"))).unwrap();
+    assert_eq!(cluster.waiting(), [("replica-out-of-sync".to_owned(), 1)]);
 }

@@ -1,11 +1,12 @@
 //! Partition reassignments and eligible leader replicas.
 
 use super::elections_tests::fence;
+use super::unclean_recovery_tests::report;
 use super::*;
 
 /// Creates five brokers and a single-partition topic `t` with these replicas and
 /// `min.insync.replicas`.
-fn on(replicas: &[i32], min_isr: i32) -> Cluster {
+pub(super) fn on(replicas: &[i32], min_isr: i32) -> Cluster {
     let mut cluster = Cluster::of(5);
     cluster.topic(NewTopic {
         assignments: vec![(0, ids(replicas))],
@@ -31,7 +32,7 @@ fn reassign(cluster: &mut Cluster, replicas: Option<&[i32]>) -> Result<(), Refus
 }
 
 /// Sends an AlterPartition request from the leader.
-fn alter_isr(cluster: &mut Cluster, isr: &[i32]) {
+pub(super) fn alter_isr(cluster: &mut Cluster, isr: &[i32]) {
     let topic = cluster.image().topic("t").expect("it exists").clone();
     let leader = topic.partitions[0].leader;
     let change = IsrChange {
@@ -50,7 +51,7 @@ fn alter_isr(cluster: &mut Cluster, isr: &[i32]) {
 }
 
 /// Formats the leader, leader epoch, replicas, ISR, reassignment and eligible replicas.
-fn describe(cluster: &Cluster) -> String {
+pub(super) fn describe(cluster: &Cluster) -> String {
     let partition = &cluster.image().topic("t").expect("it exists").partitions[0];
     let list = |ids: &[BrokerId]| {
         let ids: Vec<String> = ids.iter().map(BrokerId::to_string).collect();
@@ -168,8 +169,19 @@ fn after_a_quorum_recovery_a_lost_broker_does_not_keep_others_out_of_the_isr() {
     cluster
         .controller
         .handle_loaded(Image::of_records(&recovered));
-    fence(&mut cluster, 1, false);
-    fence(&mut cluster, 3, false);
+    // An earlier release elects a leader without changing the ISR.
+    let unfence = |id| MetadataRecord::FenceBroker {
+        id: BrokerId(id),
+        fenced: false,
+    };
+    let election = MetadataRecord::PartitionChange {
+        topic_id: cluster.image().topic("t").unwrap().id,
+        partition: 0,
+        isr: None,
+        leader: Some(BrokerId(1)),
+        replicas: None,
+    };
+    cluster.commit(&[unfence(1), election, unfence(3)]);
     alter_isr(&mut cluster, &[1, 2, 3]);
     assert_eq!(describe(&cluster), "1@100001 1,2,3 [1,3]");
 }
@@ -229,14 +241,10 @@ fn an_eligible_replica_replaces_the_last_isr_member_after_an_unclean_stop() {
     cluster.submit(register(1, 2, true));
     assert_eq!(describe(&cluster), "-1@1 1,2 [2] last known 1");
     cluster.submit(register(2, 2, true));
-    assert_eq!(
-        describe(&cluster),
-        "2@2 1,2 [2] last known 1",
-        "no other replica has more records"
-    );
+    assert_eq!(describe(&cluster), "-1@1 1,2 [2] last known 1,2");
 }
 
-fn set(cluster: &mut Cluster, key: &str, value: &str) {
+pub(super) fn set(cluster: &mut Cluster, key: &str, value: &str) {
     let operation = ConfigOperation {
         key: key.to_owned(),
         operation: Operation::Set,
@@ -264,6 +272,7 @@ fn elections_follow_the_settings_of_a_topic() {
     fence(&mut cluster, 2, false);
     assert_eq!(describe(&cluster), "-1@1 1,2 [1]");
     set(&mut cluster, "unclean.leader.election.enable", "true");
+    report(&mut cluster, 2, Some((0, 10)));
     assert_eq!(describe(&cluster), "2@2 1,2 [2]");
 }
 
@@ -306,6 +315,7 @@ fn an_election_can_complete_a_reassignment() {
     fence(&mut cluster, 1, true);
     assert_eq!(reassign(&mut cluster, Some(&[4])), Ok(()));
     set(&mut cluster, "unclean.leader.election.enable", "true");
+    report(&mut cluster, 4, Some((0, 10)));
     assert_eq!(describe(&cluster), "4@2 4 [4]");
 }
 

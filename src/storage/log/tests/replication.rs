@@ -239,3 +239,24 @@ proptest! {
         prop_assert_eq!(aborted(&follower.log), aborted(&leader.log));
     }
 }
+
+#[test]
+fn a_saved_tail_has_exactly_the_batches_that_the_truncation_removes() {
+    let target = Path::new("/data/truncated/tail");
+    for offset in 0..40 {
+        let mut fixture = Fixture::new(small());
+        fill(&mut fixture, 40);
+        let stored = |fixture: &Fixture, directory: &Path| -> Vec<u8> {
+            let files = fixture.disk.list(directory).unwrap().into_iter();
+            let segments = files.filter(|file| file.name.ends_with(".log"));
+            let read = |name: String| fixture.disk.read_file(&directory.join(name), 1 << 20);
+            segments.flat_map(|file| read(file.name).unwrap()).collect()
+        };
+        let before = stored(&fixture, &directory());
+        fixture.log.save_tail(Offset(offset), target).unwrap();
+        fixture.log.truncate_to(Offset(offset), NOW).unwrap();
+        let after = [stored(&fixture, &directory()), stored(&fixture, target)];
+        assert!(after.concat() == before, "offset {offset}");
+        assert_eq!(fixture.log.log_end_offset(), Offset(offset));
+    }
+}

@@ -1,5 +1,6 @@
 //! Tests of events that coincide with the last step of a move between log directories.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -9,12 +10,16 @@ use crate::log::LogActor;
 use crate::log::device::{DeviceParts, LogDirLimits};
 use crate::log::lifecycle::Abandon;
 use crate::log_dir::LogDir;
+use crate::log_dir::assignment::LogDirs;
 use crate::log_dir::open_logs::OpenLog;
 use crate::log_dir::startup::LastRun;
 use crate::mover::switch::{DescribeCopy, NotSwitched, Switch};
 use crate::runtime::disk_threads::{DiskThreads, ManualJobs};
+use milena_metadata::balance::DiskUsage;
+use milena_replication::data_loss::OtherReplicas;
 use milena_storage::checkpoint::{LOG_START_CHECKPOINT, read_offsets};
 use milena_storage::disk::{Disk, MemoryDisk};
+use milena_storage::log_dir::truncated::TruncatedRetention;
 use milena_storage::{CleaningHold, Log, OpenFiles};
 use milena_wire::model::{DirectoryId, Offset, TopicPartition, Uuid};
 
@@ -51,6 +56,10 @@ fn other(disk: &Arc<dyn Disk>) -> (Arc<LogDir>, ManualJobs) {
             unflushed_bytes_max: 1 << 30,
             write_back_bytes: 1 << 20,
             cached_bytes: None,
+            truncated: TruncatedRetention {
+                ms: 60_000,
+                bytes: None,
+            },
         },
         open_files: Arc::new(OpenFiles::new(OPEN_FILES_MAX)),
         producer_memory: Arc::default(),
@@ -209,4 +218,34 @@ async fn a_log_is_found_at_every_moment_of_a_move() {
         dirs.move_log(&moving.name, from, to, log);
     }
     watched.join().unwrap();
+}
+
+#[actix::test]
+async fn new_replicas_avoid_a_directory_that_their_copies_would_fill() {
+    let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+    let fixture = Fixture::by_hand(Arc::clone(&disk), &[]).await;
+    let dirs = LogDirs::new(
+        vec![Arc::clone(&fixture.dir), other(&disk).0],
+        BTreeMap::new(),
+    );
+    dirs.note_usage(
+        fixture.dir.device.id(),
+        DiskUsage {
+            used: 70,
+            total: 1000,
+        },
+    );
+    dirs.note_usage(
+        OTHER_ID,
+        DiskUsage {
+            used: 0,
+            total: 100,
+        },
+    );
+    for index in 0..20 {
+        let name = TopicPartition::new("t", index);
+        let located = dirs.locate(&name, DirectoryId::ZERO, &[], OtherReplicas::Complete, 20);
+        assert!(located.is_ok());
+    }
+    assert_eq!(dirs.counts(), [17, 3]);
 }

@@ -36,6 +36,7 @@ use milena_metadata::{
 use milena_replication::Acks;
 use milena_storage::OpenFiles;
 use milena_storage::disk::{Disk, DiskFile};
+use milena_storage::log_dir::truncated::TruncatedRetention;
 use milena_storage::log_dir::write_clean_shutdown;
 use milena_telemetry::metrics::Metrics;
 use milena_wire::model::{
@@ -53,6 +54,10 @@ const LIMITS: LogDirLimits = LogDirLimits {
     unflushed_bytes_max: 1 << 30,
     write_back_bytes: 1 << 20,
     cached_bytes: None,
+    truncated: TruncatedRetention {
+        ms: 60_000,
+        bytes: None,
+    },
 };
 /// The default timeout of a write.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -282,7 +287,7 @@ impl Fixture {
             first_retention: Duration::from_secs(30),
             close_unused: Some(every),
         };
-        let rounds = LogDirActor::new(Arc::clone(&self.dir), intervals);
+        let rounds = LogDirActor::new(Arc::clone(&self.dir), intervals, self.clock);
         self.rounds = Some(rounds.start());
     }
 

@@ -121,7 +121,7 @@ async fn a_name_is_free_when_the_log_that_had_it_is_deleted() {
     let locate = |fixture: &Fixture| {
         fixture
             .dirs
-            .locate(&name, DirectoryId::ZERO, &[], OtherReplicas::None)
+            .locate(&name, DirectoryId::ZERO, &[], OtherReplicas::None, 0)
     };
     fixture.send_change(&[deleted(1)]);
     fixture.settle().await;

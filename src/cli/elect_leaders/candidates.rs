@@ -1,0 +1,144 @@
+//! Shows the candidates of an unclean election, and what each of them would lose.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+
+use serde_json::json;
+
+use crate::cli::session::{Done, Session};
+use crate::cli::table::{NOTHING, Table};
+use milena_client::ClientError;
+use milena_wire::model::election::{Candidate, ElectionPlan, ElectionPlans, ReplicaState};
+use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
+
+type Selection<'a> = Option<&'a BTreeSet<TopicPartition>>;
+
+/// Prints the candidates to standard output.
+pub(super) async fn print_dry_run(session: &Session, selection: Selection<'_>) -> Done {
+    if let Some(partitions) = selection {
+        check_exist(session, partitions).await?;
+    }
+    let plans = fetch(session, selection).await?;
+    if session.is_json() {
+        session.print_json(&json!(plans));
+    } else if plans.partitions.is_empty() && plans.omitted == 0 {
+        session.print("No election is needed: every selected partition has a leader.\n");
+    } else {
+        session.print(&describe(&plans));
+        session.print("Dry run: nothing was changed.\n");
+    }
+    Ok(())
+}
+
+/// Prints the candidates to standard error, so that the output stays that of Kafka's tool.
+pub(super) async fn note(session: &Session, selection: Selection<'_>) {
+    // Apache Kafka and older releases do not support the request.
+    let unsupported = [ErrorCode::UnsupportedVersion, ErrorCode::InvalidRequest].map(Some);
+    match fetch(session, selection).await {
+        Ok(plans) if plans.partitions.is_empty() => {}
+        Ok(plans) => session.note(describe(&plans).trim_end()),
+        Err(error) if unsupported.contains(&error.code()) => {}
+        Err(error) => crate::cli::warn(&format!("cannot show the candidates: {error}")),
+    }
+}
+
+/// Fails for an unknown partition, which would otherwise look like one with a leader.
+async fn check_exist(session: &Session, partitions: &BTreeSet<TopicPartition>) -> Done {
+    let names: BTreeSet<String> = partitions.iter().map(|it| it.topic.to_string()).collect();
+    for (name, topic) in session
+        .admin
+        .describe_topics(names.into_iter().collect())
+        .await?
+    {
+        let count = topic
+            .map_err(|error| format!("{name}: {error}"))?
+            .partitions
+            .len();
+        let is_unknown = |it: &&TopicPartition| {
+            *it.topic == *name && !usize::try_from(it.partition).is_ok_and(|index| index < count)
+        };
+        if let Some(unknown) = partitions.iter().find(is_unknown) {
+            return Err(format!("{unknown}: there is no such partition").into());
+        }
+    }
+    Ok(())
+}
+
+async fn fetch(session: &Session, selection: Selection<'_>) -> Result<ElectionPlans, ClientError> {
+    let Some(selection) = selection else {
+        return session.admin.plan_elections(None).await;
+    };
+    let topics: BTreeSet<&str> = selection.iter().map(|it| &*it.topic).collect();
+    let only_topic = topics.first().filter(|_| topics.len() == 1);
+    let only_topic = only_topic.map(ToString::to_string);
+    let mut plans = session.admin.plan_elections(only_topic).await?;
+    plans
+        .partitions
+        .retain(|plan| selection.contains(&TopicPartition::new(&*plan.topic, plan.partition)));
+    Ok(plans)
+}
+
+fn describe(plans: &ElectionPlans) -> String {
+    let columns = [
+        "PARTITION",
+        "BROKER",
+        "WAS-IN-SYNC",
+        "LAST-EPOCH",
+        "END-OFFSET",
+        "WOULD-LOSE",
+        "STATE",
+    ];
+    let mut table = Table::new(&columns.map(|name| (name, 0)));
+    let mut absent = BTreeSet::new();
+    for plan in &plans.partitions {
+        for candidate in &plan.candidates {
+            table.row(row(plan, candidate));
+            absent.extend(candidate.state.may_return().then_some(candidate.broker));
+        }
+    }
+    let mut text = table.text(None) + "\n";
+    if plans.omitted > 0 {
+        let _ = writeln!(text, "{} more partitions are not shown.", plans.omitted);
+    }
+    if !absent.is_empty() {
+        let ids: Vec<String> = absent.iter().map(BrokerId::to_string).collect();
+        let _ = writeln!(
+            text,
+            "Replicas that are down may have more records (broker {}). If their disks are intact, bring them back first.",
+            ids.join(", ")
+        );
+    }
+    text
+}
+
+fn row(plan: &ElectionPlan, candidate: &Candidate) -> [String; 7] {
+    let log = candidate.state.log_end();
+    let cell = |value: Option<String>| value.unwrap_or_else(|| NOTHING.to_owned());
+    // A replica that was in sync and cannot be compared may have had any number of further records.
+    let is_bound = plan
+        .candidates
+        .iter()
+        .any(|other| other.was_in_sync && other.state.log_end().is_none());
+    let at_least = if is_bound { "at least " } else { "" };
+    let loss = log.map(|log| format!("{at_least}{} offsets", plan.missing_offsets(log)));
+    let state = match (candidate.state, plan.leader == Some(candidate.broker)) {
+        (ReplicaState::Online(_), true) => "becomes the leader",
+        (ReplicaState::Online(_), false) => "online",
+        (ReplicaState::Unreported, true) => "becomes the leader; has not reported its log",
+        (ReplicaState::Unreported, false) => "has not reported its log",
+        (ReplicaState::Lost, true) => "its disk is lost; becomes the leader, without records",
+        (ReplicaState::Lost, false) => "its disk is lost",
+        (ReplicaState::Fenced, _) => "the broker is down",
+        (ReplicaState::Offline, _) => "its log is offline",
+        (ReplicaState::Unregistered, _) => "the broker is not registered",
+    };
+    [
+        format!("{}-{}", plan.topic, plan.partition),
+        candidate.broker.to_string(),
+        if candidate.was_in_sync { "yes" } else { "no" }.to_owned(),
+        cell(log.and_then(|log| Some(log.last_epoch?.to_string()))),
+        cell(log.map(|log| log.end_offset.to_string())),
+        cell(loss),
+        state.to_owned(),
+    ]
+}

@@ -1,0 +1,39 @@
+//! The replication settings with which the coordinators' internal topics are created.
+//!
+//! A cluster that has grown from one broker has weaker ones. The health check reports that, and
+//! `milena replicate` corrects it.
+
+use super::config_layers::ConfigTables;
+use milena_wire::model::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
+
+/// The internal topics.
+pub const NAMES: [&str; 3] = [CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE];
+/// Kafka's default replication factor of internal topics.
+const REPLICAS: usize = 3;
+
+/// Returns the replication factor of an internal topic in a cluster with this many brokers.
+pub fn replication_factor(tables: &ConfigTables, topic: &str, brokers: usize) -> usize {
+    let key = match topic {
+        TRANSACTION_STATE => "transaction.state.log.replication.factor",
+        SHARE_GROUP_STATE => "share.coordinator.state.topic.replication.factor",
+        _ => "offsets.topic.replication.factor",
+    };
+    configured(tables, key).unwrap_or(brokers.clamp(1, REPLICAS))
+}
+
+/// Returns the `min.insync.replicas` of an internal topic with this replication factor, or `None`
+/// if the topic follows the cluster's default.
+pub fn min_isr(tables: &ConfigTables, topic: &str, factor: usize) -> Option<usize> {
+    let key = match topic {
+        TRANSACTION_STATE => "transaction.state.log.min.isr",
+        SHARE_GROUP_STATE => "share.coordinator.state.topic.min.isr",
+        _ => return None,
+    };
+    Some(configured(tables, key).unwrap_or(if factor >= REPLICAS { 2 } else { 1 }))
+}
+
+/// Returns the value in this node's file. A node that names only itself as a voter has none by
+/// default, although other brokers may have joined it.
+fn configured(tables: &ConfigTables, key: &str) -> Option<usize> {
+    tables.static_broker.load().get(key)?.trim().parse().ok()
+}
