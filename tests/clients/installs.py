@@ -29,7 +29,7 @@ QUICK_GROUPS = ["group.initial.rebalance.delay.ms=0", "group.consumer.min.sessio
 OPEN_AUTHORIZER = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found=true"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
 FOR_CLUSTERS = ["health", "failover", "rolling", "membership", "controllers", "share-cluster"]
-FOR_ONE_BROKER = ["operations", "ephemeral", "recovery", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering"]
+FOR_ONE_BROKER = ["operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering"]
 OVERRIDES = {
     **dict.fromkeys(["groups", "java", "franz-go", "sarama", "kafkajs", "kafka-python", "aiokafka"], QUICK_GROUPS),
     "durability": ["log.segment.bytes=1048576"],
@@ -325,6 +325,7 @@ SUITES = {
     "controllers": with_jars("controllers"),
     "client-metrics": with_jars("client_metrics"),
     "recovery": script("recovery"),
+    "runbooks": script("runbooks"),
     "importing": with_jars("importing"),
     "ask": ask,
     "transactions": transactions,

@@ -81,6 +81,10 @@ class Node:
     def kill(self) -> None:
         self.end(signal.SIGKILL)
 
+    def freeze(self) -> None:
+        if self.process:
+            self.process.send_signal(signal.SIGSTOP)
+
     def lose_disk(self) -> None:
         self.kill()
         shutil.rmtree(self.directory)
@@ -93,11 +97,12 @@ def start(*nodes: Node) -> None:
         node.wait_until_ready()
 
 
-def form(name: str, roles: list[str], settings: dict[str, str]) -> list[Node]:
-    """Start a cluster with a node for each entry of `roles`. All its controllers are voters."""
+def form(name: str, roles: list[str], settings: dict[str, str], disks: tuple[str, ...] = ("",)) -> list[Node]:
+    """Start a cluster with a node for each entry of `roles`. All its controllers are voters. `disks` names the log directories."""
     nodes = [Node(name, number, role) for number, role in enumerate(roles, 1)]
     voters = ",".join(f"{node.number}@{node.controller}" for node in nodes if "controller" in node.roles)
     for node in nodes:
-        node.configure({"controller.quorum.voters": voters, **settings})
+        log_dirs = ",".join(str(node.directory / disk) for disk in disks)
+        node.configure({"controller.quorum.voters": voters, "log.dirs": log_dirs, **settings})
     start(*nodes)
     return nodes
