@@ -20,7 +20,9 @@ use super::peer_client::majority_silence;
 
 use crate::config::ServerConfig;
 use milena_actors::partition::leader_lease::LeaderLease;
+use milena_actors::quorum::QuorumDescription;
 use milena_actors::quorum::controller::ControllerUnavailable;
+use milena_actors::quorum::metadata::AwaitPublished;
 use milena_metadata::controller::{Heartbeat, Reply, Request};
 use milena_metadata::{EffectiveConfig, Image, Refusal};
 use milena_net::LocalBoxFuture;
@@ -188,7 +190,9 @@ impl HeartbeatSender {
             if let Ok(Ok(())) = timeout(times.timeout / 2, responses.changed()).await {
                 let responded_at = *responses.borrow_and_update();
                 let status = self.controller.node.status_of_leader().await;
-                if let Some(silence) = majority_silence(&status) {
+                if let Some(silence) = majority_silence(&status)
+                    && (!lease.is_expired() || self.catches_up(&status, times.interval).await)
+                {
                     let age = responded_at.elapsed() + silence;
                     lease.renew(times.timeout.saturating_sub(age));
                 }
@@ -209,6 +213,17 @@ impl HeartbeatSender {
             }
             was_expired = is_expired;
         }
+    }
+
+    /// Whether this broker publishes, within `limit`, all that the leader of `status` has committed.
+    /// A broker whose lease has expired may have been fenced, which a deposed controller's response
+    /// does not show.
+    async fn catches_up(&self, status: &QuorumDescription, limit: Duration) -> bool {
+        let version = status.high_watermark.saturating_sub(1);
+        let published = self.controller.metadata.send(AwaitPublished(version));
+        // The wait also covers opening the logs, which the lease does not need.
+        let _ = timeout(limit, published).await;
+        self.image.load().version >= version
     }
 
     /// Sends heartbeats until the broker must end, and publishes the time of each successful

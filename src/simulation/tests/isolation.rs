@@ -132,6 +132,31 @@ fn an_isolated_leader_redirects_its_clients() {
 }
 
 #[test]
+fn a_deposed_controller_that_returns_acknowledges_nothing_as_a_former_leader() {
+    for seed in 0..8 {
+        Simulation::run(seed, async |simulation| {
+            let scenario = Scenario::with_topic(&simulation).await;
+            let id = scenario.active_controller().await;
+            let partition = scenario.partition_led_by(id, "letters");
+            for other in others(id) {
+                simulation.network().cut(&host(id), &host(other));
+            }
+            scenario.pass_seconds(SESSION_OVER + 2 + seed).await;
+            simulation.network().heal();
+            let leader = || {
+                let image = scenario.broker(id).image();
+                image.topic("letters").unwrap().partitions[partition as usize].leader
+            };
+            while leader() == BrokerId(id) {
+                let error = scenario.produce(id, "letters", partition, 1).await;
+                assert_eq!(error, ErrorCode::NotLeaderOrFollower, "seed {seed}");
+                simulation.pass(Duration::from_millis(20)).await;
+            }
+        });
+    }
+}
+
+#[test]
 fn an_isolated_group_coordinator_redirects_its_members() {
     Simulation::run(2, async |simulation| {
         let scenario = Scenario::with_topic(&simulation).await;
