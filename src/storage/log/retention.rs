@@ -338,6 +338,12 @@ impl Log {
                             self.poisoned = true;
                         }
                     }
+                    // The log file's rename was flushed, so a power loss would otherwise repeat it.
+                    if !paths.is_empty()
+                        && self.shared.disk.sync_dir(&self.shared.directory).is_err()
+                    {
+                        self.poisoned = true;
+                    }
                     return self.note_failure(Err(error));
                 }
             }

@@ -241,3 +241,9 @@ fn largest_timestamp_of_a_segment_survives_recovery() {
 fn aborted_transaction_survives_a_power_loss_after_a_recovery() {
     assert_eq!(run(&script(452_793_752), InjectedBug::Nothing), Ok(()));
 }
+
+/// In this seed, the deletion of a segment fails halfway and is undone, before a power loss.
+#[test]
+fn segment_whose_deletion_was_undone_survives_a_power_loss() {
+    assert_eq!(run(&script(249_846_864_383), InjectedBug::Nothing), Ok(()));
+}
