@@ -56,13 +56,13 @@ pub(super) async fn start(running: &Running, tables: ConfigTables) {
     actix_rt::spawn(task.run(running.shutdown.clone()));
 }
 
-/// Whether the cluster has topics, and this node is new. A broker without replicas counts as new,
-/// because its first start may have been interrupted.
+/// Whether the cluster has topics, and this node is new. A node with replicas has only replaced
+/// its disk.
 fn is_joining(running: &Running) -> bool {
     let image = running.image.load();
     let mut partitions = image.topics.values().flat_map(|topic| &topic.partitions);
     let has_replicas = partitions.any(|it| it.replicas.contains(&running.registration.broker));
-    let is_new = running.quorum.began_empty || running.is_broker && !has_replicas;
+    let is_new = running.quorum.began_empty && !has_replicas;
     is_new && !image.topics.is_empty() && records_level(&image) >= LEVEL_WITH_STORED_VALUES
 }
 

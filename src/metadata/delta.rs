@@ -26,6 +26,20 @@ impl PartitionDelta {
     pub fn after(&self) -> Option<&PartitionImage> {
         self.topic.partition(self.partition)
     }
+
+    /// Whether an unclean election may have replaced the whole ISR. Such an election follows an
+    /// epoch without a leader, whereas a reassignment replaces the ISR within one epoch change.
+    pub fn may_be_unclean(&self) -> bool {
+        self.before
+            .as_ref()
+            .zip(self.after())
+            .is_some_and(|(before, after)| {
+                let has_skipped_epoch =
+                    after.leader_epoch.0.saturating_sub(before.leader_epoch.0) > 1;
+                (before.leader == BrokerId::NONE || has_skipped_epoch)
+                    && !before.isr.iter().any(|id| after.isr.contains(id))
+            })
+    }
 }
 
 /// The difference between two images.

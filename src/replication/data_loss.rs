@@ -84,7 +84,8 @@ pub enum MissingDirectory {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpeningReplica {
     pub others: OtherReplicas,
-    /// Whether the controller will compare this log with the others before it elects a leader.
+    /// Whether the controller knows that this log may be incomplete. It then compares the log with
+    /// the others before it elects a leader, unless it runs an earlier release.
     pub is_unverified: bool,
     /// The recovery point that the previous run checkpointed.
     pub recovery_point: Offset,

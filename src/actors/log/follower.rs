@@ -216,7 +216,10 @@ impl Handler<Truncate> for LogActor {
             Truncation::To(offset) => {
                 truncation::truncate(log, &device, offset, gauges.high_watermark(), now)
             }
-            Truncation::RestartAt(offset) => log.restart_at(offset),
+            Truncation::RestartAt(offset) => {
+                truncation::save_before_restart(log, &device, epoch, now);
+                log.restart_at(offset)
+            }
         };
         self.truncate_with(truncate, slot, ctx);
     }

@@ -58,10 +58,10 @@ pub struct Close {
 }
 
 /// Deletes the log: renames its directory immediately, using this id, and removes it after a delay.
-/// The caller must sync the rename.
+/// With [`DirectoryRole::Stray`] the directory is kept. The caller must sync the rename.
 #[derive(Message)]
 #[rtype(result = "Result<(), StorageError>")]
-pub struct Delete(pub Uuid);
+pub struct Delete(pub Uuid, pub DirectoryRole);
 
 /// Stops the actor and leaves the files untouched, because the log directory has failed.
 #[derive(Message)]
@@ -242,12 +242,12 @@ impl Handler<Close> for LogActor {
 impl Handler<Delete> for LogActor {
     type Result = ResponseFuture<Result<(), StorageError>>;
 
-    fn handle(&mut self, Delete(unique): Delete, ctx: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, Delete(unique, role): Delete, ctx: &mut Context<Self>) -> Self::Result {
         self.retired = true;
         let (reply, renamed) = oneshot::channel();
         let disk = Arc::clone(self.device.disk());
         let rename = move |log: &mut Log| {
-            let _ = reply.send(rename_away(log, disk.as_ref(), unique));
+            let _ = reply.send(rename_away(log, disk.as_ref(), role, unique));
         };
         self.on_disk_thread(rename, ctx);
         let delay = self.file_delete_delay();
@@ -259,8 +259,15 @@ impl Handler<Delete> for LogActor {
             });
             let renamed = renamed.await.unwrap_or(gone);
             actor.do_send(Stop);
-            if let Some(path) = renamed? {
-                actix_rt::spawn(remove_later(path, device, delay));
+            match renamed? {
+                Some(path) if role == DirectoryRole::Stray => log::warn!(
+                    "kept {} as a stray directory: its replica was reassigned during a change of leaders, and an unclean election may have left the new replicas without its records",
+                    path.display()
+                ),
+                Some(path) => {
+                    actix_rt::spawn(remove_later(path, device, delay));
+                }
+                None => {}
             }
             Ok(())
         })
@@ -279,11 +286,12 @@ pub(crate) async fn remove_later(path: PathBuf, device: Arc<Device>, delay: Dura
     let _ = device.threads().run(remove).await;
 }
 
-/// Renames a log's directory for deletion and returns its new path, or `None` if it was never
-/// created.
+/// Renames a log's directory for deletion or as a stray. Returns its new path, or `None` if it was
+/// never created.
 pub(crate) fn rename_away(
     log: &mut Log,
     disk: &dyn Disk,
+    role: DirectoryRole,
     unique: Uuid,
 ) -> Result<Option<PathBuf>, StorageError> {
     if let Err(error) = log.close_idle() {
@@ -301,14 +309,7 @@ pub(crate) fn rename_away(
         return Ok(None);
     }
     let partition = partition.partition;
-    let renamed = rename_partition(
-        disk,
-        parent,
-        name,
-        &partition,
-        DirectoryRole::Deleted,
-        unique,
-    )?;
+    let renamed = rename_partition(disk, parent, name, &partition, role, unique)?;
     Ok(Some(parent.join(renamed)))
 }
 

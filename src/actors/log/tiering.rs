@@ -83,7 +83,11 @@ impl Handler<RestartFromTier> for LogActor {
         if !self.follows_in(epoch) {
             return slot.reply(Err(NotFollowed::OtherEpoch));
         }
-        let restart = move |log: &mut Log, now| log.restart_with_producers(offset, &producers, now);
+        let device = Arc::clone(&self.device);
+        let restart = move |log: &mut Log, now| {
+            super::truncation::save_before_restart(log, &device, epoch, now);
+            log.restart_with_producers(offset, &producers, now)
+        };
         self.truncate_with(restart, slot, ctx);
     }
 }

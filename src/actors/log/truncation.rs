@@ -8,7 +8,10 @@ use super::device::Device;
 use milena_storage::log_dir::PartitionDirectory;
 use milena_storage::log_dir::truncated::Truncated;
 use milena_storage::{DeletedFiles, Log, StorageError};
-use milena_wire::model::{Offset, Timestamp};
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
+
+/// A log that restarts saves at most about this much, from its end.
+const RESTART_BYTES_MAX: u64 = 1 << 30;
 
 /// Removes the records from `offset` on.
 ///
@@ -21,21 +24,46 @@ pub(super) fn truncate(
     high_watermark: Offset,
     now: Timestamp,
 ) -> Result<Vec<DeletedFiles>, StorageError> {
-    let offsets = offset.max(log.log_start_offset())..log.log_end_offset();
-    let name = log.directory().file_name().and_then(|name| name.to_str());
-    if let Some(directory) = name.and_then(PartitionDirectory::parse)
-        && !offsets.is_empty()
-        && device.truncated_retention().ms > 0
-    {
-        let records = Truncated {
-            partition: directory.partition,
-            is_committed: offsets.start < high_watermark,
-            offsets,
-            at: now,
-        };
+    let is_committed = offset.max(log.log_start_offset()) < high_watermark;
+    if let Some(records) = describe(log, device, offset, is_committed, now) {
         save(log, device, offset, records)?;
     }
     log.truncate_to(offset, now)
+}
+
+/// Saves the end of a log that is about to restart beyond it, in leader epoch `epoch`.
+///
+/// Usually the leader has deleted or uploaded these records. But after an election that this
+/// replica has missed, nothing shows whether the leader ever had them.
+pub(super) fn save_before_restart(log: &Log, device: &Device, epoch: LeaderEpoch, now: Timestamp) {
+    if log.reader().epoch_for(log.log_end_offset() + -1) == Some(epoch) {
+        return;
+    }
+    // Starting one offset before a segment links that segment instead of copying it.
+    let offset = log.start_of_newest(RESTART_BYTES_MAX) + -1;
+    if let Some(records) = describe(log, device, offset, false, now) {
+        // A failure is logged, and returned only for committed records.
+        let _ = save(log, device, offset, records);
+    }
+}
+
+/// Describes the records from `offset` on. Returns `None` if there are none, or none are kept.
+fn describe(
+    log: &Log,
+    device: &Device,
+    offset: Offset,
+    is_committed: bool,
+    at: Timestamp,
+) -> Option<Truncated> {
+    let offsets = offset.max(log.log_start_offset())..log.log_end_offset();
+    let directory = PartitionDirectory::parse(log.directory().file_name()?.to_str()?)?;
+    let is_kept = !offsets.is_empty() && device.truncated_retention().ms > 0;
+    is_kept.then_some(Truncated {
+        partition: directory.partition,
+        offsets,
+        at,
+        is_committed,
+    })
 }
 
 fn save(
@@ -67,7 +95,7 @@ fn save(
             path.display()
         ),
         Ok(()) => log::info!(
-            "saved {what} in {}, because the leader lacks them; they were not known to be committed",
+            "saved {what} in {}, because the leader lacks them; they were probably never committed, or have expired",
             path.display()
         ),
         Err(error) if records.is_committed => return Err(error),

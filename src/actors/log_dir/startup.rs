@@ -80,6 +80,11 @@ impl Startup {
         self.checkpoint_topics.get(name).is_some_and(|it| *it != id)
     }
 
+    /// Whether the previous run had the log of this topic id open under this name.
+    pub(crate) fn has_checkpoints_of(&self, name: &TopicPartition, id: TopicId) -> bool {
+        self.checkpoint_topics.get(name) == Some(&id)
+    }
+
     /// Whether the previous run shut down after flushing everything.
     pub fn was_stopped_cleanly(&self) -> bool {
         self.stopped_cleanly

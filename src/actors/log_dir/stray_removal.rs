@@ -156,7 +156,7 @@ fn list(
         let reason = if records.is_committed {
             StrayDirectory::COMMITTED_RECORDS
         } else {
-            "truncated records that were not known to be committed"
+            "truncated records that were not known to be committed, or have probably expired"
         };
         found.push((records.path(dir.device.path()), reason));
     }

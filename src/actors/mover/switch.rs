@@ -24,7 +24,7 @@ use crate::log_dir::LogDir;
 use crate::log_dir::assignment::LogDirs;
 use crate::log_dir::open_logs::OpenLog;
 use crate::runtime::probe::{self, Point};
-use milena_storage::log_dir::current_directory_name;
+use milena_storage::log_dir::{DirectoryRole, current_directory_name};
 use milena_storage::{Blueprint, CleaningHold, CopyError, Log, LogReader, StorageError};
 use milena_wire::model::{Offset, Timestamp, TopicPartition, Uuid};
 
@@ -276,7 +276,7 @@ impl Finalizer {
 /// source's disk threads.
 fn retire_old_log(mut log: Box<Log>, from: &Device, unique: Uuid) -> Option<std::path::PathBuf> {
     let disk = from.disk().as_ref();
-    let renamed = rename_away(&mut log, disk, unique).and_then(|path| {
+    let renamed = rename_away(&mut log, disk, DirectoryRole::Deleted, unique).and_then(|path| {
         disk.sync_dir(from.path())?;
         Ok(path)
     });

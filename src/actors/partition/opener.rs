@@ -36,6 +36,7 @@ use crate::tiering::Tiering;
 use milena_metadata::{Image, PartitionImage};
 use milena_replication::data_loss::OtherReplicas;
 use milena_replication::{Assignment, PartitionConfig};
+use milena_storage::log_dir::DirectoryRole;
 use milena_storage::{Log, StorageError};
 use milena_telemetry::metrics::Metrics;
 use milena_wire::model::{BrokerId, DirectoryId, LOST_DIRECTORY, Offset, TopicPartition, Uuid};
@@ -76,6 +77,8 @@ pub struct HostedPartition {
     pub log: Addr<LogActor>,
     /// The state in which the replication metrics count this partition.
     pub(super) counted: ReplicaState,
+    /// Whether a deletion must keep the files, as a stray directory.
+    pub(super) may_have_only_copy: bool,
     name: TopicPartition,
     /// The directory in which the log was opened. It may have moved since.
     opened_in: Arc<LogDir>,
@@ -190,7 +193,12 @@ impl HostedPartition {
     /// future returns the log directory, which the caller must sync.
     pub fn delete(self, unique: Uuid) -> impl Future<Output = Arc<LogDir>> {
         self.partition.do_send(Retire);
-        let deletion = self.log.send(Delete(unique));
+        let role = if self.may_have_only_copy {
+            DirectoryRole::Stray
+        } else {
+            DirectoryRole::Deleted
+        };
+        let deletion = self.log.send(Delete(unique, role));
         async move {
             // A directory that remains is set aside if a topic of that name is created again.
             match deletion.await {
@@ -324,7 +332,8 @@ impl PartitionOpener {
                     topic_id: key.0,
                     others,
                     has_leader: partition.leader != BrokerId::NONE,
-                    is_unverified: partition.unverified_isr_member() == Some(self.broker),
+                    is_unverified: recorded == LOST_DIRECTORY
+                        || partition.unverified_isr_member() == Some(self.broker),
                     config: Arc::clone(&rules.log),
                     random: (self.random)(),
                     clock: self.clock,
@@ -472,6 +481,7 @@ impl PartitionOpener {
             partition,
             log,
             counted: ReplicaState::default(),
+            may_have_only_copy: false,
             name,
             opened_in: dir,
             dirs: Arc::clone(&self.dirs),

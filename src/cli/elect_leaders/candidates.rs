@@ -24,7 +24,7 @@ pub(super) async fn print_dry_run(session: &Session, selection: Selection<'_>) -
     } else if plans.partitions.is_empty() && plans.omitted == 0 {
         session.print("No election is needed: every selected partition has a leader.\n");
     } else {
-        session.print(&describe(&plans));
+        session.print(&(describe(&plans) + &advice(&plans)));
         session.print("Dry run: nothing was changed.\n");
     }
     Ok(())
@@ -89,26 +89,38 @@ fn describe(plans: &ElectionPlans) -> String {
         "STATE",
     ];
     let mut table = Table::new(&columns.map(|name| (name, 0)));
-    let mut absent = BTreeSet::new();
     for plan in &plans.partitions {
         for candidate in &plan.candidates {
             table.row(row(plan, candidate));
-            absent.extend(candidate.state.may_return().then_some(candidate.broker));
         }
     }
     let mut text = table.text(None) + "\n";
     if plans.omitted > 0 {
         let _ = writeln!(text, "{} more partitions are not shown.", plans.omitted);
     }
-    if !absent.is_empty() {
-        let ids: Vec<String> = absent.iter().map(BrokerId::to_string).collect();
-        let _ = writeln!(
-            text,
-            "Replicas that are down may have more records (broker {}). If their disks are intact, bring them back first.",
-            ids.join(", ")
-        );
-    }
     text
+}
+
+/// Returns what to do before the election about the replicas that cannot be compared.
+fn advice(plans: &ElectionPlans) -> String {
+    let line = |applies: fn(&ReplicaState) -> bool, advice: &str| {
+        let candidates = plans.partitions.iter().flat_map(|plan| &plan.candidates);
+        let brokers: BTreeSet<BrokerId> = candidates
+            .filter(|it| applies(&it.state))
+            .map(|it| it.broker)
+            .collect();
+        let lines = brokers
+            .iter()
+            .map(|id| format!("Broker {id} may have more records. {advice}\n"));
+        lines.collect::<String>()
+    };
+    line(
+        ReplicaState::may_return,
+        "If its disk is intact, bring it back first.",
+    ) + &line(
+        |state| *state == ReplicaState::Unreported,
+        "It has not reported its log; if it runs an earlier release, upgrade it first.",
+    )
 }
 
 fn row(plan: &ElectionPlan, candidate: &Candidate) -> [String; 7] {
@@ -119,14 +131,17 @@ fn row(plan: &ElectionPlan, candidate: &Candidate) -> [String; 7] {
         .candidates
         .iter()
         .any(|other| other.was_in_sync && other.state.log_end().is_none());
-    let at_least = if is_bound { "at least " } else { "" };
-    let loss = log.map(|log| format!("{at_least}{} offsets", plan.missing_offsets(log)));
+    let loss = log.map(|log| match (plan.missing_offsets(log), is_bound) {
+        (0, true) => "unknown".to_owned(),
+        (offsets, true) => format!("at least {offsets} offsets"),
+        (offsets, false) => format!("{offsets} offsets"),
+    });
     let state = match (candidate.state, plan.leader == Some(candidate.broker)) {
         (ReplicaState::Online(_), true) => "becomes the leader",
         (ReplicaState::Online(_), false) => "online",
         (ReplicaState::Unreported, true) => "becomes the leader; has not reported its log",
         (ReplicaState::Unreported, false) => "has not reported its log",
-        (ReplicaState::Lost, true) => "its disk is lost; becomes the leader, without records",
+        (ReplicaState::Lost, true) => "its disk is lost; becomes the leader, without local records",
         (ReplicaState::Lost, false) => "its disk is lost",
         (ReplicaState::Fenced, _) => "the broker is down",
         (ReplicaState::Offline, _) => "its log is offline",

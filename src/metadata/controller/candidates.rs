@@ -98,8 +98,8 @@ impl LogEnds {
 /// Returns the replica that can lead and has the most complete log. Among equals, one that was in
 /// sync is preferred, and then the first.
 ///
-/// A broker of an earlier release never reports. Its replica wins if it was in sync and the best
-/// reported one was not, or if no reported log has records.
+/// A broker of an earlier release never reports. It would truncate without saving its records,
+/// so its replica wins unless the best reported one was in sync and has records.
 pub(super) fn most_complete(candidates: &[Candidate]) -> Option<&Candidate> {
     let preferred = || {
         let in_sync = candidates.iter().filter(|it| it.was_in_sync);
@@ -116,11 +116,7 @@ pub(super) fn most_complete(candidates: &[Candidate]) -> Option<&Candidate> {
         });
     let unreported = preferred().find(|it| it.state == ReplicaState::Unreported);
     match (reported, unreported) {
-        (Some((best, end)), Some(other))
-            if end.is_new() || other.was_in_sync && !best.was_in_sync =>
-        {
-            Some(other)
-        }
+        (Some((best, end)), Some(other)) if end.is_new() || !best.was_in_sync => Some(other),
         (Some((best, _)), _) => Some(best),
         (None, other) => other,
     }

@@ -74,6 +74,6 @@ impl fmt::Display for UncleanElection {
         } else {
             write!(f, "was not in the ISR {previous_isr:?}")?;
         }
-        f.write_str("; acknowledged records that it lacks are lost")
+        f.write_str("; any acknowledged records that it lacks are lost")
     }
 }

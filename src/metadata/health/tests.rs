@@ -322,3 +322,41 @@ fn truncated_committed_records_are_a_problem_until_they_are_removed() {
     assert_eq!(cluster.problems(), ["records-truncated"]);
     assert!(!cluster.health().is_healthy());
 }
+
+#[test]
+fn internal_topics_that_are_weaker_than_those_of_a_new_cluster_are_a_problem() {
+    for (replicas, min_isr, expected) in [
+        (&[1][..], 2, Some("replication factor 1")),
+        (ALL, 1, Some("min.insync.replicas=1")),
+        (ALL, 2, None),
+    ] {
+        let mut cluster = Cluster::new(&[(replicas, replicas)]);
+        let name = "__transaction_state".to_owned();
+        let records = cluster.image.to_records().into_iter();
+        let renamed: Vec<_> = records
+            .map(|record| match record {
+                MetadataRecord::Topic { id, .. } => {
+                    let name = name.clone();
+                    MetadataRecord::Topic { name, id }
+                }
+                other => other,
+            })
+            .collect();
+        cluster.image = Image::of_records(&renamed);
+        let health = assess(&Facts {
+            node: BrokerId(1),
+            image: &cluster.image,
+            tables: &ConfigTables::default(),
+            quorum: &cluster.quorum,
+            brokers: &cluster.brokers,
+            min_isr: &|_| min_isr,
+        });
+        let found = health.problems.first().map(|it| &it.message);
+        assert_eq!(found.is_some(), expected.is_some(), "{found:?}");
+        assert!(
+            found
+                .zip(expected)
+                .is_none_or(|(it, part)| it.contains(part))
+        );
+    }
+}

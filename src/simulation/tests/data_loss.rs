@@ -1,6 +1,6 @@
 //! Tests of a leader that has lost records which other replicas still have.
 
-use super::admin_workloads::{change_directory, reassign, throttle_moves};
+use super::admin_workloads::{change_directory, elect_unclean, reassign, throttle_moves};
 use super::client::Client;
 use super::cluster::config_with;
 use super::reassignment::{admin, create, move_to};
@@ -268,5 +268,60 @@ fn a_last_isr_member_with_a_short_log_yields_to_a_more_complete_replica() {
             .restart_after(|node| node.write_file(&segment, &first_batch))
             .await;
         assert_eq!(cluster.served().await, Some(RECORDS + 1));
+    });
+}
+
+/// Returns the bytes of the segments in the directories whose paths contain `part`.
+fn segment_bytes(node: &Node, part: &str) -> usize {
+    let files = node.files().into_iter();
+    let found = files.filter(|(path, _)| {
+        path.to_string_lossy().contains(part) && path.extension().is_some_and(|it| it == "log")
+    });
+    found.map(|(_, bytes)| bytes.len()).sum()
+}
+
+#[test]
+fn a_replica_that_an_unclean_election_reassigns_away_keeps_its_records() {
+    Simulation::run(1, async |simulation| {
+        let cluster = Cluster::with_replicas(simulation.clone(), &[1]).await;
+        simulation.network().isolate("broker-1");
+        simulation.pass(SETTLE).await;
+        let operator = Client::of(&simulation, "operator", "broker-3", 9092);
+        assert_eq!(
+            reassign(&operator, ("letters", 0), Some(vec![2])).await,
+            Ok(0)
+        );
+        elect_unclean(&operator).await;
+        simulation.network().heal();
+        simulation.pass(8 * SETTLE).await;
+        assert_eq!(*cluster.partition().replicas, [BrokerId(2)]);
+        assert!(segment_bytes(&cluster.nodes[0], "-stray/") > RECORDS * 1000);
+    });
+}
+
+#[test]
+fn a_replica_that_restarts_beyond_its_log_after_an_unclean_election_saves_its_records() {
+    Simulation::run(1, async |simulation| {
+        let mut cluster = Cluster::with_replicas(simulation.clone(), &[1, 2]).await;
+        cluster.set("min.insync.replicas", "1").await;
+        simulation.network().isolate("broker-2");
+        simulation.pass(SETTLE).await;
+        let letters = cluster.brokers[0].partition("letters", 0);
+        letters.send("only on broker 1").await.unwrap();
+        cluster.nodes[0].kill().await;
+        simulation.network().heal();
+        simulation.pass(SETTLE).await;
+        elect_unclean(&Client::of(&simulation, "operator", "broker-3", 9092)).await;
+        simulation.pass(SETTLE).await;
+        let letters = cluster.brokers[1].partition("letters", 0);
+        letters.send_all(["a", "b", "c"]).await.unwrap();
+        cluster.set("retention.ms", "1").await;
+        simulation.pass(Duration::from_secs(400)).await;
+        assert_eq!(letters.offsets().await.unwrap().start, Offset(103));
+        cluster.set("retention.ms", "-1").await;
+        let _one = cluster.nodes[0].start(config_of(1)).await.unwrap();
+        simulation.pass(SETTLE).await;
+        assert_eq!(cluster.partition().isr.len(), 2);
+        assert!(segment_bytes(&cluster.nodes[0], "/truncated/letters-0.0-101.") > RECORDS * 1000);
     });
 }

@@ -3,7 +3,8 @@
 //!
 //! The rule: if any disk still has an acknowledged record, the recovery keeps it. If every broker
 //! is back before a leader is chosen, the partition serves the record. Otherwise it may be among
-//! the truncated records instead.
+//! the truncated records instead. A log that is younger than its broker's last checkpoint can lose
+//! its topic id, and is then kept as a stray directory.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -17,6 +18,7 @@ use super::reassignment::{connect, create_named};
 use super::*;
 use crate::broker::BrokerHandle;
 use milena_actors::quorum::recovery::SurvivingLog;
+use milena_storage::checkpoint_topics;
 use milena_storage::log_dir::truncated::Truncated;
 use milena_wire::model::{BrokerId, TopicPartition};
 use milena_wire::record::{ConsumerRecords, batches, verify_crc};
@@ -268,6 +270,21 @@ impl Cluster {
         found
     }
 
+    /// Returns the topics that have a log on a disk whose checkpoints do not name them yet.
+    fn unidentified_logs(&self) -> BTreeSet<&'static str> {
+        let mut topics = BTreeSet::new();
+        for node in self.nodes.values() {
+            let disk = node.disk();
+            let directory = Path::new(DIRECTORY);
+            let known = checkpoint_topics::read(&*disk, directory).unwrap_or_default();
+            topics.extend(TOPICS.iter().map(|(topic, _)| *topic).filter(|topic| {
+                disk.exists(&directory.join(format!("{topic}-0"))).unwrap()
+                    && !known.contains_key(&TopicPartition::new(*topic, 0))
+            }));
+        }
+        topics
+    }
+
     async fn served(&self) -> BTreeSet<Record> {
         let mut found = BTreeSet::new();
         for (topic, _) in TOPICS {
@@ -308,6 +325,7 @@ fn intact_values(segments: &[Vec<u8>]) -> Vec<Bytes> {
 fn a_disaster_recovery_keeps_every_record_that_a_disk_still_has() {
     for seed in seeds(6) {
         Simulation::run(seed, async |simulation| {
+            init_logging(&simulation);
             let mut cluster = Cluster::form(simulation).await;
             for _ in 0..DISASTERS {
                 let survivors = cluster.strike().await;
@@ -315,9 +333,14 @@ fn a_disaster_recovery_keeps_every_record_that_a_disk_still_has() {
                 cluster
                     .acknowledged
                     .retain(|record| on_disks.contains(record));
+                let unidentified = cluster.unidentified_logs();
                 let was_compared = cluster.recover(&survivors).await;
                 let served = cluster.served().await;
-                let mut missing = &cluster.acknowledged - &served;
+                let stray = |name: &str| {
+                    let (topic, _) = name.strip_suffix("-stray")?.split_once('-')?;
+                    unidentified.contains(topic).then(|| topic.to_owned())
+                };
+                let mut missing = &(&cluster.acknowledged - &served) - &cluster.stored(stray);
                 if !was_compared {
                     let truncated =
                         |name: &str| Some(Truncated::parse(name)?.partition.topic.to_string());

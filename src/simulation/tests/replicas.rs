@@ -234,6 +234,31 @@ fn a_new_topic_inherits_nothing_from_one_deleted_while_a_broker_was_down() {
 }
 
 #[test]
+fn a_follower_keeps_a_log_whose_topic_id_is_only_in_the_checkpoints() {
+    Simulation::run(9, async |simulation| {
+        let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
+        let [one, two, three] = start_all(&mut nodes).await;
+        one.create_topic("letters", PARTITIONS, &[]).await.unwrap();
+        simulation.pass(Duration::from_secs(2)).await;
+        assert_eq!(write(&[&one, &two, &three], "old").await.len(), 6);
+        simulation.pass(Duration::from_secs(10)).await;
+        nodes[2].kill().await;
+        let before = logs(&nodes[2]);
+        for path in before.keys() {
+            nodes[2].write_file(&path.with_file_name("partition.metadata"), b"");
+        }
+        simulation.pass(Duration::from_secs(5)).await;
+        let _three = nodes[2].start(config_of(3)).await.unwrap();
+        let files = nodes[2].files();
+        assert!(
+            !files
+                .keys()
+                .any(|path| path.to_string_lossy().contains("-stray"))
+        );
+    });
+}
+
+#[test]
 fn a_topic_recreated_while_a_broker_was_down_does_not_reuse_its_old_logs() {
     Simulation::run(9, async |simulation| {
         let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));

@@ -70,6 +70,22 @@ impl Log {
         saved
     }
 
+    /// Returns the base offset of the newest segments that together have at least `bytes`, or else
+    /// that of the first one.
+    #[doc(hidden)]
+    pub fn start_of_newest(&self, bytes: u64) -> Offset {
+        let mut start = self.log_end_offset;
+        let mut total = 0;
+        for segment in self.shared.view().segments.iter().rev() {
+            if total >= bytes {
+                break;
+            }
+            total += segment.size;
+            start = segment.base_offset;
+        }
+        start
+    }
+
     fn save_segments(&self, offset: Offset, target: &Path) -> Result<(), StorageError> {
         let segments = self.shared.view().segments.to_vec();
         let kept = segments.partition_point(|s| s.base_offset <= offset);

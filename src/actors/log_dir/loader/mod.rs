@@ -33,7 +33,7 @@ pub(crate) struct LogLoader {
     pub(crate) others: OtherReplicas,
     /// Whether the partition has a leader.
     pub(crate) has_leader: bool,
-    /// Whether this replica is the partition's unverified ISR member.
+    /// Whether the controller knows that this replica may have lost records.
     pub(crate) is_unverified: bool,
     pub(crate) config: Arc<LogConfig>,
     /// Random bytes for the segment jitter and for the name of a `-stray` directory.
@@ -154,14 +154,19 @@ impl LogLoader {
                 return Err(StorageError::corrupt(path, what));
             }
         }
+        // A power loss can take the topic id from the directory, but not from the checkpoints.
+        let is_ours = self
+            .dir
+            .startup
+            .has_checkpoints_of(&self.name, self.topic_id);
         // The topic may have been recreated while this broker was down, and the leader has all its
         // records.
         let can_be_copied = !self.others.rely_on_local_replica() && self.has_leader;
         let other = match read_partition_metadata(disk, path) {
-            Err(StorageError::Corrupt { .. }) | Ok(None) if can_be_copied => None,
+            Err(StorageError::Corrupt { .. }) | Ok(None) if can_be_copied && !is_ours => None,
             // No partition claimed it at startup, so it is left from a topic that was deleted while
             // this broker was down.
-            Err(StorageError::Corrupt { .. }) if self.dir.startup.has_ended() => None,
+            Err(StorageError::Corrupt { .. }) if self.dir.startup.has_ended() && !is_ours => None,
             Err(StorageError::Corrupt { detail, .. }) => {
                 return self.write_topic_id(path, &detail).map(|()| true);
             }

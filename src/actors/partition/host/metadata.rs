@@ -65,7 +65,7 @@ impl PartitionHost {
         let gone = self.gone(&changed.delta);
         let mut rules = self.opener.rules(image);
         let mut retired = Vec::new();
-        for (key, name) in gone {
+        for (key, name, may_have_only_copy) in gone {
             if let Some(mut hosted) = self.partitions.remove(&key) {
                 self.replicas
                     .change(&mut hosted.counted, ReplicaState::default());
@@ -74,6 +74,7 @@ impl PartitionHost {
                     // change.
                     hosted.update(rules.of(topic), partition);
                 }
+                hosted.may_have_only_copy = may_have_only_copy;
                 retired.push(hosted);
             } else if let Some(pending) = self.pending.get_mut(&key) {
                 pending.change = PendingChange::Gone;
@@ -87,26 +88,27 @@ impl PartitionHost {
     }
 
     /// Returns this host's partitions that were deleted or reassigned to other brokers. Partitions
-    /// that the metadata does not mention are not included.
-    fn gone(&self, delta: &Delta) -> Vec<(PartitionKey, TopicPartition)> {
+    /// that the metadata does not mention are not included. The flag is set if the new replicas may
+    /// lack committed records.
+    fn gone(&self, delta: &Delta) -> Vec<(PartitionKey, TopicPartition, bool)> {
         let broker = self.opener.broker;
-        let named = |topic: &TopicImage, index| {
+        let named = |topic: &TopicImage, index, may_lack_records| {
             let name = TopicPartition::new(Arc::clone(&topic.name), index);
-            ((topic.id, index), name)
+            ((topic.id, index), name, may_lack_records)
         };
         let deleted = delta
             .topics_deleted
             .iter()
-            .flat_map(|topic| keys_of(topic).map(|(_, index)| named(topic, index)));
+            .flat_map(|topic| keys_of(topic).map(|(_, index)| named(topic, index, false)));
         let moved = delta.partitions_changed.iter().filter(|changed| {
             let is_here = |partition: &PartitionImage| partition.replicas.contains(&broker);
             let was_here = changed.before.as_ref().is_some_and(is_here);
             was_here && changed.after().is_some_and(|after| !is_here(after))
         });
-        let moved = moved.map(|moved| named(&moved.topic, moved.partition));
+        let moved = moved.map(|moved| named(&moved.topic, moved.partition, moved.may_be_unclean()));
         deleted
             .chain(moved)
-            .filter(|(key, _)| self.share.has(key))
+            .filter(|(key, ..)| self.share.has(key))
             .collect()
     }
 

@@ -9,8 +9,8 @@ use crate::controller::{Controller, Planner};
 use crate::waiting_moves::{SlowCopies, Wait};
 use milena_wire::model::{BrokerId, TopicId};
 
-/// A copy is slow once its lag has had no new minimum for this long.
-const SLOW_AFTER: Duration = Duration::from_secs(15);
+/// A copy is slow if its lowest lag in one window is not below that of the previous window.
+const WINDOW: Duration = Duration::from_secs(10);
 
 /// The progress of each new replica that is outside the ISR.
 #[derive(Debug, Default)]
@@ -18,26 +18,41 @@ pub(super) struct Copies(BTreeMap<((TopicId, i32), BrokerId), Progress>);
 
 #[derive(Debug, Clone, Copy)]
 struct Progress {
+    /// The time since the current window began.
+    elapsed: Duration,
+    /// The size of the copy at that time.
     bytes: u64,
-    /// The time since `bytes` changed.
-    unchanged_for: Duration,
-    /// The fewest bytes by which it has been smaller than the leader's log.
+    /// The fewest bytes by which it has been smaller than the leader's log, in this window.
     lag_min: u64,
-    /// The time since `lag_min` fell.
-    lagging_for: Duration,
+    previous_lag_min: u64,
+    /// The verdict on the previous window.
+    wait: Option<Wait>,
 }
 
 impl Progress {
-    fn after(before: Option<&Progress>, bytes: u64, lag: u64) -> Progress {
-        let unchanged = before.filter(|before| before.bytes == bytes);
-        let lagging = before.filter(|before| before.lag_min <= lag);
+    fn begin(bytes: u64, previous_lag_min: u64, wait: Option<Wait>) -> Progress {
         Progress {
+            elapsed: Duration::ZERO,
             bytes,
-            unchanged_for: unchanged
-                .map_or(Duration::ZERO, |it| it.unchanged_for + ADVANCE_INTERVAL),
-            lag_min: lagging.map_or(lag, |it| it.lag_min),
-            lagging_for: lagging.map_or(Duration::ZERO, |it| it.lagging_for + ADVANCE_INTERVAL),
+            lag_min: u64::MAX,
+            previous_lag_min,
+            wait,
         }
+    }
+
+    fn advance(mut self, broker: BrokerId, bytes: u64, lag: u64) -> Progress {
+        self.elapsed += ADVANCE_INTERVAL;
+        self.lag_min = self.lag_min.min(lag);
+        if self.elapsed < WINDOW {
+            return self;
+        }
+        let wait = if bytes == self.bytes {
+            Wait::NoProgress(broker)
+        } else {
+            Wait::Outrun(broker)
+        };
+        let is_slow = self.lag_min >= self.previous_lag_min;
+        Progress::begin(bytes, self.lag_min, is_slow.then_some(wait))
     }
 }
 
@@ -62,7 +77,9 @@ impl Planner<'_, '_> {
                 let bytes = loads.replica_bytes(broker, *key).unwrap_or(0);
                 let lag = loads.partition_bytes(*key, partition).saturating_sub(bytes);
                 let copy = (*key, broker);
-                copies.insert(copy, Progress::after(before.get(&copy), bytes, lag));
+                let progress = before.get(&copy).copied();
+                let progress = progress.unwrap_or(Progress::begin(bytes, lag, None));
+                copies.insert(copy, progress.advance(broker, bytes, lag));
             }
         }
         self.controller.operations.copies.0 = copies;
@@ -73,16 +90,8 @@ impl Controller {
     /// Returns the copies that have not come closer to their leaders for a while.
     pub fn slow_copies(&self) -> SlowCopies {
         let copies = self.operations.copies.0.iter();
-        let slow = copies.filter(|(_, progress)| progress.lagging_for >= SLOW_AFTER);
-        slow.map(|((key, broker), progress)| {
-            let has_stopped = progress.unchanged_for >= SLOW_AFTER / 2;
-            let wait = if has_stopped {
-                Wait::NoProgress
-            } else {
-                Wait::Outrun
-            };
-            (*key, wait(*broker))
-        })
-        .collect()
+        copies
+            .filter_map(|((key, _), progress)| Some((*key, progress.wait?)))
+            .collect()
     }
 }

@@ -553,7 +553,13 @@ fn a_copy_that_does_not_come_closer_to_its_leader_has_a_reason() {
     assert_eq!(cluster.waiting(), []);
     cluster.copy(|second| [1100 + 5 * second, 20 + second]);
     assert_eq!(cluster.waiting(), [("outrun-by-writes".to_owned(), 1)]);
-    cluster.copy(|_| [1200, 40]);
+    cluster.copy(|second| [1200, 40 + second]);
+    assert_eq!(
+        cluster.waiting(),
+        [],
+        "it gains, although its lag was once lower"
+    );
+    cluster.copy(|_| [1200, 59]);
     assert_eq!(cluster.waiting(), [("no-progress".to_owned(), 1)]);
     cluster.set_fenced(2, true);
     assert_eq!(cluster.waiting(), [("destination-down".to_owned(), 1)]);

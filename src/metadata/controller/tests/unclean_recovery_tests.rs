@@ -133,7 +133,7 @@ fn a_request_awaits_the_reports_of_this_registration_and_leader_epoch() {
 
 #[test]
 fn an_automatic_election_waits_for_every_live_replica_but_not_for_ever() {
-    for (reports, expected) in [(true, 3), (false, 2)] {
+    for (reports, expected) in [(true, 2), (false, 3)] {
         let mut cluster = without_isr();
         set(&mut cluster, "unclean.leader.election.enable", "true");
         report(&mut cluster, 1, Some((0, 10)));
@@ -141,7 +141,7 @@ fn an_automatic_election_waits_for_every_live_replica_but_not_for_ever() {
         pass(&mut cluster, 4);
         assert_eq!(leader(&cluster), -1);
         if reports {
-            report(&mut cluster, 3, Some((0, 30)));
+            report(&mut cluster, 3, Some((0, 15)));
         } else {
             pass(&mut cluster, 1);
         }
