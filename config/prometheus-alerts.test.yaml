@@ -174,3 +174,25 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: "milena", consumer_group: "g"}
             exp_annotations: {summary: "Group g has stopped, stalled or rewound"}
+  - interval: 1m
+    input_series:
+      - series: milena_tier_backup_timestamp_seconds{job="milena",instance="a"}
+        values: 0+60x59 3600x60
+    alert_rule_test:
+      - {alertname: MilenaRemoteBackupOutdated, eval_time: 80m}
+      - alertname: MilenaRemoteBackupOutdated
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "milena", instance: "a"}
+            exp_annotations: {summary: "a has written no recent metadata backup to remote storage"}
+  - interval: 1m
+    input_series:
+      - series: milena_tier_oldest_pending_timestamp_seconds{job="milena",instance="a"}
+        values: 0x1500
+    alert_rule_test:
+      - {alertname: MilenaRemoteUploadsBehind, eval_time: 23h}
+      - alertname: MilenaRemoteUploadsBehind
+        eval_time: 25h
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "milena", instance: "a"}
+            exp_annotations: {summary: "a has tiered records that are older than a day and not uploaded"}

@@ -80,6 +80,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} fails to upload segments to remote storage"
+      - alert: MilenaRemoteBackupOutdated
+        expr: time() - milena_tier_backup_timestamp_seconds > 900
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has written no recent metadata backup to remote storage"
+      - alert: MilenaRemoteUploadsBehind
+        expr: time() - milena_tier_oldest_pending_timestamp_seconds > 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has tiered records that are older than a day and not uploaded"
       - alert: MilenaConsumerGroupFallingBehind
         expr: max by (job, consumer_group) (burrow_kafka_consumer_status) == 2
         for: 15m

@@ -81,6 +81,7 @@ mod running;
 mod share_partitions;
 mod share_state;
 mod startup;
+mod tier_guard;
 mod tier_reader;
 mod tiering;
 mod tls;
@@ -398,6 +399,7 @@ impl Running {
                     let deleted = metadata.send(TakeDeletedTopics).await.unwrap_or_default();
                     self.finish_directory_startup(config.node.id, deleted);
                 }
+                self.disks.tier.surveys.finish_startup().await;
                 bootstrap_users::store_at_startup(&self, config, environment).await;
                 cluster_min_isr::start(&self, config.tables()).await;
                 Ok(self)
@@ -449,7 +451,7 @@ impl Running {
         let world = World { network, ..world };
         token_expiry::begin(&self, config, world.clock);
         load_reports::begin(&self);
-        object_store::start_backups(&self, config, world.clock);
+        object_store::start_tasks(&self, config, environment, world.clock);
         self.monitoring.health.enter(Stage::Serving);
         let mut started = self.with_handle(config, world, settings, &acceptors, fatal);
         // The users of controller listeners cannot log in to the console.

@@ -6,7 +6,7 @@
 
 pub(crate) mod writer;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -33,6 +33,9 @@ pub(crate) struct ClusterBackup {
     /// The dynamic cluster-wide broker configuration.
     pub(crate) broker_defaults: Configs,
     pub(crate) group_configs: BTreeMap<String, Configs>,
+    /// The subscriptions to client metrics.
+    #[serde(default)]
+    pub(crate) client_metrics: BTreeMap<String, Configs>,
     pub(crate) acls: Vec<Acl>,
     pub(crate) quotas: Vec<(QuotaEntity, BTreeMap<String, QuotaValue>)>,
     /// The number of SCRAM credentials, which are not part of the backup.
@@ -53,6 +56,9 @@ pub(crate) struct PartitionBackup {
     pub(crate) leader_epoch: i32,
     /// The committed log start offset of the remote tier, which can be ahead of its manifest.
     pub(crate) log_start_offset: i64,
+    /// The committed end of the remote tier.
+    #[serde(default)]
+    pub(crate) end_offset: i64,
 }
 
 /// The committed offsets of one group.
@@ -106,11 +112,15 @@ impl ClusterBackup {
             let key = tables.broker.get(name);
             key.is_some_and(|key| key.config_type != ConfigType::Password)
         });
-        let group_configs = image
-            .configs
-            .iter()
-            .filter(|(resource, _)| resource.kind == ResourceKind::Group)
-            .map(|(resource, values)| (resource.name.clone(), Configs::clone(values)));
+        let of_kind = |kind| {
+            let resources = image
+                .configs
+                .iter()
+                .filter(|(resource, _)| resource.kind == kind);
+            resources
+                .map(|(resource, values)| (resource.name.clone(), Configs::clone(values)))
+                .collect()
+        };
         let quotas = image.security.quotas.iter();
         let quotas = quotas.map(|(entity, values)| (entity.clone(), BTreeMap::clone(values)));
         let offsets_topic = image.topic(CONSUMER_OFFSETS);
@@ -122,7 +132,8 @@ impl ClusterBackup {
             group_shards: i32::try_from(group_shards).unwrap_or(i32::MAX),
             topics: topics.collect(),
             broker_defaults,
-            group_configs: group_configs.collect(),
+            group_configs: of_kind(ResourceKind::Group),
+            client_metrics: of_kind(ResourceKind::ClientMetrics),
             acls: image.security.acls.iter().cloned().collect(),
             quotas: quotas.collect(),
             scram_credentials: image.security.scram.size(),
@@ -131,10 +142,28 @@ impl ClusterBackup {
 }
 
 impl TopicBackup {
+    /// Returns the state of a partition, or the default if it was added after the backup.
+    pub(crate) fn partition(&self, index: i32) -> PartitionBackup {
+        let partition = usize::try_from(index)
+            .ok()
+            .and_then(|index| self.partitions.get(index));
+        partition.copied().unwrap_or_default()
+    }
+
+    /// Returns the partitions that have objects or should have some.
+    pub(crate) async fn stored_partitions(&self, tier: &Tier) -> Result<BTreeSet<i32>, TierError> {
+        let expected = (0..)
+            .zip(&self.partitions)
+            .filter(|(_, it)| !it.offsets().is_empty());
+        let found = tier.partitions(self.id).await?;
+        Ok(expected.map(|(index, _)| index).chain(found).collect())
+    }
+
     fn of(image: &Image, topic: &TopicImage) -> TopicBackup {
         let partitions = topic.partitions.iter().map(|partition| PartitionBackup {
             leader_epoch: partition.leader_epoch.0,
             log_start_offset: partition.remote().map_or(0, |remote| remote.log_start.0),
+            end_offset: partition.remote().map_or(0, |remote| remote.end.0),
         });
         TopicBackup {
             name: topic.name.to_string(),
@@ -143,6 +172,13 @@ impl TopicBackup {
             configs: configs(image, ResourceKind::Topic, &topic.name),
             partitions: partitions.collect(),
         }
+    }
+}
+
+impl PartitionBackup {
+    /// Returns the offsets that were in the tier.
+    pub(crate) fn offsets(self) -> std::ops::Range<Offset> {
+        Offset(self.log_start_offset)..Offset(self.end_offset)
     }
 }
 

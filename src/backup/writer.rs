@@ -17,11 +17,14 @@ use milena_actors::groups::router::GroupRouter;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::gather::gather;
 use milena_metadata::{ConfigTables, Image};
-use milena_tier::{BackupKind, Tier};
-use milena_wire::model::BrokerId;
+use milena_telemetry::tier_metrics::TierMetrics;
+use milena_tier::{BackupKind, Tier, TierError};
+use milena_wire::model::{BrokerId, Timestamp};
 
 /// How soon a failure is retried, and a new topic or partition is backed up.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the task asks whether it may write yet, which needs no request.
+const PERMISSION_INTERVAL: Duration = Duration::from_millis(50);
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which a persistent failure is logged again.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -35,6 +38,7 @@ pub(crate) struct BackupWriter {
     pub(crate) tables: ConfigTables,
     pub(crate) groups: GroupRouter,
     pub(crate) clock: Clock,
+    pub(crate) metrics: TierMetrics,
     /// `milena.tier.backup.interval.ms`; `None` disables backups.
     pub(crate) interval: Option<Duration>,
 }
@@ -45,7 +49,9 @@ struct Progress {
     is_store_checked: bool,
     /// The time of the last complete backup.
     written_at: Option<Instant>,
-    /// The [`topics_hash`] at that time.
+    /// The time of the newest backup of the metadata that this broker knows of.
+    cluster_time: Timestamp,
+    /// The [`topics_hash`] of the last complete backup.
     topics: u64,
     /// The hash of the last backup of each shard that this broker still coordinates.
     shards: BTreeMap<i32, u64>,
@@ -57,7 +63,14 @@ impl BackupWriter {
         let mut progress = Progress::default();
         let mut logged_at: Option<Instant> = None;
         loop {
+            let is_responsible = self.interval.is_some() && self.writes_cluster(&self.image.load());
+            self.metrics
+                .set_backup_time(is_responsible.then_some(progress.cluster_time));
             match self.poll(&mut progress).await {
+                Err(BackupError::Tier(TierError::CheckingWriters | TierError::Stopped)) => {
+                    tokio::time::sleep(PERMISSION_INTERVAL).await;
+                    continue;
+                }
                 Ok(()) => {
                     if logged_at.take().is_some() {
                         log::info!("the object store {} works again", self.tier.location());
@@ -81,7 +94,7 @@ impl BackupWriter {
         if !progress.is_store_checked {
             self.tier.check_owner().await?;
             if self.interval.is_some() {
-                self.check_previous_backup().await?;
+                progress.cluster_time = self.check_previous_backup().await?;
             }
             log::info!("tiered storage uses {}", self.tier.location());
             progress.is_store_checked = true;
@@ -99,41 +112,50 @@ impl BackupWriter {
         }
         let started = Instant::now();
         self.write_groups(&mut progress.shards).await?;
-        if image.alive_brokers().map(|broker| broker.id).min() == Some(self.broker) {
-            self.write_cluster(image).await?;
+        if self.writes_cluster(&image) {
+            progress.cluster_time = self.write_cluster(image).await?;
+            self.metrics.set_backup_time(Some(progress.cluster_time));
         }
         progress.written_at = Some(started);
         progress.topics = topics;
         Ok(())
     }
 
+    fn writes_cluster(&self, image: &Image) -> bool {
+        image.alive_brokers().map(|broker| broker.id).min() == Some(self.broker)
+    }
+
     /// Protects the backups of a cluster that lost its disks and was started empty under its old
-    /// id. Such a cluster has no topic in common with its backup.
-    async fn check_previous_backup(&self) -> Result<(), BackupError> {
+    /// id. Such a cluster has no topic in common with its backup. Returns the time of that backup.
+    async fn check_previous_backup(&self) -> Result<Timestamp, BackupError> {
         let previous: Option<ClusterBackup> =
             super::read(&self.tier, BackupKind::Cluster, &mut Vec::new()).await?;
-        let topics = previous.map(|backup| backup.topics).unwrap_or_default();
+        let ClusterBackup {
+            topics, time_ms, ..
+        } = previous.unwrap_or_default();
         let image = self.image.load_full();
         let is_known = |id| image.topics.contains_key(id) || image.remote_deletions.contains(id);
         if topics.iter().any(|topic| is_known(&topic.id)) {
-            return Ok(());
+            return Ok(Timestamp(time_ms));
         }
         for topic in topics.into_iter().filter(|topic| topic.is_tiered) {
             if !self.tier.partitions(topic.id).await?.is_empty() {
                 return Err(BackupError::EarlierCluster(topic.name));
             }
         }
-        Ok(())
+        Ok(Timestamp(time_ms))
     }
 
-    async fn write_cluster(&self, image: Arc<Image>) -> Result<(), BackupError> {
+    /// Returns the time of the backup.
+    async fn write_cluster(&self, image: Arc<Image>) -> Result<Timestamp, BackupError> {
         let tables = self.tables.clone();
         let cluster_id = self.cluster_id.clone();
         let now = self.clock.wall();
         let encode =
             move || serde_json::to_vec(&ClusterBackup::of(&image, &tables, cluster_id, now));
         let content = self.tier.blocking().run(encode).await??;
-        Ok(self.tier.write_backup(BackupKind::Cluster, content).await?)
+        self.tier.write_backup(BackupKind::Cluster, content).await?;
+        Ok(now)
     }
 
     async fn write_groups(&self, written: &mut BTreeMap<i32, u64>) -> Result<(), BackupError> {

@@ -9,37 +9,51 @@ use std::sync::{Arc, Mutex};
 
 use super::data_threads::DataThreads;
 use super::running::Running;
+use super::tier_guard::TierGuard;
 use super::{Environment, World};
 use crate::backup::writer::BackupWriter;
 use crate::config::ServerConfig;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::disk_threads::DiskThreads;
+use milena_actors::tiering::Surveys;
 use milena_metadata::EffectiveConfig;
-use milena_tier::{Blocking, CloudStore, DirectoryStore, ObjectStore, Spawn, StoreConfig, Tier};
+use milena_tier::{
+    Blocking, CloudStore, DirectoryStore, ObjectStore, Spawn, StoreConfig, Tier, TierError,
+};
 
 /// The remote tier and its threads. Without tiered storage it has neither.
 #[derive(Default)]
 pub(crate) struct TierRuntime {
     tier: Option<Tier>,
+    pub(super) surveys: Arc<Surveys>,
     blocking_threads: Option<DiskThreads>,
     request_threads: Mutex<Option<DataThreads>>,
 }
 
 impl TierRuntime {
-    /// Opens the configured store for a broker, and creates it if it is a directory.
+    /// Opens the configured store for a broker, and creates it if it is a directory. Changes are
+    /// refused until the [`TierGuard`] allows them.
     pub(super) fn start(
         config: &ServerConfig,
         environment: &Environment,
         world: &World,
         cluster_id: &str,
     ) -> io::Result<TierRuntime> {
+        let is_read_only = config.is_tier_read_only();
         if let Some(StoreConfig::Directory(root)) = config.object_store()
+            && !is_read_only
             && world.object_store.is_none()
             && let Err(error) = environment.disk.create_dir_all(&root)
         {
             log::error!("tiered storage is unavailable: {error}; correct milena.tier.directory");
         }
-        TierRuntime::open(config, environment, world, cluster_id)
+        let runtime = TierRuntime::open(config, environment, world, cluster_id)?;
+        match &runtime.tier {
+            Some(tier) if is_read_only => tier.refuse_changes(TierError::ReadOnly),
+            Some(tier) => tier.refuse_changes(TierError::CheckingWriters),
+            None => {}
+        }
+        Ok(runtime)
     }
 
     /// Opens the configured store without changing it. Requires an actix `System`.
@@ -73,6 +87,7 @@ impl TierRuntime {
         let random = Arc::clone(&environment.random);
         Ok(TierRuntime {
             tier: Some(Tier::new(store, cluster_id.to_owned(), blocking, random)),
+            surveys: Arc::default(),
             blocking_threads: Some(threads),
             request_threads: Mutex::new(request_threads),
         })
@@ -99,11 +114,25 @@ impl TierRuntime {
     }
 }
 
-/// Spawns the task that checks the store and writes backups. It runs until the broker stops.
-pub(super) fn start_backups(running: &Running, config: &ServerConfig, clock: Clock) {
+/// Spawns the tasks that guard the store and write backups. They run until the broker stops.
+pub(super) fn start_tasks(
+    running: &Running,
+    config: &ServerConfig,
+    environment: &Environment,
+    clock: Clock,
+) {
     let Some(tier) = running.disks.tier.get().filter(|_| running.is_broker) else {
         return;
     };
+    if tier.is_read_only() {
+        log::warn!(
+            "{} is read-only for this broker, so it uploads no segments and writes no backups",
+            tier.location()
+        );
+        return;
+    }
+    let guard = TierGuard::new(tier.clone(), running, config, environment);
+    actix_rt::spawn(guard.run(running.shutdown.clone()));
     let tables = config.tables();
     let interval = EffectiveConfig::of_file(&tables).millis("milena.tier.backup.interval.ms");
     let writer = BackupWriter {
@@ -114,6 +143,7 @@ pub(super) fn start_backups(running: &Running, config: &ServerConfig, clock: Clo
         tables,
         groups: running.groups.clone(),
         clock,
+        metrics: environment.metrics.tier.clone(),
         interval: Some(interval).filter(|interval| !interval.is_zero()),
     };
     let shutdown = running.shutdown.clone();

@@ -40,6 +40,8 @@ pub(super) fn create(
         retention_delay: file
             .millis("log.initial.task.delay.ms")
             .min(file.millis("log.retention.check.interval.ms")),
+        delete_delay: file.millis("milena.tier.delete.delay.ms"),
+        surveys: Arc::clone(&disks.tier.surveys),
         copiers: file.read("remote.log.manager.copier.thread.pool.size"),
         copy_rate: Arc::new(copy_rate),
         metrics: environment.metrics.tier.clone(),

@@ -216,7 +216,10 @@ fn name_cluster(disk: &dyn Disk, config: &ServerConfig, cluster: &str) -> Result
     Ok(())
 }
 
-fn users(written: &[String], environment: &Environment) -> Result<Vec<BootstrapUser>, String> {
+pub(super) fn users(
+    written: &[String],
+    environment: &Environment,
+) -> Result<Vec<BootstrapUser>, String> {
     let mut users = Vec::new();
     for text in written {
         for (name, item) in credentials(text)? {

@@ -9,6 +9,8 @@ use clap::Args;
 use super::log_dirs::bytes;
 use super::sources::SourceArguments;
 use super::table::{NOTHING, Table};
+use crate::broker::Environment;
+use crate::broker::bootstrap_users::BootstrapUser;
 use crate::config::ServerConfig;
 use crate::restore::{Bucket, Contents, RestoreError, TopicContents};
 use milena_actors::runtime::clock::Clock;
@@ -23,6 +25,10 @@ pub(super) struct RestoreArguments {
     /// Create the cluster in the empty log directories, and take over the object store
     #[arg(long)]
     execute: bool,
+    /// Add a SCRAM user to the restored cluster, as SCRAM-SHA-256=[name=alice,password=SECRET]
+    /// (repeatable)
+    #[arg(short = 'S', long, value_name = "USER")]
+    add_scram: Vec<String>,
 }
 
 /// Runs `milena storage restore`.
@@ -31,15 +37,23 @@ pub(super) fn run(arguments: &RestoreArguments) -> ExitCode {
         Ok(config) => config,
         Err(message) => return super::fail(&message),
     };
-    match actix_rt::System::new().block_on(restore(config, arguments.execute)) {
+    let users = match super::format::users(&arguments.add_scram, &Environment::system()) {
+        Ok(users) => users,
+        Err(message) => return super::fail(&message),
+    };
+    match actix_rt::System::new().block_on(restore(config, users, arguments.execute)) {
         Ok(text) => super::print(&text),
         Err(error) => super::fail(&error.to_string()),
     }
 }
 
-async fn restore(config: ServerConfig, execute: bool) -> Result<String, RestoreError> {
+async fn restore(
+    config: ServerConfig,
+    users: Vec<BootstrapUser>,
+    execute: bool,
+) -> Result<String, RestoreError> {
     let node = config.node.id;
-    let bucket = Bucket::open(config)?;
+    let bucket = Bucket::open(config)?.with_users(users);
     let contents = Contents::read(&bucket.tier).await?;
     for error in &contents.damaged_backups {
         super::warn(&format!("{error}; using an older backup, if there is one"));
@@ -49,6 +63,7 @@ async fn restore(config: ServerConfig, execute: bool) -> Result<String, RestoreE
     if !execute {
         return Ok("dry run: stop all nodes of the old cluster, then add --execute\n".to_owned());
     }
+    bucket.check_roles()?;
     let seconds = bucket.quiet_period(&contents).as_secs();
     if seconds > 0 {
         super::print(&format!(
@@ -106,7 +121,10 @@ fn describe(location: &str, contents: &Contents, now: Timestamp) -> String {
     }
     if backup.scram_credentials > 0 {
         let count = backup.scram_credentials;
-        let _ = writeln!(notes, "not restored: {count} SCRAM credentials");
+        let _ = writeln!(
+            notes,
+            "not restored: {count} SCRAM credentials; create those of the brokers and of an administrator with --add-scram"
+        );
     }
     if !table.is_empty() {
         let _ = write!(text, "\n{}\n", table.text(None));

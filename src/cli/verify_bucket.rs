@@ -4,7 +4,7 @@
 //! The exit status is 0 if there is no damage, 1 if there is damage, and 2 if the check could not
 //! run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -12,7 +12,7 @@ use clap::Args;
 
 use super::sources::SourceArguments;
 use super::storage::FAILED;
-use crate::backup::{self, ClusterBackup, GroupBackup};
+use crate::backup::{self, ClusterBackup, GroupBackup, PartitionBackup, TopicBackup};
 use crate::config::ServerConfig;
 use crate::restore::{Bucket, RestoreError};
 use milena_tier::{BackupKind, Depth, PartitionTier, Tier, TierError};
@@ -102,25 +102,33 @@ async fn verify(config: ServerConfig, depth: Depth) -> Result<Tally, RestoreErro
         shown(&owner)
     ));
     let mut tally = Tally::default();
-    let names = verify_backups(tier, &mut tally).await?;
-    for topic_id in tier.topic_ids().await? {
-        let topic = names.get(&topic_id).cloned();
-        let topic = topic.unwrap_or_else(|| topic_id.to_string());
-        for index in tier.partitions(topic_id).await? {
-            let name = format!("{}-{index}", shown(&topic));
+    let topics = verify_backups(tier, &mut tally).await?;
+    let tiered = topics.values().filter(|it| it.is_tiered).map(|it| it.id);
+    let ids: BTreeSet<TopicId> = tiered.chain(tier.topic_ids().await?).collect();
+    for topic_id in ids {
+        let topic = topics.get(&topic_id);
+        let (name, indexes) = match topic {
+            Some(topic) => (topic.name.clone(), topic.stored_partitions(tier).await?),
+            None => (
+                topic_id.to_string(),
+                tier.partitions(topic_id).await?.into_iter().collect(),
+            ),
+        };
+        for index in indexes {
+            let name = format!("{}-{index}", shown(&name));
             let partition = tier.partition(topic_id, index);
-            let is_in_backup = names.contains_key(&topic_id);
-            verify_partition(&partition, &name, is_in_backup, depth, &mut tally).await?;
+            let backup = topic.map(|topic| topic.partition(index));
+            verify_partition(&partition, &name, backup, depth, &mut tally).await?;
         }
     }
     Ok(tally)
 }
 
-/// Verifies the newest backups, and returns the topic names in them.
+/// Verifies the newest backups, and returns the topics in them.
 async fn verify_backups(
     tier: &Tier,
     tally: &mut Tally,
-) -> Result<BTreeMap<TopicId, String>, RestoreError> {
+) -> Result<BTreeMap<TopicId, TopicBackup>, RestoreError> {
     let mut damaged = Vec::new();
     let cluster: Option<ClusterBackup> =
         backup::read(tier, BackupKind::Cluster, &mut damaged).await?;
@@ -135,20 +143,23 @@ async fn verify_backups(
         tally.report("backup", error);
     }
     let topics = cluster.topics.into_iter();
-    Ok(topics.map(|topic| (topic.id, topic.name)).collect())
+    Ok(topics.map(|topic| (topic.id, topic)).collect())
 }
 
 async fn verify_partition(
     partition: &PartitionTier,
     name: &str,
-    is_in_backup: bool,
+    backup: Option<PartitionBackup>,
     depth: Depth,
     tally: &mut Tally,
 ) -> Result<(), TierError> {
     tally.partitions += 1;
+    let retained = backup.unwrap_or_default().offsets();
     let manifest = match partition.load_newest_manifest().await {
         Ok(Some(manifest)) => manifest,
-        Ok(None) if is_in_backup && partition.had_manifest().await? => {
+        Ok(None)
+            if !retained.is_empty() || backup.is_some() && partition.had_manifest().await? =>
+        {
             let key = "the manifest of its segments".to_owned();
             tally.report(name, &TierError::NotFound { key });
             return Ok(());
@@ -166,7 +177,8 @@ async fn verify_partition(
         }
         Err(error) => return Err(error),
     };
-    let verified = partition.verify(&manifest, depth).await?;
+    let mut verified = partition.verify(&manifest, retained.start, depth).await?;
+    verified.require_end(retained.end);
     tally.segments += verified.segments;
     tally.bytes += verified.bytes;
     for (offset, error) in &verified.problems {

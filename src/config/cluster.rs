@@ -97,7 +97,12 @@ fn is_own(own: &Address, other: &Address) -> bool {
 impl ServerConfig {
     /// Whether the node has the broker role; otherwise it is only a controller.
     pub(crate) fn is_broker(&self) -> bool {
-        Roles::of(&self.values).broker
+        self.roles().broker
+    }
+
+    /// Returns `process.roles`.
+    pub(crate) fn roles(&self) -> Roles {
+        Roles::of(&self.values)
     }
 
     /// Returns the quorum settings.

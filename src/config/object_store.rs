@@ -16,6 +16,13 @@ impl ServerConfig {
         read(&self.values).ok().flatten()
     }
 
+    /// Returns `milena.tier.read.only`.
+    pub(crate) fn is_tier_read_only(&self) -> bool {
+        self.values
+            .boolean("milena.tier.read.only")
+            .unwrap_or(false)
+    }
+
     /// Returns `milena.tier.threads`.
     pub(crate) fn tier_threads(&self) -> usize {
         self.values.number("milena.tier.threads").unwrap_or(1)

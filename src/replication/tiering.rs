@@ -59,13 +59,15 @@ pub struct LocalLog {
     pub last_stable_offset: Offset,
 }
 
-/// The next change of the manifest.
+/// The next step of copying.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CopyStep {
     /// Remove all segments, because tiering was disabled after they were copied.
     Discard,
     /// Remove the segments below this log start offset.
     Trim(Offset),
+    /// Continue the tier at the local log start offset, because the records before it are not here.
+    Skip(Offset),
     /// Copy this segment, without the batches that the tier already has.
     Copy(LocalSegment),
 }
@@ -91,7 +93,7 @@ pub struct ReplicaLog {
     pub epoch_at_remote_end: Option<LeaderEpoch>,
 }
 
-/// Returns the next change of the manifest, which covers the offsets `manifest`. `settings` is
+/// Returns the next step of copying. The manifest covers the offsets `manifest`. `settings` is
 /// `None` if the topic is no longer tiered.
 pub fn next_copy_step(
     settings: Option<&TierSettings>,
@@ -108,10 +110,12 @@ pub fn next_copy_step(
     if remote.segments > 0 && remote.log_start > manifest.start {
         return Some(CopyStep::Trim(remote.log_start));
     }
+    if local.start > remote.resume_offset() {
+        return Some(CopyStep::Skip(local.start));
+    }
     let segment = local.segments.first()?;
     debug_assert!(segment.end_offset > remote.resume_offset());
     let may_copy = !settings.is_copy_disabled
-        && local.start <= remote.resume_offset()
         && segment.end_offset <= local.last_stable_offset
         && has_reached_lag(settings.copy_lag, segment, local, now);
     may_copy.then_some(CopyStep::Copy(*segment))
@@ -133,9 +137,6 @@ pub fn next_retention_step(
     local: &LocalLog,
     now: Timestamp,
 ) -> Option<RetentionStep> {
-    if local.start > remote.resume_offset() {
-        return Some(RetentionStep::Commit(RemoteLogChange::SkipTo(local.start)));
-    }
     let limits = settings.retention;
     let expired_before = limits.ms.map(|ms| Timestamp(now.0.saturating_sub(ms)));
     let is_expired = |timestamp| expired_before.is_some_and(|before| timestamp < before);

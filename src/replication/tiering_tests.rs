@@ -249,10 +249,10 @@ fn a_gap_before_the_local_log_keeps_the_tier() {
     let settings = TierSettings::default();
     let before = remote(0..20);
     let log = local(&before, &[40, 50, 60]);
-    assert_eq!(next_copy(&settings, &before, &log), None);
+    let step = next_copy_step(Some(&settings), &before, Offset(0)..Offset(20), &log, NOW);
+    assert_eq!(step, Some(CopyStep::Skip(Offset(40))));
+    assert_eq!(next_retention_step(&settings, &before, &log, NOW), None);
     let skip = RemoteLogChange::SkipTo(Offset(40));
-    let step = next_retention_step(&settings, &before, &log, NOW);
-    assert_eq!(step, Some(RetentionStep::Commit(skip)));
     let after = before.apply(0, &skip).unwrap();
     assert_eq!(
         (after.log_start, after.end, after.last_epoch),

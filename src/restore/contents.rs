@@ -1,10 +1,12 @@
 //! Reads what an object store holds: its newest backups and manifests.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::RestoreError;
 use crate::backup::{self, ClusterBackup, GroupBackup, TopicBackup};
-use milena_tier::{BackupKind, Manifest, Tier, TierError};
+use milena_actors::runtime::clock::Clock;
+use milena_tier::{BackupKind, Manifest, PartitionTier, Tier, TierError, unless_lost};
 use milena_wire::model::{Offset, TopicId};
 
 /// Everything that a restore recreates.
@@ -64,23 +66,37 @@ async fn read_manifests(
     topic: &TopicBackup,
 ) -> Result<BTreeMap<i32, Manifest>, RestoreError> {
     let mut manifests = BTreeMap::new();
-    for index in tier.partitions(topic.id).await? {
+    for index in topic.stored_partitions(tier).await? {
         let partition = tier.partition(topic.id, index);
-        let manifest = partition.load_newest_manifest().await;
+        let manifest = read_manifest(&partition, topic.partition(index).offsets()).await;
         let manifest = manifest.map_err(|source| RestoreError::Manifest {
             partition: format!("{}-{index}", topic.name),
             source,
         })?;
-        // The first upload to an empty partition would delete these segments as abandoned.
-        if manifest.is_none() && partition.had_manifest().await? {
-            return Err(RestoreError::NoManifest {
-                partition: format!("{}-{index}", topic.name),
-                prefix: format!("topics/{}/{index}/", topic.id),
-            });
-        }
         manifests.extend(manifest.map(|manifest| (index, manifest)));
     }
     Ok(manifests)
+}
+
+/// Returns the newest manifest if it is intact and has the `known` offsets, or else rebuilds one.
+/// The partition's first leader repeats that rebuild, and stores its result.
+async fn read_manifest(
+    partition: &PartitionTier,
+    known: Range<Offset>,
+) -> Result<Option<Manifest>, TierError> {
+    match partition.newest_manifest_id().await? {
+        Some(id) => {
+            let newest = unless_lost(partition.check_manifest(id, None).await)?;
+            let is_complete = |it: &Manifest| it.is_empty() || it.end_offset() >= known.end;
+            if newest.as_ref().is_some_and(is_complete) {
+                return Ok(newest);
+            }
+        }
+        None if known.is_empty() && !partition.had_manifest().await? => return Ok(None),
+        None => {}
+    }
+    let now = Clock::system().wall();
+    partition.rebuild_manifest(known, now).await.map(Some)
 }
 
 impl TopicContents {
@@ -99,7 +115,7 @@ impl TopicContents {
     }
 
     /// Returns the offsets of a restored partition: its log start and log end offset.
-    pub(crate) fn offsets(&self, index: i32) -> std::ops::Range<Offset> {
+    pub(crate) fn offsets(&self, index: i32) -> Range<Offset> {
         let committed = Offset(self.topic.partition(index).log_start_offset);
         match self.manifests.get(&index) {
             Some(manifest) => {
@@ -108,14 +124,5 @@ impl TopicContents {
             }
             None => Offset::ZERO..Offset::ZERO,
         }
-    }
-}
-
-impl TopicBackup {
-    fn partition(&self, index: i32) -> backup::PartitionBackup {
-        let partition = usize::try_from(index)
-            .ok()
-            .and_then(|index| self.partitions.get(index));
-        partition.copied().unwrap_or_default()
     }
 }

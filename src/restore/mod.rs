@@ -2,7 +2,7 @@
 //!
 //! The restore copies no records. It creates the log directories of a new single-node cluster whose
 //! partitions point at the newest manifests, commits the group offsets, and finally takes over the
-//! store. Invariants: the store is not changed before that last step, and a failed restore leaves
+//! store, unless that is read-only. Invariants: the store is not changed before that last step, and a failed restore leaves
 //! the directories empty.
 
 mod contents;
@@ -15,6 +15,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use crate::backup::{self, BackupError, ClusterBackup};
+use crate::broker::bootstrap_users::{self, BootstrapUser};
 use crate::broker::object_store::TierRuntime;
 use crate::broker::{BrokerHandle, Environment, StartError, StopError, World, spawn_with_metadata};
 use crate::config::{ConfigError, ServerConfig};
@@ -56,20 +57,17 @@ pub(crate) enum RestoreError {
     Unused(String),
     #[error(
         "the old cluster is still writing backups to {0}; stop all of its nodes, or rehearse the \
-         restore on a copy of the store"
+         restore with milena.tier.read.only=true"
     )]
     StillRunning(String),
+    #[error(
+        "the restored node holds both the metadata and the partitions, so it needs \
+         process.roles=broker,controller; restore on one of the voters, with both roles"
+    )]
+    OneRole,
     #[error("{} is not empty; a restore needs empty log directories", .0.display())]
     NotEmpty(PathBuf),
-    #[error(
-        "{partition} has segments but no manifest; put back a copy of the manifest, or move \
-         {prefix} out of the store to restore the partition without records"
-    )]
-    NoManifest { partition: String, prefix: String },
-    #[error(
-        "the manifest of {partition} is unreadable: {source}; if it is damaged, put back a copy, or \
-         move the partition's objects out of the store to restore it without records"
-    )]
+    #[error("cannot read the segments of {partition}: {source}")]
     Manifest {
         partition: String,
         source: TierError,
@@ -101,6 +99,8 @@ pub(crate) struct Bucket {
     /// of the old cluster can neither join it nor change the store.
     pub(crate) cluster_id: String,
     config: ServerConfig,
+    /// The SCRAM users that the restored node creates at its first start.
+    users: Vec<BootstrapUser>,
     _runtime: TierRuntime,
 }
 
@@ -114,13 +114,32 @@ impl Bucket {
             tier: runtime.get().ok_or(RestoreError::NoStore)?,
             cluster_id,
             config,
+            users: Vec::new(),
             _runtime: runtime,
         })
+    }
+
+    /// Gives the restored cluster these users, because the backup has no credentials.
+    pub(crate) fn with_users(self, users: Vec<BootstrapUser>) -> Bucket {
+        Bucket { users, ..self }
+    }
+
+    /// Rejects a node that could not run the restored cluster.
+    pub(crate) fn check_roles(&self) -> Result<(), RestoreError> {
+        let roles = self.config.roles();
+        if roles.broker && roles.controller {
+            Ok(())
+        } else {
+            Err(RestoreError::OneRole)
+        }
     }
 
     /// Returns how much longer a restore waits for the next backup, which would show that the old
     /// cluster is still running.
     pub(crate) fn quiet_period(&self, contents: &Contents) -> Duration {
+        if self.config.is_tier_read_only() {
+            return Duration::ZERO;
+        }
         let tables = self.config.tables();
         let interval = EffectiveConfig::of_file(&tables).millis("milena.tier.backup.interval.ms");
         let now = Clock::system().wall();
@@ -173,6 +192,13 @@ impl Bucket {
         let committed = commit_offsets(&broker, contents).await;
         broker.stop().await?;
         committed?;
+        if !self.users.is_empty() {
+            let metadata = self.config.log_dirs.absolute_metadata();
+            bootstrap_users::write(&SystemDisk, &metadata, self.users.clone())?;
+        }
+        if self.config.is_tier_read_only() {
+            return Ok(());
+        }
         let newest: Option<ClusterBackup> =
             backup::read(&self.tier, BackupKind::Cluster, &mut Vec::new()).await?;
         if newest.is_some_and(|newest| newest.time_ms != contents.backup.time_ms) {
@@ -188,7 +214,7 @@ impl Bucket {
             .filter(|(key, _)| INHERITED_KEYS.iter().any(|prefix| key.starts_with(prefix)))
             .map(|(key, value)| (key.as_str(), value.as_str()))
             .collect();
-        pairs.push(("milena.tier.backup.interval.ms", "0"));
+        pairs.push(("milena.tier.read.only", "true"));
         // Retention must not run, because the records may have outlived it.
         pairs.push(("log.initial.task.delay.ms", "2000000000"));
         pairs.push(("log.retention.check.interval.ms", "2000000000"));

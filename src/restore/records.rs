@@ -27,6 +27,9 @@ pub(super) fn metadata_records(contents: &Contents, node: BrokerId) -> Vec<Metad
     for (group, values) in &backup.group_configs {
         records.extend(configs(ResourceKind::Group, group, values));
     }
+    for (name, values) in &backup.client_metrics {
+        records.extend(configs(ResourceKind::ClientMetrics, name, values));
+    }
     let acls = backup.acls.iter().cloned();
     records.extend(acls.map(|acl| MetadataRecord::Acl { acl }));
     for (entity, values) in &backup.quotas {

@@ -156,7 +156,7 @@ async fn expired_records_are_restored_and_kept_until_the_first_retention_check()
 }
 
 #[actix::test]
-async fn partition_that_lost_its_manifests_is_not_restored_as_empty() {
+async fn partition_that_lost_its_manifests_is_restored_from_its_segments() {
     let root = tempfile::tempdir().unwrap();
     let root = root.path();
     fill_store(root).await;
@@ -164,8 +164,20 @@ async fn partition_that_lost_its_manifests_is_not_restored_as_empty() {
     let contents = Contents::read(&bucket.tier).await.unwrap();
     let id = contents.topics[0].topic.id;
     fs::remove_dir_all(root.join(format!("tier/topics/{id}/0/manifests"))).unwrap();
-    let refused = Contents::read(&bucket.tier).await;
-    assert!(matches!(refused, Err(RestoreError::NoManifest { .. })));
+    let contents = Contents::read(&bucket.tier).await.unwrap();
+    bucket.restore(&contents).await.unwrap();
+
+    let broker = Broker::spawn(config(root, "new"), Environment::system());
+    let broker = broker.await.unwrap();
+    let cold = broker.partition("cold", 0);
+    let end = Offset(RECORDS - 1);
+    eventually(async || cold.offsets().await.ok().filter(|it| it.end == end)).await;
+    let mut stream = cold.stream(Offset::ZERO);
+    for offset in 0..end.0 {
+        let record = stream.next().await.unwrap().unwrap();
+        assert!(record.value == Some(value(offset).into()));
+    }
+    broker.stop().await.unwrap();
 }
 
 #[actix::test]

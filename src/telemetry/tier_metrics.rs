@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use super::exposition::{Exposition, Kind, labels};
-use milena_wire::model::TopicPartition;
+use milena_wire::model::{Timestamp, TopicPartition};
 
 /// A counter of tiered storage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -114,6 +114,8 @@ impl TierOperation {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TierStatus {
     gauges: [u64; GAUGES.len()],
+    /// The time of the oldest record that is not uploaded yet.
+    oldest_pending: Option<Timestamp>,
     /// The error of each operation whose last attempt failed.
     pub failures: BTreeMap<TierOperation, String>,
 }
@@ -135,6 +137,8 @@ struct Values {
     prune_at: usize,
     topics: BTreeMap<Arc<str>, Counts>,
     totals: Counts,
+    /// The time of the newest backup, if this broker writes the backups.
+    backup_time: Option<Timestamp>,
 }
 
 impl Values {
@@ -187,10 +191,21 @@ impl TierMetrics {
         lock(&self.0).totals[count as usize]
     }
 
-    /// Writes the totals, and the values of at most `topics_max` topics. Writes nothing if this
+    /// Sets the time of the newest metadata backup, or `None` if another broker writes them.
+    pub fn set_backup_time(&self, time: Option<Timestamp>) {
+        lock(&self.0).backup_time = time;
+    }
+
+    /// Writes the totals, and the values of at most `topics_max` topics. Leaves those out if this
     /// broker has never had a tiered partition.
     pub fn write(&self, text: &mut Exposition, topics_max: usize) {
         let mut values = lock(&self.0);
+        if let Some(time) = values.backup_time {
+            let help =
+                "The time of the newest metadata backup in the remote store; 0 if none is known";
+            text.family("milena_tier_backup_timestamp_seconds", Kind::Gauge, help);
+            text.value("", time.0 / 1000);
+        }
         if values.prune_at == 0 {
             return;
         }
@@ -200,14 +215,26 @@ impl TierMetrics {
         let partitions = values.partitions.clone();
         drop(values);
         let mut gauges = BTreeMap::<Arc<str>, [u64; GAUGES.len()]>::new();
+        let mut pending = Vec::new();
         for (name, status) in partitions {
             let Some(status) = status.upgrade() else {
                 continue;
             };
+            pending.extend(lock(&status).oldest_pending);
             let sums = gauges.entry(name.topic).or_default();
             for (sum, value) in sums.iter_mut().zip(lock(&status).gauges) {
                 *sum += value;
             }
+        }
+        if let Some(time) = pending.into_iter().min() {
+            let help =
+                "The time of the oldest record of a tiered partition that is not uploaded yet";
+            text.family(
+                "milena_tier_oldest_pending_timestamp_seconds",
+                Kind::Gauge,
+                help,
+            );
+            text.value("", time.0 / 1000);
         }
         let family = |name| format!("kafka_server_brokertopicmetrics_{name}");
         for (at, (name, help)) in COUNTS.into_iter().enumerate() {
@@ -247,6 +274,11 @@ impl PartitionTierMetrics {
     /// Sets a gauge.
     pub fn set(&self, gauge: TierGauge, value: u64) {
         lock(&self.status).gauges[gauge as usize] = value;
+    }
+
+    /// Sets the time of the oldest record that is not uploaded yet, if there is one.
+    pub fn set_oldest_pending(&self, time: Option<Timestamp>) {
+        lock(&self.status).oldest_pending = time;
     }
 
     /// Counts an error, and keeps its text until the operation succeeds.

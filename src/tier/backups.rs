@@ -26,7 +26,7 @@ impl BackupKind {
 }
 
 impl Tier {
-    /// Writes a backup, and deletes the oldest ones of its kind.
+    /// Writes a backup, and tries to delete the oldest ones of its kind.
     pub async fn write_backup(&self, kind: BackupKind, content: Vec<u8>) -> Result<(), TierError> {
         self.check_owner().await?;
         let prefix = kind.prefix();
@@ -36,7 +36,14 @@ impl Tier {
         self.write(&key, Kind::Backup, &content).await?;
         existing.truncate(existing.len().saturating_sub(BACKUPS_KEPT - 1));
         let obsolete = existing.into_iter().map(|(_, key)| key).collect();
-        self.delete(obsolete).await
+        match self.delete(obsolete).await {
+            Ok(()) | Err(TierError::CheckingWriters | TierError::Stopped) => {}
+            // The backup itself is complete, and the next one repeats the deletion.
+            Err(error) => self
+                .warnings()
+                .warn(format_args!("cannot delete old backups: {error}")),
+        }
+        Ok(())
     }
 
     /// Returns the newest intact backup of a kind, and adds the errors of newer ones to `damaged`.

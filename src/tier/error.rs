@@ -43,6 +43,33 @@ pub enum TierError {
         /// The id of this cluster.
         cluster: String,
     },
+    /// The store has no owner marker, although this cluster has used it.
+    #[error(
+        "{store} has lost its owner marker, so nothing is written to it or deleted from it; mount \
+         the directory, or correct the bucket and key prefix. If this is the right store, start \
+         one broker with milena.tier.claim=true"
+    )]
+    MarkerLost {
+        /// The location of the store.
+        store: String,
+    },
+    /// A broker that has this cluster's id, but is not one of its members, is using the store.
+    #[error(
+        "a broker with node.id={node} that belongs to a copy of this cluster is using {store}; stop \
+         the copy, or start it with milena.tier.read.only=true"
+    )]
+    OtherWriter {
+        /// The location of the store.
+        store: String,
+        /// The id of the other broker.
+        node: i32,
+    },
+    /// The broker does not know yet whether a copy of its cluster is using the store.
+    #[error("the broker is checking that no copy of its cluster uses the store")]
+    CheckingWriters,
+    /// `milena.tier.read.only` is set.
+    #[error("milena.tier.read.only is set")]
+    ReadOnly,
     /// The store rejected the credentials, or they lack a permission, or the store is read-only.
     #[error("access to {store} was denied ({detail}); check the credentials and their permissions")]
     Denied {
@@ -71,6 +98,14 @@ pub enum TierError {
         /// The cause.
         detail: String,
     },
+    /// The tier lacks offsets that have not been deleted.
+    #[error("offsets {start} to {last} are retained, but no segment has them")]
+    Gap {
+        /// The first missing offset.
+        start: i64,
+        /// The last missing offset.
+        last: i64,
+    },
     /// A segment does not continue the manifest that it is meant for.
     #[error(
         "the segment at offset {offset} does not continue the remote tier, which ends at {end}"
@@ -92,8 +127,21 @@ impl TierError {
         matches!(self, TierError::NotFound { .. })
     }
 
+    /// Returns whether the object is missing or damaged, so that a retry would not help.
+    pub fn is_lost(&self) -> bool {
+        self.is_not_found() || self.is_corrupt()
+    }
+
     /// Returns whether the object is damaged.
     pub fn is_corrupt(&self) -> bool {
         matches!(self, TierError::Corrupt { .. })
+    }
+}
+
+/// Turns the error for a missing or damaged object into `None`.
+pub fn unless_lost<T>(result: Result<T, TierError>) -> Result<Option<T>, TierError> {
+    match result {
+        Err(error) if error.is_lost() => Ok(None),
+        result => result.map(Some),
     }
 }

@@ -1,15 +1,18 @@
 //! Deletes the objects that a committed manifest has made obsolete.
 //!
-//! The collector keeps no state: it compares a listing with the manifest. A successor names only
-//! objects of its predecessor and new ones, so an older object that the manifest does not name can
-//! never be named again. This holds even if the caller is no longer the leader. Keys that the
-//! collector cannot parse are left alone.
+//! The collector keeps no state: it compares a listing with the manifest. It considers only objects
+//! that are older than the manifest, which is safe even if the caller is no longer the leader. Keys
+//! that it cannot parse are left alone.
+//!
+//! Invariant: a complete segment is not deleted merely because the manifest does not name it. The
+//! metadata may have been rolled back, and the segment may have the only copy of its records.
 
-use milena_wire::model::Offset;
+use milena_wire::model::{Offset, Timestamp};
 
+use crate::error::unless_lost;
 use crate::keys::{parse_offset_and_id, stem};
 use crate::store::Listing;
-use crate::{Manifest, ObjectId, ObjectInfo, PartitionTier, TierError};
+use crate::{Manifest, ManifestRef, ObjectId, ObjectInfo, PartitionTier, TierError};
 
 /// How much of a partition a collection examines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,29 +33,27 @@ pub struct Collected {
     pub bytes: u64,
     /// The number of deleted segments.
     pub segments: u64,
+    /// Whether an abandoned upload was kept because the tier does not reach its end yet.
+    pub is_unfinished: bool,
 }
 
 impl PartitionTier {
-    /// Deletes the objects that neither `manifest` nor any successor can name. The manifest must be
+    /// Deletes the objects that neither a manifest nor any successor needs. The manifest must be
     /// committed, and readers of its predecessors must have had time to finish.
     pub async fn collect_garbage(
         &self,
-        manifest: &Manifest,
+        reference: ManifestRef,
         sweep: Sweep,
     ) -> Result<Collected, TierError> {
         let mut collected = Collected::default();
-        let Some(reference) = manifest.reference() else {
-            return Ok(collected);
-        };
-        // If the manifest is gone, the partition was reset and the listing has another history.
-        self.load_manifest(reference).await?;
+        let manifest = &self.load_manifest(reference).await?;
         let current = reference.id;
         let is_old_manifest = |key: &str| {
-            ObjectId::parse(stem(key)).is_some_and(|id| id != current && precedes(id, current))
+            ObjectId::parse(stem(key)).is_some_and(|id| id != current && !id.is_after(current))
         };
         let is_old_page = |key: &str| {
             parse_offset_and_id(key).is_some_and(|(_, id)| {
-                precedes(id, current) && manifest.root.pages.iter().all(|page| page.id != id)
+                !id.is_after(current) && manifest.root.pages.iter().all(|page| page.id != id)
             })
         };
         // Manifests go first, so that a restore never finds one whose segments are gone.
@@ -61,6 +62,22 @@ impl PartitionTier {
         self.collect_where(&self.keys.pages(), &is_old_page, &mut collected)
             .await?;
         self.collect_segments(manifest, current, sweep, &mut collected)
+            .await?;
+        Ok(collected)
+    }
+
+    /// Deletes the segments that end at or below the committed log start offset, although
+    /// `manifest` still names them. A full store has no room for its successor until then.
+    pub async fn delete_expired(
+        &self,
+        manifest: &Manifest,
+        log_start: Offset,
+    ) -> Result<Collected, TierError> {
+        let first_kept = self.segment_for_offset(manifest, log_start).await?;
+        let limit = first_kept.map_or(manifest.end_offset(), |it| it.base_offset);
+        let is_expired = |key: &str| parse_offset_and_id(key).is_some_and(|(base, _)| base < limit);
+        let mut collected = Collected::default();
+        self.collect_where(&self.keys.segments(), &is_expired, &mut collected)
             .await?;
         Ok(collected)
     }
@@ -92,10 +109,12 @@ impl PartitionTier {
         };
         let prefix = self.keys.segments();
         let mut listing = Listing::new(self.tier.store(), &prefix);
+        // The objects of an upload are consecutive, and share one decision.
+        let mut decided = None;
         while let Some(objects) = listing.next_page().await? {
             let mut obsolete = Vec::new();
             for object in objects {
-                let Some((base_offset, id)) = parse_offset_and_id(&object.key) else {
+                let Some(upload @ (base_offset, id)) = parse_offset_and_id(&object.key) else {
                     continue;
                 };
                 if base_offset >= limit {
@@ -105,17 +124,54 @@ impl PartitionTier {
                 let is_pending = id.leader_epoch == current.leader_epoch
                     && id.sequence > manifest.root.truncation_sequence
                     && base_offset >= manifest.end_offset();
-                if !precedes(id, current) || is_pending {
+                if id.is_after(current) || is_pending {
                     continue;
                 }
-                let named = self.segment_for_offset(manifest, base_offset).await?;
-                if named.is_none_or(|segment| segment.id != id) {
-                    obsolete.push(object);
-                }
+                let is_obsolete = match decided {
+                    Some((last, is_obsolete)) if last == upload => is_obsolete,
+                    _ => self.is_obsolete(manifest, upload, collected).await?,
+                };
+                decided = Some((upload, is_obsolete));
+                obsolete.extend(is_obsolete.then_some(object));
             }
             self.delete_objects(obsolete, collected).await?;
         }
         Ok(())
+    }
+
+    /// Returns whether an upload has expired, was discarded, is incomplete, or is a duplicate.
+    async fn is_obsolete(
+        &self,
+        manifest: &Manifest,
+        (base_offset, id): (Offset, ObjectId),
+        collected: &mut Collected,
+    ) -> Result<bool, TierError> {
+        let named = self.segment_for_offset(manifest, base_offset).await?;
+        if named
+            .is_some_and(|it| it.id == id || it.is_placeholder() && it.base_offset <= base_offset)
+        {
+            return Ok(false);
+        }
+        if base_offset < manifest.log_start_offset()
+            || id.sequence <= manifest.root.truncation_sequence
+        {
+            return Ok(true);
+        }
+        let upload = match self.read_entry(base_offset, id, Timestamp::NONE).await {
+            Err(error) if error.is_lost() => return Ok(error.is_not_found()),
+            upload => upload?,
+        };
+        let last_offset = upload.end_offset + -1;
+        let Some(named) = self.segment_for_offset(manifest, last_offset).await? else {
+            collected.is_unfinished = true;
+            return Ok(false);
+        };
+        // Two logs that have the same batch at an offset are equal up to there.
+        let own = match self.batch_at(&upload, last_offset).await {
+            Err(error) if error.is_lost() => return Ok(error.is_not_found()),
+            own => own?,
+        };
+        Ok(unless_lost(self.batch_at(&named, last_offset).await)? == Some(own))
     }
 
     async fn delete_objects(
@@ -131,10 +187,4 @@ impl PartitionTier {
         let keys = objects.into_iter().map(|object| object.key).collect();
         self.tier.delete(keys).await
     }
-}
-
-/// Returns whether an object was written by an earlier leader than the manifest `current`, or by
-/// the same leader on the basis of an earlier manifest.
-fn precedes(id: ObjectId, current: ObjectId) -> bool {
-    (id.leader_epoch, id.sequence) <= (current.leader_epoch, current.sequence)
 }

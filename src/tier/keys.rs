@@ -3,6 +3,7 @@
 //! | key | content |
 //! |---|---|
 //! | `owner/GENERATION-NONCE` | the id of the cluster that may write |
+//! | `writers/NODE.INCARNATION.INTERVAL` | a sign of life of one broker process |
 //! | `backups/cluster/GENERATION-NONCE` | topics, configurations, ACLs and quotas |
 //! | `backups/groups/PARTITION/GENERATION-NONCE` | the group offsets of one shard |
 //! | `topics/TOPIC_ID/PARTITION/manifests/ID` | a manifest |
@@ -18,6 +19,7 @@ use std::fmt;
 use milena_wire::model::{LeaderEpoch, Offset, TopicId};
 
 pub(crate) const OWNER: &str = "owner/";
+pub(crate) const WRITERS: &str = "writers/";
 pub(crate) const BACKUPS: &str = "backups/";
 pub(crate) const TOPICS: &str = "topics/";
 
@@ -43,6 +45,12 @@ impl ObjectId {
             sequence: sequence.parse().ok()?,
             nonce: u64::from_str_radix(nonce, 16).ok()?,
         })
+    }
+
+    /// Returns whether this object was written by a later leader than `other`, or by the same one
+    /// on the basis of a later manifest.
+    pub fn is_after(self, other: ObjectId) -> bool {
+        (self.leader_epoch, self.sequence) > (other.leader_epoch, other.sequence)
     }
 }
 

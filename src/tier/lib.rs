@@ -5,9 +5,9 @@
 //! [`ManifestRef`] in the metadata quorum. The crate has no actors and makes no decisions about
 //! when to upload or delete.
 //!
-//! Invariants: every object has a unique key and is never overwritten; every byte that is read is
-//! verified against a checksum; an object is deleted only if a committed manifest proves that it is
-//! obsolete, or if the caller deletes the whole partition.
+//! Invariants: every object with data has a unique key and is never overwritten; every byte that is
+//! read is verified against a checksum; a manifest can be rebuilt from the segments; a complete
+//! segment is deleted only if it has expired, was discarded, or is a duplicate.
 
 #![warn(missing_docs)]
 
@@ -20,8 +20,12 @@ mod keys;
 mod manifest;
 mod manifest_writer;
 mod owner;
+mod part_window;
 mod partition;
 pub mod reader;
+mod rebuild;
+#[cfg(test)]
+mod recovery_tests;
 mod segment;
 mod store;
 #[cfg(test)]
@@ -29,10 +33,11 @@ mod tests;
 mod tier;
 mod upload;
 mod verify;
+mod writers;
 
 pub use backups::BackupKind;
 pub use blocking::{Blocking, Job};
-pub use error::TierError;
+pub use error::{TierError, unless_lost};
 pub use futures_util::future::BoxFuture;
 pub use garbage::{Collected, Sweep};
 pub use keys::ObjectId;
@@ -45,5 +50,6 @@ pub use store::{
     SeededStore, Spawn, StoreConfig, StoreFaults, StoreFuture, Variables,
 };
 pub use tier::{Random, Tier};
-pub use upload::{SegmentSource, Throttle, Unthrottled, UploadedSegment};
+pub use upload::{SegmentSource, Throttle, Unthrottled, Upload, UploadedSegment};
 pub use verify::{Depth, Verified};
+pub use writers::WriterWatch;

@@ -135,6 +135,20 @@ impl Manifest {
         &self.root.leader_epochs
     }
 
+    /// Returns the same content as a base whose successor comes after the object `id`.
+    pub fn after(&self, id: ObjectId) -> Manifest {
+        let own = self.reference.map_or(id, |reference| reference.id);
+        let id = ObjectId {
+            leader_epoch: own.leader_epoch.max(id.leader_epoch),
+            sequence: own.sequence.max(id.sequence),
+            nonce: 0,
+        };
+        Manifest {
+            reference: Some(ManifestRef { id, checksum: 0 }),
+            root: Arc::clone(&self.root),
+        }
+    }
+
     pub(crate) fn next_sequence(&self) -> u64 {
         self.reference
             .map_or(1, |reference| reference.id.sequence.saturating_add(1))

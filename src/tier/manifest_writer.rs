@@ -13,8 +13,10 @@ use crate::{
 /// The difference between a manifest and its successor. The fields are applied in order.
 #[derive(Debug, Clone, Default)]
 pub struct ManifestChange {
-    /// Removes the segments that end above this offset.
+    /// Removes the segments that end above this offset, and lets the collector delete them.
     pub truncate_to: Option<Offset>,
+    /// Removes the segments that end above this offset, but leaves their objects until they expire.
+    pub unlist_from: Option<Offset>,
     /// Adds a segment at the end.
     pub append: Option<UploadedSegment>,
     /// Raises the log start offset, and removes the segments that end at or below it.
@@ -32,7 +34,7 @@ impl PartitionTier {
         self.tier.check_owner().await?;
         let id = self.new_id(base, leader_epoch);
         let mut root = Root::clone(&base.root);
-        if let Some(offset) = change.truncate_to {
+        if let Some(offset) = change.truncate_to.or(change.unlist_from) {
             self.truncate(&mut root, offset).await?;
         }
         if let Some(segment) = change.append {
@@ -43,7 +45,7 @@ impl PartitionTier {
         }
         let start = change.log_start_offset.unwrap_or_default();
         self.trim(&mut root, start).await?;
-        if root.tail.len() > PAGE_SEGMENTS {
+        while root.tail.len() > PAGE_SEGMENTS {
             self.write_page(&mut root, id).await?;
         }
         debug_assert_eq!(root.first.is_none(), root.tail.is_empty());

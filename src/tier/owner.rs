@@ -2,7 +2,8 @@
 //!
 //! The marker with the highest generation names the owner. The first cluster that writes creates
 //! generation 1, and a restore adds the next. The marker is checked before every upload, manifest
-//! and deletion, so a cluster that was replaced by a restore stops changing the store.
+//! and deletion, so a cluster that was replaced by a restore stops changing the store. A store
+//! that has lost its marker may be an unmounted directory, so it is not claimed a second time.
 
 use crate::codec::Kind;
 use crate::keys::{self, OWNER};
@@ -18,15 +19,26 @@ impl Tier {
         }
     }
 
-    /// Checks that the store belongs to this cluster, and claims it if it has no owner.
+    /// Checks that this broker may write to the store, and that the store belongs to its cluster.
     pub async fn check_owner(&self) -> Result<(), TierError> {
+        let is_unguarded = self.access().check_write()?;
+        let is_first_use = is_unguarded && self.own_marker().is_none();
+        self.check_marker(is_first_use).await
+    }
+
+    /// Checks that the store belongs to this cluster. With `may_claim`, claims it if it has no owner.
+    pub async fn check_marker(&self, may_claim: bool) -> Result<(), TierError> {
         let key = match self.generations(OWNER).await?.pop() {
             Some((_, key)) => key,
-            None => {
+            None if may_claim => {
                 let own = self.write_marker(1).await?;
                 // Another cluster may have claimed the store at the same time.
                 let newest = self.generations(OWNER).await?.pop();
                 newest.map_or(own, |(_, key)| key)
+            }
+            None => {
+                let store = self.location();
+                return Err(TierError::MarkerLost { store });
             }
         };
         if self.own_marker().as_ref() == Some(&key) {
@@ -49,21 +61,16 @@ impl Tier {
         let newest = self.generations(OWNER).await?.pop();
         let generation = newest.map_or(1, |(generation, _)| generation.saturating_add(1));
         self.write_marker(generation).await?;
-        self.check_owner().await
+        self.check_marker(false).await
     }
 
     /// Returns the generations and keys of the markers or backups, oldest first.
     pub(crate) async fn generations(&self, prefix: &str) -> Result<Vec<(u64, String)>, TierError> {
-        let mut generations = Vec::new();
-        let mut listing = Listing::new(self.store(), prefix);
-        while let Some(objects) = listing.next_page().await? {
-            for object in objects {
-                if let Some(generation) = keys::parse_generation(prefix, &object.key) {
-                    generations.push((generation, object.key));
-                }
-            }
-        }
-        Ok(generations)
+        let objects = Listing::new(self.store(), prefix).all().await?;
+        Ok(objects
+            .into_iter()
+            .filter_map(|it| Some((keys::parse_generation(prefix, &it.key)?, it.key)))
+            .collect())
     }
 
     async fn write_marker(&self, generation: u64) -> Result<String, TierError> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId};
+use milena_wire::record::{BatchHeader, batches};
 
 use crate::codec::{self, Kind};
 use crate::keys::{PartitionKeys, parse_offset_and_id};
@@ -39,18 +40,32 @@ impl PartitionTier {
             .await
     }
 
+    /// Reads a manifest and all of its pages from the store, to find out whether they are intact.
+    /// `checksum` is that of its reference, if the caller has one.
+    pub async fn check_manifest(
+        &self,
+        id: ObjectId,
+        checksum: Option<u32>,
+    ) -> Result<Manifest, TierError> {
+        let manifest = self.read_manifest(id, checksum).await?;
+        for page in &manifest.root.pages {
+            self.read_page(page).await?;
+        }
+        Ok(manifest)
+    }
+
+    /// Returns the highest id of a manifest in the store.
+    pub async fn newest_manifest_id(&self) -> Result<Option<ObjectId>, TierError> {
+        let prefix = self.keys.manifests();
+        let objects = Listing::new(self.tier.store(), &prefix).all().await?;
+        let names = objects.iter().filter_map(|it| it.key.strip_prefix(&prefix));
+        Ok(names.filter_map(ObjectId::parse).max())
+    }
+
     /// Reads the manifest with the highest id, for use without a metadata quorum. It may not have
     /// been committed, but all objects that it names were written before it.
     pub async fn load_newest_manifest(&self) -> Result<Option<Manifest>, TierError> {
-        let prefix = self.keys.manifests();
-        let mut newest = None;
-        let mut listing = Listing::new(self.tier.store(), &prefix);
-        while let Some(objects) = listing.next_page().await? {
-            for object in objects {
-                newest = newest.max(object.key.strip_prefix(&prefix).and_then(ObjectId::parse));
-            }
-        }
-        match newest {
+        match self.newest_manifest_id().await? {
             Some(id) => self.read_manifest(id, None).await.map(Some),
             None => Ok(None),
         }
@@ -146,13 +161,18 @@ impl PartitionTier {
         if let Some(page) = self.tier.cached_page(&key) {
             return Ok(page);
         }
-        let (segments, _) = self
-            .tier
-            .read::<Vec<SegmentInfo>>(&key, Kind::Page, Some(info.checksum))
-            .await?;
-        let page = Page::from(segments);
+        let page = Page::from(self.read_page(info).await?);
         self.tier.cache_page(key, Arc::clone(&page));
         Ok(page)
+    }
+
+    async fn read_page(&self, info: &PageInfo) -> Result<Vec<SegmentInfo>, TierError> {
+        let key = self.keys.page(info.base_offset, info.id);
+        let (segments, _) = self
+            .tier
+            .read(&key, Kind::Page, Some(info.checksum))
+            .await?;
+        Ok(segments)
     }
 
     /// Returns the log start offset after removing the leading segments that either expired before
@@ -178,7 +198,7 @@ impl PartitionTier {
     /// Reads the index of a segment.
     pub async fn load_segment(&self, segment: &SegmentInfo) -> Result<SegmentMetadata, TierError> {
         let key = self.keys.segment_metadata(segment.base_offset, segment.id);
-        let expected = Some(segment.metadata_checksum);
+        let expected = (!segment.is_placeholder()).then_some(segment.metadata_checksum);
         let (metadata, _) = self
             .tier
             .read(&key, Kind::SegmentMetadata, expected)
@@ -209,6 +229,31 @@ impl PartitionTier {
         Err(TierError::Corrupt { key, detail })
     }
 
+    /// Returns the batch headers of the first chunk of a segment that ends after `offset`.
+    pub(crate) async fn headers_from(
+        &self,
+        segment: &SegmentInfo,
+        offset: Offset,
+    ) -> Result<Vec<BatchHeader>, TierError> {
+        let metadata = self.load_segment(segment).await?;
+        let Some(index) = metadata.chunk_for_offset(offset) else {
+            return Ok(Vec::new());
+        };
+        let bytes = self.read_chunk(segment, &metadata.chunks[index]).await?;
+        let headers = batches(&bytes).map_while(Result::ok);
+        Ok(headers.map(|(header, _)| header).collect())
+    }
+
+    /// Returns the header of the batch in a segment that contains `offset`, if there is one.
+    pub async fn batch_at(
+        &self,
+        segment: &SegmentInfo,
+        offset: Offset,
+    ) -> Result<Option<BatchHeader>, TierError> {
+        let mut headers = self.headers_from(segment, offset).await?.into_iter();
+        Ok(headers.find(|it| (it.base_offset..it.next_offset()).contains(&offset)))
+    }
+
     /// Reads the producer snapshot at the end offset of a segment.
     pub async fn load_producer_snapshot(
         &self,
@@ -227,8 +272,10 @@ impl PartitionTier {
 
     /// Returns a new id for an object that a successor of `base` will name.
     pub(crate) fn new_id(&self, base: &Manifest, leader_epoch: LeaderEpoch) -> ObjectId {
+        // After the metadata was rolled back, the base can be from a later epoch.
+        let base_epoch = base.reference.map(|reference| reference.id.leader_epoch);
         ObjectId {
-            leader_epoch,
+            leader_epoch: leader_epoch.max(base_epoch.unwrap_or(leader_epoch)),
             sequence: base.next_sequence(),
             nonce: self.tier.nonce(),
         }

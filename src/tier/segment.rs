@@ -4,6 +4,8 @@
 //! multipart request and leaves nothing behind that a listing does not show. Each part consists of
 //! chunks, which are the unit of indexing, checksums and reads.
 
+use std::ops::Range;
+
 use milena_storage::transaction_index::AbortedTransaction;
 use milena_wire::model::{Offset, Timestamp};
 
@@ -37,6 +39,35 @@ stored_fields!(SegmentInfo {
     retention_timestamp,
     metadata_checksum,
 });
+
+impl SegmentInfo {
+    /// Describes a segment by its index and the checksum of that. Retention uses `modified` if no
+    /// record has a timestamp.
+    pub(crate) fn new(
+        id: ObjectId,
+        offsets: Range<Offset>,
+        (metadata, metadata_checksum): (&SegmentMetadata, u32),
+        modified: Timestamp,
+    ) -> SegmentInfo {
+        let chunks = &metadata.chunks;
+        let max_timestamp = chunks.iter().map(|chunk| chunk.max_timestamp).max();
+        SegmentInfo {
+            id,
+            base_offset: offsets.start,
+            end_offset: offsets.end,
+            size: chunks.iter().map(|chunk| u64::from(chunk.length)).sum(),
+            max_timestamp: max_timestamp.unwrap_or(Timestamp::NONE),
+            retention_timestamp: max_timestamp.filter(|it| it.0 >= 0).unwrap_or(modified),
+            metadata_checksum,
+        }
+    }
+
+    /// Returns whether a rebuild found no intact index for these offsets. Reading them fails, unless
+    /// the objects are put back.
+    pub(crate) fn is_placeholder(&self) -> bool {
+        self.metadata_checksum == 0
+    }
+}
 
 /// A run of whole batches in a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -17,23 +17,23 @@ use milena_wire::record::{BatchBuilder, BatchHeader};
 use crate::manifest::PAGE_SEGMENTS;
 use crate::*;
 
-const TOPIC: TopicId = Uuid([7; 16]);
-const EPOCH: LeaderEpoch = LeaderEpoch(3);
+pub(crate) const TOPIC: TopicId = Uuid([7; 16]);
+pub(crate) const EPOCH: LeaderEpoch = LeaderEpoch(3);
 
-fn setup() -> (SeededStore, PartitionTier) {
+pub(crate) fn setup() -> (SeededStore, PartitionTier) {
     let store = SeededStore::new(1);
     let tier = Tier::for_test(Arc::new(store.clone()), "ours");
     (store, tier.partition(TOPIC, 0))
 }
 
 /// Returns a batch with one record, whose timestamp is ten times its offset.
-fn batch(offset: i64, size: usize) -> Bytes {
+pub(crate) fn batch(offset: i64, size: usize) -> Bytes {
     let mut builder = BatchBuilder::new().base_offset(Offset(offset));
     builder.append(Timestamp(offset * 10), None, Some(&vec![1; size]), &[]);
     builder.build().unwrap()
 }
 
-fn source_of(offsets: Range<i64>, bytes: &[u8]) -> SegmentSource {
+pub(crate) fn source_of(offsets: Range<i64>, bytes: &[u8]) -> SegmentSource {
     let disk = MemoryDisk::volatile();
     disk.create_dir_all(Path::new("/log")).unwrap();
     let file = disk.open(Path::new("/log/0"), OpenMode::Create).unwrap();
@@ -53,27 +53,27 @@ fn source_of(offsets: Range<i64>, bytes: &[u8]) -> SegmentSource {
     }
 }
 
-fn source(offsets: Range<i64>) -> SegmentSource {
+pub(crate) fn source(offsets: Range<i64>) -> SegmentSource {
     let batches: Vec<Bytes> = offsets.clone().map(|offset| batch(offset, 10)).collect();
     source_of(offsets, &batches.concat())
 }
 
-async fn try_append(
+pub(crate) async fn try_append(
     partition: &PartitionTier,
     base: &Manifest,
     epoch: LeaderEpoch,
     source: SegmentSource,
 ) -> Result<Manifest, TierError> {
-    let uploaded = partition.upload_segment(base, epoch, source, &Unthrottled);
+    let mut upload = partition.begin_upload(base, epoch, source)?;
     let change = ManifestChange {
-        append: Some(uploaded.await?),
+        append: Some(partition.upload(&mut upload, &Unthrottled).await?),
         ..ManifestChange::default()
     };
     partition.write_manifest(base, epoch, change).await
 }
 
 /// Appends `count` segments of two offsets each.
-async fn filled(partition: &PartitionTier, count: i64) -> Manifest {
+pub(crate) async fn filled(partition: &PartitionTier, count: i64) -> Manifest {
     let mut manifest = Manifest::default();
     for index in 0..count {
         let source = source(2 * index..2 * index + 2);
@@ -83,7 +83,7 @@ async fn filled(partition: &PartitionTier, count: i64) -> Manifest {
     manifest
 }
 
-fn trim(start: i64) -> ManifestChange {
+pub(crate) fn trim(start: i64) -> ManifestChange {
     ManifestChange {
         log_start_offset: Some(Offset(start)),
         ..ManifestChange::default()
@@ -108,7 +108,7 @@ async fn read_all(partition: &PartitionTier, segment: &SegmentInfo) -> Vec<Bytes
     chunks
 }
 
-fn keys(store: &SeededStore, part: &str) -> Vec<String> {
+pub(crate) fn keys(store: &SeededStore, part: &str) -> Vec<String> {
     let keys = store.objects().into_keys();
     keys.filter(|key| key.contains(part)).collect()
 }
@@ -217,10 +217,16 @@ async fn paged_manifest_supports_search_retention_and_truncation() {
     );
     assert_eq!(cut.first_segment().unwrap().base_offset, Offset(600));
     assert_eq!((cut.segment_count(), cut.size_bytes()), (50, 50 * size));
-    let collected = partition.collect_garbage(&cut, Sweep::Full).await.unwrap();
+    let collected = partition
+        .collect_garbage(cut.reference().unwrap(), Sweep::Full)
+        .await
+        .unwrap();
     assert_eq!(collected.segments + 50, count.cast_unsigned());
     assert_eq!(keys(&store, "topics/").len(), 50 * 3 + 1);
-    let verified = partition.verify(&cut, Depth::Records).await.unwrap();
+    let verified = partition
+        .verify(&cut, Offset::ZERO, Depth::Records)
+        .await
+        .unwrap();
     assert_eq!((verified.segments, verified.problems), (50, Vec::new()));
 }
 
@@ -233,7 +239,7 @@ async fn emptied_tier_accepts_new_segments() {
         let empty = empty.unwrap();
         assert!(empty.is_empty() && empty.size_bytes() == 0);
         partition
-            .collect_garbage(&empty, Sweep::Full)
+            .collect_garbage(empty.reference().unwrap(), Sweep::Full)
             .await
             .unwrap();
         assert_eq!(keys(&store, "segments/"), [""; 0]);
@@ -250,13 +256,15 @@ async fn emptied_tier_accepts_new_segments() {
 async fn collection_spares_pending_uploads_and_objects_of_newer_leaders() {
     let (store, partition) = setup();
     let base = filled(&partition, 2).await;
-    let pending = partition.upload_segment(&base, EPOCH, source(4..6), &Unthrottled);
-    let pending = pending.await.unwrap();
+    let mut pending = partition.begin_upload(&base, EPOCH, source(4..6)).unwrap();
+    let pending = partition.upload(&mut pending, &Unthrottled).await.unwrap();
     let trimmed = partition
         .write_manifest(&base, EPOCH, trim(2))
         .await
         .unwrap();
-    let collected = partition.collect_garbage(&trimmed, Sweep::Full).await;
+    let collected = partition
+        .collect_garbage(trimmed.reference().unwrap(), Sweep::Full)
+        .await;
     assert_eq!(collected.unwrap().segments, 1);
     let metadata = partition.load_segment(&pending.info).await;
     assert!(metadata.is_ok(), "the leader can still commit its upload");
@@ -264,10 +272,14 @@ async fn collection_spares_pending_uploads_and_objects_of_newer_leaders() {
     let newer = try_append(&partition, &trimmed, LeaderEpoch(4), source(4..7)).await;
     let newer = newer.unwrap();
     let before = store.objects();
-    let stale = partition.collect_garbage(&trimmed, Sweep::Full).await;
+    let stale = partition
+        .collect_garbage(trimmed.reference().unwrap(), Sweep::Full)
+        .await;
     assert_eq!(stale, Ok(Collected::default()));
     assert_eq!(store.objects(), before);
-    let collected = partition.collect_garbage(&newer, Sweep::Full).await;
+    let collected = partition
+        .collect_garbage(newer.reference().unwrap(), Sweep::Full)
+        .await;
     assert_eq!(collected.unwrap().segments, 1);
     assert!(partition.load_segment(&pending.info).await.is_err());
     assert_eq!(partition.load_newest_manifest().await, Ok(Some(newer)));
@@ -280,12 +292,8 @@ async fn nothing_is_deleted_because_a_manifest_is_missing() {
     let trimmed = partition.write_manifest(&manifest, EPOCH, trim(2)).await;
     store.tamper(&keys(&store, "manifests/").pop().unwrap(), None);
     let before = store.objects();
-    let collected = partition.collect_garbage(trimmed.as_ref().unwrap(), Sweep::Full);
+    let collected = partition.collect_garbage(trimmed.unwrap().reference().unwrap(), Sweep::Full);
     assert!(collected.await.unwrap_err().is_not_found());
-    let collected = partition
-        .collect_garbage(&Manifest::default(), Sweep::Full)
-        .await;
-    assert_eq!(collected, Ok(Collected::default()));
     assert_eq!(store.objects(), before);
 }
 
@@ -299,7 +307,10 @@ async fn verification_names_each_damaged_truncated_or_missing_object() {
         flipped[9] ^= 1;
         for bad in [Some(flipped.into()), Some(good.slice(..9)), None] {
             store.tamper(&key, bad);
-            let verified = partition.verify(&manifest, Depth::Records).await.unwrap();
+            let verified = partition
+                .verify(&manifest, Offset::ZERO, Depth::Records)
+                .await
+                .unwrap();
             let [(_, error)] = &verified.problems[..] else {
                 panic!("{key}: {verified:?}");
             };
@@ -373,10 +384,15 @@ async fn committed_manifests_stay_intact_under_store_faults() {
                 _ => try_append(&partition, &manifest, epoch, source(end..end + 2)).await,
             };
             manifest = next.unwrap_or(manifest);
-            let _ = partition.collect_garbage(&manifest, Sweep::Full).await;
+            if let Some(reference) = manifest.reference() {
+                let _ = partition.collect_garbage(reference, Sweep::Full).await;
+            }
         }
         store.set_faults(StoreFaults::default());
-        let verified = partition.verify(&manifest, Depth::Records).await.unwrap();
+        let verified = partition
+            .verify(&manifest, Offset::ZERO, Depth::Records)
+            .await
+            .unwrap();
         assert_eq!(verified.problems, [], "seed {seed}");
         assert!(verified.segments > 0 && verified.segments == manifest.segment_count());
     }
@@ -386,6 +402,7 @@ async fn committed_manifests_stay_intact_under_store_faults() {
 #[tokio::test]
 async fn stored_format_is_stable() {
     let (store, partition) = setup();
+    partition.tier.check_owner().await.unwrap();
     filled(&partition, 1).await;
     let mut listing = String::new();
     for (key, bytes) in store.objects() {

@@ -4,16 +4,23 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::TopicId;
 
 use crate::codec::{self, Field, Kind};
 use crate::keys::{self, PartitionKeys};
-use crate::store::Listing;
+use crate::part_window::PartWindow;
+use crate::store::{Listing, ignores_start_key};
+use crate::writers::Access;
 use crate::{Blocking, ObjectStore, PartitionTier, SeededStore, SegmentInfo, TierError};
 
 /// The number of manifest pages that are cached, about 18 KiB each.
 const CACHED_PAGES_MAX: usize = 128;
+
+/// How often an object is read before it counts as damaged. The damage may have occurred in transit.
+const READ_ATTEMPTS: usize = 3;
 
 /// Returns 16 random bytes per call.
 pub type Random = Arc<dyn Fn() -> [u8; 16] + Send + Sync>;
@@ -31,6 +38,9 @@ struct Inner {
     random: Random,
     /// The key of an owner marker that is known to name this cluster.
     own_marker: Mutex<Option<String>>,
+    access: Mutex<Access>,
+    part_window: PartWindow,
+    warnings: RateLimitedWarnings,
     /// Pages by key, the most recently used first.
     pages: Mutex<VecDeque<(String, Page)>>,
 }
@@ -59,6 +69,9 @@ impl Tier {
             blocking,
             random,
             own_marker: Mutex::default(),
+            access: Mutex::new(Access::Unguarded),
+            part_window: PartWindow::default(),
+            warnings: RateLimitedWarnings::new("milena::tier", Duration::from_secs(3600)),
             pages: Mutex::default(),
         }))
     }
@@ -139,7 +152,7 @@ impl Tier {
             let skipped = names.last().map(|name| format!("{prefix}{name}/z"));
             let next = skipped.max(Some(last.key.clone()));
             if next <= after {
-                return Ok(names);
+                return Err(ignores_start_key(self.store()));
             }
             after = next;
         }
@@ -154,12 +167,13 @@ impl Tier {
         Ok(())
     }
 
-    /// Deletes objects, if the store still belongs to this cluster.
+    /// Deletes objects, if the store still belongs to this cluster and no copy of it uses the store.
     pub(crate) async fn delete(&self, keys: Vec<String>) -> Result<(), TierError> {
         if keys.is_empty() {
             return Ok(());
         }
         self.check_owner().await?;
+        self.access().check_deletion()?;
         self.store().delete(keys).await
     }
 
@@ -182,8 +196,26 @@ impl Tier {
         kind: Kind,
         expected: Option<u32>,
     ) -> Result<(T, u32), TierError> {
-        let bytes = self.store().get(key, None).await?;
-        codec::decode(kind, &bytes, expected, &self.store().location_of(key))
+        let mut attempts = 1;
+        loop {
+            let bytes = self.store().get(key, None).await?;
+            match codec::decode(kind, &bytes, expected, &self.store().location_of(key)) {
+                Err(error) if error.is_corrupt() && attempts < READ_ATTEMPTS => attempts += 1,
+                result => return result,
+            }
+        }
+    }
+
+    pub(crate) fn access(&self) -> MutexGuard<'_, Access> {
+        lock(&self.0.access)
+    }
+
+    pub(crate) fn part_window(&self) -> &PartWindow {
+        &self.0.part_window
+    }
+
+    pub(crate) fn warnings(&self) -> &RateLimitedWarnings {
+        &self.0.warnings
     }
 
     pub(crate) fn store(&self) -> &dyn ObjectStore {

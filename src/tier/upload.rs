@@ -1,15 +1,17 @@
 //! Uploads a local segment.
 //!
 //! The upload verifies every batch and builds its own index, so neither damaged batches nor damaged
-//! index files reach the store. It holds at most [`PARTS_IN_FLIGHT`] parts in memory.
+//! index files reach the store. It holds at most [`PARTS_IN_FLIGHT`] parts in memory. After a
+//! failure, an [`Upload`] continues with the parts that are not in the store yet.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use futures_util::future::{BoxFuture, try_join};
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 
 use milena_storage::StorageError;
@@ -59,6 +61,24 @@ pub struct UploadedSegment {
     pub(crate) leader_epochs: LeaderEpochs,
 }
 
+/// The upload of one segment, across its attempts.
+#[derive(Debug)]
+pub struct Upload {
+    id: ObjectId,
+    source: SegmentSource,
+    /// The offsets that the tier lacks.
+    offsets: Range<Offset>,
+    finished_parts: BTreeSet<u32>,
+}
+
+impl Upload {
+    /// Returns whether this upload can still add the segment that ends at `end_offset` to `base`.
+    pub fn continues(&self, base: &Manifest, end_offset: Offset) -> bool {
+        self.offsets == (self.source.base_offset.max(base.end_offset())..end_offset)
+            && self.id.sequence > base.root.truncation_sequence
+    }
+}
+
 /// Limits the rate of uploads.
 pub trait Throttle: Send + Sync {
     /// Waits until `bytes` may be sent.
@@ -76,66 +96,63 @@ impl Throttle for Unthrottled {
 }
 
 impl PartitionTier {
-    /// Uploads the batches of a segment that are not in `base` yet. Dropping the future cancels the
-    /// upload; [`PartitionTier::collect_garbage`] deletes its objects later.
-    pub async fn upload_segment(
+    /// Prepares the upload of the batches of a segment that are not in `base` yet.
+    pub fn begin_upload(
         &self,
         base: &Manifest,
         leader_epoch: LeaderEpoch,
         source: SegmentSource,
-        throttle: &dyn Throttle,
-    ) -> Result<UploadedSegment, TierError> {
-        let base_offset = source.base_offset.max(base.end_offset());
-        let end_offset = source.end_offset;
-        if end_offset <= base_offset {
+    ) -> Result<Upload, TierError> {
+        let offsets = source.base_offset.max(base.end_offset())..source.end_offset;
+        if offsets.is_empty() {
             return Err(TierError::Overlap {
                 offset: source.base_offset.0,
                 end: base.end_offset().0,
             });
         }
+        Ok(Upload {
+            id: self.new_id(base, leader_epoch),
+            source,
+            offsets,
+            finished_parts: BTreeSet::new(),
+        })
+    }
+
+    /// Uploads what earlier attempts have not. [`PartitionTier::collect_garbage`] deletes the
+    /// objects of an upload that is abandoned.
+    pub async fn upload(
+        &self,
+        upload: &mut Upload,
+        throttle: &dyn Throttle,
+    ) -> Result<UploadedSegment, TierError> {
         self.tier.check_owner().await?;
-        let id = self.new_id(base, leader_epoch);
-        let reader = PartReader {
-            file: source.file,
-            range: source.range,
-            wanted: base_offset..end_offset,
-            next_offset: source.base_offset,
-            part: 0,
-        };
-        let chunks = self.upload_parts(id, reader, throttle).await?;
-        let size = chunks.iter().map(|chunk| u64::from(chunk.length)).sum();
-        let max_timestamp = chunks.iter().map(|chunk| chunk.max_timestamp).max();
+        let chunks = self.upload_parts(upload, throttle).await?;
+        let Upload {
+            id,
+            source,
+            offsets,
+            ..
+        } = &*upload;
         let (producers, producers_checksum) =
             codec::encode(Kind::Producers, &source.producer_snapshot);
         let metadata = SegmentMetadata {
             chunks,
-            aborted: source.aborted,
+            aborted: source.aborted.clone(),
             producers_checksum,
         };
-        let producers_key = self.keys.producers(base_offset, id);
-        let metadata_key = self.keys.segment_metadata(base_offset, id);
-        let ((), metadata_checksum) = try_join(
-            self.tier.store().put(&producers_key, producers),
-            self.tier
-                .write(&metadata_key, Kind::SegmentMetadata, &metadata),
-        )
-        .await?;
-        let mut leader_epochs = source.leader_epochs;
-        leader_epochs.truncate_from_end(end_offset);
-        leader_epochs.truncate_from_start(base_offset);
-        let info = SegmentInfo {
-            id,
-            base_offset,
-            end_offset,
-            size,
-            max_timestamp: max_timestamp.unwrap_or(Timestamp::NONE),
-            retention_timestamp: max_timestamp
-                .filter(|timestamp| timestamp.0 >= 0)
-                .unwrap_or(source.modified),
-            metadata_checksum,
-        };
+        let key = self.keys.producers(offsets.start, *id);
+        self.tier.store().put(&key, producers).await?;
+        // The index comes last, because a rebuild takes it as proof that the segment is complete.
+        let key = self.keys.segment_metadata(offsets.start, *id);
+        let checksum = self
+            .tier
+            .write(&key, Kind::SegmentMetadata, &metadata)
+            .await?;
+        let mut leader_epochs = source.leader_epochs.clone();
+        leader_epochs.truncate_from_end(offsets.end);
+        leader_epochs.truncate_from_start(offsets.start);
         Ok(UploadedSegment {
-            info,
+            info: SegmentInfo::new(*id, offsets.clone(), (&metadata, checksum), source.modified),
             leader_epochs,
         })
     }
@@ -143,31 +160,40 @@ impl PartitionTier {
     /// Uploads the batches, reading the next part while earlier ones are being sent.
     async fn upload_parts(
         &self,
-        id: ObjectId,
-        mut reader: PartReader,
+        upload: &mut Upload,
         throttle: &dyn Throttle,
     ) -> Result<Vec<ChunkInfo>, TierError> {
-        let base_offset = reader.wanted.start;
+        let mut reader = PartReader {
+            file: Arc::clone(&upload.source.file),
+            range: upload.source.range.clone(),
+            wanted: upload.offsets.clone(),
+            next_offset: upload.source.base_offset,
+            part: 0,
+        };
+        let finished = &mut upload.finished_parts;
         let mut chunks = Vec::new();
         let mut puts = FuturesUnordered::new();
         while !reader.range.is_empty() {
+            let number = reader.part;
+            let is_finished = finished.contains(&number);
+            let throttle = if is_finished { &Unthrottled } else { throttle };
             let mut reading = pin!(self.read_part(reader, throttle));
             let (advanced, part) = loop {
                 tokio::select! {
                     biased;
-                    Some(result) = puts.next() => result?,
+                    Some(result) = puts.next() => finished.insert(result?),
                     part = &mut reading, if puts.len() < PARTS_IN_FLIGHT => break part?,
-                }
+                };
             };
             reader = advanced;
-            if let Some(first) = part.chunks.first() {
-                let key = self.keys.part(base_offset, id, first.part);
-                puts.push(self.put_part(key, part.bytes));
-                chunks.extend(part.chunks);
+            if !is_finished && !part.chunks.is_empty() {
+                let key = self.keys.part(upload.offsets.start, upload.id, number);
+                puts.push(self.put_part(key, number, part.bytes));
             }
+            chunks.extend(part.chunks);
         }
         while let Some(result) = puts.next().await {
-            result?;
+            finished.insert(result?);
         }
         Ok(chunks)
     }
@@ -184,8 +210,10 @@ impl PartitionTier {
         Ok((reader, part))
     }
 
-    async fn put_part(&self, key: String, bytes: Bytes) -> Result<(), TierError> {
-        self.tier.store().put(&key, bytes).await
+    /// Writes a part, and returns its number.
+    async fn put_part(&self, key: String, number: u32, bytes: Bytes) -> Result<u32, TierError> {
+        let put = self.tier.store().put(&key, bytes);
+        self.tier.part_window().run(put).await.map(|()| number)
     }
 }
 

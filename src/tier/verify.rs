@@ -1,4 +1,5 @@
-//! Checks that the objects of a manifest exist and match their checksums.
+//! Checks that the objects of a manifest exist and match their checksums, and that no offset
+//! is missing between them.
 
 use milena_wire::model::Offset;
 
@@ -23,44 +24,71 @@ pub struct Verified {
     pub bytes: u64,
     /// The offset at which each missing or damaged segment or page starts, and its error.
     pub problems: Vec<(Offset, TierError)>,
+    /// The offset up to which the log is accounted for.
+    checked_end: Offset,
+}
+
+impl Verified {
+    /// Reports a gap if the segments do not reach `offset`.
+    pub fn require_end(&mut self, offset: Offset) {
+        if self.checked_end < offset {
+            let gap = TierError::Gap {
+                start: self.checked_end.0,
+                last: offset.0 - 1,
+            };
+            self.problems.push((self.checked_end, gap));
+            self.checked_end = offset;
+        }
+    }
 }
 
 impl PartitionTier {
-    /// Verifies the segments of a manifest. It changes nothing, and may run beside a live cluster.
+    /// Verifies the segments of a manifest from `log_start` on. It changes nothing, and may run
+    /// beside a live cluster.
     ///
     /// # Errors
     /// If the store cannot be read. Missing and damaged objects are part of the result.
-    pub async fn verify(&self, manifest: &Manifest, depth: Depth) -> Result<Verified, TierError> {
-        let mut verified = Verified::default();
+    pub async fn verify(
+        &self,
+        manifest: &Manifest,
+        log_start: Offset,
+        depth: Depth,
+    ) -> Result<Verified, TierError> {
+        let mut verified = Verified {
+            checked_end: log_start.max(manifest.log_start_offset()),
+            ..Verified::default()
+        };
         for page in &manifest.root.pages {
             match self.load_page(page).await {
                 Ok(segments) => {
-                    self.verify_segments(manifest, &segments, depth, &mut verified)
+                    self.verify_segments(&segments, depth, &mut verified)
                         .await?;
                 }
                 Err(error) => {
                     if self.is_problem(&error, page.end_offset).await? {
                         verified.problems.push((page.base_offset, error));
                     }
+                    verified.checked_end = verified.checked_end.max(page.end_offset);
                 }
             }
         }
-        self.verify_segments(manifest, &manifest.root.tail, depth, &mut verified)
+        self.verify_segments(&manifest.root.tail, depth, &mut verified)
             .await?;
         Ok(verified)
     }
 
     async fn verify_segments(
         &self,
-        manifest: &Manifest,
         segments: &[SegmentInfo],
         depth: Depth,
         verified: &mut Verified,
     ) -> Result<(), TierError> {
         for segment in segments {
-            if segment.end_offset <= manifest.log_start_offset() {
+            if segment.end_offset <= verified.checked_end {
                 continue;
             }
+            verified.require_end(segment.base_offset);
+            verified.checked_end = segment.end_offset;
             match self.verify_segment(segment, depth).await {
                 Ok(()) => {
                     verified.segments += 1;

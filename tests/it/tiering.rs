@@ -25,6 +25,7 @@ const BROKER_SETTINGS: &[(&str, &str)] = &[
     ("remote.log.storage.system.enable", "true"),
     ("milena.tier.directory", "/bucket/tier"),
     ("remote.log.manager.task.interval.ms", "50"),
+    ("milena.tier.delete.delay.ms", "0"),
     ("log.retention.check.interval.ms", "50"),
     ("broker.heartbeat.interval.ms", "100"),
     ("broker.session.timeout.ms", "3000"),
@@ -38,8 +39,8 @@ const TOPIC_SETTINGS: &[(&str, &str)] = &[
     ("local.retention.bytes", "1"),
     ("file.delete.delay.ms", "50"),
     ("unclean.leader.election.enable", "true"),
-    // Record `n` has the timestamp `n`, so a segment has about ten records.
-    ("segment.ms", "9"),
+    // The timestamps are an hour apart, so a segment has ten records.
+    ("segment.ms", "32400000"),
 ];
 /// A time in the future, so that producers do not expire.
 const FIRST_TIMESTAMP: i64 = 4_000_000_000_000;
@@ -65,7 +66,7 @@ async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
 fn batch(offset: i64) -> Bytes {
     let mut builder = BatchBuilder::new().producer(ProducerId(offset), ProducerEpoch(0), 0);
     let value = format!("record {offset}");
-    let timestamp = Timestamp(FIRST_TIMESTAMP + offset);
+    let timestamp = Timestamp(FIRST_TIMESTAMP + offset * 3_600_000);
     builder.append(timestamp, None, Some(value.as_bytes()), &[]);
     builder.build().expect("a batch")
 }

@@ -169,12 +169,15 @@ impl PartitionActor {
                 log_end_offset,
             }));
         }
+        if self.remote().is_some_and(|remote| offset >= remote.end) {
+            // Another replica may have these records, and the controller will then elect it.
+            return Err(FetchRefusal::NotLeader.into());
+        }
         let log = self
             .remote()
-            .filter(|remote| offset < remote.end)
             .and_then(|remote| tiered_log(self.key.0, self.name.clone(), &remote, local_start));
         let Some(log) = log else {
-            // No records exist between the end of the tier and the local log.
+            // Without a manifest, no records exist below the local log.
             read.offset = local_start;
             read.last_fetched_epoch = None;
             return self.read(read);

@@ -80,10 +80,12 @@ pub fn tier_settings(settings: &TopicSettings) -> Option<TierSettings> {
     };
     let local_ms = capped(settings.local_retention_ms, settings.retention_ms);
     let local_bytes = capped(settings.local_retention_bytes, settings.retention_bytes);
+    // A tiered topic is never compacted, so an inherited policy `compact` counts as `delete`.
+    let deletes = settings.deletes || settings.compacts;
     Some(TierSettings {
         retention: limits(
-            settings.retention_ms.filter(|_| settings.deletes),
-            settings.retention_bytes.filter(|_| settings.deletes),
+            settings.retention_ms.filter(|_| deletes),
+            settings.retention_bytes.filter(|_| deletes),
         ),
         local_retention: limits(local_ms, local_bytes),
         copy_lag: limits(

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use tokio::sync::watch;
 
 use super::messages::{DeleteRecordsError, PartitionRequest};
 use super::{PartitionActor, Reassign};
@@ -57,6 +58,7 @@ pub(super) struct Tiered {
     deferred: Option<DeferredLeadership>,
     /// The leader epoch for which the log was prepared.
     prepared_for: Option<LeaderEpoch>,
+    was_outside_isr: bool,
 }
 
 /// The values whose change restarts the tasks.
@@ -73,6 +75,7 @@ struct DeferredLeadership {
     assignment: Assignment,
     config: PartitionConfig,
     preparation: SpawnHandle,
+    _delays_startup: watch::Receiver<()>,
 }
 
 /// Returns the assignment under which a replica waits to become the leader. It rejects clients and
@@ -125,6 +128,13 @@ impl PartitionActor {
         let mut tiered = self.tiered.take().unwrap_or_else(|| self.new_tiered(*tier));
         tiered.assignment = *tier;
         tiered.replica.set_remote(tier.remote);
+        let broker = self.partition.broker();
+        if !assignment.isr.contains(&broker) {
+            tiered.was_outside_isr = true;
+        } else if tiered.was_outside_isr && ![broker, BrokerId::NONE].contains(&assignment.leader) {
+            // It has caught up with a leader that has surveyed the store.
+            tiered.replica.awaits_survey.set(false);
+        }
         let assignment = self.defer_leadership(&mut tiered, assignment, config, ctx);
         self.tiered = Some(tiered);
         assignment
@@ -143,6 +153,7 @@ impl PartitionActor {
             tasks: None,
             deferred: None,
             prepared_for: None,
+            was_outside_isr: false,
         })
     }
 
@@ -158,7 +169,7 @@ impl PartitionActor {
         self.log.do_send(SetLocalRetention(None));
     }
 
-    /// Withholds a new leadership from the state machine if the log does not continue the tier.
+    /// Withholds a new leadership from the state machine until the log is known to continue the tier.
     fn defer_leadership(
         &self,
         tiered: &mut Tiered,
@@ -173,6 +184,7 @@ impl PartitionActor {
             && self.partition.leadership() != Leadership { role, epoch }
             && tiered.prepared_for != Some(epoch);
         let remote = tiered.assignment.remote;
+        let delays_startup = self.tiering.surveys.delay_startup();
         let preparation = match tiered.deferred.take() {
             Some(earlier) if is_new_leader && earlier.assignment.leader_epoch == epoch => {
                 earlier.preparation
@@ -181,11 +193,16 @@ impl PartitionActor {
                 if let Some(earlier) = earlier {
                     ctx.cancel_future(earlier.preparation);
                 }
-                if !is_new_leader || replica_log(&self.reader, &remote).continues(&remote) {
+                let replica = Rc::clone(&tiered.replica);
+                let is_ready = || {
+                    !replica.awaits_survey.get()
+                        && replica_log(&self.reader, &remote).continues(&remote)
+                };
+                if !is_new_leader || is_ready() {
                     return assignment;
                 }
-                let replica = Rc::clone(&tiered.replica);
-                let prepared = async move { replica.prepare_to_lead(epoch).await };
+                let leadership = (assignment.leader, epoch);
+                let prepared = async move { replica.prepare_to_lead(leadership).await };
                 ctx.spawn(
                     prepared
                         .into_actor(self)
@@ -197,6 +214,7 @@ impl PartitionActor {
             assignment: assignment.clone(),
             config,
             preparation,
+            _delays_startup: delays_startup,
         });
         without_leader(assignment)
     }

@@ -3,28 +3,34 @@
 //!
 //! They are independent, so a slow upload or an unreachable store does not delay retention. The
 //! partition actor cancels them when the leader epoch or the topic's settings change. Invariant:
-//! only the copy task writes manifests.
+//! only the copy task writes manifests, and only after it has surveyed the store.
 
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
+use super::adoption::Phase;
 use super::replica::Replica;
-use super::{TieringError, manifest_id};
+use super::{TieringError, manifest_id, manifest_ref};
 use crate::log::gauges::PartitionGauges;
+use milena_metadata::Refusal;
 use milena_replication::tiering::{
     CopyStep, Limits, LocalLog, LocalSegment, RetentionStep, TierSettings, next_copy_step,
     next_retention_step,
 };
 use milena_telemetry::tier_metrics::{TierCount, TierGauge, TierOperation};
-use milena_tier::{Manifest, ManifestChange, SegmentSource, Sweep, TierError};
+use milena_tier::{Manifest, ManifestChange, SegmentSource, Sweep, TierError, Upload};
 use milena_wire::model::{
-    BrokerId, CopiedSegment, LeaderEpoch, Offset, RemoteLog, RemoteLogChange,
+    BrokerId, CopiedSegment, LeaderEpoch, Offset, RemoteLog, RemoteLogChange, Timestamp,
 };
 
 /// The maximum number of local segments that one retention step examines.
 const RETENTION_SEGMENTS_MAX: usize = 1024;
+/// The number of task intervals after which the committed manifest is checked again.
+const CHECK_INTERVALS: u32 = 20;
 
 /// One leadership of a tiered partition.
 pub(crate) struct Leader {
@@ -33,8 +39,14 @@ pub(crate) struct Leader {
     leadership: (BrokerId, LeaderEpoch),
     /// `None` if tiering is disabled and only the cleanup remains.
     settings: Option<TierSettings>,
-    /// `file.delete.delay.ms`: how long obsolete objects stay readable.
-    grace: Duration,
+    /// `file.delete.delay.ms`: the time for reads of obsolete objects to finish.
+    read_grace: Duration,
+    /// When the store was last found to match the metadata. `None` requests a survey.
+    checked_at: Cell<Option<Instant>>,
+    /// The upload that is not committed yet, with the leader epoch of its last record.
+    upload: Cell<Option<(Upload, Option<LeaderEpoch>)>>,
+    /// The first offset that is not uploaded, and the time of its record.
+    oldest_pending: Cell<Option<(Offset, Timestamp)>>,
     gauges: Arc<PartitionGauges>,
     /// Whether the store may have objects of abandoned uploads or discarded segments.
     needs_full_sweep: Cell<bool>,
@@ -47,14 +59,17 @@ impl Leader {
         replica: Rc<Replica>,
         leadership: (BrokerId, LeaderEpoch),
         settings: Option<TierSettings>,
-        grace: Duration,
+        read_grace: Duration,
         gauges: Arc<PartitionGauges>,
     ) -> Leader {
         Leader {
             replica,
             leadership,
             settings,
-            grace,
+            read_grace,
+            checked_at: Cell::default(),
+            upload: Cell::default(),
+            oldest_pending: Cell::default(),
             gauges,
             needs_full_sweep: Cell::new(true),
             undeleted: Cell::default(),
@@ -86,12 +101,58 @@ impl Leader {
         let mut updates = self.replica.remote.subscribe();
         loop {
             updates.mark_unchanged();
-            if attempts.check(step().await).await == Some(false) {
+            if attempts.check(self.note_loss(step().await)).await == Some(false) {
                 // Both a change and the timeout start the next step.
                 let _ =
                     tokio::time::timeout(self.replica.tiering.interval, updates.changed()).await;
             }
         }
+    }
+
+    /// Requests a survey if an operation has found an object missing or damaged.
+    fn note_loss<T>(&self, result: Result<T, TieringError>) -> Result<T, TieringError> {
+        if result.as_ref().is_err_and(TieringError::is_lost) {
+            self.checked_at.set(None);
+        }
+        result
+    }
+
+    /// Surveys the store if that was requested, or if a periodic check finds the manifest lost.
+    async fn check_store(&self) -> Result<(), TieringError> {
+        let replica = &self.replica;
+        let interval = replica.tiering.interval.saturating_mul(CHECK_INTERVALS);
+        let checked_at = self.checked_at.get();
+        if self.settings.is_none() || checked_at.is_some_and(|at| at.elapsed() < interval) {
+            return Ok(());
+        }
+        let check = async {
+            if checked_at.is_none() || replica.check_manifest(&replica.remote()).await?.is_none() {
+                replica.survey(self.leadership, Phase::Leading).await?;
+            }
+            self.checked_at.set(Some(Instant::now()));
+            Ok(())
+        };
+        replica.tiering.surveys.while_leading(check).await
+    }
+
+    /// Publishes the time of the oldest record that waits for its upload.
+    async fn publish_oldest_pending(&self, offset: Offset) {
+        let replica = &self.replica;
+        let mut pending = self
+            .oldest_pending
+            .get()
+            .filter(|(known, _)| *known == offset);
+        if pending.is_none() && offset < self.gauges.high_watermark() {
+            let now = replica.tiering.clock.wall();
+            let header = replica.read_log(move |log| log.batch_header(offset)).await;
+            let time = header.ok().flatten().map(|it| it.max_timestamp);
+            let time = time.filter(|it| (Timestamp(0)..now).contains(it));
+            pending = Some((offset, time.unwrap_or(now)));
+        }
+        self.oldest_pending.set(pending);
+        replica
+            .metrics
+            .set_oldest_pending(pending.map(|(_, time)| time));
     }
 
     /// Reads the part of the local log that `remote` does not cover, and publishes the gauges.
@@ -138,6 +199,10 @@ impl Leader {
         }
         let remote = replica.remote();
         let local = self.local_log(&remote, RETENTION_SEGMENTS_MAX).await?;
+        if !settings.is_copy_disabled {
+            self.publish_oldest_pending(remote.resume_offset().max(local.start))
+                .await;
+        }
         let now = replica.tiering.clock.wall();
         let change = match next_retention_step(&settings, &remote, &local, now) {
             None => return Ok(false),
@@ -158,27 +223,19 @@ impl Leader {
         replica
             .commit(self.leadership, remote.generation, change)
             .await?;
-        let after = replica.remote();
-        match change {
-            RemoteLogChange::AdvanceStart(start) => {
-                log::info!(
-                    "{}: retention moved the log start offset to {start}",
-                    replica.name
-                );
-            }
-            RemoteLogChange::SkipTo(end) if after.end == end && after.last_epoch.is_none() => {
-                log::warn!(
-                    "{}: offsets {} to {end} are neither in the local log nor in remote storage; consumers skip them",
-                    replica.name,
-                    remote.end
-                )
-            }
-            _ => {}
-        }
+        log::info!(
+            "{}: retention moved the log start offset to {}",
+            replica.name,
+            replica.remote().log_start
+        );
         Ok(true)
     }
 
     async fn copy_step(&self) -> Result<bool, TieringError> {
+        self.check_store().await?;
+        if self.replica.tiering.is_read_only() {
+            return Ok(false);
+        }
         let remote = self.replica.remote();
         let local = self.local_log(&remote, 1).await?;
         let base = self.replica.manifest_of(&remote).await?;
@@ -186,13 +243,58 @@ impl Leader {
         let now = self.replica.tiering.clock.wall();
         let Some(step) = next_copy_step(self.settings.as_ref(), &remote, offsets, &local, now)
         else {
+            // Retention has passed the upload, which holds its file open.
+            self.upload.take();
             return Ok(false);
         };
         let result = self.run_copy_step(step, &remote, &base).await;
         if result.is_err() {
             self.needs_full_sweep.set(true);
         }
+        if let Err(TieringError::Store(TierError::Full { .. })) = result {
+            self.make_room(step, &base).await?;
+        }
         result.map(|()| true)
+    }
+
+    /// Deletes the segments that `step` would remove from the manifest, had the store room for it.
+    async fn make_room(&self, step: CopyStep, base: &Manifest) -> Result<(), TieringError> {
+        let start = match step {
+            CopyStep::Trim(start) => start,
+            CopyStep::Discard => base.end_offset(),
+            CopyStep::Skip(_) | CopyStep::Copy(_) => return Ok(()),
+        };
+        tokio::time::sleep(self.read_grace).await;
+        let collected = self.replica.store()?.delete_expired(base, start).await?;
+        self.replica
+            .metrics
+            .add(TierCount::DeleteRequests, collected.segments);
+        Ok(())
+    }
+
+    /// Asks to continue the tier at `offset`. The controller elects another leader instead, if one
+    /// may have the records before it.
+    async fn skip_to(&self, offset: Offset, remote: &RemoteLog) -> Result<(), TieringError> {
+        let change = RemoteLogChange::SkipTo(offset);
+        match self
+            .replica
+            .commit(self.leadership, remote.generation, change)
+            .await
+        {
+            Err(TieringError::Rejected(Refusal::InvalidReplicaAssignment(gap))) => {
+                return Err(TieringError::Gap(gap));
+            }
+            result => result?,
+        }
+        if remote.has_records() {
+            log::error!(
+                "{}: offsets {} to {} are neither on any replica nor in remote storage; consumers skip them",
+                self.replica.name,
+                remote.end,
+                offset + -1
+            );
+        }
+        Ok(())
     }
 
     async fn run_copy_step(
@@ -206,6 +308,7 @@ impl Leader {
         match step {
             CopyStep::Discard => change.truncate_to = Some(Offset::ZERO),
             CopyStep::Trim(start) => change.log_start_offset = Some(start),
+            CopyStep::Skip(offset) => return self.skip_to(offset, remote).await,
             CopyStep::Copy(segment) => {
                 copied = Some(self.upload(segment, base, &mut change).await?)
             }
@@ -232,21 +335,19 @@ impl Leader {
         replica.manifest.replace(manifest);
         replica
             .commit(self.leadership, remote.generation, change)
-            .await
+            .await?;
+        if !matches!(step, CopyStep::Trim(_)) {
+            self.upload.take();
+        }
+        Ok(())
     }
 
-    /// Uploads a segment, and adds it to `change`.
-    async fn upload(
+    async fn begin_upload(
         &self,
         segment: LocalSegment,
         base: &Manifest,
-        change: &mut ManifestChange,
-    ) -> Result<CopiedSegment, TieringError> {
+    ) -> Result<(Upload, Option<LeaderEpoch>), TieringError> {
         let replica = &self.replica;
-        let store = replica.store()?;
-        let permit = replica.tiering.copiers.acquire().await;
-        let _permit = permit.map_err(|_| TieringError::Stopped)?;
-        replica.metrics.add(TierCount::CopyRequests, 1);
         let export = replica.read_log(move |log| log.export_segment(segment.base_offset));
         let export = export.await?;
         let source = SegmentSource {
@@ -259,13 +360,34 @@ impl Leader {
             producer_snapshot: export.producer_snapshot,
             leader_epochs: export.leader_epochs,
         };
-        let (_, epoch) = self.leadership;
-        let uploaded = store
-            .upload_segment(base, epoch, source, &*replica.tiering)
-            .await;
+        let upload = replica
+            .store()?
+            .begin_upload(base, self.leadership.1, source)?;
+        Ok((upload, export.last_epoch))
+    }
+
+    /// Uploads a segment, or the rest of it, and adds it to `change`.
+    async fn upload(
+        &self,
+        segment: LocalSegment,
+        base: &Manifest,
+        change: &mut ManifestChange,
+    ) -> Result<CopiedSegment, TieringError> {
+        let replica = &self.replica;
+        let store = replica.store()?;
+        let permit = replica.tiering.copiers.acquire().await;
+        let _permit = permit.map_err(|_| TieringError::Stopped)?;
+        replica.metrics.add(TierCount::CopyRequests, 1);
+        let (mut upload, last_epoch) = match self.upload.take() {
+            Some(earlier) if earlier.0.continues(base, segment.end_offset) => earlier,
+            _ => self.begin_upload(segment, base).await?,
+        };
+        let uploaded = store.upload(&mut upload, &*replica.tiering).await;
         if let Err(TierError::DamagedSource(_)) = uploaded {
             // Once the damaged range is known, it can be repaired, and retries upload nothing.
             replica.reader.suspect(segment.base_offset);
+        } else {
+            self.upload.set(Some((upload, last_epoch)));
         }
         let uploaded = uploaded?;
         let info = uploaded.info;
@@ -280,13 +402,16 @@ impl Leader {
         change.append = Some(uploaded);
         Ok(CopiedSegment {
             end: info.end_offset,
-            last_epoch: export.last_epoch,
+            last_epoch,
             timestamp: info.retention_timestamp,
         })
     }
 
     /// Deletes the objects that each committed manifest has made obsolete, after the grace time.
     async fn collect_garbage(&self) {
+        if self.replica.tiering.is_read_only() {
+            return;
+        }
         let description = "deleting from remote storage";
         let mut attempts = self.replica.attempts(TierOperation::Delete, description);
         let mut updates = self.replica.remote.subscribe();
@@ -298,33 +423,47 @@ impl Leader {
             let Ok(remote) = changed.map(|remote| *remote) else {
                 return;
             };
-            if attempts.check(self.collect(&remote).await).await.is_some() {
-                collected = remote.manifest;
+            // Only a manifest of this epoch proves that earlier uploads were abandoned.
+            let is_own = remote
+                .manifest
+                .is_some_and(|id| id.leader_epoch == self.leadership.1);
+            let is_full = is_own && self.needs_full_sweep.replace(false);
+            let sweep = if is_full { Sweep::Full } else { Sweep::Expired };
+            let undeleted = self.undeleted.get();
+            tokio::time::sleep(self.read_grace.max(self.replica.tiering.delete_delay)).await;
+            loop {
+                let result = self.note_loss(self.collect(&remote, sweep, undeleted).await);
+                let is_lost = result.as_ref().is_err_and(TieringError::is_lost);
+                if attempts.check(result).await.is_some() {
+                    collected = remote.manifest;
+                    break;
+                } else if is_lost {
+                    // A later manifest takes over.
+                    self.needs_full_sweep.set(true);
+                    break;
+                }
             }
         }
     }
 
-    async fn collect(&self, remote: &RemoteLog) -> Result<(), TieringError> {
-        let manifest = self.replica.manifest_of(remote).await?;
-        // Only a manifest of this epoch proves that earlier uploads were abandoned.
-        let is_own = remote
-            .manifest
-            .is_some_and(|id| id.leader_epoch == self.leadership.1);
-        let is_full = is_own && self.needs_full_sweep.replace(false);
-        let sweep = if is_full { Sweep::Full } else { Sweep::Expired };
-        let (bytes, segments) = self.undeleted.get();
-        tokio::time::sleep(self.grace).await;
-        let collected = self
-            .replica
-            .store()?
-            .collect_garbage(&manifest, sweep)
-            .await;
-        if collected.is_err() && is_full {
+    /// Runs one collection, which deletes the given bytes and segments of the backlog.
+    async fn collect(
+        &self,
+        remote: &RemoteLog,
+        sweep: Sweep,
+        (bytes, segments): (u64, u64),
+    ) -> Result<(), TieringError> {
+        let Some(id) = remote.manifest else {
+            return Ok(());
+        };
+        let store = self.replica.store()?;
+        let collected = store.collect_garbage(manifest_ref(id), sweep).await?;
+        if collected.is_unfinished {
             self.needs_full_sweep.set(true);
         }
         self.replica
             .metrics
-            .add(TierCount::DeleteRequests, collected?.segments);
+            .add(TierCount::DeleteRequests, collected.segments);
         let (all_bytes, all_segments) = self.undeleted.get();
         self.set_undeleted((all_bytes - bytes, all_segments - segments));
         Ok(())

@@ -6,10 +6,13 @@
 //! commits it, and reaches all replicas, including the leader, through the metadata image.
 //!
 //! Invariants: a segment is uploaded before its manifest, and the manifest before the commit. An
-//! object is deleted only after a committed manifest has omitted it for `file.delete.delay.ms`.
+//! object is deleted only after a committed manifest has omitted it for
+//! `milena.tier.delete.delay.ms`, unless it has expired and the store is full.
 
+mod adoption;
 mod leader;
 pub(crate) mod replica;
+mod surveys;
 mod topic_deletion;
 
 use std::sync::{Arc, OnceLock};
@@ -19,6 +22,7 @@ use actix::WeakRecipient;
 use tokio::sync::Semaphore;
 
 pub(crate) use self::leader::Leader;
+pub use self::surveys::Surveys;
 pub use self::topic_deletion::delete_topics;
 use crate::quorum::controller::ControllerRequest;
 use crate::runtime::byte_throttle::{ByteThrottle, RateSource};
@@ -43,6 +47,9 @@ pub struct TieringParts {
     pub interval: Duration,
     /// The time after startup during which retention deletes no records.
     pub retention_delay: Duration,
+    /// `milena.tier.delete.delay.ms`.
+    pub delete_delay: Duration,
+    pub surveys: Arc<Surveys>,
     /// `remote.log.manager.copier.thread.pool.size`: the maximum number of concurrent uploads.
     pub copiers: usize,
     /// `remote.log.manager.copy.max.bytes.per.second`.
@@ -57,6 +64,8 @@ pub struct Tiering {
     interval: Duration,
     started: Moment,
     retention_delay: Duration,
+    delete_delay: Duration,
+    pub(crate) surveys: Arc<Surveys>,
     copiers: Semaphore,
     throttle: ByteThrottle,
     metrics: TierMetrics,
@@ -74,10 +83,20 @@ pub(crate) enum TieringError {
     Log(#[from] StorageError),
     #[error("the controller rejected the change: {0}")]
     Rejected(#[from] Refusal),
+    /// The controller's description of records that the leader lacks.
+    #[error("{0}")]
+    Gap(String),
     #[error("the local log was not restarted: {0}")]
     NotRestarted(#[from] crate::log::messages::NotFollowed),
     #[error("the partition or the broker is stopping")]
     Stopped,
+}
+
+impl TieringError {
+    /// Whether an object is missing or damaged.
+    fn is_lost(&self) -> bool {
+        matches!(self, TieringError::Store(error) if error.is_lost())
+    }
 }
 
 impl From<JobFailure> for TieringError {
@@ -94,6 +113,8 @@ impl Tiering {
             interval: parts.interval,
             started: parts.clock.now(),
             retention_delay: parts.retention_delay,
+            delete_delay: parts.delete_delay,
+            surveys: parts.surveys,
             copiers: Semaphore::new(parts.copiers.clamp(1, Semaphore::MAX_PERMITS)),
             throttle: ByteThrottle::new(parts.clock, parts.copy_rate),
             metrics: parts.metrics,
@@ -109,6 +130,11 @@ impl Tiering {
     /// Sets the recipient of commits. Call this once, before the broker registers.
     pub fn connect(&self, controller: WeakRecipient<ControllerRequest>) {
         self.controller.get_or_init(|| controller);
+    }
+
+    /// Whether `milena.tier.read.only` is set.
+    fn is_read_only(&self) -> bool {
+        self.tier().is_some_and(Tier::is_read_only)
     }
 
     /// Whether the broker has been running long enough to apply retention.
@@ -137,6 +163,8 @@ impl Default for Tiering {
             clock: Clock::system(),
             interval: Duration::from_secs(30),
             retention_delay: Duration::ZERO,
+            delete_delay: Duration::ZERO,
+            surveys: Arc::default(),
             copiers: 1,
             copy_rate: Arc::new(|| u64::MAX),
             metrics: TierMetrics::default(),

@@ -4,7 +4,7 @@
 //! Invariant: a replica deletes copied segments only after it has read the manifest that lists them
 //! from its own object store. A broker that is configured with another store keeps its records.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use tokio::sync::{oneshot, watch};
 
+use super::adoption::Phase;
 use super::{Tiering, TieringError, manifest_id, manifest_ref};
 use crate::log::LogActor;
 use crate::log::messages::{FollowerReply, ReadPosition};
@@ -45,6 +46,11 @@ pub(crate) struct Replica {
     /// The manifest that was read or committed last.
     pub(super) manifest: RefCell<Manifest>,
     pub(crate) metrics: PartitionTierMetrics,
+    /// Whether the store must be surveyed before this replica leads.
+    pub(crate) awaits_survey: Cell<bool>,
+    /// Whether the tier's producer state is from beyond a rollback, after which its producer ids are
+    /// issued again.
+    pub(super) distrusts_producers: Cell<bool>,
     /// The last logged error of each failing operation.
     logged_errors: RefCell<BTreeMap<&'static str, String>>,
 }
@@ -82,11 +88,11 @@ impl Attempts<'_> {
             }
             Err(error) => error,
         };
-        // These precede a leader change or a shutdown, which cancels the task.
+        // These pass by themselves, or precede a leader change or a shutdown.
         if matches!(
             error,
             TieringError::Stopped
-                | TieringError::Store(TierError::Stopped)
+                | TieringError::Store(TierError::Stopped | TierError::CheckingWriters)
                 | TieringError::Rejected(_)
         ) {
             log::debug!("{name}: {description} was interrupted: {error}");
@@ -118,6 +124,8 @@ impl Replica {
         Replica {
             key,
             metrics: tiering.metrics.partition(&name),
+            awaits_survey: Cell::new(tiering.tier().is_some() && tiering.surveys.is_starting()),
+            distrusts_producers: Cell::new(false),
             name,
             tiering,
             reader,
@@ -243,15 +251,33 @@ impl Replica {
         }
     }
 
-    /// Prepares the log of a new leader that does not continue the tier. Retries until it succeeds.
-    pub(crate) async fn prepare_to_lead(&self, epoch: LeaderEpoch) {
+    /// Prepares the log of a new leader, so that it continues the tier. Retries until it succeeds.
+    pub(crate) async fn prepare_to_lead(&self, leadership: (BrokerId, LeaderEpoch)) {
+        let surveys = &self.tiering.surveys;
+        if self.awaits_survey.get() {
+            // The leader repeats the survey before it uploads, and reports its errors then.
+            let _ = surveys
+                .before_leading(self.survey(leadership, Phase::Starting))
+                .await;
+            self.awaits_survey.set(false);
+        }
         let description = "restarting the leader's log at the end of remote storage";
         let mut attempts = self.attempts(TierOperation::BuildAuxState, description);
-        while attempts
-            .check(self.try_prepare_to_lead(epoch).await)
-            .await
-            .is_none()
-        {}
+        loop {
+            let mut result = self.try_prepare_to_lead(leadership.1).await;
+            if result.as_ref().is_err_and(TieringError::is_lost) {
+                let repair = async {
+                    surveys
+                        .while_leading(self.survey(leadership, Phase::Blocked))
+                        .await?;
+                    self.try_prepare_to_lead(leadership.1).await
+                };
+                result = repair.await;
+            }
+            if attempts.check(result).await.is_some() {
+                return self.distrusts_producers.set(false);
+            }
+        }
     }
 
     async fn try_prepare_to_lead(&self, epoch: LeaderEpoch) -> Result<(), TieringError> {
@@ -261,6 +287,9 @@ impl Replica {
         let remote = self.remote();
         let resume = remote.resume_offset();
         if log_end >= resume {
+            if !remote.has_records() {
+                return Ok(());
+            }
             // Epoch caches may differ where compaction has left gaps. Only a batch is proof.
             let found = self.read_log(move |log| log.batch_epoch(remote.end + -1));
             let found = found.await?;
@@ -333,7 +362,7 @@ impl Replica {
 
     /// Returns the producer state at the end of the tier, if the tier has it.
     async fn producer_snapshot(&self, remote: &RemoteLog) -> Result<Option<Vec<u8>>, TieringError> {
-        if !remote.has_records() {
+        if !remote.has_records() || self.distrusts_producers.get() {
             return Ok(None);
         }
         let last = self.manifest_of(remote).await?.last_segment();
@@ -341,7 +370,7 @@ impl Replica {
             return Ok(None);
         };
         match self.store()?.load_producer_snapshot(&last).await {
-            Err(error) if error.is_corrupt() => {
+            Err(error) if error.is_lost() => {
                 log::error!(
                     "{}: {error}; this replica cannot detect retries of batches below offset {}",
                     self.name,

@@ -100,6 +100,7 @@ pub struct Controller {
     usage: Usage,
     operations: OperationsState,
     recovery: RecoveryState,
+    tier_gaps: remote_logs::TierGaps,
 }
 
 /// A source of 16 random bytes per call.
@@ -123,6 +124,7 @@ impl Controller {
             usage: Usage::default(),
             operations: OperationsState::default(),
             recovery: RecoveryState::default(),
+            tier_gaps: remote_logs::TierGaps::default(),
         }
     }
 
@@ -168,6 +170,7 @@ impl Controller {
         self.stale = true;
         self.operations = OperationsState::default();
         self.recovery = RecoveryState::default();
+        self.tier_gaps = remote_logs::TierGaps::default();
     }
 
     /// Replaces the state with the image of a snapshot, and discards uncommitted plans.

@@ -2,23 +2,41 @@
 //! (KIP-405, KIP-950).
 //!
 //! Invariant: a change is accepted only from the current leader in its current epoch, and a
-//! manifest only as the successor of the committed one.
+//! manifest only as the successor of the committed one. The tier skips offsets only after every
+//! replica has confirmed that it lacks them.
+
+use std::collections::BTreeMap;
 
 use super::Planner;
 use super::features::{RECORDS_VERSION, records_level};
+use super::partition_changes::can_lead;
 use super::requests::RemoteLogUpdate;
 use crate::effective_config::EffectiveConfig;
-use crate::image::{ConfigValues, TopicImage};
+use crate::image::{ConfigValues, PartitionImage, TopicImage};
 use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
 use crate::topic_settings::{TopicSettings, is_tiered};
-use milena_wire::model::{RemoteLogChange, TopicId, is_internal};
+use milena_wire::model::{BrokerId, Offset, RemoteLogChange, TopicId, is_internal};
 
 /// The level of [`RECORDS_VERSION`] that the records of this module require.
 pub(super) const LEVEL: i16 = 3;
 
 /// The value of a local retention key that follows the total retention.
 const SAME_AS_TOTAL: i64 = -2;
+
+/// The most by which one commit raises a leader epoch. Each step is a record.
+const EPOCH_STEPS_MAX: i32 = 10_000;
+
+/// The partitions whose leaders lack the records after the end of the tier. It is not persisted.
+#[derive(Debug, Default)]
+pub(super) struct TierGaps(BTreeMap<(TopicId, i32), Gap>);
+
+#[derive(Debug)]
+struct Gap {
+    tier_end: Offset,
+    /// The local log start offsets of the replicas that have reported the gap.
+    local_starts: BTreeMap<BrokerId, Offset>,
+}
 
 impl Planner<'_, '_> {
     /// Whether the cluster has records of this module, or a topic that will write them.
@@ -62,18 +80,93 @@ impl Planner<'_, '_> {
         let after = after.ok_or_else(|| {
             Refusal::InvalidUpdateVersion("The remote log has changed in the meantime.".to_owned())
         })?;
-        if after != before {
-            self.write(MetadataRecord::RemoteLog {
-                topic_id: update.topic_id,
-                partition: update.partition,
-                log: after,
-            });
+        if after == before {
+            return Ok(());
+        }
+        if matches!(update.change, RemoteLogChange::SkipTo(_)) && before.has_records() {
+            let partition = partition.clone();
+            let leader = self.leader_for_gap(update, &partition, before.end..after.end)?;
+            if leader != update.leader {
+                self.begin_epoch(update, leader);
+                return Ok(());
+            }
+        }
+        self.write(MetadataRecord::RemoteLog {
+            topic_id: update.topic_id,
+            partition: update.partition,
+            log: after,
+        });
+        if after.resume_offset() != before.resume_offset() {
+            self.controller
+                .tier_gaps
+                .0
+                .remove(&(update.topic_id, update.partition));
+        }
+        // After a rollback of the metadata, the tier can have later epochs than the partition.
+        let tier_epoch = after.manifest.map_or(0, |id| id.leader_epoch.0);
+        let lead = tier_epoch.saturating_sub(update.leader_epoch.0);
+        for _ in 0..lead.min(EPOCH_STEPS_MAX) {
+            self.begin_epoch(update, update.leader);
         }
         Ok(())
     }
 
+    /// Notes that the leader lacks the `missing` offsets. Returns a replica that may have them, or
+    /// else the one that lacks the fewest.
+    fn leader_for_gap(
+        &mut self,
+        update: &RemoteLogUpdate,
+        partition: &PartitionImage,
+        missing: std::ops::Range<Offset>,
+    ) -> Result<BrokerId, Refusal> {
+        let key = (update.topic_id, update.partition);
+        let known = self.controller.tier_gaps.0.remove(&key);
+        let known = known.filter(|gap| gap.tier_end == missing.start);
+        let mut local_starts = known.map(|gap| gap.local_starts).unwrap_or_default();
+        local_starts.insert(update.leader, missing.end);
+        let is_electable =
+            |id| partition.isr.contains(id) && can_lead(self.image(), partition, *id);
+        let best = partition.replicas.iter().min_by_key(|id| {
+            (
+                local_starts.get(id),
+                **id != update.leader,
+                !is_electable(id),
+            )
+        });
+        let best = best.unwrap_or(&update.leader);
+        let result = if *best == update.leader || is_electable(best) {
+            Ok(*best)
+        } else {
+            Err(Refusal::InvalidReplicaAssignment(format!(
+                "offsets {} to {} are neither in this broker's log nor in remote storage, but broker {best} may have them; bring it back in sync, or give them up with `milena delete-records`",
+                missing.start,
+                missing.end + -1
+            )))
+        };
+        let gap = Gap {
+            tier_end: missing.start,
+            local_starts,
+        };
+        self.controller.tier_gaps.0.insert(key, gap);
+        result
+    }
+
+    fn begin_epoch(&mut self, update: &RemoteLogUpdate, leader: BrokerId) {
+        self.write(MetadataRecord::PartitionChange {
+            topic_id: update.topic_id,
+            partition: update.partition,
+            isr: None,
+            leader: Some(leader),
+            replicas: None,
+        });
+    }
+
     /// Records that the object store has no objects of a deleted topic left.
     pub(super) fn finish_remote_deletion(&mut self, topic_id: TopicId) {
+        self.controller
+            .tier_gaps
+            .0
+            .retain(|(id, _), _| *id != topic_id);
         if self.image().remote_deletions.contains(&topic_id) {
             self.write(MetadataRecord::RemoteDeletion {
                 topic_id,

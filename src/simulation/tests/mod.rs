@@ -45,6 +45,7 @@ mod share_workload;
 mod stale_names;
 mod streams_workload;
 mod throttling;
+mod tier_disasters;
 mod tiering;
 mod topic_churn;
 mod transactional_client;

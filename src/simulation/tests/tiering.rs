@@ -19,6 +19,7 @@ pub(super) const BROKER_SETTINGS: &[(&str, &str)] = &[
     ("milena.tier.directory", "/tier"),
     ("remote.log.manager.task.interval.ms", "1000"),
     ("log.initial.task.delay.ms", "0"),
+    ("milena.tier.delete.delay.ms", "0"),
 ];
 
 /// A record is cold about 20 seconds after it was written.
@@ -73,6 +74,7 @@ impl Machines {
             corrupt_percent: choose(simulation, &[0, 0, 10]),
             read_only: simulation.below(10) == 0,
             full: simulation.below(10) == 0,
+            keeps_objects: simulation.below(10) == 0,
         };
         log::info!("{faults:?}");
         store.set_faults(faults);

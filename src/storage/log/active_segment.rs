@@ -119,6 +119,14 @@ impl ActiveSegment {
                 || self.indexes_are_full(batches, config))
     }
 
+    /// Returns whether `segment.ms` has passed since the first batch, by the wall clock.
+    pub(super) fn is_overdue(&self, config: &LogConfig, now: Timestamp) -> bool {
+        let first = self
+            .first_timestamp
+            .filter(|first| (Timestamp(0)..=now).contains(first));
+        now.0.saturating_sub(first.unwrap_or(self.created).0) > self.roll_after_ms(config)
+    }
+
     fn roll_after_ms(&self, config: &LogConfig) -> i64 {
         // The active segment is never compacted, so it must roll within the compaction lag.
         let limit_ms = if config.compacts && config.max_compaction_lag_ms > 0 {

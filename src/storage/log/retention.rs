@@ -24,6 +24,8 @@ const REMOVAL_CHUNK: usize = 256;
 pub(super) struct Retention {
     pub(super) ms: Option<i64>,
     pub(super) bytes: Option<u64>,
+    /// Whether the records remain in the remote tier. A future timestamp then holds nothing back.
+    pub(super) is_local: bool,
 }
 
 /// The reason why a segment was deleted.
@@ -109,6 +111,7 @@ impl Log {
         let retention = Retention {
             ms: self.config.retention_ms.filter(|_| deletes),
             bytes: self.config.retention_bytes.filter(|_| deletes),
+            is_local: false,
         };
         self.delete_below(high_watermark, retention, now)
     }
@@ -256,7 +259,7 @@ impl Log {
                 DeletionReason::StartOffset
             } else if excess > 0 && excess >= segment.size {
                 DeletionReason::Size
-            } else if self.is_expired(&segment, retention.ms, now)? {
+            } else if self.is_expired(&segment, retention, now)? {
                 DeletionReason::Time
             } else {
                 break;
@@ -270,16 +273,17 @@ impl Log {
     pub(super) fn is_expired(
         &mut self,
         segment: &SegmentInfo,
-        retention_ms: Option<i64>,
+        retention: Retention,
         now: Timestamp,
     ) -> Result<bool, StorageError> {
-        let Some(retention_ms) = retention_ms else {
+        let Some(retention_ms) = retention.ms else {
             return Ok(false);
         };
-        let largest = self.reader().retention_timestamp(segment)?;
-        if largest.is_some_and(|largest| largest > now)
-            && !std::mem::replace(&mut self.warned_future_timestamp, true)
-        {
+        let mut largest = self.reader().retention_timestamp(segment)?;
+        let is_future = largest.is_some_and(|largest| largest > now);
+        if is_future && retention.is_local {
+            largest = segment.modified;
+        } else if is_future && !std::mem::replace(&mut self.warned_future_timestamp, true) {
             log::warn!(
                 "{}: segment {} has a record whose timestamp is in the future, and is retained until retention.ms after that time",
                 self.directory().display(),

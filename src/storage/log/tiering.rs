@@ -16,6 +16,7 @@ use crate::segment::names::FileKind;
 use crate::segment::scan::HeaderScan;
 use crate::transaction_index::AbortedTransaction;
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
+use milena_wire::record::BatchHeader;
 
 use super::damaged_ranges::IntactRange;
 use super::retention::{DeletedFiles, Retention};
@@ -114,7 +115,9 @@ impl LogReader {
             let (segment, end_offset, leader_epochs) = reader.intact_segment(base_offset)?;
             let export = SegmentExport {
                 file: reader.shared.handle(base_offset, FileKind::Log)?,
-                last_epoch: reader.batch_epoch_in(segment, end_offset + -1)?,
+                last_epoch: reader
+                    .batch_header_in(segment, end_offset + -1)?
+                    .and_then(epoch_of),
                 aborted: reader.aborted_transactions(base_offset, end_offset)?,
                 producer_snapshot: reader.producers_at(end_offset)?.to_snapshot(),
                 leader_epochs,
@@ -131,27 +134,34 @@ impl LogReader {
     /// Fails if the segment cannot be read.
     #[doc(hidden)]
     pub fn batch_epoch(&self, offset: Offset) -> Result<Option<LeaderEpoch>, StorageError> {
+        Ok(self.batch_header(offset)?.and_then(epoch_of))
+    }
+
+    /// Returns the header of the batch that contains `offset`, if there is one.
+    ///
+    /// # Errors
+    /// Fails if the segment cannot be read.
+    #[doc(hidden)]
+    pub fn batch_header(&self, offset: Offset) -> Result<Option<BatchHeader>, StorageError> {
         self.follow(|reader| {
             let segment = {
                 let view = reader.shared.view();
                 view.segment_at(offset).map(|at| view.segments[at])
             };
-            segment.map_or(Ok(None), |segment| reader.batch_epoch_in(segment, offset))
+            segment.map_or(Ok(None), |segment| reader.batch_header_in(segment, offset))
         })
     }
 
-    fn batch_epoch_in(
+    fn batch_header_in(
         &self,
         segment: SegmentInfo,
         offset: Offset,
-    ) -> Result<Option<LeaderEpoch>, StorageError> {
+    ) -> Result<Option<BatchHeader>, StorageError> {
         let search = self
             .shared
             .search(segment, Vec::new(), &IntactRange::WHOLE)?;
         let batch = search.batch_reaching(offset)?.map(|batch| batch.header);
-        Ok(batch
-            .filter(|header| header.base_offset <= offset && header.partition_leader_epoch.0 >= 0)
-            .map(|header| header.partition_leader_epoch))
+        Ok(batch.filter(|header| header.base_offset <= offset))
     }
 
     /// Returns a closed segment with its end offset, and the log's leader epochs.
@@ -203,10 +213,14 @@ impl LogReader {
     }
 }
 
+fn epoch_of(header: BatchHeader) -> Option<LeaderEpoch> {
+    Some(header.partition_leader_epoch).filter(|epoch| epoch.0 >= 0)
+}
+
 impl Log {
     /// Applies local retention instead of [`Self::delete_retained`]. Deletes nothing above
-    /// `copied_end` that is not below the log start offset. Rolls an expired active segment, so
-    /// that it can be copied.
+    /// `copied_end` that is not below the log start offset. Rolls an active segment that has
+    /// expired or is older than `segment.ms`, so that it can be copied.
     ///
     /// # Errors
     /// See [`Self::delete_retained`].
@@ -219,15 +233,24 @@ impl Log {
         (ms, bytes): (Option<i64>, Option<u64>),
     ) -> Result<Vec<DeletedFiles>, StorageError> {
         self.refuse_if_poisoned()?;
+        let retention = Retention {
+            ms,
+            bytes,
+            is_local: true,
+        };
+        let is_old = self
+            .active
+            .as_ref()
+            .is_some_and(|it| it.is_overdue(&self.config, now));
         let active = self.shared.view().segments.last().copied();
         if let Some(active) = active.filter(|active| active.size > 0)
-            && self.is_expired(&active, ms, now)?
+            && (is_old || self.is_expired(&active, retention, now)?)
         {
             let rolled = self.roll(now);
             unless_transient(rolled)?;
         }
         let limit = copied_end.max(self.log_start_offset()).min(high_watermark);
-        self.delete_below(limit, Retention { ms, bytes }, now)
+        self.delete_below(limit, retention, now)
     }
 
     /// Like [`Self::restart_at`], and takes the producer state from a snapshot at `offset`. The

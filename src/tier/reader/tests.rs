@@ -93,7 +93,10 @@ impl Fixture {
         };
         let partition = self.tier.partition(TOPIC, 0);
         let epoch = LeaderEpoch(0);
-        let uploaded = partition.upload_segment(&self.manifest, epoch, source, &Unthrottled);
+        let mut upload = partition
+            .begin_upload(&self.manifest, epoch, source)
+            .unwrap();
+        let uploaded = partition.upload(&mut upload, &Unthrottled);
         let change = ManifestChange {
             append: Some(uploaded.await.unwrap()),
             ..ManifestChange::default()

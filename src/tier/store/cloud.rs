@@ -26,6 +26,9 @@ use crate::TierError;
 /// The maximum length of a server's message in an error, in characters.
 const DETAIL_CHARS_MAX: usize = 300;
 
+/// A request that keeps making progress may take this many times the request timeout.
+const SLOW_REQUEST_FACTOR: u32 = 10;
+
 /// Spawns a task on a thread that has a tokio runtime.
 pub type Spawn = Arc<dyn Fn(BoxFuture<'static, ()>) + Send + Sync>;
 
@@ -53,7 +56,7 @@ impl CloudStore {
         spawn: Spawn,
     ) -> Result<CloudStore, InvalidStore> {
         let scheme = match config.service {
-            Service::S3 { .. } => "s3",
+            Service::S3(_) => "s3",
             Service::Gcs(_) => "gs",
             Service::Azure { .. } => "az",
         };
@@ -62,7 +65,7 @@ impl CloudStore {
             client: cloud_client::build(config, network, variables)?,
             prefix: config.prefix.clone(),
             location: location.trim_end_matches('/').to_owned(),
-            timeout: config.timeout,
+            timeout: config.timeout * SLOW_REQUEST_FACTOR,
             spawn,
         })
     }
@@ -164,12 +167,16 @@ impl ObjectStore for CloudStore {
             None => self.client.list(Some(&directory)),
         };
         let root = self.prefix.clone();
+        let after = after.unwrap_or_default().to_owned();
         let request = async move {
             let mut objects = Vec::new();
             while objects.len() < LIST_KEYS_MAX
                 && let Some(object) = listing.try_next().await?
             {
-                if let Some(key) = object.location.as_ref().strip_prefix(&root) {
+                // Some servers ignore the start key, and list from the beginning.
+                if let Some(key) = object.location.as_ref().strip_prefix(&root)
+                    && key > after.as_str()
+                {
                     objects.push(ObjectInfo {
                         key: key.to_owned(),
                         size: object.size,

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{BackoffConfig, RetryConfig};
@@ -15,7 +15,7 @@ use milena_net::tls::TlsNetwork;
 use milena_net::{Network, SystemNetwork};
 
 use super::config::{
-    AzureCredentials, CloudConfig, GcsCredentials, InvalidStore, S3Credentials, Service,
+    AzureCredentials, CloudConfig, GcsCredentials, InvalidStore, S3Credentials, S3Settings, Service,
 };
 use super::http::ConnectionPool;
 
@@ -40,7 +40,7 @@ pub(super) fn build(
     network: Arc<dyn Network>,
     variables: Variables<'_>,
 ) -> Result<Client, InvalidStore> {
-    let pool = ConnectionPool::new(network, config.tls.clone(), config.timeout / ATTEMPTS);
+    let pool = ConnectionPool::new(network, config, config.timeout / ATTEMPTS);
     let retry = RetryConfig {
         backoff: BackoffConfig {
             init_backoff: Duration::from_millis(50),
@@ -52,13 +52,9 @@ pub(super) fn build(
     };
     let invalid = |error| InvalidStore(format!("the object store settings are invalid: {error}"));
     Ok(match &config.service {
-        Service::S3 {
-            region,
-            is_path_style,
-            credentials,
-        } => {
-            let builder = s3(config, region, *is_path_style);
-            let builder = with_s3_credentials(builder, credentials, variables)?;
+        Service::S3(settings) => {
+            let builder = s3(config, settings);
+            let builder = with_s3_credentials(builder, &settings.credentials, variables)?;
             let builder = builder.with_http_connector(pool).with_retry(retry);
             Arc::new(builder.build().map_err(invalid)?)
         }
@@ -78,11 +74,21 @@ pub(super) fn build(
     })
 }
 
-fn s3(config: &CloudConfig, region: &str, is_path_style: bool) -> AmazonS3Builder {
-    let builder = AmazonS3Builder::new()
+fn s3(config: &CloudConfig, settings: &S3Settings) -> AmazonS3Builder {
+    let is_path_style = settings.is_path_style;
+    let mut builder = AmazonS3Builder::new()
         .with_bucket_name(&config.bucket)
-        .with_region(region)
+        .with_region(&settings.region)
         .with_virtual_hosted_style_request(!is_path_style);
+    if settings.sends_checksums {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
+    if let Some(key) = &settings.kms_key {
+        builder = builder.with_sse_kms_encryption(key);
+    }
+    if let Some(endpoint) = &settings.sts_endpoint {
+        builder = builder.with_config(AmazonS3ConfigKey::StsEndpoint, endpoint);
+    }
     match &config.endpoint {
         Some(endpoint) if is_path_style => builder.with_endpoint(endpoint),
         Some(endpoint) => {

@@ -21,6 +21,10 @@ const S3_PATH_STYLE: &str = "rsm.config.storage.s3.path.style.access.enabled";
 const AWS_KEY_ID: &str = "rsm.config.storage.aws.access.key.id";
 const AWS_SECRET: &str = "rsm.config.storage.aws.secret.access.key";
 const AWS_PROVIDER: &str = "rsm.config.storage.aws.credentials.provider.class";
+const AWS_CHECKSUM: &str = "rsm.config.storage.aws.checksum.check.enabled";
+const S3_KMS_KEY: &str = "milena.tier.s3.kms.key.id";
+const S3_STS_ENDPOINT: &str = "milena.tier.s3.sts.endpoint.url";
+const PROXY: &str = "milena.tier.proxy.url";
 const GCS_BUCKET: &str = "rsm.config.storage.gcs.bucket.name";
 const GCS_ENDPOINT: &str = "rsm.config.storage.gcs.endpoint.url";
 const GCS_JSON: &str = "rsm.config.storage.gcs.credentials.json";
@@ -63,22 +67,31 @@ pub struct CloudConfig {
     pub(super) prefix: String,
     pub(super) endpoint: Option<String>,
     pub(super) tls: TlsSettings,
-    /// The deadline of a request, including its retries.
+    /// The host and port of an HTTP proxy for `https` connections.
+    pub(super) proxy: Option<(String, u16)>,
+    /// How long a request, including its retries, may go without progress.
     pub(super) timeout: Duration,
 }
 
 #[derive(Clone)]
 pub(super) enum Service {
-    S3 {
-        region: String,
-        is_path_style: bool,
-        credentials: S3Credentials,
-    },
+    S3(S3Settings),
     Gcs(GcsCredentials),
     Azure {
         account: String,
         credentials: AzureCredentials,
     },
+}
+
+#[derive(Clone)]
+pub(super) struct S3Settings {
+    pub(super) region: String,
+    pub(super) is_path_style: bool,
+    /// Whether uploads have a checksum header, which buckets with Object Lock require.
+    pub(super) sends_checksums: bool,
+    pub(super) kms_key: Option<String>,
+    pub(super) sts_endpoint: Option<String>,
+    pub(super) credentials: S3Credentials,
 }
 
 #[derive(Clone)]
@@ -124,7 +137,7 @@ impl StoreConfig {
             )));
         }
         let (service, endpoint) = match key {
-            S3_BUCKET => (values.s3()?, S3_ENDPOINT),
+            S3_BUCKET => (values.s3(&name)?, S3_ENDPOINT),
             GCS_BUCKET => (values.gcs()?, GCS_ENDPOINT),
             _ => (values.azure()?, AZURE_ENDPOINT),
         };
@@ -140,6 +153,7 @@ impl StoreConfig {
             prefix,
             endpoint: values.endpoint(endpoint)?,
             tls,
+            proxy: values.proxy()?,
             timeout: Duration::from_millis(timeout),
         })))
     }
@@ -226,8 +240,40 @@ impl Values<'_> {
         }
     }
 
-    fn s3(&self) -> Result<Service, InvalidStore> {
-        let has_endpoint = self.get(S3_ENDPOINT).is_some();
+    fn proxy(&self) -> Result<Option<(String, u16)>, InvalidStore> {
+        let Some(url) = self.endpoint(PROXY)? else {
+            return Ok(None);
+        };
+        let uri = url
+            .parse::<Uri>()
+            .ok()
+            .filter(|uri| uri.scheme_str() == Some("http"));
+        let address = uri.and_then(|uri| {
+            let host = uri.host()?.trim_matches(['[', ']']);
+            Some((host.to_owned(), uri.port_u16().unwrap_or(80)))
+        });
+        let invalid = || {
+            InvalidStore(format!(
+                "{PROXY} is not of the form http://HOST:PORT; correct it"
+            ))
+        };
+        address.map(Some).ok_or_else(invalid)
+    }
+
+    fn s3(&self, bucket: &str) -> Result<Service, InvalidStore> {
+        let endpoint = self.get(S3_ENDPOINT);
+        let has_endpoint = endpoint.is_some();
+        // Some compatible servers reject the checksum header.
+        let is_amazon = endpoint.is_none_or(|url| url.contains(".amazonaws.com"));
+        let kms_key = self.get(S3_KMS_KEY);
+        if kms_key
+            .as_ref()
+            .is_some_and(|key| !key.chars().all(|c| c.is_ascii_graphic()))
+        {
+            return Err(InvalidStore(format!(
+                "{S3_KMS_KEY} contains a space or a special character; correct it"
+            )));
+        }
         let region = self
             .host_label(S3_REGION)?
             .or_else(|| has_endpoint.then(|| "us-east-1".to_owned()))
@@ -236,11 +282,16 @@ impl Values<'_> {
                     "{S3_REGION} is not set; set it, or set {S3_ENDPOINT} for a compatible server"
                 ))
             })?;
-        Ok(Service::S3 {
+        // Amazon's certificate does not cover a host name with further dots.
+        let needs_path_style = has_endpoint || bucket.contains('.');
+        Ok(Service::S3(S3Settings {
             region,
-            is_path_style: self.boolean(S3_PATH_STYLE).unwrap_or(has_endpoint),
+            is_path_style: self.boolean(S3_PATH_STYLE).unwrap_or(needs_path_style),
+            sends_checksums: is_amazon || self.boolean(AWS_CHECKSUM) == Some(true),
+            kms_key,
+            sts_endpoint: self.endpoint(S3_STS_ENDPOINT)?,
             credentials: self.s3_credentials()?,
-        })
+        }))
     }
 
     fn s3_credentials(&self) -> Result<S3Credentials, InvalidStore> {

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 
@@ -11,13 +12,15 @@ use milena_storage::StorageError;
 use milena_storage::disk::{Disk, OpenMode};
 
 use super::{LIST_KEYS_MAX, ObjectInfo, ObjectStore, StoreFuture};
+use crate::keys::OWNER;
 use crate::{Blocking, TierError};
 
 /// The size above which a file is not read into memory. No object is larger than a batch.
 const OBJECT_BYTES_MAX: u64 = 1 << 31;
 
 /// A store in a local or network directory. All brokers of a cluster must see the same directory.
-/// The store never creates its root, so a directory that disappears is reported as an error.
+/// The store never creates its root, so a directory that disappears is reported as an error. So is
+/// one whose owner marker disappears, as when its file system is unmounted.
 #[derive(Debug)]
 pub struct DirectoryStore {
     files: Arc<Files>,
@@ -29,6 +32,7 @@ struct Files {
     disk: Arc<dyn Disk>,
     root: PathBuf,
     location: String,
+    had_marker: AtomicBool,
 }
 
 impl DirectoryStore {
@@ -40,6 +44,7 @@ impl DirectoryStore {
                 disk,
                 root,
                 location,
+                had_marker: AtomicBool::new(false),
             }),
             blocking,
         }
@@ -50,12 +55,11 @@ impl DirectoryStore {
         operation: impl FnOnce(&Files) -> Result<T, StorageError> + Send + 'static,
     ) -> StoreFuture<'_, T> {
         let files = Arc::clone(&self.files);
-        let job = move || match files.disk.exists(&files.root) {
-            Ok(true) => operation(&files).map_err(|error| files.classify(error)),
-            Ok(false) => Err(TierError::NoBucket {
-                store: files.location.clone(),
-            }),
-            Err(error) => Err(files.classify(error)),
+        let job = move || {
+            files.check_root()?;
+            let result = operation(&files).map_err(|error| files.classify(error));
+            // The directory may have been unmounted during the operation.
+            files.check_root().and(result)
         };
         Box::pin(async move { self.blocking.run(job).await? })
     }
@@ -101,6 +105,21 @@ impl ObjectStore for DirectoryStore {
 }
 
 impl Files {
+    fn check_root(&self) -> Result<(), TierError> {
+        let exists = |path: &Path| self.disk.exists(path).map_err(|error| self.classify(error));
+        let store = || self.location.clone();
+        if exists(&self.root.join(OWNER.trim_end_matches('/')))? {
+            self.had_marker.store(true, Ordering::Relaxed);
+            Ok(())
+        } else if !exists(&self.root)? {
+            Err(TierError::NoBucket { store: store() })
+        } else if self.had_marker.load(Ordering::Relaxed) {
+            Err(TierError::MarkerLost { store: store() })
+        } else {
+            Ok(())
+        }
+    }
+
     fn write(&self, path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
         let directory = path.parent().unwrap_or(&self.root);
         self.disk.create_dir_all(directory)?;

@@ -1,12 +1,13 @@
 //! The HTTP/1.1 transport of the `object_store` crate, over the broker's [`Network`].
 //!
-//! Connections are reused. Invariants: every attempt has a deadline and a size limit, and redirects
-//! are not followed, so credentials go only to the configured host.
+//! Connections are reused. Invariants: an attempt fails if it stops making progress or exceeds a size
+//! limit, and redirects are not followed, so credentials go only to the configured host.
 
 use std::fmt;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -27,6 +28,8 @@ use tokio::time::{Instant, timeout};
 use milena_net::tls::{TlsNetwork, TlsSettings};
 use milena_net::{Network, Transport};
 
+use super::config::CloudConfig;
+use super::proxy::ProxyNetwork;
 use crate::tier::lock;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,6 +39,8 @@ const IDLE_CONNECTIONS_MAX: usize = 64;
 const BODY_BYTES_MAX: usize = 1 << 30;
 /// The most memory that a `Content-Length` header can reserve.
 const RESERVED_BYTES_MAX: usize = 16 << 20;
+/// How often an attempt checks for progress within its stall timeout.
+const PROGRESS_CHECKS: u32 = 8;
 const READ_BYTES: usize = 128 << 10;
 
 /// A pool of connections. It is cheap to clone.
@@ -44,16 +49,25 @@ pub(super) struct ConnectionPool(Arc<Pool>);
 
 struct Pool {
     network: Arc<dyn Network>,
+    /// The network under TLS connections: `network`, or a proxy on it.
+    https_network: Arc<dyn Network>,
     tls: TlsSettings,
     tls_network: Mutex<Option<Arc<TlsNetwork>>>,
-    attempt_timeout: Duration,
+    /// How long an attempt may go without sending or receiving a byte.
+    stall_timeout: Duration,
     idle: Mutex<Vec<IdleConnection>>,
 }
 
 struct IdleConnection {
     origin: Origin,
     since: Instant,
+    connection: Connection,
+}
+
+struct Connection {
     sender: SendRequest<HttpRequestBody>,
+    /// Set by each read and write of the socket.
+    has_progressed: Arc<AtomicBool>,
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -72,14 +86,19 @@ impl fmt::Debug for ConnectionPool {
 impl ConnectionPool {
     pub(super) fn new(
         network: Arc<dyn Network>,
-        tls: TlsSettings,
-        attempt_timeout: Duration,
+        config: &CloudConfig,
+        stall_timeout: Duration,
     ) -> ConnectionPool {
+        let https_network = match &config.proxy {
+            Some(proxy) => Arc::new(ProxyNetwork::new(Arc::clone(&network), proxy.clone())),
+            None => Arc::clone(&network),
+        };
         ConnectionPool(Arc::new(Pool {
             network,
-            tls,
+            https_network,
+            tls: config.tls.clone(),
             tls_network: Mutex::default(),
-            attempt_timeout,
+            stall_timeout,
             idle: Mutex::default(),
         }))
     }
@@ -94,12 +113,7 @@ impl HttpConnector for ConnectionPool {
 #[async_trait::async_trait]
 impl HttpService for ConnectionPool {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let limit = self.0.attempt_timeout;
-        let response = timeout(limit, self.0.exchange(request)).await;
-        response.unwrap_or_else(|_| {
-            let message = format!("there was no complete response within {limit:?}");
-            Err(error(HttpErrorKind::Timeout, message))
-        })
+        self.0.exchange(request).await
     }
 }
 
@@ -107,33 +121,70 @@ impl Pool {
     async fn exchange(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let origin = to_origin_form(&mut request)
             .ok_or_else(|| error(HttpErrorKind::Unknown, "the URL is invalid".to_owned()))?;
-        let mut sender = self.sender(&origin).await?;
-        // All requests are idempotent, so they can be retried even if they were sent.
-        let response = sender.send_request(request).await.map_err(|cause| {
-            let message = format!("the connection to {origin} failed: {cause}");
-            error(HttpErrorKind::Request, message)
-        })?;
-        let (head, body) = response.into_parts();
-        let body = read_body(body).await?;
+        let mut connection = self.connection(&origin).await?;
+        let transfer = async {
+            // All requests are idempotent, so they can be retried even if they were sent.
+            let response = connection
+                .sender
+                .send_request(request)
+                .await
+                .map_err(|cause| {
+                    let message = format!("the connection to {origin} failed: {cause}");
+                    error(HttpErrorKind::Request, message)
+                })?;
+            let (head, body) = response.into_parts();
+            Ok(HttpResponse::from_parts(
+                head,
+                read_body(body).await?.into(),
+            ))
+        };
+        let response = self
+            .unless_stalled(&connection.has_progressed, transfer)
+            .await?;
         let mut idle = lock(&self.idle);
         if idle.len() < IDLE_CONNECTIONS_MAX {
             idle.push(IdleConnection {
                 origin,
                 since: Instant::now(),
-                sender,
+                connection,
             });
         }
-        Ok(HttpResponse::from_parts(head, body.into()))
+        Ok(response)
+    }
+
+    async fn unless_stalled(
+        &self,
+        has_progressed: &AtomicBool,
+        transfer: impl Future<Output = Result<HttpResponse, HttpError>>,
+    ) -> Result<HttpResponse, HttpError> {
+        let limit = self.stall_timeout;
+        let mut transfer = pin!(transfer);
+        let mut idle_checks = 0;
+        while idle_checks < PROGRESS_CHECKS {
+            if let Ok(response) = timeout(limit / PROGRESS_CHECKS, &mut transfer).await {
+                return response;
+            }
+            idle_checks += 1;
+            if has_progressed.swap(false, Ordering::Relaxed) {
+                idle_checks = 0;
+            }
+        }
+        let message = format!("nothing was sent or received for {limit:?}");
+        Err(error(HttpErrorKind::Timeout, message))
     }
 
     /// Returns an idle connection, or opens one.
-    async fn sender(&self, origin: &Origin) -> Result<SendRequest<HttpRequestBody>, HttpError> {
-        while let Some(mut sender) = self.take_idle(origin) {
-            if sender.ready().await.is_ok() {
-                return Ok(sender);
+    async fn connection(&self, origin: &Origin) -> Result<Connection, HttpError> {
+        while let Some(mut connection) = self.take_idle(origin) {
+            if let Ok(Ok(())) = timeout(CONNECT_TIMEOUT, connection.sender.ready()).await {
+                return Ok(connection);
             }
         }
-        let connected = timeout(CONNECT_TIMEOUT, self.connect(origin)).await;
+        let connected = timeout(
+            CONNECT_TIMEOUT.min(self.stall_timeout),
+            self.connect(origin),
+        )
+        .await;
         connected
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
             .map_err(|cause| {
@@ -144,27 +195,32 @@ impl Pool {
             })
     }
 
-    fn take_idle(&self, origin: &Origin) -> Option<SendRequest<HttpRequestBody>> {
+    fn take_idle(&self, origin: &Origin) -> Option<Connection> {
         let mut idle = lock(&self.idle);
         idle.retain(|connection| connection.since.elapsed() < IDLE_TIMEOUT);
         let index = idle.iter().rposition(|other| other.origin == *origin)?;
-        Some(idle.remove(index).sender)
+        Some(idle.remove(index).connection)
     }
 
-    async fn connect(&self, origin: &Origin) -> io::Result<SendRequest<HttpRequestBody>> {
+    async fn connect(&self, origin: &Origin) -> io::Result<Connection> {
         let connecting = if origin.is_https {
             self.tls_network()?.connect(&origin.host, origin.port)
         } else {
             self.network.connect(&origin.host, origin.port)
         };
+        let has_progressed = Arc::default();
         let stream = HyperIo {
+            has_progressed: Arc::clone(&has_progressed),
             transport: connecting.await?,
             buffer: vec![0; READ_BYTES],
         };
         let (sender, connection) = http1::handshake(stream).await.map_err(io::Error::other)?;
         // The task ends when the sender is dropped, and passes its errors to the pending request.
         tokio::spawn(connection);
-        Ok(sender)
+        Ok(Connection {
+            sender,
+            has_progressed,
+        })
     }
 
     /// Returns the TLS network, and reloads the truststore if it was replaced.
@@ -176,7 +232,7 @@ impl Pool {
             }
             return Ok(Arc::clone(network));
         }
-        let network = TlsNetwork::new(Arc::clone(&self.network), self.tls.clone())
+        let network = TlsNetwork::new(Arc::clone(&self.https_network), self.tls.clone())
             .map_err(io::Error::other)?;
         Ok(Arc::clone(current.insert(Arc::new(network))))
     }
@@ -233,6 +289,16 @@ struct HyperIo {
     transport: Transport,
     /// Reading into hyper's buffer directly would need `unsafe`.
     buffer: Vec<u8>,
+    has_progressed: Arc<AtomicBool>,
+}
+
+impl HyperIo {
+    fn note_write(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if written.is_ready() {
+            self.has_progressed.store(true, Ordering::Relaxed);
+        }
+        written
+    }
 }
 
 impl hyper::rt::Read for HyperIo {
@@ -241,9 +307,14 @@ impl hyper::rt::Read for HyperIo {
         cx: &mut Context<'_>,
         mut cursor: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
-        let HyperIo { transport, buffer } = self.get_mut();
+        let HyperIo {
+            transport,
+            buffer,
+            has_progressed,
+        } = self.get_mut();
         let mut buffer = ReadBuf::new(&mut buffer[..READ_BYTES.min(cursor.remaining())]);
         ready!(AsyncRead::poll_read(Pin::new(transport), cx, &mut buffer))?;
+        has_progressed.store(true, Ordering::Relaxed);
         cursor.put_slice(buffer.filled());
         Poll::Ready(Ok(()))
     }
@@ -255,7 +326,8 @@ impl hyper::rt::Write for HyperIo {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        AsyncWrite::poll_write(Pin::new(&mut self.transport), cx, bytes)
+        let written = AsyncWrite::poll_write(Pin::new(&mut self.transport), cx, bytes);
+        self.note_write(written)
     }
 
     fn poll_write_vectored(
@@ -263,7 +335,8 @@ impl hyper::rt::Write for HyperIo {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        AsyncWrite::poll_write_vectored(Pin::new(&mut self.transport), cx, slices)
+        let written = AsyncWrite::poll_write_vectored(Pin::new(&mut self.transport), cx, slices);
+        self.note_write(written)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -5,6 +5,7 @@ mod cloud_client;
 mod config;
 mod directory;
 mod http;
+mod proxy;
 mod seeded;
 #[cfg(test)]
 mod tests;
@@ -97,13 +98,27 @@ impl<'a> Listing<'a> {
         let objects = self.store.list(self.prefix, self.after.as_deref()).await?;
         let last = objects.last().map(|object| object.key.clone());
         if last.is_some() && last <= self.after {
-            return Err(TierError::Unavailable {
-                store: self.store.location().to_owned(),
-                detail: "the server ignores the start key of a listing".to_owned(),
-            });
+            return Err(ignores_start_key(self.store));
         }
         self.is_finished = objects.len() < LIST_KEYS_MAX;
         self.after = last;
         Ok(Some(objects))
+    }
+
+    /// Returns all remaining objects.
+    pub(crate) async fn all(mut self) -> Result<Vec<ObjectInfo>, TierError> {
+        let mut all = Vec::new();
+        while let Some(objects) = self.next_page().await? {
+            all.extend(objects);
+        }
+        Ok(all)
+    }
+}
+
+/// Returns the error for a listing that cannot be continued, and so must not count as complete.
+pub(crate) fn ignores_start_key(store: &dyn ObjectStore) -> TierError {
+    TierError::Unavailable {
+        store: store.location().to_owned(),
+        detail: "the server ignores the start key of a listing".to_owned(),
     }
 }

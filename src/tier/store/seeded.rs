@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::{LIST_KEYS_MAX, ObjectInfo, ObjectStore, StoreFuture};
 use crate::TierError;
+use crate::keys::WRITERS;
 use crate::tier::lock;
 
 const LOCATION: &str = "memory://tier";
@@ -31,6 +32,8 @@ pub struct StoreFaults {
     pub corrupt_percent: u64,
     /// Whether writes and deletions are denied.
     pub read_only: bool,
+    /// Whether deletions are denied.
+    pub keeps_objects: bool,
     /// Whether writes fail for lack of space.
     pub full: bool,
 }
@@ -38,7 +41,7 @@ pub struct StoreFaults {
 /// An in-memory store for tests and simulations. Clones share their objects and faults.
 ///
 /// # Panics
-/// A write panics if it would replace an object with different content.
+/// A write panics if it would replace an object with different content, except a writer's.
 #[derive(Clone)]
 pub struct SeededStore(Arc<Mutex<State>>);
 
@@ -162,11 +165,12 @@ impl State {
 
     fn mutate(&mut self, mutation: Mutation) -> Result<(), TierError> {
         let store = LOCATION.to_owned();
-        if self.faults.read_only {
+        let is_deletion = matches!(mutation, Mutation::Delete(_));
+        if self.faults.read_only || self.faults.keeps_objects && is_deletion {
             let detail = "the store is read-only".to_owned();
             return Err(TierError::Denied { store, detail });
         }
-        if self.faults.full && matches!(mutation, Mutation::Put(..)) {
+        if self.faults.full && !is_deletion {
             return Err(TierError::Full { store });
         }
         if self.repeats.len() < REPEATS_MAX && self.happens(self.faults.repeat_percent) {
@@ -180,7 +184,10 @@ impl State {
         match mutation {
             Mutation::Put(key, bytes) => {
                 let is_unchanged = self.objects.get(&key).is_none_or(|old| *old == bytes);
-                assert!(is_unchanged, "{key} is overwritten");
+                assert!(
+                    is_unchanged || key.starts_with(WRITERS),
+                    "{key} is overwritten"
+                );
                 self.objects.insert(key, bytes);
             }
             Mutation::Delete(keys) => {

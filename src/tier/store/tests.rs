@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream};
 
@@ -69,11 +70,15 @@ async fn directory_store_meets_the_contract_and_needs_its_root() {
 }
 
 /// An in-memory network whose only server gives the same response to every request without a body.
-/// An empty response means that the server hangs.
+/// An empty response means that the server hangs. It pauses at each [`PAUSE`] in the response.
 struct ScriptedNetwork {
     response: String,
     connections: Mutex<Vec<String>>,
+    /// The request lines and headers.
+    received: Arc<Mutex<String>>,
 }
+
+const PAUSE: char = '~';
 
 impl Network for ScriptedNetwork {
     fn resolve(&self, _: &str, _: u16) -> io::Result<SocketAddr> {
@@ -87,17 +92,31 @@ impl Network for ScriptedNetwork {
     fn connect(&self, host: &str, port: u16) -> Connecting {
         lock(&self.connections).push(format!("{host}:{port}"));
         let (client, server) = tokio::io::duplex(4096);
-        tokio::spawn(respond(server, self.response.clone()));
+        tokio::spawn(respond(
+            server,
+            self.response.clone(),
+            self.received.clone(),
+        ));
         Box::pin(async move { Ok(Transport::Pipe(client)) })
     }
 }
 
-async fn respond(stream: DuplexStream, response: String) -> io::Result<()> {
+async fn respond(
+    stream: DuplexStream,
+    response: String,
+    received: Arc<Mutex<String>>,
+) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
     let mut line = String::new();
     while stream.read_line(&mut line).await? > 0 {
+        lock(&received).push_str(&line);
         if std::mem::take(&mut line) == "\r\n" {
-            stream.write_all(response.as_bytes()).await?;
+            for piece in response.split_inclusive(PAUSE) {
+                stream.write_all(piece.as_bytes()).await?;
+                if piece.ends_with(PAUSE) {
+                    tokio::time::sleep(Duration::from_secs(15)).await;
+                }
+            }
         }
     }
     Ok(())
@@ -128,6 +147,7 @@ fn open(
     let network = Arc::new(ScriptedNetwork {
         response,
         connections: Mutex::default(),
+        received: Arc::default(),
     });
     let spawn: Spawn = Arc::new(|task| drop(tokio::spawn(task)));
     let store = CloudStore::new(&config, network.clone(), &|_| None, spawn);
@@ -192,5 +212,79 @@ fn credential_source_without_its_variables_has_no_fallback() {
         let (store, _) = open(&[("milena.tier.credentials", source)], String::new());
         let message = store.unwrap_err().to_string();
         assert!(message.contains("environment variable AWS_"), "{message}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_transfer_completes_while_it_makes_progress() {
+    let content = String::from(PAUSE).repeat(10);
+    let (store, _) = open(STATIC_KEYS, response("200 OK", &content));
+    assert_eq!(store.unwrap().get("key", None).await.unwrap(), content);
+}
+
+#[tokio::test(start_paused = true)]
+async fn listing_is_complete_on_a_server_that_ignores_the_start_key() {
+    let topic = Uuid([1; 16]);
+    let first = (0..LIST_KEYS_MAX).map(|index| format!("0/segments/{index:05}"));
+    let mut body = String::from("<ListBucketResult>");
+    for key in first.chain(["1/segments/0".to_owned()]) {
+        body += &format!(
+            "<Contents><Key>p/topics/{topic}/{key}</Key><Size>1</Size>\
+             <LastModified>2024-01-01T00:00:00Z</LastModified></Contents>"
+        );
+    }
+    let (store, _) = open(
+        STATIC_KEYS,
+        response("200 OK", &(body + "</ListBucketResult>")),
+    );
+    let tier = Tier::for_test(Arc::new(store.unwrap()), "ours");
+    assert_eq!(tier.partitions(topic).await.unwrap(), [0, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn uploads_have_the_headers_for_object_lock_and_kms() {
+    let settings = [
+        ("rsm.config.storage.aws.checksum.check.enabled", "true"),
+        ("milena.tier.s3.kms.key.id", "alias/tier"),
+    ];
+    let (store, network) = open(&[STATIC_KEYS, &settings].concat(), response("200 OK", ""));
+    store.unwrap().put("key", Bytes::new()).await.unwrap();
+    let received = lock(&network.received).clone();
+    for header in [
+        "x-amz-checksum-sha256: ",
+        "x-amz-server-side-encryption-aws-kms-key-id: alias/tier",
+    ] {
+        assert!(received.contains(header), "{received}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn proxy_is_asked_for_a_host_name_that_amazons_certificate_covers() {
+    for (bucket, host) in [("plain", "plain.s3"), ("with.dots", "s3")] {
+        let settings = [
+            ("rsm.config.storage.s3.bucket.name", bucket),
+            ("rsm.config.storage.s3.endpoint.url", ""),
+            ("rsm.config.storage.s3.region", "nowhere"),
+            ("milena.tier.proxy.url", "http://127.0.0.1:2"),
+        ];
+        let refusal = response("407 Proxy Authentication Required", "");
+        let (store, network) = open(&[STATIC_KEYS, &settings].concat(), refusal);
+        let error = store
+            .unwrap()
+            .get("key", None)
+            .await
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.contains("milena.tier.proxy.url") && error.contains("407"),
+            "{error}"
+        );
+        assert!(
+            lock(&network.connections)
+                .iter()
+                .all(|it| it == "127.0.0.1:2")
+        );
+        let expected = format!("CONNECT {host}.nowhere.amazonaws.com:443 ");
+        assert!(lock(&network.received).starts_with(&expected));
     }
 }

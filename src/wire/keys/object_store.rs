@@ -24,13 +24,26 @@ pub(super) const KEYS: &[ConfigKey] = &[
     long("milena.tier.request.timeout.ms", "60000")
         .between(30, 3_600_000)
         .aliases(&[("rsm.config.storage.s3.api.call.timeout", 1)])
-        .doc("The deadline of a request to the bucket, in milliseconds. It covers up to three attempts."),
+        .doc("How long a request to the bucket may go without progress, in milliseconds. It covers up to three attempts. A request that makes progress may take ten times as long."),
     int("milena.tier.threads", "2")
         .between(1, 256)
         .doc("The number of threads for requests to the bucket. Twice as many run the tier's file I/O and checksums."),
     long("milena.tier.backup.interval.ms", "60000")
         .at_least(0)
         .doc("How often topics, configurations, ACLs and group offsets are written to the object store for `milena storage restore`, in milliseconds. 0 disables the backup."),
+    long("milena.tier.delete.delay.ms", "3600000")
+        .at_least(0)
+        .doc("How long obsolete objects and the objects of deleted topics stay in the store, in milliseconds. A longer `file.delete.delay.ms` takes precedence for obsolete objects."),
+    boolean("milena.tier.read.only", "false")
+        .doc("Whether the broker only reads from the object store. Set it to rehearse a recovery beside the original cluster."),
+    boolean("milena.tier.claim", "false")
+        .doc("Whether the broker claims a store without an owner marker, although the cluster has used a store before. Set it for one start, after checking that the store is the right one."),
+    text("milena.tier.proxy.url")
+        .doc("An HTTP proxy for `https` connections to the store, as `http://HOST:PORT`. It must allow CONNECT without a login."),
+    text("milena.tier.s3.kms.key.id")
+        .doc("The id or ARN of the KMS key with which S3 encrypts new objects (SSE-KMS)."),
+    text("milena.tier.s3.sts.endpoint.url")
+        .doc("The `https` URL of the token service for `milena.tier.credentials=web-identity`. By default, that of the bucket's region is used."),
     text("rsm.config.key.prefix")
         .doc("The path under which this cluster keeps its objects. Clusters that share a bucket need different prefixes."),
     text("rsm.config.storage.backend.class")
@@ -41,7 +54,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .doc("The region of the S3 bucket. With an endpoint URL, the default is `us-east-1`."),
     text("rsm.config.storage.s3.endpoint.url").doc("The URL of an S3-compatible server."),
     unset("rsm.config.storage.s3.path.style.access.enabled", ConfigType::Boolean)
-        .doc("Whether the bucket name goes in the path of a URL instead of the host name. By default it does if an endpoint URL is set."),
+        .doc("Whether the bucket name goes in the path of a URL instead of the host name. By default it does if an endpoint URL is set or the name contains a dot."),
     unset("rsm.config.storage.s3.api.call.timeout", ConfigType::Long)
         .between(30, 3_600_000)
         .doc("Another name for `milena.tier.request.timeout.ms`."),
@@ -53,8 +66,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .only("true", "Certificates are always verified; add the server's CA to `milena.tier.ssl.truststore.location`.")
         .doc("Whether the certificate of the S3 server is verified."),
     boolean("rsm.config.storage.aws.checksum.check.enabled", "false")
-        .doc("In Aiven's plugin, whether the AWS SDK verifies checksums.")
-        .deviates("Without effect: checksums are always verified."),
+        .doc("Whether uploads to an S3-compatible server have a checksum header, which Object Lock requires. Uploads to Amazon S3 always do, and downloads are always verified."),
     text("rsm.config.storage.gcs.bucket.name").doc("The Google Cloud Storage bucket, which must exist."),
     text("rsm.config.storage.gcs.endpoint.url").doc("The URL of a server that is compatible with Google Cloud Storage."),
     password("rsm.config.storage.gcs.credentials.json").doc("The key of a Google service account, as JSON."),

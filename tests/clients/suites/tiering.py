@@ -30,7 +30,7 @@ BROKER_SETTINGS = [
     "remote.log.manager.task.interval.ms=100", "log.retention.check.interval.ms=100", "log.initial.task.delay.ms=0",
     "milena.tier.backup.interval.ms=1000", "milena.tier.request.timeout.ms=3000", "broker.session.timeout.ms=3000",
     "broker.heartbeat.interval.ms=500", "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1",
-    "share.coordinator.state.topic.num.partitions=1", "milena.console=off",
+    "share.coordinator.state.topic.num.partitions=1", "milena.console=off", "milena.tier.delete.delay.ms=0",
 ]
 TOPIC_SETTINGS = {"remote.storage.enable": "true", "segment.bytes": "1048576", "local.retention.bytes": "1",
                   "file.delete.delay.ms": "200"}
@@ -271,6 +271,10 @@ class Deployment:
     def restore(self) -> None:
         """after the loss of all disks, the bucket restores records, configuration and group offsets"""
         borders = [self.java.offsets(partition, EARLIEST_PENDING_UPLOAD)[0] for partition in self.events]
+        subscription = ["configs", "--bootstrap-server", self.nodes[0].bootstrap, "--entity-type", "client-metrics", "--entity-name", "all"]
+        self.milena(*subscription, "--alter", "--add-config", "interval.ms=4321")
+        backups = {key for key in self.store.keys(self.bucket) if key.startswith("backups/cluster/")}
+        until("a later backup exists", lambda: sum(key > max(backups) for key in self.store.keys(self.bucket) if key.startswith("backups/cluster/")) > 1)
         self.server.kill()
         for node in self.nodes:
             shutil.rmtree(node.data_dir)
@@ -280,8 +284,10 @@ class Deployment:
         self.milena("storage", "verify", "--bucket", str(properties))
         true("events" in self.milena("storage", "restore", str(properties)), "the listing lacks the topic")
         true(not first.data_dir.exists(), "the listing created the log directory")
-        self.milena("storage", "restore", str(properties), "--execute")
+        self.milena("storage", "restore", str(properties), "--execute", "--add-scram", "SCRAM-SHA-256=[name=rescuer,password=secret]")
         self.start()
+        true("interval.ms=4321" in self.milena(*subscription, "--describe"), "the subscription is lost")
+        until("the user exists", lambda: "rescuer" in self.admin.describe_user_scram_credentials().result(30))
         consumer = self.librdkafka.consumer(self.events[0])
         equal(consumer.committed([TopicPartition("events", 0)], 60)[0].offset, GROUP_OFFSET, "the group's offset")
         consumer.close()

@@ -1,0 +1,450 @@
+//! Scenarios in which the metadata, the disks and the object store disagree, or the store is stuck.
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::cluster::{config_with, start_three};
+use super::reassignment::{admin, create, move_to};
+use super::*;
+use crate::broker::{BrokerHandle, PartitionHandle};
+use milena_metadata::PartitionImage;
+use milena_tier::{SeededStore, StoreFaults};
+use milena_wire::model::{BrokerId, ProducerEpoch, ProducerId, RemoteLog, Timestamp};
+use milena_wire::record::BatchBuilder;
+
+const BROKER_SETTINGS: &[(&str, &str)] = &[
+    ("log.dirs", "/data"),
+    ("remote.log.storage.system.enable", "true"),
+    ("milena.tier.directory", "/tier"),
+    ("milena.tier.delete.delay.ms", "0"),
+    ("remote.log.manager.task.interval.ms", "1000"),
+    ("log.retention.check.interval.ms", "1000"),
+    ("log.initial.task.delay.ms", "0"),
+    ("log.segment.delete.delay.ms", "1000"),
+    ("log.message.timestamp.after.max.ms", "9223372036854775807"),
+    ("auto.leader.rebalance.enable", "false"),
+    ("min.insync.replicas", "1"),
+];
+const TOPIC_SETTINGS: [(&str, &str); 3] = [
+    ("remote.storage.enable", "true"),
+    ("local.retention.ms", "4000"),
+    ("segment.ms", "1000"),
+];
+const SETTLE: Duration = Duration::from_secs(30);
+
+type Files = BTreeMap<PathBuf, Vec<u8>>;
+
+/// One broker with the tiered topic `letters`.
+struct Site {
+    simulation: Simulation,
+    store: SeededStore,
+    node: Node,
+    broker: BrokerHandle,
+}
+
+impl Site {
+    async fn new(simulation: Simulation) -> Site {
+        init_logging(&simulation);
+        let site = Site::of(
+            &simulation,
+            &SeededStore::new(1),
+            ("first", &Files::new()),
+            &[],
+        )
+        .await;
+        site.broker
+            .create_topic("letters", 1, &TOPIC_SETTINGS)
+            .await
+            .unwrap();
+        site
+    }
+
+    /// Starts a new machine with these files.
+    async fn of(
+        simulation: &Simulation,
+        store: &SeededStore,
+        (host, files): (&str, &Files),
+        more: &[(&str, &str)],
+    ) -> Site {
+        let mut node = simulation.node(host);
+        node.object_store = Some(Arc::new(store.clone()));
+        for (path, bytes) in files {
+            node.write_file(path, bytes);
+        }
+        let config = ServerConfig::of(&[BROKER_SETTINGS, more].concat()).unwrap();
+        Site {
+            simulation: simulation.clone(),
+            store: store.clone(),
+            broker: node.start(config).await.unwrap(),
+            node,
+        }
+    }
+
+    async fn restart(&mut self) {
+        self.node.kill().await;
+        let config = ServerConfig::of(BROKER_SETTINGS).unwrap();
+        self.broker = self.node.start(config).await.unwrap();
+    }
+
+    /// Returns a copy of the stopped broker's disk.
+    async fn back_up(&mut self) -> Files {
+        self.node.kill().await;
+        let files = self.node.files();
+        self.restart().await;
+        files
+    }
+
+    fn letters(&self) -> PartitionHandle {
+        self.broker.partition("letters", 0)
+    }
+
+    fn remote(&self) -> RemoteLog {
+        partition_of(&self.broker)
+            .remote()
+            .copied()
+            .unwrap_or_default()
+    }
+
+    async fn write(&self, offsets: Range<i64>) {
+        write(&self.simulation, &self.letters(), offsets).await;
+    }
+
+    async fn write_and_upload(&self, offsets: Range<i64>) {
+        self.write(offsets.clone()).await;
+        self.simulation.pass(SETTLE).await;
+        assert_eq!(self.remote().end, Offset(offsets.end));
+    }
+
+    /// Returns the objects whose keys contain `part`.
+    fn objects(&self, part: &str) -> BTreeMap<String, Bytes> {
+        let mut objects = self.store.objects();
+        objects.retain(|key, _| key.contains(part));
+        objects
+    }
+
+    fn has_local_segment(&self, base_offset: i64) -> bool {
+        let path = format!("/data/letters-0/{base_offset:020}.log");
+        self.node.files().contains_key(Path::new(&path))
+    }
+}
+
+fn partition_of(broker: &BrokerHandle) -> PartitionImage {
+    broker.image().topic("letters").unwrap().partitions[0].clone()
+}
+
+/// Writes each offset as the value of its record, in several segments.
+async fn write(simulation: &Simulation, letters: &PartitionHandle, offsets: Range<i64>) {
+    for offset in offsets {
+        assert_eq!(
+            letters.send(offset.to_string()).await.unwrap(),
+            Offset(offset)
+        );
+        simulation.pass(Duration::from_millis(300)).await;
+    }
+}
+
+async fn read(letters: &PartitionHandle) -> Vec<String> {
+    let offsets = letters.offsets().await.unwrap();
+    let mut records = letters.stream(offsets.start);
+    let mut values = Vec::new();
+    for offset in offsets.start.0..offsets.end.0 {
+        let record = records.next().await.unwrap().unwrap();
+        assert_eq!(record.offset, Offset(offset));
+        values.push(String::from_utf8(record.value.unwrap().to_vec()).unwrap());
+    }
+    values
+}
+
+fn numbers(offsets: Range<i64>) -> Vec<String> {
+    offsets.map(|offset| offset.to_string()).collect()
+}
+
+/// Returns the first batch of a producer that always has the same id.
+fn idempotent(value: i64, timestamp: Timestamp) -> Bytes {
+    let mut builder = BatchBuilder::new().producer(ProducerId(1000), ProducerEpoch(0), 0);
+    builder.append(timestamp, None, Some(value.to_string().as_bytes()), &[]);
+    builder.build().unwrap()
+}
+
+#[test]
+fn a_restored_disk_backup_adopts_what_was_uploaded_after_it() {
+    Simulation::run(1, async |simulation| {
+        let mut site = Site::new(simulation.clone()).await;
+        site.write(0..20).await;
+        let backup = site.back_up().await;
+        for _ in 0..3 {
+            site.restart().await;
+        }
+        site.letters()
+            .append(idempotent(20, simulation.now()))
+            .await
+            .unwrap();
+        site.write_and_upload(21..55).await;
+        let epoch = partition_of(&site.broker).leader_epoch;
+        site.node.kill().await;
+
+        let site = Site::of(&simulation, &site.store, ("second", &backup), &[]).await;
+        assert_eq!(read(&site.letters()).await, numbers(0..55));
+        assert!(partition_of(&site.broker).leader_epoch >= epoch);
+        let same_id = site
+            .letters()
+            .append(idempotent(55, simulation.now()))
+            .await;
+        assert_eq!(same_id.unwrap(), Offset(55));
+        site.write_and_upload(56..70).await;
+        assert_eq!(read(&site.letters()).await, numbers(0..70));
+        assert_eq!(site.objects("manifests/").len(), 1);
+    });
+}
+
+#[test]
+fn records_written_after_a_rollback_replace_no_upload_and_are_not_replaced() {
+    Simulation::run(2, async |simulation| {
+        let mut site = Site::new(simulation.clone()).await;
+        site.write_and_upload(0..20).await;
+        let backup = site.back_up().await;
+        site.write_and_upload(20..30).await;
+        site.node.kill().await;
+        let uploaded = site.objects("segments/");
+
+        site.store.set_faults(StoreFaults {
+            fail_percent: 100,
+            ..StoreFaults::default()
+        });
+        let site = Site::of(&simulation, &site.store, ("second", &backup), &[]).await;
+        site.letters().send_all(vec!["new"; 15]).await.unwrap();
+        site.store.set_faults(StoreFaults::default());
+        simulation.pass(2 * SETTLE).await;
+        assert_eq!(site.remote().end, Offset(35));
+        assert!(!site.has_local_segment(20));
+        let expected = [numbers(0..20), vec!["new".to_owned(); 15]].concat();
+        assert_eq!(read(&site.letters()).await, expected);
+        let objects = site.store.objects();
+        assert!(uploaded.keys().all(|key| objects.contains_key(key)));
+    });
+}
+
+#[test]
+fn a_read_only_rehearsal_that_becomes_the_cluster_keeps_its_own_records() {
+    Simulation::run(2, async |simulation| {
+        let mut site = Site::new(simulation.clone()).await;
+        site.write_and_upload(0..20).await;
+        let backup = site.back_up().await;
+        let read_only = [("milena.tier.read.only", "true")];
+        let mut copy = Site::of(&simulation, &site.store, ("copy", &backup), &read_only).await;
+        copy.letters().send_all(vec!["new"; 15]).await.unwrap();
+        site.write_and_upload(20..30).await;
+        simulation.pass(SETTLE).await;
+        let expected = [numbers(0..20), vec!["new".to_owned(); 15]].concat();
+        assert_eq!(read(&copy.letters()).await, expected);
+
+        site.node.kill().await;
+        copy.restart().await;
+        simulation.pass(SETTLE).await;
+        assert!(copy.remote().end == Offset(35) && !copy.has_local_segment(20));
+        assert_eq!(read(&copy.letters()).await, expected);
+    });
+}
+
+#[test]
+fn a_damaged_or_missing_manifest_is_rebuilt() {
+    for (content, restarts) in [(Some(Bytes::from("rot")), true), (None, false)] {
+        Simulation::run(3, async |simulation| {
+            let mut site = Site::new(simulation.clone()).await;
+            site.write_and_upload(0..20).await;
+            for key in site.objects("manifests/").keys() {
+                site.store.tamper(key, content.clone());
+            }
+            if restarts {
+                site.restart().await;
+            }
+            simulation.pass(SETTLE).await;
+            assert_eq!(read(&site.letters()).await, numbers(0..20));
+            site.write_and_upload(20..30).await;
+            assert_eq!(read(&site.letters()).await, numbers(0..30));
+        });
+    }
+}
+
+#[test]
+fn a_copy_of_the_disks_changes_nothing_in_the_store() {
+    for read_only in ["false", "true"] {
+        Simulation::run(4, async |simulation| {
+            let mut site = Site::new(simulation.clone()).await;
+            site.write_and_upload(0..20).await;
+            let backup = site.back_up().await;
+            site.write_and_upload(20..30).await;
+            let before = site.objects("topics/");
+            if read_only == "true" {
+                site.node.kill().await;
+            }
+            let settings = [("milena.tier.read.only", read_only)];
+            let copy = Site::of(&simulation, &site.store, ("copy", &backup), &settings).await;
+            copy.write(30..40).await;
+            simulation.pass(SETTLE).await;
+            assert_eq!(read(&copy.letters()).await, numbers(0..40));
+            copy.broker.delete_topic("letters").await.unwrap();
+            simulation.pass(10 * SETTLE).await;
+            assert_eq!(site.objects("topics/"), before);
+            if read_only == "true" {
+                site.restart().await;
+            }
+            site.write_and_upload(30..35).await;
+            assert_eq!(read(&site.letters()).await, numbers(0..35));
+        });
+    }
+}
+
+#[test]
+fn a_store_that_has_lost_its_marker_is_claimed_only_on_request() {
+    // Without an upload, only the node's own file shows that the store was used.
+    for uploaded in [0, 10] {
+        Simulation::run(5, async |simulation| {
+            let mut site = Site::new(simulation.clone()).await;
+            site.write(0..uploaded).await;
+            simulation.pass(SETTLE).await;
+            let mut backup = site.back_up().await;
+            site.node.kill().await;
+            if uploaded > 0 {
+                backup.remove(Path::new("/data/milena-tier-store")).unwrap();
+            }
+            let empty = SeededStore::new(2);
+            let mut unmounted = Site::of(&simulation, &empty, ("second", &backup), &[]).await;
+            unmounted.write(uploaded..20).await;
+            simulation.pass(SETTLE).await;
+            assert!(empty.objects().is_empty() && unmounted.has_local_segment(uploaded));
+
+            unmounted.node.kill().await;
+            for key in site.objects("owner/").keys() {
+                site.store.tamper(key, None);
+            }
+            let files = unmounted.node.files();
+            let claim = [("milena.tier.claim", "true")];
+            let site = Site::of(&simulation, &site.store, ("third", &files), &claim).await;
+            site.write_and_upload(20..25).await;
+            assert_eq!(read(&site.letters()).await, numbers(0..25));
+        });
+    }
+}
+
+#[test]
+fn retention_frees_a_full_store() {
+    Simulation::run(6, async |simulation| {
+        let mut site = Site::new(simulation.clone()).await;
+        site.write_and_upload(0..20).await;
+        site.store.set_faults(StoreFaults {
+            full: true,
+            ..StoreFaults::default()
+        });
+        site.restart().await;
+        let retention = [("retention.ms", Some("10000"))];
+        site.broker
+            .alter_topic("letters", &retention)
+            .await
+            .unwrap();
+        simulation.pass(SETTLE).await;
+        assert_eq!(site.objects("segments/").len(), 0);
+    });
+}
+
+#[test]
+fn an_idle_segment_is_uploaded_and_a_future_timestamp_keeps_nothing_on_disk() {
+    Simulation::run(7, async |simulation| {
+        let site = Site::new(simulation.clone()).await;
+        let keep = [("local.retention.ms", Some("120000"))];
+        site.broker.alter_topic("letters", &keep).await.unwrap();
+        let next_year = Timestamp(simulation.now().0 + 365 * 86_400_000);
+        site.letters()
+            .append(idempotent(0, next_year))
+            .await
+            .unwrap();
+        simulation.pass(SETTLE).await;
+        site.write_and_upload(1..2).await;
+        assert!(site.has_local_segment(0));
+        simulation.pass(4 * SETTLE).await;
+        assert!(!site.has_local_segment(0) && !site.has_local_segment(1));
+        assert_eq!(read(&site.letters()).await, numbers(0..2));
+    });
+}
+
+#[test]
+fn a_tiered_topic_that_inherits_compaction_still_expires() {
+    Simulation::run(8, async |simulation| {
+        let mut site = Site::new(simulation.clone()).await;
+        site.write_and_upload(0..20).await;
+        site.node.kill().await;
+        let defaults = [
+            ("log.cleanup.policy", "compact"),
+            ("log.retention.ms", "60000"),
+        ];
+        let files = site.node.files();
+        let site = Site::of(&simulation, &site.store, ("second", &files), &defaults).await;
+        simulation.pass(4 * SETTLE).await;
+        assert_eq!(site.remote().log_start, Offset(20));
+    });
+}
+
+#[test]
+fn a_leader_that_lacks_records_after_the_tier_yields_to_a_replica_that_has_them() {
+    Simulation::run(9, async |simulation| {
+        init_logging(&simulation);
+        let store = SeededStore::new(1);
+        let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
+        for node in &mut nodes {
+            node.object_store = Some(Arc::new(store.clone()));
+        }
+        let [one, two, _three] = start_three(&mut nodes, BROKER_SETTINGS).await;
+        let set = async |key, value| {
+            two.alter_topic("letters", &[(key, Some(value))])
+                .await
+                .unwrap();
+        };
+        create(&admin(&simulation), &[1]).await;
+        simulation.pass(SETTLE).await;
+        for (key, value) in TOPIC_SETTINGS {
+            set(key, value).await;
+        }
+        write(&simulation, &one.partition("letters", 0), 0..40).await;
+        simulation.pass(SETTLE).await;
+        // The new replica starts at the end of the tier, and the leader has the 40 records before it.
+        set("local.retention.ms", "-2").await;
+        write(&simulation, &one.partition("letters", 0), 40..80).await;
+        simulation.pass(SETTLE).await;
+        move_to(&simulation, &admin(&simulation), &[1, 2]).await;
+        simulation.pass(SETTLE).await;
+        set("remote.log.delete.on.disable", "true").await;
+        set("remote.storage.enable", "false").await;
+        simulation.pass(SETTLE).await;
+
+        store.set_faults(StoreFaults {
+            delay_max: Duration::from_millis(500),
+            ..StoreFaults::default()
+        });
+        set("remote.storage.enable", "true").await;
+        while !partition_of(&two).remote().unwrap().has_records() {
+            simulation.pass(Duration::from_millis(10)).await;
+        }
+        nodes[0].kill().await;
+        simulation.pass(SETTLE).await;
+        let tier_end = partition_of(&two).remote().unwrap().end;
+        assert!(tier_end < Offset(80), "the gap was skipped");
+        assert!(
+            two.partition("letters", 0)
+                .read(tier_end, 1000)
+                .await
+                .is_err()
+        );
+
+        let one = nodes[0]
+            .start(config_with("broker-1", 1, BROKER_SETTINGS))
+            .await
+            .unwrap();
+        simulation.pass(4 * SETTLE).await;
+        assert_eq!(partition_of(&two).leader, BrokerId(1));
+        assert_eq!(partition_of(&two).remote().unwrap().end, Offset(80));
+        assert_eq!(read(&one.partition("letters", 0)).await, numbers(40..80));
+    });
+}
