@@ -210,8 +210,10 @@ with step("one node grows to three, and all topics get three replicas"):
     for number in (1, 2, 3):
         configure(number, [1, 2, 3])
         nodes[number].start()
-    await_members([1, 2, 3])
+    milena(BOOTSTRAP, *HEALTH, "--ignore", "weak-settings", *WAIT)
+    wait_until("the weak settings are reported", lambda: "weak-settings" in milena(BOOTSTRAP, *HEALTH, "--output", "json", status=None).stdout)
     milena(BOOTSTRAP, "replicate", "--all-topics", "--replication-factor", 3, "--execute")
+    await_members([1, 2, 3])
     await_assignment(THREE_REPLICAS)
 
 with step("three nodes grow to five"):
