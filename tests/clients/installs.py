@@ -12,6 +12,7 @@ import sys
 
 import kafka
 import minio
+import stores
 
 HERE = pathlib.Path(__file__).resolve().parent
 SUITES_DIR = HERE / "suites"
@@ -29,7 +30,8 @@ QUICK_GROUPS = ["group.initial.rebalance.delay.ms=0", "group.consumer.min.sessio
 OPEN_AUTHORIZER = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found=true"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
 FOR_CLUSTERS = ["health", "failover", "rolling", "membership", "controllers", "share-cluster"]
-FOR_ONE_BROKER = ["operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering"]
+FOR_ONE_BROKER = ["operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering",
+                  "tier-stores"]
 OVERRIDES = {
     **dict.fromkeys(["groups", "java", "franz-go", "sarama", "kafkajs", "kafka-python", "aiokafka"], QUICK_GROUPS),
     "durability": ["log.segment.bytes=1048576"],
@@ -266,6 +268,17 @@ def tiering() -> tuple[list[str], dict[str, str]]:
     return command, {**environment, "SUITE_CLASSES": java_classes("suites/java")}
 
 
+def tier_stores() -> tuple[list[str], dict[str, str]]:
+    debian("curl")
+    needs("node")
+    try:
+        stores.SeaweedFs.installed()
+        stores.Azurite.installed()
+    except RuntimeError as error:
+        raise Missing(str(error)) from None
+    return script("tier_stores")()
+
+
 def tls():
     needs("keytool")
     needs("openssl")
@@ -309,6 +322,7 @@ SUITES = {
     "logins": logins,
     "console": console,
     "tiering": tiering,
+    "tier-stores": tier_stores,
     "quotas": with_jars("quotas"),
     "java": java,
     "compaction": with_jars("compaction"),

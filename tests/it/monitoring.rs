@@ -251,7 +251,10 @@ async fn group_lag_is_exported_and_every_dashboard_query_finds_its_metrics() {
     let environment = Environment::in_memory();
     // The metrics of tiered storage appear with the first tiered partition.
     let partition = TopicPartition::new("tiered", 0);
-    let _tiered = environment.metrics.tier.partition(&partition);
+    let tiered = environment.metrics.tier.partition(&partition);
+    let time = Some(milena::model::Timestamp(1000));
+    tiered.set_oldest_pending(time);
+    environment.metrics.tier.set_backup_time(time);
     let (broker, address) = start_in(environment, &often).await;
     broker
         .create_topic("letters", 1, &[])

@@ -11,6 +11,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import time
 import urllib.request
 from collections.abc import Callable
 
@@ -37,6 +38,7 @@ TOPIC_SETTINGS = {"remote.storage.enable": "true", "segment.bytes": "1048576", "
 # More than a segment holds, so every transaction ends in a later segment than it begins.
 RECORDS = 150
 GROUP_OFFSET = 123
+BEGAN = int(time.time())
 
 
 def until(what: str, condition: Callable[[], object]) -> None:
@@ -89,9 +91,9 @@ class Deployment:
         return self.nodes[self.in_sync(partition).leader - 1]
 
     def metric(self, node: servers.Milena, name: str) -> float:
-        """Return a broker's total of one of Kafka's tier metrics."""
+        """Return a broker's total of one of Kafka's tier metrics, or the value of one of Milena's."""
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{self.http[node]}/metrics", timeout=30) as page:
-            found = re.search(rf"^kafka_server_brokertopicmetrics_{name}(?:_total)? (\S+)", page.read().decode(), re.MULTILINE)
+            found = re.search(rf"^(?:kafka_server_brokertopicmetrics|milena_tier)_{name}(?:_total)? (\S+)", page.read().decode(), re.MULTILINE)
         true(found, f"no metric {name}")
         return float(found[1])
 
@@ -234,6 +236,8 @@ class Deployment:
                 client.write(self.kills, RECORDS, ["plain"])
             until("the metrics count a failed upload", lambda: self.metric(leader, "remotecopyerrors") > errors)
             true(self.metric(leader, "remotecopylagbytes") > 0, "the metrics show no upload lag")
+            for node, name in [(leader, "oldest_pending"), (self.nodes[0], "backup")]:
+                true(BEGAN <= self.metric(node, f"{name}_timestamp_seconds") <= time.time(), f"the metric of the {name} time is wrong")
             text = why()
             true("cannot upload" in text and "is unavailable" in text, f"milena why does not name the failure: {text}")
             true("is unavailable" in leader.log.read_text(), "the log does not name the failure")
