@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use milena_actors::groups::export::ShardOffsets;
 use milena_metadata::{ConfigTables, Image, ResourceKind, TopicImage};
 use milena_security::{Acl, QuotaEntity, QuotaValue};
-use milena_tier::{BackupKind, Tier, TierError};
+use milena_tier::{BackupKind, Manifest, Tier, TierError};
 use milena_wire::model::config_key::ConfigType;
 use milena_wire::model::{CONSUMER_OFFSETS, Offset, Timestamp, TopicId, TopicPartition};
 
@@ -59,6 +59,9 @@ pub(crate) struct PartitionBackup {
     /// The committed end of the remote tier.
     #[serde(default)]
     pub(crate) end_offset: i64,
+    /// The sequence of the committed manifest.
+    #[serde(default)]
+    pub(crate) sequence: u64,
 }
 
 /// The committed offsets of one group.
@@ -164,6 +167,10 @@ impl TopicBackup {
             leader_epoch: partition.leader_epoch.0,
             log_start_offset: partition.remote().map_or(0, |remote| remote.log_start.0),
             end_offset: partition.remote().map_or(0, |remote| remote.end.0),
+            sequence: partition
+                .remote()
+                .and_then(|it| it.manifest)
+                .map_or(0, |it| it.sequence),
         });
         TopicBackup {
             name: topic.name.to_string(),
@@ -176,6 +183,12 @@ impl TopicBackup {
 }
 
 impl PartitionBackup {
+    /// Returns the offset that a later manifest must reach.
+    pub(crate) fn required_end(self, manifest: &Manifest) -> Offset {
+        let is_discarded = manifest.is_discarded_since(self.sequence);
+        Offset(if is_discarded { 0 } else { self.end_offset })
+    }
+
     /// Returns the offsets that were in the tier.
     pub(crate) fn offsets(self) -> std::ops::Range<Offset> {
         Offset(self.log_start_offset)..Offset(self.end_offset)

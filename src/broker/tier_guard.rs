@@ -16,10 +16,9 @@ use crate::config::ServerConfig;
 use milena_metadata::{EffectiveConfig, Image};
 use milena_net::Shutdown;
 use milena_storage::disk::Disk;
+use milena_storage::log_dir::USED_STORE_FILE;
 use milena_tier::{Tier, TierError, WriterWatch};
 
-/// The file in the metadata directory that names the store which this node has used.
-const USED_STORE_FILE: &str = "milena-tier-store";
 const USED_STORE_BYTES_MAX: usize = 64 << 10;
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(5);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -178,7 +178,7 @@ async fn verify_partition(
         Err(error) => return Err(error),
     };
     let mut verified = partition.verify(&manifest, retained.start, depth).await?;
-    verified.require_end(retained.end);
+    verified.require_end(backup.unwrap_or_default().required_end(&manifest));
     tally.segments += verified.segments;
     tally.bytes += verified.bytes;
     for (offset, error) in &verified.problems {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::RestoreError;
-use crate::backup::{self, ClusterBackup, GroupBackup, TopicBackup};
+use crate::backup::{self, ClusterBackup, GroupBackup, PartitionBackup, TopicBackup};
 use milena_actors::runtime::clock::Clock;
 use milena_tier::{BackupKind, Manifest, PartitionTier, Tier, TierError, unless_lost};
 use milena_wire::model::{Offset, TopicId};
@@ -68,7 +68,7 @@ async fn read_manifests(
     let mut manifests = BTreeMap::new();
     for index in topic.stored_partitions(tier).await? {
         let partition = tier.partition(topic.id, index);
-        let manifest = read_manifest(&partition, topic.partition(index).offsets()).await;
+        let manifest = read_manifest(&partition, topic.partition(index)).await;
         let manifest = manifest.map_err(|source| RestoreError::Manifest {
             partition: format!("{}-{index}", topic.name),
             source,
@@ -78,16 +78,18 @@ async fn read_manifests(
     Ok(manifests)
 }
 
-/// Returns the newest manifest if it is intact and has the `known` offsets, or else rebuilds one.
+/// Returns the newest manifest if it is intact and has the offsets in the backup, or else rebuilds one.
 /// The partition's first leader repeats that rebuild, and stores its result.
 async fn read_manifest(
     partition: &PartitionTier,
-    known: Range<Offset>,
+    backup: PartitionBackup,
 ) -> Result<Option<Manifest>, TierError> {
+    let known = backup.offsets();
     match partition.newest_manifest_id().await? {
         Some(id) => {
             let newest = unless_lost(partition.check_manifest(id, None).await)?;
-            let is_complete = |it: &Manifest| it.is_empty() || it.end_offset() >= known.end;
+            let is_complete =
+                |it: &Manifest| known.is_empty() || it.end_offset() >= backup.required_end(it);
             if newest.as_ref().is_some_and(is_complete) {
                 return Ok(newest);
             }

@@ -56,7 +56,8 @@ pub enum TierError {
     /// A broker that has this cluster's id, but is not one of its members, is using the store.
     #[error(
         "a broker with node.id={node} that belongs to a copy of this cluster is using {store}; stop \
-         the copy, or start it with milena.tier.read.only=true"
+         the copy, or start it with milena.tier.read.only=true. If this broker found that \
+         one running, it changes the store only after its next start"
     )]
     OtherWriter {
         /// The location of the store.
@@ -97,6 +98,17 @@ pub enum TierError {
         store: String,
         /// The cause.
         detail: String,
+    },
+    /// The store has none of a partition's segments.
+    #[error(
+        "no segment is left in {prefix}; put the objects back, or give up the offsets below {end} \
+         with `milena delete-records`"
+    )]
+    SegmentsLost {
+        /// The location of the segments.
+        prefix: String,
+        /// The committed end of the tier.
+        end: i64,
     },
     /// The tier lacks offsets that have not been deleted.
     #[error("offsets {start} to {last} are retained, but no segment has them")]

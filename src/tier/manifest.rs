@@ -135,6 +135,11 @@ impl Manifest {
         &self.root.leader_epochs
     }
 
+    /// Returns whether the tier was emptied after the manifest with this sequence.
+    pub fn is_discarded_since(&self, sequence: u64) -> bool {
+        self.root.truncation_sequence > sequence
+    }
+
     /// Returns the same content as a base whose successor comes after the object `id`.
     pub fn after(&self, id: ObjectId) -> Manifest {
         let own = self.reference.map_or(id, |reference| reference.id);

@@ -11,7 +11,7 @@ use crate::codec::{self, Kind};
 use crate::keys::{PartitionKeys, parse_offset_and_id};
 use crate::manifest::{PageInfo, Root};
 use crate::store::Listing;
-use crate::tier::Page;
+use crate::tier::{Page, retry_damaged};
 use crate::{
     ChunkInfo, Manifest, ManifestRef, ObjectId, SegmentInfo, SegmentMetadata, Tier, TierError,
 };
@@ -239,7 +239,8 @@ impl PartitionTier {
         let Some(index) = metadata.chunk_for_offset(offset) else {
             return Ok(Vec::new());
         };
-        let bytes = self.read_chunk(segment, &metadata.chunks[index]).await?;
+        let chunk = &metadata.chunks[index];
+        let bytes = retry_damaged(|| self.read_chunk(segment, chunk)).await?;
         let headers = batches(&bytes).map_while(Result::ok);
         Ok(headers.map(|(header, _)| header).collect())
     }

@@ -59,8 +59,11 @@ impl PartitionTier {
         let tail = chain(complete, &uploads, &known, now);
         if !tail.is_empty() && tail.iter().all(SegmentInfo::is_placeholder) {
             // This may be the wrong store. A manifest would let replicas delete their own copies.
-            let key = self.tier.store().location_of(&self.keys.segments());
-            return Err(TierError::NotFound { key });
+            let prefix = self.tier.store().location_of(&self.keys.segments());
+            return Err(TierError::SegmentsLost {
+                prefix,
+                end: known.end.0,
+            });
         }
         let first = tail.first().copied();
         let root = Root {

@@ -131,7 +131,7 @@ async fn rebuild_keeps_lost_segments_as_errors_until_they_are_put_back() {
 async fn store_without_any_segment_is_not_rebuilt() {
     let (_, partition) = setup();
     let rebuilt = partition.rebuild_manifest(Offset(0)..Offset(8), Timestamp(1));
-    assert!(rebuilt.await.unwrap_err().is_not_found());
+    assert!(matches!(rebuilt.await, Err(TierError::SegmentsLost { .. })));
 }
 
 #[tokio::test]
@@ -244,7 +244,15 @@ async fn copy_changes_nothing_until_the_original_has_expired_and_then_neither_de
         assert_eq!(copy.poll().await, (false, false));
         sleep(Duration::from_secs(1)).await;
     }
+    let mut restarted_copy = Process::start(&store, 3).await;
+    assert_eq!(restarted_copy.poll().await, (false, false));
     sleep(Duration::from_secs(5)).await;
+    assert_eq!(
+        copy.poll().await,
+        (false, false),
+        "it has seen the original at work"
+    );
+    copy = restarted_copy;
     assert_eq!(copy.poll().await, (true, true));
     let stale = original.tier.delete(vec!["topics/none".to_owned()]).await;
     assert_eq!(stale, Err(TierError::CheckingWriters));

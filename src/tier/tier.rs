@@ -196,14 +196,11 @@ impl Tier {
         kind: Kind,
         expected: Option<u32>,
     ) -> Result<(T, u32), TierError> {
-        let mut attempts = 1;
-        loop {
+        retry_damaged(|| async {
             let bytes = self.store().get(key, None).await?;
-            match codec::decode(kind, &bytes, expected, &self.store().location_of(key)) {
-                Err(error) if error.is_corrupt() && attempts < READ_ATTEMPTS => attempts += 1,
-                result => return result,
-            }
-        }
+            codec::decode(kind, &bytes, expected, &self.store().location_of(key))
+        })
+        .await
     }
 
     pub(crate) fn access(&self) -> MutexGuard<'_, Access> {
@@ -256,4 +253,18 @@ impl Tier {
 
 fn first_component(path: &str) -> Option<&str> {
     path.split_once('/').map(|(first, _)| first)
+}
+
+/// Repeats a read whose result is damaged.
+pub(crate) async fn retry_damaged<T, F>(read: impl Fn() -> F) -> Result<T, TierError>
+where
+    F: Future<Output = Result<T, TierError>>,
+{
+    let mut attempts = 1;
+    loop {
+        match read().await {
+            Err(error) if error.is_corrupt() && attempts < READ_ATTEMPTS => attempts += 1,
+            result => return result,
+        }
+    }
 }

@@ -6,7 +6,8 @@
 //!
 //! Invariants: a broker starts to write only when all foreign writers have expired. It deletes only
 //! while a recent listing shows none. A broker that is already writing continues, so starting a
-//! copy does not stop the original.
+//! copy does not stop the original. A broker that has found its twin at work never starts to write,
+//! so it does not take over while the original restarts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,6 +24,8 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// The time that a writer is allowed for its requests, besides three of its intervals.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(2);
+/// The number of changes that prove a writer to be at work. Fewer could be delayed requests.
+const CHANGES_OF_TWIN: u32 = 3;
 
 /// The changes that a [`Tier`] may make to its store.
 #[derive(Debug)]
@@ -104,8 +107,8 @@ impl Writer {
 struct Sighting {
     size: u64,
     since: Instant,
-    /// Whether the object has changed since it was first listed.
-    has_changed: bool,
+    /// The number of changes since the object was first listed.
+    changes: u32,
 }
 
 /// Announces one broker process in the store, and decides which changes its [`Tier`] may make.
@@ -114,6 +117,8 @@ pub struct WriterWatch {
     own: Writer,
     announcements: u8,
     is_writing: bool,
+    /// Whether another process with this node id was at work first.
+    is_copy: bool,
     foreign: BTreeMap<String, Sighting>,
 }
 
@@ -132,6 +137,7 @@ impl WriterWatch {
             },
             announcements: 0,
             is_writing: false,
+            is_copy: false,
             foreign: BTreeMap::new(),
         }
     }
@@ -172,6 +178,13 @@ impl WriterWatch {
     }
 
     async fn announce(&mut self, registered: Registrations<'_>) -> Result<(), TierError> {
+        if self.is_copy {
+            let store = self.tier.location();
+            return Err(TierError::OtherWriter {
+                store,
+                node: self.own.node.0,
+            });
+        }
         self.tier.check_marker(false).await?;
         if !self.is_writing {
             self.observe(registered).await?;
@@ -208,11 +221,14 @@ impl WriterWatch {
                 known => Sighting {
                     size: object.size,
                     since: Instant::now(),
-                    has_changed: known.is_some(),
+                    changes: known.map_or(0, |known| known.changes.saturating_add(1)),
                 },
             };
             let is_alive = listed_at < sighting.since + writer.expiry();
-            if is_alive && sighting.has_changed {
+            if is_alive && sighting.changes > 0 {
+                self.is_copy |= !self.is_writing
+                    && writer.node == self.own.node
+                    && sighting.changes >= CHANGES_OF_TWIN;
                 let store = self.tier.location();
                 result = Err(TierError::OtherWriter {
                     store,

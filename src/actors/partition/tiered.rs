@@ -133,7 +133,7 @@ impl PartitionActor {
             tiered.was_outside_isr = true;
         } else if tiered.was_outside_isr && ![broker, BrokerId::NONE].contains(&assignment.leader) {
             // It has caught up with a leader that has surveyed the store.
-            tiered.replica.awaits_survey.set(false);
+            tiered.replica.awaited_survey.set(None);
         }
         let assignment = self.defer_leadership(&mut tiered, assignment, config, ctx);
         self.tiered = Some(tiered);
@@ -195,7 +195,7 @@ impl PartitionActor {
                 }
                 let replica = Rc::clone(&tiered.replica);
                 let is_ready = || {
-                    !replica.awaits_survey.get()
+                    replica.awaited_survey.get().is_none()
                         && replica_log(&self.reader, &remote).continues(&remote)
                 };
                 if !is_new_leader || is_ready() {

@@ -7,19 +7,21 @@
 //! Invariant: an adoption never replaces a record of the leader's log. Segments that contradict it
 //! are left out of the manifest, and stay in the store until they expire.
 
+use std::ops::Range;
+
 use super::replica::Replica;
 use super::{TieringError, manifest_ref, remote_log_of};
-use milena_tier::{Manifest, ManifestChange, ObjectId, TierError, unless_lost};
+use milena_tier::{Manifest, ManifestChange, ObjectId, unless_lost};
 use milena_wire::model::{
     BrokerId, CopiedSegment, LeaderEpoch, Offset, RemoteLog, RemoteLogChange,
 };
 
 /// The state of the leadership in which a survey runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(crate) enum Phase {
     /// Clients wait for the survey, so it rebuilds nothing.
     Starting,
-    /// The replica cannot lead without an intact manifest.
+    /// The replica does not lead until the survey has succeeded.
     Blocked,
     /// The replica accepts writes, so the tier must not extend beyond its log.
     Leading,
@@ -47,6 +49,9 @@ impl Replica {
     }
 
     /// Compares the store with the committed state, and commits a new manifest if they differ.
+    ///
+    /// # Errors
+    /// [`TieringError::StoreIsAhead`] if the survey must be repeated in [`Phase::Blocked`].
     pub(super) async fn survey(
         &self,
         leadership: (BrokerId, LeaderEpoch),
@@ -54,25 +59,30 @@ impl Replica {
     ) -> Result<(), TieringError> {
         let remote = self.remote();
         let newest = self.store()?.newest_manifest_id().await?;
-        let Some(Source {
-            mut manifest,
-            is_stored,
-        }) = self.find_source(&remote, newest, phase).await?
-        else {
+        let Some(source) = self.find_source(&remote, newest, phase).await? else {
             return Ok(());
         };
+        let is_read_only = self.tiering.is_read_only();
         let (local_start, local_end) = self.reader.bounds();
-        let end = self.adoptable_end(&manifest, &remote, phase).await?;
-        let source_end = manifest.end_offset();
-        if self.tiering.is_read_only() && end == Offset::ZERO {
+        let source_end = source.manifest.end_offset();
+        let mut end = self
+            .adoptable_end(&source.manifest, &remote, local_start..local_end)
+            .await?;
+        if phase == Phase::Leading && end > local_end {
+            if !is_read_only {
+                return Err(TieringError::StoreIsAhead);
+            }
+            end = local_end;
+        }
+        if is_read_only && end == Offset::ZERO {
             // Committing no records of a manifest would mark all of them as discarded.
             return Ok(());
         }
         // An upload from before tiering was disabled may no longer connect to the log.
         let is_leftover =
             remote.generation > 0 && !remote.has_records() && source_end < local_start;
-        let is_usable =
-            is_stored && (end == source_end && !is_leftover || self.tiering.is_read_only());
+        let is_usable = source.is_stored && (end == source_end && !is_leftover || is_read_only);
+        let mut manifest = source.manifest;
         if !is_usable {
             let change = ManifestChange {
                 unlist_from: (end < source_end).then_some(end),
@@ -88,24 +98,31 @@ impl Replica {
                 .store()?
                 .write_manifest(&base, leadership.1, change)
                 .await?;
+            end = end.min(manifest.end_offset());
         }
-        let end = end.min(manifest.end_offset());
+        if !is_read_only {
+            self.log_adoption(source.is_stored, end, source_end);
+        }
+        // Without the epoch, no replica loads the tier's producer state. After a rollback, the
+        // producer ids in it are issued again, and their batches would count as duplicates.
+        let last_epoch = manifest.leader_epochs().epoch_for(end + -1);
+        let last_epoch = last_epoch.filter(|_| end <= local_end);
+        self.adopt(leadership, &remote, manifest, (end, last_epoch))
+            .await
+    }
+
+    fn log_adoption(&self, is_stored: bool, end: Offset, source_end: Offset) {
+        let name = &self.name;
+        let action = if is_stored { "adopting" } else { "rebuilding" };
+        log::warn!(
+            "{name}: the committed manifest is outdated or lost; {action} it from remote storage, up to offset {end}"
+        );
         if end < source_end {
-            log::warn!(
-                "{}: remote storage differs from the log at offsets {end} to {}; consumers get the records of the log, and the objects stay until they expire",
-                self.name,
+            log::error!(
+                "{name}: remote storage differs from the log at offsets {end} to {}; consumers get the records of the log, and the objects stay until they expire",
                 source_end + -1
             );
         }
-        if end > local_end {
-            self.distrusts_producers.set(true);
-        }
-        let action = if is_stored { "adopting" } else { "rebuilding" };
-        log::warn!(
-            "{}: the committed manifest is outdated or lost; {action} it from remote storage, up to offset {end}",
-            self.name
-        );
-        self.adopt(leadership, &remote, manifest, end).await
     }
 
     /// Returns `None` if the committed manifest is intact and the newest.
@@ -142,21 +159,17 @@ impl Replica {
                 (found, is_newer)
             }
             (Some(_), Some(own)) => (own, false),
+            _ if phase == Phase::Starting && is_newer && !self.tiering.is_read_only() => {
+                return Err(TieringError::StoreIsAhead);
+            }
             _ if phase == Phase::Starting => return Ok(None),
             _ => {
                 // A rebuild reads every index, which is pointless if its result cannot be written.
-                self.tiering
-                    .tier()
-                    .ok_or(TierError::Stopped)?
-                    .check_owner()
-                    .await?;
-                let now = self.tiering.clock.wall();
-                (
-                    store
-                        .rebuild_manifest(remote.log_start..remote.end, now)
-                        .await?,
-                    false,
-                )
+                let tier = self.tiering.tier().ok_or(TieringError::Disabled)?;
+                tier.check_owner().await?;
+                let rebuilt =
+                    store.rebuild_manifest(remote.log_start..remote.end, self.tiering.clock.wall());
+                (rebuilt.await?, false)
             }
         };
         Ok(Some(Source {
@@ -170,17 +183,24 @@ impl Replica {
         &self,
         source: &Manifest,
         remote: &RemoteLog,
-        phase: Phase,
+        local: Range<Offset>,
     ) -> Result<Offset, TieringError> {
         let store = self.store()?;
-        let (local_start, local_end) = self.reader.bounds();
-        let mut shared_end = source.end_offset().min(local_end);
-        let mut end = if phase == Phase::Leading {
-            shared_end
-        } else {
-            source.end_offset()
-        };
-        while shared_end > remote.end.max(local_start).max(source.log_start_offset()) {
+        let mut end = source.end_offset();
+        if let Some(first) = source.first_segment()
+            && local.end > remote.end
+            && local.end <= source.log_start_offset()
+        {
+            // Nothing is left to compare. The log's own records have expired, unless they are newer.
+            let last = self
+                .read_log(move |log| log.batch_header(local.end + -1))
+                .await?;
+            if last.is_some_and(|last| last.max_timestamp > first.retention_timestamp) {
+                end = remote.end;
+            }
+        }
+        let mut shared_end = end.min(local.end);
+        while shared_end > remote.end.max(local.start).max(source.log_start_offset()) {
             let offset = shared_end + -1;
             let Some(segment) = store.segment_for_offset(source, offset).await? else {
                 break;
@@ -204,7 +224,7 @@ impl Replica {
         leadership: (BrokerId, LeaderEpoch),
         remote: &RemoteLog,
         manifest: Manifest,
-        end: Offset,
+        (end, last_epoch): (Offset, Option<LeaderEpoch>),
     ) -> Result<(), TieringError> {
         let adopted = remote_log_of(&manifest);
         let start = RemoteLogChange::AdvanceStart(adopted.log_start.min(end));
@@ -216,7 +236,7 @@ impl Replica {
             segments: adopted.segments,
             copied: Some(CopiedSegment {
                 end,
-                last_epoch: manifest.leader_epochs().epoch_for(end + -1),
+                last_epoch,
                 timestamp: adopted.newest,
             }),
         };

@@ -17,6 +17,7 @@ use super::replica::Replica;
 use super::{TieringError, manifest_id, manifest_ref};
 use crate::log::gauges::PartitionGauges;
 use milena_metadata::Refusal;
+use milena_metadata::controller::RemoteLogUpdate;
 use milena_replication::tiering::{
     CopyStep, Limits, LocalLog, LocalSegment, RetentionStep, TierSettings, next_copy_step,
     next_retention_step,
@@ -132,7 +133,16 @@ impl Leader {
             self.checked_at.set(Some(Instant::now()));
             Ok(())
         };
-        replica.tiering.surveys.while_leading(check).await
+        let result = replica.tiering.surveys.while_leading(check).await;
+        if matches!(result, Err(TieringError::StoreIsAhead)) {
+            // The log can restart only between two leaderships.
+            replica.awaited_survey.set(Some(Phase::Blocked));
+            let generation = replica.remote().generation;
+            replica
+                .commit(self.leadership, generation, RemoteLogUpdate::NEW_EPOCH)
+                .await?;
+        }
+        result
     }
 
     /// Publishes the time of the oldest record that waits for its upload.

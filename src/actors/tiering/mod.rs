@@ -83,6 +83,8 @@ pub(crate) enum TieringError {
     Log(#[from] StorageError),
     #[error("the controller rejected the change: {0}")]
     Rejected(#[from] Refusal),
+    #[error("remote storage has records beyond this log, which the next leader epoch adopts")]
+    StoreIsAhead,
     /// The controller's description of records that the leader lacks.
     #[error("{0}")]
     Gap(String),

@@ -16,7 +16,7 @@ use super::adoption::Phase;
 use super::{Tiering, TieringError, manifest_id, manifest_ref};
 use crate::log::LogActor;
 use crate::log::messages::{FollowerReply, ReadPosition};
-use crate::log::tiering::{LocalRetention, RestartFromTier, SetLocalRetention};
+use crate::log::tiering::{LocalRetention, RestartFromTier, SetLocalRetention, replica_log};
 use crate::runtime::disk_threads::DiskThreads;
 use crate::runtime::gather::Slot;
 use milena_metadata::controller::{RemoteLogUpdate, Request};
@@ -46,11 +46,8 @@ pub(crate) struct Replica {
     /// The manifest that was read or committed last.
     pub(super) manifest: RefCell<Manifest>,
     pub(crate) metrics: PartitionTierMetrics,
-    /// Whether the store must be surveyed before this replica leads.
-    pub(crate) awaits_survey: Cell<bool>,
-    /// Whether the tier's producer state is from beyond a rollback, after which its producer ids are
-    /// issued again.
-    pub(super) distrusts_producers: Cell<bool>,
+    /// The survey of the store that must precede this replica's next leadership, if any.
+    pub(crate) awaited_survey: Cell<Option<Phase>>,
     /// The last logged error of each failing operation.
     logged_errors: RefCell<BTreeMap<&'static str, String>>,
 }
@@ -121,11 +118,11 @@ impl Replica {
         (log, reader): (Addr<LogActor>, LogReader),
         threads: DiskThreads,
     ) -> Replica {
+        let may_be_restored = tiering.tier().is_some() && tiering.surveys.is_starting();
         Replica {
             key,
             metrics: tiering.metrics.partition(&name),
-            awaits_survey: Cell::new(tiering.tier().is_some() && tiering.surveys.is_starting()),
-            distrusts_producers: Cell::new(false),
+            awaited_survey: Cell::new(may_be_restored.then_some(Phase::Starting)),
             name,
             tiering,
             reader,
@@ -254,30 +251,29 @@ impl Replica {
     /// Prepares the log of a new leader, so that it continues the tier. Retries until it succeeds.
     pub(crate) async fn prepare_to_lead(&self, leadership: (BrokerId, LeaderEpoch)) {
         let surveys = &self.tiering.surveys;
-        if self.awaits_survey.get() {
-            // The leader repeats the survey before it uploads, and reports its errors then.
-            let _ = surveys
+        if self.awaited_survey.get() == Some(Phase::Starting) {
+            // After any other failure, the leader repeats the survey before it uploads.
+            let result = surveys
                 .before_leading(self.survey(leadership, Phase::Starting))
                 .await;
-            self.awaits_survey.set(false);
+            let is_behind = matches!(result, Some(Err(TieringError::StoreIsAhead)));
+            self.awaited_survey.set(is_behind.then_some(Phase::Blocked));
         }
         let description = "restarting the leader's log at the end of remote storage";
         let mut attempts = self.attempts(TierOperation::BuildAuxState, description);
-        loop {
-            let mut result = self.try_prepare_to_lead(leadership.1).await;
-            if result.as_ref().is_err_and(TieringError::is_lost) {
-                let repair = async {
-                    surveys
-                        .while_leading(self.survey(leadership, Phase::Blocked))
-                        .await?;
-                    self.try_prepare_to_lead(leadership.1).await
-                };
-                result = repair.await;
+        let survey = || surveys.while_leading(self.survey(leadership, Phase::Blocked));
+        let prepare = async || {
+            if self.awaited_survey.get().is_some() {
+                survey().await?;
+                self.awaited_survey.set(None);
             }
-            if attempts.check(result).await.is_some() {
-                return self.distrusts_producers.set(false);
+            match self.try_prepare_to_lead(leadership.1).await {
+                Err(error) if error.is_lost() => survey().await?,
+                result => return result,
             }
-        }
+            self.try_prepare_to_lead(leadership.1).await
+        };
+        while attempts.check(prepare().await).await.is_none() {}
     }
 
     async fn try_prepare_to_lead(&self, epoch: LeaderEpoch) -> Result<(), TieringError> {
@@ -287,7 +283,7 @@ impl Replica {
         let remote = self.remote();
         let resume = remote.resume_offset();
         if log_end >= resume {
-            if !remote.has_records() {
+            if replica_log(&self.reader, &remote).continues(&remote) {
                 return Ok(());
             }
             // Epoch caches may differ where compaction has left gaps. Only a batch is proof.
@@ -360,9 +356,9 @@ impl Replica {
         Ok(reply.ok_or(TieringError::Stopped)??)
     }
 
-    /// Returns the producer state at the end of the tier, if the tier has it.
+    /// Returns the producer state at the end of the tier, if the tier has it and it is trusted.
     async fn producer_snapshot(&self, remote: &RemoteLog) -> Result<Option<Vec<u8>>, TieringError> {
-        if !remote.has_records() || self.distrusts_producers.get() {
+        if !remote.has_records() || remote.last_epoch.is_none() {
             return Ok(None);
         }
         let last = self.manifest_of(remote).await?.last_segment();

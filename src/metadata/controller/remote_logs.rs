@@ -80,6 +80,10 @@ impl Planner<'_, '_> {
         let after = after.ok_or_else(|| {
             Refusal::InvalidUpdateVersion("The remote log has changed in the meantime.".to_owned())
         })?;
+        if update.change == RemoteLogUpdate::NEW_EPOCH {
+            self.begin_epoch(update, update.leader);
+            return Ok(());
+        }
         if after == before {
             return Ok(());
         }

@@ -191,6 +191,12 @@ pub struct RemoteLogUpdate {
     pub change: RemoteLogChange,
 }
 
+impl RemoteLogUpdate {
+    /// The change with which a leader asks for a new leader epoch. It leaves the remote log as it
+    /// is, so a controller of an earlier release ignores it.
+    pub const NEW_EPOCH: RemoteLogChange = RemoteLogChange::SkipTo(milena_wire::model::Offset(-1));
+}
+
 /// A change of one SCRAM credential.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScramChange {

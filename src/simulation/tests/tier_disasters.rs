@@ -201,6 +201,113 @@ fn a_restored_disk_backup_adopts_what_was_uploaded_after_it() {
 }
 
 #[test]
+fn a_restored_backup_adopts_later_uploads_after_an_outage_or_with_a_damaged_manifest() {
+    for (fail_percent, is_damaged) in [(100, false), (0, true), (100, true)] {
+        Simulation::run(1, async |simulation| {
+            let mut site = Site::new(simulation.clone()).await;
+            site.write(0..20).await;
+            let backup = site.back_up().await;
+            site.write_and_upload(20..55).await;
+            site.node.kill().await;
+            for key in site.objects("manifests/").keys().filter(|_| is_damaged) {
+                site.store.tamper(key, Some(Bytes::from("rot")));
+            }
+            site.store.set_faults(StoreFaults {
+                fail_percent,
+                ..StoreFaults::default()
+            });
+            let site = Site::of(&simulation, &site.store, ("second", &backup), &[]).await;
+            simulation.pass(SETTLE).await;
+            site.store.set_faults(StoreFaults::default());
+            simulation.pass(SETTLE).await;
+            site.write_and_upload(55..60).await;
+            assert_eq!(read(&site.letters()).await, numbers(0..60));
+        });
+    }
+}
+
+#[test]
+fn no_replica_takes_a_reissued_producer_id_for_a_duplicate() {
+    Simulation::run(10, async |simulation| {
+        let store = SeededStore::new(1);
+        let machines = |backups: &[Files; 3]| {
+            [1, 2, 3].map(|id| {
+                let mut node = simulation.node(&format!("broker-{id}"));
+                node.object_store = Some(Arc::new(store.clone()));
+                for (path, bytes) in &backups[id - 1] {
+                    node.write_file(path, bytes);
+                }
+                node
+            })
+        };
+        let letters = |brokers: &[BrokerHandle]| {
+            let leader = partition_of(&brokers[2]).leader.0;
+            brokers[leader as usize - 1].partition("letters", 0)
+        };
+        let mut nodes = machines(&Default::default());
+        let brokers = start_three(&mut nodes, BROKER_SETTINGS).await;
+        create(&admin(&simulation), &[1, 2]).await;
+        let settings = TOPIC_SETTINGS.map(|(key, value)| (key, Some(value)));
+        brokers[2].alter_topic("letters", &settings).await.unwrap();
+        simulation.pass(SETTLE).await;
+        write(&simulation, &letters(&brokers), 0..5).await;
+        let backups = nodes.each_ref().map(Node::files);
+        letters(&brokers)
+            .append(idempotent(5, simulation.now()))
+            .await
+            .unwrap();
+        simulation.pass(SETTLE).await;
+        for node in &mut nodes {
+            node.kill().await;
+        }
+
+        let mut nodes = machines(&backups);
+        let brokers = start_three(&mut nodes, BROKER_SETTINGS).await;
+        simulation.pass(SETTLE).await;
+        nodes[partition_of(&brokers[2]).leader.0 as usize - 1]
+            .kill()
+            .await;
+        simulation.pass(SETTLE).await;
+        let same_id = letters(&brokers)
+            .append(idempotent(6, simulation.now()))
+            .await;
+        assert_eq!(same_id.unwrap(), Offset(6));
+        assert_eq!(read(&letters(&brokers)).await, numbers(0..7));
+    });
+}
+
+#[test]
+fn records_written_after_a_rollback_outlast_a_tier_that_starts_beyond_them() {
+    Simulation::run(11, async |simulation| {
+        let mut site = Site::new(simulation.clone()).await;
+        site.write_and_upload(0..5).await;
+        let backup = site.back_up().await;
+        site.write_and_upload(5..20).await;
+        site.broker
+            .alter_topic("letters", &[("retention.ms", Some("20000"))])
+            .await
+            .unwrap();
+        site.write(20..30).await;
+        simulation.pass(SETTLE / 3).await;
+        assert_eq!(
+            site.remote().log_start..site.remote().end,
+            Offset(20)..Offset(30)
+        );
+        site.node.kill().await;
+
+        site.store.set_faults(StoreFaults {
+            fail_percent: 100,
+            ..StoreFaults::default()
+        });
+        let site = Site::of(&simulation, &site.store, ("second", &backup), &[]).await;
+        site.write(5..8).await;
+        site.store.set_faults(StoreFaults::default());
+        simulation.pass(SETTLE).await;
+        assert_eq!(read(&site.letters()).await, numbers(5..8));
+    });
+}
+
+#[test]
 fn records_written_after_a_rollback_replace_no_upload_and_are_not_replaced() {
     Simulation::run(2, async |simulation| {
         let mut site = Site::new(simulation.clone()).await;

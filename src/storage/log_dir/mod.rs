@@ -51,6 +51,9 @@ pub const QUORUM_DIRECTORY: &str = "quorum";
 /// The users that `storage format` stores in the metadata directory for the first startup.
 #[doc(hidden)]
 pub const FIRST_USERS_FILE: &str = "first-users.json";
+/// The file in the metadata directory that names the object store which this node has used.
+#[doc(hidden)]
+pub const USED_STORE_FILE: &str = "milena-tier-store";
 
 /// The name under which the tiered storage cache creates a file and immediately unlinks it.
 #[doc(hidden)]
@@ -67,8 +70,9 @@ const OWN_DIRECTORIES: [&str; 4] = [
     "lost+found",
 ];
 /// The files that Milena or Kafka keep in a log directory.
-const OWN_FILES: [&str; 16] = [
+const OWN_FILES: [&str; 17] = [
     FIRST_USERS_FILE,
+    USED_STORE_FILE,
     TIER_CACHE_FILE,
     META_PROPERTIES,
     boot_id::BOOT_ID_FILE,
