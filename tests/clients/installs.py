@@ -276,7 +276,7 @@ def tier_stores() -> tuple[list[str], dict[str, str]]:
         stores.Azurite.installed()
     except RuntimeError as error:
         raise Missing(str(error)) from None
-    return script("tier_stores")()
+    return with_jars("tier_stores")()
 
 
 def tls():

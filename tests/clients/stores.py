@@ -66,7 +66,8 @@ class SeaweedFs(Store):
     @staticmethod
     def installed() -> pathlib.Path:
         package = f"seaweedfs={SEAWEEDFS_VERSION}"
-        return install(package.replace("=", "-"), lambda home: ["micromamba", "create", "-y", "-p", home, "-c", "conda-forge", package]) / "bin/weed"
+        home = install(package.replace("=", "-"), lambda home: ["micromamba", "create", "-y", "-p", home, "-c", "conda-forge", package])
+        return home / "bin/weed"
 
     def start(self) -> list[str]:
         """Start the server, and return the broker settings that select its bucket."""
@@ -92,8 +93,8 @@ class Azurite(Store):
 
     @staticmethod
     def installed() -> pathlib.Path:
-        home = install(f"azurite-{AZURITE_VERSION}",
-                       lambda home: ["npm", "install", "--silent", "--no-audit", "--no-fund", "--prefix", home, f"azurite@{AZURITE_VERSION}"])
+        command = ["npm", "install", "--silent", "--no-audit", "--no-fund", f"azurite@{AZURITE_VERSION}"]
+        home = install(f"azurite-{AZURITE_VERSION}", lambda home: [*command, "--prefix", home])
         return home / "node_modules/.bin/azurite-blob"
 
     def start(self) -> list[str]:

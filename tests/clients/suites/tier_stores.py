@@ -42,11 +42,13 @@ class Site:
                 producer.produce("events", values[-1], partition=partition)
         equal(producer.flush(120), 0, "the number of unacknowledged records")
         ends = [f"events:{partition}:{len(values)}" for partition, values in enumerate(self.values)]
-        wait_until(lambda: "all records are tiered", lambda: milena("offsets", *self.topic, "--time", "earliest-local").split() == ends, 300)
+        local_starts = ["offsets", *self.topic, "--time", "earliest-local"]
+        wait_until(lambda: "all records are tiered", lambda: milena(*local_starts).split() == ends, 300)
 
     def verify(self) -> None:
         for partition, values in enumerate(self.values):
-            equal(milena("consume", *self.topic, "--partition", str(partition), "--offset", "0", "--until-end").split(), values, "the records")
+            consumed = milena("consume", *self.topic, "--partition", str(partition), "--offset", "0", "--until-end")
+            equal(consumed.split(), values, "the records")
 
     def upload(self) -> None:
         """records are uploaded and read back"""
@@ -76,7 +78,8 @@ class Site:
         properties = self.node.directory / "server.properties"
         properties.write_text("\n".join([f"log.dirs={self.node.data_dir}", *self.node.overrides]))
         segments = sum(map(len, self.values))
-        equal(f"intact segments: {segments} " in milena("storage", "verify", "--bucket", str(properties), "--metadata-only"), True, "the count")
+        report = milena("storage", "verify", "--bucket", str(properties), "--metadata-only")
+        equal(f"intact segments: {segments} " in report, True, "the count")
         milena("storage", "restore", str(properties), "--execute")
         self.node.start()
         self.write([3, 3])
