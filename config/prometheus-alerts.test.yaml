@@ -187,6 +187,17 @@ tests:
             exp_annotations: {summary: "a has written no recent metadata backup to remote storage"}
   - interval: 1m
     input_series:
+      - series: milena_tier_snapshot_timestamp_seconds{job="milena",instance="a"}
+        values: 0+60x59 3600x120
+    alert_rule_test:
+      - {alertname: MilenaRemoteSnapshotsOutdated, eval_time: 125m}
+      - alertname: MilenaRemoteSnapshotsOutdated
+        eval_time: 145m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "milena", instance: "a"}
+            exp_annotations: {summary: "a has not copied all of its compacted partitions to remote storage for an hour"}
+  - interval: 1m
+    input_series:
       - series: milena_tier_oldest_pending_timestamp_seconds{job="milena",instance="a"}
         values: 0x1500
     alert_rule_test:

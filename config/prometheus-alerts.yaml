@@ -86,6 +86,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has written no recent metadata backup to remote storage"
+      - alert: MilenaRemoteSnapshotsOutdated
+        expr: time() - milena_tier_snapshot_timestamp_seconds > 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not copied all of its compacted partitions to remote storage for an hour"
       - alert: MilenaRemoteUploadsBehind
         expr: time() - milena_tier_oldest_pending_timestamp_seconds > 86400
         for: 15m

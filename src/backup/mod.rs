@@ -2,8 +2,12 @@
 //!
 //! One broker writes the topics, configurations, ACLs and quotas, and each group coordinator writes
 //! the offsets of its shards. Both are JSON; a new field needs a default, so that older backups
-//! stay readable. Invariant: a backup contains no password, SCRAM credential or delegation token.
+//! stay readable. The leader of a compacted partition writes its snapshot.
+//!
+//! Invariant: a backup contains no password, SCRAM credential or delegation token.
 
+mod committed;
+pub(crate) mod snapshot_writer;
 pub(crate) mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,11 +16,12 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use milena_actors::groups::export::ShardOffsets;
-use milena_metadata::{ConfigTables, Image, ResourceKind, TopicImage};
+use milena_metadata::controller::PENDING_FACTOR;
+use milena_metadata::{ConfigTables, Image, ResourceKind, TopicImage, TopicSettings};
 use milena_security::{Acl, QuotaEntity, QuotaValue};
 use milena_tier::{BackupKind, Manifest, Tier, TierError};
 use milena_wire::model::config_key::ConfigType;
-use milena_wire::model::{CONSUMER_OFFSETS, Offset, Timestamp, TopicId, TopicPartition};
+use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, Offset, Timestamp, TopicId, TopicPartition};
 
 type Configs = BTreeMap<String, String>;
 
@@ -40,6 +45,16 @@ pub(crate) struct ClusterBackup {
     pub(crate) quotas: Vec<(QuotaEntity, BTreeMap<String, QuotaValue>)>,
     /// The number of SCRAM credentials, which are not part of the backup.
     pub(crate) scram_credentials: usize,
+    /// The number of delegation tokens, which are not part of the backup.
+    #[serde(default)]
+    pub(crate) delegation_tokens: usize,
+    /// The dynamic broker settings that are not part of the backup: passwords, and those of single
+    /// brokers.
+    #[serde(default)]
+    pub(crate) omitted_settings: Vec<String>,
+    /// The replication factor of each topic, including the internal ones.
+    #[serde(default)]
+    pub(crate) replication_factors: BTreeMap<String, usize>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -47,6 +62,8 @@ pub(crate) struct TopicBackup {
     pub(crate) name: String,
     pub(crate) id: TopicId,
     pub(crate) is_tiered: bool,
+    #[serde(default)]
+    pub(crate) is_compacted: bool,
     pub(crate) configs: Configs,
     pub(crate) partitions: Vec<PartitionBackup>,
 }
@@ -101,7 +118,7 @@ impl ClusterBackup {
     pub(crate) fn of(
         image: &Image,
         tables: &ConfigTables,
-        cluster_id: String,
+        (cluster_id, broker): (String, BrokerId),
         now: Timestamp,
     ) -> ClusterBackup {
         let topics = image
@@ -109,7 +126,10 @@ impl ClusterBackup {
             .values()
             .filter_map(|id| image.topic_by_id(id))
             .filter(|topic| !topic.is_internal())
-            .map(|topic| TopicBackup::of(image, topic));
+            .map(|topic| {
+                let settings = TopicSettings::resolve(image, tables, broker, &topic.name);
+                TopicBackup::of(image, topic, settings.is_compacted())
+            });
         let mut broker_defaults = configs(image, ResourceKind::Broker, "");
         broker_defaults.retain(|name, _| {
             let key = tables.broker.get(name);
@@ -134,16 +154,20 @@ impl ClusterBackup {
             next_producer_id: image.next_producer_id,
             group_shards: i32::try_from(group_shards).unwrap_or(i32::MAX),
             topics: topics.collect(),
+            omitted_settings: omitted_settings(image, &broker_defaults),
             broker_defaults,
             group_configs: of_kind(ResourceKind::Group),
             client_metrics: of_kind(ResourceKind::ClientMetrics),
             acls: image.security.acls.iter().cloned().collect(),
             quotas: quotas.collect(),
             scram_credentials: image.security.scram.size(),
+            delegation_tokens: image.security.tokens.size(),
+            replication_factors: image.topics.values().map(|it| factor(image, it)).collect(),
         }
     }
 }
 
+#[cfg_attr(not(feature = "cli"), allow(dead_code))]
 impl TopicBackup {
     /// Returns the state of a partition, or the default if it was added after the backup.
     pub(crate) fn partition(&self, index: i32) -> PartitionBackup {
@@ -162,7 +186,7 @@ impl TopicBackup {
         Ok(expected.map(|(index, _)| index).chain(found).collect())
     }
 
-    fn of(image: &Image, topic: &TopicImage) -> TopicBackup {
+    fn of(image: &Image, topic: &TopicImage, is_compacted: bool) -> TopicBackup {
         let partitions = topic.partitions.iter().map(|partition| PartitionBackup {
             leader_epoch: partition.leader_epoch.0,
             log_start_offset: partition.remote().map_or(0, |remote| remote.log_start.0),
@@ -176,12 +200,14 @@ impl TopicBackup {
             name: topic.name.to_string(),
             id: topic.id,
             is_tiered: milena_metadata::is_tiered(image, &topic.name),
+            is_compacted,
             configs: configs(image, ResourceKind::Topic, &topic.name),
             partitions: partitions.collect(),
         }
     }
 }
 
+#[cfg_attr(not(feature = "cli"), allow(dead_code))]
 impl PartitionBackup {
     /// Returns the offset that a later manifest must reach.
     pub(crate) fn required_end(self, manifest: &Manifest) -> Offset {
@@ -222,6 +248,37 @@ impl GroupBackup {
             })
             .collect()
     }
+}
+
+/// Returns a topic's name with its replication factor, or the one that an earlier restore left
+/// pending.
+fn factor(image: &Image, topic: &TopicImage) -> (String, usize) {
+    let values = image.config(ResourceKind::Topic, &topic.name);
+    let pending = values.and_then(|values| values.get(PENDING_FACTOR)?.parse().ok());
+    let factor = topic.replication_factor().max(pending.unwrap_or(0));
+    (topic.name.to_string(), factor)
+}
+
+/// Returns the names of the dynamic broker settings that are not among `defaults`.
+fn omitted_settings(image: &Image, defaults: &Configs) -> Vec<String> {
+    let mut omitted = Vec::new();
+    for (resource, values) in &image.configs {
+        let broker = &resource.name;
+        if resource.kind != ResourceKind::Broker {
+            continue;
+        }
+        if broker.is_empty() {
+            omitted.extend(
+                values
+                    .keys()
+                    .filter(|key| !defaults.contains_key(*key))
+                    .cloned(),
+            );
+        } else {
+            omitted.extend(values.keys().map(|key| format!("{key} of broker {broker}")));
+        }
+    }
+    omitted
 }
 
 fn configs(image: &Image, kind: ResourceKind, name: &str) -> Configs {

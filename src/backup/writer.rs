@@ -138,8 +138,11 @@ impl BackupWriter {
         if topics.iter().any(|topic| is_known(&topic.id)) {
             return Ok(Timestamp(time_ms));
         }
-        for topic in topics.into_iter().filter(|topic| topic.is_tiered) {
-            if !self.tier.partitions(topic.id).await?.is_empty() {
+        let with_snapshots = self.tier.snapshot_topic_ids().await?;
+        for topic in topics {
+            if with_snapshots.contains(&topic.id)
+                || topic.is_tiered && !self.tier.partitions(topic.id).await?.is_empty()
+            {
                 return Err(BackupError::EarlierCluster(topic.name));
             }
         }
@@ -149,10 +152,9 @@ impl BackupWriter {
     /// Returns the time of the backup.
     async fn write_cluster(&self, image: Arc<Image>) -> Result<Timestamp, BackupError> {
         let tables = self.tables.clone();
-        let cluster_id = self.cluster_id.clone();
+        let writer = (self.cluster_id.clone(), self.broker);
         let now = self.clock.wall();
-        let encode =
-            move || serde_json::to_vec(&ClusterBackup::of(&image, &tables, cluster_id, now));
+        let encode = move || serde_json::to_vec(&ClusterBackup::of(&image, &tables, writer, now));
         let content = self.tier.blocking().run(encode).await??;
         self.tier.write_backup(BackupKind::Cluster, content).await?;
         Ok(now)

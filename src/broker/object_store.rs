@@ -5,17 +5,18 @@
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use super::data_threads::DataThreads;
 use super::running::Running;
 use super::tier_guard::TierGuard;
 use super::{Environment, World};
+use crate::backup::snapshot_writer::SnapshotWriter;
 use crate::backup::writer::BackupWriter;
 use crate::config::ServerConfig;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::disk_threads::DiskThreads;
-use milena_actors::tiering::Surveys;
+use milena_actors::tiering::{Surveys, Tiering};
 use milena_metadata::EffectiveConfig;
 use milena_tier::{
     Blocking, CloudStore, DirectoryStore, ObjectStore, Spawn, StoreConfig, Tier, TierError,
@@ -26,6 +27,8 @@ use milena_tier::{
 pub(crate) struct TierRuntime {
     tier: Option<Tier>,
     pub(super) surveys: Arc<Surveys>,
+    /// The write side, once it has been created.
+    pub(super) tiering: OnceLock<Weak<Tiering>>,
     blocking_threads: Option<DiskThreads>,
     request_threads: Mutex<Option<DataThreads>>,
 }
@@ -88,6 +91,7 @@ impl TierRuntime {
         Ok(TierRuntime {
             tier: Some(Tier::new(store, cluster_id.to_owned(), blocking, random)),
             surveys: Arc::default(),
+            tiering: OnceLock::new(),
             blocking_threads: Some(threads),
             request_threads: Mutex::new(request_threads),
         })
@@ -114,7 +118,7 @@ impl TierRuntime {
     }
 }
 
-/// Spawns the tasks that guard the store and write backups. They run until the broker stops.
+/// Spawns the tasks that guard the store, and write backups and snapshots. They run until the broker stops.
 pub(super) fn start_tasks(
     running: &Running,
     config: &ServerConfig,
@@ -134,7 +138,27 @@ pub(super) fn start_tasks(
     let guard = TierGuard::new(tier.clone(), running, config, environment);
     actix_rt::spawn(guard.run(running.shutdown.clone()));
     let tables = config.tables();
-    let interval = EffectiveConfig::of_file(&tables).millis("milena.tier.backup.interval.ms");
+    let file = EffectiveConfig::of_file(&tables);
+    let interval = file.millis("milena.tier.backup.interval.ms");
+    let snapshot_interval = file.millis("milena.tier.snapshot.interval.ms");
+    if let Some(tiering) = running.disks.tier.tiering.get().and_then(Weak::upgrade)
+        && !interval.is_zero()
+        && !snapshot_interval.is_zero()
+    {
+        let writer = SnapshotWriter {
+            tier: tier.clone(),
+            tiering,
+            broker: config.node.id,
+            image: Arc::clone(&running.image),
+            tables: tables.clone(),
+            router: running.router.clone(),
+            clock,
+            metrics: environment.metrics.tier.clone(),
+            interval: snapshot_interval,
+            delete_delay: file.millis("milena.tier.delete.delay.ms"),
+        };
+        spawn_until_shutdown(running, writer.run());
+    }
     let writer = BackupWriter {
         tier,
         cluster_id: running.disks.cluster_id.clone(),
@@ -146,12 +170,16 @@ pub(super) fn start_tasks(
         metrics: environment.metrics.tier.clone(),
         interval: Some(interval).filter(|interval| !interval.is_zero()),
     };
+    spawn_until_shutdown(running, writer.run());
+}
+
+fn spawn_until_shutdown(running: &Running, task: impl Future<Output = ()> + 'static) {
     let shutdown = running.shutdown.clone();
     actix_rt::spawn(async move {
         tokio::select! {
             biased;
             () = shutdown.begun() => {}
-            () = writer.run() => {}
+            () = task => {}
         }
     });
 }

@@ -33,7 +33,7 @@ pub(super) fn create(
             rate => rate.unsigned_abs(),
         }
     };
-    Arc::new(Tiering::new(TieringParts {
+    let tiering = Arc::new(Tiering::new(TieringParts {
         tier: disks.tier.get(),
         clock,
         interval: file.millis("remote.log.manager.task.interval.ms"),
@@ -45,7 +45,9 @@ pub(super) fn create(
         copiers: file.read("remote.log.manager.copier.thread.pool.size"),
         copy_rate: Arc::new(copy_rate),
         metrics: environment.metrics.tier.clone(),
-    }))
+    }));
+    disks.tier.tiering.get_or_init(|| Arc::downgrade(&tiering));
+    tiering
 }
 
 /// Lets partitions commit to the controller, and starts the cleanup of deleted topics.

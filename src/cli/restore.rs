@@ -2,6 +2,7 @@
 //! cluster from it.
 
 use std::fmt::Write as _;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
@@ -12,10 +13,10 @@ use super::table::{NOTHING, Table};
 use crate::broker::Environment;
 use crate::broker::bootstrap_users::BootstrapUser;
 use crate::config::ServerConfig;
-use crate::restore::{Bucket, Contents, RestoreError, TopicContents};
+use crate::restore::{Bucket, Contents, Controller, RestoreError, TopicContents};
 use milena_actors::runtime::clock::Clock;
-use milena_tier::Manifest;
-use milena_wire::model::{Timestamp, shown};
+use milena_tier::{Manifest, Snapshot};
+use milena_wire::model::{BrokerId, TRANSACTION_STATE, Timestamp, shown};
 
 /// The arguments of `milena storage restore`.
 #[derive(Debug, Args)]
@@ -29,6 +30,13 @@ pub(super) struct RestoreArguments {
     /// (repeatable)
     #[arg(short = 'S', long, value_name = "USER")]
     add_scram: Vec<String>,
+    /// On a node that is only a broker: an empty directory that receives the metadata for the first
+    /// controller
+    #[arg(long, value_name = "DIR")]
+    controller_dir: Option<PathBuf>,
+    /// The node id of that controller [default: the lowest in controller.quorum.voters]
+    #[arg(long, value_name = "ID", requires = "controller_dir", value_parser = clap::value_parser!(i32).range(0..))]
+    controller_id: Option<i32>,
 }
 
 /// Runs `milena storage restore`.
@@ -41,7 +49,7 @@ pub(super) fn run(arguments: &RestoreArguments) -> ExitCode {
         Ok(users) => users,
         Err(message) => return super::fail(&message),
     };
-    match actix_rt::System::new().block_on(restore(config, users, arguments.execute)) {
+    match actix_rt::System::new().block_on(restore(config, users, arguments)) {
         Ok(text) => super::print(&text),
         Err(error) => super::fail(&error.to_string()),
     }
@@ -50,7 +58,7 @@ pub(super) fn run(arguments: &RestoreArguments) -> ExitCode {
 async fn restore(
     config: ServerConfig,
     users: Vec<BootstrapUser>,
-    execute: bool,
+    arguments: &RestoreArguments,
 ) -> Result<String, RestoreError> {
     let node = config.node.id;
     let bucket = Bucket::open(config)?.with_users(users);
@@ -60,10 +68,11 @@ async fn restore(
     }
     let now = Clock::system().wall();
     super::print(&describe(&bucket.tier.location(), &contents, now));
-    if !execute {
+    if !arguments.execute {
         return Ok("dry run: stop all nodes of the old cluster, then add --execute\n".to_owned());
     }
-    bucket.check_roles()?;
+    let controller_id = arguments.controller_id.map(BrokerId);
+    let bucket = bucket.with_controller(arguments.controller_dir.as_deref(), controller_id)?;
     let seconds = bucket.quiet_period(&contents).as_secs();
     if seconds > 0 {
         super::print(&format!(
@@ -71,11 +80,36 @@ async fn restore(
         ));
     }
     bucket.restore(&contents).await?;
-    Ok(format!(
-        "restored as cluster {}, with one replica of each partition on node {node}. Start this \
-         node with the same configuration, then any other nodes with empty directories.\n",
+    Ok(next_steps(&bucket, &contents, node))
+}
+
+fn next_steps(bucket: &Bucket, contents: &Contents, node: BrokerId) -> String {
+    let mut steps = Vec::new();
+    if let Some(Controller { id, directory, .. }) = &bucket.controller {
+        steps.push(format!(
+            "Copy the content of {} into the empty metadata directory of controller {id}, and start that controller.",
+            directory.display()
+        ));
+    }
+    steps.push("Start this node with the same configuration.".to_owned());
+    steps.push("Start any other nodes with empty directories.".to_owned());
+    match contents.backup.replication_factors.values().max() {
+        None => steps.push(
+            "The backup has no replication factors. In a cluster, run: milena replicate --replication-factor 3 --all-topics --execute".to_owned(),
+        ),
+        Some(factor @ 2..) => steps.push(format!(
+            "With {factor} brokers running, the topics regain their replication factors. Wait for that with: milena cluster health --wait 3600"
+        )),
+        Some(_) => {}
+    }
+    let mut text = format!(
+        "restored as cluster {}, with one replica of each partition on node {node}. Next:\n",
         bucket.cluster_id
-    ))
+    );
+    for (number, step) in (1..).zip(steps) {
+        let _ = writeln!(text, "  {number}. {step}");
+    }
+    text
 }
 
 fn describe(location: &str, contents: &Contents, now: Timestamp) -> String {
@@ -96,27 +130,43 @@ fn describe(location: &str, contents: &Contents, now: Timestamp) -> String {
         ("END-OFFSET", 0),
         ("SIZE", 0),
         ("NEWEST-RECORD", 0),
+        ("SNAPSHOT", 0),
     ]);
-    let mut notes = String::new();
     for topic in &contents.topics {
-        if topic.topic.is_tiered {
+        if topic.topic.is_tiered || !topic.snapshots.is_empty() {
             add_rows(&mut table, topic, now);
+        }
+    }
+    if !table.is_empty() {
+        let _ = write!(text, "\n{}\n", table.text(None));
+    }
+    text + &omissions(contents)
+}
+
+/// Lists what the restored cluster will lack.
+fn omissions(contents: &Contents) -> String {
+    let backup = &contents.backup;
+    let mut notes = String::new();
+    for TopicContents {
+        topic, snapshots, ..
+    } in &contents.topics
+    {
+        if topic.is_tiered || !snapshots.is_empty() {
             continue;
         }
-        let policy = topic.topic.configs.get("cleanup.policy");
-        let is_compacted = policy.is_some_and(|policy| policy.contains("compact"));
-        let reason = if is_compacted {
-            "compacted"
+        let policy = topic.configs.get("cleanup.policy");
+        let reason = if topic.is_compacted || policy.is_some_and(|it| it.contains("compact")) {
+            "compacted, without a snapshot"
         } else {
             "not tiered"
         };
-        let name = shown(&topic.topic.name);
+        let name = shown(&topic.name);
         let _ = writeln!(notes, "restored without records: {name} ({reason})");
     }
     for id in &contents.unknown_topics {
         let _ = writeln!(
             notes,
-            "not restored: the objects of topic id {id}, which is not a tiered topic in the backup"
+            "not restored: the objects of topic id {id}, which is not a tiered or compacted topic in the backup"
         );
     }
     if backup.scram_credentials > 0 {
@@ -126,15 +176,28 @@ fn describe(location: &str, contents: &Contents, now: Timestamp) -> String {
             "not restored: {count} SCRAM credentials; create those of the brokers and of an administrator with --add-scram"
         );
     }
-    if !table.is_empty() {
-        let _ = write!(text, "\n{}\n", table.text(None));
+    if backup.delegation_tokens > 0 {
+        let count = backup.delegation_tokens;
+        let _ = writeln!(notes, "not restored: {count} delegation tokens");
     }
-    text + &notes
+    for setting in &backup.omitted_settings {
+        let _ = writeln!(
+            notes,
+            "not restored: the dynamic setting {}",
+            shown(setting)
+        );
+    }
+    if backup.replication_factors.contains_key(TRANSACTION_STATE) {
+        notes.push_str("not restored: transactional ids; restart their producers\n");
+    }
+    notes
 }
 
 fn add_rows(table: &mut Table, topic: &TopicContents, now: Timestamp) {
     for index in 0..topic.partition_count() {
         let manifest = topic.manifests.get(&index);
+        let snapshot = topic.snapshots.get(&index);
+        let size = manifest.map(Manifest::size_bytes);
         let offsets = topic.offsets(index);
         let newest = manifest.and_then(Manifest::last_segment);
         table.row([
@@ -142,8 +205,9 @@ fn add_rows(table: &mut Table, topic: &TopicContents, now: Timestamp) {
             index.to_string(),
             offsets.start.to_string(),
             offsets.end.to_string(),
-            bytes(manifest.map_or(0, Manifest::size_bytes)),
+            bytes(size.or(snapshot.map(Snapshot::size_bytes)).unwrap_or(0)),
             newest.map_or_else(|| NOTHING.to_owned(), |it| age(it.retention_timestamp, now)),
+            snapshot.map_or_else(|| NOTHING.to_owned(), |it| age(it.time, now)),
         ]);
     }
 }

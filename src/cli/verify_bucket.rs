@@ -15,7 +15,7 @@ use super::storage::FAILED;
 use crate::backup::{self, ClusterBackup, GroupBackup, PartitionBackup, TopicBackup};
 use crate::config::ServerConfig;
 use crate::restore::{Bucket, RestoreError};
-use milena_tier::{BackupKind, Depth, PartitionTier, Tier, TierError};
+use milena_tier::{BackupKind, Depth, PartitionTier, StoredSnapshots, Tier, TierError};
 use milena_wire::model::{TopicId, shown};
 
 #[derive(Default)]
@@ -23,6 +23,7 @@ struct Tally {
     partitions: u64,
     segments: u64,
     bytes: u64,
+    snapshots: u64,
     problems: u64,
 }
 
@@ -77,6 +78,12 @@ fn verify_bucket(sources: &SourceArguments, depth: Depth) -> ExitCode {
     });
     match verified {
         Ok(tally) => {
+            if tally.snapshots > 0 {
+                let count = tally.snapshots;
+                super::print(&format!(
+                    "intact snapshots of compacted partitions: {count}\n"
+                ));
+            }
             super::print(&format!(
                 "partitions: {}, intact segments: {} ({} bytes), problems: {}\n",
                 tally.partitions, tally.segments, tally.bytes, tally.problems
@@ -121,7 +128,44 @@ async fn verify(config: ServerConfig, depth: Depth) -> Result<Tally, RestoreErro
             verify_partition(&partition, &name, backup, depth, &mut tally).await?;
         }
     }
+    for id in tier.snapshot_topic_ids().await? {
+        if let Some(topic) = topics.get(&id).filter(|topic| topic.is_compacted) {
+            verify_snapshots(tier, topic, depth, &mut tally).await?;
+        }
+    }
     Ok(tally)
+}
+
+/// Verifies the newest snapshot of each partition of a compacted topic.
+async fn verify_snapshots(
+    tier: &Tier,
+    topic: &TopicBackup,
+    depth: Depth,
+    tally: &mut Tally,
+) -> Result<(), TierError> {
+    for (index, _) in (0..).zip(&topic.partitions) {
+        let partition = tier.partition(topic.id, index);
+        let StoredSnapshots {
+            newest,
+            mut damaged,
+            ..
+        } = partition.snapshots().await?;
+        let parts = newest.iter().flat_map(|snapshot| &snapshot.parts);
+        for part in parts.filter(|_| depth == Depth::Records) {
+            match partition.read_snapshot_part(part).await {
+                Err(error) if error.is_lost() => damaged.push(error),
+                read => drop(read?),
+            }
+        }
+        tally.snapshots += u64::from(newest.is_some() && damaged.is_empty());
+        for error in &damaged {
+            tally.report(
+                &format!("the snapshot of {}-{index}", shown(&topic.name)),
+                error,
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Verifies the newest backups, and returns the topics in them.

@@ -132,7 +132,9 @@ fn every_topic_key_reaches_its_setting() {
     };
     let tables = tables(&[]);
     let usual = TopicSettings::resolve(&Image::default(), &tables, BrokerId(1), "t");
-    for key in tables.topic.iter() {
+    // Only the controller reads the pending factor.
+    let is_setting = |name: &str| name != crate::controller::PENDING_FACTOR;
+    for key in tables.topic.iter().filter(|key| is_setting(key.name)) {
         let value = other(key.name, key.default.unwrap_or_default());
         let image = image(&[(Topic, "t", key.name, &value)]);
         let settings = TopicSettings::resolve(&image, &tables, BrokerId(1), "t");

@@ -104,6 +104,11 @@ impl TopicSettings {
         TopicSettings::from_layers(&layers, tables)
     }
 
+    /// Whether the topic is compacted. A tiered topic that inherits that policy is not.
+    pub fn is_compacted(&self) -> bool {
+        self.compacts && !self.remote_storage_enable
+    }
+
     /// Returns `max.decompressed.message.bytes` as the `usize` that batch validation takes.
     pub fn record_bytes_max(&self) -> usize {
         usize::try_from(self.max_decompressed_message_bytes).unwrap_or(0)

@@ -1,4 +1,4 @@
-//! Reads what an object store holds: its newest backups and manifests.
+//! Reads what an object store holds: its newest backups, manifests and snapshots.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::RestoreError;
 use crate::backup::{self, ClusterBackup, GroupBackup, PartitionBackup, TopicBackup};
 use milena_actors::runtime::clock::Clock;
-use milena_tier::{BackupKind, Manifest, PartitionTier, Tier, TierError, unless_lost};
+use milena_tier::{BackupKind, Manifest, PartitionTier, Snapshot, Tier, TierError, unless_lost};
 use milena_wire::model::{Offset, TopicId};
 
 /// Everything that a restore recreates.
@@ -17,14 +17,15 @@ pub(crate) struct Contents {
     pub(crate) groups: Vec<GroupBackup>,
     /// The topics that have objects but are not in the backup.
     pub(crate) unknown_topics: Vec<TopicId>,
-    /// The backups that were skipped in favour of older ones.
+    /// The backups and snapshots that were skipped in favour of older ones.
     pub(crate) damaged_backups: Vec<TierError>,
 }
 
-/// A topic and the newest manifest of each partition that has one.
+/// A topic and the newest manifest or snapshot of each partition that has one.
 pub(crate) struct TopicContents {
     pub(crate) topic: TopicBackup,
     pub(crate) manifests: BTreeMap<i32, Manifest>,
+    pub(crate) snapshots: BTreeMap<i32, Snapshot>,
 }
 
 impl Contents {
@@ -42,6 +43,9 @@ impl Contents {
             groups.extend(found.unwrap_or_default());
         }
         let mut unknown_topics = tier.topic_ids().await?;
+        let with_snapshots = tier.snapshot_topic_ids().await?;
+        let is_unknown = |id: &&TopicId| backup.topics.iter().all(|topic| topic.id != **id);
+        unknown_topics.extend(with_snapshots.iter().filter(is_unknown));
         let mut topics = Vec::new();
         for topic in std::mem::take(&mut backup.topics) {
             let mut manifests = BTreeMap::new();
@@ -49,7 +53,19 @@ impl Contents {
                 unknown_topics.retain(|id| *id != topic.id);
                 manifests = read_manifests(tier, &topic).await?;
             }
-            topics.push(TopicContents { topic, manifests });
+            let mut snapshots = BTreeMap::new();
+            if topic.is_compacted && with_snapshots.contains(&topic.id) {
+                for (index, _) in (0..).zip(&topic.partitions) {
+                    let stored = tier.partition(topic.id, index).snapshots().await?;
+                    damaged_backups.extend(stored.damaged);
+                    snapshots.extend(stored.newest.map(|newest| (index, newest)));
+                }
+            }
+            topics.push(TopicContents {
+                topic,
+                manifests,
+                snapshots,
+            });
         }
         Ok(Contents {
             backup,
@@ -113,7 +129,10 @@ impl TopicContents {
     pub(super) fn leader_epoch(&self, index: i32) -> i32 {
         let reference = self.manifests.get(&index).and_then(Manifest::reference);
         let uploaded = reference.map_or(0, |reference| reference.id.leader_epoch.0);
-        uploaded.max(self.topic.partition(index).leader_epoch)
+        let copied = self.snapshots.get(&index).map_or(0, |it| it.last_epoch.0);
+        uploaded
+            .max(copied)
+            .max(self.topic.partition(index).leader_epoch)
     }
 
     /// Returns the offsets of a restored partition: its log start and log end offset.
@@ -124,7 +143,10 @@ impl TopicContents {
                 let start = committed.max(manifest.log_start_offset());
                 start..start.max(manifest.end_offset())
             }
-            None => Offset::ZERO..Offset::ZERO,
+            None => match self.snapshots.get(&index) {
+                Some(snapshot) => snapshot.start..snapshot.end,
+                None => Offset::ZERO..Offset::ZERO,
+            },
         }
     }
 }

@@ -1,11 +1,16 @@
 //! Rebuilds a cluster from its object store alone, for `milena storage restore`.
 //!
-//! The restore copies no records. It creates the log directories of a new single-node cluster whose
-//! partitions point at the newest manifests, commits the group offsets, and finally takes over the
-//! store, unless that is read-only. Invariants: the store is not changed before that last step, and a failed restore leaves
-//! the directories empty.
+//! The restore creates the log directories of a new single-node cluster. Its tiered partitions point
+//! at the newest manifests, and its compacted ones are downloaded. It commits the group offsets, hands
+//! the metadata to a dedicated controller if the node is none, and finally takes over the store,
+//! unless that is read-only.
+//!
+//! Invariants: the store is not changed before that last step, and a failed restore leaves the
+//! directories empty.
 
 mod contents;
+mod controller;
+mod logs;
 mod records;
 #[cfg(test)]
 mod tests;
@@ -17,17 +22,22 @@ use std::{fs, io};
 use crate::backup::{self, BackupError, ClusterBackup};
 use crate::broker::bootstrap_users::{self, BootstrapUser};
 use crate::broker::object_store::TierRuntime;
-use crate::broker::{BrokerHandle, Environment, StartError, StopError, World, spawn_with_metadata};
+use crate::broker::{
+    BrokerHandle, Environment, StartError, StopError, TopicError, World, spawn_with_metadata,
+};
 use crate::config::{ConfigError, ServerConfig};
 pub(crate) use contents::{Contents, TopicContents};
+pub(crate) use controller::Controller;
+use milena_actors::quorum::recovery::RecoveryError;
 use milena_actors::runtime::clock::Clock;
 use milena_client::{ClientError, Each};
 use milena_metadata::EffectiveConfig;
-use milena_storage::StorageError;
+use milena_metadata::controller::PENDING_FACTOR;
 use milena_storage::disk::{Disk as _, SystemDisk};
 use milena_storage::log_dir::{MetaProperties, QUORUM_DIRECTORY, write_meta_properties};
+use milena_storage::{AppendError, StorageError};
 use milena_tier::{BackupKind, Tier, TierError};
-use milena_wire::model::{TopicPartition, Uuid, shown};
+use milena_wire::model::{BrokerId, TopicPartition, Uuid, is_internal, shown};
 
 /// The prefixes of the keys that the temporary broker takes from the user's configuration. It has
 /// no listeners, peers or authorizer.
@@ -61,10 +71,30 @@ pub(crate) enum RestoreError {
     )]
     StillRunning(String),
     #[error(
-        "the restored node holds both the metadata and the partitions, so it needs \
-         process.roles=broker,controller; restore on one of the voters, with both roles"
+        "this node has no broker role, so it cannot hold partitions; restore on a broker, with \
+         --controller-dir"
     )]
-    OneRole,
+    NoBroker,
+    #[error(
+        "this broker is no controller; add --controller-dir with an empty directory, which \
+         receives the metadata for the first controller"
+    )]
+    NoController,
+    #[error("this node is a controller and keeps the metadata; omit --controller-dir")]
+    OwnController,
+    #[error("{0}; name a node that has the controller role with --controller-id")]
+    ControllerId(String),
+    #[error("{} is a directory of this node; choose another --controller-dir", .0.display())]
+    SharedDirectory(PathBuf),
+    #[error(
+        "cannot read a snapshot: {0}; delete a damaged object to restore its partition from an \
+         older snapshot, or without records"
+    )]
+    Snapshot(TierError),
+    #[error("cannot write a compacted partition: {0}")]
+    Append(#[from] AppendError),
+    #[error("cannot write the controller's metadata: {0}")]
+    Metadata(#[from] RecoveryError),
     #[error("{} is not empty; a restore needs empty log directories", .0.display())]
     NotEmpty(PathBuf),
     #[error("cannot read the segments of {partition}: {source}")]
@@ -82,6 +112,8 @@ pub(crate) enum RestoreError {
     Client(#[from] ClientError),
     #[error(transparent)]
     Config(#[from] ConfigError),
+    #[error(transparent)]
+    Topic(#[from] TopicError),
     #[error(transparent)]
     Start(#[from] StartError),
     #[error(transparent)]
@@ -101,6 +133,8 @@ pub(crate) struct Bucket {
     config: ServerConfig,
     /// The SCRAM users that the restored node creates at its first start.
     users: Vec<BootstrapUser>,
+    /// The first voter, if this node is only a broker.
+    pub(crate) controller: Option<Controller>,
     _runtime: TierRuntime,
 }
 
@@ -115,6 +149,7 @@ impl Bucket {
             cluster_id,
             config,
             users: Vec::new(),
+            controller: None,
             _runtime: runtime,
         })
     }
@@ -124,14 +159,21 @@ impl Bucket {
         Bucket { users, ..self }
     }
 
-    /// Rejects a node that could not run the restored cluster.
-    pub(crate) fn check_roles(&self) -> Result<(), RestoreError> {
+    /// Names the directory and id of the first controller, which a node without that role needs.
+    pub(crate) fn with_controller(
+        self,
+        directory: Option<&Path>,
+        id: Option<BrokerId>,
+    ) -> Result<Bucket, RestoreError> {
         let roles = self.config.roles();
-        if roles.broker && roles.controller {
-            Ok(())
-        } else {
-            Err(RestoreError::OneRole)
-        }
+        let controller = match directory {
+            _ if !roles.broker => return Err(RestoreError::NoBroker),
+            None if roles.controller => None,
+            None => return Err(RestoreError::NoController),
+            Some(_) if roles.controller => return Err(RestoreError::OwnController),
+            Some(directory) => Some(Controller::of(&self.config, directory, id)?),
+        };
+        Ok(Bucket { controller, ..self })
     }
 
     /// Returns how much longer a restore waits for the next backup, which would show that the old
@@ -154,7 +196,12 @@ impl Bucket {
         let metadata = self.config.log_dirs.absolute_metadata();
         directories.retain(|directory| *directory != metadata);
         directories.push(metadata);
-        for directory in &directories {
+        let handed = self.controller.as_ref().map(|it| &it.directory);
+        if let Some(shared) = handed.filter(|it| directories.iter().any(|own| it.starts_with(own)))
+        {
+            return Err(RestoreError::SharedDirectory(shared.clone()));
+        }
+        for directory in directories.iter().chain(handed) {
             if !entries(directory)?.is_empty() {
                 return Err(RestoreError::NotEmpty(directory.clone()));
             }
@@ -162,7 +209,7 @@ impl Bucket {
         tokio::time::sleep(self.quiet_period(contents)).await;
         let created = self.create(&directories, contents).await;
         if created.is_err() {
-            for directory in &directories {
+            for directory in directories.iter().chain(handed) {
                 if let Err(error) = clear(directory) {
                     log::warn!("cannot empty {}: {error}", directory.display());
                 }
@@ -187,14 +234,21 @@ impl Bucket {
             SystemDisk.create_dir_all(directory)?;
             write_meta_properties(&SystemDisk, directory, &properties)?;
         }
+        logs::download(&self.tier, contents, config.log_dirs.absolute()).await?;
         let records = records::metadata_records(contents, config.node.id);
         let broker = spawn_with_metadata(config, Environment::system(), records).await?;
         let committed = commit_offsets(&broker, contents).await;
         broker.stop().await?;
         committed?;
-        if !self.users.is_empty() {
-            let metadata = self.config.log_dirs.absolute_metadata();
-            bootstrap_users::write(&SystemDisk, &metadata, self.users.clone())?;
+        let metadata = self.config.log_dirs.absolute_metadata();
+        if let Some(controller) = &self.controller {
+            controller.take_metadata(&metadata, &self.cluster_id)?;
+        }
+        let handed = self.controller.as_ref().map(|it| &it.directory);
+        for directory in handed.into_iter().chain([&metadata]) {
+            if !self.users.is_empty() {
+                bootstrap_users::write(&SystemDisk, directory, self.users.clone())?;
+            }
         }
         if self.config.is_tier_read_only() {
             return Ok(());
@@ -222,6 +276,7 @@ impl Bucket {
     }
 }
 
+/// Commits the group offsets, and sets the pending factor of the internal topics that this creates.
 async fn commit_offsets(broker: &BrokerHandle, contents: &Contents) -> Result<(), RestoreError> {
     let admin = broker.client(&[])?.admin()?;
     let check = |group: &str, results: Result<Each<TopicPartition, ()>, ClientError>| {
@@ -248,6 +303,13 @@ async fn commit_offsets(broker: &BrokerHandle, contents: &Contents) -> Result<()
                 .alter_share_group_offsets(group, offsets.collect())
                 .await,
         )?;
+    }
+    for (name, factor) in &contents.backup.replication_factors {
+        if is_internal(name) && *factor > 1 && broker.image().topic(name).is_some() {
+            let factor = factor.to_string();
+            let pending = [(PENDING_FACTOR, Some(factor.as_str()))];
+            broker.alter_topic(name, &pending).await?;
+        }
     }
     Ok(())
 }

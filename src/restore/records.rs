@@ -6,8 +6,9 @@ use super::{Contents, TopicContents};
 use crate::backup::{GroupBackup, OffsetBackup};
 use milena_actors::tiering::remote_log_of;
 use milena_client::OffsetAndMetadata;
+use milena_metadata::controller::PENDING_FACTOR;
 use milena_metadata::{ConfigResource, MetadataRecord, ResourceKind};
-use milena_wire::model::{BrokerId, Offset, TopicPartition, UNASSIGNED_DIRECTORY};
+use milena_wire::model::{BrokerId, Offset, TopicPartition, UNASSIGNED_DIRECTORY, is_internal};
 
 /// The leader epochs and producer ids that are skipped, because the old cluster may have used them
 /// after its last backup.
@@ -23,6 +24,13 @@ pub(super) fn metadata_records(contents: &Contents, node: BrokerId) -> Vec<Metad
     records.extend(configs(ResourceKind::Broker, "", &backup.broker_defaults));
     for topic in &contents.topics {
         add_topic(topic, node, &mut records);
+    }
+    // The internal topics do not exist yet.
+    for (name, factor) in backup.replication_factors.iter().filter(|it| *it.1 > 1) {
+        if !is_internal(name) {
+            let pending = BTreeMap::from([(PENDING_FACTOR.to_owned(), factor.to_string())]);
+            records.extend(configs(ResourceKind::Topic, name, &pending));
+        }
     }
     for (group, values) in &backup.group_configs {
         records.extend(configs(ResourceKind::Group, group, values));

@@ -22,6 +22,7 @@ fn config(root: &Path, log_dir: &str) -> ServerConfig {
         ("remote.log.storage.system.enable", "true"),
         ("milena.tier.directory", &path("tier")),
         ("milena.tier.backup.interval.ms", "50"),
+        ("milena.tier.snapshot.interval.ms", "50"),
         ("remote.log.manager.task.interval.ms", "20"),
         ("offsets.topic.num.partitions", "2"),
         ("log.initial.task.delay.ms", "3600000"),
@@ -236,4 +237,89 @@ async fn empty_cluster_with_the_old_id_does_not_replace_the_backup() {
     let after = Contents::read(&bucket.tier).await.unwrap();
     assert_eq!(after.backup.time_ms, before.time_ms);
     assert_eq!((after.topics.len(), after.groups.len()), (2, 3));
+}
+
+/// Fills `table` with committed, aborted and open transactions. Returns when its snapshot ends at
+/// the open one, which a committed one overlaps.
+async fn fill_table(root: &Path) -> Contents {
+    let broker = Broker::spawn(config(root, "old"), Environment::system());
+    let broker = broker.await.unwrap();
+    let compacted = [("cleanup.policy", "compact")];
+    broker.create_topic("table", 1, &compacted).await.unwrap();
+    let client = broker.client(&[]).unwrap();
+    let mut producers = Vec::new();
+    for (name, is_aborted) in [("aborted", true), ("committed", false), ("open", false)] {
+        let producer = client.producer(&[("transactional.id", name)]).unwrap();
+        producer.init_transactions().await.unwrap();
+        producer.begin_transaction().unwrap();
+        let record = ProducerRecord::new(name).key("key");
+        producer.send("table", record).await.unwrap();
+        if is_aborted {
+            producer.abort_transaction().await.unwrap();
+            let table = broker.partition("table", 0);
+            eventually(async || table.offsets().await.ok().filter(|it| it.end.0 == 2)).await;
+        }
+        producers.push(producer);
+    }
+    producers[1].commit_transaction().await.unwrap();
+    let bucket = Bucket::open(config(root, "new")).unwrap();
+    eventually(async || {
+        let contents = Contents::read(&bucket.tier).await.ok()?;
+        (contents.topics.first()?.offsets(0).end == Offset(3)).then_some(())
+    })
+    .await;
+    broker.stop().await.unwrap();
+    Contents::read(&bucket.tier).await.unwrap()
+}
+
+#[actix::test]
+async fn compacted_topic_is_restored_with_its_offsets_and_only_committed_records() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    let contents = fill_table(root).await;
+    let bucket = Bucket::open(config(root, "new")).unwrap();
+    bucket.restore(&contents).await.unwrap();
+
+    let broker = Broker::spawn(config(root, "new"), Environment::system());
+    let broker = broker.await.unwrap();
+    let table = broker.partition("table", 0);
+    assert_eq!(table.offsets().await.unwrap(), Offset(0)..Offset(3));
+    table
+        .append_record(Some(b"key"), Some(b"new"))
+        .await
+        .unwrap();
+    let mut records = table.stream(Offset::ZERO);
+    for (offset, value) in [(2, "committed"), (3, "new")] {
+        let record = records.next().await.unwrap().unwrap();
+        assert_eq!(
+            (record.offset, record.value),
+            (Offset(offset), Some(value.into()))
+        );
+    }
+    // An open transaction would keep the next snapshot from advancing.
+    eventually(async || {
+        let contents = Contents::read(&bucket.tier).await.ok()?;
+        (contents.topics.first()?.offsets(0).end == Offset(4)).then_some(())
+    })
+    .await;
+    broker.stop().await.unwrap();
+}
+
+#[actix::test]
+async fn damaged_snapshot_fails_the_restore_and_leaves_nothing_behind() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    let contents = fill_table(root).await;
+    let parts = root.join(format!(
+        "tier/snapshots/{}/0/parts",
+        contents.topics[0].topic.id
+    ));
+    for (path, _) in entries(&parts).unwrap() {
+        let size = fs::read(&path).unwrap().len();
+        fs::write(path, vec![7; size]).unwrap();
+    }
+    let bucket = Bucket::open(config(root, "new")).unwrap();
+    let refused = bucket.restore(&contents).await;
+    assert!(matches!(refused, Err(RestoreError::Snapshot(_))));
+    assert_eq!(entries(&root.join("new")).unwrap(), []);
 }

@@ -139,9 +139,26 @@ struct Values {
     totals: Counts,
     /// The time of the newest backup, if this broker writes the backups.
     backup_time: Option<Timestamp>,
+    /// The time up to which the compacted partitions have snapshots, if this broker writes any.
+    snapshot_time: Option<Timestamp>,
 }
 
 impl Values {
+    fn write_backup_times(&self, text: &mut Exposition) {
+        if let Some(time) = self.backup_time {
+            let help =
+                "The time of the newest metadata backup in the remote store; 0 if none is known";
+            text.family("milena_tier_backup_timestamp_seconds", Kind::Gauge, help);
+            text.value("", time.0 / 1000);
+        }
+        if let Some(time) = self.snapshot_time {
+            let help = "When the snapshots of the compacted partitions that the broker leads were \
+                        last complete, or when it started";
+            text.family("milena_tier_snapshot_timestamp_seconds", Kind::Gauge, help);
+            text.value("", time.0 / 1000);
+        }
+    }
+
     fn prune(&mut self) {
         self.partitions.retain(|_, it| it.strong_count() > 0);
         self.prune_at = 2 * self.partitions.len() + 16;
@@ -196,16 +213,16 @@ impl TierMetrics {
         lock(&self.0).backup_time = time;
     }
 
+    /// Sets the time at which the last complete round of snapshots began.
+    pub fn set_snapshot_time(&self, time: Timestamp) {
+        lock(&self.0).snapshot_time = Some(time);
+    }
+
     /// Writes the totals, and the values of at most `topics_max` topics. Leaves those out if this
     /// broker has never had a tiered partition.
     pub fn write(&self, text: &mut Exposition, topics_max: usize) {
         let mut values = lock(&self.0);
-        if let Some(time) = values.backup_time {
-            let help =
-                "The time of the newest metadata backup in the remote store; 0 if none is known";
-            text.family("milena_tier_backup_timestamp_seconds", Kind::Gauge, help);
-            text.value("", time.0 / 1000);
-        }
+        values.write_backup_times(text);
         if values.prune_at == 0 {
             return;
         }

@@ -1,4 +1,4 @@
-//! The binary format of all objects except segment parts, which contain only record batches.
+//! The binary format of all objects except parts, which contain only record batches.
 //!
 //! An object is the magic `MLTR`, a kind byte, a version byte, the big-endian fields, and the
 //! CRC-32C of everything before it. A list is a 32-bit count followed by its elements.
@@ -23,6 +23,7 @@ pub(crate) enum Kind {
     Page = 4,
     SegmentMetadata = 5,
     Producers = 6,
+    Snapshot = 7,
 }
 
 /// A value with a stored form.

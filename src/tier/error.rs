@@ -102,7 +102,8 @@ pub enum TierError {
     /// The store has none of a partition's segments.
     #[error(
         "no segment is left in {prefix}; put the objects back, or give up the offsets below {end} \
-         with `milena delete-records`"
+         with `milena delete-records`. If the partition has no leader, set \
+         remote.storage.enable=false and remote.log.delete.on.disable=true for the topic instead"
     )]
     SegmentsLost {
         /// The location of the segments.

@@ -6,6 +6,8 @@
 //! | `writers/NODE.INCARNATION.INTERVAL` | a sign of life of one broker process |
 //! | `backups/cluster/GENERATION-NONCE` | topics, configurations, ACLs and quotas |
 //! | `backups/groups/PARTITION/GENERATION-NONCE` | the group offsets of one shard |
+//! | `snapshots/TOPIC_ID/PARTITION/indexes/GENERATION-NONCE` | a snapshot of a compacted partition |
+//! | `snapshots/TOPIC_ID/PARTITION/parts/GENERATION-NONCE` | a part of its batches |
 //! | `topics/TOPIC_ID/PARTITION/manifests/ID` | a manifest |
 //! | `topics/TOPIC_ID/PARTITION/pages/OFFSET-ID` | a page of older segments |
 //! | `topics/TOPIC_ID/PARTITION/segments/OFFSET-ID.NNNNN` | a part of a segment's batches |
@@ -21,6 +23,7 @@ use milena_wire::model::{LeaderEpoch, Offset, TopicId};
 pub(crate) const OWNER: &str = "owner/";
 pub(crate) const WRITERS: &str = "writers/";
 pub(crate) const BACKUPS: &str = "backups/";
+pub(crate) const SNAPSHOTS: &str = "snapshots/";
 pub(crate) const TOPICS: &str = "topics/";
 
 /// Identifies one attempt to write a manifest, page or segment. Ids are ordered by age, except for
@@ -73,12 +76,12 @@ pub(crate) fn parse_offset_and_id(key: &str) -> Option<(Offset, ObjectId)> {
     Some((Offset(offset.parse().ok()?), ObjectId::parse(id)?))
 }
 
-/// Returns the key of an owner marker or a backup.
+/// Returns the key of an owner marker, a backup or an object of a snapshot.
 pub(crate) fn generation_key(prefix: &str, generation: u64, nonce: u64) -> String {
     format!("{prefix}{generation:012}-{nonce:016x}")
 }
 
-/// Returns the generation of an owner marker or a backup, or `None` for any other key.
+/// Returns the generation in a [`generation_key`], or `None` for any other key.
 pub(crate) fn parse_generation(prefix: &str, key: &str) -> Option<u64> {
     let (generation, nonce) = key.strip_prefix(prefix)?.split_once('-')?;
     u64::from_str_radix(nonce, 16).ok()?;
@@ -87,6 +90,10 @@ pub(crate) fn parse_generation(prefix: &str, key: &str) -> Option<u64> {
 
 pub(crate) fn topic_prefix(topic_id: TopicId) -> String {
     format!("{TOPICS}{topic_id}/")
+}
+
+pub(crate) fn snapshot_prefix(topic_id: TopicId) -> String {
+    format!("{SNAPSHOTS}{topic_id}/")
 }
 
 /// Builds the keys of one partition.
@@ -99,6 +106,18 @@ pub(crate) struct PartitionKeys {
 impl PartitionKeys {
     pub(crate) fn prefix(self) -> String {
         format!("{}{}/", topic_prefix(self.topic_id), self.partition)
+    }
+
+    pub(crate) fn snapshots(self) -> String {
+        format!("{}{}/", snapshot_prefix(self.topic_id), self.partition)
+    }
+
+    pub(crate) fn snapshot_indexes(self) -> String {
+        self.snapshots() + "indexes/"
+    }
+
+    pub(crate) fn snapshot_parts(self) -> String {
+        self.snapshots() + "parts/"
     }
 
     pub(crate) fn manifests(self) -> String {

@@ -27,6 +27,7 @@ mod rebuild;
 #[cfg(test)]
 mod recovery_tests;
 mod segment;
+mod snapshots;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -45,6 +46,7 @@ pub use manifest::{Manifest, ManifestRef};
 pub use manifest_writer::ManifestChange;
 pub use partition::PartitionTier;
 pub use segment::{ChunkInfo, SegmentInfo, SegmentMetadata};
+pub use snapshots::{Snapshot, SnapshotPart, StoredSnapshots};
 pub use store::{
     CloudConfig, CloudStore, DirectoryStore, InvalidStore, LIST_KEYS_MAX, ObjectInfo, ObjectStore,
     SeededStore, Spawn, StoreConfig, StoreFaults, StoreFuture, Variables,

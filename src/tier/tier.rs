@@ -112,9 +112,14 @@ impl Tier {
 
     /// Deletes all objects of a topic.
     pub async fn delete_topic(&self, topic_id: TopicId) -> Result<(), TierError> {
-        let prefix = keys::topic_prefix(topic_id);
-        self.delete_prefix(&prefix).await?;
-        self.store().remove_empty_prefix(&prefix).await
+        for prefix in [
+            keys::topic_prefix(topic_id),
+            keys::snapshot_prefix(topic_id),
+        ] {
+            self.delete_prefix(&prefix).await?;
+            self.store().remove_empty_prefix(&prefix).await?;
+        }
+        Ok(())
     }
 
     /// Returns the ids of the topics that have objects.
@@ -132,7 +137,7 @@ impl Tier {
     }
 
     /// Returns the distinct key components that follow `prefix`, without listing every object.
-    async fn children(&self, prefix: &str) -> Result<Vec<String>, TierError> {
+    pub(crate) async fn children(&self, prefix: &str) -> Result<Vec<String>, TierError> {
         let mut names: Vec<String> = Vec::new();
         let mut after: Option<String> = None;
         loop {

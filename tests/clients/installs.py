@@ -31,7 +31,7 @@ OPEN_AUTHORIZER = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.S
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
 FOR_CLUSTERS = ["health", "failover", "rolling", "membership", "controllers", "share-cluster"]
 FOR_ONE_BROKER = ["operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering",
-                  "tier-stores"]
+                  "tier-stores", "tier-recovery"]
 OVERRIDES = {
     **dict.fromkeys(["groups", "java", "franz-go", "sarama", "kafkajs", "kafka-python", "aiokafka"], QUICK_GROUPS),
     "durability": ["log.segment.bytes=1048576"],
@@ -294,8 +294,8 @@ def logins():
     return command, {**environment, **of_node, "GO_SUITE": program}
 
 
-def streams():
-    command, environment = with_jars("streams")()
+def streams(suite: str = "streams") -> tuple[list[str], dict[str, str]]:
+    command, environment = with_jars(suite)()
     jars = kafka.installed("kafka-streams", [("org.apache.kafka", "kafka-streams", kafka.VERSION)])
     return command, {**environment, "STREAMS_CLASSES": java_classes("suites/streams", f":{jars}")}
 
@@ -323,6 +323,7 @@ SUITES = {
     "console": console,
     "tiering": tiering,
     "tier-stores": tier_stores,
+    "tier-recovery": lambda: streams("tier_recovery"),
     "quotas": with_jars("quotas"),
     "java": java,
     "compaction": with_jars("compaction"),

@@ -119,3 +119,36 @@ pub(super) fn aborted_in(
     });
     Ok(converted.collect())
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use milena_storage::disk::MemoryDisk;
+    use milena_storage::{Log, LogConfig, RecoveryInput};
+    use milena_wire::model::{LeaderEpoch, Timestamp};
+    use milena_wire::record::padding_batch;
+
+    #[test]
+    fn committed_read_of_a_segment_that_was_just_deleted_is_out_of_range() {
+        let (disk, now) = (Arc::new(MemoryDisk::new()), Timestamp(1));
+        let config = Arc::new(LogConfig {
+            segment_bytes: 100,
+            ..LogConfig::default()
+        });
+        let input = RecoveryInput::unknown();
+        let (mut log, _) = Log::open(disk, "/t-0".into(), config, &input, now).unwrap();
+        for offset in 0..2 {
+            let batch = padding_batch(Offset(offset), LeaderEpoch(0));
+            log.append_run_as_follower(&batch, now).unwrap();
+        }
+        let reader = log.reader();
+        let plan = reader.plan(Offset(0), 1000, Offset(2), true).unwrap();
+        assert!(aborted_in(&reader, Offset(0), &plan, true).is_ok());
+        log.advance_log_start_offset(Offset(1));
+        assert_eq!(log.delete_retained(now, Offset(2)).unwrap().len(), 1);
+        let aborted = aborted_in(&reader, Offset(0), &plan, true);
+        assert!(matches!(aborted, Err(ReadError::OffsetOutOfRange { .. })));
+    }
+}

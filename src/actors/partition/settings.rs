@@ -45,8 +45,7 @@ pub fn log_config(settings: &TopicSettings, of_broker: &BrokerRules) -> LogConfi
         flush_messages: u64::try_from(settings.flush_messages).unwrap_or(1),
         flush_ms: settings.flush_ms,
         deletes: settings.deletes,
-        // A tiered topic can still inherit compaction from a broker default that changes.
-        compacts: settings.compacts && !settings.remote_storage_enable,
+        compacts: settings.is_compacted(),
         min_compaction_lag_ms: settings.min_compaction_lag_ms,
         max_compaction_lag_ms: settings.max_compaction_lag_ms,
         min_cleanable_dirty_ratio: settings.min_cleanable_dirty_ratio,

@@ -39,7 +39,9 @@ pub use features::{
     RECORDS_VERSION, RECORDS_VERSION_MAX, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION,
     records_level, share_level, streams_level,
 };
-pub use operations::{ADVANCE_INTERVAL, LoadReport, LoadSummary, require_operations};
+pub use operations::{
+    ADVANCE_INTERVAL, LoadReport, LoadSummary, PENDING_FACTOR, require_operations,
+};
 pub use pipeline::{ControllerUnavailable, Leadership, Pipeline, ProposeError, Step};
 pub use requests::{
     Assignments, BrokerRegistration, ConfigOperation, CreatedTopic, CreatedTopicConfig,

@@ -52,6 +52,15 @@ impl Planner<'_, '_> {
             || topic.partitions.iter().any(|it| it.remote().is_some())
     }
 
+    /// Whether the leaders of this topic copy it to the object store because it is compacted.
+    pub(super) fn may_have_snapshots(&self, topic: &TopicImage) -> bool {
+        let tables = &self.config().tables;
+        let file = EffectiveConfig::of_file(tables);
+        file.get("remote.log.storage.system.enable") == Some(true)
+            && records_level(self.image()) >= LEVEL
+            && TopicSettings::from_layers(&self.topic_layers(&topic.name), tables).compacts
+    }
+
     pub(super) fn alter_remote_log(&mut self, update: &RemoteLogUpdate) -> Result<(), Refusal> {
         let unknown = || Refusal::UnknownTopicId("The partition does not exist.".to_owned());
         let topic = self.image().topic_by_id(&update.topic_id);

@@ -228,7 +228,7 @@ impl Planner<'_, '_> {
                     name: topic.name.to_string(),
                     id: topic.id,
                 };
-                if self.uses_tier(topic) {
+                if self.uses_tier(topic) || self.may_have_snapshots(topic) {
                     self.write(MetadataRecord::RemoteDeletion {
                         topic_id: deleted.id,
                         is_pending: true,

@@ -7,156 +7,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::cluster::{config_with, start_three};
+use super::plan::choose;
 use super::reassignment::{admin, create, move_to};
+use super::seeds::seeds;
+use super::tier_site::{
+    BROKER_SETTINGS, Files, SETTLE, Site, TOPIC_SETTINGS, partition_of, read, write,
+};
 use super::*;
-use crate::broker::{BrokerHandle, PartitionHandle};
-use milena_metadata::PartitionImage;
+use crate::broker::BrokerHandle;
 use milena_tier::{SeededStore, StoreFaults};
-use milena_wire::model::{BrokerId, ProducerEpoch, ProducerId, RemoteLog, Timestamp};
+use milena_wire::model::{BrokerId, ProducerEpoch, ProducerId, Timestamp};
 use milena_wire::record::BatchBuilder;
-
-const BROKER_SETTINGS: &[(&str, &str)] = &[
-    ("log.dirs", "/data"),
-    ("remote.log.storage.system.enable", "true"),
-    ("milena.tier.directory", "/tier"),
-    ("milena.tier.delete.delay.ms", "0"),
-    ("remote.log.manager.task.interval.ms", "1000"),
-    ("log.retention.check.interval.ms", "1000"),
-    ("log.initial.task.delay.ms", "0"),
-    ("log.segment.delete.delay.ms", "1000"),
-    ("log.message.timestamp.after.max.ms", "9223372036854775807"),
-    ("auto.leader.rebalance.enable", "false"),
-    ("min.insync.replicas", "1"),
-];
-const TOPIC_SETTINGS: [(&str, &str); 3] = [
-    ("remote.storage.enable", "true"),
-    ("local.retention.ms", "4000"),
-    ("segment.ms", "1000"),
-];
-const SETTLE: Duration = Duration::from_secs(30);
-
-type Files = BTreeMap<PathBuf, Vec<u8>>;
-
-/// One broker with the tiered topic `letters`.
-struct Site {
-    simulation: Simulation,
-    store: SeededStore,
-    node: Node,
-    broker: BrokerHandle,
-}
-
-impl Site {
-    async fn new(simulation: Simulation) -> Site {
-        init_logging(&simulation);
-        let site = Site::of(
-            &simulation,
-            &SeededStore::new(1),
-            ("first", &Files::new()),
-            &[],
-        )
-        .await;
-        site.broker
-            .create_topic("letters", 1, &TOPIC_SETTINGS)
-            .await
-            .unwrap();
-        site
-    }
-
-    /// Starts a new machine with these files.
-    async fn of(
-        simulation: &Simulation,
-        store: &SeededStore,
-        (host, files): (&str, &Files),
-        more: &[(&str, &str)],
-    ) -> Site {
-        let mut node = simulation.node(host);
-        node.object_store = Some(Arc::new(store.clone()));
-        for (path, bytes) in files {
-            node.write_file(path, bytes);
-        }
-        let config = ServerConfig::of(&[BROKER_SETTINGS, more].concat()).unwrap();
-        Site {
-            simulation: simulation.clone(),
-            store: store.clone(),
-            broker: node.start(config).await.unwrap(),
-            node,
-        }
-    }
-
-    async fn restart(&mut self) {
-        self.node.kill().await;
-        let config = ServerConfig::of(BROKER_SETTINGS).unwrap();
-        self.broker = self.node.start(config).await.unwrap();
-    }
-
-    /// Returns a copy of the stopped broker's disk.
-    async fn back_up(&mut self) -> Files {
-        self.node.kill().await;
-        let files = self.node.files();
-        self.restart().await;
-        files
-    }
-
-    fn letters(&self) -> PartitionHandle {
-        self.broker.partition("letters", 0)
-    }
-
-    fn remote(&self) -> RemoteLog {
-        partition_of(&self.broker)
-            .remote()
-            .copied()
-            .unwrap_or_default()
-    }
-
-    async fn write(&self, offsets: Range<i64>) {
-        write(&self.simulation, &self.letters(), offsets).await;
-    }
-
-    async fn write_and_upload(&self, offsets: Range<i64>) {
-        self.write(offsets.clone()).await;
-        self.simulation.pass(SETTLE).await;
-        assert_eq!(self.remote().end, Offset(offsets.end));
-    }
-
-    /// Returns the objects whose keys contain `part`.
-    fn objects(&self, part: &str) -> BTreeMap<String, Bytes> {
-        let mut objects = self.store.objects();
-        objects.retain(|key, _| key.contains(part));
-        objects
-    }
-
-    fn has_local_segment(&self, base_offset: i64) -> bool {
-        let path = format!("/data/letters-0/{base_offset:020}.log");
-        self.node.files().contains_key(Path::new(&path))
-    }
-}
-
-fn partition_of(broker: &BrokerHandle) -> PartitionImage {
-    broker.image().topic("letters").unwrap().partitions[0].clone()
-}
-
-/// Writes each offset as the value of its record, in several segments.
-async fn write(simulation: &Simulation, letters: &PartitionHandle, offsets: Range<i64>) {
-    for offset in offsets {
-        assert_eq!(
-            letters.send(offset.to_string()).await.unwrap(),
-            Offset(offset)
-        );
-        simulation.pass(Duration::from_millis(300)).await;
-    }
-}
-
-async fn read(letters: &PartitionHandle) -> Vec<String> {
-    let offsets = letters.offsets().await.unwrap();
-    let mut records = letters.stream(offsets.start);
-    let mut values = Vec::new();
-    for offset in offsets.start.0..offsets.end.0 {
-        let record = records.next().await.unwrap().unwrap();
-        assert_eq!(record.offset, Offset(offset));
-        values.push(String::from_utf8(record.value.unwrap().to_vec()).unwrap());
-    }
-    values
-}
 
 fn numbers(offsets: Range<i64>) -> Vec<String> {
     offsets.map(|offset| offset.to_string()).collect()
@@ -554,4 +415,163 @@ fn a_leader_that_lacks_records_after_the_tier_yields_to_a_replica_that_has_them(
         assert_eq!(partition_of(&two).remote().unwrap().end, Offset(80));
         assert_eq!(read(&one.partition("letters", 0)).await, numbers(40..80));
     });
+}
+
+#[test]
+fn disabling_tiering_releases_a_leader_whose_tier_is_gone() {
+    Simulation::run(12, async |simulation| {
+        let store = SeededStore::new(1);
+        let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
+        for node in &mut nodes {
+            node.object_store = Some(Arc::new(store.clone()));
+        }
+        let [one, _two, three] = start_three(&mut nodes, BROKER_SETTINGS).await;
+        let set = async |settings: &[(&str, &str)]| {
+            let settings: Vec<_> = settings.iter().map(|it| (it.0, Some(it.1))).collect();
+            three.alter_topic("letters", &settings).await.unwrap();
+            simulation.pass(4 * SETTLE).await;
+        };
+        create(&admin(&simulation), &[1, 2]).await;
+        set(&TOPIC_SETTINGS).await;
+        write(&simulation, &one.partition("letters", 0), 0..5).await;
+        nodes[1].kill().await;
+        simulation.pass(SETTLE).await;
+        write(&simulation, &one.partition("letters", 0), 5..20).await;
+        simulation.pass(SETTLE).await;
+        nodes[0].kill().await;
+        for key in store
+            .objects()
+            .keys()
+            .filter(|key| key.starts_with("topics/"))
+        {
+            store.tamper(key, None);
+        }
+        let config = config_with("broker-2", 2, BROKER_SETTINGS);
+        let two = nodes[1].start(config).await.unwrap();
+        set(&[("unclean.leader.election.enable", "true")]).await;
+        let letters = two.partition("letters", 0);
+        assert_eq!(partition_of(&three).leader, BrokerId(2));
+        assert!(letters.offsets().await.is_err());
+        set(&[
+            ("remote.storage.enable", "false"),
+            ("remote.log.delete.on.disable", "true"),
+        ])
+        .await;
+        write(&simulation, &letters, 5..10).await;
+    });
+}
+
+/// A broker, a backup of its disk, and the records that it must serve.
+struct Lifetime {
+    site: Site,
+    backup: Files,
+    values: Vec<String>,
+    machines: u32,
+}
+
+impl Lifetime {
+    async fn write(&mut self) {
+        let simulation = &self.site.simulation;
+        for _ in 0..simulation.below(20) {
+            let value = format!("{} on machine {}", self.values.len(), self.machines);
+            let offset = self.site.letters().send(value.clone()).await.unwrap();
+            assert_eq!(offset.0 as usize, self.values.len());
+            self.values.push(value);
+            simulation.pass(Duration::from_millis(300)).await;
+        }
+    }
+
+    async fn start_backup(&mut self) -> Site {
+        self.machines += 1;
+        let host = format!("machine-{}", self.machines);
+        let Site {
+            simulation, store, ..
+        } = &self.site;
+        Site::of(simulation, store, (&host, &self.backup), &[]).await
+    }
+
+    /// Replaces the broker with its backup, which may lose only what was not uploaded.
+    async fn roll_back(&mut self) {
+        let uploaded = self.site.remote().end;
+        self.site.node.kill().await;
+        self.site.store.set_faults(StoreFaults::default());
+        self.site = self.start_backup().await;
+        self.site.simulation.pass(SETTLE).await;
+        let end = self.site.letters().offsets().await.unwrap().end;
+        assert!(
+            end >= uploaded,
+            "the log ends at {end}, the tier at {uploaded}"
+        );
+        self.values.truncate(end.0 as usize);
+    }
+
+    /// Lets a copy of the broker write other records, or delete the topic.
+    async fn run_copy(&mut self) {
+        self.settle().await;
+        let mut copy = self.start_backup().await;
+        copy.letters().send_all(vec!["copy"; 10]).await.unwrap();
+        self.write().await;
+        if copy.simulation.below(2) == 0 {
+            copy.broker.delete_topic("letters").await.unwrap();
+        }
+        copy.simulation.pass(SETTLE).await;
+        copy.node.kill().await;
+        copy.simulation.pass(SETTLE).await;
+    }
+
+    fn damage_manifests(&self) {
+        let content = (self.site.simulation.below(2) == 0).then(|| Bytes::from("rot"));
+        for key in self.site.objects("manifests/").keys() {
+            self.site.store.tamper(key, content.clone());
+        }
+    }
+
+    fn draw_store_faults(&self) {
+        let simulation = &self.site.simulation;
+        self.site.store.set_faults(StoreFaults {
+            delay_max: Duration::from_millis(choose(simulation, &[20, 500, 5000])),
+            fail_percent: choose(simulation, &[0, 0, 20]),
+            lost_response_percent: choose(simulation, &[0, 20]),
+            repeat_percent: choose(simulation, &[0, 50]),
+            ..StoreFaults::default()
+        });
+    }
+
+    /// Repairs the store, and checks that all records are uploaded and readable.
+    async fn settle(&self) {
+        self.site.store.set_faults(StoreFaults::default());
+        self.site.simulation.pass(2 * SETTLE).await;
+        assert_eq!(self.site.remote().end.0 as usize, self.values.len());
+        assert_eq!(read(&self.site.letters()).await, self.values);
+    }
+}
+
+#[test]
+fn uploaded_records_survive_a_random_series_of_tier_disasters() {
+    for seed in seeds(4) {
+        Simulation::run(seed, async |simulation| {
+            let mut site = Site::new(simulation.clone()).await;
+            let mut lifetime = Lifetime {
+                backup: site.back_up().await,
+                site,
+                values: Vec::new(),
+                machines: 0,
+            };
+            for _ in 0..12 {
+                lifetime.write().await;
+                let step = simulation.below(7);
+                log::info!("step {step} after {} records", lifetime.values.len());
+                match step {
+                    0 => lifetime.site.restart().await,
+                    1 => lifetime.backup = lifetime.site.back_up().await,
+                    2 => lifetime.roll_back().await,
+                    3 => lifetime.run_copy().await,
+                    4 => lifetime.damage_manifests(),
+                    5 => lifetime.draw_store_faults(),
+                    _ => simulation.pass(SETTLE / 3).await,
+                }
+            }
+            lifetime.settle().await;
+        });
+    }
 }

@@ -3,11 +3,13 @@
 //! The usual workloads and checks apply unchanged, because clients must see one log. This module
 //! adds the store's faults, consumers of cold records, and a check that the tier was used.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::machines::Machines;
 use super::plan::{Plan, choose};
 use super::seeds::try_seeds;
+use super::snapshots::stored_table;
 use super::trial::{PARTITIONS, ReadMode, Trial, UNCLEAN_TOPIC, consume};
 use super::{CLUSTER_MINUTES, transactions};
 use crate::broker::BrokerHandle;
@@ -20,6 +22,7 @@ pub(super) const BROKER_SETTINGS: &[(&str, &str)] = &[
     ("remote.log.manager.task.interval.ms", "1000"),
     ("log.initial.task.delay.ms", "0"),
     ("milena.tier.delete.delay.ms", "0"),
+    ("milena.tier.snapshot.interval.ms", "5000"),
 ];
 
 /// A record is cold about 20 seconds after it was written.
@@ -57,6 +60,28 @@ pub(super) async fn reread(trial: &Trial) {
         let partition = trial.simulation.below(PARTITIONS as u64) as i32;
         consume(trial, "rereader", partition, ReadMode::CatchUp).await;
     }
+}
+
+/// Waits until the snapshots of `latest` have the values of its logs.
+pub(super) async fn check_snapshots(trial: &Trial, values: &BTreeMap<u64, u64>) {
+    let Some(store) = &trial.plan.store else {
+        return;
+    };
+    let number = |bytes: &[u8]| u64::from_be_bytes(bytes.try_into().unwrap());
+    let mut stored = BTreeMap::new();
+    for _ in 0..CATCH_UP_SECONDS {
+        stored.clear();
+        for index in 0..PARTITIONS {
+            let table = stored_table(store, trial.topics.latest.id, index).await;
+            let records = table.into_iter().flatten();
+            stored.extend(records.map(|(key, value)| (number(&key), number(&value))));
+        }
+        if stored == *values {
+            return;
+        }
+        trial.simulation.pass(Duration::from_secs(1)).await;
+    }
+    panic!("the snapshots have {stored:?}, and the logs {values:?}");
 }
 
 impl Machines {

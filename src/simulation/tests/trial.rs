@@ -23,7 +23,7 @@ use super::reach::ReachReport;
 use super::rebalancing::rebalance;
 use super::share_workload::{QueueHistory, configure_share_group, work_in_share_group};
 use super::streams_workload::{StreamsMembers, THREADS, run_stream_thread};
-use super::tiering::{enable_tiering, reread};
+use super::tiering::{check_snapshots, enable_tiering, reread};
 use super::topic_churn::churn_topic;
 use super::transactions::TransactionWorkload;
 use crate::broker::BrokerHandle;
@@ -281,6 +281,7 @@ async fn check_compaction(trial: &Trial) {
             newest.insert(key.expect("a key"), value);
         }
     }
+    check_snapshots(trial, &newest).await;
     let keyed = trial.keyed.borrow();
     let mut allowed = std::collections::BTreeMap::<u64, Vec<Option<u64>>>::new();
     for (key, value, outcome) in keyed.iter() {

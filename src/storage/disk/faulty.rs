@@ -28,7 +28,10 @@ pub enum Call {
     Name,
 }
 
-#[derive(Debug, Default)]
+/// An action that runs once, before the file with this name is opened.
+type BeforeOpen = (String, Box<dyn FnOnce() + Send>);
+
+#[derive(Default)]
 struct Faults {
     /// Bytes that may still be written.
     space_left: Option<u64>,
@@ -37,6 +40,7 @@ struct Faults {
     broken: bool,
     /// Whether each file vanishes just before its removal.
     loses_removals: bool,
+    before_open: Option<BeforeOpen>,
 }
 
 /// A wrapper around another disk that fails calls on demand.
@@ -123,6 +127,12 @@ impl FaultyDisk {
         lock(&self.faults).loses_removals = true;
     }
 
+    /// Runs an action just before a file is next opened, as if another thread had been faster.
+    #[cfg(test)]
+    pub(crate) fn before_open(&self, name: String, action: impl FnOnce() + Send + 'static) {
+        lock(&self.faults).before_open = Some((name, Box::new(action)));
+    }
+
     /// Clears all faults, including the space limit.
     pub fn repair(&self) {
         *lock(&self.faults) = Faults::default();
@@ -155,6 +165,12 @@ impl Disk for FaultyDisk {
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Arc<dyn DiskFile>, StorageError> {
+        let due = lock(&self.faults)
+            .before_open
+            .take_if(|it| path.ends_with(&it.0));
+        if let Some((_, action)) = due {
+            action();
+        }
         self.named(path, |disk| disk.open(path, mode))
             .map(|file| self.wrap(file))
     }
@@ -209,10 +225,15 @@ impl Disk for FaultyDisk {
     }
 }
 
-#[derive(Debug)]
 struct FaultyFile {
     inner: Arc<dyn DiskFile>,
     faults: Arc<Mutex<Faults>>,
+}
+
+impl fmt::Debug for FaultyFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.inner.fmt(f)
+    }
 }
 
 impl FaultyFile {

@@ -31,6 +31,9 @@ pub(super) const KEYS: &[ConfigKey] = &[
     long("milena.tier.backup.interval.ms", "60000")
         .at_least(0)
         .doc("How often topics, configurations, ACLs and group offsets are written to the object store for `milena storage restore`, in milliseconds. 0 disables the backup."),
+    long("milena.tier.snapshot.interval.ms", "300000")
+        .at_least(0)
+        .doc("How often the new records of compacted topics are copied to the object store for `milena storage restore`, in milliseconds. 0 disables these snapshots, as does `milena.tier.backup.interval.ms=0`."),
     long("milena.tier.delete.delay.ms", "3600000")
         .at_least(0)
         .doc("How long obsolete objects and the objects of deleted topics stay in the store, in milliseconds. A longer `file.delete.delay.ms` takes precedence for obsolete objects."),

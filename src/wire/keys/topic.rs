@@ -52,6 +52,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(0)
         .synonym("log.index.interval.bytes")
         .doc("The number of log bytes between two entries of the offset index. A smaller value makes offset lookups scan less and the index larger."),
+    unset("internal.pending.replication.factor", ConfigType::Int)
+        .between(1, 32_767)
+        .doc("The replication factor to which the controller raises the topic once enough brokers run. `milena storage restore` sets it, and the controller then removes it. DescribeConfigs returns this key only if it is set.")
+        .deviates("Kafka does not have this key."),
     unset("internal.segment.bytes", ConfigType::Int)
         .at_least(1)
         .doc("For tests: overrides `segment.bytes`, and may be below its minimum. DescribeConfigs returns this key only if it is set.")

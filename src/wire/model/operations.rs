@@ -107,7 +107,7 @@ pub struct Rebalance {
     pub id: u64,
     pub goal: Goal,
     pub state: RebalanceState,
-    /// Whether the controller started it by itself (`milena.balance.enable`).
+    /// Whether the controller started it by itself.
     pub is_automatic: bool,
     /// The rate at which each broker may copy new replicas, in bytes per second.
     pub throttle: Option<u64>,

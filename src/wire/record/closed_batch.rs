@@ -58,6 +58,17 @@ pub fn produced_again(
     Some(batch.into())
 }
 
+/// Appends a batch as if a producer without an id had written it outside a transaction.
+pub fn append_without_producer(header: BatchHeader, batch: &[u8], output: &mut Vec<u8>) {
+    let header = BatchHeader {
+        attributes: header.attributes.with_transactional(false),
+        ..produced_by(header, ProducerId::NONE, ProducerEpoch::NONE, -1)
+    };
+    let start = output.len();
+    output.extend_from_slice(batch);
+    seal(header, &mut output[start..]);
+}
+
 fn produced_by(
     header: BatchHeader,
     producer_id: ProducerId,

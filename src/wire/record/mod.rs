@@ -45,6 +45,8 @@ pub use batch_header::{BatchError, BatchHeader, HEADER_SIZE, next_sequence, veri
 pub use batches::{Batches, batches};
 pub use builder::{BatchBuilder, BuildError};
 pub use checksum::BatchChecksum;
+#[doc(hidden)]
+pub use closed_batch::append_without_producer;
 pub use closed_batch::{ClosedBatch, produced_again};
 #[doc(hidden)]
 pub use compression::{DecompressError, decompress};
@@ -56,7 +58,7 @@ pub use producer_record::{Payload, ProducerRecord};
 pub use record_reader::{RecordReader, Scratch, records};
 pub use record_view::{HeaderView, Headers, RecordFault, RecordView};
 #[doc(hidden)]
-pub use rewrite::{FilterError, filter_batch};
+pub use rewrite::{FilterError, filter_batch, padding_batch};
 pub use rewrite::{KeptRecords, PlainRecords, empty_batch, plain_records, rewrite_batch};
 pub use rules::{InvalidBatch, ProduceRules, RecordError, TopicCompression, ValidBatch};
 pub use shared_records::SharedRecords;

@@ -7,7 +7,7 @@
 
 use std::ops::Range;
 
-use crate::model::Timestamp;
+use crate::model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 use super::attributes::{Attributes, Codec, TimestampType};
 use super::batch_header::{BatchHeader, HEADER_SIZE, seal};
@@ -280,6 +280,25 @@ pub fn empty_batch(header: &BatchHeader) -> (BatchHeader, [u8; HEADER_SIZE]) {
     let mut bytes = [0; HEADER_SIZE];
     let header = seal(empty, &mut bytes);
     (header, bytes)
+}
+
+/// Returns a header-only batch that occupies one offset.
+pub fn padding_batch(offset: Offset, leader_epoch: LeaderEpoch) -> [u8; HEADER_SIZE] {
+    let header = BatchHeader {
+        base_offset: offset,
+        batch_length: 0,
+        partition_leader_epoch: leader_epoch,
+        crc: 0,
+        attributes: Attributes::default(),
+        last_offset_delta: 0,
+        base_timestamp: Timestamp::NONE,
+        max_timestamp: Timestamp::NONE,
+        producer_id: ProducerId::NONE,
+        producer_epoch: ProducerEpoch::NONE,
+        base_sequence: -1,
+        records_count: 0,
+    };
+    empty_batch(&header).1
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! Starts rebalances without an operator (`milena.balance.enable`).
+//! Starts rebalances without an operator.
 //!
-//! There are two triggers. A broker that no balance has covered yet causes one balance, which
+//! `milena.balance.enable` has two triggers. A broker that no balance has covered yet causes one balance, which
 //! covers it even if an operator cancels it. A nearly full disk causes moves only to brokers that
 //! stay well below the threshold. Neither reacts to the result of a rebalance, so replicas do not
 //! oscillate, and manual reassignments stay until the next broker joins.
@@ -17,6 +17,9 @@ use milena_wire::model::operations::Goal;
 
 /// How long the live brokers must be unchanged, so that brokers that start together share a plan.
 const JOIN_DELAY: Duration = Duration::from_secs(15);
+/// How long the live brokers must be unchanged before pending replication factors are raised, and
+/// how often that is repeated.
+const FACTOR_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause before disks are checked. It exceeds the default `file.delete.delay.ms`, after which
 /// the space of moved replicas is free.
 const DISK_DELAY: Duration = Duration::from_secs(120);
@@ -49,6 +52,10 @@ impl Planner<'_, '_> {
             triggers.reset();
         }
         triggers.quiet_for += ADVANCE_INTERVAL;
+        let is_round = triggers.quiet_for.as_millis() % FACTOR_INTERVAL.as_millis() == 0;
+        if is_round && self.raise_pending_factors() {
+            return;
+        }
         let config = self.config();
         let settings = EffectiveConfig::of_broker(self.image(), &config.tables, config.node);
         if !settings.read::<bool>("milena.balance.enable") {

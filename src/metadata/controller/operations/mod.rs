@@ -13,11 +13,13 @@ mod execution;
 mod goals;
 mod loads;
 mod modes;
+mod pending_factors;
 mod progress;
 
 use std::time::Duration;
 
 pub use loads::{LoadReport, LoadSummary};
+pub use pending_factors::PENDING_FACTOR;
 
 use super::Planner;
 use super::features::{RECORDS_VERSION, records_level};

@@ -573,3 +573,25 @@ fn a_move_that_needs_a_replica_which_is_out_of_sync_names_it() {
     cluster.start_goal(factor(2, Some("t"))).unwrap();
     assert_eq!(cluster.waiting(), [("replica-out-of-sync".to_owned(), 1)]);
 }
+
+#[test]
+fn a_pending_factor_is_established_once_enough_brokers_run() {
+    let mut cluster = Cluster::of(2);
+    let configs = vec![(PENDING_FACTOR.to_owned(), Some("3".to_owned()))];
+    cluster.topic(NewTopic {
+        configs,
+        ..topic("t", 4, 1)
+    });
+    let is_pending = |cluster: &Cluster| {
+        let values = cluster.image().config(ResourceKind::Topic, "t");
+        values.is_some_and(|values| values.contains_key(PENDING_FACTOR))
+    };
+    cluster.idle(60);
+    assert!(is_pending(&cluster) && cluster.image().operations.rebalance.is_none());
+    cluster.submit(register(3, 1, false));
+    cluster.idle(6);
+    assert_eq!(cluster.latest().goal, factor(3, Some("t")));
+    assert!(!is_pending(&cluster));
+    cluster.finish_rebalance();
+    assert_eq!(cluster.image().topic("t").unwrap().replication_factor(), 3);
+}

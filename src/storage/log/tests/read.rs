@@ -389,3 +389,43 @@ fn a_deferred_read_returns_nothing_from_a_log_that_was_truncated_since() {
     fixture.write(&["of another leader"]);
     assert!(deferred.unwrap().run().unwrap().is_none());
 }
+
+#[test]
+fn no_aborted_transaction_is_missed_while_retention_deletes_a_segment() {
+    use milena_wire::record::EndTransactionMarker;
+    let disk = FaultyDisk::new(Arc::new(MemoryDisk::new()));
+    // Each segment has one record and its abort marker.
+    let config = Arc::new(LogConfig {
+        segment_bytes: 160,
+        ..LogConfig::default()
+    });
+    let input = RecoveryInput::unknown();
+    let (mut log, _) = Log::open(Arc::new(disk.clone()), directory(), config, &input, NOW).unwrap();
+    let abort = EndTransactionMarker {
+        committed: false,
+        coordinator_epoch: 1,
+    };
+    for id in (0..5).map(ProducerId) {
+        let mut data = BatchBuilder::new()
+            .producer(id, ProducerEpoch(0), 0)
+            .transactional();
+        data.append(NOW, None, Some(b"x"), &[]);
+        for bytes in [data.build(), abort.batch(id, ProducerEpoch(0), NOW)] {
+            let batch = ValidBatch::from_builder(bytes.unwrap(), &mut Default::default());
+            log.append_as_leader(&batch.unwrap(), EPOCH, NOW).unwrap();
+        }
+        log.advance_high_watermark(log.log_end_offset());
+    }
+    assert_eq!(log.segments(), 5);
+    let reader = log.reader();
+    disk.before_open(format!("{:020}.txnindex", 2), move || {
+        log.advance_log_start_offset(Offset(2));
+        assert_eq!(log.delete_retained(NOW, Offset(10)).unwrap().len(), 1);
+    });
+    let found = reader.aborted_transactions(Offset(2), Offset(10)).unwrap();
+    let first_offsets: Vec<i64> = found.iter().map(|it| it.first_offset.0).collect();
+    assert_eq!(
+        (first_offsets, reader.segments_count()),
+        (vec![2, 4, 6, 8], 4)
+    );
+}

@@ -1,0 +1,198 @@
+//! The snapshots of compacted partitions must have the same latest values as their logs.
+
+use bytes::Bytes;
+
+use super::plan::choose;
+use super::seeds::seeds;
+use super::tier_site::{SETTLE, Site};
+use super::*;
+use milena_tier::{SeededStore, StoreFaults, Tier};
+use milena_wire::model::{TopicId, TopicPartition};
+use milena_wire::record::{ConsumerRecords, batches};
+
+pub(super) type Table = BTreeMap<Bytes, Bytes>;
+
+const COMPACTED: [(&str, &str); 4] = [
+    ("cleanup.policy", "compact"),
+    ("segment.ms", "1000"),
+    ("min.cleanable.dirty.ratio", "0.01"),
+    ("delete.retention.ms", "5000"),
+];
+
+/// Returns the latest value of each key in a partition's newest snapshot, if that is intact.
+pub(super) async fn stored_table(store: &SeededStore, topic: TopicId, index: i32) -> Option<Table> {
+    let partition = Tier::for_test(std::sync::Arc::new(store.clone()), "").partition(topic, index);
+    let snapshot = partition.snapshots().await.ok()?.newest;
+    let mut table = Table::new();
+    let mut end = Offset::ZERO;
+    for part in snapshot.iter().flat_map(|snapshot| &snapshot.parts) {
+        let bytes = partition.read_snapshot_part(part).await.ok()?;
+        for (header, _) in batches(&bytes).map(Result::unwrap) {
+            assert!(header.base_offset >= end && header.next_offset() <= part.end);
+            end = header.next_offset();
+        }
+        let name = TopicPartition::new("", index);
+        for record in ConsumerRecords::new(&name, bytes, Offset::ZERO..part.end, usize::MAX) {
+            let record = record.unwrap();
+            match record.value {
+                Some(value) => table.insert(record.key.unwrap(), value),
+                None => table.remove(&record.key.unwrap()),
+            };
+        }
+    }
+    Some(table)
+}
+
+/// A broker with the compacted topic `table`, and the values that it must have.
+struct Writer {
+    site: Site,
+    id: TopicId,
+    expected: Table,
+}
+
+impl Writer {
+    async fn new(simulation: Simulation) -> Writer {
+        let site = Site::new(simulation).await;
+        site.broker
+            .create_topic("table", 1, &COMPACTED)
+            .await
+            .unwrap();
+        Writer {
+            id: site.broker.image().topic("table").unwrap().id,
+            site,
+            expected: Table::new(),
+        }
+    }
+
+    async fn put(&mut self, key: &str, value: Option<Bytes>) {
+        let table = self.site.broker.partition("table", 0);
+        let appended = table.append_record(Some(key.as_bytes()), value.as_deref());
+        appended.await.unwrap();
+        let key = Bytes::from(key.to_owned());
+        match value {
+            Some(value) => self.expected.insert(key, value),
+            None => self.expected.remove(&key),
+        };
+        self.site.simulation.pass(Duration::from_millis(400)).await;
+    }
+
+    fn fail_store(&self, fail_percent: u64) {
+        self.site.store.set_faults(StoreFaults {
+            fail_percent,
+            lost_response_percent: fail_percent / 2,
+            ..StoreFaults::default()
+        });
+    }
+
+    async fn verify(&self) {
+        self.fail_store(0);
+        self.site.simulation.pass(SETTLE).await;
+        let stored = stored_table(&self.site.store, self.id, 0).await;
+        assert!(
+            stored.as_ref() == Some(&self.expected),
+            "the snapshot differs"
+        );
+    }
+}
+
+#[test]
+fn a_key_whose_tombstone_was_removed_during_an_outage_leaves_the_snapshot() {
+    Simulation::run(1, async |simulation| {
+        let mut writer = Writer::new(simulation).await;
+        // The log stays about as large as its snapshot.
+        writer.put("large", Some(vec![0; 100_000].into())).await;
+        writer.put("deleted", Some("value".into())).await;
+        writer.verify().await;
+        writer.fail_store(100);
+        writer.put("deleted", None).await;
+        for _ in 0..100 {
+            writer.put("filler", Some("value".into())).await;
+        }
+        writer.verify().await;
+    });
+}
+
+#[test]
+fn a_snapshot_is_extended_until_compaction_has_halved_the_log() {
+    Simulation::run(2, async |simulation| {
+        let mut writer = Writer::new(simulation).await;
+        let large = || Some(Bytes::from(vec![0; 600_000]));
+        for key in ["a", "b", "c", "d"] {
+            writer.put(key, large()).await;
+        }
+        writer.verify().await;
+        let first = writer.site.objects("parts/").pop_first().unwrap().0;
+        writer.put("e", Some("value".into())).await;
+        writer.verify().await;
+        assert!(writer.site.objects("parts/").contains_key(&first));
+        for key in ["a", "b", "c"] {
+            writer.put(key, None).await;
+        }
+        for _ in 0..10 {
+            writer.put("filler", Some("value".into())).await;
+        }
+        writer.verify().await;
+        let objects = writer.site.objects("snapshots/");
+        assert_eq!(writer.site.objects("indexes/").len(), 1);
+        assert!(!objects.contains_key(&first));
+        assert!(objects.values().map(Bytes::len).sum::<usize>() < 1_300_000);
+    });
+}
+
+#[test]
+fn snapshots_are_deleted_with_their_topic_or_its_compaction() {
+    for is_deleted in [false, true] {
+        Simulation::run(3, async |simulation| {
+            let mut writer = Writer::new(simulation.clone()).await;
+            writer.put("key", Some("value".into())).await;
+            writer.verify().await;
+            let broker = &writer.site.broker;
+            if is_deleted {
+                broker.delete_topic("table").await.unwrap();
+            } else {
+                let policy = [("cleanup.policy", Some("delete"))];
+                broker.alter_topic("table", &policy).await.unwrap();
+            }
+            simulation.pass(SETTLE).await;
+            assert!(writer.site.objects("snapshots/").is_empty());
+        });
+    }
+}
+
+#[test]
+fn a_snapshot_follows_its_log_through_random_faults() {
+    for seed in seeds(4) {
+        Simulation::run(seed, async |simulation| {
+            let mut writer = Writer::new(simulation.clone()).await;
+            let mut backup = (writer.site.back_up().await, Table::new());
+            for round in 0..12 {
+                for _ in 0..simulation.below(30) {
+                    let size = choose(&simulation, &[0, 10, 10, 10, 400_000]);
+                    let value = (size > 0).then(|| vec![round; size].into());
+                    writer.put(&simulation.below(12).to_string(), value).await;
+                }
+                let site = &mut writer.site;
+                match simulation.below(6) {
+                    0 => site.restart().await,
+                    1 => backup = (site.back_up().await, writer.expected.clone()),
+                    2 => {
+                        site.node.kill().await;
+                        let files = (&*format!("machine-{round}"), &backup.0);
+                        *site = Site::of(&simulation, &site.store, files, &[]).await;
+                        writer.expected = backup.1.clone();
+                        writer.put("restored", Some("value".into())).await;
+                    }
+                    3 => {
+                        let keys = site.objects("snapshots/").into_keys();
+                        for key in keys.filter(|_| simulation.below(3) == 0) {
+                            site.store.tamper(&key, None);
+                        }
+                    }
+                    4 => writer.fail_store(choose(&simulation, &[20, 100])),
+                    _ => writer.verify().await,
+                }
+            }
+            writer.verify().await;
+        });
+    }
+}
