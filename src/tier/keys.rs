@@ -132,6 +132,11 @@ impl PartitionKeys {
         self.prefix() + "segments/"
     }
 
+    /// Returns a key that sorts just before those of the segments from `offset` on.
+    pub(crate) fn before_segments(self, offset: Offset) -> String {
+        format!("{}{:020}", self.segments(), offset.0)
+    }
+
     pub(crate) fn manifest(self, id: ObjectId) -> String {
         format!("{}{id}", self.manifests())
     }

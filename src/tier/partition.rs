@@ -85,6 +85,19 @@ impl PartitionTier {
         Ok(false)
     }
 
+    /// Returns the highest id among the uploads that start at or after `offset`.
+    pub async fn newest_upload_from(&self, offset: Offset) -> Result<Option<ObjectId>, TierError> {
+        let prefix = self.keys.segments();
+        let start = self.keys.before_segments(offset);
+        let mut listing = Listing::new(self.tier.store(), &prefix).after(start);
+        let mut newest = None;
+        while let Some(objects) = listing.next_page().await? {
+            let uploads = objects.iter().filter_map(|it| parse_offset_and_id(&it.key));
+            newest = newest.max(uploads.map(|(_, id)| id).max());
+        }
+        Ok(newest)
+    }
+
     async fn read_manifest(
         &self,
         id: ObjectId,

@@ -23,7 +23,7 @@ use milena_replication::tiering::{
     next_retention_step,
 };
 use milena_telemetry::tier_metrics::{TierCount, TierGauge, TierOperation};
-use milena_tier::{Manifest, ManifestChange, SegmentSource, Sweep, TierError, Upload};
+use milena_tier::{Manifest, ManifestChange, ObjectId, SegmentSource, Sweep, TierError, Upload};
 use milena_wire::model::{
     BrokerId, CopiedSegment, LeaderEpoch, Offset, RemoteLog, RemoteLogChange, Timestamp,
 };
@@ -46,6 +46,8 @@ pub(crate) struct Leader {
     checked_at: Cell<Option<Instant>>,
     /// The upload that is not committed yet, with the leader epoch of its last record.
     upload: Cell<Option<(Upload, Option<LeaderEpoch>)>>,
+    /// The newest upload beyond the tier that this leadership has found, once it has looked.
+    abandoned: Cell<Option<Option<ObjectId>>>,
     /// The first offset that is not uploaded, and the time of its record.
     oldest_pending: Cell<Option<(Offset, Timestamp)>>,
     gauges: Arc<PartitionGauges>,
@@ -70,6 +72,7 @@ impl Leader {
             read_grace,
             checked_at: Cell::default(),
             upload: Cell::default(),
+            abandoned: Cell::default(),
             oldest_pending: Cell::default(),
             gauges,
             needs_full_sweep: Cell::new(true),
@@ -257,6 +260,10 @@ impl Leader {
             self.upload.take();
             return Ok(false);
         };
+        let base = match step {
+            CopyStep::Copy(_) => self.after_abandoned_uploads(base).await?,
+            _ => base,
+        };
         let result = self.run_copy_step(step, &remote, &base).await;
         if result.is_err() {
             self.needs_full_sweep.set(true);
@@ -265,6 +272,25 @@ impl Leader {
             self.make_room(step, &base).await?;
         }
         result.map(|()| true)
+    }
+
+    /// Returns a base whose uploads have higher ids than the abandoned ones. After a rollback,
+    /// those can have this leader epoch and other records, and a rebuild chooses by id.
+    async fn after_abandoned_uploads(&self, base: Manifest) -> Result<Manifest, TieringError> {
+        let abandoned = match self.abandoned.get() {
+            Some(abandoned) => abandoned,
+            None => {
+                self.replica
+                    .store()?
+                    .newest_upload_from(base.end_offset())
+                    .await?
+            }
+        };
+        self.abandoned.set(Some(abandoned));
+        Ok(match abandoned {
+            Some(id) if id.leader_epoch >= self.leadership.1 => base.after(id),
+            _ => base,
+        })
     }
 
     /// Deletes the segments that `step` would remove from the manifest, had the store room for it.

@@ -238,6 +238,35 @@ fn a_damaged_or_missing_manifest_is_rebuilt() {
 }
 
 #[test]
+fn a_rebuilt_manifest_omits_an_upload_that_was_abandoned_before_a_rollback() {
+    Simulation::run(13, async |simulation| {
+        let mut site = Site::new(simulation.clone()).await;
+        site.write_and_upload(0..5).await;
+        let backup = site.back_up().await;
+        let manifests = site.objects("manifests/");
+        site.restart().await;
+        site.letters().send_all(vec!["abandoned"; 3]).await.unwrap();
+        simulation.pass(SETTLE).await;
+        site.node.kill().await;
+        // The store is as if the broker had crashed before it wrote the manifest.
+        for key in site.objects("manifests/").keys() {
+            site.store.tamper(key, None);
+        }
+        for (key, content) in manifests {
+            site.store.tamper(&key, Some(content));
+        }
+
+        let site = Site::of(&simulation, &site.store, ("second", &backup), &[]).await;
+        site.write_and_upload(5..20).await;
+        for key in site.objects("manifests/").keys() {
+            site.store.tamper(key, None);
+        }
+        simulation.pass(SETTLE).await;
+        assert_eq!(read(&site.letters()).await, numbers(0..20));
+    });
+}
+
+#[test]
 fn a_copy_of_the_disks_changes_nothing_in_the_store() {
     for read_only in ["false", "true"] {
         Simulation::run(4, async |simulation| {

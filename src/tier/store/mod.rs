@@ -91,6 +91,12 @@ impl<'a> Listing<'a> {
         }
     }
 
+    /// Skips the keys up to `key`.
+    pub(crate) fn after(self, key: String) -> Listing<'a> {
+        let after = Some(key);
+        Listing { after, ..self }
+    }
+
     pub(crate) async fn next_page(&mut self) -> Result<Option<Vec<ObjectInfo>>, TierError> {
         if self.is_finished {
             return Ok(None);
