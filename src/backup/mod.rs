@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use milena_actors::groups::export::ShardOffsets;
-use milena_metadata::controller::PENDING_FACTOR;
+use milena_metadata::controller::pending_factors;
 use milena_metadata::{ConfigTables, Image, ResourceKind, TopicImage, TopicSettings};
 use milena_security::{Acl, QuotaEntity, QuotaValue};
 use milena_tier::{BackupKind, Manifest, Tier, TierError};
@@ -162,7 +162,7 @@ impl ClusterBackup {
             quotas: quotas.collect(),
             scram_credentials: image.security.scram.size(),
             delegation_tokens: image.security.tokens.size(),
-            replication_factors: image.topics.values().map(|it| factor(image, it)).collect(),
+            replication_factors: replication_factors(image),
         }
     }
 }
@@ -250,13 +250,17 @@ impl GroupBackup {
     }
 }
 
-/// Returns a topic's name with its replication factor, or the one that an earlier restore left
-/// pending.
-fn factor(image: &Image, topic: &TopicImage) -> (String, usize) {
-    let values = image.config(ResourceKind::Topic, &topic.name);
-    let pending = values.and_then(|values| values.get(PENDING_FACTOR)?.parse().ok());
-    let factor = topic.replication_factor().max(pending.unwrap_or(0));
-    (topic.name.to_string(), factor)
+/// Returns the replication factor of each topic, or the one that an earlier restore left pending.
+fn replication_factors(image: &Image) -> BTreeMap<String, usize> {
+    let pending: BTreeMap<&str, u16> = pending_factors(image).collect();
+    let factor = |topic: &TopicImage| {
+        let pending = pending.get(&*topic.name).map_or(0, |it| usize::from(*it));
+        (
+            topic.name.to_string(),
+            topic.replication_factor().max(pending),
+        )
+    };
+    image.topics.values().map(|topic| factor(topic)).collect()
 }
 
 /// Returns the names of the dynamic broker settings that are not among `defaults`.

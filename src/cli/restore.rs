@@ -93,6 +93,11 @@ fn next_steps(bucket: &Bucket, contents: &Contents, node: BrokerId) -> String {
     }
     steps.push("Start this node with the same configuration.".to_owned());
     steps.push("Start any other nodes with empty directories.".to_owned());
+    if bucket.has_dynamic_quorum() {
+        steps.push(
+            "Give each other controller a vote, unless it joins by itself: milena quorum add-controller --controller-id ID".to_owned(),
+        );
+    }
     match contents.backup.replication_factors.values().max() {
         None => steps.push(
             "The backup has no replication factors. In a cluster, run: milena replicate --replication-factor 3 --all-topics --execute".to_owned(),

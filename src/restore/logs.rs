@@ -1,10 +1,12 @@
 //! Writes the snapshots of compacted partitions into log directories, at their original offsets.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::{Contents, RestoreError};
 use milena_actors::runtime::clock::Clock;
+use milena_storage::checkpoint::{LOG_START_CHECKPOINT, write_offsets};
 use milena_storage::disk::SystemDisk;
 use milena_storage::log_dir::current_directory_name;
 use milena_storage::{AppendError, Log, LogConfig, RecoveryInput};
@@ -18,15 +20,20 @@ pub(super) async fn download(
     contents: &Contents,
     log_dirs: Vec<PathBuf>,
 ) -> Result<(), RestoreError> {
-    let mut log_dirs: Vec<(u64, PathBuf)> = log_dirs.into_iter().map(|path| (0, path)).collect();
+    let mut log_dirs: Vec<_> = log_dirs
+        .into_iter()
+        .map(|path| (0, path, BTreeMap::new()))
+        .collect();
     for contents in &contents.topics {
         let topic = &contents.topic;
         for (index, snapshot) in &contents.snapshots {
-            let Some((bytes, log_dir)) = log_dirs.iter_mut().min() else {
+            let Some((bytes, log_dir, starts)) = log_dirs.iter_mut().min_by_key(|it| it.0) else {
                 continue;
             };
             *bytes += snapshot.size_bytes();
-            let name = current_directory_name(&TopicPartition::new(topic.name.as_str(), *index));
+            let partition = TopicPartition::new(topic.name.as_str(), *index);
+            let name = current_directory_name(&partition);
+            starts.insert(partition, snapshot.start);
             let input = RecoveryInput {
                 topic_id: Some(topic.id),
                 ..RecoveryInput::unknown()
@@ -43,6 +50,10 @@ pub(super) async fn download(
             fill(&mut log, &tier.partition(topic.id, *index), snapshot).await?;
             log.close()?;
         }
+    }
+    // A log can start inside its first batch.
+    for (_, log_dir, starts) in &log_dirs {
+        write_offsets(&SystemDisk, &log_dir.join(LOG_START_CHECKPOINT), starts)?;
     }
     Ok(())
 }

@@ -176,6 +176,12 @@ impl Bucket {
         Ok(Bucket { controller, ..self })
     }
 
+    /// Whether the configuration finds the controllers by address, and so lists no voters.
+    pub(crate) fn has_dynamic_quorum(&self) -> bool {
+        let nodes = self.config.quorum_nodes();
+        nodes.is_ok_and(|nodes| nodes.voters.is_empty() && !nodes.servers.is_empty())
+    }
+
     /// Returns how much longer a restore waits for the next backup, which would show that the old
     /// cluster is still running.
     pub(crate) fn quiet_period(&self, contents: &Contents) -> Duration {

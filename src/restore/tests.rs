@@ -306,6 +306,43 @@ async fn compacted_topic_is_restored_with_its_offsets_and_only_committed_records
 }
 
 #[actix::test]
+async fn records_that_were_deleted_inside_a_batch_are_not_restored() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    let broker = Broker::spawn(config(root, "old"), Environment::system());
+    let broker = broker.await.unwrap();
+    let policy = [("cleanup.policy", "compact,delete")];
+    broker.create_topic("table", 1, &policy).await.unwrap();
+    let records = ["a", "b", "c"].map(|key| ProducerRecord::new("value").key(key));
+    broker
+        .partition("table", 0)
+        .send_all(records)
+        .await
+        .unwrap();
+    let admin = broker.client(&[]).unwrap().admin().unwrap();
+    let before = BTreeMap::from([(TopicPartition::new("table", 0), Offset(2))]);
+    let deleted = admin.delete_records(before).await.unwrap();
+    assert!(deleted.values().all(Result::is_ok));
+    let bucket = Bucket::open(config(root, "new")).unwrap();
+    let retained = Offset(2)..Offset(3);
+    eventually(async || {
+        let contents = Contents::read(&bucket.tier).await.ok()?;
+        (contents.topics.first()?.offsets(0) == retained).then_some(())
+    })
+    .await;
+    broker.stop().await.unwrap();
+    let contents = Contents::read(&bucket.tier).await.unwrap();
+    bucket.restore(&contents).await.unwrap();
+    let broker = Broker::spawn(config(root, "new"), Environment::system());
+    let broker = broker.await.unwrap();
+    assert_eq!(
+        broker.partition("table", 0).offsets().await.unwrap(),
+        retained
+    );
+    broker.stop().await.unwrap();
+}
+
+#[actix::test]
 async fn damaged_snapshot_fails_the_restore_and_leaves_nothing_behind() {
     let root = tempfile::tempdir().unwrap();
     let root = root.path();

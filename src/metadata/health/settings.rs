@@ -1,20 +1,48 @@
 //! The part of a health check that finds internal topics with weaker settings than a new cluster
-//! would give them.
+//! would give them, and restored topics that lack replicas.
 
 use super::{Facts, problem};
+use crate::controller::{PENDING_FACTOR, pending_factors};
+use crate::image::Image;
 use crate::internal_topics;
 use milena_wire::model::health::{Problem, Severity, kind};
+use milena_wire::model::operations::Goal;
 
-pub(super) fn problems(facts: &Facts<'_>) -> impl Iterator<Item = Problem> {
-    internal_topics::NAMES.into_iter().filter_map(|name| {
-        let (message, advice) = weakness(facts, name)?;
-        Some(problem(
-            Severity::Warning,
-            kind::WEAK_SETTINGS,
-            message,
-            &advice,
-        ))
-    })
+pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
+    // Its advice replaces that for the internal topics, which the controller raises too.
+    let weaknesses = match pending_replicas(facts.image) {
+        Some(pending) => vec![pending],
+        None => Vec::from_iter(
+            internal_topics::NAMES
+                .into_iter()
+                .filter_map(|name| weakness(facts, name)),
+        ),
+    };
+    let problems = weaknesses
+        .into_iter()
+        .map(|(message, advice)| problem(Severity::Warning, kind::WEAK_SETTINGS, message, &advice));
+    problems.collect()
+}
+
+/// Describes the topics that have yet to regain their replication factor after a restore.
+fn pending_replicas(image: &Image) -> Option<(String, String)> {
+    let running = image.operations.running().filter(|it| it.is_automatic);
+    if running.is_some_and(|it| matches!(it.goal, Goal::ReplicationFactor { .. })) {
+        let message = "restored topics are receiving their other replicas";
+        return Some((message.to_owned(), "run `milena balance wait`".to_owned()));
+    }
+    let pending = pending_factors(image).filter(|(name, factor)| {
+        image
+            .topic(name)
+            .is_some_and(|topic| topic.replication_factor() < usize::from(*factor))
+    });
+    let (name, factor) = pending.max_by_key(|(_, factor)| *factor)?;
+    Some((
+        format!("restored topics have fewer replicas than before; {name} had {factor}"),
+        format!(
+            "start {factor} brokers, or accept fewer replicas with `milena configs --alter --topic {name} --delete-config {PENDING_FACTOR}`"
+        ),
+    ))
 }
 
 /// Returns the weak setting of an internal topic, and the command that corrects it.

@@ -128,8 +128,9 @@ fn a_snapshot_is_extended_until_compaction_has_halved_the_log() {
         for key in ["a", "b", "c"] {
             writer.put(key, None).await;
         }
+        // The cleaner ignores a log that has changed very little.
         for _ in 0..10 {
-            writer.put("filler", Some("value".into())).await;
+            writer.put("filler", Some(vec![0; 20_000].into())).await;
         }
         writer.verify().await;
         let objects = writer.site.objects("snapshots/");

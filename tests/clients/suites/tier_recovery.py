@@ -180,6 +180,7 @@ def restore(site: Site, is_dedicated: bool) -> None:
         shutil.copytree(site.home(first) / "metadata", controller.directory)
         start(controller)
     start(first)
+    has(site.shell("milena cluster health", status=1), "restored topics have fewer replicas")
     start(*(node for node in site.nodes if node.has_exited()))
 
 
@@ -202,13 +203,10 @@ for name, roles in {"combined": COMBINED, "dedicated": DEDICATED}.items():
         lose_power(*site.nodes)
         restore(site, name == "dedicated")
 
-        factors = {"orders": "3", "table": "2", "words-counts-changelog": "3", "__consumer_offsets": "3"}
-
-        def current_factors(site: Site = site) -> dict[str, str]:
-            return dict(re.findall(r"Topic: (\S+).*ReplicationFactor: (\d)", site.shell("milena topics --describe", status=None)))
-
-        wait_until("the replication factors return", lambda factors=factors: factors.items() <= current_factors().items())
         site.wait_until_healthy()
+        factors = dict(re.findall(r"Topic: (\S+).*ReplicationFactor: (\d)", site.shell("milena topics --describe")))
+        equal([factors[topic] for topic in ("orders", "table", "words-counts-changelog", "__consumer_offsets")], ["3", "2", "3", "3"])
+        site.shell("milena balance --execute")
         wait_until("all controllers vote", lambda site=site: len(re.findall("Leader|Follower", site.type(MAJORITY, "--replication"))) == 3)
         # The node that was restored is no longer needed.
         site.nodes[0].stop()

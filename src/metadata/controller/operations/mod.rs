@@ -19,7 +19,7 @@ mod progress;
 use std::time::Duration;
 
 pub use loads::{LoadReport, LoadSummary};
-pub use pending_factors::PENDING_FACTOR;
+pub use pending_factors::{PENDING_FACTOR, pending_factors};
 
 use super::Planner;
 use super::features::{RECORDS_VERSION, records_level};

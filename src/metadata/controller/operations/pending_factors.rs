@@ -6,11 +6,24 @@
 use std::collections::BTreeMap;
 
 use crate::controller::Planner;
+use crate::image::Image;
 use crate::records::{ConfigResource, MetadataRecord, ResourceKind};
 use milena_wire::model::operations::Goal;
 
 /// The topic key with the replication factor that the controller has yet to establish.
 pub const PENDING_FACTOR: &str = "internal.pending.replication.factor";
+
+/// Returns the topics that have [`PENDING_FACTOR`], with its value.
+pub fn pending_factors(image: &Image) -> impl Iterator<Item = (&str, u16)> {
+    let topics = image
+        .configs
+        .iter()
+        .filter(|it| it.0.kind == ResourceKind::Topic);
+    topics.filter_map(|(resource, values)| {
+        let factor = values.get(PENDING_FACTOR)?.trim().parse().ok()?;
+        Some((resource.name.as_str(), factor))
+    })
+}
 
 impl Planner<'_, '_> {
     /// Starts the rebalance for the highest pending factor that the running brokers can provide.
@@ -19,18 +32,8 @@ impl Planner<'_, '_> {
         let image = self.image();
         let brokers = image.alive_brokers().count();
         let mut pending = BTreeMap::<u16, Vec<String>>::new();
-        for (resource, values) in &image.configs {
-            let factor = values
-                .get(PENDING_FACTOR)
-                .and_then(|it| it.trim().parse().ok());
-            if let Some(factor) = factor.filter(|it: &u16| usize::from(*it) <= brokers)
-                && resource.kind == ResourceKind::Topic
-            {
-                pending
-                    .entry(factor)
-                    .or_default()
-                    .push(resource.name.clone());
-            }
+        for (name, factor) in pending_factors(image).filter(|it| usize::from(it.1) <= brokers) {
+            pending.entry(factor).or_default().push(name.to_owned());
         }
         let is_pending = !pending.is_empty();
         let _ = pending
