@@ -132,6 +132,8 @@ const DEBT_MAX: Duration = Duration::from_secs(3600);
 pub struct TokenBucket {
     /// In microseconds.
     paid_until: AtomicU64,
+    /// The time of the last usage, in the same unit.
+    used_at: AtomicU64,
 }
 
 fn micros(duration: Duration) -> u64 {
@@ -145,16 +147,22 @@ fn at(moment: Moment) -> u64 {
 
 impl TokenBucket {
     /// Returns a bucket with the same outstanding usage after a rate change. `times` is the old
-    /// rate divided by the new one.
+    /// rate divided by the new one. A higher rate applies from the last usage on, as in Kafka,
+    /// because the change is noticed only with the next request.
     pub fn at_other_rate(&self, times: f64, now: Moment) -> TokenBucket {
-        let owed = self.debt(now).as_micros() as f64 * times;
-        let owed = (owed as u64).min(micros(DEBT_MAX));
-        let paid_until = match owed {
+        let used_at = self.used_at.load(Ordering::Relaxed);
+        let since = if times < 1.0 { used_at } else { at(now) };
+        let owed = self
+            .paid_until
+            .load(Ordering::Relaxed)
+            .saturating_sub(since);
+        let paid_until = match ((owed as f64 * times) as u64).min(micros(DEBT_MAX)) {
             0 => 0,
-            owed => at(now).saturating_add(owed),
+            owed => since.saturating_add(owed),
         };
         TokenBucket {
             paid_until: AtomicU64::new(paid_until),
+            used_at: AtomicU64::new(since),
         }
     }
 
@@ -171,6 +179,7 @@ impl TokenBucket {
         let _ = self
             .paid_until
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, pay);
+        self.used_at.store(at(now), Ordering::Relaxed);
         self.debt(now)
     }
 
@@ -217,9 +226,18 @@ mod tests {
         assert_eq!(take(100.0, 60_000), Duration::ZERO);
         assert_eq!(take(50.0, 60_000), Duration::from_millis(500));
         assert_eq!(bucket.debt(Moment(60_400)), Duration::from_millis(100));
-        let faster = bucket.at_other_rate(0.1, Moment(60_400));
-        assert_eq!(faster.debt(Moment(60_400)), Duration::from_millis(10));
         assert_eq!(take(f64::MAX, 60_500), DEBT_MAX);
+    }
+
+    #[test]
+    fn higher_rate_applies_from_the_last_usage_and_a_lower_one_from_now() {
+        let bucket = TokenBucket::default();
+        bucket.take(50.0, 1.0, Duration::ZERO, Moment(0));
+        let debt = |times, at| bucket.at_other_rate(times, Moment(at)).debt(Moment(at));
+        assert_eq!(debt(0.1, 1_000), Duration::from_secs(4));
+        assert_eq!(debt(0.1, 6_000), Duration::ZERO);
+        assert_eq!(debt(2.0, 40_000), Duration::from_secs(20));
+        assert_eq!(debt(2.0, 60_000), Duration::ZERO);
     }
 
     #[test]
