@@ -7,7 +7,9 @@ use bytes::BytesMut;
 
 use milena_storage::{LogReader, ReadError};
 use milena_wire::model::{LeaderEpoch, Offset};
-use milena_wire::record::{AbortedTransactions, append_without_producer, batches, verify_crc};
+use milena_wire::record::{
+    AbortedTransactions, BatchHeader, append_without_producer, batches, verify_crc,
+};
 
 /// Why a log cannot be copied.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +26,8 @@ pub(super) struct Committed {
     pub(super) end: Offset,
     /// The leader epoch of the offset before `end`.
     pub(super) last_epoch: LeaderEpoch,
+    /// The checksum of the last batch that was read, whether or not it is in `batches`.
+    pub(super) last_checksum: u32,
 }
 
 /// Reads about `bytes_max` bytes from `from` on, below the last stable offset `bound`. It blocks.
@@ -35,6 +39,7 @@ pub(super) fn read(
     let mut output = Vec::new();
     let mut end = from;
     let mut bytes_read = 0;
+    let mut last_checksum = 0;
     while end < bound && bytes_read < bytes_max {
         let plan = log.plan(end, bytes_max - bytes_read, bound, true)?;
         if plan.is_empty() {
@@ -49,15 +54,16 @@ pub(super) fn read(
         log.plan(end, 0, end, false)?;
         let aborted = aborted.iter().map(|it| (it.producer_id, it.first_offset));
         let mut aborted = AbortedTransactions::new(aborted.collect());
-        for batch in batches(&bytes) {
+        let mut batches = batches(&bytes);
+        for batch in &mut batches {
             let intact = batch.ok().filter(|(_, batch)| verify_crc(batch));
             let (header, batch) = intact.ok_or(CopyError::Damaged(end))?;
             if !aborted.is_aborted(&header) && !header.is_control() && header.records_count > 0 {
                 append_without_producer(header, batch, &mut output);
             }
-            end = header.next_offset();
+            (end, last_checksum) = (header.next_offset(), header.crc);
         }
-        if end < plan.next_offset() {
+        if !batches.rest().is_empty() {
             return Err(CopyError::Damaged(end));
         }
         bytes_read += bytes.len();
@@ -66,5 +72,15 @@ pub(super) fn read(
         batches: output,
         end,
         last_epoch: log.epoch_for(end + -1).unwrap_or(LeaderEpoch::NONE),
+        last_checksum,
     })
+}
+
+/// Returns the checksum of the batch that ends at `end`, if there is one. It blocks.
+pub(super) fn checksum_before(log: &LogReader, end: Offset) -> Option<u32> {
+    let mut bytes = BytesMut::new();
+    let plan = log.plan(end + -1, 0, end, true).ok()?;
+    plan.read(&mut bytes).ok()?;
+    let header = BatchHeader::parse(&bytes).ok()?;
+    (header.next_offset() == end).then_some(header.crc)
 }

@@ -186,6 +186,19 @@ impl TopicBackup {
         Ok(expected.map(|(index, _)| index).chain(found).collect())
     }
 
+    /// Returns the partitions that have snapshots or should have one.
+    pub(crate) async fn compacted_partitions(
+        &self,
+        tier: &Tier,
+    ) -> Result<BTreeSet<i32>, TierError> {
+        if !self.is_compacted {
+            return Ok(BTreeSet::new());
+        }
+        let mut partitions = tier.snapshot_partitions(self.id).await?;
+        partitions.extend((0..).zip(&self.partitions).map(|(index, _)| index));
+        Ok(partitions)
+    }
+
     fn of(image: &Image, topic: &TopicImage, is_compacted: bool) -> TopicBackup {
         let partitions = topic.partitions.iter().map(|partition| PartitionBackup {
             leader_epoch: partition.leader_epoch.0,

@@ -2,6 +2,9 @@
 //!
 //! It handles one partition and one part at a time. A round appends the new records to the previous
 //! snapshot, unless that could keep a deleted key or has grown much larger than the log.
+//!
+//! Invariant: no compaction begins during a copy. It could remove a value in favour of one beyond
+//! the copy's end, or the tombstone of a key that the copy already has.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,12 +16,12 @@ use tokio::time::Instant;
 
 use super::committed::{self, CopyError};
 use milena_actors::partition::host::PartitionRouter;
-use milena_actors::partition::messages::{GetView, PartitionKey, View};
+use milena_actors::partition::messages::{GetView, PartitionKey, PauseCompaction, View};
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::gather::gather;
 use milena_actors::tiering::Tiering;
 use milena_metadata::{ConfigTables, Image, TopicSettings};
-use milena_storage::LogReader;
+use milena_storage::CleaningHold;
 use milena_telemetry::tier_metrics::TierMetrics;
 use milena_tier::{PartitionTier, Snapshot, Throttle as _, Tier, TierError};
 use milena_wire::model::{BrokerId, LeaderEpoch, Offset, Timestamp, TopicId, shown};
@@ -29,7 +32,7 @@ const PART_BYTES: usize = 4 << 20;
 const SMALL_PART_BYTES: u64 = 1 << 20;
 /// The age at which a snapshot is written anew, so that deleted values leave the store.
 const REWRITE_AGE_MS: i64 = 7 * 24 * 60 * 60 * 1000;
-/// How soon a failed round is repeated.
+/// How soon a failed round is repeated, and a new partition is copied.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The dependencies of the task.
@@ -72,9 +75,14 @@ struct Source {
 struct Progress {
     /// The offsets of the newest snapshot, and when they were last those of the log.
     saved: Option<(Range<Offset>, Timestamp)>,
+    /// The end and last checksum of a snapshot that is known to come from this log. The log keeps
+    /// its history during a leader epoch, even if compaction changes that batch.
+    known_end: Option<(Offset, u32)>,
     /// The snapshot whose upload has failed, with its finished parts.
     unfinished: Option<Snapshot>,
     collected_at: Option<Instant>,
+    /// When a part was last found intact, and the index of the next one to check.
+    checked: Option<(Instant, usize)>,
 }
 
 type Partitions = BTreeMap<(PartitionKey, LeaderEpoch), Progress>;
@@ -85,16 +93,20 @@ impl SnapshotWriter {
         let mut partitions = Partitions::new();
         let mut uncompacted = BTreeMap::new();
         self.metrics.set_snapshot_time(self.clock.wall());
-        let mut pause = self.interval.min(RETRY_INTERVAL);
+        let mut next_round = Instant::now();
         loop {
-            tokio::time::sleep(pause).await;
+            let until_round = next_round.saturating_duration_since(Instant::now());
+            let pause = Some(until_round).filter(|it| !it.is_zero());
+            tokio::time::sleep(pause.unwrap_or(self.interval).min(RETRY_INTERVAL)).await;
             let started = self.clock.wall();
-            let is_complete = self.copy_all(&mut partitions).await;
-            pause = self.interval;
+            let is_round = Instant::now() >= next_round;
+            let is_complete = self.copy_all(&mut partitions, is_round).await;
+            if !is_round {
+                continue;
+            }
             if is_complete {
                 self.metrics.set_snapshot_time(started);
-            } else {
-                pause = pause.min(RETRY_INTERVAL);
+                next_round = Instant::now() + self.interval;
             }
             if let Err(error) = self.delete_uncompacted(&mut uncompacted).await {
                 log::debug!("cannot delete the snapshots of topics without compaction: {error}");
@@ -102,8 +114,8 @@ impl SnapshotWriter {
         }
     }
 
-    /// Returns whether all snapshots are up to date.
-    async fn copy_all(&self, partitions: &mut Partitions) -> bool {
+    /// Returns whether all snapshots are up to date. Between rounds, it copies only new partitions.
+    async fn copy_all(&self, partitions: &mut Partitions, is_round: bool) -> bool {
         let mut previous = std::mem::take(partitions);
         let mut failures = 0;
         let mut is_complete = true;
@@ -111,6 +123,9 @@ impl SnapshotWriter {
             let key = (source.key, source.leader_epoch);
             let progress = previous.remove(&key).unwrap_or_default();
             let progress = partitions.entry(key).or_insert(progress);
+            if !is_round && progress.saved.is_some() {
+                continue;
+            }
             let updated = self.update(&source, progress).await;
             is_complete &= updated.is_ok();
             match updated {
@@ -166,20 +181,14 @@ impl SnapshotWriter {
         if view.has_stale_high_watermark {
             return Err(SnapshotError::NotLeader);
         }
-        // An emptied log must not replace a snapshot that has records.
-        if offsets.end == Offset::ZERO {
-            return Ok(());
-        }
         let partition = self.tier.partition(source.key.0, source.key.1);
         let delay = self.delete_delay.max(self.interval);
         let is_check_due = progress.collected_at.is_none_or(|at| at.elapsed() >= delay);
-        let is_saved = progress.saved.as_ref().is_some_and(|it| it.0 == offsets);
+        let saved = progress.saved.as_mut().filter(|it| it.0 == offsets);
         let mut copied = Ok(());
-        if is_check_due || !is_saved {
-            copied = self.copy(source, &partition, &view, progress, now).await;
-        }
-        if copied.is_ok() {
-            progress.saved = Some((offsets, now));
+        match saved {
+            Some(saved) if !is_check_due => saved.1 = now,
+            _ => copied = self.copy(source, &partition, progress).await,
         }
         // This runs after a failure too, because a full store needs the room.
         if is_check_due {
@@ -199,12 +208,27 @@ impl SnapshotWriter {
         &self,
         source: &Source,
         partition: &PartitionTier,
-        view: &View,
         progress: &mut Progress,
-        now: Timestamp,
     ) -> Result<(), SnapshotError> {
         let stored = partition.snapshots().await?;
+        let _paused = self.pause_compaction(source).await?;
+        let now = self.clock.wall();
+        let view = &self.view(source).await?;
         let (start, bound) = (view.log_start_offset, view.last_stable_offset);
+        let mut newest = stored.newest.clone();
+        // An emptied log must not replace a snapshot that has records.
+        if bound == Offset::ZERO && newest.as_ref().is_some_and(|it| it.end > bound) {
+            progress.saved = Some((start..bound, now));
+            return Ok(());
+        }
+        if let Some(snapshot) = &newest
+            && !(self.is_from_log(snapshot, view, progress).await?
+                && self
+                    .check_part(source, partition, snapshot, progress)
+                    .await?)
+        {
+            newest = None;
+        }
         let is_extensible = |snapshot: &Snapshot| {
             let saved = progress
                 .saved
@@ -214,14 +238,13 @@ impl SnapshotWriter {
             // The cleaner may have removed tombstones that were written after that time.
             let has_all_tombstones = snapshot.end >= bound
                 || now.0.saturating_sub(current_at.0) < source.delete_retention_ms;
-            has_all_tombstones
-                && is_prefix(snapshot, &view.log)
-                && !is_outgrown(snapshot, view, now)
+            has_all_tombstones && snapshot.start <= start && !is_outgrown(snapshot, view, now)
         };
         let unfinished = progress.unfinished.take().filter(is_extensible);
-        let newest = stored.newest.clone().filter(is_extensible);
+        let newest = newest.filter(is_extensible);
         let is_current = |it: &Snapshot| it.start >= start && it.end >= bound;
         if newest.as_ref().is_some_and(is_current) && stored.damaged.is_empty() {
+            progress.saved = Some((start..bound, now));
             return Ok(());
         }
         let base = unfinished.or(newest);
@@ -241,8 +264,53 @@ impl SnapshotWriter {
         snapshot.time = now;
         let written = partition.write_snapshot(snapshot, &stored, self.clock.wall());
         written.await?;
+        progress.known_end = Some((snapshot.end, snapshot.last_checksum));
+        progress.saved = Some((start..bound, now));
         progress.unfinished = None;
         Ok(())
+    }
+
+    /// Whether the log still has the history that a snapshot was read from.
+    async fn is_from_log(
+        &self,
+        snapshot: &Snapshot,
+        view: &View,
+        progress: &mut Progress,
+    ) -> Result<bool, TierError> {
+        let (end, checksum) = (snapshot.end, snapshot.last_checksum);
+        if end <= view.log_start_offset || progress.known_end == Some((end, checksum)) {
+            return Ok(true);
+        }
+        let log = view.log.clone();
+        let read = move || committed::checksum_before(&log, end);
+        let is_same = self.tier.blocking().run(read).await? == Some(checksum);
+        progress.known_end = is_same.then_some((end, checksum));
+        Ok(is_same)
+    }
+
+    /// Downloads one part per deletion delay, each in its turn. Returns false if it is damaged.
+    async fn check_part(
+        &self,
+        source: &Source,
+        partition: &PartitionTier,
+        snapshot: &Snapshot,
+        progress: &mut Progress,
+    ) -> Result<bool, TierError> {
+        let is_due = |(at, _): (Instant, usize)| at.elapsed() >= self.delete_delay;
+        let index = progress.checked.map_or(0, |(_, index)| index);
+        let part = snapshot.parts.iter().cycle().nth(index);
+        let Some(part) = part.filter(|_| progress.checked.is_none_or(is_due)) else {
+            return Ok(true);
+        };
+        match partition.read_snapshot_part(part).await {
+            Err(error) if error.is_lost() => {
+                log::warn!("writing a new snapshot of {}: {error}", source.name);
+                return Ok(false);
+            }
+            read => drop(read?),
+        }
+        progress.checked = Some((Instant::now(), (index + 1) % snapshot.parts.len()));
+        Ok(true)
     }
 
     /// Adds one part to a snapshot.
@@ -277,7 +345,18 @@ impl SnapshotWriter {
         }
         snapshot.end = committed.end;
         snapshot.last_epoch = committed.last_epoch;
+        snapshot.last_checksum = committed.last_checksum;
         Ok(())
+    }
+
+    async fn pause_compaction(&self, source: &Source) -> Result<CleaningHold, SnapshotError> {
+        let (slots, replies) = gather(1);
+        let requests = slots
+            .into_iter()
+            .map(|slot| (source.key, PauseCompaction(slot)));
+        self.router.send(requests.collect());
+        let hold = replies.all().await.pop().flatten();
+        hold.ok_or(SnapshotError::NotLeader)
     }
 
     async fn view(&self, source: &Source) -> Result<View, SnapshotError> {
@@ -320,16 +399,6 @@ impl SnapshotWriter {
         }
         Ok(())
     }
-}
-
-/// Whether the log still has the history that a snapshot was read from.
-fn is_prefix(snapshot: &Snapshot, log: &LogReader) -> bool {
-    let end = log.end_offset_for_epoch(snapshot.last_epoch);
-    let has_same_end =
-        end.is_some_and(|(epoch, end)| epoch == snapshot.last_epoch && end >= snapshot.end);
-    let (log_start, log_end) = log.bounds();
-    let is_empty = snapshot.parts.is_empty() && snapshot.end <= log_start;
-    snapshot.start <= log_start && snapshot.end <= log_end && (has_same_end || is_empty)
 }
 
 /// Whether a snapshot has many records that compaction has removed, or has had them for long.

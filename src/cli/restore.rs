@@ -156,6 +156,16 @@ fn omissions(contents: &Contents) -> String {
         topic, snapshots, ..
     } in &contents.topics
     {
+        let name = shown(&topic.name);
+        if !snapshots.is_empty() {
+            let partitions = (0..).zip(&topic.partitions);
+            for (index, _) in partitions.filter(|(index, _)| !snapshots.contains_key(index)) {
+                let _ = writeln!(
+                    notes,
+                    "restored without records: {name}-{index} (compacted, without a snapshot)"
+                );
+            }
+        }
         if topic.is_tiered || !snapshots.is_empty() {
             continue;
         }
@@ -165,7 +175,6 @@ fn omissions(contents: &Contents) -> String {
         } else {
             "not tiered"
         };
-        let name = shown(&topic.name);
         let _ = writeln!(notes, "restored without records: {name} ({reason})");
     }
     for id in &contents.unknown_topics {

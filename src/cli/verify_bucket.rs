@@ -15,8 +15,11 @@ use super::storage::FAILED;
 use crate::backup::{self, ClusterBackup, GroupBackup, PartitionBackup, TopicBackup};
 use crate::config::ServerConfig;
 use crate::restore::{Bucket, RestoreError};
+use milena_metadata::EffectiveConfig;
 use milena_tier::{BackupKind, Depth, PartitionTier, StoredSnapshots, Tier, TierError};
 use milena_wire::model::{TopicId, shown};
+
+const SNAPSHOT_INTERVAL: &str = "milena.tier.snapshot.interval.ms";
 
 #[derive(Default)]
 struct Tally {
@@ -98,6 +101,7 @@ fn verify_bucket(sources: &SourceArguments, depth: Depth) -> ExitCode {
 }
 
 async fn verify(config: ServerConfig, depth: Depth) -> Result<Tally, RestoreError> {
+    let interval = EffectiveConfig::of_file(&config.tables()).millis(SNAPSHOT_INTERVAL);
     let bucket = Bucket::open(config)?;
     let tier = &bucket.tier;
     let location = tier.location();
@@ -128,10 +132,8 @@ async fn verify(config: ServerConfig, depth: Depth) -> Result<Tally, RestoreErro
             verify_partition(&partition, &name, backup, depth, &mut tally).await?;
         }
     }
-    for id in tier.snapshot_topic_ids().await? {
-        if let Some(topic) = topics.get(&id).filter(|topic| topic.is_compacted) {
-            verify_snapshots(tier, topic, depth, &mut tally).await?;
-        }
+    for topic in topics.values() {
+        verify_snapshots(tier, topic, depth, !interval.is_zero(), &mut tally).await?;
     }
     Ok(tally)
 }
@@ -141,9 +143,10 @@ async fn verify_snapshots(
     tier: &Tier,
     topic: &TopicBackup,
     depth: Depth,
+    is_required: bool,
     tally: &mut Tally,
 ) -> Result<(), TierError> {
-    for (index, _) in (0..).zip(&topic.partitions) {
+    for index in topic.compacted_partitions(tier).await? {
         let partition = tier.partition(topic.id, index);
         let StoredSnapshots {
             newest,
@@ -158,10 +161,15 @@ async fn verify_snapshots(
             }
         }
         tally.snapshots += u64::from(newest.is_some() && damaged.is_empty());
+        let place = format!("the snapshot of {}-{index}", shown(&topic.name));
         for error in &damaged {
+            let remedy = "a running leader writes a new snapshot once the object is deleted";
+            tally.report(&place, format_args!("{error}; {remedy}"));
+        }
+        if is_required && newest.is_none() && damaged.is_empty() {
             tally.report(
-                &format!("the snapshot of {}-{index}", shown(&topic.name)),
-                error,
+                &place,
+                "it does not exist, which is normal only during its first upload",
             );
         }
     }
@@ -232,7 +240,7 @@ async fn verify_partition(
 }
 
 impl Tally {
-    fn report(&mut self, place: &str, error: &TierError) {
+    fn report(&mut self, place: &str, error: impl std::fmt::Display) {
         self.problems += 1;
         super::print(&format!("{place}: {error}\n"));
     }

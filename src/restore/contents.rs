@@ -54,12 +54,10 @@ impl Contents {
                 manifests = read_manifests(tier, &topic).await?;
             }
             let mut snapshots = BTreeMap::new();
-            if topic.is_compacted && with_snapshots.contains(&topic.id) {
-                for (index, _) in (0..).zip(&topic.partitions) {
-                    let stored = tier.partition(topic.id, index).snapshots().await?;
-                    damaged_backups.extend(stored.damaged);
-                    snapshots.extend(stored.newest.map(|newest| (index, newest)));
-                }
+            for index in topic.compacted_partitions(tier).await? {
+                let stored = tier.partition(topic.id, index).snapshots().await?;
+                damaged_backups.extend(stored.damaged);
+                snapshots.extend(stored.newest.map(|newest| (index, newest)));
             }
             topics.push(TopicContents {
                 topic,
@@ -121,7 +119,7 @@ impl TopicContents {
     /// Returns the number of partitions, including those that were added after the backup.
     pub(crate) fn partition_count(&self) -> i32 {
         let backed_up = i32::try_from(self.topic.partitions.len()).unwrap_or(i32::MAX);
-        let last = self.manifests.keys().next_back();
+        let last = self.manifests.keys().chain(self.snapshots.keys()).max();
         backed_up.max(last.map_or(0, |index| index.saturating_add(1)))
     }
 

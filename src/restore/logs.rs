@@ -26,7 +26,11 @@ pub(super) async fn download(
         .collect();
     for contents in &contents.topics {
         let topic = &contents.topic;
-        for (index, snapshot) in &contents.snapshots {
+        for (index, snapshot) in contents
+            .snapshots
+            .iter()
+            .filter(|it| it.1.end > Offset::ZERO)
+        {
             let Some((bytes, log_dir, starts)) = log_dirs.iter_mut().min_by_key(|it| it.0) else {
                 continue;
             };

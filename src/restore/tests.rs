@@ -343,6 +343,23 @@ async fn records_that_were_deleted_inside_a_batch_are_not_restored() {
 }
 
 #[actix::test]
+async fn compacted_partition_that_is_newer_than_the_backup_is_restored() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    let id = fill_table(root).await.topics[0].topic.id;
+    let snapshots = root.join(format!("tier/snapshots/{id}"));
+    fs::rename(snapshots.join("0"), snapshots.join("1")).unwrap();
+    let bucket = Bucket::open(config(root, "new")).unwrap();
+    let contents = Contents::read(&bucket.tier).await.unwrap();
+    bucket.restore(&contents).await.unwrap();
+    let broker = Broker::spawn(config(root, "new"), Environment::system());
+    let broker = broker.await.unwrap();
+    let offsets = broker.partition("table", 1).offsets().await.unwrap();
+    assert_eq!(offsets, Offset(0)..Offset(3));
+    broker.stop().await.unwrap();
+}
+
+#[actix::test]
 async fn damaged_snapshot_fails_the_restore_and_leaves_nothing_behind() {
     let root = tempfile::tempdir().unwrap();
     let root = root.path();

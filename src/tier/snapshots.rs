@@ -32,6 +32,9 @@ pub struct Snapshot {
     pub end: Offset,
     /// The leader epoch of the offset before `end`.
     pub last_epoch: LeaderEpoch,
+    /// The checksum of the log's last batch below `end`. It identifies the history of the log,
+    /// because a restored disk uses offsets and leader epochs again.
+    pub last_checksum: u32,
     /// The parts, in the order of their offsets.
     pub parts: Vec<SnapshotPart>,
 }
@@ -54,6 +57,7 @@ stored_fields!(Snapshot {
     start,
     end,
     last_epoch,
+    last_checksum,
     parts
 });
 stored_fields!(SnapshotPart {
@@ -73,6 +77,7 @@ impl Snapshot {
             start,
             end: start,
             last_epoch: LeaderEpoch::NONE,
+            last_checksum: 0,
             parts: Vec::new(),
         }
     }
@@ -105,6 +110,12 @@ impl Tier {
     /// Returns the ids of the topics that have snapshots.
     pub async fn snapshot_topic_ids(&self) -> Result<Vec<TopicId>, TierError> {
         let names = self.children(SNAPSHOTS).await?;
+        Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
+    }
+
+    /// Returns the partitions of a topic that have objects of snapshots.
+    pub async fn snapshot_partitions(&self, topic_id: TopicId) -> Result<BTreeSet<i32>, TierError> {
+        let names = self.children(&keys::snapshot_prefix(topic_id)).await?;
         Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
     }
 

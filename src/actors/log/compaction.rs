@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 
 use super::lifecycle::unlink_later;
 use super::{LogActor, publish_gauges};
+use crate::partition::messages::PauseCompaction;
 use milena_storage::{Cleanable, Cleaning, Replacement, StorageError};
 
 /// Begins a cleaning. Returns `None` if there is no longer anything to clean.
@@ -48,6 +49,14 @@ impl Handler<BeginCleaning> for LogActor {
         );
         // If the job panicked, the actor has already reported it.
         Box::pin(async move { begun.await.unwrap_or(Ok(None)) })
+    }
+}
+
+impl Handler<PauseCompaction> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, PauseCompaction(slot): PauseCompaction, _: &mut Context<Self>) {
+        self.with_log(move |log| slot.reply(log.pause_cleaning()));
     }
 }
 

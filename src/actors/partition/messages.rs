@@ -180,6 +180,11 @@ pub struct GetView {
     pub slot: Slot<Result<View, FetchRefusal>>,
 }
 
+/// Keeps new rounds of compaction from starting while the reply exists.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct PauseCompaction(pub Slot<milena_storage::CleaningHold>);
+
 /// A snapshot of a partition's offsets, with a reader for its log.
 #[derive(Debug, Clone)]
 pub struct View {
@@ -271,6 +276,10 @@ impl PartitionRequest for GetView {
     fn refuse(self) {
         self.slot.reply(Err(FetchRefusal::NotLeader));
     }
+}
+
+impl PartitionRequest for PauseCompaction {
+    fn refuse(self) {}
 }
 
 impl PartitionRequest for DeleteRecords {

@@ -600,6 +600,14 @@ impl Handler<DeleteRecords> for PartitionActor {
     }
 }
 
+impl Handler<messages::PauseCompaction> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, pause: messages::PauseCompaction, _: &mut Context<Self>) {
+        self.log.do_send(pause);
+    }
+}
+
 impl Handler<ListProducers> for PartitionActor {
     type Result = ();
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::plan::choose;
 use super::seeds::seeds;
-use super::tier_site::{SETTLE, Site};
+use super::tier_site::{Files, SETTLE, Site};
 use super::*;
 use milena_tier::{SeededStore, StoreFaults, Tier};
 use milena_wire::model::{TopicId, TopicPartition};
@@ -65,6 +65,11 @@ impl Writer {
     }
 
     async fn put(&mut self, key: &str, value: Option<Bytes>) {
+        self.append(key, value).await;
+        self.site.simulation.pass(Duration::from_millis(400)).await;
+    }
+
+    async fn append(&mut self, key: &str, value: Option<Bytes>) {
         let table = self.site.broker.partition("table", 0);
         let appended = table.append_record(Some(key.as_bytes()), value.as_deref());
         appended.await.unwrap();
@@ -73,7 +78,18 @@ impl Writer {
             Some(value) => self.expected.insert(key, value),
             None => self.expected.remove(&key),
         };
-        self.site.simulation.pass(Duration::from_millis(400)).await;
+    }
+
+    /// Starts a new machine from a disk backup, and writes records before its first snapshot.
+    async fn roll_back(&mut self, host: &str, backup: &(Files, Table), records: u64) {
+        let site = &mut self.site;
+        site.node.kill().await;
+        *site = Site::of(&site.simulation, &site.store, (host, &backup.0), &[]).await;
+        self.expected = backup.1.clone();
+        for key in 0..records {
+            self.append(&format!("{host}-{key}"), Some("value".into()))
+                .await;
+        }
     }
 
     fn fail_store(&self, fail_percent: u64) {
@@ -141,6 +157,87 @@ fn a_snapshot_is_extended_until_compaction_has_halved_the_log() {
 }
 
 #[test]
+fn a_snapshot_is_replaced_when_a_restored_disk_uses_its_offsets_and_epoch_again() {
+    Simulation::run(4, async |simulation| {
+        let mut writer = Writer::new(simulation).await;
+        writer.put("first", Some(vec![0; 100_000].into())).await;
+        let policy = [("delete.retention.ms", Some("3600000"))];
+        writer
+            .site
+            .broker
+            .alter_topic("table", &policy)
+            .await
+            .unwrap();
+        let backup = (writer.site.back_up().await, writer.expected.clone());
+        for key in 0..10 {
+            writer.put(&key.to_string(), Some("lost".into())).await;
+        }
+        writer.verify().await;
+        writer.roll_back("second", &backup, 20).await;
+        writer.verify().await;
+    });
+}
+
+#[test]
+fn a_slow_copy_of_a_log_that_is_being_compacted_has_every_key() {
+    Simulation::run(5, async |simulation| {
+        let mut writer = Writer::new(simulation.clone()).await;
+        writer.fail_store(100);
+        for key in 0..20 {
+            writer
+                .put(&key.to_string(), Some(vec![0; 900_000].into()))
+                .await;
+        }
+        writer.put("busy", Some("value".into())).await;
+        writer.site.store.set_faults(StoreFaults {
+            delay_max: Duration::from_secs(3),
+            ..StoreFaults::default()
+        });
+        let mut snapshots = 0;
+        for round in 0..500 {
+            writer.put("busy", Some(vec![0; 50_000].into())).await;
+            if round % 10 == 0
+                && let store = copy_of(&writer.site.store)
+                && let Some(stored) = stored_table(&store, writer.id, 0).await
+                && stored.contains_key(b"19".as_slice())
+            {
+                assert!(stored.keys().eq(writer.expected.keys()));
+                snapshots += 1;
+            }
+        }
+        assert!(snapshots > 0);
+    });
+}
+
+/// Returns a store with the same objects and without faults.
+fn copy_of(store: &SeededStore) -> SeededStore {
+    let copy = SeededStore::new(0);
+    for (key, bytes) in store.objects() {
+        copy.tamper(&key, Some(bytes));
+    }
+    copy
+}
+
+#[test]
+fn a_snapshot_with_a_damaged_part_is_replaced() {
+    Simulation::run(6, async |simulation| {
+        let mut writer = Writer::new(simulation).await;
+        for key in 0..6 {
+            writer
+                .put(&key.to_string(), Some(vec![0; 900_000].into()))
+                .await;
+        }
+        writer.verify().await;
+        let (key, part) = writer.site.objects("parts/").pop_first().unwrap();
+        writer
+            .site
+            .store
+            .tamper(&key, Some(vec![7; part.len()].into()));
+        writer.verify().await;
+    });
+}
+
+#[test]
 fn snapshots_are_deleted_with_their_topic_or_its_compaction() {
     for is_deleted in [false, true] {
         Simulation::run(3, async |simulation| {
@@ -177,11 +274,8 @@ fn a_snapshot_follows_its_log_through_random_faults() {
                     0 => site.restart().await,
                     1 => backup = (site.back_up().await, writer.expected.clone()),
                     2 => {
-                        site.node.kill().await;
-                        let files = (&*format!("machine-{round}"), &backup.0);
-                        *site = Site::of(&simulation, &site.store, files, &[]).await;
-                        writer.expected = backup.1.clone();
-                        writer.put("restored", Some("value".into())).await;
+                        let (host, records) = (format!("machine-{round}"), simulation.below(60));
+                        writer.roll_back(&host, &backup, records + 1).await;
                     }
                     3 => {
                         let keys = site.objects("snapshots/").into_keys();

@@ -128,6 +128,11 @@ impl Log {
     /// so that segments do not change while they are copied (Kafka's `abortAndPauseCleaning`).
     pub fn hold_cleaning(&mut self) -> CleaningHold {
         self.cleanings += 1;
+        self.pause_cleaning()
+    }
+
+    /// Keeps new rounds of compaction from starting while the returned guard lives.
+    pub fn pause_cleaning(&self) -> CleaningHold {
         CleaningHold {
             _held: Arc::clone(&self.cleaning_held),
         }

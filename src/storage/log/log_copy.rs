@@ -229,6 +229,7 @@ impl Log {
         // Invalidate flushes and compaction rounds that were started on the old log.
         log.generation = self.generation + 1;
         log.cleanings = self.cleanings + 1;
+        log.cleaning_held = Arc::clone(&self.cleaning_held);
         Ok(log)
     }
 

@@ -147,6 +147,20 @@ class Application:
         return found
 
 
+def store(site: Site) -> pathlib.Path:
+    return pathlib.Path(re.findall(r"milena.tier.directory=(.*)", site.nodes[0].config.read_text())[0])
+
+
+def check_lost_snapshots(site: Site) -> None:
+    """Hide the snapshots of a stopped cluster, and expect both commands to name what is missing."""
+    verify = "milena storage verify --bucket server.properties"
+    site.shell(verify)
+    hidden = (store(site) / "snapshots").rename(store(site).parent / "hidden-snapshots")
+    has(site.shell(verify, status=1), "the snapshot of table-0: it does not exist")
+    has(site.shell("milena storage restore server.properties"), "restored without records: table (compacted, without a snapshot)")
+    hidden.rename(store(site) / "snapshots")
+
+
 def wait_for_backup(site: Site, topic: str) -> None:
     """Wait until the store has all of a compacted topic, and a backup of the group offsets that is newer."""
     def is_complete() -> bool:
@@ -155,7 +169,7 @@ def wait_for_backup(site: Site, topic: str) -> None:
         return [":".join(row) for row in rows] == ends
 
     wait_until(f"{topic} has a complete snapshot", is_complete)
-    backups = pathlib.Path(re.findall(r"milena.tier.directory=(.*)", site.nodes[0].config.read_text())[0]) / "backups/cluster"
+    backups = store(site) / "backups/cluster"
     earlier = set(backups.iterdir())
     wait_until("three more backups are written", lambda: len(set(backups.iterdir()) - earlier) >= 3)
 
@@ -201,6 +215,7 @@ for name, roles in {"combined": COMBINED, "dedicated": DEDICATED}.items():
             wait_for_backup(site, topic)
         unfinished = application.write("table", "open", 5)
         lose_power(*site.nodes)
+        check_lost_snapshots(site)
         restore(site, name == "dedicated")
 
         site.wait_until_healthy()

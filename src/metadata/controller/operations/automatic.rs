@@ -52,7 +52,10 @@ impl Planner<'_, '_> {
             triggers.reset();
         }
         triggers.quiet_for += ADVANCE_INTERVAL;
-        let is_round = triggers.quiet_for.as_millis() % FACTOR_INTERVAL.as_millis() == 0;
+        let is_round = triggers
+            .quiet_for
+            .as_millis()
+            .is_multiple_of(FACTOR_INTERVAL.as_millis());
         if is_round && self.raise_pending_factors() {
             return;
         }
