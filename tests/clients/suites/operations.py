@@ -109,14 +109,14 @@ def wait_until_synced(number: int) -> None:
     wait_until(f"node {number} is synced", lambda: http(nodes[number].bootstrap, MONITORING, "/health/synced")[0] == 200)
 
 
-def healthy() -> Any:
-    return milena_json(BOOTSTRAP, *HEALTH, *WAIT)
+def healthy(*options: str) -> Any:
+    return milena_json(BOOTSTRAP, *HEALTH, *options, *WAIT)
 
 
-def await_members(expected: list[int]) -> None:
+def await_members(expected: list[int], *health_options: str) -> None:
     """Wait until the cluster is healthy, and exactly these nodes are its brokers and its voters."""
     def members() -> list[tuple[int, bool]]:
-        return [(node["id"], node["isBroker"] and node["isVoter"]) for node in healthy()["nodes"]]
+        return [(node["id"], node["isBroker"] and node["isVoter"]) for node in healthy(*health_options)["nodes"]]
 
     wait_until(f"the members are {expected}", lambda: members() == [(number, True) for number in expected])
 
@@ -210,7 +210,7 @@ with step("one node grows to three, and all topics get three replicas"):
     for number in (1, 2, 3):
         configure(number, [1, 2, 3])
         nodes[number].start()
-    milena(BOOTSTRAP, *HEALTH, "--ignore", "weak-settings", *WAIT)
+    await_members([1, 2, 3], "--ignore", "weak-settings")
     wait_until("the weak settings are reported", lambda: "weak-settings" in milena(BOOTSTRAP, *HEALTH, "--output", "json", status=None).stdout)
     milena(BOOTSTRAP, "replicate", "--all-topics", "--replication-factor", 3, "--execute")
     await_members([1, 2, 3])
