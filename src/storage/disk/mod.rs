@@ -92,6 +92,16 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Lists a directory, sorted by name.
     fn list(&self, path: &Path) -> Result<Vec<DirectoryEntry>, StorageError>;
 
+    /// Passes the name of each file and subdirectory to `visit`, with whether it is a directory. The
+    /// order is arbitrary, so that a large directory need not be in memory.
+    fn visit(&self, path: &Path, visit: &mut dyn FnMut(&str, bool)) -> Result<(), StorageError> {
+        let entries = self.list(path)?;
+        for entry in entries.iter().filter(|it| it.is_file || it.is_directory) {
+            visit(&entry.name, entry.is_directory);
+        }
+        Ok(())
+    }
+
     /// Opens a file.
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Arc<dyn DiskFile>, StorageError>;
 

@@ -108,6 +108,22 @@ impl Disk for SystemDisk {
         Ok(entries)
     }
 
+    fn visit(&self, path: &Path, visit: &mut dyn FnMut(&str, bool)) -> Result<(), StorageError> {
+        for entry in with_context("list", path, fs::read_dir(path))? {
+            let entry = with_context("list", path, entry)?;
+            let kind = match entry.file_type() {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                kind => with_context("list", path, kind)?,
+            };
+            if let Some(name) = entry.file_name().to_str()
+                && (kind.is_file() || kind.is_dir())
+            {
+                visit(name, kind.is_dir());
+            }
+        }
+        Ok(())
+    }
+
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Arc<dyn DiskFile>, StorageError> {
         let file = with_context("open", path, open(path, mode))?;
         Ok(SystemFile::shared(file, path))

@@ -1,5 +1,6 @@
 //! An object store in a directory, with one file per object.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -150,31 +151,46 @@ impl Files {
         after: &str,
         objects: &mut Vec<ObjectInfo>,
     ) -> Result<(), StorageError> {
-        let directory = self.root.join(prefix.trim_end_matches('/'));
-        let mut entries: Vec<ObjectInfo> = ignore_missing(self.disk.list(&directory))?
-            .into_iter()
-            .filter(|entry| entry.is_directory || entry.is_file)
-            .map(|entry| {
-                let slash = if entry.is_directory { "/" } else { "" };
-                ObjectInfo {
-                    key: format!("{prefix}{}{slash}", entry.name),
-                    size: entry.length,
+        let mut last = String::new();
+        loop {
+            // A page of keys may give fewer objects, because of deletions and empty directories.
+            let keys = self.next_keys(prefix, |key| {
+                key > last.as_str() && (key > after || key.ends_with('/') && after.starts_with(key))
+            })?;
+            let is_finished = keys.len() < LIST_KEYS_MAX;
+            for key in keys {
+                last.clone_from(&key);
+                if key.ends_with('/') {
+                    self.list(&key, after, objects)?;
+                } else if let Some(file) = self.disk.look(&self.root.join(&key))? {
+                    let size = file.length;
+                    objects.push(ObjectInfo { key, size });
                 }
-            })
-            .collect();
-        entries.sort_unstable_by(|a, b| a.key.cmp(&b.key));
-        for entry in entries {
-            if objects.len() == LIST_KEYS_MAX {
-                break;
+                if objects.len() == LIST_KEYS_MAX {
+                    return Ok(());
+                }
             }
-            let is_after = entry.key.as_str() > after;
-            if !entry.key.ends_with('/') {
-                objects.extend(is_after.then_some(entry));
-            } else if is_after || after.starts_with(&entry.key) {
-                self.list(&entry.key, after, objects)?;
+            if is_finished {
+                return Ok(());
             }
         }
-        Ok(())
+    }
+
+    /// Returns the first page of the wanted keys in one directory. Subdirectories end in a slash.
+    fn next_keys(
+        &self,
+        prefix: &str,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<BTreeSet<String>, StorageError> {
+        let directory = self.root.join(prefix.trim_end_matches('/'));
+        let mut keys = BTreeSet::new();
+        ignore_missing(self.disk.visit(&directory, &mut |name, is_directory| {
+            let key = [prefix, name, if is_directory { "/" } else { "" }].concat();
+            if is_wanted(&key) && keys.insert(key) && keys.len() > LIST_KEYS_MAX {
+                keys.pop_last();
+            }
+        }))?;
+        Ok(keys)
     }
 
     fn delete(&self, keys: &[String]) -> Result<(), StorageError> {

@@ -69,6 +69,18 @@ async fn directory_store_meets_the_contract_and_needs_its_root() {
     check_contract(Arc::new(store)).await;
 }
 
+#[tokio::test]
+async fn directory_store_lists_what_follows_a_page_of_empty_directories() {
+    let disk = Arc::new(MemoryDisk::volatile());
+    for index in 0..LIST_KEYS_MAX {
+        let empty = format!("/tier/a/{index:05}");
+        disk.create_dir_all(Path::new(&empty)).unwrap();
+    }
+    let store = DirectoryStore::new(disk, "/tier".into(), Blocking::inline());
+    store.put("a/last", Bytes::new()).await.unwrap();
+    assert_eq!(list_all(&store, "a/").await, ["a/last"]);
+}
+
 /// An in-memory network whose only server gives the same response to every request without a body.
 /// An empty response means that the server hangs. It pauses at each [`PAUSE`] in the response.
 struct ScriptedNetwork {
