@@ -16,6 +16,7 @@ use crate::backup::writer::BackupWriter;
 use crate::config::ServerConfig;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::disk_threads::DiskThreads;
+use milena_actors::runtime::placement::Placement;
 use milena_actors::tiering::{Surveys, Tiering};
 use milena_metadata::EffectiveConfig;
 use milena_tier::{
@@ -70,7 +71,7 @@ impl TierRuntime {
             return Ok(TierRuntime::default());
         };
         let count = config.tier_threads();
-        let threads = world.threads.start(&*environment.disk, "tier", 2 * count)?;
+        let threads = world.threads.start_low_priority("tier", 2 * count)?;
         let blocking = blocking(threads.clone());
         let mut request_threads = None;
         let store: Arc<dyn ObjectStore> = match (&world.object_store, store_config) {
@@ -194,8 +195,15 @@ fn blocking(threads: DiskThreads) -> Blocking {
     })
 }
 
+/// Spreads requests over the threads, which yield the CPU to those that serve clients.
 fn round_robin(threads: &DataThreads) -> Spawn {
     let placements = threads.list();
+    for placement in placements
+        .iter()
+        .filter(|it| matches!(it, Placement::On(_)))
+    {
+        placement.run(milena_platform::process::lower_thread_priority);
+    }
     let next = AtomicUsize::new(0);
     Arc::new(move |task| {
         let index = next.fetch_add(1, Ordering::Relaxed) % placements.len();
