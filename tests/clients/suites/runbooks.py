@@ -139,7 +139,8 @@ for is_clean in (False, True):
         fill(site)
         # The survivor is the active controller.
         while "LeaderId:               3" not in (status := site.shell("milena quorum describe --status")):
-            restart(site.nodes[int(re.findall(r"LeaderId: +(\d)", status)[0]) - 1])
+            # A leader that stops prefers the voter with the lowest id, so the other candidate stops first.
+            restart(*((two, one) if "LeaderId:               1" in status else (one, two)))
             site.wait_until_healthy()
         lose_power(one, two)
         one.lose_disk()
