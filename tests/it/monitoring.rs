@@ -255,6 +255,10 @@ async fn group_lag_is_exported_and_every_dashboard_query_finds_its_metrics() {
     let time = Some(milena::model::Timestamp(1000));
     tiered.set_oldest_pending(time);
     environment.metrics.tier.set_backup_time(time);
+    environment
+        .metrics
+        .tier
+        .set_snapshot_time(milena::model::Timestamp(1000));
     let (broker, address) = start_in(environment, &often).await;
     broker
         .create_topic("letters", 1, &[])
