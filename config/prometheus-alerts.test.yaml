@@ -154,26 +154,91 @@ tests:
             exp_annotations: {summary: "a fails to upload segments to remote storage"}
   - interval: 1m
     input_series:
-      - series: burrow_kafka_consumer_status{job="milena",instance="a",consumer_group="g"}
-        values: 1x59 2x60
+      - series: milena_group_partitions{job="milena",instance="a",consumer_group="g",verdict="uncommitted"}
+        values: 1x59 stale
+      - series: milena_group_partitions{job="milena",instance="a",consumer_group="g",verdict="falling-behind"}
+        values: _x60 1x60
     alert_rule_test:
       - {alertname: MilenaConsumerGroupFallingBehind, eval_time: 54m}
       - alertname: MilenaConsumerGroupFallingBehind
-        eval_time: 90m
+        eval_time: 100m
         exp_alerts:
           - exp_labels: {severity: warning, job: "milena", consumer_group: "g"}
             exp_annotations: {summary: "The lag of group g keeps growing"}
   - interval: 1m
     input_series:
-      - series: burrow_kafka_consumer_status{job="milena",instance="a",consumer_group="g"}
-        values: 2x59 3x60
+      - series: milena_group_partitions{job="milena",instance="a",consumer_group="g",verdict="blocked"}
+        values: 1x59 stale
+      - series: milena_group_partitions{job="milena",instance="a",consumer_group="g",verdict="stopped"}
+        values: _x60 1x60
     alert_rule_test:
       - {alertname: MilenaConsumerGroupStuck, eval_time: 54m}
       - alertname: MilenaConsumerGroupStuck
-        eval_time: 90m
+        eval_time: 100m
         exp_alerts:
           - exp_labels: {severity: warning, job: "milena", consumer_group: "g"}
-            exp_annotations: {summary: "Group g has stopped, stalled or rewound"}
+            exp_annotations: {summary: "Group g has stopped, stalled, rewound or passed the end of a log"}
+  - interval: 1m
+    input_series:
+      - series: milena_group_partitions{job="milena",instance="a",consumer_group="g",verdict="ok"}
+        values: 1x59 stale
+      - series: milena_group_partitions{job="milena",instance="a",consumer_group="g",verdict="blocked"}
+        values: _x60 1x60
+    alert_rule_test:
+      - {alertname: MilenaConsumerGroupBlocked, eval_time: 54m}
+      - alertname: MilenaConsumerGroupBlocked
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "milena", consumer_group: "g"}
+            exp_annotations: {summary: "An open transaction blocks group g"}
+  - interval: 1m
+    input_series:
+      - series: milena_group_partitions{job="milena",instance="a",consumer_group="g",verdict="ok"}
+        values: 1x59 stale
+      - series: milena_group_partitions{job="milena",instance="a",consumer_group="g",verdict="uncommitted"}
+        values: _x60 1x60
+    alert_rule_test:
+      - {alertname: MilenaConsumerGroupLagUnknown, eval_time: 54m}
+      - alertname: MilenaConsumerGroupLagUnknown
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "milena", consumer_group: "g"}
+            exp_annotations: {summary: "Group g has partitions without an offset, or whose lag cannot be measured"}
+  - interval: 1m
+    input_series:
+      - series: milena_group_retention_used_ratio{job="milena",instance="a",consumer_group="g",topic="t",partition="0"}
+        values: 0.5x59 0.9x60
+    alert_rule_test:
+      - {alertname: MilenaUnreadRecordsExpiring, eval_time: 54m}
+      - alertname: MilenaUnreadRecordsExpiring
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "milena", consumer_group: "g", topic: "t"}
+            exp_annotations: {summary: "Retention is about to delete records of t that group g has not read"}
+  - interval: 1m
+    input_series:
+      - series: milena_group_deleted_unread_records_total{job="milena",instance="a",consumer_group="g",topic="t"}
+        values: 0x59 30x60
+    alert_rule_test:
+      - {alertname: MilenaUnreadRecordsDeleted, eval_time: 54m}
+      - alertname: MilenaUnreadRecordsDeleted
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: "milena", consumer_group: "g"}
+            exp_annotations: {summary: "Records were deleted before group g had read them"}
+  - interval: 1m
+    input_series:
+      - series: milena_group_partitions{job="milena",instance="a",consumer_group="g",verdict="stopped"}
+        values: 1x59 stale
+      - series: milena_group_partitions{job="milena",instance="a",consumer_group="g",verdict="deleted"}
+        values: _x60 1x60
+    alert_rule_test:
+      - {alertname: MilenaUnreadRecordsDeleted, eval_time: 54m}
+      - alertname: MilenaUnreadRecordsDeleted
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: "milena", consumer_group: "g"}
+            exp_annotations: {summary: "Records were deleted before group g had read them"}
   - interval: 1m
     input_series:
       - series: milena_tier_backup_timestamp_seconds{job="milena",instance="a"}

@@ -44,6 +44,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has corrupt records that were not repaired"
+      - alert: MilenaUnreadRecordsDeleted
+        expr: sum by (job, consumer_group) (increase(milena_group_deleted_unread_records_total[1h])) > 0 or sum by (job, consumer_group) (milena_group_partitions{verdict="deleted"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Records were deleted before group {{ $labels.consumer_group }} had read them"
       - alert: MilenaUnderReplicatedPartitions
         expr: kafka_server_replicamanager_underreplicatedpartitions > 0
         for: 10m
@@ -99,14 +104,32 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has tiered records that are older than a day and not uploaded"
       - alert: MilenaConsumerGroupFallingBehind
-        expr: max by (job, consumer_group) (burrow_kafka_consumer_status) == 2
+        expr: sum by (job, consumer_group) (milena_group_partitions{verdict="falling-behind"}) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "The lag of group {{ $labels.consumer_group }} keeps growing"
       - alert: MilenaConsumerGroupStuck
-        expr: max by (job, consumer_group) (burrow_kafka_consumer_status) == 3
+        expr: sum by (job, consumer_group) (milena_group_partitions{verdict=~"stopped|stalled|rewound|beyond-end"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Group {{ $labels.consumer_group }} has stopped, stalled or rewound"
+          summary: "Group {{ $labels.consumer_group }} has stopped, stalled, rewound or passed the end of a log"
+      - alert: MilenaConsumerGroupBlocked
+        expr: sum by (job, consumer_group) (milena_group_partitions{verdict="blocked"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "An open transaction blocks group {{ $labels.consumer_group }}"
+      - alert: MilenaConsumerGroupLagUnknown
+        expr: sum by (job, consumer_group) (milena_group_partitions{verdict=~"uncommitted|unknown"}) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.consumer_group }} has partitions without an offset, or whose lag cannot be measured"
+      - alert: MilenaUnreadRecordsExpiring
+        expr: max by (job, consumer_group, topic) (milena_group_retention_used_ratio) >= 0.8
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Retention is about to delete records of {{ $labels.topic }} that group {{ $labels.consumer_group }} has not read"

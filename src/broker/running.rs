@@ -232,6 +232,7 @@ impl Running {
             incarnation: self.registration.incarnation,
             image: Arc::clone(&self.image),
             log_dirs: Arc::clone(&self.disks.log_dirs),
+            tier_reader: self.router.tier_reader().cloned(),
             tables: config.tables(),
             client_metrics: Arc::clone(&self.client_metrics),
             lease: Arc::clone(self.router.lease()),

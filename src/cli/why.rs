@@ -7,8 +7,14 @@ use chrono::{DateTime, SecondsFormat};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
+use super::groups::lag::GroupLag;
 use super::session::{self, SessionArguments};
+use milena_client::ClientError;
 use milena_wire::model::{Explained, Explanation, Timestamp};
+
+/// The timeout of each lookup for a group's lag. It is short because the user is diagnosing
+/// something that already hangs.
+const TIMEOUT_MS: u32 = 10_000;
 
 /// The arguments of `milena why`.
 #[derive(Debug, Args)]
@@ -21,7 +27,7 @@ pub(super) struct WhyArguments {
 
 #[derive(Debug, Subcommand)]
 enum Subject {
-    /// Explain why a group rebalanced or rejected a commit.
+    /// Explain why a group rebalanced, rejected a commit or lags.
     Group {
         /// Group ID
         name: String,
@@ -51,20 +57,44 @@ fn partition(text: &str) -> Result<Explained, String> {
 
 /// Runs `milena why`.
 pub(super) fn run(arguments: &WhyArguments) -> ExitCode {
-    session::run(&arguments.session, &[], async |session| {
+    let timeout = ("default.api.timeout.ms", TIMEOUT_MS.to_string());
+    session::run(&arguments.session, &[timeout], async |session| {
         let explained = match &arguments.subject {
             Subject::Group { name } => Explained::Group(name.clone()),
             Subject::Partition { partition } => partition.clone(),
             Subject::Transaction { id } => Explained::TransactionalId(id.clone()),
         };
         let explanation = session.admin.explain(explained).await?;
-        if session.is_json() {
-            session.print_json(&to_json(&explanation));
-        } else {
+        let mut json = to_json(&explanation);
+        if !session.is_json() {
             session.print(&text(&explanation));
+        }
+        if let Subject::Group { name } = &arguments.subject {
+            let lag = GroupLag::of_group(&session.admin, name).await;
+            json["lag"] = match &lag {
+                Ok(lag) => lag.to_json(),
+                Err(error) => json!({ "error": error.to_string() }),
+            };
+            if !session.is_json() {
+                session.print(&lag_text(&lag));
+            }
+        }
+        if session.is_json() {
+            session.print_json(&json);
         }
         Ok(())
     })
+}
+
+fn lag_text(lag: &Result<GroupLag, ClientError>) -> String {
+    let lag = match lag {
+        Ok(lag) => lag,
+        Err(error) => return format!("lag: unknown ({error})\n"),
+    };
+    let summary = lag.summary().map(|summary| format!("lag: {summary}\n"));
+    let notes = lag.notes().into_iter();
+    let notes = notes.map(|note| format!("warning: {note}\n"));
+    summary.into_iter().chain(notes).collect()
 }
 
 /// Formats a timestamp as in log lines.

@@ -24,6 +24,8 @@ pub mod internal_records;
 #[doc(hidden)]
 pub mod keys;
 #[doc(hidden)]
+pub mod lag;
+#[doc(hidden)]
 pub mod offset_reset;
 mod producer;
 pub(crate) mod settings;

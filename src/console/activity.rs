@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
 
-use crate::host::{NodeReport, TopicLag, Verdict};
+use crate::host::{NodeReport, TopicLag};
+use milena_client::lag::Estimate;
 use milena_wire::model::{BrokerId, Timestamp};
 
 pub(crate) const HISTORY_MS: i64 = 3_600_000;
@@ -112,14 +113,24 @@ impl Activity {
             );
         }
         self.throughput.push(now, [total.bytes_in, total.bytes_out]);
-        let mut total_lag = 0.0;
+        self.record_lag(now);
+    }
+
+    /// Extends the histories of lag. An unknown lag adds no point, instead of a zero.
+    fn record_lag(&mut self, now: Timestamp) {
+        let mut total = Estimate::default();
         self.group_lag.retain(|_, series| series.is_active(now));
-        for (group, lags) in &self.groups {
-            let lag = summarize(lags).map_or(0.0, |(lag, _)| lag as f64);
-            total_lag += lag;
-            extend(&mut self.group_lag, group, now, [lag]);
+        for (group, topics) in &self.groups {
+            let records = topics.iter().map(|topic| topic.lag.records);
+            let records = records.fold(Estimate::default(), Estimate::plus);
+            if let Some(lag) = records.value() {
+                extend(&mut self.group_lag, group, now, [lag as f64]);
+            }
+            total = total.plus(records.value().map_or(Estimate::UNKNOWN, Estimate::exact));
         }
-        self.lag.push(now, [total_lag]);
+        if let Some(total) = total.value() {
+            self.lag.push(now, [total as f64]);
+        }
     }
 
     fn add_report(&mut self, broker: BrokerId, report: NodeReport, now: Timestamp) {
@@ -170,15 +181,6 @@ fn extend<const N: usize>(
             .or_default()
             .push(now, values);
     }
-}
-
-/// Returns the total lag and the worst verdict, or `None` if there are no entries.
-pub(crate) fn summarize<'a>(
-    lags: impl IntoIterator<Item = &'a TopicLag>,
-) -> Option<(u64, Verdict)> {
-    lags.into_iter()
-        .map(|entry| (entry.lag, entry.verdict))
-        .reduce(|a, b| (a.0.saturating_add(b.0), a.1.max(b.1)))
 }
 
 #[cfg(test)]

@@ -1,14 +1,16 @@
 //! The interface between the console and the node that serves it.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::IpAddr;
 use std::pin::Pin;
 
+use milena_client::lag::Lag;
 use milena_client::{Client, ClientError};
 use milena_security::acl::{AclOperation, ResourceType};
 use milena_security::principal::Principal;
 use milena_wire::model::health::ClusterHealth;
-use milena_wire::model::{BrokerId, Timestamp};
+use milena_wire::model::{BrokerId, Timestamp, TopicPartition};
 
 /// A future that runs on the console's thread.
 pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
@@ -16,9 +18,9 @@ pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 /// The services that the console needs from its node. All methods are called on the console's
 /// thread.
 ///
-/// [`Host::topics`], [`Host::reports`] and [`Host::health`] are not filtered by ACLs. The console
-/// filters them with [`Host::permits`], and sends every other read and every change through
-/// [`Host::client`].
+/// [`Host::topics`], [`Host::reports`], [`Host::group_lag`] and [`Host::health`] are not filtered by
+/// ACLs. The console filters them with [`Host::permits`], and sends every other read and every
+/// change through [`Host::client`].
 pub trait Host {
     /// Returns the wall-clock time.
     fn now(&self) -> Timestamp;
@@ -61,6 +63,9 @@ pub trait Host {
     /// Collects a report from every registered broker, within a few seconds. The report of a broker
     /// that did not respond is `None`.
     fn reports(&self) -> LocalFuture<'_, Vec<(BrokerId, Option<NodeReport>)>>;
+
+    /// Returns the latest measurement of a group's coordinator, within a few seconds.
+    fn group_lag<'a>(&'a self, group: &'a str) -> LocalFuture<'a, Option<GroupLag>>;
 
     /// Runs a health check, within a few seconds. Returns `None` if the node is overloaded.
     fn health(&self) -> LocalFuture<'_, Option<ClusterHealth>>;
@@ -156,24 +161,17 @@ pub struct TopicLag {
     pub group: String,
     /// The topic's name.
     pub topic: String,
-    /// The sum of the lag of all partitions, in records.
-    pub lag: u64,
-    /// The worst verdict of all partitions.
-    pub verdict: Verdict,
+    /// The lag on all partitions.
+    pub lag: Lag,
+    /// A partition in which an open transaction blocks the group.
+    pub blocked: Option<i32>,
 }
 
-/// The evaluation of a group's lag, from best to worst.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Verdict {
-    /// The group keeps up.
-    #[default]
-    Ok,
-    /// The group commits, but its lag grows.
-    Warning,
-    /// The group lags and no longer commits.
-    Stop,
-    /// The group lags and keeps committing the same offset.
-    Stall,
-    /// The committed offset moved backwards.
-    Rewind,
+/// The lag of a group on each of its partitions.
+#[derive(Debug, Clone, Default)]
+pub struct GroupLag {
+    /// The partitions that the group has offsets for or subscribes to.
+    pub partitions: BTreeMap<TopicPartition, Lag>,
+    /// Whether the group has further partitions, which exceed `milena.metrics.partitions.max`.
+    pub is_partial: bool,
 }

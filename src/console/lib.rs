@@ -36,8 +36,8 @@ use self::activity::Activity;
 use self::context::ClientCache;
 use self::sessions::Sessions;
 pub use host::{
-    Caller, Host, LocalFuture, Login, NodeReport, Settings, TopicActivity, TopicLag, TopicSummary,
-    Verdict,
+    Caller, GroupLag, Host, LocalFuture, Login, NodeReport, Settings, TopicActivity, TopicLag,
+    TopicSummary,
 };
 pub use response::Body;
 

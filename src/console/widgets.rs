@@ -7,7 +7,6 @@ use maud::{Markup, html};
 use crate::context::Context;
 use crate::error::PageError;
 use crate::format;
-use crate::host::Verdict;
 use crate::params::link;
 use milena_client::Each;
 use milena_wire::model::{BrokerId, TopicPartition, shown};
@@ -56,30 +55,6 @@ pub(crate) fn state(state: &str) -> Markup {
         _ => Tone::Warn,
     };
     badge(tone, state)
-}
-
-/// Returns the tone, the label and the meaning of a lag verdict.
-pub(crate) fn describe_verdict(verdict: Verdict) -> (Tone, &'static str, &'static str) {
-    match verdict {
-        Verdict::Ok => (Tone::Good, "OK", "is not falling behind"),
-        Verdict::Warning => (
-            Tone::Warn,
-            "Falling behind",
-            "commits, but its lag keeps growing",
-        ),
-        Verdict::Stop => (Tone::Bad, "Stopped", "has lag and no longer commits"),
-        Verdict::Stall => (
-            Tone::Bad,
-            "Stalled",
-            "has lag and keeps committing the same offset",
-        ),
-        Verdict::Rewind => (Tone::Warn, "Rewound", "moved its offsets backwards"),
-    }
-}
-
-pub(crate) fn verdict(verdict: Verdict) -> Markup {
-    let (tone, label, meaning) = describe_verdict(verdict);
-    html! { span title={ "The group " (meaning) "." } { (badge(tone, label)) } }
 }
 
 pub(crate) fn topic_link(topic: &str) -> Markup {

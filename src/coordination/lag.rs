@@ -155,9 +155,10 @@ pub fn share_progress(state: &StateSummary) -> Option<Offset> {
     Some(Offset(state.start_offset?.0.saturating_add(complete)))
 }
 
-/// Returns the number of records up to `end` that a share group has not finished (KIP-1226).
+/// Returns the number of records up to `end` that a share group has not finished (KIP-1226). As in
+/// Kafka, it is negative if the start offset is beyond `end`, which clients treat as unknown.
 pub fn share_lag(state: &StateSummary, end: Offset) -> Option<i64> {
-    Some(end.0.saturating_sub(share_progress(state)?.0).max(0))
+    Some(end.0.saturating_sub(share_progress(state)?.0))
 }
 
 #[cfg(test)]

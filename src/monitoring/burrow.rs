@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::BrokerView;
-use super::lag::{PartitionLag, group_status, total_lag};
+use super::lag::{PartitionLag, burrow_group_status, burrow_status};
 use super::reports::{ClusterReports, Query, Report};
-use milena_coordination::lag::{COMMITS, LagStatus};
+use milena_client::lag::{Lag, Verdict};
+use milena_coordination::lag::COMMITS;
 use milena_net::http::{self, Body, Response, StatusCode};
 use milena_net::http_client::percent_decode;
 use milena_wire::model::CONSUMER_OFFSETS;
@@ -140,23 +141,22 @@ impl Routes<'_> {
     /// Evaluates a group. Partitions that are OK are listed only with `lists_all`.
     async fn status(&self, cluster: &str, group: &str, lists_all: bool) -> Outcome {
         let reports = self.collect(Query::Group(group.to_owned())).await;
-        // After a coordinator has moved, the old one may still have its last measurement.
-        let newest = |rows: &&Vec<PartitionLag>| rows.iter().map(|row| row.last.timestamp).max();
-        let rows = reports.iter().filter_map(|report| report.group.as_ref());
-        let (code, status, rows) = match rows.max_by_key(newest) {
-            Some(rows) if rows.is_empty() => {
+        let is_covered = self.covers_all_groups(&reports);
+        let found = Report::newest_group(reports);
+        let total = found.as_ref().map_or(Lag::default(), |it| it.total());
+        let is_unknown = |row: &PartitionLag| row.lag.verdict == Verdict::Unknown;
+        let (code, status, rows) = match found.as_ref().map(|it| it.partitions.as_slice()) {
+            Some(rows) if rows.iter().all(is_unknown) => {
                 let message = "the group's lag is unknown, because its partitions have no reachable leader or exceed milena.metrics.partitions.max";
                 return Err((StatusCode::SERVICE_UNAVAILABLE, message));
             }
-            Some(rows) => (StatusCode::OK, group_status(rows).1, rows.as_slice()),
-            None if self.covers_all_groups(&reports) => {
-                (StatusCode::NOT_FOUND, "NOTFOUND", &[][..])
-            }
+            Some(rows) => (StatusCode::OK, burrow_group_status(total.verdict).1, rows),
+            None if is_covered => (StatusCode::NOT_FOUND, "NOTFOUND", &[][..]),
             None => return Err((StatusCode::SERVICE_UNAVAILABLE, INCOMPLETE)),
         };
         let listed = rows
             .iter()
-            .filter(|row| lists_all || row.status != LagStatus::Ok);
+            .filter(|row| lists_all || row.lag.verdict != Verdict::Ok);
         let complete = rows.iter().filter(|row| row.commits == COMMITS).count();
         let status = json!({
             "cluster": cluster,
@@ -165,8 +165,10 @@ impl Routes<'_> {
             "complete": if rows.is_empty() { 1.0 } else { complete as f64 / rows.len() as f64 },
             "partitions": listed.map(partition).collect::<Value>(),
             "partition_count": rows.len(),
-            "maxlag": rows.iter().max_by_key(|row| row.lag).map(partition),
-            "totallag": total_lag(rows),
+            "maxlag": rows.iter().max_by_key(|row| row.lag.records.value()).map(partition),
+            "totallag": total.records.value(),
+            "lag_seconds": seconds(total),
+            "verdict": found.is_some().then(|| total.verdict.name()),
         });
         Ok((
             code,
@@ -175,23 +177,22 @@ impl Routes<'_> {
     }
 }
 
+fn seconds(lag: Lag) -> Option<f64> {
+    lag.age_ms.value().map(|ms| ms as f64 / 1000.0)
+}
+
 fn partition(row: &PartitionLag) -> Value {
-    let status = match row.status {
-        LagStatus::Ok => "OK",
-        LagStatus::Warning => "WARN",
-        LagStatus::Stop => "STOP",
-        LagStatus::Stall => "STALL",
-        LagStatus::Rewind => "REWIND",
-    };
     json!({
         "topic": row.topic,
         "partition": row.partition,
         "owner": "",
         "client_id": "",
-        "status": status,
+        "status": burrow_status(row.lag.verdict).1,
+        "verdict": row.lag.verdict.name(),
         "start": row.first,
         "end": row.last,
-        "current_lag": row.lag,
+        "current_lag": row.lag.records.value(),
+        "lag_seconds": seconds(row.lag),
         "complete": row.commits as f64 / COMMITS as f64,
     })
 }

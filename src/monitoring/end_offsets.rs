@@ -1,5 +1,6 @@
-//! Finds the high watermarks of partitions to compute lag. Locally led partitions are read
-//! directly; each other leader gets one ListOffsets request.
+//! Finds the high watermarks of partitions, for the lag in DescribeShareGroupOffsets and on leaders
+//! of an older release. Locally led partitions are read directly; each other leader gets one
+//! ListOffsets request.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -57,6 +57,7 @@ use milena_metadata::{ConfigTables, Image};
 use milena_net::http::{self, ServerOptions};
 use milena_net::{Network, Shutdown};
 use milena_telemetry::metrics::Metrics;
+use milena_tier::reader::TierReader;
 use milena_wire::model::{BrokerId, ClusterId, Uuid};
 
 /// The parts of an assembled broker that metrics and health checks read.
@@ -69,6 +70,7 @@ pub(crate) struct BrokerView {
     pub(crate) incarnation: Uuid,
     pub(crate) image: Arc<ArcSwap<Image>>,
     pub(crate) log_dirs: Arc<LogDirs>,
+    pub(crate) tier_reader: Option<TierReader>,
     pub(crate) tables: ConfigTables,
     pub(crate) client_metrics: Arc<ClientMetrics>,
     pub(crate) lease: Arc<LeaderLease>,
@@ -153,14 +155,14 @@ impl Monitoring {
             interval: Duration::from_millis(config.monitoring.lag_interval_ms),
             partitions_max: config.monitoring.partitions_max,
         };
-        let report = Arc::clone(&self.reporter.lag);
+        let reporter = self.reporter.clone();
         let wanted = Arc::clone(&self.reporter.lag_wanted);
         if self.server_task.is_some() {
             wanted.notify_one();
         }
         let measure = async move {
             wanted.notified().await;
-            LagMonitor::new(view, parts).run(report).await;
+            LagMonitor::new(view, reporter, parts).run().await;
         };
         let shutdown = self.shutdown.clone();
         let reporter = self.reporter.clone();

@@ -18,12 +18,13 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::lag::{LagReport, PartitionLag, SerializedStatus, total_lag, worst_status};
+use super::lag::probe::{self, LogState, Target};
+use super::lag::{GroupLag, LagReport};
 use super::peers::PeerConnections;
 use super::status::{Collect, Statuses};
 use super::{BrokerView, Health, spawn_low_priority, status_requests};
 use milena_api::node_report::{Refused, ReportSource, read_node_response};
-use milena_coordination::lag::LagStatus;
+use milena_client::lag::{Lag, NextRecord, Verdict};
 use milena_metadata::health::BrokerStatus;
 use milena_net::LocalBoxFuture;
 use milena_net::connector::{Connector, EncodedRequest, NODE_REPORT};
@@ -52,6 +53,10 @@ pub(crate) enum Query {
     EndOffsets(String),
     /// Fills `status`, with the replica of a partition if one is given.
     Status(Option<(String, i32)>),
+    /// Fills `logs`, in the order of the targets.
+    Logs(Vec<Target>),
+    /// Fills `next_records`, in the order of the targets.
+    NextRecords(Vec<Target>),
 }
 
 /// One broker's response to a [`Query`].
@@ -65,11 +70,22 @@ pub(crate) struct Report {
     /// Whether the broker runs a release without this kind of report. The other fields are then empty.
     #[serde(skip)]
     pub(crate) is_unsupported: bool,
-    pub(super) group: Option<Vec<PartitionLag>>,
+    pub(super) group: Option<GroupLag>,
+    pub(super) logs: Vec<Option<LogState>>,
+    pub(super) next_records: Vec<Option<NextRecord>>,
     pub(super) end_offsets: Vec<(i32, i64)>,
     /// The partitions of `__consumer_offsets` whose groups were measured.
     pub(super) shards: Vec<usize>,
     pub(super) status: BrokerStatus,
+}
+
+impl Report {
+    /// Returns the lag in the responses to a [`Query::Group`]. After a coordinator has moved, the
+    /// old one may still have its last measurement.
+    pub(crate) fn newest_group(reports: impl IntoIterator<Item = Report>) -> Option<GroupLag> {
+        let groups = reports.into_iter().filter_map(|report| report.group);
+        groups.max_by_key(|group| group.measured_at)
+    }
 }
 
 /// The traffic of a topic on one broker, and the size of the partitions that the broker leads.
@@ -89,9 +105,9 @@ pub(crate) struct TopicReport {
 pub(crate) struct GroupTopicLag {
     pub(crate) group: Arc<str>,
     pub(crate) topic: Arc<str>,
-    pub(crate) lag: i64,
-    #[serde(with = "SerializedStatus")]
-    pub(crate) status: LagStatus,
+    pub(crate) lag: Lag,
+    /// A partition in which an open transaction blocks the group.
+    pub(crate) blocked: Option<i32>,
 }
 
 /// The measurements of this node. Clones share them.
@@ -129,16 +145,21 @@ impl Reporter {
     /// Computes a report and passes it to `finish`.
     async fn compute<T: Send + 'static>(self, query: Query, finish: fn(Report) -> T) -> Option<T> {
         let view = self.view.load_full()?;
-        if let Query::Status(partition) = query {
-            return Some(finish(Report {
-                status: self.own_status(&view, partition).await,
-                ..Report::default()
-            }));
+        let mut report = Report::default();
+        match query {
+            Query::Status(partition) => report.status = self.own_status(&view, partition).await,
+            Query::Logs(targets) => report.logs = probe::logs(&view, &targets),
+            Query::NextRecords(targets) => {
+                report.next_records = probe::next_records(&view, &targets).await;
+            }
+            query => {
+                self.lag_wanted.notify_one();
+                let reporter = self.clone();
+                let read = move || finish(reporter.read(&view, &query));
+                return self.run_aside(read).await;
+            }
         }
-        self.lag_wanted.notify_one();
-        let reporter = self.clone();
-        self.run_aside(move || finish(reporter.read(&view, &query)))
-            .await
+        Some(finish(report))
     }
 
     /// Runs `work` on a low-priority thread. Returns `None` after [`TIMEOUT`].
@@ -175,8 +196,8 @@ impl Reporter {
             Query::Lags => report.lags = lags_by_topic(&lag),
             Query::Group(group) => report.group = lag.groups.get(group.as_str()).cloned(),
             Query::EndOffsets(topic) => report.end_offsets = end_offsets(view, topic),
-            // `compute` serves it without a thread.
-            Query::Status(_) => {}
+            // `compute` serves these without a thread.
+            Query::Status(_) | Query::Logs(_) | Query::NextRecords(_) => {}
         }
         report
     }
@@ -217,14 +238,16 @@ impl Reporter {
 fn lags_by_topic(lag: &LagReport) -> Vec<GroupTopicLag> {
     lag.groups
         .iter()
-        .flat_map(|(group, rows)| {
-            rows.chunk_by(|one, next| one.topic == next.topic)
-                .map(|rows| GroupTopicLag {
-                    group: Arc::clone(group),
-                    topic: Arc::clone(&rows[0].topic),
-                    lag: total_lag(rows),
-                    status: worst_status(rows),
-                })
+        .flat_map(|(id, group)| {
+            group.by_topic().map(|rows| GroupTopicLag {
+                group: Arc::clone(id),
+                topic: Arc::clone(&rows[0].topic),
+                lag: group.sum(rows),
+                blocked: rows
+                    .iter()
+                    .find(|row| row.lag.verdict == Verdict::Blocked)
+                    .map(|row| row.partition),
+            })
         })
         .collect()
 }

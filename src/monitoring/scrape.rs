@@ -87,7 +87,7 @@ impl Scrape {
         let left_out = [
             ("partitions", partitions.left_out),
             ("topics", topics_left_out),
-            ("partitions of groups", self.lag.left_out),
+            ("partitions of groups", self.lag.left_out()),
         ];
         text.family(
             "milena_metrics_left_out",

@@ -29,8 +29,8 @@ QUICK_GROUPS = ["group.initial.rebalance.delay.ms=0", "group.consumer.min.sessio
                 "group.consumer.heartbeat.interval.ms=500"]
 OPEN_AUTHORIZER = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found=true"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
-FOR_CLUSTERS = ["health", "failover", "rolling", "membership", "controllers", "share-cluster"]
-FOR_ONE_BROKER = ["operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering",
+FOR_CLUSTERS = ["health", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster"]
+FOR_ONE_BROKER = ["lag", "operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering",
                   "tier-stores", "tier-recovery"]
 OVERRIDES = {
     **dict.fromkeys(["groups", "java", "franz-go", "sarama", "kafkajs", "kafka-python", "aiokafka"], QUICK_GROUPS),
@@ -44,6 +44,10 @@ OVERRIDES = {
         "group.streams.initial.rebalance.delay.ms=0", "transaction.abort.timed.out.transaction.cleanup.interval.ms=500"],
     "tools": ["log.dirs={data},{data}-more"],
     "acls": OPEN_AUTHORIZER,
+    **dict.fromkeys(["lag", "lag-cluster"], [
+        *QUICK_GROUPS, "milena.lag.interval.ms=300", "log.retention.check.interval.ms=500", "log.initial.task.delay.ms=500",
+        "group.share.min.heartbeat.interval.ms=200", "group.share.heartbeat.interval.ms=200", "offsets.topic.num.partitions=3",
+        "transaction.state.log.num.partitions=1", "share.coordinator.state.topic.num.partitions=1"]),
     "client-metrics": ["group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1"],
     **dict.fromkeys(["share", "share-cluster"], [
         *OPEN_AUTHORIZER, "group.share.min.heartbeat.interval.ms=200", "group.share.heartbeat.interval.ms=200",
@@ -336,6 +340,8 @@ SUITES = {
     "membership": with_jars("membership"),
     "operations": script("operations"),
     "health": script("health"),
+    "lag-cluster": script("lag"),
+    "lag": script("lag"),
     "acls": with_jars("acls"),
     "controllers": with_jars("controllers"),
     "client-metrics": with_jars("client_metrics"),

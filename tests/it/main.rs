@@ -30,6 +30,7 @@ mod groups;
 mod history;
 mod kill;
 mod kill_client;
+mod lag;
 mod log_injection;
 mod logins;
 mod malformed_input;

@@ -48,7 +48,7 @@ pub(crate) fn value(text: &str, name: &str) -> f64 {
     value.parse().expect("a number")
 }
 
-async fn start_with_http(pairs: &[(&str, &str)]) -> (BrokerHandle, SocketAddr) {
+pub(crate) async fn start_with_http(pairs: &[(&str, &str)]) -> (BrokerHandle, SocketAddr) {
     start_in(Environment::in_memory(), pairs).await
 }
 

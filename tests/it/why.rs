@@ -44,6 +44,7 @@ fn why_group_lists_joins_and_leaves() {
         TIME  milena-ID left
         TIME  generation 2 has no members
         now: no members
+        lag: 0 records
     "#]],
     );
     check(

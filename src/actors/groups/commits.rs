@@ -1,9 +1,10 @@
-//! Reads the committed offsets of all groups for monitoring. A share group has none; its progress is
-//! read from the share coordinator instead.
+//! Reads the committed offsets of all groups for monitoring, and lists the subscribed partitions
+//! without one. A share group has no commits; its progress is read from the share coordinator.
 //!
 //! The read does not wait for the high watermark, because the caller polls again soon. Invariant:
 //! the replies together contain no more offsets than the caller's budget.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -16,8 +17,9 @@ use super::shard::GroupShardActor;
 use super::share_state::read_summaries;
 use crate::runtime::gather::{Slot, gather};
 use crate::share_state::ShareStateClient;
+use milena_coordination::group::offsets::CommittedOffsets;
 use milena_coordination::lag::share_progress;
-use milena_wire::model::{Offset, Timestamp};
+use milena_wire::model::{Offset, Timestamp, TopicPartition};
 use milena_wire::protocol::consumer_offsets::share::StateTopics;
 
 /// How long a share group waits for the share coordinators. It is shorter than the caller's timeout,
@@ -27,25 +29,53 @@ const SHARE_TIMEOUT: Duration = Duration::from_secs(2);
 /// metric series repeats.
 const ID_BYTES_PER_OFFSET: usize = 256;
 
-/// An offset that a group has committed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CommittedOffset {
-    pub topic: Arc<str>,
-    pub partition: i32,
-    /// The offset of the next record to consume. For a share group, the start offset plus the
-    /// number of finished records after it.
-    pub offset: Offset,
-    /// The commit time; `None` for a share group.
-    pub at: Option<Timestamp>,
+/// How far a group has consumed a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Progress {
+    /// The group has committed `offset` at the time `at`.
+    Committed { offset: Offset, at: Timestamp },
+    /// A share group has the start offset `start`. `offset` adds the finished records after it.
+    Shared { start: Offset, offset: Offset },
+    /// The group subscribes to the partition, but has no offset for it.
+    Missing,
+    /// The share coordinator did not respond.
+    Unavailable,
 }
 
-/// The committed offsets of one group.
+impl Progress {
+    /// Returns the offset whose distance from the end of the log is the lag.
+    pub fn offset(self) -> Option<Offset> {
+        match self {
+            Progress::Committed { offset, .. } | Progress::Shared { offset, .. } => Some(offset),
+            Progress::Missing | Progress::Unavailable => None,
+        }
+    }
+
+    /// Returns the offset before which the group has finished all records.
+    pub fn start(self) -> Option<Offset> {
+        match self {
+            Progress::Shared { start, .. } => Some(start),
+            other => other.offset(),
+        }
+    }
+
+    /// Clients commit a negative offset to mean that they have none.
+    fn of_commit(offset: Offset, at: Timestamp) -> Progress {
+        if offset < Offset::ZERO {
+            Progress::Missing
+        } else {
+            Progress::Committed { offset, at }
+        }
+    }
+}
+
+/// The progress of one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupCommits {
     pub group: Arc<str>,
-    /// Sorted by topic and partition, and truncated to the budget.
-    pub offsets: Vec<CommittedOffset>,
-    /// The number of offsets that exceeded the budget.
+    /// Sorted, and truncated to the budget.
+    pub partitions: Vec<(TopicPartition, Progress)>,
+    /// The number of partitions that exceeded the budget.
     pub left_out: usize,
 }
 
@@ -91,22 +121,44 @@ impl Handler<ReadGroupCommits> for GroupActor {
             ctx.spawn(async move { read.slot.reply(commits.await) }.into_actor(self));
             return;
         }
-        let committed = self.committed_offsets();
-        let included = reserve(&read.room, id, committed.len());
-        let offsets = committed
-            .commits()
-            .take(included)
-            .map(|(topic, partition, offset, at)| CommittedOffset {
-                topic: Arc::clone(topic),
-                partition,
-                offset,
-                at: Some(at),
-            });
-        read.slot.reply(GroupCommits {
-            group: Arc::clone(id),
-            offsets: offsets.collect(),
-            left_out: committed.len() - included,
-        });
+        let topics = self.consumed_topics();
+        let commits = read_group(id, self.committed_offsets(), &topics, &read.room);
+        read.slot.reply(commits);
+    }
+}
+
+/// Reads a group's progress on all partitions of `topics`, and on the others that have a commit.
+fn read_group(
+    group: &Arc<str>,
+    committed: &CommittedOffsets,
+    topics: &BTreeMap<Arc<str>, usize>,
+    room: &AtomicUsize,
+) -> GroupCommits {
+    let others = || {
+        let commits = committed.commits();
+        commits.filter(|(topic, ..)| !topics.contains_key(*topic))
+    };
+    let count = topics.values().sum::<usize>() + others().count();
+    let included = reserve(room, group, count);
+    let subscribed = topics.iter().flat_map(|(topic, partitions)| {
+        (0..).take(*partitions).map(move |partition| {
+            let commit = committed.get(topic, partition);
+            let progress = commit.map(|it| Progress::of_commit(it.offset, it.committed));
+            (topic, partition, progress.unwrap_or(Progress::Missing))
+        })
+    });
+    let others = others()
+        .map(|(topic, partition, offset, at)| (topic, partition, Progress::of_commit(offset, at)));
+    let mut partitions: Vec<_> = subscribed
+        .chain(others)
+        .take(included)
+        .map(|(topic, index, progress)| (TopicPartition::new(Arc::clone(topic), index), progress))
+        .collect();
+    partitions.sort_by(|one, other| one.0.cmp(&other.0));
+    GroupCommits {
+        group: Arc::clone(group),
+        partitions,
+        left_out: count - included,
     }
 }
 
@@ -119,8 +171,7 @@ fn reserve(room: &AtomicUsize, group: &str, count: usize) -> usize {
     included(before.unwrap_or(0))
 }
 
-/// Reads the progress of a share group. Partitions are omitted if they have no start offset yet, or
-/// if their coordinator does not respond in time.
+/// Reads the progress of a share group.
 fn read_share_group(
     group: &Arc<str>,
     topics: &StateTopics,
@@ -134,22 +185,20 @@ fn read_share_group(
         .collect();
     let mut commits = GroupCommits {
         group: Arc::clone(group),
-        offsets: Vec::new(),
+        partitions: Vec::new(),
         left_out: count - included,
     };
     let deadline = Instant::now() + SHARE_TIMEOUT;
     async move {
         for (name, reply) in reads {
-            if let Ok(Ok(summary)) = timeout_at(deadline, reply).await
-                && let Some(offset) = share_progress(&summary)
-            {
-                commits.offsets.push(CommittedOffset {
-                    topic: name.topic,
-                    partition: name.partition,
-                    offset,
-                    at: None,
-                });
-            }
+            let progress = match timeout_at(deadline, reply).await {
+                Ok(Ok(summary)) => match summary.start_offset.zip(share_progress(&summary)) {
+                    Some((start, offset)) => Progress::Shared { start, offset },
+                    None => Progress::Missing,
+                },
+                _ => Progress::Unavailable,
+            };
+            commits.partitions.push((name, progress));
         }
         commits
     }

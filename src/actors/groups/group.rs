@@ -114,6 +114,18 @@ impl GroupActor {
         self.group.committed_offsets()
     }
 
+    /// Returns the number of partitions of each existing topic that the members subscribe to.
+    pub(super) fn consumed_topics(&self) -> BTreeMap<Arc<str>, usize> {
+        let image = self.context.topics().0;
+        let topics = self.group.consumed_topics().into_iter();
+        topics
+            .filter_map(|name| {
+                let partitions = image.topic(&name)?.partitions.len();
+                Some((name, partitions))
+            })
+            .collect()
+    }
+
     /// Returns the partitions of a share group, and the client that reads their state.
     pub(super) fn share_partitions(&self) -> Option<(&StateTopics, &ShareStateClient)> {
         Some((

@@ -11,14 +11,13 @@ use milena_api::authorization::{Authorization, DenialLogging};
 use milena_api::request_context::IN_PROCESS;
 use milena_client::{Client, ClientError};
 use milena_console::{
-    Caller, Host, LocalFuture, Login, NodeReport, TopicActivity, TopicLag, TopicSummary, Verdict,
+    Caller, GroupLag, Host, LocalFuture, Login, NodeReport, TopicActivity, TopicLag, TopicSummary,
 };
-use milena_coordination::lag::LagStatus;
 use milena_metadata::TopicImage;
 use milena_net::connector::Random;
 use milena_security::acl::{AclOperation, Action, ResourceType};
 use milena_wire::model::health::ClusterHealth;
-use milena_wire::model::{BrokerId, Timestamp};
+use milena_wire::model::{BrokerId, Timestamp, TopicPartition};
 
 /// Short timeouts, so that a page still loads while a broker does not respond.
 const CLIENT_SETTINGS: &[(&str, &str)] = &[
@@ -129,6 +128,20 @@ impl Host for BrokerHost {
         Box::pin(self.reporter.staleness())
     }
 
+    fn group_lag<'a>(&'a self, group: &'a str) -> LocalFuture<'a, Option<GroupLag>> {
+        Box::pin(async move {
+            let reports = self.reports.collect(&Query::Group(group.to_owned())).await;
+            let group = Report::newest_group(reports.into_iter().filter_map(|(_, it)| it))?;
+            let partitions = group.partitions.into_iter();
+            Some(GroupLag {
+                partitions: partitions
+                    .map(|row| (TopicPartition::new(row.topic, row.partition), row.lag))
+                    .collect(),
+                is_partial: group.left_out > 0,
+            })
+        })
+    }
+
     fn reports(&self) -> LocalFuture<'_, Vec<(BrokerId, Option<NodeReport>)>> {
         Box::pin(async move {
             let reports = self.reports.collect(&Query::Summary).await.into_iter();
@@ -172,14 +185,8 @@ fn node_report(report: Report) -> NodeReport {
     let lags = report.lags.into_iter().map(|lag| TopicLag {
         group: lag.group.to_string(),
         topic: lag.topic.to_string(),
-        lag: u64::try_from(lag.lag).unwrap_or(0),
-        verdict: match lag.status {
-            LagStatus::Ok => Verdict::Ok,
-            LagStatus::Warning => Verdict::Warning,
-            LagStatus::Stop => Verdict::Stop,
-            LagStatus::Stall => Verdict::Stall,
-            LagStatus::Rewind => Verdict::Rewind,
-        },
+        lag: lag.lag,
+        blocked: lag.blocked,
     });
     NodeReport {
         topics: topics.collect(),

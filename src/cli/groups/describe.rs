@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
+use super::lag::GroupLag;
 use super::{GroupsArguments, chosen, shown_number};
 use crate::cli::session::{Done, Failure, Session};
 use crate::cli::table::{NOTHING, Table};
+use milena_client::lag::Position;
 use milena_client::{
     ClientError, ConsumerGroupDescription, GroupFilter, IsolationLevel, MemberDescription,
     OffsetAndMetadata, OffsetSpec,
@@ -24,6 +26,11 @@ struct Row<'a> {
 impl Row<'_> {
     fn current(&self) -> Option<i64> {
         self.committed.as_ref().map(|committed| committed.offset.0)
+    }
+
+    fn position(&self) -> (TopicPartition, Position) {
+        let offset = self.committed.as_ref().map(|committed| committed.offset);
+        (self.tp.clone(), Position::Committed(offset))
     }
 
     fn lag(&self) -> Option<i64> {
@@ -55,12 +62,15 @@ pub(super) async fn describe(session: &Session, arguments: &GroupsArguments) -> 
             (_, true) => state(group, view.verbose),
             _ => {
                 let rows = rows(session, group).await?;
-                json.push(to_json(group, &rows));
-                offsets(group, &rows, view.verbose)
+                let positions = rows.iter().map(Row::position).collect();
+                let lag = GroupLag::measure(&session.admin, positions, view.lag_seconds).await?;
+                lag.print_notes(session, &group.group_id);
+                json.push(to_json(group, &rows, &lag));
+                offsets(group, &rows, &lag, view.verbose)
             }
         };
         if session.is_json() && (view.members || view.state.is_some()) {
-            json.push(to_json(group, &[]));
+            json.push(to_json(group, &[], &GroupLag::default()));
         } else if !session.is_json() && !table.is_empty() {
             session.print("\n");
             session.print_table(&table);
@@ -137,7 +147,12 @@ async fn rows<'a>(
     Ok(rows.collect())
 }
 
-fn offsets(group: &ConsumerGroupDescription, rows: &[Row<'_>], is_verbose: bool) -> Table {
+fn offsets(
+    group: &ConsumerGroupDescription,
+    rows: &[Row<'_>],
+    lag: &GroupLag,
+    is_verbose: bool,
+) -> Table {
     let mut table = Table::new(&[
         ("GROUP", 15),
         ("TOPIC", 15),
@@ -146,6 +161,7 @@ fn offsets(group: &ConsumerGroupDescription, rows: &[Row<'_>], is_verbose: bool)
         ("CURRENT-OFFSET", 15),
         ("LOG-END-OFFSET", 15),
         ("LAG", 15),
+        ("LAG-SECONDS", 15),
         ("CONSUMER-ID", 15),
         ("HOST", 15),
         ("CLIENT-ID", 0),
@@ -169,6 +185,7 @@ fn offsets(group: &ConsumerGroupDescription, rows: &[Row<'_>], is_verbose: bool)
             shown_number(row.current()),
             shown_number(row.end),
             shown_number(row.lag()),
+            lag.seconds(&row.tp),
             of_member(|member| &member.member_id),
             of_member(|member| &member.host),
             of_member(|member| &member.client_id),
@@ -177,7 +194,7 @@ fn offsets(group: &ConsumerGroupDescription, rows: &[Row<'_>], is_verbose: bool)
     if !is_verbose {
         table.hide("LEADER-EPOCH");
     }
-    table
+    lag.finish(table)
 }
 
 /// Formats partitions as `orders:0,1;payments:2`.
@@ -276,16 +293,17 @@ fn state(group: &ConsumerGroupDescription, is_verbose: bool) -> Table {
     table
 }
 
-fn to_json(group: &ConsumerGroupDescription, rows: &[Row<'_>]) -> Value {
+fn to_json(group: &ConsumerGroupDescription, rows: &[Row<'_>], lag: &GroupLag) -> Value {
     let offsets = rows.iter().map(|row| {
-        json!({
+        let object = json!({
             "topic": &*row.tp.topic,
             "partition": row.tp.partition,
             "currentOffset": row.current(),
             "logEndOffset": row.end,
             "lag": row.lag(),
             "consumerId": row.member.map(|member| &member.member_id),
-        })
+        });
+        lag.extend_json(&row.tp, object)
     });
     let members = group.members.iter().map(|member| {
         json!({

@@ -1,6 +1,7 @@
 //! `milena groups`, the equivalent of `kafka-consumer-groups.sh` and `kafka-groups.sh`.
 
 mod describe;
+pub(super) mod lag;
 mod offsets_csv;
 pub(super) mod reset;
 pub(super) mod share;
@@ -95,6 +96,10 @@ struct View {
     /// With --list, show only streams groups
     #[arg(long, group = "kind")]
     streams: bool,
+    /// With --describe, also show the age of the oldest unread record; needs Read permission on the
+    /// topics
+    #[arg(long, conflicts_with_all = ["members", "list"])]
+    lag_seconds: bool,
     /// With --describe, show additional columns
     #[arg(long)]
     verbose: bool,

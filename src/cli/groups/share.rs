@@ -7,10 +7,12 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::describe::assigned;
+use super::lag::GroupLag;
 use super::reset::{self, ResetArguments, ResetScope};
 use super::{delete_groups, listed, shown_number, words};
 use crate::cli::session::{self, Done, Failure, Session, SessionArguments};
 use crate::cli::table::Table;
+use milena_client::lag::Position;
 use milena_client::{
     ConsumerGroupDescription, GroupFilter, GroupListing, SharePartitionOffsetInfo,
 };
@@ -62,6 +64,10 @@ pub(in crate::cli) struct ShareGroupsArguments {
     /// by these states
     #[arg(long, group = "view", value_name = "STATES", num_args = 0..=1, default_missing_value = "", value_delimiter = ',')]
     state: Option<Vec<String>>,
+    /// With --describe, also show the age of the oldest unread record; needs Read permission on the
+    /// topics
+    #[arg(long, conflicts_with_all = ["members", "state", "list"])]
+    lag_seconds: bool,
     /// With --describe, show additional columns
     #[arg(long)]
     verbose: bool,
@@ -197,8 +203,14 @@ async fn describe(session: &Session, arguments: &ShareGroupsArguments) -> Done {
                 .await?;
             offsets = listed.into_values().next().transpose()?.unwrap_or_default();
         }
+        let positions = offsets
+            .iter()
+            .map(|(tp, info)| (tp.clone(), Position::Share(*info)));
+        let lag =
+            GroupLag::measure(&session.admin, positions.collect(), arguments.lag_seconds).await?;
+        lag.print_notes(session, &group.group_id);
         if session.is_json() {
-            json.push(to_json(&group, &offsets));
+            json.push(to_json(&group, &offsets, &lag));
             continue;
         }
         let id = shown(&group.group_id);
@@ -210,7 +222,7 @@ async fn describe(session: &Session, arguments: &ShareGroupsArguments) -> Done {
             session.note(&format!("\nShare group '{id}' has no active members."));
         }
         let (mut table, verbose_columns): (_, &[&str]) = if shows_offsets {
-            (offsets_table(&group, &offsets), &["LEADER-EPOCH"])
+            (offsets_table(&group, &offsets, &lag), &["LEADER-EPOCH"])
         } else if arguments.members {
             (members_table(&group), &["MEMBER-EPOCH"])
         } else {
@@ -230,7 +242,7 @@ async fn describe(session: &Session, arguments: &ShareGroupsArguments) -> Done {
     Ok(())
 }
 
-fn offsets_table(group: &ConsumerGroupDescription, offsets: &Offsets) -> Table {
+fn offsets_table(group: &ConsumerGroupDescription, offsets: &Offsets, lag: &GroupLag) -> Table {
     let mut table = Table::new(&[
         ("GROUP", 15),
         ("TOPIC", 15),
@@ -238,6 +250,7 @@ fn offsets_table(group: &ConsumerGroupDescription, offsets: &Offsets) -> Table {
         ("LEADER-EPOCH", 13),
         ("START-OFFSET", 13),
         ("LAG", 0),
+        ("LAG-SECONDS", 0),
     ]);
     for (tp, info) in offsets {
         table.row([
@@ -247,9 +260,10 @@ fn offsets_table(group: &ConsumerGroupDescription, offsets: &Offsets) -> Table {
             shown_number(info.leader_epoch.map(|epoch| epoch.0.into())),
             shown_number(info.start_offset.map(|offset| offset.0)),
             shown_number(info.lag),
+            lag.seconds(tp),
         ]);
     }
-    table
+    lag.finish(table)
 }
 
 fn members_table(group: &ConsumerGroupDescription) -> Table {
@@ -297,14 +311,15 @@ fn state_table(group: &ConsumerGroupDescription) -> Table {
     table
 }
 
-fn to_json(group: &ConsumerGroupDescription, offsets: &Offsets) -> Value {
+fn to_json(group: &ConsumerGroupDescription, offsets: &Offsets, lag: &GroupLag) -> Value {
     let offsets = offsets.iter().map(|(tp, info)| {
-        json!({
+        let object = json!({
             "topic": &*tp.topic,
             "partition": tp.partition,
             "startOffset": info.start_offset.map(|offset| offset.0),
             "lag": info.lag,
-        })
+        });
+        lag.extend_json(tp, object)
     });
     let members = group.members.iter().map(|member| {
         json!({

@@ -14,6 +14,7 @@ mod features;
 mod groups;
 mod hanging_transactions;
 mod health;
+mod lag;
 mod log_dirs;
 mod offsets;
 mod operations;

@@ -113,7 +113,7 @@ impl Admin {
     }
 }
 
-fn to_list(
+pub(super) fn to_list(
     requested: ByTopic<OffsetSpec>,
     isolation: IsolationLevel,
     timeout_ms: i32,
@@ -139,7 +139,7 @@ fn to_list(
     })
 }
 
-fn listed(
+pub(super) fn listed(
     response: ListOffsetsResponse,
 ) -> Vec<(TopicPartition, Result<ListedOffset, ClientError>)> {
     response

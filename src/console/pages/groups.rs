@@ -5,32 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
 
+use super::lag::{self, Sample};
 use super::share_groups::{self, is_share};
 use super::streams_groups;
 use crate::context::Context;
 use crate::error::{PageError, Result, single};
-use crate::host::Verdict;
 use crate::layout::Page;
 use crate::params::link;
 use crate::widgets::{self, name, stat, table};
-use crate::{activity, chart, format, scan};
-use milena_client::{ConsumerGroupDescription, GroupFilter, MemberDescription, OffsetSpec};
+use crate::{chart, format};
+use milena_client::lag::{Lag, Position};
+use milena_client::{ConsumerGroupDescription, GroupFilter, MemberDescription};
 use milena_security::acl::{AclOperation, ResourceType};
-use milena_wire::model::TopicPartition;
+use milena_wire::model::{Offset, TopicPartition};
 
 pub(super) const SHOWN_MEMBERS_MAX: usize = 500;
-
-/// Returns a group's sampled lag and verdict on the topics that the caller may describe.
-pub(super) fn visible_lag(cx: &Context, group: &str) -> Option<(u64, Verdict)> {
-    let activity = cx.state.activity.borrow();
-    activity::summarize(
-        activity
-            .groups
-            .get(group)?
-            .iter()
-            .filter(|lag| cx.sees_topic(&lag.topic)),
-    )
-}
 
 pub(crate) async fn list(cx: &Context) -> Result<Page> {
     let (mut groups, notices) =
@@ -39,21 +28,20 @@ pub(crate) async fn list(cx: &Context) -> Result<Page> {
     groups.retain(|group| matches(&group.group_id));
     groups.sort_unstable();
     if cx.params.get("sort") == "lag" {
-        groups.sort_by_cached_key(|group| Reverse(visible_lag(cx, &group.group_id)));
+        // An unknown lag sorts first, because it can be the largest.
+        let size = |lag: Lag| lag.records.value().unwrap_or(i64::MAX);
+        groups.sort_by_cached_key(|group| Reverse(lag::visible(cx, &group.group_id).map(size)));
     }
     let (page, pager) = widgets::paginate(cx, &groups);
     let rows = html! { @for group in page { tr {
         td.wrap { (widgets::group_link(&group.group_id)) }
         td { (widgets::state(&group.state)) }
         td { (name(&group.group_type)) @if !group.is_consumer_group() && !group.protocol_type.eq_ignore_ascii_case(&group.group_type) { " (" (name(&group.protocol_type)) ")" } }
-        @match visible_lag(cx, &group.group_id) {
-            Some((lag, verdict)) => { td { (widgets::verdict(verdict)) } td.number { (format::count(lag)) } },
-            None => { td { "–" } td.number { "–" } },
-        }
+        (lag::cells(lag::visible(cx, &group.group_id)))
     } } };
     let body = html! { (notices) section.card {
         (widgets::search(cx, "Search groups", &[], &widgets::sort_select(cx, &[("", "name"), ("lag", "lag")])))
-        @if !groups.is_empty() { (table(&["Group", "State", "Type", "Verdict", "#Lag"], &rows)) (pager) }
+        @if !groups.is_empty() { (table(&[["Group", "State", "Type"], lag::HEADINGS].concat(), &rows)) (pager) }
         @else if cx.params.has("q") { (widgets::no_match()) }
         @else { (widgets::empty("No groups to show", &html! { "A group appears when a consumer with a " code { "group.id" } " joins or commits an offset." })) }
     } };
@@ -143,56 +131,42 @@ async fn consumer_detail(cx: &Context, group: &ConsumerGroupDescription) -> Resu
                 .map(move |partition| (partition, member))
         })
         .collect();
-    let partitions: BTreeSet<&TopicPartition> =
-        committed.keys().chain(owners.keys().copied()).collect();
+    let sample = Sample::load(cx, &group.group_id).await;
+    // During a rebalance, only the sample has the subscribed partitions.
+    let subscribed = sample.partitions().filter(|_| !group.members.is_empty());
+    let assigned = owners.keys().copied().chain(subscribed);
+    let partitions: BTreeSet<&TopicPartition> = committed.keys().chain(assigned).collect();
     let partitions: Vec<_> = partitions.into_iter().collect();
     let (page, pager) = widgets::paginate(cx, &partitions);
-    let ends = scan::offsets(cx, page.iter().copied().cloned(), OffsetSpec::Latest)
-        .await
-        .unwrap_or_default();
-    let lag_of = |partition: &TopicPartition| {
-        Some(
-            ends.get(partition)?
-                .saturating_sub(*committed.get(partition)?)
-                .max(0),
-        )
-    };
+    let bounds = lag::bounds(cx, page.iter().copied()).await;
+    let lags: Vec<Lag> = page
+        .iter()
+        .map(|partition| {
+            let position = Position::Committed(committed.get(*partition).copied().map(Offset));
+            sample.update(partition, position, bounds.get(*partition).copied())
+        })
+        .collect();
     let number = |number: Option<i64>| html! { td.number { (number.map_or("–".to_owned(), format::count)) } };
-    let rows = html! { @for partition in page { tr {
+    let rows = html! { @for (partition, lag) in page.iter().zip(&lags) { tr {
         td.wrap { (widgets::topic_link(&partition.topic)) }
         td.number { (partition.partition) }
-        (number(committed.get(*partition).copied())) (number(ends.get(*partition).copied())) (number(lag_of(partition)))
+        (number(committed.get(*partition).copied())) (number(bounds.get(*partition).map(|it| it.end.0)))
+        (lag::number_cells(*lag))
         td.wrap { @match owners.get(partition) { Some(member) => (name(&member.client_id)), None => "–" } }
     } } };
-    // With a single page, the total is the sum of the rows and not the last sample.
-    let sampled = visible_lag(cx, &group.group_id);
-    let lag = if page.len() == partitions.len() && ends.len() == page.len() {
-        Some(
-            page.iter()
-                .filter_map(|partition| lag_of(partition))
-                .fold(0, i64::saturating_add)
-                .unsigned_abs(),
-        )
-    } else {
-        sampled.map(|(lag, _)| lag)
-    };
-    let (_, verdict, meaning) = sampled.map_or(
-        (widgets::Tone::Plain, "–", "not evaluated yet"),
-        |(_, verdict)| widgets::describe_verdict(verdict),
-    );
     let streams = streams_groups::cards(cx, group).await?;
     let assignor = Some(&*group.partition_assignor).filter(|assignor| !assignor.is_empty());
     let body = html! {
+        (sample.notices())
         dl.stats {
             (stat("State", &group.state, format_args!("{} protocol", group.group_type.to_lowercase())))
             (stat("Members", group.members.len(), format_args!("{} assignor", assignor.unwrap_or("no"))))
-            (stat("Lag", lag.map_or("–".to_owned(), format::count), "records"))
-            (stat("Verdict", verdict, meaning))
+            (sample.stats(sample.total(&lags, partitions.len()), "records"))
         }
         (lag_history(cx, &group.group_id))
         (widgets::card("Offsets", &html! { @if partitions.is_empty() {
             (widgets::empty("No offsets", &html! { "The group has no committed offsets and no assigned partitions." }))
-        } @else { (table(&["Topic", "#Partition", "#Committed", "#End offset", "#Lag", "Consumer"], &rows)) (pager) } }))
+        } @else { (lag::partition_table(&["#Committed", "#End offset"], "Consumer", &rows)) (pager) } }))
         (widgets::card("Members", &members(group)))
         (streams)
     };

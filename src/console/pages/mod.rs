@@ -6,6 +6,7 @@ pub(crate) mod brokers;
 pub(crate) mod configs;
 pub(crate) mod groups;
 pub(crate) mod health;
+mod lag;
 pub(crate) mod login;
 pub(crate) mod offset_reset;
 pub(crate) mod overview;

@@ -3,8 +3,7 @@
 use maud::{Markup, html};
 
 use super::brokers::Cluster;
-use super::groups::visible_lag;
-use super::health;
+use super::{health, lag};
 use crate::activity::Load;
 use crate::context::Context;
 use crate::error::Result;
@@ -13,6 +12,7 @@ use crate::layout::Page;
 use crate::params::link;
 use crate::widgets::{self, Tone, badge, stat};
 use crate::{chart, format};
+use milena_client::lag::Lag;
 use milena_security::acl::{AclOperation, ResourceType};
 use milena_wire::model::health::{ClusterHealth, Severity, kind};
 use milena_wire::model::{TopicPartition, is_internal, shown};
@@ -35,7 +35,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         None => broker_problems(cx, &cluster),
     };
     problems.extend(topics.iter().flat_map(topic_problems));
-    problems.extend(group_problems(cx));
+    problems.extend(group_problems(cx).await);
     problems.sort_by_key(|problem| problem.tone);
     let health = match problems.first() {
         None => badge(Tone::Good, "Healthy"),
@@ -171,23 +171,37 @@ fn topic_problems(topic: &TopicSummary) -> impl Iterator<Item = Problem> {
         })
 }
 
-fn group_problems(cx: &Context) -> Vec<Problem> {
-    let activity = cx.state.activity.borrow();
-    let groups = activity.groups.keys();
+async fn group_problems(cx: &Context) -> Vec<Problem> {
+    let groups = visible_groups(cx);
+    let blocked = groups.iter().filter_map(|(_, _, blocked)| blocked.clone());
+    let transactions = lag::open_transactions(cx, blocked).await;
     groups
-        .filter(|group| cx.permits(AclOperation::Describe, ResourceType::Group, group))
-        .filter_map(|group| {
-            let (lag, verdict) = visible_lag(cx, group)?;
-            let (tone, _, meaning) = widgets::describe_verdict(verdict);
-            (tone != Tone::Good).then(|| Problem {
-                tone: Tone::Warn,
-                text: format!(
-                    "Group {} {meaning} (lag {}).",
-                    shown(group),
-                    format::count(lag)
-                ),
+        .iter()
+        .flat_map(|(group, lag, blocked)| {
+            let transaction = blocked.as_ref().and_then(|it| transactions.get(it));
+            let findings = lag::findings(*lag, transaction).into_iter();
+            findings.map(move |finding| Problem {
+                tone: finding.tone,
+                text: format!("Group {} {}.", shown(group), finding.text),
                 link: link("/group/why", &[("group", group)]),
             })
+        })
+        .collect()
+}
+
+/// Returns the groups that the caller may describe, each with its lag and with a partition in which
+/// it is blocked.
+fn visible_groups(cx: &Context) -> Vec<(String, Lag, Option<TopicPartition>)> {
+    let activity = cx.state.activity.borrow();
+    let groups = activity.groups.iter();
+    groups
+        .filter(|(group, _)| cx.permits(AclOperation::Describe, ResourceType::Group, group))
+        .filter_map(|(group, topics)| {
+            let blocked = topics.iter().find_map(|entry| {
+                let index = entry.blocked.filter(|_| cx.sees_topic(&entry.topic))?;
+                Some(TopicPartition::new(entry.topic.as_str(), index))
+            });
+            Some((group.clone(), lag::visible(cx, group)?, blocked))
         })
         .collect()
 }

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use maud::html;
 
-use super::groups::{lag_history, members, tabbed, visible_lag};
+use super::groups::{lag_history, members, tabbed};
+use super::lag::{self, Sample};
 use crate::context::Context;
 use crate::error::{Result, single};
 use crate::format;
 use crate::layout::Page;
-use crate::widgets::{self, stat, table};
+use crate::widgets::{self, stat};
+use milena_client::lag::{Lag, Position};
 use milena_client::{ConsumerGroupDescription, SharePartitionOffsetInfo};
 use milena_wire::model::TopicPartition;
 
@@ -28,32 +30,33 @@ pub(super) async fn offsets(
 pub(super) async fn detail(cx: &Context, group: &ConsumerGroupDescription) -> Result<Page> {
     let offsets: Vec<_> = offsets(cx, group).await?.into_iter().collect();
     let (page, pager) = widgets::paginate(cx, &offsets);
+    let sample = Sample::load(cx, &group.group_id).await;
+    let bounds = lag::bounds(cx, page.iter().map(|(partition, _)| partition)).await;
+    let lags: Vec<Lag> = page
+        .iter()
+        .map(|(partition, info)| {
+            let bounds = bounds.get(partition).copied();
+            sample.update(partition, Position::Share(*info), bounds)
+        })
+        .collect();
     let number = |number: Option<i64>| html! { td.number { (number.map_or("–".to_owned(), format::count)) } };
-    let rows = html! { @for (partition, info) in page { tr {
+    let rows = html! { @for ((partition, info), lag) in page.iter().zip(&lags) { tr {
         td.wrap { (widgets::topic_link(&partition.topic)) }
         td.number { (partition.partition) }
-        (number(info.start_offset.map(|offset| offset.0))) (number(info.lag))
+        (number(info.start_offset.map(|offset| offset.0))) (lag::number_cells(*lag))
         td.number { (group.members.iter().filter(|member| member.assignment.contains(partition)).count()) }
     } } };
-    let lag = offsets
-        .iter()
-        .filter_map(|(_, info)| info.lag)
-        .reduce(i64::saturating_add);
-    let (_, verdict, meaning) = visible_lag(cx, &group.group_id).map_or(
-        (widgets::Tone::Plain, "–", "not evaluated yet"),
-        |(_, verdict)| widgets::describe_verdict(verdict),
-    );
     let body = html! {
+        (sample.notices())
         dl.stats {
             (stat("State", &group.state, "share group"))
             (stat("Members", group.members.len(), format_args!("{} assignor", group.partition_assignor)))
-            (stat("Lag", lag.map_or("–".to_owned(), format::count), "unfinished records"))
-            (stat("Verdict", verdict, meaning))
+            (sample.stats(sample.total(&lags, offsets.len()), "unfinished records"))
         }
         (lag_history(cx, &group.group_id))
         (widgets::card("Offsets", &html! { @if offsets.is_empty() {
             (widgets::empty("No offsets", &html! { "The group has no delivery state for any partition." }))
-        } @else { (table(&["Topic", "#Partition", "#Start offset", "#Lag", "#Consumers"], &rows)) (pager) } }))
+        } @else { (lag::partition_table(&["#Start offset"], "#Consumers", &rows)) (pager) } }))
         (widgets::card("Members", &members(group)))
     };
     Ok(tabbed(cx, body).subtitle(html! { "Coordinated by broker " (group.coordinator.id) }))

@@ -205,11 +205,10 @@ pub(crate) async fn consumers(cx: &Context) -> Result<Page> {
     let (page, pager) = widgets::paginate(cx, &lags);
     let rows = html! { @for lag in page { tr {
         td.wrap { (widgets::group_link(&lag.group)) }
-        td { (widgets::verdict(lag.verdict)) }
-        td.number { (format::count(lag.lag)) }
+        (super::lag::cells(Some(lag.lag)))
     } } };
     let body = html! { section.card { @if lags.is_empty() {
-        (widgets::empty("No groups consume this topic", &html! { "A group appears here shortly after it commits an offset." }))
-    } @else { (table(&["Group", "Verdict", "#Lag"], &rows)) (pager) } } };
+        (widgets::empty("No groups consume this topic", &html! { "A group appears here shortly after it subscribes or commits an offset." }))
+    } @else { (table(&[&["Group"], &super::lag::HEADINGS[..]].concat(), &rows)) (pager) } } };
     Ok(tabbed(cx, &topic, body).live())
 }

@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 
+use super::lag::Sample;
 use super::{groups, topics};
 use crate::context::Context;
 use crate::error::{Result, single};
@@ -34,13 +35,8 @@ async fn timeline(cx: &Context, subject: Explained) -> Result<Markup> {
 pub(crate) async fn group(cx: &Context) -> Result<Page> {
     let id = cx.params.required("group")?;
     let timeline = timeline(cx, Explained::Group(id.to_owned())).await?;
-    let body = html! {
-        @if let Some((lag, verdict)) = groups::visible_lag(cx, id) {
-            @let (tone, _, meaning) = widgets::describe_verdict(verdict);
-            p class={ "notice " (tone.class()) } { "The group " (meaning) ". Its lag is " (format::count(lag)) "." }
-        }
-        (timeline)
-    };
+    let sample = Sample::load(cx, id).await;
+    let body = html! { (sample.summary()) (sample.notices()) (timeline) };
     Ok(
         groups::tabbed(cx, body)
             .subtitle(html! { "Why the group rebalanced or rejected a commit" }),

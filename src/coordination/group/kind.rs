@@ -5,6 +5,9 @@
 //! compaction leaves them (KAFKA-19862, KAFKA-20254). Invariant: the current type is that of the
 //! last record that is not a tombstone, or of a planned step that changes the type.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use super::classic::ClassicGroup;
 use super::consumer::ConsumerGroup;
 use super::decisions::Decision;
@@ -29,6 +32,11 @@ pub(super) trait Membership {
 
     /// Whether any member subscribes to the topic, which protects its committed offsets.
     fn is_subscribed_to(&self, topic: &str) -> bool;
+
+    /// Returns the topics that the members subscribe to and commit offsets for, if they are known.
+    fn consumed_topics(&self) -> BTreeSet<Arc<str>> {
+        BTreeSet::new()
+    }
 
     /// Returns the approximate memory of the state that no record contains.
     fn unstored_bytes(&self) -> usize {

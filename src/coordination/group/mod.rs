@@ -23,6 +23,7 @@ pub mod streams;
 mod tests;
 mod topic_cache;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_wire::model::{Moment, Offset, ProducerId, Recent, Timestamp};
@@ -80,6 +81,13 @@ impl Group {
 
     pub fn committed_offsets(&self) -> &CommittedOffsets {
         &self.offsets
+    }
+
+    /// Returns the topics that the current members subscribe to. A share group returns none,
+    /// because it commits no offsets.
+    pub fn consumed_topics(&self) -> BTreeSet<Arc<str>> {
+        let kind = self.kinds.current().filter(|kind| !kind.is_empty());
+        kind.map(Membership::consumed_topics).unwrap_or_default()
     }
 
     pub fn set_config(&mut self, config: Arc<GroupConfig>) {

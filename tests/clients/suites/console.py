@@ -139,7 +139,7 @@ def share_groups(site: Site) -> None:
 
         def has_start_offsets() -> bool:
             worker.poll(0.5)
-            return site.open("/group", group=group) == 200 and site.main.inner_text().count("\t0\t1") == 3
+            return site.open("/group", group=group) == 200 and site.main.inner_text().count("\t0\t0 s\t1") == 3
 
         eventually(has_start_offsets, "each partition has no lag and one consumer")
         site.open("/groups")

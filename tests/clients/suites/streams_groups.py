@@ -14,6 +14,7 @@ from typing import Any
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
 from checks import check, equal, true
+from operator_tools import MONITORING, http
 from programs import BROKERS, JAVA, Program, wait_until
 
 sys.path.insert(0, os.environ["CLIENTS"])
@@ -94,6 +95,17 @@ def check_same_output(arguments: str) -> None:
         equal(rows(ours(arguments)), rows(theirs))
 
 
+def check_lag() -> None:
+    with check("the command and the metrics have the lag in seconds of each input partition"):
+        rows = json.loads(ours(f"--describe --group {GROUP} --lag-seconds --output json"))[0]["offsets"]
+        true(rows and all(row["lagSeconds"] is not None for row in rows), f"the offsets are {rows}")
+
+        def count() -> int:
+            scrapes = (http(broker, MONITORING, "/metrics")[1] for broker in BROKERS.split(","))
+            return sum(scrape.count(f'milena_group_lag_seconds{{consumer_group="{GROUP}"') for scrape in scrapes)
+        wait_until(lambda: f"{len(rows)} series, not {count()}", lambda: count() == len(rows), every=0.3)
+
+
 def stop(instance: Program) -> None:
     instance.process.terminate()
     instance.process.wait(60)
@@ -133,5 +145,6 @@ def check_all(instances: list[Program], expected: collections.Counter[str], chan
     check_queries(expected)
     for view in ("--offsets", "--members", "--state"):
         check_same_output(f"--describe --group {GROUP} {view} --verbose")
+    check_lag()
     check_static_member(instances)
     check_removal(instances, changelog)

@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::{StreamsGroupsArguments, selected};
+use crate::cli::groups::lag::GroupLag;
 use crate::cli::groups::shown_number;
 use crate::cli::session::{Done, Failure, Session};
 use crate::cli::table::{NOTHING, Table};
+use milena_client::lag::Position;
 use milena_client::{
     IsolationLevel, OffsetAndMetadata, OffsetSpec, StreamsGroupDescription, TaskAssignment,
 };
@@ -36,7 +38,8 @@ pub(super) async fn describe(session: &Session, arguments: &StreamsGroupsArgumen
     let mut json = Vec::new();
     for group in selected(session, arguments).await? {
         if session.is_json() {
-            json.push(to_json(&group, &inputs(session, &group).await?));
+            let (inputs, lag) = measure(session, &group, arguments.lag_seconds).await?;
+            json.push(to_json(&group, &inputs, &lag));
             continue;
         }
         let id = &group.group_id;
@@ -54,7 +57,8 @@ pub(super) async fn describe(session: &Session, arguments: &StreamsGroupsArgumen
         } else if arguments.topology {
             topology(&group)
         } else {
-            offsets(id, &inputs(session, &group).await?, arguments.verbose)
+            let (inputs, lag) = measure(session, &group, arguments.lag_seconds).await?;
+            offsets(id, &inputs, &lag, arguments.verbose)
         };
         if !table.is_empty() {
             session.print_table(&table);
@@ -77,6 +81,22 @@ pub(super) async fn committed(
         .next()
         .transpose()?
         .unwrap_or_default())
+}
+
+/// Returns the inputs with their lag, and prints the warnings about it.
+async fn measure(
+    session: &Session,
+    group: &StreamsGroupDescription,
+    has_ages: bool,
+) -> Result<(Vec<Input>, GroupLag), Failure> {
+    let inputs = inputs(session, group).await?;
+    let positions = inputs.iter().map(|input| {
+        let offset = input.committed.as_ref().map(|committed| committed.offset);
+        (input.tp.clone(), Position::Committed(offset))
+    });
+    let lag = GroupLag::measure(&session.admin, positions.collect(), has_ages).await?;
+    lag.print_notes(session, &group.group_id);
+    Ok((inputs, lag))
 }
 
 async fn inputs(session: &Session, group: &StreamsGroupDescription) -> Result<Vec<Input>, Failure> {
@@ -116,7 +136,7 @@ fn brief(mut table: Table, is_verbose: bool, columns: &[&str]) -> Table {
     table
 }
 
-fn offsets(id: &str, inputs: &[Input], is_verbose: bool) -> Table {
+fn offsets(id: &str, inputs: &[Input], lag: &GroupLag, is_verbose: bool) -> Table {
     let mut table = Table::new(&[
         ("GROUP", 15),
         ("TOPIC", 15),
@@ -125,6 +145,7 @@ fn offsets(id: &str, inputs: &[Input], is_verbose: bool) -> Table {
         ("LEADER-EPOCH", 15),
         ("LOG-END-OFFSET", 15),
         ("OFFSET-LAG", 0),
+        ("LAG-SECONDS", 0),
     ]);
     for input in inputs {
         let epoch = input
@@ -140,10 +161,11 @@ fn offsets(id: &str, inputs: &[Input], is_verbose: bool) -> Table {
             shown_number(epoch.map(|epoch| epoch.0.into())),
             shown_number(input.end),
             shown_number(input.lag()),
+            lag.seconds(&input.tp),
         ]);
     }
     brief(
-        table,
+        lag.finish(table),
         is_verbose,
         &["CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET"],
     )
@@ -263,7 +285,7 @@ fn topology(group: &StreamsGroupDescription) -> Table {
     table
 }
 
-fn to_json(group: &StreamsGroupDescription, inputs: &[Input]) -> Value {
+fn to_json(group: &StreamsGroupDescription, inputs: &[Input], lag: &GroupLag) -> Value {
     let tasks = |it: &TaskAssignment| json!({"active": it.active, "standby": it.standby, "warmup": it.warmup});
     let members = group.members.iter().map(|member| {
         json!({
@@ -288,13 +310,14 @@ fn to_json(group: &StreamsGroupDescription, inputs: &[Input]) -> Value {
         })
     });
     let offsets = inputs.iter().map(|input| {
-        json!({
+        let object = json!({
             "topic": &*input.tp.topic,
             "partition": input.tp.partition,
             "currentOffset": input.current(),
             "logEndOffset": input.end,
             "lag": input.lag(),
-        })
+        });
+        lag.extend_json(&input.tp, object)
     });
     json!({
         "group": group.group_id,

@@ -75,6 +75,10 @@ pub(in crate::cli) struct StreamsGroupsArguments {
     /// by these states
     #[arg(long, group = "view", value_name = "STATES", num_args = 0..=1, default_missing_value = "", value_delimiter = ',')]
     state: Option<Vec<String>>,
+    /// With --describe, also show the age of the oldest unread record; needs Read permission on the
+    /// topics
+    #[arg(long, conflicts_with_all = ["members", "topology", "state", "list"])]
+    lag_seconds: bool,
     /// With --describe, show additional columns
     #[arg(long)]
     verbose: bool,

@@ -1,5 +1,6 @@
 //! Implements [`Membership`] for classic groups.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::ClassicGroup;
@@ -24,6 +25,10 @@ impl Membership for ClassicGroup {
 
     fn is_subscribed_to(&self, topic: &str) -> bool {
         ClassicGroup::is_subscribed_to(self, topic)
+    }
+
+    fn consumed_topics(&self) -> BTreeSet<Arc<str>> {
+        self.subscribed_topics().cloned().unwrap_or_default()
     }
 
     fn unstored_bytes(&self) -> usize {

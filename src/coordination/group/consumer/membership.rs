@@ -1,5 +1,8 @@
 //! Implements [`Membership`] for consumer groups.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use super::ConsumerGroup;
 use crate::config::GroupConfig;
 use crate::group::decisions::Decision;
@@ -22,6 +25,10 @@ impl Membership for ConsumerGroup {
 
     fn is_subscribed_to(&self, topic: &str) -> bool {
         ConsumerGroup::is_subscribed_to(self, topic)
+    }
+
+    fn consumed_topics(&self) -> BTreeSet<Arc<str>> {
+        self.subscribed_topics()
     }
 
     fn summary(&self) -> Summary {

@@ -37,6 +37,10 @@ impl Membership for StreamsGroup {
         !self.is_empty() && self.inputs().any(|(input, _)| input == topic)
     }
 
+    fn consumed_topics(&self) -> BTreeSet<Arc<str>> {
+        self.inputs().map(|(topic, _)| Arc::from(topic)).collect()
+    }
+
     fn unstored_bytes(&self) -> usize {
         let members = self.soft.task_offsets.values();
         let members = members.chain(self.soft.task_end_offsets.values());

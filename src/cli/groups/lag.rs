@@ -1,0 +1,310 @@
+//! What the group commands and `milena why group` report about lag beyond the columns of Kafka's
+//! tools: bounds for partitions without an offset, deleted records, open transactions, and the age
+//! of the oldest unread record.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chrono::Utc;
+use serde_json::{Value, json};
+
+use crate::cli::session::Session;
+use crate::cli::table::{NOTHING, Table};
+use milena_client::lag::{Backlog, Estimate, LogBounds, NextRecord, OpenTransaction, Position};
+use milena_client::{Admin, ClientError, ConsumerGroupDescription, Each};
+use milena_wire::model::{ErrorCode, Offset, Timestamp, TopicPartition};
+
+/// The maximum number of partitions or transactions that a note names.
+const NAMED_MAX: usize = 5;
+
+/// The lag of a group on one partition.
+struct PartitionLag {
+    backlog: Backlog,
+    age_ms: Estimate,
+    /// Whether the next record belongs to an open transaction.
+    is_blocked: bool,
+}
+
+/// The current lag of a group.
+#[derive(Default)]
+pub(in crate::cli) struct GroupLag {
+    partitions: BTreeMap<TopicPartition, PartitionLag>,
+    transactions: Vec<OpenTransaction>,
+    has_ages: bool,
+}
+
+impl GroupLag {
+    /// Measures the lag at these positions. With `has_ages`, it fetches a batch of each partition
+    /// that has unread records.
+    pub(super) async fn measure(
+        admin: &Admin,
+        positions: BTreeMap<TopicPartition, Position>,
+        has_ages: bool,
+    ) -> Result<GroupLag, ClientError> {
+        let bounds = admin
+            .log_bounds(positions.keys().cloned().collect())
+            .await?;
+        let unread = positions.iter().filter_map(|(partition, position)| {
+            let bounds = *bounds.get(partition)?;
+            let first = first_unread(*position, bounds);
+            (has_ages && first < bounds.end).then(|| (partition.clone(), (first, bounds)))
+        });
+        let next = admin.next_records(unread.collect()).await?;
+        let now = Timestamp(Utc::now().timestamp_millis());
+        let partitions: BTreeMap<_, _> = positions
+            .into_iter()
+            .map(|(partition, position)| {
+                let bounds = bounds.get(&partition).copied();
+                let lag = PartitionLag::new(position, bounds, next.get(&partition), now);
+                (partition, lag)
+            })
+            .collect();
+        let blocked = partitions.iter().filter(|(_, lag)| lag.is_blocked);
+        let blocked = blocked.map(|(partition, _)| partition.clone()).collect();
+        let transactions = admin.open_transactions(blocked).await?;
+        Ok(GroupLag {
+            partitions,
+            transactions: transactions.into_values().collect(),
+            has_ages,
+        })
+    }
+
+    /// Measures the lag of a group of any type.
+    pub(in crate::cli) async fn of_group(admin: &Admin, id: &str) -> Result<GroupLag, ClientError> {
+        GroupLag::measure(admin, positions(admin, id).await?, true).await
+    }
+
+    /// Describes the total, or returns `None` if the group has no partitions.
+    pub(in crate::cli) fn summary(&self) -> Option<String> {
+        let (records, age_ms) = self.total()?;
+        let text = records.describe(|count| plural(count, "record"));
+        Some(match age_ms.value() {
+            _ if records.value().is_none() => text,
+            Some(0) => text,
+            Some(_) => format!("{text}; the oldest is {} old", age_ms.describe_ms()),
+            None => format!("{text}; the age of the oldest is unknown"),
+        })
+    }
+
+    fn total(&self) -> Option<(Estimate, Estimate)> {
+        let lags = self.partitions.values();
+        lags.map(|lag| (lag.backlog.records(), lag.age_ms))
+            .reduce(|one, other| (one.0.plus(other.0), one.1.larger(other.1)))
+    }
+
+    /// Returns a sentence for each condition that the numbers do not show.
+    pub(in crate::cli) fn notes(&self) -> Vec<String> {
+        let uncommitted = self.select(|lag| match lag.backlog {
+            Backlog::AtMost(records) => Some(records),
+            _ => None,
+        });
+        let deleted = self.select(|lag| match lag.backlog {
+            Backlog::Deleted { deleted, .. } => Some(deleted),
+            _ => None,
+        });
+        let beyond = self.select(|lag| (lag.backlog == Backlog::BeyondEnd).then_some(0));
+        let unknown = self.select(|lag| (lag.backlog == Backlog::Unknown).then_some(0));
+        let blocked = self.select(|lag| lag.is_blocked.then_some(0));
+        let notes = [
+            uncommitted.map(|(names, count)| {
+                let records = plural(count, "record");
+                format!("no offset for {names}, where up to {records} may be unread")
+            }),
+            deleted.map(|(names, count)| {
+                format!("{} deleted from {names}", plural(count, "unread record"))
+            }),
+            beyond.map(|(names, _)| {
+                format!("the offset is beyond the end of {names}, so new records may be skipped; reset the offsets")
+            }),
+            unknown.map(|(names, _)| format!("the lag on {names} is unknown; check that it has a leader with milena why partition")),
+            blocked
+                .filter(|_| self.transactions.is_empty())
+                .map(|(names, _)| format!("read_committed consumers are blocked by an open transaction in {names}")),
+        ];
+        let mut producers = BTreeSet::new();
+        let transactions = self
+            .transactions
+            .iter()
+            .filter(|open| producers.insert(open.producer_id))
+            .take(NAMED_MAX)
+            .map(|open| {
+                let command = open.command();
+                format!("read_committed consumers are blocked by {open}; see {command}")
+            });
+        notes.into_iter().flatten().chain(transactions).collect()
+    }
+
+    /// Returns the names of the partitions for which `count` returns a number, and the sum of those
+    /// numbers.
+    fn select(&self, count: impl Fn(&PartitionLag) -> Option<i64>) -> Option<(String, i64)> {
+        let selected: Vec<_> = self
+            .partitions
+            .iter()
+            .filter_map(|(partition, lag)| Some((partition, count(lag)?)))
+            .collect();
+        let sum = selected.iter().map(|it| it.1).reduce(i64::saturating_add)?;
+        let named = selected.iter().take(NAMED_MAX);
+        let mut names = named
+            .map(|it| it.0.to_string())
+            .collect::<Vec<_>>()
+            .join(", ");
+        if selected.len() > NAMED_MAX {
+            names += &format!(" and {} more", selected.len() - NAMED_MAX);
+        }
+        Some((names, sum))
+    }
+
+    /// Prints the notes to standard error, which leaves the output of Kafka's tools unchanged.
+    pub(super) fn print_notes(&self, session: &Session, group: &str) {
+        let group = milena_wire::model::shown(group);
+        for note in self.notes() {
+            session.note(&format!("Warning: Group '{group}': {note}."));
+        }
+    }
+
+    /// Returns the cell of a partition in the `LAG-SECONDS` column.
+    pub(super) fn seconds(&self, partition: &TopicPartition) -> String {
+        let age_ms = self.partitions.get(partition).map(|lag| lag.age_ms);
+        match age_ms.and_then(|age| Some((age.value()? / 1_000, age.is_exact()))) {
+            Some((seconds, true)) => seconds.to_string(),
+            Some((seconds, false)) => format!("<={seconds}"),
+            None => NOTHING.to_owned(),
+        }
+    }
+
+    /// Removes the `LAG-SECONDS` column unless it was requested.
+    pub(super) fn finish(&self, mut table: Table) -> Table {
+        if !self.has_ages {
+            table.hide("LAG-SECONDS");
+        }
+        table
+    }
+
+    /// Adds the fields that Kafka's tools lack to the JSON object of a partition.
+    pub(super) fn extend_json(&self, partition: &TopicPartition, mut object: Value) -> Value {
+        if let Some(lag) = self.partitions.get(partition) {
+            object["lagState"] = lag.state().into();
+            object["unreadRecords"] = lag.backlog.records().value().into();
+            if self.has_ages {
+                object["lagSeconds"] = seconds(lag.age_ms).into();
+            }
+        }
+        object
+    }
+
+    /// Returns the totals, or null if the group has no partitions.
+    pub(in crate::cli) fn to_json(&self) -> Value {
+        let Some((records, age_ms)) = self.total() else {
+            return Value::Null;
+        };
+        let transactions = self.transactions.iter().map(|open| {
+            json!({
+                "topic": &*open.partition.topic,
+                "partition": open.partition.partition,
+                "offset": open.start.0,
+                "producerId": open.producer_id,
+                "transactionalId": open.transactional_id,
+            })
+        });
+        json!({
+            "records": records.value(),
+            "isExact": records.is_exact(),
+            "seconds": seconds(age_ms),
+            "blockedBy": transactions.collect::<Value>(),
+            "warnings": self.notes(),
+        })
+    }
+}
+
+impl PartitionLag {
+    fn new(
+        position: Position,
+        bounds: Option<LogBounds>,
+        next: Option<&NextRecord>,
+        now: Timestamp,
+    ) -> PartitionLag {
+        let backlog = position.backlog(bounds);
+        let first = |bounds| next.map_or(first_unread(position, bounds), |next| next.offset);
+        let has_only_markers = next
+            .zip(bounds)
+            .is_some_and(|(it, log)| it.offset >= log.end);
+        PartitionLag {
+            backlog,
+            age_ms: if has_only_markers {
+                Estimate::exact(0)
+            } else {
+                backlog.age_ms(next.and_then(|next| next.timestamp), now)
+            },
+            is_blocked: bounds.is_some_and(|bounds| bounds.blocks(first(bounds))),
+        }
+    }
+
+    fn state(&self) -> &'static str {
+        match self.backlog {
+            Backlog::Exact(_) => "exact",
+            backlog => backlog.verdict().name(),
+        }
+    }
+}
+
+fn first_unread(position: Position, bounds: LogBounds) -> Offset {
+    position.offset().unwrap_or(bounds.start).max(bounds.start)
+}
+
+fn seconds(ms: Estimate) -> Option<f64> {
+    ms.value().map(|ms| ms as f64 / 1_000.0)
+}
+
+fn plural(count: i64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Returns the only result of a request for one group.
+fn only<T>(results: Each<String, T>) -> Result<T, ClientError> {
+    let result = results.into_values().next();
+    result.unwrap_or_else(|| Err(ClientError::Invalid("the response is empty".to_owned())))
+}
+
+/// Describes a consumer group or a streams group. Returns `None` for a group of another type.
+async fn describe(
+    admin: &Admin,
+    id: &str,
+) -> Result<Option<ConsumerGroupDescription>, ClientError> {
+    let ids = vec![id.to_owned()];
+    let described = match only(admin.describe_consumer_groups(ids.clone()).await?) {
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
+            only(admin.describe_streams_groups(ids).await?).map(|it| it.to_consumer_group())
+        }
+        described => described,
+    };
+    match described {
+        Ok(group) => Ok(Some(group)),
+        // The group has another protocol type than `consumer`.
+        Err(ClientError::Invalid(_)) => Ok(None),
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns a group's position in each partition that it has an offset for or is assigned.
+async fn positions(
+    admin: &Admin,
+    id: &str,
+) -> Result<BTreeMap<TopicPartition, Position>, ClientError> {
+    let ids = vec![id.to_owned()];
+    let Some(group) = describe(admin, id).await? else {
+        if only(admin.describe_share_groups(ids.clone()).await?).is_err() {
+            return Ok(BTreeMap::new());
+        }
+        let offsets = only(admin.list_share_group_offsets(ids).await?)?.into_iter();
+        return Ok(offsets
+            .map(|(it, info)| (it, Position::Share(info)))
+            .collect());
+    };
+    let assigned = group.members.into_iter().flat_map(|it| it.assignment);
+    let committed = only(admin.list_consumer_group_offsets(ids).await?)?.into_iter();
+    Ok(assigned
+        .map(|partition| (partition, None))
+        .chain(committed.map(|(partition, it)| (partition, Some(it.offset))))
+        .map(|(partition, offset)| (partition, Position::Committed(offset)))
+        .collect())
+}

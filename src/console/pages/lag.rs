@@ -1,0 +1,265 @@
+//! How a group's lag is shown: in lists, on the group's pages, and among the current problems.
+//!
+//! Invariant: a lag that is unknown or only bounded is labelled as such, and its verdict is not OK.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use maud::{Markup, html};
+
+use crate::context::Context;
+use crate::format;
+use crate::params::link;
+use crate::widgets::{self, Tone, badge, stat};
+use milena_client::lag::{Estimate, Lag, LogBounds, OpenTransaction, Position, Verdict};
+use milena_wire::model::{TopicPartition, shown};
+
+/// The headings of the columns of [`cells`].
+pub(super) const HEADINGS: [&str; 3] = ["Verdict", "#Lag", "#Oldest unread"];
+/// The maximum number of partitions whose open transaction a page looks up.
+const TRANSACTIONS_MAX: usize = 50;
+
+/// Returns the tone, the label and the meaning of a verdict. The meaning follows "The group".
+fn describe(verdict: Verdict) -> (Tone, &'static str, &'static str) {
+    let (tone, label) = match verdict {
+        Verdict::Ok => (Tone::Good, "OK"),
+        Verdict::Uncommitted => (Tone::Warn, "No offset"),
+        Verdict::Unknown => (Tone::Warn, "Unknown"),
+        Verdict::Blocked => (Tone::Warn, "Blocked"),
+        Verdict::FallingBehind => (Tone::Warn, "Falling behind"),
+        Verdict::Stopped => (Tone::Bad, "Stopped"),
+        Verdict::Stalled => (Tone::Bad, "Stalled"),
+        Verdict::Rewound => (Tone::Warn, "Rewound"),
+        Verdict::BeyondEnd => (Tone::Bad, "Beyond the end"),
+        Verdict::Deleted => (Tone::Bad, "Records lost"),
+    };
+    let meaning = match verdict {
+        Verdict::Ok => "is not falling behind",
+        Verdict::Uncommitted => "has no offset for a partition that has records",
+        Verdict::Unknown => "has a partition whose lag cannot be measured",
+        Verdict::Blocked => "waits for an open transaction",
+        Verdict::FallingBehind => "commits, but its lag keeps growing",
+        Verdict::Stopped => "has lag and no longer commits",
+        Verdict::Stalled => "has lag and keeps committing the same offset",
+        Verdict::Rewound => "moved its offsets backwards",
+        Verdict::BeyondEnd => "has an offset beyond the end of the log, and may skip records",
+        Verdict::Deleted => "has not read records that are already deleted",
+    };
+    (tone, label, meaning)
+}
+
+fn records(lag: Lag) -> String {
+    lag.records.describe(format::count)
+}
+
+/// Returns a group's sampled lag on the topics that the caller may describe.
+pub(super) fn visible(cx: &Context, group: &str) -> Option<Lag> {
+    let activity = cx.state.activity.borrow();
+    let topics = activity.groups.get(group)?.iter();
+    topics
+        .filter(|entry| cx.sees_topic(&entry.topic))
+        .map(|entry| entry.lag)
+        .reduce(Lag::plus)
+}
+
+/// Returns the table cells under [`HEADINGS`].
+pub(super) fn cells(lag: Option<Lag>) -> Markup {
+    let Some(lag) = lag else {
+        return html! { td { "–" } td.number { "–" } td.number { "–" } };
+    };
+    let (tone, label, meaning) = describe(lag.verdict);
+    html! {
+        td { span title={ "The group " (meaning) "." } { (badge(tone, label)) } }
+        (number_cells(lag))
+    }
+}
+
+/// Returns the table cells with the lag in records and in time.
+pub(super) fn number_cells(lag: Lag) -> Markup {
+    html! { td.number { (records(lag)) } td.number { (lag.age_ms.describe_ms()) } }
+}
+
+/// Something about a group's lag that needs attention.
+pub(super) struct Finding {
+    pub(super) tone: Tone,
+    /// The part of a sentence that follows the group's name.
+    pub(super) text: String,
+}
+
+/// Returns the findings for a group that waits for `transaction`, if any.
+pub(super) fn findings(lag: Lag, transaction: Option<&OpenTransaction>) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut add = |tone, text| findings.push(Finding { tone, text });
+    let size = records(lag);
+    if let Some(transaction) = transaction {
+        add(Tone::Warn, format!("is blocked by {transaction}"));
+    }
+    let (tone, _, meaning) = describe(lag.verdict);
+    let is_named = lag.verdict == Verdict::Blocked && transaction.is_some();
+    if lag.verdict != Verdict::Ok && !is_named {
+        let is_loss = matches!(lag.verdict, Verdict::BeyondEnd | Verdict::Deleted);
+        let tone = if is_loss { tone } else { Tone::Warn };
+        add(tone, format!("{meaning} (lag {size})"));
+    }
+    if lag.is_expiring() && lag.verdict != Verdict::Deleted {
+        let percent = lag.retention_percent.unwrap_or_default();
+        let text = "has unread records that retention is about to delete";
+        add(Tone::Warn, format!("{text} ({percent}% of the limit)"));
+    }
+    findings
+}
+
+/// Looks up the open transactions of these partitions, with the caller's rights.
+pub(super) async fn open_transactions(
+    cx: &Context,
+    partitions: impl Iterator<Item = TopicPartition>,
+) -> BTreeMap<TopicPartition, OpenTransaction> {
+    let partitions: BTreeSet<_> = partitions.take(TRANSACTIONS_MAX).collect();
+    match cx.admin() {
+        Ok(admin) if !partitions.is_empty() => admin
+            .open_transactions(partitions)
+            .await
+            .unwrap_or_default(),
+        _ => BTreeMap::new(),
+    }
+}
+
+/// The latest sample of one group, on the topics that the caller may describe.
+pub(super) struct Sample {
+    /// `None` if the group has not been sampled.
+    total: Option<Lag>,
+    partitions: BTreeMap<TopicPartition, Lag>,
+    transactions: BTreeMap<TopicPartition, OpenTransaction>,
+}
+
+impl Sample {
+    pub(super) async fn load(cx: &Context, group: &str) -> Sample {
+        let mut sample = cx.state.host.group_lag(group).await.unwrap_or_default();
+        sample.partitions.retain(|it, _| cx.sees_topic(&it.topic));
+        let omitted = sample.is_partial.then_some(Lag::UNKNOWN);
+        let lags = sample.partitions.values().copied().chain(omitted);
+        let blocked = sample
+            .partitions
+            .iter()
+            .filter(|(_, lag)| lag.verdict == Verdict::Blocked)
+            .map(|(partition, _)| partition.clone());
+        Sample {
+            total: lags.reduce(Lag::plus),
+            transactions: open_transactions(cx, blocked).await,
+            partitions: sample.partitions,
+        }
+    }
+
+    pub(super) fn partitions(&self) -> impl Iterator<Item = &TopicPartition> {
+        self.partitions.keys()
+    }
+
+    /// Returns the current lag on a partition, with the age and the verdict of the sample.
+    pub(super) fn update(
+        &self,
+        partition: &TopicPartition,
+        position: Position,
+        bounds: Option<LogBounds>,
+    ) -> Lag {
+        let backlog = position.backlog(bounds);
+        let records = backlog.records();
+        let sampled = self.partitions.get(partition);
+        let age_ms = match records.value() {
+            Some(0) => Estimate::exact(0),
+            Some(_) => sampled.map_or(Estimate::UNKNOWN, |sampled| sampled.age_ms),
+            None => Estimate::UNKNOWN,
+        };
+        let sampled = sampled.copied().unwrap_or_default();
+        Lag {
+            records,
+            age_ms,
+            verdict: backlog.verdict().max(sampled.verdict),
+            ..sampled
+        }
+    }
+
+    /// Returns the total lag, given the current lag on some of the group's `count` partitions.
+    pub(super) fn total(&self, current: &[Lag], count: usize) -> Lag {
+        let sum = current.iter().copied().fold(Lag::default(), Lag::plus);
+        match self.total {
+            _ if count == 0 => Lag {
+                records: Estimate::UNKNOWN,
+                age_ms: Estimate::UNKNOWN,
+                ..sum
+            },
+            _ if current.len() == count => sum,
+            Some(sampled) => sampled,
+            None => sum.plus(Lag::UNKNOWN),
+        }
+    }
+
+    /// Returns the figures for the lag and the verdict. `unit` names what the lag counts.
+    pub(super) fn stats(&self, lag: Lag, unit: &str) -> Markup {
+        let (_, label, meaning) = describe(lag.verdict);
+        let is_evaluated = self.total.is_some() || lag.verdict != Verdict::Ok;
+        let detail = if lag.age_ms == Estimate::exact(0) || lag.age_ms.value().is_none() {
+            unit.to_owned()
+        } else {
+            format!("{unit}, the oldest {} old", lag.age_ms.describe_ms())
+        };
+        html! {
+            (stat("Lag", records(lag), detail))
+            @if is_evaluated { (stat("Verdict", label, meaning)) }
+            @else { (stat("Verdict", "–", "not evaluated yet")) }
+        }
+    }
+
+    /// Returns the notices about open transactions and retention.
+    pub(super) fn notices(&self) -> Markup {
+        let lag = self.total.unwrap_or_default();
+        let mut producers = BTreeSet::new();
+        let transactions = self.transactions.values();
+        html! {
+            @for open in transactions.filter(|open| producers.insert(open.producer_id)) {
+                p.notice.warn {
+                    "The group is blocked by " (shown(open).up_to(1_000)) ". "
+                    @match &open.transactional_id {
+                        Some(id) => a href=(link("/transaction", &[("name", id)])) { "Show the transaction" },
+                        None => { "Run " code { (open.command()) } "." },
+                    }
+                }
+            }
+            @if lag.deleted > 0 { p.notice.bad {
+                "The group has lost " (format::plural(usize::try_from(lag.deleted).unwrap_or(usize::MAX), "record"))
+                " to deletion before reading them."
+            } }
+            @if lag.is_expiring() { p.notice.warn {
+                "Retention is about to delete unread records: they have reached "
+                (lag.retention_percent.unwrap_or_default()) "% of " code { "retention.ms" } " or " code { "retention.bytes" } "."
+            } }
+        }
+    }
+
+    /// Returns a sentence with the verdict and the lag, if the group has been sampled.
+    pub(super) fn summary(&self) -> Markup {
+        html! { @if let Some(lag) = self.total {
+            @let (tone, _, meaning) = describe(lag.verdict);
+            p class={ "notice " (tone.class()) } {
+                "The group " (meaning) ". Its lag is " (records(lag)) "."
+                @if lag.age_ms.value() > Some(0) { " The oldest unread record is " (lag.age_ms.describe_ms()) " old." }
+            }
+        } }
+    }
+}
+
+/// Returns the bounds of the partitions that are available.
+pub(super) async fn bounds(
+    cx: &Context,
+    partitions: impl Iterator<Item = &TopicPartition>,
+) -> BTreeMap<TopicPartition, LogBounds> {
+    let Ok(admin) = cx.admin() else {
+        return BTreeMap::new();
+    };
+    let found = admin.log_bounds(partitions.cloned().collect()).await;
+    found.unwrap_or_default()
+}
+
+/// Returns a table of partitions, whose last columns are those of [`number_cells`] and `last`.
+pub(super) fn partition_table(offsets: &[&str], last: &str, rows: &Markup) -> Markup {
+    let headings = [&["Topic", "#Partition"], offsets, &HEADINGS[1..], &[last]].concat();
+    widgets::table(&headings, rows)
+}

@@ -1,0 +1,133 @@
+//! The metric families of lag. Their names are those of kafka_exporter and of Burrow, where these
+//! have one. Invariant: a value that is unknown has no series.
+
+use std::collections::BTreeMap;
+
+use super::report::{GroupLag, LagReport, PartitionLag, burrow_group_status, burrow_status};
+use milena_client::lag::Verdict;
+use milena_telemetry::exposition::{Exposition, Kind, labels};
+
+const COMMITTED: &str = "The committed offset of a consumer group";
+const LAG: &str =
+    "The records after the committed offset; without a commit, all records of the partition";
+
+/// The name, help and value of a metric family.
+type Family<T, V> = (&'static str, &'static str, fn(&T) -> Option<V>);
+
+const OFFSET_FAMILIES: [Family<PartitionLag, i64>; 5] = [
+    ("kafka_consumergroup_current_offset", COMMITTED, |row| {
+        row.offset
+    }),
+    ("kafka_consumergroup_lag", LAG, |row| {
+        row.lag.records.value()
+    }),
+    ("burrow_kafka_consumer_current_offset", COMMITTED, |row| {
+        row.offset
+    }),
+    ("burrow_kafka_consumer_partition_lag", LAG, |row| {
+        row.lag.records.value()
+    }),
+    (
+        "burrow_kafka_topic_partition_status",
+        "The lag status of a group on a partition: 1 OK, 2 WARN, 3 ERR, 4 STOP, 5 STALL, 6 REWIND",
+        |row| Some(burrow_status(row.lag.verdict).0),
+    ),
+];
+
+const AGE_FAMILIES: [Family<PartitionLag, f64>; 2] = [
+    (
+        "milena_group_lag_seconds",
+        "The age of the oldest record that a group has not read",
+        |row| Some(row.lag.age_ms.value()? as f64 / 1000.0),
+    ),
+    (
+        "milena_group_retention_used_ratio",
+        "The share of retention.ms or retention.bytes that a group's unread records have reached",
+        |row| Some(f64::from(row.lag.retention_percent?) / 100.0),
+    ),
+];
+
+const GROUP_FAMILIES: [Family<GroupLag, i64>; 2] = [
+    (
+        "burrow_kafka_consumer_status",
+        "The lag status of a group: 1 OK, 2 WARN, 3 ERR",
+        |group| Some(burrow_group_status(group.total().verdict).0),
+    ),
+    (
+        "burrow_kafka_consumer_lag_total",
+        "The sum of a group's lag on all partitions",
+        |group| group.total().records.value(),
+    ),
+];
+
+impl LagReport {
+    pub(crate) fn write(&self, text: &mut Exposition, cluster: &str) {
+        for family in OFFSET_FAMILIES {
+            self.write_partitions(text, cluster, family);
+        }
+        for family in AGE_FAMILIES {
+            self.write_partitions(text, cluster, family);
+        }
+        for (name, help, value) in GROUP_FAMILIES {
+            text.family(name, Kind::Gauge, help);
+            for (id, group) in &self.groups {
+                if let Some(value) = value(group) {
+                    let labels = labels(&[("cluster", cluster), ("consumer_group", id)]);
+                    text.value(&labels, value);
+                }
+            }
+        }
+        self.write_verdicts(text);
+        self.write_deletions(text);
+    }
+
+    fn write_partitions<V: std::fmt::Display>(
+        &self,
+        text: &mut Exposition,
+        cluster: &str,
+        (name, help, value): Family<PartitionLag, V>,
+    ) {
+        text.family(name, Kind::Gauge, help);
+        for (id, group) in &self.groups {
+            let of_group: &[(&str, &str)] = match name.split('_').next() {
+                Some("burrow") => &[("cluster", cluster), ("consumer_group", id)],
+                Some("kafka") => &[("consumergroup", id)],
+                _ => &[("consumer_group", id)],
+            };
+            for row in &group.partitions {
+                if let Some(value) = value(row) {
+                    let partition = row.partition.to_string();
+                    let of_row = [("topic", &*row.topic), ("partition", &*partition)];
+                    text.value(&labels(&[of_group, &of_row].concat()), value);
+                }
+            }
+        }
+    }
+
+    fn write_verdicts(&self, text: &mut Exposition) {
+        let help = "The partitions of a group by the verdict on their lag";
+        text.family("milena_group_partitions", Kind::Gauge, help);
+        for (id, group) in &self.groups {
+            let mut counts = BTreeMap::from([(Verdict::Unknown, group.left_out)]);
+            for row in &group.partitions {
+                *counts.entry(row.lag.verdict).or_default() += 1;
+            }
+            for (verdict, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
+                let labels = labels(&[("consumer_group", id), ("verdict", verdict.name())]);
+                text.value(&labels, count);
+            }
+        }
+    }
+
+    fn write_deletions(&self, text: &mut Exposition) {
+        let help = "Records that were deleted before a group had committed them";
+        let name = "milena_group_deleted_unread_records";
+        text.family(name, Kind::Counter, help);
+        for (id, group) in &self.groups {
+            for rows in group.by_topic() {
+                let labels = labels(&[("consumer_group", id), ("topic", &rows[0].topic)]);
+                text.value(&labels, group.sum(rows).deleted);
+            }
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Drives the tracker with a model of one group and its logs.
+
+use super::*;
+
+const INTERVAL_MS: i64 = 10_000;
+
+/// A group that reads the topic `t`, whose record `n` has the timestamp `n` seconds.
+struct Model {
+    tracker: Tracker,
+    offsets: Vec<Option<i64>>,
+    logs: Vec<LogState>,
+    /// The offsets that hold transaction markers.
+    markers: Vec<i64>,
+    now: Timestamp,
+    /// The time of the commits.
+    committed_at: Timestamp,
+    searches_max: usize,
+    searches: usize,
+}
+
+impl Model {
+    fn new(offsets: &[Option<i64>], end: i64) -> Model {
+        Model {
+            tracker: Tracker::default(),
+            offsets: offsets.to_vec(),
+            logs: vec![LogState::ending_at(Offset(end)); offsets.len()],
+            markers: Vec::new(),
+            now: Timestamp(90_000),
+            committed_at: Timestamp(90_000),
+            searches_max: usize::MAX,
+            searches: 0,
+        }
+    }
+
+    fn append(&mut self, count: i64) {
+        for log in &mut self.logs {
+            log.log_end.0 += count;
+            log.bounds.end = log.log_end;
+            log.bounds.stable_end = log.log_end;
+        }
+    }
+
+    fn inputs(&self) -> (Vec<GroupCommits>, Logs) {
+        let names = (0..).map(|index| TopicPartition::new("t", index));
+        let progress = self.offsets.iter().map(|offset| match offset {
+            Some(offset) => Progress::Committed {
+                offset: Offset(*offset),
+                at: self.committed_at,
+            },
+            None => Progress::Missing,
+        });
+        let group = GroupCommits {
+            group: "g".into(),
+            partitions: names.clone().zip(progress).collect(),
+            left_out: 0,
+        };
+        (vec![group], names.zip(self.logs.clone()).collect())
+    }
+
+    fn measure(&mut self) -> Lag {
+        self.now.0 += INTERVAL_MS;
+        let (groups, logs) = self.inputs();
+        let wanted = self.tracker.searches(&groups, &logs, self.searches_max);
+        self.searches += wanted.len();
+        let found = wanted.into_iter().map(|target| {
+            let end = logs[&target.name()].bounds.end.0;
+            let record = (target.offset.0..end).find(|offset| !self.markers.contains(offset));
+            let next = NextRecord {
+                offset: Offset(record.unwrap_or(end)),
+                timestamp: record.map(|offset| Timestamp(offset * 1_000)),
+            };
+            (target, Some(next))
+        });
+        let found = found.collect();
+        self.tracker
+            .evaluate(groups, &logs, &found, self.now)
+            .groups["g"]
+            .total()
+    }
+
+    fn measure_often(&mut self) -> Lag {
+        (0..30).map(|_| self.measure()).last().unwrap()
+    }
+}
+
+#[test]
+fn a_partition_without_a_commit_counts_with_all_its_records() {
+    let mut model = Model::new(&[Some(50), None], 50);
+    model.logs[1].retention_ms = Some(1_000);
+    let lag = model.measure();
+    assert_eq!(lag.records, Estimate::at_most(50));
+    assert_eq!(lag.age_ms, Estimate::at_most(100_000));
+    assert_eq!(lag.verdict, Verdict::Uncommitted);
+    assert!(!lag.is_expiring());
+    assert_eq!(Model::new(&[None], 0).measure(), Lag::default());
+}
+
+#[test]
+fn an_offset_beyond_the_end_or_a_missing_leader_is_neither_zero_nor_ok() {
+    let lag = Model::new(&[Some(51)], 50).measure();
+    assert_eq!(lag.records.value(), None);
+    assert_eq!(lag.verdict, Verdict::BeyondEnd);
+    let mut leaderless = Model::new(&[Some(50), Some(50)], 50);
+    leaderless.logs.pop();
+    assert_eq!(leaderless.measure(), Lag::UNKNOWN);
+}
+
+#[test]
+fn the_stale_high_watermark_of_a_new_leader_is_not_an_offset_beyond_the_end() {
+    let mut model = Model::new(&[Some(51)], 50);
+    model.logs[0].log_end = Offset(51);
+    assert_eq!(model.measure(), Lag::default());
+}
+
+#[test]
+fn a_group_at_an_open_transaction_is_blocked_and_not_stopped() {
+    let mut model = Model::new(&[Some(19)], 50);
+    model.markers = vec![19];
+    model.logs[0].bounds.stable_end = Offset(20);
+    assert_eq!(model.measure().verdict, Verdict::Ok);
+    assert_eq!(model.measure_often().verdict, Verdict::Blocked);
+    model.append(1);
+    assert_eq!(model.measure().verdict, Verdict::Ok);
+    assert_eq!(model.measure_often().verdict, Verdict::Stopped);
+}
+
+#[test]
+fn a_group_that_stops_before_an_open_transaction_is_stopped() {
+    let mut model = Model::new(&[Some(19)], 50);
+    model.logs[0].bounds.stable_end = Offset(20);
+    assert_eq!(model.measure_often().verdict, Verdict::Stopped);
+}
+
+#[test]
+fn a_trailing_marker_has_no_age_and_its_deletion_is_no_loss() {
+    let mut model = Model::new(&[Some(49)], 50);
+    model.markers = vec![49];
+    let lag = model.measure_often();
+    assert_eq!((lag.age_ms, lag.verdict), (Estimate::exact(0), Verdict::Ok));
+    model.logs[0].bounds.start = Offset(50);
+    assert_eq!(model.measure(), Lag::default());
+}
+
+#[test]
+fn an_unchanged_offset_is_searched_once_while_its_age_grows() {
+    let mut model = Model::new(&[Some(30)], 50);
+    assert_eq!(model.measure().age_ms, Estimate::exact(70_000));
+    assert_eq!(model.measure_often().age_ms, Estimate::exact(370_000));
+    assert_eq!(model.searches, 1);
+}
+
+#[test]
+fn partitions_take_turns_when_searches_are_scarce() {
+    let mut model = Model::new(&[Some(0); 6], 50);
+    model.searches_max = 2;
+    let mut ages = Vec::new();
+    for offset in 1..=3 {
+        model.offsets.fill(Some(offset));
+        ages.push(
+            model
+                .measure()
+                .age_ms
+                .describe(|ms| (ms / 1_000).to_string()),
+        );
+    }
+    assert_eq!(ages, ["at least 99", "at least 108", "at most 119"]);
+    assert_eq!(model.searches, 6);
+}
+
+#[test]
+fn deleted_records_are_counted_once_and_stay_counted() {
+    let mut model = Model::new(&[Some(10)], 50);
+    model.logs[0].bounds.start = Offset(30);
+    let lag = model.measure_often();
+    assert_eq!((lag.deleted, lag.verdict), (20, Verdict::Deleted));
+    assert_eq!(lag.records, Estimate::exact(20));
+    model.logs[0].bounds.start = Offset(35);
+    assert_eq!(model.measure().deleted, 25);
+    model.offsets[0] = Some(50);
+    let lag = model.measure();
+    assert_eq!((lag.deleted, lag.verdict), (25, Verdict::Ok));
+}
+
+#[test]
+fn records_that_were_committed_and_then_deleted_during_a_measurement_are_no_loss() {
+    let mut model = Model::new(&[Some(10)], 50);
+    model.logs[0].bounds.start = Offset(30);
+    let (mut groups, logs) = model.inputs();
+    assert!(model.tracker.suspects_deletion(&groups, &logs));
+    model.offsets[0] = Some(30);
+    confirm_deletions(&mut groups, &model.inputs().0, &logs);
+    assert!(!model.tracker.suspects_deletion(&groups, &logs));
+}
+
+#[test]
+fn the_closer_retention_limit_counts() {
+    let mut model = Model::new(&[Some(20)], 50);
+    model.logs[0].retention_ms = Some(200_000);
+    assert_eq!(model.measure().retention_percent, Some(40));
+    model.logs[0].bytes = 5_000;
+    model.logs[0].retention_bytes = Some(3_200);
+    assert_eq!(model.measure().retention_percent, Some(93));
+}
+
+#[test]
+fn a_consumer_that_reads_its_partitions_in_turns_too_slowly_falls_behind() {
+    // Each partition receives 30 records per interval, and the consumer reads `read` from one.
+    let verdict = |read: i64| {
+        let mut model = Model::new(&[Some(0); 6], 0);
+        let step = |turn: usize| {
+            model.append(30);
+            let end = model.logs[0].bounds.end.0;
+            let offset = &mut model.offsets[turn % 6];
+            *offset = offset.map(|offset| end.min(offset + read));
+            model.committed_at = model.now;
+            model.measure().verdict
+        };
+        (0..40).map(step).last().unwrap()
+    };
+    assert_eq!(verdict(100), Verdict::FallingBehind);
+    assert_eq!(verdict(1_000), Verdict::Ok);
+}

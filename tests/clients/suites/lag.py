@@ -1,0 +1,183 @@
+"""Compares the lag in the metrics, Burrow's routes, the console and the commands with what librdkafka's consumers have not read.
+It runs against one broker and against three."""
+import html
+import json
+import os
+import re
+import time
+from collections.abc import Callable
+from typing import Any
+
+from confluent_kafka import Consumer, Message, Producer, ShareConsumer, TopicPartition
+
+from checks import Skip, check, control, equal, finish, true
+from operator_tools import CONSOLE, MONITORING, http, milena, milena_json
+
+ALL = os.environ["BROKERS"]
+BROKERS = ALL.split(",")
+PARTITIONS = 6
+HOUR = 3600
+SECONDS = int(os.environ.get("LAG_DEADLINE_SECONDS", 60))
+producer = Producer({"bootstrap.servers": ALL, "log_level": 0})
+
+
+def eventually(read: Callable[[], Any], expected: Any, what: str) -> None:
+    deadline = time.monotonic() + SECONDS
+    while (found := read()) != expected and time.monotonic() < deadline:
+        time.sleep(0.2)
+    equal(found, expected, what)
+
+
+def has(text: str, *parts: str) -> None:
+    for part in parts:
+        true(part in text, f"{part!r} is not in {text!r}")
+
+
+def create(topic: str, partitions: int, *options: object) -> None:
+    milena(ALL, "topics", "--create", "--topic", topic, "--partitions", partitions, *options)
+
+
+def write(topic: str, partitions: range, count: int, age: int = 0, writer: Producer = producer) -> None:
+    """Write `count` records that are `age` seconds old to each partition, in batches of their own."""
+    for partition in partitions:
+        for _ in range(count):
+            writer.produce(topic, b"x" * 100, partition=partition, timestamp=int((time.time() - age) * 1000))
+    equal(writer.flush(SECONDS), 0, "the number of unsent records")
+
+
+def consumer(group: str, protocol: str = "classic") -> Consumer:
+    return Consumer({"bootstrap.servers": ALL, "group.id": group, "group.protocol": protocol, "enable.auto.commit": False,
+                     "auto.offset.reset": "earliest", "isolation.level": "read_committed", "log_level": 0})
+
+
+def read(member: Consumer, count: int) -> list[Message]:
+    messages = member.consume(count, SECONDS)
+    equal([message.error() for message in messages], [None] * count, "the errors of the records")
+    return messages
+
+
+def commit(group: str, topic: str, offsets: list[int]) -> None:
+    member = consumer(group)
+    member.commit(offsets=[TopicPartition(topic, index, offset) for index, offset in enumerate(offsets)], asynchronous=False)
+    member.close()
+
+
+def series(name: str, group: str) -> list[float]:
+    lines = (line for broker in BROKERS for line in http(broker, MONITORING, "/metrics")[1].splitlines())
+    return [float(line.split()[-1]) for line in lines if line.startswith(f"{name}{{") and f'group="{group}"' in line]
+
+
+def burrow(group: str) -> tuple[Any, Any, Any]:
+    """Return the status, the verdict and the total lag."""
+    status = json.loads(http(BROKERS[0], MONITORING, f"/v3/kafka/local/consumer/{group}/status")[1]).get("status", {})
+    return status.get("status"), status.get("verdict"), status.get("totallag")
+
+
+def page(path: str) -> str:
+    return " ".join(html.unescape(re.sub(r"<[^>]*>", " ", http(BROKERS[0], CONSOLE, path)[1])).split())
+
+
+def shows(path: str, *parts: str) -> None:
+    eventually(lambda: [part for part in parts if part not in page(path)], [], f"the text that {path} lacks")
+
+
+def hours(command: str, group: str) -> list[float]:
+    """Return the age of the oldest unread record in whole hours, according to the metrics, the command and `why`."""
+    rows = milena_json(ALL, command, "--describe", "--group", group, "--lag-seconds")[0]["offsets"]
+    ages = [series("milena_group_lag_seconds", group), [row["lagSeconds"] for row in rows],
+            [milena_json(ALL, "why", "group", group)["lag"]["seconds"]]]
+    return [max(each, default=-HOUR) // HOUR for each in ages]
+
+
+for protocol in ("classic", "consumer"):
+    with check(f"the lag of a {protocol} group includes partitions without a commit, and equals the unread records"):
+        create(protocol, PARTITIONS)
+        write(protocol, range(PARTITIONS), 40, age=5 * HOUR)
+        write(protocol, range(PARTITIONS), 60, age=2 * HOUR)
+        member = consumer(protocol, protocol)
+        member.subscribe([protocol])
+        unread = {(message.partition(), message.offset()) for message in read(member, 100 * PARTITIONS)}
+        eventually(lambda: burrow(protocol), ("WARN", "uncommitted", len(unread)), "the status without commits")
+        shows(f"/group?group={protocol}", "Lag at most 600", "No offset")
+        has(milena(ALL, "groups", "--group", protocol).stderr, "up to 600 records may be unread")
+        for partitions, offset, age in [(range(2), 100, 5), (range(2, PARTITIONS), 45, 2)]:
+            member.commit(offsets=[TopicPartition(protocol, index, offset) for index in partitions], asynchronous=False)
+            unread = {record for record in unread if record[0] not in partitions or record[1] >= offset}
+            eventually(lambda: sum(series("kafka_consumergroup_lag", protocol)), len(unread), "the lag in the metrics")
+            equal(burrow(protocol)[2], len(unread), "the lag in Burrow's route")
+            equal(milena_json(ALL, "why", "group", protocol)["lag"]["records"], len(unread), "the lag in milena why")
+            eventually(lambda: hours("groups", protocol), [age] * 3, "the age of the oldest unread record")
+        shows(f"/group?group={protocol}", "Lag 220 records, the oldest 2 h")
+        member.close()
+
+with check("the lag of a share group equals its unfinished records"):
+    create("jobs", 1)
+    write("jobs", range(1), 30, age=5 * HOUR)
+    milena(ALL, "share-groups", "--reset-offsets", "--group", "workers", "--topic", "jobs", "--to-earliest", "--execute")
+    eventually(lambda: hours("share-groups", "workers"), [5] * 3, "the age of the oldest unfinished record")
+    worker = ShareConsumer({"bootstrap.servers": ALL, "group.id": "workers", "log_level": 0})
+    worker.subscribe(["jobs"])
+    received: list[Message] = []
+    eventually(lambda: received.extend(worker.poll(0.5)) or len(received), 30, "the number of delivered records")
+    worker.commit_sync(SECONDS)
+    worker.close()
+    write("jobs", range(1), 7, age=2 * HOUR)
+    eventually(lambda: (series("kafka_consumergroup_lag", "workers"), hours("share-groups", "workers")), ([7], [2] * 3), "the lag")
+    shows("/group?group=workers", "Lag 7 unfinished records, the oldest 2 h")
+
+with check("an offset beyond the end of the log is neither lag 0 nor OK"):
+    create("short", 1)
+    write("short", range(1), 5)
+    commit("ahead", "short", [99])
+    eventually(lambda: burrow("ahead"), ("ERR", "beyond-end", None), "the status")
+    equal(series("kafka_consumergroup_lag", "ahead") + series("burrow_kafka_consumer_lag_total", "ahead"), [], "the lag in the metrics")
+    shows("/group?group=ahead", "Lag unknown", "Beyond the end")
+    has(milena(ALL, "why", "group", "ahead").stdout, "lag: unknown", "beyond the end of short-0")
+
+with check("a group that waits for an open transaction is blocked, and the transaction is named"):
+    create("payments", 1)
+    writer = Producer({"bootstrap.servers": ALL, "transactional.id": "checkout-7", "transaction.timeout.ms": 600_000, "log_level": 0})
+    writer.init_transactions(SECONDS)
+    for count, end in [(3, writer.commit_transaction), (2, writer.abort_transaction), (4, lambda _: None)]:
+        writer.begin_transaction()
+        write("payments", range(1), count, age=2 * HOUR, writer=writer)
+        end(SECONDS)
+    member = consumer("ledger")
+    member.subscribe(["payments"])
+    # This offset precedes two markers and an aborted transaction.
+    member.commit(read(member, 3)[-1], asynchronous=False)
+    eventually(lambda: burrow("ledger")[:2], ("WARN", "blocked"), "the status")
+    named = "blocked by open transaction checkout-7 at offset 7 of payments-0"
+    has(milena(ALL, "why", "group", "ledger").stdout, named, "milena why transaction checkout-7")
+    shows("/group?group=ledger", named, "Verdict Blocked")
+    shows("/", f"Group ledger is {named}")
+    writer.commit_transaction(SECONDS)
+    member.commit(read(member, 4)[-1], asynchronous=False)
+    eventually(lambda: (burrow("ledger")[:2], hours("groups", "ledger")), (("OK", "ok"), [0] * 3), "the status before the last marker")
+    member.close()
+
+with check("unread records that retention is about to delete, and then has deleted, are reported"):
+    create("expiring", 1, "--config", f"retention.ms={10 * HOUR * 1000}")
+    write("expiring", range(1), 50, age=9 * HOUR)
+    commit("late", "expiring", [20])
+    eventually(lambda: series("milena_group_retention_used_ratio", "late"), [0.9], "the used share of the retention")
+    equal(series("milena_group_deleted_unread_records_total", "late"), [0], "the deleted records")
+    shows("/", "Group late has unread records that retention is about to delete")
+    milena(ALL, "configs", "--alter", "--topic", "expiring", "--add-config", f"retention.ms={HOUR * 1000}")
+    eventually(lambda: series("milena_group_deleted_unread_records_total", "late"), [30], "the deleted records")
+    equal(burrow("late")[:2], ("ERR", "deleted"), "the status")
+    shows("/group?group=late", "lost 30 records", "Records lost")
+    has(milena(ALL, "why", "group", "late").stdout, "30 unread records deleted from expiring-0")
+
+with check("a partition without a leader makes the lag unknown"):
+    if len(BROKERS) == 1:
+        raise Skip("it needs a cluster")
+    milena(ALL, "topics", "--create", "--topic", "fragile", "--replica-assignment", "1,3")
+    write("fragile", range(2), 5)
+    commit("partial", "fragile", [5, 1])
+    eventually(lambda: burrow("partial"), ("OK", "ok", 4), "the status")
+    control("stop 3")
+    eventually(lambda: burrow("partial"), ("WARN", "unknown", None), "the status")
+    shows("/group?group=partial", "Lag unknown", "Verdict Unknown")
+
+finish()
