@@ -385,6 +385,9 @@ fn validate_subscription(values: &ConfigValues) -> Result<(), Refusal> {
                  3600000 (1 hour)"
             )))
         }
-        _ => Ok(()),
+        Ok(_) => Ok(()),
+        Err(_) => Err(Refusal::InvalidConfig(format!(
+            "Invalid value {text} for configuration interval.ms: Not a number of type INT"
+        ))),
     }
 }

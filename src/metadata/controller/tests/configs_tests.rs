@@ -229,6 +229,11 @@ fn group_and_subscription_values_are_validated() {
     let message = "Invalid value 1 for interval.ms, interval must be between 100 and 3600000 \
                     (1 hour)";
     assert_eq!(refusal, Err(Refusal::InvalidRequest(message.to_owned())));
+    let refusal = alter(&mut cluster, &subscription, false, &interval("bbb"));
+    assert!(
+        matches!(refusal, Err(Refusal::InvalidConfig(_))),
+        "{refusal:?}"
+    );
     assert_eq!(
         alter(&mut cluster, &subscription, false, &interval("10000")),
         Ok(())
