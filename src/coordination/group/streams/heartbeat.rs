@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::endpoints::endpoint_partitions;
 use super::messages::{Heartbeat, HeartbeatReply, Status, StatusCode};
 use super::plan::{Plan, Resolution};
-use super::reconcile::{holds, reconcile};
+use super::reconcile::{holds, may_run, reconcile};
 use super::topology::{self, ResolvedTopology};
 use crate::group::decisions::Decision;
 use crate::group::epochs::{JOINING, LEAVING_STATIC, check_member_epoch};
@@ -93,7 +93,7 @@ impl Plan<'_> {
             let missed_a_response = || {
                 let owned = request.owned.as_ref();
                 request.member_epoch == current.previous_epoch
-                    && owned.is_some_and(|owned| owned.iter().all(|task| holds(current, task)))
+                    && owned.is_some_and(|owned| owned.iter().all(|task| may_run(current, task)))
             };
             check_member_epoch(
                 "streams",

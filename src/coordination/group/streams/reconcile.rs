@@ -1,7 +1,10 @@
 //! Moves a member's current assignment towards its target (Kafka's `CurrentAssignmentBuilder`).
 //!
 //! A member first revokes the tasks that are not in its target. It then receives each new task as
-//! soon as no conflicting copy remains. Invariants: a task is active on at most one member, and a
+//! soon as no conflicting copy remains. A task that only changes its role is never absent from the
+//! member's assignment, so that Kafka Streams keeps its open state stores.
+//!
+//! Invariants: a task is active on at most one member, and a
 //! process has at most one copy of a task.
 
 use super::state::State;
@@ -37,11 +40,19 @@ pub(super) fn reconcile(
         _ => current.epoch,
     };
     let target = state.target(id);
-    let (kept, revoked): (TaskEpochs, TaskEpochs) = current
+    let awaits_promotion =
+        |task: &Task| task.role == Role::Standby && target.contains(&with_role(task, Role::Active));
+    let (mut kept, revoked): (TaskEpochs, TaskEpochs) = current
         .assigned
         .iter()
         .map(|(task, epoch)| (task.clone(), *epoch))
-        .partition(|(task, _)| target.contains(task));
+        .partition(|(task, _)| target.contains(task) || awaits_promotion(task));
+    let demoted = revoked.keys().map(|task| with_role(task, Role::Standby));
+    kept.extend(
+        demoted
+            .filter(|task| target.contains(task))
+            .map(|task| (task, 0)),
+    );
     let mut next = CurrentValue {
         epoch,
         previous_epoch: current.epoch,
@@ -74,10 +85,7 @@ fn assign_released(state: &State, id: &str, next: &mut CurrentValue) {
         if next.assigned.contains_key(task) {
             continue;
         }
-        let copies = Role::ALL.map(|role| Task {
-            role,
-            ..task.clone()
-        });
+        let copies = Role::ALL.map(|role| with_role(task, role));
         let is_unreleased = others.iter().any(|(is_same_process, other)| {
             if *is_same_process {
                 copies.iter().any(|copy| holds(other, copy))
@@ -93,9 +101,23 @@ fn assign_released(state: &State, id: &str, next: &mut CurrentValue) {
             } else {
                 0
             };
+            next.assigned.remove(&with_role(task, Role::Standby));
             next.assigned.insert(task.clone(), epoch);
         }
     }
+}
+
+fn with_role(task: &Task, role: Role) -> Task {
+    Task {
+        role,
+        ..task.clone()
+    }
+}
+
+/// Whether a member runs a task in any role that its last assignment may have had.
+pub(super) fn may_run(member: &CurrentValue, task: &Task) -> bool {
+    holds(member, task)
+        || task.role == Role::Standby && holds(member, &with_role(task, Role::Active))
 }
 
 /// Whether a member owns a task or has not revoked it yet.

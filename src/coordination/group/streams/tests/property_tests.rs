@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Thread, config, describe, harness, send};
 use crate::group::tests::harness::Harness;
 use crate::messages::GroupError;
-use milena_wire::protocol::consumer_offsets::streams::Role;
+use milena_wire::protocol::consumer_offsets::streams::{Role, Task};
 use milena_wire::random::SplitMix64;
 
 const PARTITIONS: i32 = 4;
@@ -84,4 +84,58 @@ fn tasks_are_exclusive_under_faults_and_the_group_converges_afterwards() {
         );
         harness.assert_state_matches_log();
     }
+}
+
+#[test]
+fn a_task_that_changes_its_role_is_never_absent_from_its_member() {
+    let mut role_changes = 0;
+    for seed in 0..20 {
+        let mut random = SplitMix64::new(seed);
+        let mut harness = harness(config(1), PARTITIONS);
+        let mut threads = Vec::new();
+        for process in ["a", "b", "c"] {
+            threads.push(Thread::new(process));
+            let before: Vec<_> = threads.iter().map(|it| it.owned.clone()).collect();
+            let mut absent = BTreeSet::new();
+            for _ in 0..60 {
+                let index = random.index(threads.len());
+                beat(&mut harness, &mut threads[index], false);
+                for task in &before[index] {
+                    if copy_of(task, &threads[index]).is_none() {
+                        absent.insert((index, task));
+                    }
+                }
+            }
+            for (index, thread) in threads.iter().enumerate() {
+                for task in &before[index] {
+                    if let Some(copy) = copy_of(task, thread) {
+                        assert!(!absent.contains(&(index, task)), "seed {seed}: {task:?}");
+                        role_changes += usize::from(copy.role != task.role);
+                    }
+                }
+            }
+        }
+        // The standbys for the tasks of a process that leaves are promoted.
+        let mut leaving = threads.remove(0).request();
+        leaving.member_epoch = -1;
+        send(&mut harness, leaving).unwrap();
+        for thread in &mut threads {
+            let before = thread.owned.clone();
+            beat(&mut harness, thread, false);
+            assert!(
+                before.iter().all(|task| copy_of(task, thread).is_some()),
+                "seed {seed}"
+            );
+        }
+    }
+    assert!(role_changes > 0);
+}
+
+/// Returns the thread's copy of a task, in any role.
+fn copy_of<'a>(task: &Task, thread: &'a Thread) -> Option<&'a Task> {
+    let id = (&task.subtopology, task.partition);
+    thread
+        .owned
+        .iter()
+        .find(|it| (&it.subtopology, it.partition) == id)
 }
