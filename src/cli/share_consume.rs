@@ -5,19 +5,21 @@
 
 use std::io::{BufWriter, Write as _};
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 
 use super::consume::{Formatter, FormatterArguments, is_still_open};
 use super::session::{self, Done, Failure, Session, SessionArguments};
 use super::signals::StopSignals;
-use milena_client::{AcknowledgeType, ShareConsumer, ShareRecord};
+use super::warn;
+use milena_client::{AcknowledgeType, ClientError, ShareConsumer, ShareRecord};
+use milena_wire::model::ErrorCode;
 
 /// The group without `--group` or `group.id`, as in Kafka.
 const DEFAULT_GROUP: &str = "console-share-consumer";
-/// The poll timeout without `--timeout-ms`. The command polls again when it expires.
-const POLL: Duration = Duration::from_secs(60);
+/// The longest poll. After each one without records, the command reports why it cannot fetch.
+const POLL: Duration = Duration::from_secs(3);
 
 /// The arguments of `milena share-consume`.
 #[derive(Debug, Args)]
@@ -104,11 +106,9 @@ impl ShareConsumeArguments {
             _ => AcknowledgeType::Accept,
         };
         while *count < count_max {
-            let mut records = consumer.poll(timeout.unwrap_or(POLL)).await?;
+            let mut records = next_records(consumer, timeout).await?;
             records.truncate(count_max - *count);
-            if records.is_empty() && timeout.is_some()
-                || !is_still_open(print(formatter, &records))?
-            {
+            if records.is_empty() || !is_still_open(print(formatter, &records))? {
                 break;
             }
             for record in &records {
@@ -118,6 +118,40 @@ impl ShareConsumeArguments {
         }
         Ok(())
     }
+}
+
+/// Waits for records. Returns none after the timeout, or fails if the consumer could not fetch then.
+async fn next_records(
+    consumer: &ShareConsumer,
+    timeout: Option<Duration>,
+) -> Result<Vec<ShareRecord>, Failure> {
+    let began = Instant::now();
+    let remaining = || timeout.map_or(Duration::MAX, |all| all.saturating_sub(began.elapsed()));
+    let mut reported = None;
+    loop {
+        let records = consumer.poll(remaining().min(POLL)).await?;
+        if !records.is_empty() {
+            return Ok(records);
+        }
+        let problem = consumer.retried_error().as_ref().map(explain);
+        if remaining().is_zero() {
+            return problem.map_or(Ok(records), |problem| Err(problem.into()));
+        }
+        if let Some(problem) = problem.filter(|problem| reported.as_ref() != Some(problem)) {
+            warn(&format!("{problem}; retrying"));
+            reported = Some(problem);
+        }
+    }
+}
+
+fn explain(error: &ClientError) -> String {
+    let advice = match error.code() {
+        Some(ErrorCode::ShareSessionLimitReached) => {
+            "; close other share consumers, or raise the broker's group.share.max.share.sessions"
+        }
+        _ => "",
+    };
+    format!("cannot fetch records: {error}{advice}")
 }
 
 fn print(formatter: &Formatter, records: &[ShareRecord]) -> std::io::Result<()> {

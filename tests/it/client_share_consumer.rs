@@ -219,3 +219,32 @@ async fn accepted_records_stay_accepted_when_each_broker_is_killed_in_turn() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_consumer_that_stops_polling_leaves_the_group_until_its_next_poll() {
+    let (broker, client) = broker(1).await;
+    let consumer = join(implicit(&client).set("max.poll.interval.ms", "200")).await;
+    assert_eq!(deliveries(&poll(&consumer).await), [(0, 1)]);
+    let admin = client.admin().expect("valid");
+    let left = async {
+        loop {
+            let groups = admin
+                .describe_share_groups(vec!["workers".to_owned()])
+                .await;
+            let group = groups.expect("sent").remove("workers").expect("a result");
+            if group.expect("described").members.is_empty() {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(LONG, left)
+        .await
+        .expect("the member leaves");
+    broker
+        .partition("jobs", 0)
+        .send_all(["next"])
+        .await
+        .expect("stored");
+    assert_eq!(deliveries(&poll(&consumer).await), [(1, 1)]);
+}

@@ -252,3 +252,43 @@ fn a_login_comes_from_a_profile_or_the_environment() {
     succeed(milena("profiles delete work", &[]));
     assert!(succeed(milena("profiles", &[])).starts_with(b"there are no profiles"));
 }
+
+#[test]
+fn share_consume_acknowledges_what_it_prints_and_reports_a_refused_session() {
+    let broker = TestBroker::with(&[
+        ("group.share.max.share.sessions", "1"),
+        ("group.share.max.size", "1"),
+    ]);
+    broker.topic("jobs", 1);
+    succeed(on(&broker, "produce --topic jobs", b"a\nb\nc\n"));
+    for group in ["one", "two"] {
+        let earliest = "share.auto.offset.reset=earliest";
+        text(
+            &broker,
+            &format!("configs --group {group} --add-config {earliest}"),
+        );
+    }
+    let consume = "share-consume --topic jobs --group one --max-messages";
+    assert_eq!(text(&broker, &format!("{consume} 1 --release")), "a\n");
+    assert_eq!(text(&broker, &format!("{consume} 2")), "a\nb\n");
+
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let client = Client::new(broker.bootstrap_servers()).expect("valid");
+    let holder = client
+        .share_consumer(&[("group.id", "one")])
+        .expect("valid");
+    runtime.block_on(holder.subscribe(["jobs"])).expect("open");
+    let held = runtime.block_on(holder.poll(crate::binary::TIMEOUT));
+    assert_eq!(held.expect("poll")[0].offset.0, 2);
+    // An attempt may time out before it has reached the partition's leader.
+    crate::binary::wait_until("the refusal is reported", || {
+        let output = on(
+            &broker,
+            "share-consume --topic jobs --group two --timeout-ms 2000",
+            b"",
+        );
+        let is_refused =
+            !output.status.success() && error(&output).contains("group.share.max.share.sessions");
+        is_refused.then_some(())
+    });
+}

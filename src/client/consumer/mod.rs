@@ -16,7 +16,7 @@ mod group;
 mod listener;
 mod offsets;
 mod partitions;
-mod poll_timer;
+pub(crate) mod poll_timer;
 mod progress;
 pub(crate) mod settings;
 mod stream;

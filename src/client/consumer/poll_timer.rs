@@ -1,5 +1,5 @@
 //! Tracks the time since the last poll, for `max.poll.interval.ms`. Polls update it and the
-//! consumer's actor reads it.
+//! consumer's background tasks read it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 /// The time of the last poll, shared between threads without a lock.
 #[derive(Debug)]
-pub(super) struct PollTimer {
+pub(crate) struct PollTimer {
     began: Instant,
     /// One plus the milliseconds from `began` to the end of the last poll, or 0 during a poll.
     idle_since: AtomicU64,
@@ -16,11 +16,11 @@ pub(super) struct PollTimer {
 }
 
 /// A guard that marks a poll as in progress until it is dropped.
-pub(super) struct Polling<'a>(&'a PollTimer);
+pub(crate) struct Polling<'a>(&'a PollTimer);
 
 impl PollTimer {
     /// Creates a timer that runs from `now`.
-    pub(super) fn new(now: Instant) -> PollTimer {
+    pub(crate) fn new(now: Instant) -> PollTimer {
         PollTimer {
             began: now,
             idle_since: AtomicU64::new(1),
@@ -29,7 +29,7 @@ impl PollTimer {
     }
 
     /// Marks the start of a poll.
-    pub(super) fn begin_poll(&self) -> Polling<'_> {
+    pub(crate) fn begin_poll(&self) -> Polling<'_> {
         self.idle_since.store(0, Ordering::Relaxed);
         Polling(self)
     }
@@ -41,24 +41,24 @@ impl PollTimer {
     }
 
     /// Restarts the interval as if a poll had just ended. Does nothing during a poll.
-    pub(super) fn restart(&self, now: Instant) {
+    pub(crate) fn restart(&self, now: Instant) {
         if self.idle_since.load(Ordering::Relaxed) != 0 {
             self.rest(now);
         }
     }
 
     /// Returns the time at which the last poll ended, or `None` during a poll.
-    pub(super) fn idle_since(&self) -> Option<Instant> {
+    pub(crate) fn idle_since(&self) -> Option<Instant> {
         let since = self.idle_since.load(Ordering::Relaxed).checked_sub(1)?;
         self.began.checked_add(Duration::from_millis(since))
     }
 
     /// Records whether the consumer is out of the group because the interval expired.
-    pub(super) fn set_expired(&self, is_expired: bool) {
+    pub(crate) fn set_expired(&self, is_expired: bool) {
         self.is_expired.store(is_expired, Ordering::Relaxed);
     }
 
-    pub(super) fn is_expired(&self) -> bool {
+    pub(crate) fn is_expired(&self) -> bool {
         self.is_expired.load(Ordering::Relaxed)
     }
 }

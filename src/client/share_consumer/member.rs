@@ -19,6 +19,7 @@ use super::deliveries::{Acks, Fetched};
 use super::session::{QueuedAcks, Session};
 use super::settings::ShareSettings;
 use crate::cluster::{Cluster, CoordinatorType, Purpose, Topics, send};
+use crate::consumer::poll_timer::PollTimer;
 use crate::{ClientError, Each};
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode, TopicId, TopicPartition, Uuid};
@@ -52,6 +53,8 @@ pub(super) struct Inbox {
     pub(super) fetched: VecDeque<Vec<Fetched>>,
     /// The latest error that retrying will not fix.
     pub(super) error: Option<ClientError>,
+    /// The failures of the latest heartbeat (`None`) and of the latest fetch from each broker.
+    pub(super) retried_errors: BTreeMap<Option<BrokerId>, ClientError>,
     pub(super) lock_timeout: Option<Duration>,
 }
 
@@ -71,6 +74,7 @@ pub(super) struct Member {
     pub(super) settings: ShareSettings,
     pub(super) id: String,
     inbox: Arc<Mutex<Inbox>>,
+    poll_timer: Arc<PollTimer>,
     topics: RefCell<Vec<String>>,
     epoch: Cell<i32>,
     coordinator: Cell<Option<BrokerId>>,
@@ -94,6 +98,7 @@ pub(super) async fn run(
     cluster: Cluster,
     settings: ShareSettings,
     inbox: Arc<Mutex<Inbox>>,
+    poll_timer: Arc<PollTimer>,
     mut commands: mpsc::UnboundedReceiver<Command>,
 ) {
     let member = Rc::new(Member {
@@ -101,6 +106,7 @@ pub(super) async fn run(
         cluster,
         settings,
         inbox,
+        poll_timer,
         topics: RefCell::default(),
         epoch: Cell::new(JOINING),
         coordinator: Cell::new(None),
@@ -167,7 +173,16 @@ impl Member {
         self.changed.notify_waiters();
     }
 
+    /// Notes the result of a fetch from a broker, or of a heartbeat.
+    pub(super) fn note_attempt(&self, broker: Option<BrokerId>, error: Option<&ClientError>) {
+        match error {
+            Some(error) => self.inbox().retried_errors.insert(broker, error.clone()),
+            None => self.inbox().retried_errors.remove(&broker),
+        };
+    }
+
     fn subscribe(self: &Rc<Self>, topics: Vec<String>) {
+        self.poll_timer.restart(Instant::now());
         self.topics.replace(topics);
         self.update_routes();
         self.resubscribed.notify_one();
@@ -183,6 +198,10 @@ impl Member {
 
     fn poll(self: &Rc<Self>, acks: Vec<Acks>, wait: Duration, mut reply: oneshot::Sender<()>) {
         acks.into_iter().for_each(|acks| self.queue(acks, None));
+        if self.poll_timer.is_expired() {
+            self.poll_timer.set_expired(false);
+            self.resubscribed.notify_one();
+        }
         // A poll without a timeout still starts a fetch, whose records a later poll returns.
         let fetch_for = wait.clamp(
             Duration::from_millis(100),
@@ -238,12 +257,15 @@ impl Member {
             .max(Duration::from_millis(10));
         let mut backoff = backoff_min;
         loop {
-            if self.topics.borrow().is_empty() {
+            if self.topics.borrow().is_empty() || self.has_stopped_polling() {
                 self.leave().await;
+                self.update_routes();
                 self.resubscribed.notified().await;
                 continue;
             }
-            let pause = match self.heartbeat(self.epoch.get()).await {
+            let result = self.heartbeat(self.epoch.get()).await;
+            self.note_attempt(None, result.as_ref().err());
+            let pause = match result {
                 Ok(response) => {
                     let interval = response.heartbeat_interval_ms.max(1).unsigned_abs();
                     let interval = Duration::from_millis(interval.into());
@@ -265,6 +287,21 @@ impl Member {
                 backoff = backoff_min;
             }
         }
+    }
+
+    /// Whether `max.poll.interval.ms` has passed since the last poll.
+    fn has_stopped_polling(&self) -> bool {
+        let idle_since = self.poll_timer.idle_since();
+        let is_expired =
+            idle_since.is_some_and(|since| since.elapsed() >= self.settings.poll_interval_max);
+        if is_expired && !self.poll_timer.is_expired() {
+            log::warn!(
+                "share consumer is leaving group {}: no poll within max.poll.interval.ms; increase it or reduce max.poll.records",
+                self.settings.group
+            );
+        }
+        self.poll_timer.set_expired(is_expired);
+        is_expired
     }
 
     async fn heartbeat(&self, epoch: i32) -> Result<ShareGroupHeartbeatResponse, ClientError> {
@@ -406,6 +443,9 @@ impl Member {
                 .or_insert_with(|| actix_rt::spawn(Session::new(Rc::clone(self), broker).run()));
         }
         let routed: usize = routes.values().map(BTreeMap::len).sum();
+        self.inbox()
+            .retried_errors
+            .retain(|broker, _| broker.is_none_or(|it| routes.contains_key(&it)));
         self.routes.replace(routes);
         self.changed.notify_waiters();
         routed == assignment.len()

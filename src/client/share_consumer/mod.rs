@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 pub use self::deliveries::{AcknowledgeType, ShareRecord};
 
@@ -21,6 +22,7 @@ use self::deliveries::Deliveries;
 use self::member::{Command, Inbox};
 use self::settings::ShareSettings;
 use crate::cluster::Cluster;
+use crate::consumer::poll_timer::PollTimer;
 use crate::{Client, ClientError, Each};
 use milena_wire::model::TopicPartition;
 
@@ -66,6 +68,7 @@ struct Handle {
     deliveries: Mutex<Deliveries>,
     /// Held for the duration of a poll.
     polling: tokio::sync::Mutex<()>,
+    poll_timer: Arc<PollTimer>,
     is_explicit: bool,
     checks_crcs: bool,
 }
@@ -86,14 +89,16 @@ impl Client {
             inbox: Arc::default(),
             deliveries: Mutex::default(),
             polling: tokio::sync::Mutex::default(),
+            poll_timer: Arc::new(PollTimer::new(Instant::now())),
             is_explicit: settings.is_explicit,
             checks_crcs: settings.fetch.checks_crcs,
         };
         let context = self.context.clone();
         let inbox = Arc::clone(&handle.inbox);
+        let poll_timer = Arc::clone(&handle.poll_timer);
         self.context.thread.arbiter().spawn_fn(move || {
             let cluster = Cluster::new(context, common);
-            actix_rt::spawn(member::run(cluster, settings, inbox, receiver));
+            actix_rt::spawn(member::run(cluster, settings, inbox, poll_timer, receiver));
         });
         Ok(ShareConsumer(Arc::new(handle)))
     }
@@ -125,6 +130,9 @@ impl ShareConsumer {
     /// empty vector if none arrive within `timeout`. If records were renewed, it returns those
     /// instead.
     ///
+    /// A consumer that does not poll within `max.poll.interval.ms` leaves the group, and rejoins with
+    /// its next poll.
+    ///
     /// A failure of these acknowledgements is only logged; call [`commit`](Self::commit) first to
     /// learn their results. This method is cancel safe: dropping the future loses no records.
     ///
@@ -136,6 +144,7 @@ impl ShareConsumer {
         let _polling = self.0.polling.try_lock().map_err(|_| {
             ClientError::Invalid("the consumer is already being polled by another task".to_owned())
         })?;
+        let _in_poll = self.0.poll_timer.begin_poll();
         let missing = self.acknowledged().count_unacknowledged();
         if missing > 0 {
             return Err(ClientError::Invalid(format!(
@@ -230,6 +239,13 @@ impl ShareConsumer {
     /// Returns how long the group locks a record, once a poll has returned records.
     pub fn acquisition_lock_timeout(&self) -> Option<Duration> {
         Inbox::lock(&self.0.inbox).lock_timeout
+    }
+
+    /// Returns the reason why the consumer cannot join its group or fetch, if its latest attempt has
+    /// failed. [`poll`](Self::poll) does not return such an error while the consumer retries.
+    pub fn retried_error(&self) -> Option<ClientError> {
+        let inbox = Inbox::lock(&self.0.inbox);
+        inbox.retried_errors.values().next().cloned()
     }
 
     /// Sends the explicit acknowledgements that are pending, releases all other records and leaves

@@ -219,7 +219,10 @@ impl Session {
         let response = self.call(request, wait, |response| {
             ClientError::check_mutation(response.error_code, response.error_message.as_deref())
         });
-        match response.await {
+        let result = response.await;
+        self.member
+            .note_attempt(Some(self.broker), result.as_ref().err());
+        match result {
             Ok(response) => self.receive(response, wanted, acks),
             Err(error) => {
                 fail(acks, &error);
@@ -300,6 +303,7 @@ impl Session {
                 let message = data.error_message.as_deref();
                 if let Err(error) = ClientError::check_response(data.error_code, message) {
                     has_failed = true;
+                    self.member.note_attempt(Some(self.broker), Some(&error));
                     self.report(error);
                 } else if !data.acquired_records.is_empty() {
                     fetched.push(Fetched {

@@ -1,5 +1,7 @@
 //! Parses the share consumer properties, which have the names and defaults of the Java client.
 
+use std::time::Duration;
+
 use crate::ClientError;
 use crate::consumer::settings::{ConsumerSettings, FetchSettings};
 use crate::settings::Settings;
@@ -37,6 +39,8 @@ pub(super) struct ShareSettings {
     pub(super) acquire_mode: i8,
     /// `max.poll.records`.
     pub(super) records_max: i32,
+    /// `max.poll.interval.ms`.
+    pub(super) poll_interval_max: Duration,
     /// `allow.auto.create.topics`.
     pub(super) creates_topics: bool,
     pub(super) fetch: FetchSettings,
@@ -64,6 +68,7 @@ impl ShareSettings {
             is_explicit: settings.choice("share.acknowledgement.mode", &acknowledgement_modes)?,
             acquire_mode: settings.choice("share.acquire.mode", &acquire_modes)?,
             records_max: i32::try_from(consumer.poll_records_max).unwrap_or(i32::MAX),
+            poll_interval_max: group.poll_interval_max,
             creates_topics: consumer.creates_topics,
             fetch: consumer.fetch,
         })
