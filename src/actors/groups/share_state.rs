@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::context::GroupContext;
+use crate::partition::lookup::find;
 use crate::share_state::{Reply, ShareStateClient};
 use milena_coordination::group::share::messages::{ShareStateOutcome, ShareStateWork};
 use milena_wire::model::share::{SharePartitionKey, ShareStateError, StateSummary};
@@ -12,6 +13,8 @@ use milena_wire::protocol::consumer_offsets::share::StateTopics;
 /// The maximum number of concurrent requests of one group. The work ends after the first round with
 /// a failure, so an unavailable coordinator costs only one request deadline.
 const ROUND_PARTITIONS_MAX: usize = 2_000;
+
+type Partition = (TopicId, i32);
 
 pub(super) async fn perform(
     context: &GroupContext,
@@ -25,70 +28,95 @@ pub(super) async fn perform(
         partition,
     };
     let mut outcome = ShareStateOutcome::default();
-    let (verb, fenced) = match work {
+    let (verb, failures) = match work {
         ShareStateWork::Initialize {
             state_epoch,
             partitions,
         } => {
+            let image = context.image();
             let requests = partitions.iter().map(|one| {
                 let partition = (one.topic, one.partition);
-                (
-                    partition,
-                    client.initialize(key(partition), state_epoch, one.offset),
-                )
+                let log_epoch = find(&image, &partition).map(|(_, it)| it.leader_epoch);
+                let reply = client.initialize(key(partition), state_epoch, one.offset, log_epoch);
+                (partition, reply)
             });
-            ("initialize", send_all(requests, &mut outcome).await)
+            (
+                "initialize",
+                send_all(requests, |one, ()| outcome.done.push(one)).await,
+            )
         }
-        ShareStateWork::Delete(partitions) => {
+        ShareStateWork::Delete {
+            state_epoch,
+            partitions,
+        } => {
             let requests = partitions
                 .iter()
-                .map(|one| (*one, client.delete(key(*one))));
-            ("delete", send_all(requests, &mut outcome).await)
+                .map(|one| (*one, client.delete(key(*one), state_epoch)));
+            (
+                "delete",
+                send_all(requests, |one, ()| outcome.done.push(one)).await,
+            )
+        }
+        ShareStateWork::Verify(partitions) => {
+            let requests = partitions
+                .iter()
+                .map(|one| (*one, client.read_summary(key(*one))));
+            let add_lost =
+                |one, summary: StateSummary| outcome.lost.extend(summary.is_missing.then_some(one));
+            ("read", send_all(requests, add_lost).await)
         }
     };
-    if let Some(partition) = fenced {
-        let summary = client.read_summary(key(partition)).await;
-        outcome.fenced_by = summary.ok().map(|summary| summary.state_epoch);
-    }
-    if let Some(error) = outcome.error {
-        context.warnings.warn(format_args!(
-            "share group {}: the share coordinator failed to {verb} delivery state: {error}; retrying",
-            shown(group)
-        ));
-    }
+    let fenced = failures
+        .iter()
+        .filter(|(_, code)| *code == ErrorCode::FencedStateEpoch);
+    let summaries = fenced.map(|(one, _)| (*one, client.read_summary(key(*one))));
+    let mut fenced_by = None;
+    send_all(summaries, |_, it| {
+        fenced_by = fenced_by.max(Some(it.state_epoch))
+    })
+    .await;
+    outcome.fenced_by = fenced_by;
+    outcome.error = failures.last().map(|(_, code)| *code);
+    report(context, group, verb, &outcome);
     outcome
 }
 
-/// Sends the requests, which `requests` creates lazily, and adds their results to `outcome`.
-/// Returns a partition whose state epoch was fenced, if there is one.
-async fn send_all(
-    mut requests: impl Iterator<
-        Item = (
-            (TopicId, i32),
-            impl Future<Output = Result<(), ShareStateError>>,
-        ),
-    >,
-    outcome: &mut ShareStateOutcome,
-) -> Option<(TopicId, i32)> {
-    let mut fenced = None;
-    while outcome.error.is_none() {
+fn report(context: &GroupContext, group: &str, verb: &str, outcome: &ShareStateOutcome) {
+    let group = shown(group);
+    if !outcome.lost.is_empty() {
+        log::warn!(
+            "share group {group}: the delivery state of {} partitions is lost, so their records are \
+             delivered again; to skip them, use `milena share-groups --reset-offsets`",
+            outcome.lost.len()
+        );
+    }
+    if let (Some(error), None) = (outcome.error, outcome.fenced_by) {
+        context.warnings.warn(format_args!(
+            "share group {group}: the share coordinator failed to {verb} delivery state: {error}; retrying"
+        ));
+    }
+}
+
+/// Sends the requests, which `requests` creates lazily, and passes each success to `on_success`.
+/// Returns the failures.
+async fn send_all<T>(
+    mut requests: impl Iterator<Item = (Partition, Reply<T>)>,
+    mut on_success: impl FnMut(Partition, T),
+) -> Vec<(Partition, ErrorCode)> {
+    let mut failures = Vec::new();
+    while failures.is_empty() {
         let round: Vec<_> = requests.by_ref().take(ROUND_PARTITIONS_MAX).collect();
         if round.is_empty() {
             break;
         }
         for (partition, reply) in round {
             match reply.await.map_err(ShareStateError::code) {
-                Ok(()) => outcome.done.push(partition),
-                Err(code) => {
-                    outcome.error = Some(code);
-                    if code == ErrorCode::FencedStateEpoch {
-                        fenced = Some(partition);
-                    }
-                }
+                Ok(result) => on_success(partition, result),
+                Err(code) => failures.push((partition, code)),
             }
         }
     }
-    fenced
+    failures
 }
 
 /// Requests the state of a group's partitions, in the order of topic names and partitions. Each

@@ -180,3 +180,17 @@ impl LogActor {
         }
     }
 }
+
+/// Flushes the log on the calling thread, and returns whether all its records are durable.
+pub(super) fn flush_now(log: &mut Log) -> bool {
+    match log.flush_job().map(|job| job.run()) {
+        Some(Ok(flushed)) => log.flushed(&flushed),
+        Some(Err(StorageError::TooManyFiles { .. })) | None => {}
+        // The next append or flush takes the partition offline.
+        Some(Err(error)) => {
+            log::error!("{error}");
+            log.flush_failed();
+        }
+    }
+    log.unflushed_messages() == 0
+}

@@ -71,6 +71,9 @@ pub struct AppendMarker {
 pub struct MoveLogStart {
     /// The new log start offset.
     pub before: Offset,
+    /// Whether later records replace the deleted ones, and must therefore be flushed first. If that
+    /// fails, the log start offset stays.
+    pub flush_first: bool,
     /// The DeleteRecords request, if one caused this.
     pub caller: Option<PendingDelete>,
 }

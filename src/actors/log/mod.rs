@@ -569,13 +569,25 @@ impl LogActor {
 impl Handler<MoveLogStart> for LogActor {
     type Result = ();
 
-    fn handle(&mut self, MoveLogStart { before, caller }: MoveLogStart, ctx: &mut Context<Self>) {
+    fn handle(&mut self, request: MoveLogStart, ctx: &mut Context<Self>) {
+        let MoveLogStart {
+            before,
+            flush_first,
+            caller,
+        } = request;
         let (reply, moved) = oneshot::channel();
-        self.with_log(move |log| {
-            // As in Kafka, an offset below the current log start changes nothing.
-            log.advance_log_start_offset(before);
+        let advance = move |log: &mut Log| {
+            if !flush_first || flush::flush_now(log) {
+                // As in Kafka, an offset below the current log start changes nothing.
+                log.advance_log_start_offset(before);
+            }
             let _ = reply.send(log.log_start_offset());
-        });
+        };
+        if flush_first {
+            self.on_disk_thread(advance, ctx);
+        } else {
+            self.with_log(advance);
+        }
         ctx.spawn(moved.into_actor(self).map(move |moved, actor, _| {
             if let (Ok(start), Some(caller), Some(partition)) = (moved, caller, &actor.partition) {
                 partition.do_send(FromLog::StartMoved {

@@ -16,6 +16,7 @@ use crate::runtime::probe::{self, Event, Point};
 use milena_replication::fetcher::Position;
 use milena_storage::AppendError;
 use milena_wire::model::Offset;
+use milena_wire::model::SHARE_GROUP_STATE;
 
 /// Replies to the fetcher that wait for a flush, in offset order.
 #[derive(Default)]
@@ -195,7 +196,13 @@ impl PartitionActor {
     pub(super) fn follow_log_start(&self, before: Offset) {
         self.log.do_send(MoveLogStart {
             before,
+            flush_first: self.holds_snapshots(),
             caller: None,
         });
+    }
+
+    /// Whether the partition's old records are deleted because newer ones replace them.
+    pub(super) fn holds_snapshots(&self) -> bool {
+        *self.name.topic == *SHARE_GROUP_STATE
     }
 }

@@ -314,9 +314,14 @@ impl PartitionActor {
         ctx: &mut Context<Self>,
     ) {
         let log = self.log.clone();
+        let flush_first = self.holds_snapshots();
         let move_start = move |caller| {
             let caller = Some(caller);
-            log.do_send(MoveLogStart { before, caller });
+            log.do_send(MoveLogStart {
+                before,
+                flush_first,
+                caller,
+            });
         };
         let (Some(tiered), Some(remote)) = (&self.tiered, self.remote()) else {
             return move_start(caller);

@@ -25,7 +25,7 @@ use milena_coordination::share_partition::{
 };
 use milena_telemetry::share_metrics::ShareMetrics;
 use milena_wire::model::share::{ShareStateError, StateSummary};
-use milena_wire::model::{ErrorCode, Moment, Offset};
+use milena_wire::model::{ErrorCode, LeaderEpoch, Moment, Offset};
 
 /// An actor stops after a whole interval without requests, locks or unsaved changes.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
@@ -213,8 +213,8 @@ impl SharePartitionActor {
         }));
     }
 
-    /// Whether the coordinator still has the state that this actor loaded. A group that was deleted
-    /// and created again can have the same state epoch, so the progress is compared as well.
+    /// Whether the coordinator still has the state that this actor loaded. A power loss can
+    /// take progress from it without changing its epoch, so the progress is compared as well.
     fn matches(&self, summary: &StateSummary, confirmed: Checkpoint) -> bool {
         let (Some(partition), Some(start_offset)) = (&self.partition, summary.start_offset) else {
             return false;
@@ -318,7 +318,7 @@ impl Actor for SharePartitionActor {
             match loaded {
                 Ok((state, start)) => {
                     let config = actor.settings.delivery;
-                    let epoch = actor.identity.leader_epoch;
+                    let epoch = actor.identity.leader_epoch.get();
                     actor.partition = Some(SharePartition::load(config, epoch, &state, start));
                 }
                 Err(code) => actor.stop_fenced(code, ctx),
@@ -398,7 +398,23 @@ impl Handler<Reconfigure> for SharePartitionActor {
     }
 }
 
-/// Stops the actor because its leader epoch has ended. Its waiting fetches return to the host.
+/// The leader epoch has increased, but the leader is the same. The members keep their locks.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct NextEpoch(pub(super) LeaderEpoch);
+
+impl Handler<NextEpoch> for SharePartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, NextEpoch(epoch): NextEpoch, _: &mut Context<Self>) {
+        self.identity.leader_epoch.set(epoch);
+        if let Some(partition) = &mut self.partition {
+            partition.set_leader_epoch(epoch);
+        }
+    }
+}
+
+/// Stops the actor because its leadership has ended. Its waiting fetches return to the host.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Retire;

@@ -1,7 +1,7 @@
 //! The dependencies that the share-partitions of an arbiter have in common, and the settings of
 //! their groups.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -112,12 +112,12 @@ pub(super) struct GroupSettings {
     pub(super) committed_only: bool,
 }
 
-/// A share-partition during one leader epoch.
+/// A share-partition, while this broker leads it without interruption.
 #[derive(Debug, Clone)]
 pub(super) struct Identity {
     pub(super) key: SharePartitionKey,
     pub(super) name: TopicPartition,
-    pub(super) leader_epoch: LeaderEpoch,
+    pub(super) leader_epoch: Cell<LeaderEpoch>,
 }
 
 impl Identity {

@@ -1,15 +1,17 @@
 //! The actor that owns the share-partitions of one arbiter, and the router in front of all hosts.
 //!
 //! A share-partition runs on the arbiter of its partition. Invariant: a host has an actor only for
-//! a partition that this broker leads in the host's image, and in that leader epoch.
+//! a partition that this broker leads in the host's image, and no other broker has led it since the
+//! actor started.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use actix::prelude::*;
 
-use super::actor::{Reconfigure, Retire, SharePartitionActor};
+use super::actor::{NextEpoch, Reconfigure, Retire, SharePartitionActor};
 use super::context::{GroupSettings, Identity, ShareContext, ShareParts};
 use super::messages::{ShareFailure, ShareRequest};
 use crate::partition::host::Share;
@@ -67,7 +69,7 @@ impl ShareHost {
         ctx: &Context<Self>,
     ) -> Addr<SharePartitionActor> {
         let key = identity.key.clone();
-        let leader_epoch = identity.leader_epoch;
+        let leader_epoch = identity.leader_epoch.get();
         let settings = self.context.settings(&key.group);
         let context = Rc::clone(&self.context);
         let host = ctx.address().downgrade();
@@ -89,7 +91,7 @@ fn led_partition(context: &ShareContext, key: &SharePartitionKey) -> Option<Iden
     (partition.leader == context.parts.broker && share_level(&image) > 0).then(|| Identity {
         key: key.clone(),
         name: TopicPartition::new(Arc::clone(&topic.name), key.partition),
-        leader_epoch: partition.leader_epoch,
+        leader_epoch: Cell::new(partition.leader_epoch),
     })
 }
 
@@ -113,10 +115,17 @@ impl Handler<MetadataChanged> for ShareHost {
             || share_level(&changed.image) != share_level(&context.image());
         context.set_image(Arc::clone(&changed.image));
         self.partitions.retain(|key, hosted| {
-            let epoch = led_partition(context, key).map(|identity| identity.leader_epoch);
-            if epoch != Some(hosted.leader_epoch) {
-                hosted.actor.do_send(Retire);
-                return false;
+            match led_partition(context, key).map(|identity| identity.leader_epoch.get()) {
+                Some(epoch) if epoch == hosted.leader_epoch => {}
+                // After a larger step, another broker may have led the partition in between.
+                Some(epoch) if epoch.0.checked_sub(1) == Some(hosted.leader_epoch.0) => {
+                    hosted.leader_epoch = epoch;
+                    hosted.actor.do_send(NextEpoch(epoch));
+                }
+                _ => {
+                    hosted.actor.do_send(Retire);
+                    return false;
+                }
             }
             let settings = has_new_settings.then(|| context.settings(&key.group));
             if let Some(settings) = settings.filter(|settings| *settings != hosted.settings) {

@@ -1,4 +1,7 @@
 //! Loads the state of a share-partition, and applies `share.auto.offset.reset` to a new one.
+//!
+//! Invariant: a loaded state describes only records that the log still has. Otherwise the records that
+//! replace truncated ones would count as finished.
 
 use std::time::Duration;
 
@@ -9,7 +12,7 @@ use crate::runtime::gather::gather;
 use milena_storage::StorageError;
 use milena_tier::TierError;
 use milena_wire::model::share::{ShareState, ShareStateError};
-use milena_wire::model::{ErrorCode, Offset, ShareOffsetReset, Timestamp};
+use milena_wire::model::{ErrorCode, LeaderEpoch, Offset, ShareOffsetReset, Timestamp};
 
 /// The reason why the initial start offset is not known yet.
 #[derive(Debug, thiserror::Error)]
@@ -42,7 +45,21 @@ pub(super) async fn load(
     context: &ShareContext,
     identity: &Identity,
 ) -> Result<(ShareState, Offset), ErrorCode> {
-    let state = read_state(context, identity).await?;
+    let state = loop {
+        match read_state(context, identity).await {
+            Ok(Some(state)) => break state,
+            Ok(None) => continue,
+            Err(error) => {
+                if let Some(code) = fencing_code(error) {
+                    return Err(code);
+                }
+                context.warnings.warn(format_args!(
+                    "cannot load the state of {identity}: {error}; retrying"
+                ));
+            }
+        }
+        tokio::time::sleep(RETRY_BACKOFF).await;
+    };
     if let Some(start) = state.start_offset {
         return Ok((state, start));
     }
@@ -58,40 +75,69 @@ pub(super) async fn load(
     }
 }
 
-async fn read_state(context: &ShareContext, identity: &Identity) -> Result<ShareState, ErrorCode> {
+/// Reads the stored state. If it covers records that the log has lost, truncates it instead.
+async fn read_state(
+    context: &ShareContext,
+    identity: &Identity,
+) -> Result<Option<ShareState>, ShareStateError> {
     let client = &context.parts.state;
+    let leader_epoch = identity.leader_epoch.get();
+    let state = client.read(identity.key.clone(), leader_epoch).await?;
+    let earlier_epoch = state.log_epoch.filter(|epoch| *epoch < leader_epoch);
+    let (Some(log_epoch), Some(state_end)) = (earlier_epoch, state.end_offset()) else {
+        return Ok(Some(state));
+    };
+    let log_end = end_of_epoch(context, identity, log_epoch).await;
+    if state_end <= log_end {
+        return Ok(Some(state));
+    }
+    client
+        .truncate(
+            identity.key.clone(),
+            state.state_epoch,
+            leader_epoch,
+            log_end,
+        )
+        .await?;
+    context.parts.metrics.truncations.inc();
+    log::warn!(
+        "{identity}: the group had reached offset {state_end}, but the log was truncated to offset \
+         {log_end}; delivery continues from there"
+    );
+    Ok(None)
+}
+
+/// Returns the offset after the last record that this log has of an earlier leader epoch.
+async fn end_of_epoch(context: &ShareContext, identity: &Identity, epoch: LeaderEpoch) -> Offset {
     loop {
-        let error = match client
-            .read(identity.key.clone(), identity.leader_epoch)
-            .await
+        // Until the log has begun the current epoch, a follower's truncation may be pending.
+        if let Ok(view) = view(context, identity).await
+            && view.log.latest_epoch() >= Some(view.leader_epoch)
         {
-            Ok(state) => return Ok(state),
-            Err(error) => error,
-        };
-        if let Some(code) = fencing_code(error) {
-            return Err(code);
+            let found = view.log.end_offset_for_epoch(epoch);
+            return found.map_or(view.log.log_end_offset(), |(_, end)| end);
         }
-        context.warnings.warn(format_args!(
-            "cannot load the state of {identity}: {error}; retrying"
-        ));
         tokio::time::sleep(RETRY_BACKOFF).await;
     }
 }
 
-async fn initial_start(context: &ShareContext, identity: &Identity) -> Result<Offset, ResetError> {
+async fn view(context: &ShareContext, identity: &Identity) -> Result<View, ResetError> {
     let (slots, gathered) = gather(1);
     let requests = slots.into_iter().map(|slot| {
         let request = GetView {
-            current_epoch: Some(identity.leader_epoch),
+            current_epoch: Some(identity.leader_epoch.get()),
             any_replica: false,
             slot,
         };
         (identity.partition(), request)
     });
     context.parts.partitions.send(requests.collect());
-    let Some(Some(Ok(view))) = gathered.all().await.pop() else {
-        return Err(ResetError::NotReady);
-    };
+    let view = gathered.all().await.pop().flatten();
+    view.and_then(Result::ok).ok_or(ResetError::NotReady)
+}
+
+async fn initial_start(context: &ShareContext, identity: &Identity) -> Result<Offset, ResetError> {
+    let view = view(context, identity).await?;
     match context.settings(&identity.key.group).offset_reset {
         ShareOffsetReset::Earliest => Ok(view.log_start_offset),
         _ if view.has_stale_high_watermark => Err(ResetError::NotReady),

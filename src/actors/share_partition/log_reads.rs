@@ -10,6 +10,7 @@ use crate::partition::delayed_fetch::DelayedFetch;
 use crate::partition::messages::{PlannedRead, Read, ReadFailure};
 use crate::runtime::gather::gather;
 use milena_net::LocalBoxFuture;
+use milena_replication::FetchRefusal;
 use milena_storage::{ReadError, ReadPlan};
 use milena_telemetry::topic_metrics::TopicCounters;
 use milena_tier::TierError;
@@ -74,6 +75,8 @@ pub(super) async fn read(
                 Found::nothing_for_now()
             });
         }
+        // The host is about to pass on the new epoch, or to stop the actor.
+        Err(ShareFailure::Read(ReadFailure::Refused(_))) => return Ok(Found::nothing_for_now()),
         result => result?,
     };
     if let Some(tiered) = planned.tiered.take() {
@@ -109,7 +112,7 @@ async fn plan(
             replica: None,
             replica_log_start: Offset::NONE,
             watch: None,
-            current_epoch: Some(identity.leader_epoch),
+            current_epoch: Some(identity.leader_epoch.get()),
             last_fetched_epoch: None,
             waker: Some(appends.waker()),
             slot,
@@ -119,7 +122,7 @@ async fn plan(
     context.parts.partitions.send(requests.collect());
     match gathered.all().await.pop().flatten() {
         Some(Ok(planned)) => Ok(planned),
-        Some(Err(ReadFailure::Refused(_))) => Err(ShareFailure::NotLeader),
+        Some(Err(ReadFailure::Refused(FetchRefusal::NotLeader))) => Err(ShareFailure::NotLeader),
         Some(Err(failure)) => Err(ShareFailure::Read(failure)),
         None => Err(ShareFailure::Offline),
     }

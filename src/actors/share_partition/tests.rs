@@ -23,7 +23,7 @@ use milena_storage::disk::MemoryDisk;
 use milena_telemetry::share_metrics::ShareMetrics;
 use milena_wire::keys;
 use milena_wire::model::share::SharePartitionKey;
-use milena_wire::model::{BrokerId, Offset};
+use milena_wire::model::{BrokerId, LeaderEpoch, Offset};
 use milena_wire::record::{ProduceRules, TimestampType, TopicCompression};
 
 const JOBS: u8 = 1;
@@ -164,7 +164,7 @@ impl ShareFixture {
 
     async fn initialize(&self, state_epoch: i32, start: i64) {
         let start = Some(Offset(start));
-        let initialized = self.state.initialize(self.key(), state_epoch, start);
+        let initialized = self.state.initialize(self.key(), state_epoch, start, None);
         initialized.await.unwrap();
     }
 
@@ -280,9 +280,8 @@ async fn a_recreated_group_does_not_inherit_acceptances() {
     let fixture = ShareFixture::start(&["one", "two"]).await;
     fixture.fetch("a").ranges().await;
     fixture.acknowledge("a", &[RELEASE, ACCEPT]).await.unwrap();
-    // The new state has the same epoch and the same start offset.
-    fixture.state.delete(fixture.key()).await.unwrap();
-    fixture.initialize(1, 0).await;
+    fixture.state.delete(fixture.key(), 2).await.unwrap();
+    fixture.initialize(3, 0).await;
     fixture.send(ShareRequest::Attach);
     assert_eq!(fixture.fetch("b").ranges().await, [(0, 2, 1)]);
 }
@@ -299,11 +298,40 @@ async fn an_acknowledgement_for_a_replaced_state_fails() {
 }
 
 #[actix::test]
-async fn locks_end_with_the_leader_epoch_and_acceptances_remain() {
+async fn locks_survive_a_new_epoch_of_the_same_leader() {
+    let mut fixture = ShareFixture::start(&["one"]).await;
+    fixture.fetch("a").ranges().await;
+    let mut waiting = fixture.fetch("b");
+    fixture.change(&[new_leader(NODE)]).await;
+    fixture.partitions.write(JOBS, "two").await.unwrap();
+    assert_eq!(waiting.ranges().await, [(1, 2, 1)]);
+    fixture.acknowledge("a", &[ACCEPT]).await.unwrap();
+    assert_eq!(fixture.stored_start().await, Some(Offset(1)));
+}
+
+#[actix::test]
+async fn delivery_continues_at_the_end_of_a_log_that_has_become_shorter() {
+    let mut fixture = ShareFixture::start(&["one"]).await;
+    let (start, log_epoch) = (Some(Offset(3)), Some(LeaderEpoch(0)));
+    let initialized = fixture.state.initialize(fixture.key(), 2, start, log_epoch);
+    initialized.await.unwrap();
+    fixture.change(&[new_leader(NODE)]).await;
+    // The new records grow the log beyond the start offset before the group returns.
+    for value in ["two", "three", "four"] {
+        fixture.partitions.write(JOBS, value).await.unwrap();
+    }
+    assert_eq!(fixture.fetch("a").ranges().await, [(1, 4, 1)]);
+    assert_eq!(fixture.metrics.truncations.get(), 1);
+}
+
+#[actix::test]
+async fn locks_end_with_the_leadership_and_acceptances_remain() {
     let mut fixture = ShareFixture::start(&["one", "two"]).await;
     fixture.fetch("a").ranges().await;
     fixture.acknowledge("a", &[ACCEPT]).await.unwrap();
-    fixture.change(&[new_leader(NODE)]).await;
+    fixture
+        .change(&[new_leader(BrokerId(2)), new_leader(NODE)])
+        .await;
     assert_eq!(fixture.fetch("b").ranges().await, [(1, 2, 1)]);
     let mut waiting = fixture.fetch("c");
     fixture.change(&[new_leader(BrokerId::NONE)]).await;

@@ -62,16 +62,19 @@ impl ShareStateClient {
     }
 
     /// Creates the state of a share-partition, or replaces the state of a lower epoch. Repeating the
-    /// request with the same epoch keeps the progress that was made since.
+    /// request with the same epoch keeps the progress that was made since. `log_epoch` is the
+    /// partition's current leader epoch.
     pub fn initialize(
         &self,
         key: SharePartitionKey,
         state_epoch: i32,
         start_offset: Option<Offset>,
+        log_epoch: Option<LeaderEpoch>,
     ) -> Reply<()> {
         let request = Request::Initialize {
             state_epoch,
             start_offset,
+            log_epoch,
         };
         self.send(key, request, done)
     }
@@ -94,10 +97,27 @@ impl ShareStateClient {
         self.send(key, Request::Write(write), done)
     }
 
-    /// Deletes the state, if there is any. If the topic has been deleted, the request is rejected
+    /// Discards the state of the offsets from `end` on. Only a leader's first change can do so.
+    pub fn truncate(
+        &self,
+        key: SharePartitionKey,
+        state_epoch: i32,
+        leader_epoch: LeaderEpoch,
+        end: Offset,
+    ) -> Reply<()> {
+        let request = Request::Truncate {
+            state_epoch,
+            leader_epoch,
+            end,
+        };
+        self.send(key, request, done)
+    }
+
+    /// Deletes the state of a lower epoch. If the topic has been deleted, the request is rejected
     /// with UNKNOWN_TOPIC_OR_PARTITION, and the coordinator deletes the state by itself.
-    pub fn delete(&self, key: SharePartitionKey) -> Reply<()> {
-        self.send(key, Request::Delete, done)
+    pub fn delete(&self, key: SharePartitionKey, state_epoch: i32) -> Reply<()> {
+        let state_epoch = Some(state_epoch);
+        self.send(key, Request::Delete { state_epoch }, done)
     }
 
     /// Reads the epochs, the start offset and the delivery complete count.

@@ -26,7 +26,9 @@ use milena_wire::protocol::messages::{
     read_share_group_state_summary_request as summary, wire_uuid,
     write_share_group_state_request as write,
 };
-use milena_wire::protocol::share_group_state::start_offset;
+use milena_wire::protocol::share_group_state::{
+    UNKNOWN_COUNT, extension, read_extension, start_offset,
+};
 
 /// The maximum number of calls per round. It keeps a round within the connector's limits.
 const CALLS_MAX: usize = 500;
@@ -120,11 +122,13 @@ impl Round {
             Request::Initialize {
                 state_epoch,
                 start_offset,
+                log_epoch,
             } => {
                 let data = message!(initialize::PartitionData {
                     partition: partition,
                     state_epoch: state_epoch,
                     start_offset: start_offset.unwrap_or(Offset::NONE).0,
+                    unknown_tagged_fields: extension(log_epoch.map(|epoch| epoch.0)),
                 });
                 self.initialize.push(key, slot, data);
             }
@@ -136,9 +140,25 @@ impl Round {
                 self.read.push(key, slot, data);
             }
             Request::Write(write) => self.write.push(key, slot, write_data(partition, &write)),
-            Request::Delete => {
+            Request::Truncate {
+                state_epoch,
+                leader_epoch,
+                end,
+            } => {
+                let data = message!(write::PartitionData {
+                    partition: partition,
+                    state_epoch: state_epoch,
+                    leader_epoch: leader_epoch.0,
+                    start_offset: Offset::NONE.0,
+                    delivery_complete_count: UNKNOWN_COUNT,
+                    unknown_tagged_fields: extension(Some(end.0)),
+                });
+                self.write.push(key, slot, data);
+            }
+            Request::Delete { state_epoch } => {
                 let data = message!(delete::PartitionData {
-                    partition: partition
+                    partition: partition,
+                    unknown_tagged_fields: extension(state_epoch),
                 });
                 self.delete.push(key, slot, data);
             }
@@ -188,6 +208,7 @@ impl Round {
             ReadShareGroupStateSummaryRequest,
             summary::ReadStateSummaryData,
             |result| Ok(Response::Summary(StateSummary {
+                is_missing: read_extension(&result.unknown_tagged_fields) == Some(1),
                 state_epoch: result.state_epoch,
                 leader_epoch: LeaderEpoch(result.leader_epoch),
                 start_offset: start_offset(result.start_offset),
@@ -244,6 +265,7 @@ fn read_state(result: &read_share_group_state_response::PartitionResult) -> Call
         state_epoch: result.state_epoch,
         start_offset: start_offset(result.start_offset),
         batches: batches.ok_or(classify(ErrorCode::UnknownServerError))?,
+        log_epoch: read_extension(&result.unknown_tagged_fields).map(LeaderEpoch),
     }))
 }
 

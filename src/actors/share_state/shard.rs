@@ -4,7 +4,8 @@
 //! Invariants:
 //! - A share-partition has at most one record on its way to the log. Its other requests wait.
 //! - No response is sent until all records appended before it are committed.
-//! - Records are pruned only after the snapshots that replace them are committed.
+//! - Records are pruned only after the snapshots that replace them are committed. Each replica
+//!   flushes its log before it deletes them (`MoveLogStart`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -29,7 +30,7 @@ use milena_coordination::share_state::messages::{Request, Response, StateError};
 use milena_telemetry::share_state_metrics::ShareStateMetrics;
 use milena_wire::model::share::SharePartitionKey;
 use milena_wire::model::{Moment, Offset, SHARE_GROUP_STATE};
-use milena_wire::protocol::share_group_state::{Change, Record, decode, encode};
+use milena_wire::protocol::share_group_state::{Record, decode, encode};
 use milena_wire::record::Codec;
 
 /// How often a shard with pending requests checks their deadlines.
@@ -184,7 +185,7 @@ impl ShareStateShard {
     }
 
     fn report_size(&mut self) {
-        let size = i64::try_from(self.states.keys().len()).unwrap_or(i64::MAX);
+        let size = i64::try_from(self.states.count()).unwrap_or(i64::MAX);
         if size != self.reported {
             self.context.metrics.partitions.inc_by(size - self.reported);
             self.reported = size;
@@ -322,25 +323,21 @@ impl ShareStateShard {
         });
     }
 
-    /// Deletes the state of share-partitions whose topic has been deleted. State is created only
-    /// for topics in the coordinator's image, and no later coordinator has an older image.
+    /// Removes the entries of deleted topics, and those of deletions that are old enough. State is
+    /// created only for topics in the coordinator's image, and no later coordinator has an older image.
     fn delete_orphans(&mut self) {
         let image = self.context.metadata.image();
-        let orphans: Vec<SharePartitionKey> = self
+        let now = self.context.clock.wall();
+        for record in self
             .states
-            .keys()
-            .filter(|key| image.topic_by_id(&key.topic_id).is_none())
-            .cloned()
-            .collect();
-        for key in orphans {
-            let change = Change::Tombstone;
-            self.store(Record { key, change }, None);
+            .plan_tombstones(|id| image.topic_by_id(id).is_some(), now)
+        {
+            self.store(record, None);
         }
     }
 
     /// Deletes the records that were obsolete at the previous round, and snapshots the
-    /// share-partitions that have had no snapshot since then. The delay of one round lets the
-    /// snapshots reach the disk before the records that they replace are deleted.
+    /// share-partitions that have had no snapshot since then.
     fn prune(&mut self) {
         let previous = self.mark;
         if previous.first_needed > self.pruned && previous.log_end <= self.log.high_watermark() {

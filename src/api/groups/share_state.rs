@@ -26,7 +26,9 @@ use milena_wire::protocol::messages::{
     read_share_group_state_response as read, read_share_group_state_summary_response as summarized,
     write_share_group_state_request, write_share_group_state_response as written,
 };
-use milena_wire::protocol::share_group_state::{UNKNOWN_COUNT, start_offset};
+use milena_wire::protocol::share_group_state::{
+    UNKNOWN_COUNT, extension, read_extension, start_offset,
+};
 
 /// The first version of ReadShareGroupStateSummary with the delivery complete count (KIP-1226).
 const FIRST_WITH_COMPLETE_COUNT: i16 = 1;
@@ -127,6 +129,7 @@ pub(crate) async fn initialize(
         |partition| Ok(Request::Initialize {
             state_epoch: partition.state_epoch,
             start_offset: start_offset(partition.start_offset),
+            log_epoch: read_extension(&partition.unknown_tagged_fields).map(LeaderEpoch),
         }),
         |_| initialized::PartitionResult::default()
     );
@@ -166,6 +169,7 @@ fn read_result(response: Option<Response>) -> read::PartitionResult {
         state_epoch: state.state_epoch,
         start_offset: state.start_offset.unwrap_or(Offset::NONE).0,
         state_batches: batches.collect(),
+        unknown_tagged_fields: extension(state.log_epoch.map(|epoch| epoch.0)),
     })
 }
 
@@ -189,6 +193,13 @@ pub(crate) async fn write(
 fn write_request(
     partition: &write_share_group_state_request::PartitionData,
 ) -> Result<Request, StateError> {
+    if let Some(end) = read_extension(&partition.unknown_tagged_fields) {
+        return Ok(Request::Truncate {
+            state_epoch: partition.state_epoch,
+            leader_epoch: LeaderEpoch(partition.leader_epoch),
+            end: start_offset(end).ok_or(StateError::InvalidBatch)?,
+        });
+    }
     let batches = partition.state_batches.iter().map(|batch| {
         Some(StateBatch {
             first_offset: Offset(batch.first_offset),
@@ -218,7 +229,9 @@ pub(crate) async fn delete(
         context,
         request,
         deleted::DeleteStateResult,
-        |_| Ok(Request::Delete),
+        |partition| Ok(Request::Delete {
+            state_epoch: read_extension(&partition.unknown_tagged_fields),
+        }),
         |_| deleted::PartitionResult::default()
     );
     message!(DeleteShareGroupStateResponse { results: results })
@@ -254,5 +267,6 @@ fn summary_result(response: Option<Response>, version: i16) -> summarized::Parti
         } else {
             UNKNOWN_COUNT
         },
+        unknown_tagged_fields: extension(summary.is_missing.then_some(1)),
     })
 }

@@ -189,6 +189,8 @@ pub(super) enum Decision {
     OffsetsDeleted(usize),
     /// A request to the share coordinator failed.
     ShareStateFailed(ErrorCode),
+    /// The share coordinator has lost the state of this many partitions.
+    ShareStateLost(usize),
     /// An append to `__consumer_offsets` failed.
     AppendFailed,
     /// The group was upgraded to the consumer protocol.
@@ -245,6 +247,7 @@ impl Decision {
             | Decision::OffsetsAltered(_)
             | Decision::OffsetsDeleted(_)
             | Decision::ShareStateFailed(_)
+            | Decision::ShareStateLost(_)
             | Decision::TasksAssigned(..)
             | Decision::NotReady(_)
             | Decision::StandbysReconfigured
@@ -310,6 +313,11 @@ impl Display for Decision {
             Decision::OffsetsAltered(count) => write!(f, "the offsets of {} were reset", counted(*count, "partition")),
             Decision::OffsetsDeleted(count) => write!(f, "the offsets of {} were deleted", counted(*count, "topic")),
             Decision::ShareStateFailed(code) => write!(f, "a request to the share coordinator failed: {code}"),
+            Decision::ShareStateLost(count) => write!(
+                f,
+                "the share coordinator had lost the state of {}; their records are delivered again",
+                counted(*count, "partition")
+            ),
             Decision::AppendFailed => f.write_str(
                 "a write to __consumer_offsets failed, so an offset commit or a membership change was not applied",
             ),

@@ -86,7 +86,7 @@ pub struct Checkpoint {
     pub delivery_complete_count: i32,
 }
 
-/// The delivery state of the records of one share-partition, during one leader epoch.
+/// The delivery state of the records of one share-partition, while one broker leads it.
 #[derive(Debug, Clone)]
 pub struct SharePartition {
     config: DeliveryConfig,
@@ -145,6 +145,11 @@ impl SharePartition {
     /// Applies new settings. Existing locks keep their deadlines.
     pub fn set_config(&mut self, config: DeliveryConfig) {
         self.config = config;
+    }
+
+    /// Continues in the next epoch of the same leader.
+    pub fn set_leader_epoch(&mut self, leader_epoch: LeaderEpoch) {
+        self.leader_epoch = leader_epoch;
     }
 
     pub fn state_epoch(&self) -> i32 {

@@ -43,6 +43,7 @@ impl Coordinator {
             state_epoch: 1,
             start_offset: self.start,
             batches: batches.collect(),
+            log_epoch: None,
         }
     }
 }

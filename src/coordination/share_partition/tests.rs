@@ -33,6 +33,7 @@ impl Fixture {
             state_epoch: 1,
             start_offset: start.map(Offset),
             batches: batches.to_vec(),
+            log_epoch: None,
         };
         Fixture {
             partition: SharePartition::load(config, LeaderEpoch(3), &state, Offset(40)),

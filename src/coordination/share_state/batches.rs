@@ -23,6 +23,33 @@ pub(super) fn combine(
     merge(stored, &combine(&left, right, None), start)
 }
 
+/// Returns the parts of the batches that are before `end`.
+pub(super) fn before(batches: &[StateBatch], end: Offset) -> Vec<StateBatch> {
+    batches
+        .iter()
+        .filter(|batch| batch.first_offset < end)
+        .map(|batch| StateBatch {
+            last_offset: batch.last_offset.min(end + -1),
+            ..*batch
+        })
+        .collect()
+}
+
+/// Returns the number of acknowledged and archived records in the batches.
+pub(super) fn count_finished(batches: &[StateBatch]) -> i32 {
+    let count = batches
+        .iter()
+        .filter(|batch| {
+            matches!(
+                batch.state,
+                DeliveryState::Acknowledged | DeliveryState::Archived
+            )
+        })
+        .map(|batch| (batch.last_offset - batch.first_offset).saturating_add(1))
+        .fold(0, i64::saturating_add);
+    i32::try_from(count).unwrap_or(i32::MAX)
+}
+
 fn is_disjoint(batches: &[StateBatch]) -> bool {
     batches.is_sorted_by(|a, b| a.last_offset < b.first_offset)
 }

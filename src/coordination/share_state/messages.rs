@@ -10,11 +10,24 @@ pub enum Request {
     Initialize {
         state_epoch: i32,
         start_offset: Option<Offset>,
+        /// The partition's leader epoch when the start offset was chosen.
+        log_epoch: Option<LeaderEpoch>,
     },
     /// Returns the state, and fences older leaders.
     Read(LeaderEpoch),
     Write(StateWrite),
-    Delete,
+    /// Discards the state of the offsets from `end` on, whose records the log has lost. It has no
+    /// effect once this leader has written anything, so a delayed copy is harmless.
+    Truncate {
+        state_epoch: i32,
+        leader_epoch: LeaderEpoch,
+        end: Offset,
+    },
+    /// Deletes the state of older epochs, and fences their requests. Kafka and earlier releases send
+    /// no epoch, which deletes any state.
+    Delete {
+        state_epoch: Option<i32>,
+    },
     ReadSummary,
 }
 
@@ -24,7 +37,13 @@ impl Request {
             Request::Initialize { state_epoch, .. } => *state_epoch < 0,
             Request::Read(leader_epoch) => leader_epoch.0 < 0,
             Request::Write(write) => write.state_epoch < 0 || write.leader_epoch.0 < 0,
-            Request::Delete | Request::ReadSummary => false,
+            Request::Truncate {
+                state_epoch,
+                leader_epoch,
+                ..
+            } => *state_epoch < 0 || leader_epoch.0 < 0,
+            Request::Delete { state_epoch } => state_epoch.is_some_and(|epoch| epoch < 0),
+            Request::ReadSummary => false,
         }
     }
 }
@@ -32,7 +51,7 @@ impl Request {
 /// The result of a successful [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Response {
-    /// The result of `Initialize`, `Write` and `Delete`.
+    /// The result of `Initialize`, `Write`, `Truncate` and `Delete`.
     Done,
     State(ShareState),
     Summary(StateSummary),

@@ -5,8 +5,11 @@
 //! before it plans the next request of the same share-partition.
 //!
 //! Requests are retried after an unknown outcome, so an old copy of a request can arrive at any
-//! time. Invariant: within a state epoch, the start offset never decreases and a finished record
-//! never becomes available again.
+//! time. Invariants:
+//! - Within a state epoch, the start offset never decreases and a finished record never becomes
+//!   available again, unless the partition's log was truncated.
+//! - A deletion leaves its state epoch behind for an hour, so that a recreated group cannot reuse an
+//!   epoch. After that, the group's clock ensures it (`group::share::state_work`).
 
 mod batches;
 pub mod messages;
@@ -16,16 +19,18 @@ mod tests;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use self::batches::combine;
+use self::batches::{before, combine, count_finished};
 use self::messages::{Request, Response, StateError};
 use milena_wire::model::share::{SharePartitionKey, ShareState, StateSummary, StateWrite};
-use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId};
 use milena_wire::protocol::share_group_state::{Change, Progress, Record, Snapshot, UNKNOWN_COUNT};
 
 /// The maximum number of batches of a share-partition. Its snapshot then has 1 MB.
 const BATCHES_MAX: usize = 50_000;
 /// The maximum number of share-partitions in one partition of `__share_group_state`.
 const SHARE_PARTITIONS_MAX: usize = 100_000;
+/// How long a deleted state fences the requests of earlier epochs.
+const DELETED_RETENTION_MS: i64 = 3_600_000;
 /// The longest group id that a record key can encode.
 const GROUP_BYTES_MAX: usize = i16::MAX as usize;
 
@@ -59,6 +64,8 @@ struct Entry {
 #[derive(Debug)]
 pub struct ShareStates {
     entries: BTreeMap<SharePartitionKey, Entry>,
+    /// The number of entries whose state is deleted.
+    deleted: usize,
     updates_per_snapshot: u32,
 }
 
@@ -67,19 +74,41 @@ impl ShareStates {
     pub fn new(updates_per_snapshot: u32) -> ShareStates {
         ShareStates {
             entries: BTreeMap::new(),
+            deleted: 0,
             updates_per_snapshot,
         }
     }
 
-    /// Returns the share-partitions that have a state.
-    pub fn keys(&self) -> impl ExactSizeIterator<Item = &SharePartitionKey> {
-        self.entries.keys()
+    /// Returns the number of share-partitions that have a state.
+    pub fn count(&self) -> usize {
+        self.entries.len() - self.deleted
+    }
+
+    /// Plans tombstones for the share-partitions whose topic no longer exists, and for those that
+    /// were deleted long ago.
+    pub fn plan_tombstones(
+        &self,
+        topic_exists: impl Fn(&TopicId) -> bool,
+        now: Timestamp,
+    ) -> Vec<Record> {
+        let is_expired = |state: &Snapshot| {
+            state.is_deleted && now.0.saturating_sub(state.created.0) >= DELETED_RETENTION_MS
+        };
+        self.entries
+            .iter()
+            .filter(|(key, entry)| !topic_exists(&key.topic_id) || is_expired(&entry.state))
+            .map(|(key, _)| Record {
+                key: key.clone(),
+                change: Change::Tombstone,
+            })
+            .collect()
     }
 
     /// Applies the record at `offset`.
     pub fn replay(&mut self, Record { key, change }: Record, offset: Offset) {
-        match change {
+        let replaced = match change {
             Change::Snapshot(mut state) => {
+                self.deleted += usize::from(state.is_deleted);
                 let progress = &mut state.progress;
                 progress.batches = combine(&[], &progress.batches, progress.start_offset);
                 let entry = Entry {
@@ -87,7 +116,7 @@ impl ShareStates {
                     snapshot_offset: offset,
                     updates: 0,
                 };
-                self.entries.insert(key, entry);
+                self.entries.insert(key, entry)
             }
             // If the update's snapshot has been pruned, a newer snapshot or a tombstone follows.
             Change::Update(update) => {
@@ -95,11 +124,11 @@ impl ShareStates {
                     entry.state.progress = merged(&entry.state.progress, &update);
                     entry.updates = entry.updates.saturating_add(1);
                 }
+                None
             }
-            Change::Tombstone => {
-                self.entries.remove(&key);
-            }
-        }
+            Change::Tombstone => self.entries.remove(&key),
+        };
+        self.deleted -= usize::from(replaced.is_some_and(|entry| entry.state.is_deleted));
     }
 
     /// Plans a request. `exists` is whether the cluster has the key's partition.
@@ -123,19 +152,37 @@ impl ShareStates {
             return Err(StateError::NegativeEpoch);
         }
         let entry = self.entries.get(key);
+        let live = entry.filter(|entry| !entry.state.is_deleted);
         let plan = match request {
             Request::Initialize {
                 state_epoch,
                 start_offset,
-            } => Plan::done(self.initialize(entry, state_epoch, start_offset, now)?),
+                log_epoch,
+            } => {
+                let mut state = empty_state(entry, state_epoch, start_offset, now);
+                state.progress.log_epoch = log_epoch;
+                Plan::done(self.initialize(entry, state)?)
+            }
             Request::Read(epoch) => {
-                self.read(entry.ok_or(StateError::ReadUninitialized)?, epoch, now)?
+                self.read(live.ok_or(StateError::ReadUninitialized)?, epoch, now)?
             }
             Request::Write(write) => {
-                let entry = entry.ok_or(StateError::WriteUninitialized)?;
+                let entry = live.ok_or(StateError::WriteUninitialized)?;
                 Plan::done(Some(self.write(entry, write, now)?))
             }
-            Request::Delete => Plan::done(entry.map(|_| Change::Tombstone)),
+            Request::Truncate {
+                state_epoch,
+                leader_epoch,
+                end,
+            } => {
+                let entry = live.ok_or(StateError::WriteUninitialized)?;
+                check_epochs(&entry.state, state_epoch, leader_epoch)?;
+                Plan::done(truncate(entry, leader_epoch, end, now))
+            }
+            Request::Delete { state_epoch: None } => Plan::done(entry.map(|_| Change::Tombstone)),
+            Request::Delete {
+                state_epoch: Some(epoch),
+            } => Plan::done(self.delete(entry, epoch, now)?),
             Request::ReadSummary => Plan {
                 change: None,
                 response: Response::Summary(summary(entry)),
@@ -147,41 +194,45 @@ impl ShareStates {
     fn initialize(
         &self,
         entry: Option<&Entry>,
-        state_epoch: i32,
-        start_offset: Option<Offset>,
-        now: Timestamp,
+        state: Snapshot,
     ) -> Result<Option<Change>, StateError> {
-        let stored = entry.map(|entry| &entry.state);
-        match stored {
+        match entry.map(|entry| &entry.state) {
             None if self.entries.len() >= SHARE_PARTITIONS_MAX => {
-                return Err(StateError::TooManyPartitions);
+                Err(StateError::TooManyPartitions)
             }
-            Some(stored) if state_epoch < stored.state_epoch => {
-                return Err(StateError::FencedStateEpoch);
+            Some(stored) if state.state_epoch < stored.state_epoch => {
+                Err(StateError::FencedStateEpoch)
+            }
+            Some(stored) if state.state_epoch == stored.state_epoch && stored.is_deleted => {
+                Err(StateError::FencedStateEpoch)
             }
             // A retry. Kafka would discard the progress since the first attempt.
             Some(stored)
-                if state_epoch == stored.state_epoch
-                    && start_offset <= stored.progress.start_offset =>
+                if state.state_epoch == stored.state_epoch
+                    && state.progress.start_offset <= stored.progress.start_offset =>
             {
-                return Ok(None);
+                Ok(None)
             }
-            _ => {}
+            _ => Ok(Some(Change::Snapshot(state))),
         }
-        let progress = Progress {
-            snapshot_epoch: stored.map_or(0, |old| old.progress.snapshot_epoch.wrapping_add(1)),
-            // Leaders that were fenced stay fenced.
-            leader_epoch: stored.map_or(LeaderEpoch(0), |old| old.progress.leader_epoch),
-            start_offset,
-            delivery_complete_count: start_offset.map_or(UNKNOWN_COUNT, |_| 0),
-            batches: Vec::new(),
-        };
-        Ok(Some(Change::Snapshot(Snapshot {
-            state_epoch,
-            created: now,
-            written: now,
-            progress,
-        })))
+    }
+
+    /// Plans a deletion. It is stored even without a state, to fence a delayed initialization.
+    fn delete(
+        &self,
+        entry: Option<&Entry>,
+        state_epoch: i32,
+        now: Timestamp,
+    ) -> Result<Option<Change>, StateError> {
+        match entry.map(|entry| &entry.state) {
+            None if self.entries.len() >= SHARE_PARTITIONS_MAX => Ok(None),
+            Some(stored) if stored.is_deleted && stored.state_epoch >= state_epoch => Ok(None),
+            Some(stored) if stored.state_epoch >= state_epoch => Err(StateError::FencedStateEpoch),
+            _ => Ok(Some(Change::Snapshot(Snapshot {
+                is_deleted: true,
+                ..empty_state(entry, state_epoch, None, now)
+            }))),
+        }
     }
 
     fn read(&self, entry: &Entry, epoch: LeaderEpoch, now: Timestamp) -> Result<Plan, StateError> {
@@ -199,6 +250,7 @@ impl ShareStates {
             state_epoch: entry.state.state_epoch,
             start_offset: stored.start_offset,
             batches: stored.batches.clone(),
+            log_epoch: stored.log_epoch,
         });
         Ok(Plan { change, response })
     }
@@ -210,11 +262,7 @@ impl ShareStates {
         now: Timestamp,
     ) -> Result<Change, StateError> {
         let stored = &entry.state.progress;
-        check_leader_epoch(stored, write.leader_epoch)?;
-        // Kafka accepts a higher epoch, but that can only be from a deleted group of the same id.
-        if write.state_epoch != entry.state.state_epoch {
-            return Err(StateError::FencedStateEpoch);
-        }
+        check_epochs(&entry.state, write.state_epoch, write.leader_epoch)?;
         let is_valid = write.batches.iter().all(|batch| {
             (Offset::ZERO..=batch.last_offset).contains(&batch.first_offset)
                 && batch.delivery_count >= 0
@@ -234,6 +282,7 @@ impl ShareStates {
             start_offset,
             delivery_complete_count,
             batches: combine(&[], &write.batches, start_offset),
+            log_epoch: stored.log_epoch.max(Some(write.leader_epoch)),
             ..*stored
         };
         // A new batch can split a stored one in two.
@@ -288,6 +337,66 @@ impl ShareStates {
     }
 }
 
+/// Returns a state without any progress, to replace that of `entry`.
+fn empty_state(
+    entry: Option<&Entry>,
+    state_epoch: i32,
+    start_offset: Option<Offset>,
+    now: Timestamp,
+) -> Snapshot {
+    let old = entry.map(|entry| &entry.state.progress);
+    Snapshot {
+        state_epoch,
+        created: now,
+        written: now,
+        is_deleted: false,
+        progress: Progress {
+            snapshot_epoch: old.map_or(0, |old| old.snapshot_epoch.wrapping_add(1)),
+            // Leaders that were fenced stay fenced.
+            leader_epoch: old.map_or(LeaderEpoch(0), |old| old.leader_epoch),
+            start_offset,
+            delivery_complete_count: start_offset.map_or(UNKNOWN_COUNT, |_| 0),
+            batches: Vec::new(),
+            log_epoch: None,
+        },
+    }
+}
+
+fn truncate(
+    entry: &Entry,
+    leader_epoch: LeaderEpoch,
+    end: Offset,
+    now: Timestamp,
+) -> Option<Change> {
+    let stored = &entry.state.progress;
+    if stored.log_epoch >= Some(leader_epoch) {
+        return None;
+    }
+    let batches = before(&stored.batches, end);
+    let progress = Progress {
+        start_offset: stored.start_offset.map(|start| start.min(end)),
+        delivery_complete_count: count_finished(&batches),
+        batches,
+        log_epoch: Some(leader_epoch),
+        ..*stored
+    };
+    Some(next_snapshot(entry, progress, now, now))
+}
+
+/// Checks the epochs of a request that changes the state.
+fn check_epochs(
+    stored: &Snapshot,
+    state_epoch: i32,
+    leader_epoch: LeaderEpoch,
+) -> Result<(), StateError> {
+    check_leader_epoch(&stored.progress, leader_epoch)?;
+    // Kafka accepts a higher epoch, but that belongs to a state that the coordinator has lost.
+    if state_epoch != stored.state_epoch {
+        return Err(StateError::FencedStateEpoch);
+    }
+    Ok(())
+}
+
 fn check_leader_epoch(stored: &Progress, epoch: LeaderEpoch) -> Result<(), StateError> {
     if epoch < stored.leader_epoch {
         return Err(StateError::FencedLeaderEpoch);
@@ -304,6 +413,7 @@ fn merged(stored: &Progress, update: &Progress) -> Progress {
         start_offset,
         delivery_complete_count: update.delivery_complete_count,
         batches: combine(&stored.batches, &update.batches, start_offset),
+        log_epoch: update.log_epoch,
     }
 }
 
@@ -312,6 +422,7 @@ fn next_snapshot(entry: &Entry, progress: Progress, created: Timestamp, now: Tim
         state_epoch: entry.state.state_epoch,
         created,
         written: now,
+        is_deleted: entry.state.is_deleted,
         progress: Progress {
             snapshot_epoch: progress.snapshot_epoch.wrapping_add(1),
             ..progress
@@ -322,12 +433,14 @@ fn next_snapshot(entry: &Entry, progress: Progress, created: Timestamp, now: Tim
 fn summary(entry: Option<&Entry>) -> StateSummary {
     match entry {
         Some(Entry { state, .. }) => StateSummary {
+            is_missing: state.is_deleted,
             state_epoch: state.state_epoch,
             leader_epoch: state.progress.leader_epoch,
             start_offset: state.progress.start_offset,
             delivery_complete_count: state.progress.delivery_complete_count,
         },
         None => StateSummary {
+            is_missing: true,
             state_epoch: 0,
             leader_epoch: LeaderEpoch(0),
             start_offset: None,

@@ -78,6 +78,19 @@ fn initialize(state_epoch: i32, start: Option<i64>) -> Request {
     Request::Initialize {
         state_epoch,
         start_offset: start.map(Offset),
+        log_epoch: None,
+    }
+}
+
+fn delete(state_epoch: Option<i32>) -> Request {
+    Request::Delete { state_epoch }
+}
+
+fn truncate(leader_epoch: i32, end: i64) -> Request {
+    Request::Truncate {
+        state_epoch: 1,
+        leader_epoch: LeaderEpoch(leader_epoch),
+        end: Offset(end),
     }
 }
 
@@ -154,6 +167,7 @@ fn a_new_state_epoch_discards_the_state_and_fences_other_epochs() {
         state_epoch: 2,
         start_offset: Some(Offset(3)),
         batches: Vec::new(),
+        log_epoch: None,
     };
     assert_eq!(shard.state(), expected);
 }
@@ -180,6 +194,58 @@ fn delayed_copies_of_requests_do_not_undo_progress() {
 }
 
 #[test]
+fn a_deletion_fences_older_epochs_and_cannot_remove_a_newer_state() {
+    let mut shard = Shard::new(500);
+    let fenced = Err(StateError::FencedStateEpoch);
+    shard.send(0, initialize(5, Some(100))).unwrap();
+    shard.send(0, delete(Some(6))).unwrap();
+    assert_eq!(shard.states.count(), 0);
+    let late_write = shard.send(0, write(5, 0, 100, &[]));
+    assert_eq!(late_write, Err(StateError::WriteUninitialized));
+    assert_eq!(shard.send(0, initialize(5, Some(100))), fenced);
+    assert_eq!(shard.send(0, initialize(6, Some(0))), fenced);
+
+    shard.send(0, initialize(7, Some(0))).unwrap();
+    assert_eq!(shard.send(0, delete(Some(6))), fenced);
+    assert_eq!(shard.send(0, write(5, 0, 100, &[])), fenced);
+    assert_eq!(shard.state().start_offset, Some(Offset(0)));
+    assert_eq!(shard.states.count(), 1);
+}
+
+#[test]
+fn a_deleted_state_is_removed_after_an_hour() {
+    let mut shard = Shard::new(500);
+    shard.send(0, delete(Some(1))).unwrap();
+    shard.send(1, initialize(1, None)).unwrap();
+    let removed_after = |ms| {
+        let records = shard
+            .states
+            .plan_tombstones(|_| true, Timestamp(NOW.0 + ms));
+        Vec::from_iter(records.iter().map(|record| record.key.partition))
+    };
+    assert_eq!(removed_after(DELETED_RETENTION_MS - 1), [0; 0]);
+    assert_eq!(removed_after(DELETED_RETENTION_MS), [0]);
+}
+
+#[test]
+fn a_truncation_discards_the_state_of_lost_records_once() {
+    let mut shard = Shard::new(500);
+    shard.send(0, initialize(1, None)).unwrap();
+    let accepted = [batch(12, 19, Acknowledged, 1), batch(25, 29, Archived, 1)];
+    shard.send(0, write(1, 0, 10, &accepted)).unwrap();
+    shard.send(0, truncate(1, 15)).unwrap();
+    assert_eq!(shard.state().batches, [batch(12, 14, Acknowledged, 1)]);
+    let summary = summary(shard.states.entries.get(&key(0)));
+    assert_eq!(summary.delivery_complete_count, 3);
+
+    shard.send(0, truncate(2, 4)).unwrap();
+    assert_eq!(shard.state().end_offset(), Some(Offset(4)));
+    shard.send(0, write(1, 2, 8, &[])).unwrap();
+    shard.send(0, truncate(2, 4)).unwrap();
+    assert_eq!(shard.state().start_offset, Some(Offset(8)));
+}
+
+#[test]
 fn invalid_requests_write_nothing() {
     let mut shard = Shard::new(500);
     shard.send(0, initialize(1, None)).unwrap();
@@ -188,7 +254,7 @@ fn invalid_requests_write_nothing() {
         .collect();
     let reversed = [batch(5, 4, Archived, 1)];
     for (partition, request, error) in [
-        (-1, Request::Delete, StateError::NegativePartition),
+        (-1, delete(None), StateError::NegativePartition),
         (0, write(1, -1, 0, &[]), StateError::NegativeEpoch),
         (1, write(1, 0, 0, &[]), StateError::WriteUninitialized),
         (
@@ -228,7 +294,8 @@ fn the_pruned_log_restores_the_same_state() {
         for step in 0..120 {
             let epoch = step / 40;
             let request = match random.below(20) {
-                0 => Request::Delete,
+                0 => delete((step % 2 == 0).then_some(epoch + 1)),
+                6 => truncate(step, random.below(30) as i64),
                 1..=3 => initialize(epoch, None),
                 4 => Request::Read(LeaderEpoch(step)),
                 5 => {

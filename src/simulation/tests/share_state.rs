@@ -90,7 +90,7 @@ fn the_share_state_log_shrinks_to_one_snapshot_per_live_share_partition() {
         let stored = broker.partition(SHARE_GROUP_STATE, 0).offsets().await;
         assert_eq!(stored.unwrap(), Offset(102)..Offset(104));
 
-        node.kill().await;
+        node.lose_power().await;
         let broker = node.start(config()).await.unwrap();
         let client = Client::new(&simulation, "leader", 1);
         simulation.pass(Duration::from_secs(1)).await;

@@ -93,6 +93,19 @@ pub struct ShareState {
     /// Sorted, disjoint and not before the start offset. Offsets between batches have no stored
     /// state, and are available.
     pub batches: Vec<StateBatch>,
+    /// The leader epoch in which the offsets were last written. If the log's records of that epoch
+    /// end before [`Self::end_offset`], the log has been truncated. `None` if Kafka or an earlier
+    /// release wrote the state.
+    pub log_epoch: Option<LeaderEpoch>,
+}
+
+impl ShareState {
+    /// Returns the offset after the last record that has a stored state.
+    pub fn end_offset(&self) -> Option<Offset> {
+        let last = self.batches.last();
+        last.map(|batch| Offset(batch.last_offset.0.saturating_add(1)))
+            .or(self.start_offset)
+    }
 }
 
 /// A change to the stored state of a share-partition.
@@ -115,7 +128,9 @@ pub struct StateWrite {
 /// The stored state of a share-partition without its batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateSummary {
-    /// See [`ShareState::state_epoch`]. 0 if there is no state.
+    /// Whether there is no state. A coordinator of an earlier release never sets this.
+    pub is_missing: bool,
+    /// See [`ShareState::state_epoch`]. Without state, the epoch of a recent deletion, or 0.
     pub state_epoch: i32,
     /// The newest leader epoch that has read or written the state.
     pub leader_epoch: LeaderEpoch,

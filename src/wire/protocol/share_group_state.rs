@@ -4,13 +4,17 @@
 //! A snapshot has the complete state of a share-partition, and the updates after it have changes.
 //! `coordination::share_state` plans and replays them. Invariant: everything that Kafka writes can
 //! be read, and Kafka can read everything that is written here.
+//!
+//! Milena's additions to these records, and to the requests between brokers, are tagged fields, which
+//! Kafka and earlier releases skip.
 
 use std::sync::Arc;
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
+use kafka_wire_core::{TaggedField, TaggedFields};
 
 use super::reader::Reader;
-use super::writer::{put_count, put_string};
+use super::writer::{put_count, put_string, put_tagged_numbers};
 use super::{EncodedRecord, ProtocolError};
 use crate::model::share::{DeliveryState, SharePartitionKey, StateBatch};
 use crate::model::{LeaderEpoch, Offset, Timestamp};
@@ -19,10 +23,14 @@ const SNAPSHOT_KEY: i16 = 0;
 const UPDATE_KEY: i16 = 1;
 const VALUE_VERSION: i16 = 0;
 const DELIVERY_COMPLETE_COUNT_TAG: u8 = 0;
+const LOG_EPOCH_TAG: u8 = 100;
+const IS_DELETED_TAG: u8 = 101;
+/// The tag of the [`extension`] of a request or response.
+const EXTENSION_TAG: u32 = 100;
 /// The encoded size of a [`StateBatch`].
 const BATCH_BYTES: usize = 20;
 /// An upper bound on the size of a record without its group id and its batches.
-const FIXED_BYTES: usize = 80;
+const FIXED_BYTES: usize = 96;
 
 /// The delivery complete count of a share-partition whose count is unknown.
 pub const UNKNOWN_COUNT: i32 = -1;
@@ -56,6 +64,8 @@ pub struct Snapshot {
     pub created: Timestamp,
     /// When this record was written. It is later than `created` in a copy of an idle state.
     pub written: Timestamp,
+    /// Whether the state is deleted. The snapshot then only fences requests of earlier epochs.
+    pub is_deleted: bool,
     /// The delivery state.
     pub progress: Progress,
 }
@@ -73,11 +83,38 @@ pub struct Progress {
     pub delivery_complete_count: i32,
     /// The states of offset ranges.
     pub batches: Vec<StateBatch>,
+    /// The leader epoch of the log to which the offsets refer, if it is known.
+    pub log_epoch: Option<LeaderEpoch>,
 }
 
 /// Converts a start offset from its form in requests and records, where -1 means none.
 pub fn start_offset(offset: i64) -> Option<Offset> {
     (offset >= 0).then_some(Offset(offset))
+}
+
+/// Returns the tagged fields for a partition of a request or response, with the number that Milena
+/// adds to that message:
+///
+/// | Message | Number |
+/// |---|---|
+/// | InitializeShareGroupState request | The leader epoch to which the start offset refers |
+/// | ReadShareGroupState response | The leader epoch to which the offsets refer |
+/// | WriteShareGroupState request | The offset to which the state is truncated |
+/// | DeleteShareGroupState request | The state epoch of the deletion |
+/// | ReadShareGroupStateSummary response | 1 if there is no state |
+pub fn extension(number: Option<impl Into<i64>>) -> TaggedFields {
+    let field = number.map(|number| {
+        let bytes = Bytes::copy_from_slice(&number.into().to_be_bytes());
+        TaggedField::new(EXTENSION_TAG, bytes)
+    });
+    TaggedFields::from_sorted(Vec::from_iter(field)).expect("a single tag is sorted")
+}
+
+/// Returns the number that [`extension`] has encoded, if there is one and it fits the type.
+pub fn read_extension<T: TryFrom<i64>>(fields: &TaggedFields) -> Option<T> {
+    let field = fields.iter().find(|field| field.tag() == EXTENSION_TAG)?;
+    let bytes = field.data()[..].try_into().ok()?;
+    i64::from_be_bytes(bytes).try_into().ok()
 }
 
 /// Encodes a record as Kafka 4.4 does.
@@ -130,13 +167,16 @@ fn put_value(
         buffer.put_i16(batch.delivery_count);
         buffer.put_u8(0);
     }
-    if progress.delivery_complete_count == UNKNOWN_COUNT {
-        buffer.put_u8(0);
-    } else {
-        // One tagged field of four bytes.
-        buffer.put_slice(&[1, DELIVERY_COMPLETE_COUNT_TAG, 4]);
-        buffer.put_i32(progress.delivery_complete_count);
-    }
+    let count = Some(progress.delivery_complete_count).filter(|count| *count != UNKNOWN_COUNT);
+    let is_deleted = snapshot.is_some_and(|snapshot| snapshot.is_deleted);
+    put_tagged_numbers(
+        buffer,
+        &[
+            (DELIVERY_COMPLETE_COUNT_TAG, count),
+            (LOG_EPOCH_TAG, progress.log_epoch.map(|epoch| epoch.0)),
+            (IS_DELETED_TAG, is_deleted.then_some(1)),
+        ],
+    );
     Ok(())
 }
 
@@ -186,10 +226,15 @@ fn decode_value(bytes: &[u8], is_snapshot: bool) -> Result<Change, ProtocolError
         batches: (0..count)
             .map(|_| decode_batch(&mut reader))
             .collect::<Result<_, _>>()?,
+        log_epoch: None,
     };
+    let mut is_deleted = false;
     reader.tagged_fields(|tag, field| {
-        if tag == u32::from(DELIVERY_COMPLETE_COUNT_TAG) {
-            progress.delivery_complete_count = field.i32()?;
+        match u8::try_from(tag) {
+            Ok(DELIVERY_COMPLETE_COUNT_TAG) => progress.delivery_complete_count = field.i32()?,
+            Ok(LOG_EPOCH_TAG) => progress.log_epoch = Some(LeaderEpoch(field.i32()?)),
+            Ok(IS_DELETED_TAG) => is_deleted = field.i32()? != 0,
+            _ => {}
         }
         Ok(())
     })?;
@@ -198,6 +243,7 @@ fn decode_value(bytes: &[u8], is_snapshot: bool) -> Result<Change, ProtocolError
             state_epoch,
             created,
             written,
+            is_deleted,
             progress,
         }),
         None => Change::Update(progress),
@@ -237,6 +283,7 @@ mod tests {
                 state: DeliveryState::Acknowledged,
                 delivery_count: 1,
             }],
+            log_epoch: None,
         };
         let update = Progress {
             start_offset: None,
@@ -247,6 +294,7 @@ mod tests {
             state_epoch: 2,
             created: Timestamp(8),
             written: Timestamp(9),
+            is_deleted: false,
             progress,
         };
         let key = SharePartitionKey {
@@ -284,6 +332,21 @@ mod tests {
             assert_eq!(actual, expected.replace(' ', ""));
             assert_eq!(decode(&key, value.as_deref()).unwrap(), Some(record));
         }
+    }
+
+    #[test]
+    fn additions_to_kafkas_schema_are_tagged_fields() {
+        let [mut record, ..] = records();
+        let kafka = encode(&record).unwrap().value.unwrap();
+        if let Change::Snapshot(snapshot) = &mut record.change {
+            snapshot.is_deleted = true;
+            snapshot.progress.log_epoch = Some(LeaderEpoch(3));
+        }
+        let EncodedRecord { key, value } = encode(&record).unwrap();
+        let tags = [3, 0, 4, 0, 0, 0, 2, 100, 4, 0, 0, 0, 3, 101, 4, 0, 0, 0, 1];
+        let expected = [&kafka[..kafka.len() - 7], &tags].concat();
+        assert_eq!(value.as_deref(), Some(&expected[..]));
+        assert_eq!(decode(&key, value.as_deref()).unwrap(), Some(record));
     }
 
     #[test]

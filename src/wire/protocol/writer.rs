@@ -38,6 +38,21 @@ pub(crate) fn put_varint(buffer: &mut BytesMut, mut value: u32) {
 }
 
 /// Checks that a length fits into the protocol's signed 32 bits.
+/// Writes a tagged field section with the numbers that are present. The tags must ascend, and be
+/// below 128.
+pub(crate) fn put_tagged_numbers(buffer: &mut BytesMut, fields: &[(u8, Option<i32>)]) {
+    let present = || {
+        fields
+            .iter()
+            .filter_map(|(tag, number)| Some((*tag, (*number)?)))
+    };
+    put_varint(buffer, present().count() as u32);
+    for (tag, number) in present() {
+        buffer.put_slice(&[tag, 4]);
+        buffer.put_i32(number);
+    }
+}
+
 fn length(value: usize) -> Result<u32, ProtocolError> {
     i32::try_from(value)
         .ok()

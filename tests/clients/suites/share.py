@@ -5,6 +5,7 @@ always released, `retry` released on its first delivery, and `slow` renewed once
 `EVENT PARTITION OFFSET DELIVERY_COUNT` for each acknowledgement, `confirmed …` when the broker has confirmed an acceptance, and
 `error …`. `FAULTS` sets the number of kills.
 """
+import json
 import os
 import pathlib
 import re
@@ -15,9 +16,10 @@ from typing import NamedTuple
 
 from confluent_kafka import AcknowledgeType, Consumer, KafkaError, Message, Producer, ShareConsumer, TopicPartition
 from confluent_kafka.admin import (AclBinding, AclOperation, AclPermissionType, AdminClient, AlterConfigOpType, ConfigEntry,
-                                   ConfigResource, NewTopic, ResourcePatternType, ResourceType)
+                                   ConfigResource, NewPartitions, NewTopic, ResourcePatternType, ResourceType)
 
-from checks import check, control, equal, finish, true
+from checks import Skip, check, control, equal, finish, true
+from nodes import milena
 from programs import BROKERS, IS_CLUSTER, JAVA, Program, Writer, create, wait_until
 
 CLIENTS = {
@@ -61,13 +63,13 @@ def configure(group: str, settings: dict[str, object]) -> None:
     admin.incremental_alter_configs([resource])[resource].result(30)
 
 
-def produce(topic: str, values: Iterable[str], timestamp: int = 0) -> None:
-    """Write the values to partition 0 as one batch."""
+def produce(topic: str, values: Iterable[str], timestamp: int = 0, partition: int = 0) -> None:
+    """Write the values as one batch."""
     errors = []
     producer = Producer({**CLIENT, "enable.idempotence": True, "linger.ms": 1000})
     producer.list_topics(topic, 30)
     for value in values:
-        producer.produce(topic, value, key=f"key of {value}", partition=0, timestamp=timestamp,
+        producer.produce(topic, value, key=f"key of {value}", partition=partition, timestamp=timestamp,
                          on_delivery=lambda error, _: errors.append(error))
     equal((producer.flush(30), set(errors)), (0, {None}), "the unsent records and the errors")
 
@@ -219,6 +221,55 @@ def check_deleted_records() -> None:
     equal(consume_until("trimmed", "trimmed", "kept"), ["kept"])
 
 
+def check_added_partitions() -> None:
+    create("growing", 1)
+    worker = Worker("java", "growing", "growing")
+    # The group starts at the latest offset, so its first record shows that it has started.
+    worker.wait_for("a record", lambda: produce("growing", ["accept"]) or worker.events())
+    admin.create_partitions([NewPartitions("growing", 4)])["growing"].result(30)
+    wait_until(lambda: "the partitions exist", lambda: len(admin.list_topics("growing", 30).topics["growing"].partitions) == 4)
+    for partition in range(1, 4):
+        produce("growing", ["accept"] * 5, partition=partition)
+    written = {Event("confirmed", partition, offset, 1) for partition in range(1, 4) for offset in range(5)}
+    worker.wait_for("all records of the new partitions", lambda: written <= set(worker.events()))
+    worker.kill()
+
+
+def check_removed_follower() -> None:
+    if not IS_CLUSTER:
+        raise Skip("it needs a cluster")
+    create("shrinking", 1)
+    kept = leader("shrinking")
+    produce("shrinking", ["held"])
+    configure("shrinking", {})
+    with join("shrinking", "shrinking") as consumer:
+        held = poll(consumer)
+        plan = {"version": 1, "partitions": [{"topic": "shrinking", "partition": 0, "replicas": [kept, kept % 3 + 1]}]}
+        pathlib.Path("plan.json").write_text(json.dumps(plan))
+        milena("reassign", "--bootstrap-server", BROKERS, "--reassignment-json-file", "plan.json", "--execute")
+        wait_until(lambda: "the follower is removed",
+                   lambda: len(admin.list_topics("shrinking", 30).topics["shrinking"].partitions[0].replicas) == 2)
+        equal(accept(consumer, held), [None], "the result of the acknowledgement")
+
+
+def check_truncated_log() -> None:
+    if IS_CLUSTER or os.environ["SERVER"] != "milena":
+        raise Skip("it needs a single Milena broker")
+    create("shorter", 1)
+    configure("shorter", {})
+    produce("shorter", ["kept"])
+    [segment] = pathlib.Path(os.environ["DATA_DIR"], "shorter-0").glob("*.log")
+    size = segment.stat().st_size
+    produce("shorter", ["lost"] * 5 + ["last"])
+    consume_until("shorter", "shorter", "last")
+    control("kill")
+    os.truncate(segment, size)
+    control("start")
+    values = [str(number) for number in range(10)]
+    produce("shorter", values)
+    equal(consume_until("shorter", "shorter", values[-1]), values)
+
+
 def check_acls() -> None:
     def allow(kind: ResourceType, name: str, operation: AclOperation) -> None:
         binding = AclBinding(kind, name, ResourcePatternType.LITERAL, "User:ANONYMOUS", "*", operation, AclPermissionType.ALLOW)
@@ -311,6 +362,12 @@ with check("read_committed skips aborted transactions, and read_uncommitted deli
     check_read_committed()
 with check("a group continues after records that were deleted"):
     check_deleted_records()
+with check("java: added partitions are read from their first record"):
+    check_added_partitions()
+with check("locks survive the removal of a follower"):
+    check_removed_follower()
+with check("a group receives the records that replace truncated ones"):
+    check_truncated_log()
 check_acls()
 check_failures()
 finish()

@@ -6,15 +6,14 @@
 use std::collections::BTreeSet;
 
 use super::messages::{ShareReply, StartOffset};
+use super::partitions::{forget_deleted_topics, mark_deleting};
 use super::plan::Plan;
-use super::state_work::forget_deleted_topics;
 use super::{Deadline, ShareGroup, ShareStep};
 use crate::group::decisions::Decision;
 use crate::messages::{GroupError, Reply};
 use crate::topics::Topics;
 use crate::{Now, Step, Ticket};
 use milena_wire::model::TopicId;
-use milena_wire::protocol::consumer_offsets::share::StatePartitionsValue;
 
 /// The maximum number of admin requests that wait per group. Further ones get a retriable error.
 const QUEUE_MAX: usize = 32;
@@ -66,7 +65,7 @@ impl ShareGroup {
             return Step::none();
         };
         let mut plan = self.plan();
-        forget_deleted_topics(&mut plan, topics);
+        plan.edit_partitions(|value| forget_deleted_topics(value, topics));
         match (check(&plan, &request), request) {
             (Err(error), request) => plan.reply(ticket, request.failure(error)),
             (Ok(()), AdminRequest::AlterOffsets(offsets)) if offsets.is_empty() => {
@@ -74,10 +73,13 @@ impl ShareGroup {
             }
             (Ok(()), AdminRequest::AlterOffsets(offsets)) => {
                 let caller = (ticket, AdminRequest::AlterOffsets(offsets.clone()));
-                // No member subscribes to any topic, so the metadata hash is 0.
-                self.initialize(&mut plan, 0, offsets, Some(caller), topics);
+                if self.state.is_gone() {
+                    // No member subscribes to any topic, so the metadata hash is 0.
+                    plan.write_epoch(self.state.epoch(), 0);
+                }
+                self.initialize(now, &mut plan, offsets, Some(caller), topics);
             }
-            (Ok(()), request) => self.start_deletion(&mut plan, ticket, request, topics),
+            (Ok(()), request) => self.start_deletion(now, &mut plan, ticket, request, topics),
         }
         // Background work does not start while requests are queued.
         self.refresh(now, &mut plan, topics);
@@ -87,6 +89,7 @@ impl ShareGroup {
 
     fn start_deletion(
         &mut self,
+        now: Now,
         plan: &mut Plan,
         ticket: Ticket,
         mut request: AdminRequest,
@@ -102,7 +105,7 @@ impl ShareGroup {
         if plan.state.partitions.deleting.is_empty() {
             self.finish_admin(plan, ticket, request);
         } else {
-            self.delete_state(plan, Some((ticket, request)), topics);
+            self.delete_state(now, plan, Some((ticket, request)), topics);
         }
     }
 
@@ -161,16 +164,4 @@ fn check(plan: &Plan, request: &AdminRequest) -> Result<(), GroupError> {
         }
     }
     Ok(())
-}
-
-/// Marks the state of the selected topics for deletion.
-fn mark_deleting(value: &mut StatePartitionsValue, is_selected: impl Fn(&TopicId) -> bool) {
-    for topics in [&mut value.initializing, &mut value.initialized] {
-        topics.retain(|id, topic| {
-            if is_selected(id) {
-                value.deleting.insert(*id, std::mem::take(&mut topic.name));
-            }
-            !is_selected(id)
-        });
-    }
 }

@@ -13,6 +13,7 @@ use crate::config::GroupConfig;
 use crate::group::decisions::{Decision, MemberList, TimeoutKind};
 use crate::group::epochs::{JOINING, LEAVING, check_member_epoch, may_compute_assignment};
 use crate::group::sessions::as_milliseconds;
+use crate::group::topic_cache::TopicCache;
 use crate::messages::{ConsumerHeartbeatReply, GroupError, Reply};
 use crate::topics::Topics;
 use crate::{Now, Step, Ticket};
@@ -80,10 +81,11 @@ impl ShareGroup {
         let id = &request.member_id;
         let before = plan.state.current(id);
         let subscription_changed = self.update_member(plan, request);
-        if subscription_changed {
-            plan.needs_epoch = true;
+        if subscription_changed || self.needs_comparison {
+            self.update_epoch(plan, subscription_changed, topics);
             self.refresh(now, plan, topics);
         }
+        self.verify_state_if_due(now, plan);
         let state = &plan.state;
         if state.epoch() > state.target_epoch()
             && may_compute_assignment(
@@ -109,6 +111,23 @@ impl ShareGroup {
             member_epoch: after.member_epoch,
             heartbeat_interval_ms: as_milliseconds(self.interval(config, &plan.state)),
             assignment: include_assignment.then(|| after.assigned.clone()),
+        }
+    }
+
+    /// Bumps the group epoch if an input of the assignment has changed.
+    fn update_epoch(&mut self, plan: &mut Plan, members_changed: bool, topics: &dyn Topics) {
+        self.needs_comparison = false;
+        let state = &plan.state;
+        let subscribed = state.subscribed_topics();
+        let hash = TopicCache::default().hash(topics, subscribed.iter());
+        let topics_changed = hash != state.metadata_hash();
+        if topics_changed && !members_changed {
+            self.decisions.push(Decision::TopicsChanged);
+        }
+        // An assignment that is still to be computed will include the new partitions.
+        let is_assigned = state.target_epoch() >= state.epoch();
+        if members_changed || topics_changed || is_assigned && state.has_unassigned(&subscribed) {
+            plan.write_epoch(state.epoch().saturating_add(1), hash);
         }
     }
 
@@ -227,7 +246,7 @@ impl ShareGroup {
     fn remove_member(&mut self, now: Now, plan: &mut Plan, id: &Arc<str>, topics: &dyn Topics) {
         self.sessions.forget(id);
         plan.remove_member(id);
-        plan.needs_epoch = true;
+        self.update_epoch(plan, true, topics);
         self.refresh(now, plan, topics);
         if plan.state.members.is_empty() {
             // No heartbeat will follow that could bring the target epoch up to date.

@@ -99,7 +99,7 @@ pub struct ShareMemberDescription {
     pub assigned: Assignment,
 }
 
-/// A change to the group's delivery state at the share coordinator.
+/// A request for the group's delivery state at the share coordinator.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ShareStateWork {
     /// Replaces the state of the partitions with empty state that has this state epoch.
@@ -107,8 +107,13 @@ pub enum ShareStateWork {
         state_epoch: i32,
         partitions: Vec<StartOffset>,
     },
-    /// Deletes the state of the partitions.
-    Delete(Vec<(TopicId, i32)>),
+    /// Deletes the state of the partitions, unless it has this state epoch or a later one.
+    Delete {
+        state_epoch: i32,
+        partitions: Vec<(TopicId, i32)>,
+    },
+    /// Finds those of the partitions whose state the share coordinator has lost.
+    Verify(Vec<(TopicId, i32)>),
 }
 
 /// The result of a [`ShareStateWork`].
@@ -118,6 +123,8 @@ pub struct ShareStateOutcome {
     pub done: Vec<(TopicId, i32)>,
     /// Set if the change failed, or may have failed, for the other partitions.
     pub error: Option<ErrorCode>,
-    /// The highest stored state epoch that fenced an initialization.
+    /// The highest stored state epoch that fenced the change.
     pub fenced_by: Option<i32>,
+    /// The partitions that a verification found without state.
+    pub lost: Vec<(TopicId, i32)>,
 }

@@ -13,6 +13,7 @@ mod describe;
 mod dispatch;
 mod heartbeat;
 pub mod messages;
+mod partitions;
 mod plan;
 mod state;
 mod state_work;
@@ -72,7 +73,7 @@ enum Deadline {
     Session(Arc<str>),
     /// The next queued admin request can start.
     Admin,
-    /// The group must be compared with the topic metadata, and unfinished work requested again.
+    /// Unfinished work must be requested again.
     Refresh,
 }
 
@@ -99,6 +100,9 @@ pub(super) struct ShareGroup {
     state: Arc<State>,
     sessions: Sessions<Deadline>,
     work: StateWork,
+    /// Whether the next heartbeat must compare the assignment with the topic metadata and the
+    /// initialized partitions. As in Kafka, all changes between two heartbeats cost one group epoch.
+    needs_comparison: bool,
     /// Admin requests that wait for the work in flight, oldest first.
     queue: VecDeque<(Ticket, AdminRequest)>,
     /// Decisions not yet moved into the group's history.
@@ -113,6 +117,7 @@ impl ShareGroup {
             state: Arc::default(),
             sessions: Sessions::default(),
             work: StateWork::default(),
+            needs_comparison: true,
             queue: VecDeque::new(),
             decisions: Vec::new(),
         }
@@ -223,13 +228,11 @@ impl Membership for ShareGroup {
         step.widen()
     }
 
-    fn handle_topics_changed(
-        &mut self,
-        now: Now,
-        _: &GroupConfig,
-        topics: &dyn Topics,
-    ) -> GroupStep {
-        self.refresh_step(now, topics).widen()
+    fn handle_topics_changed(&mut self, _: Now, _: &GroupConfig, topics: &dyn Topics) -> GroupStep {
+        self.needs_comparison = true;
+        let mut plan = self.plan();
+        plan.edit_partitions(|value| partitions::forget_deleted_topics(value, topics));
+        self.finish_plan(plan).widen()
     }
 
     fn handle_outcome(
@@ -253,6 +256,7 @@ impl Membership for ShareGroup {
     fn handle_append_failed(&mut self, now: Now, config: &GroupConfig) -> GroupStep {
         // The step may have been the removal of a member, which ended its session.
         self.start_sessions(now, config);
+        self.needs_comparison = true;
         self.cancel_planned_work(now).widen()
     }
 }

@@ -20,8 +20,6 @@ pub(super) struct Plan {
     group: Arc<str>,
     /// The state once the planned records are replayed.
     pub(super) state: Arc<State>,
-    /// Whether the step changed an input of the assignment, which requires a new group epoch.
-    pub(super) needs_epoch: bool,
     step: ShareStep,
 }
 
@@ -30,13 +28,11 @@ impl Plan {
         Plan {
             group,
             state,
-            needs_epoch: false,
             step: Step::none(),
         }
     }
 
     pub(super) fn into_step(self) -> ShareStep {
-        debug_assert!(!self.needs_epoch, "the group epoch was not bumped");
         self.step
     }
 
@@ -61,10 +57,8 @@ impl Plan {
         !self.step.records.is_empty()
     }
 
-    /// Writes a group epoch that is higher than the current one and than `floor`, and returns it.
-    pub(super) fn bump_epoch(&mut self, metadata_hash: i64, floor: i32) -> i32 {
-        let epoch = self.state.epoch().max(floor).saturating_add(1);
-        self.needs_epoch = false;
+    /// Writes the group epoch, with the hash of the subscribed topics.
+    pub(super) fn write_epoch(&mut self, epoch: i32, metadata_hash: i64) {
         self.write(ShareRecord::Group {
             group: self.group(),
             value: Some(ConsumerGroupValue {
@@ -72,7 +66,6 @@ impl Plan {
                 metadata_hash,
             }),
         });
-        epoch
     }
 
     /// Edits the partitions that have delivery state, and writes them if they changed.

@@ -85,6 +85,16 @@ impl State {
         self.currents.get(member).cloned().unwrap_or_default()
     }
 
+    /// Whether a partition of the `subscribed` topics has delivery state but is in no member's target.
+    pub(super) fn has_unassigned(&self, subscribed: &BTreeSet<Arc<str>>) -> bool {
+        let mut topics = self.partitions.initialized.iter();
+        topics.any(|(id, topic)| {
+            let targets = self.targets.values().filter_map(|target| target.get(id));
+            let assigned: BTreeSet<i32> = targets.flatten().copied().collect();
+            subscribed.contains(&topic.name) && assigned != topic.partitions
+        })
+    }
+
     /// Returns the topics to which at least one member subscribes.
     pub(super) fn subscribed_topics(&self) -> BTreeSet<Arc<str>> {
         let mut topics = BTreeSet::new();

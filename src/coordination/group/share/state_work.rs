@@ -1,29 +1,35 @@
-//! Creates and deletes the delivery state of a group's partitions at the share coordinator.
+//! Creates, verifies and deletes the delivery state of a group's partitions at the share coordinator.
 //!
 //! The intent is written to the log before the work starts, so a new coordinator finds unfinished
 //! work in the hard state. Invariants:
-//! - At most one piece of work is in flight, so a deletion never overtakes an initialization.
-//! - Each initialization has a new group epoch as its state epoch. This fences a delayed earlier
-//!   attempt, and the leaders that have cached the previous state.
+//! - At most one piece of work is in flight.
+//! - Each initialization and deletion has a state epoch that no group of this id has used. This
+//!   fences delayed earlier requests, and the leaders that have cached the previous state.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::admin::AdminRequest;
 use super::messages::{ShareStateOutcome, ShareStateWork, StartOffset};
+use super::partitions::{
+    forget_deleted_topics, mark_initialized, mark_initializing, missing_partitions,
+};
 use super::plan::Plan;
 use super::{Deadline, ShareGroup, ShareStep};
 use crate::group::decisions::Decision;
-use crate::group::topic_cache::TopicCache;
 use crate::messages::{GroupError, Reply};
 use crate::topics::Topics;
 use crate::{Now, Step, Ticket};
-use milena_wire::model::{ErrorCode, Moment, TopicId};
-use milena_wire::protocol::consumer_offsets::share::{StatePartitionsValue, StateTopics};
+use milena_wire::model::{ErrorCode, Moment, Offset, TopicId};
 
 /// The backoff after failed work or a failed append.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// How often a group with members verifies that its state still exists.
+const VERIFY_INTERVAL: Duration = Duration::from_secs(30);
+/// A state epoch is at least the number of seconds since this Unix time, the start of 2025. A group
+/// therefore needs no memory of a group with its id that was deleted long ago.
+const STATE_EPOCH_ORIGIN_SECONDS: i64 = 1_735_689_600;
+/// The highest state epoch that the clock determines, so that a wrong clock leaves enough epochs.
+const CLOCK_EPOCH_MAX: i32 = 2_000_000_000;
 
 /// The progress of a group's work. All of this is soft state.
 #[derive(Debug, Default)]
@@ -33,14 +39,23 @@ pub(super) struct StateWork {
     not_before: Option<Moment>,
     /// The error of the last work, if it failed.
     pub(super) error: Option<ErrorCode>,
-    /// The highest state epoch that is known to be stored. State can outlive its group if an
-    /// initialization is delayed until after the group's deletion.
+    /// The highest state epoch that has fenced this group's work. It belongs to an earlier group with
+    /// the same id.
     stored_epoch: i32,
+    /// When the state is verified next. `None` after a load, which may follow a power loss.
+    verify_at: Option<Moment>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum WorkKind {
+    Initialize,
+    Delete,
+    Verify,
 }
 
 #[derive(Debug)]
 struct InFlight {
-    is_deletion: bool,
+    kind: WorkKind,
     /// The admin request that waits for the work.
     caller: Option<(Ticket, AdminRequest)>,
     /// False until the records of the requesting step are appended. If that fails, the work never
@@ -59,7 +74,7 @@ impl StateWork {
             && self
                 .in_flight
                 .as_ref()
-                .is_some_and(|work| !work.is_deletion)
+                .is_some_and(|work| work.kind == WorkKind::Initialize)
     }
 
     /// Notes that the last step can no longer fail, so that its work is certain to start.
@@ -71,55 +86,71 @@ impl StateWork {
 }
 
 impl ShareGroup {
-    /// Compares the group with the topic metadata: forgets deleted topics, bumps the group epoch if
-    /// necessary, and requests the next background work.
+    /// Forgets deleted topics, and requests the next background work.
     pub(super) fn refresh(&mut self, now: Now, plan: &mut Plan, topics: &dyn Topics) {
-        forget_deleted_topics(plan, topics);
+        plan.edit_partitions(|value| forget_deleted_topics(value, topics));
+        if !self.may_start_background_work(now) {
+            return;
+        }
+        if !plan.state.partitions.deleting.is_empty() {
+            return self.delete_state(now, plan, None, topics);
+        }
         let subscribed = plan.state.subscribed_topics();
-        let hash = TopicCache::default().hash(topics, subscribed.iter());
-        if !plan.needs_epoch && hash != plan.state.metadata_hash() {
-            self.decisions.push(Decision::TopicsChanged);
-            plan.needs_epoch = true;
+        let missing = missing_partitions(&plan.state.partitions, &subscribed, topics);
+        if !missing.is_empty() {
+            self.initialize(now, plan, missing, None, topics);
         }
+    }
+
+    fn may_start_background_work(&self, now: Now) -> bool {
         let is_backing_off = self.work.not_before.is_some_and(|at| at > now.moment);
-        if self.work.is_idle() && self.queue.is_empty() && !is_backing_off {
-            if plan.state.partitions.deleting.is_empty() {
-                let missing = missing_partitions(&plan.state.partitions, &subscribed, topics);
-                if !missing.is_empty() {
-                    self.initialize(plan, hash, missing, None, topics);
-                }
-            } else {
-                self.delete_state(plan, None, topics);
-            }
+        self.work.is_idle() && self.queue.is_empty() && !is_backing_off
+    }
+
+    /// Requests a search for lost state, without which the members could never fetch again.
+    pub(super) fn verify_state_if_due(&mut self, now: Now, plan: &mut Plan) {
+        let initialized = &plan.state.partitions.initialized;
+        let is_due = self.work.verify_at.is_none_or(|at| at <= now.moment);
+        if is_due && !initialized.is_empty() && self.may_start_background_work(now) {
+            let partitions = initialized
+                .iter()
+                .flat_map(|(id, topic)| topic.partitions.iter().map(|index| (*id, *index)))
+                .collect();
+            self.start_work(plan, ShareStateWork::Verify(partitions), None);
         }
-        if plan.needs_epoch {
-            plan.bump_epoch(hash, 0);
-        }
+    }
+
+    /// Writes a new state epoch, and returns it.
+    fn next_state_epoch(&self, now: Now, plan: &mut Plan) -> i32 {
+        let seconds = (now.wall.0 / 1000 - STATE_EPOCH_ORIGIN_SECONDS).max(0);
+        let clock = i32::try_from(seconds)
+            .unwrap_or(i32::MAX)
+            .min(CLOCK_EPOCH_MAX);
+        let state = &plan.state;
+        let last = state.partitions.state_epoch.unwrap_or(state.epoch());
+        let epoch = last
+            .max(self.work.stored_epoch)
+            .saturating_add(1)
+            .max(clock);
+        plan.edit_partitions(|value| value.state_epoch = Some(epoch));
+        epoch
     }
 
     /// Requests new, empty state for the partitions.
     pub(super) fn initialize(
         &mut self,
+        now: Now,
         plan: &mut Plan,
-        metadata_hash: i64,
         partitions: Vec<StartOffset>,
         caller: Option<(Ticket, AdminRequest)>,
         topics: &dyn Topics,
     ) {
-        let state_epoch = plan.bump_epoch(metadata_hash, self.work.stored_epoch);
-        plan.edit_partitions(|value| {
-            for chunk in partitions.chunk_by(|one, next| one.topic == next.topic) {
-                if let Some(metadata) = topics.by_id(&chunk[0].topic) {
-                    let topic = value.initializing.entry(metadata.id).or_default();
-                    topic.name = metadata.name;
-                    topic
-                        .partitions
-                        .extend(chunk.iter().map(|one| one.partition));
-                }
-            }
-        });
+        if plan.state.partitions.initialized.is_empty() {
+            self.work.verify_at = Some(now.moment + VERIFY_INTERVAL);
+        }
+        plan.edit_partitions(|value| mark_initializing(value, &partitions, topics));
         let work = ShareStateWork::Initialize {
-            state_epoch,
+            state_epoch: self.next_state_epoch(now, plan),
             partitions,
         };
         self.start_work(plan, work, caller);
@@ -128,6 +159,7 @@ impl ShareGroup {
     /// Requests the deletion of the state of all topics that are marked for it.
     pub(super) fn delete_state(
         &mut self,
+        now: Now,
         plan: &mut Plan,
         caller: Option<(Ticket, AdminRequest)>,
         topics: &dyn Topics,
@@ -137,7 +169,11 @@ impl ShareGroup {
             .filter_map(|id| topics.by_id(id))
             .flat_map(|topic| (0..topic.partitions).map(move |partition| (topic.id, partition)))
             .collect();
-        self.start_work(plan, ShareStateWork::Delete(partitions), caller);
+        let work = ShareStateWork::Delete {
+            state_epoch: self.next_state_epoch(now, plan),
+            partitions,
+        };
+        self.start_work(plan, work, caller);
     }
 
     fn start_work(
@@ -148,7 +184,11 @@ impl ShareGroup {
     ) {
         debug_assert!(self.work.is_idle());
         self.work.in_flight = Some(InFlight {
-            is_deletion: matches!(work, ShareStateWork::Delete(_)),
+            kind: match work {
+                ShareStateWork::Initialize { .. } => WorkKind::Initialize,
+                ShareStateWork::Delete { .. } => WorkKind::Delete,
+                ShareStateWork::Verify(_) => WorkKind::Verify,
+            },
             caller,
             is_confirmed: false,
         });
@@ -166,37 +206,81 @@ impl ShareGroup {
             return Step::none();
         };
         let mut plan = self.plan();
-        if !work.is_deletion {
-            plan.edit_partitions(|value| mark_initialized(value, &outcome.done));
-            plan.needs_epoch = plan.has_records() && !plan.state.members.is_empty();
-        } else if outcome.error.is_none() {
-            plan.edit_partitions(|value| value.deleting.clear());
+        match work.kind {
+            WorkKind::Initialize => {
+                plan.edit_partitions(|value| mark_initialized(value, &outcome.done));
+                self.needs_comparison = true;
+            }
+            WorkKind::Delete if outcome.error.is_none() => {
+                plan.edit_partitions(|value| value.deleting.clear());
+            }
+            WorkKind::Delete => {}
+            WorkKind::Verify => self.replace_lost_state(now, &mut plan, &outcome.lost, topics),
         }
-        if let Some(error) = outcome
-            .error
-            .filter(|error| self.work.error != Some(*error))
+        match outcome
+            .fenced_by
+            .filter(|epoch| *epoch > self.work.stored_epoch)
         {
-            self.decisions.push(Decision::ShareStateFailed(error));
+            // The work is repeated immediately, with a higher epoch.
+            Some(epoch) => {
+                self.work.stored_epoch = epoch;
+                if let Some(caller) = work.caller {
+                    self.queue.push_front(caller);
+                }
+            }
+            None => self.report_outcome(now, &mut plan, work.caller, outcome.error),
         }
-        self.work.error = outcome.error;
-        self.work.stored_epoch = self.work.stored_epoch.max(outcome.fenced_by.unwrap_or(0));
-        if outcome.error.is_some() {
+        self.refresh(now, &mut plan, topics);
+        self.schedule_admin(now);
+        self.finish_plan(plan)
+    }
+
+    fn report_outcome(
+        &mut self,
+        now: Now,
+        plan: &mut Plan,
+        caller: Option<(Ticket, AdminRequest)>,
+        error: Option<ErrorCode>,
+    ) {
+        if let Some(error) = error {
+            if self.work.error != Some(error) {
+                self.decisions.push(Decision::ShareStateFailed(error));
+            }
             self.back_off(now);
         }
-        match work.caller {
+        self.work.error = error;
+        match caller {
             // The change may be partly applied, so the error is one that clients retry.
-            Some((ticket, _)) if outcome.error.is_some() => {
+            Some((ticket, _)) if error.is_some() => {
                 plan.reply(
                     ticket,
                     Reply::Failed(GroupError::ShareCoordinatorNotAvailable),
                 );
             }
-            Some((ticket, request)) => self.finish_admin(&mut plan, ticket, request),
+            Some((ticket, request)) => self.finish_admin(plan, ticket, request),
             None => {}
         }
-        self.refresh(now, &mut plan, topics);
-        self.schedule_admin(now);
-        self.finish_plan(plan)
+    }
+
+    /// Starts the partitions at offset 0, because it is unknown which records were delivered.
+    fn replace_lost_state(
+        &mut self,
+        now: Now,
+        plan: &mut Plan,
+        lost: &[(TopicId, i32)],
+        topics: &dyn Topics,
+    ) {
+        self.work.verify_at = Some(now.moment + VERIFY_INTERVAL);
+        if lost.is_empty() {
+            return;
+        }
+        self.decisions.push(Decision::ShareStateLost(lost.len()));
+        let partitions = lost.iter().map(|&(topic, partition)| StartOffset {
+            topic,
+            partition,
+            offset: Some(Offset::ZERO),
+        });
+        self.initialize(now, plan, partitions.collect(), None, topics);
     }
 
     /// Forgets the work of a step whose append failed, and schedules another attempt.
@@ -217,54 +301,4 @@ impl ShareGroup {
         self.work.not_before = Some(at);
         self.sessions.set(Deadline::Refresh, at);
     }
-}
-
-/// Removes deleted topics from the hard state. The share coordinator deletes their state itself.
-pub(super) fn forget_deleted_topics(plan: &mut Plan, topics: &dyn Topics) {
-    let exists = |id: &TopicId| topics.by_id(id).is_some();
-    plan.edit_partitions(|value| {
-        value.initializing.retain(|id, _| exists(id));
-        value.initialized.retain(|id, _| exists(id));
-        value.deleting.retain(|id, _| exists(id));
-    });
-}
-
-/// Returns the partitions of the subscribed topics that are not initialized.
-fn missing_partitions(
-    value: &StatePartitionsValue,
-    subscribed: &BTreeSet<Arc<str>>,
-    topics: &dyn Topics,
-) -> Vec<StartOffset> {
-    subscribed
-        .iter()
-        .filter_map(|name| topics.by_name(name))
-        .flat_map(|topic| (0..topic.partitions).map(move |partition| (topic.id, partition)))
-        .filter(|(topic, partition)| !contains(&value.initialized, topic, *partition))
-        .map(|(topic, partition)| StartOffset {
-            topic,
-            partition,
-            offset: None,
-        })
-        .collect()
-}
-
-fn contains(topics: &StateTopics, id: &TopicId, partition: i32) -> bool {
-    topics
-        .get(id)
-        .is_some_and(|topic| topic.partitions.contains(&partition))
-}
-
-fn mark_initialized(value: &mut StatePartitionsValue, done: &[(TopicId, i32)]) {
-    for (id, partition) in done {
-        // The topic is missing if it was deleted meanwhile.
-        if let Some(initializing) = value.initializing.get_mut(id) {
-            initializing.partitions.remove(partition);
-            let initialized = value.initialized.entry(*id).or_default();
-            initialized.name = Arc::clone(&initializing.name);
-            initialized.partitions.insert(*partition);
-        }
-    }
-    value
-        .initializing
-        .retain(|_, topic| !topic.partitions.is_empty());
 }

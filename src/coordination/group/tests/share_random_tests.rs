@@ -49,6 +49,7 @@ impl World {
         let mut outcome = ShareStateOutcome::default();
         match take_work(&mut self.group) {
             None => return,
+            Some(ShareStateWork::Verify(_)) => {}
             Some(_) if !takes_effect => {}
             Some(ShareStateWork::Initialize {
                 state_epoch,
@@ -60,7 +61,7 @@ impl World {
                     outcome.done.push((one.topic, one.partition));
                 }
             }
-            Some(ShareStateWork::Delete(partitions)) => {
+            Some(ShareStateWork::Delete { partitions, .. }) => {
                 self.stored
                     .retain(|partition, _| !partitions.contains(partition));
             }

@@ -97,7 +97,8 @@ fn succeed(group: &mut Harness) -> ShareStateWork {
             .iter()
             .map(|one| (one.topic, one.partition))
             .collect(),
-        ShareStateWork::Delete(partitions) => partitions.clone(),
+        ShareStateWork::Delete { partitions, .. } => partitions.clone(),
+        ShareStateWork::Verify(_) => Vec::new(),
     };
     group.finish(Outcome::ShareState(ShareStateOutcome {
         done,
@@ -113,22 +114,34 @@ fn fail(group: &mut Harness, done: &[(TopicId, i32)], fenced_by: Option<i32>) ->
         done: done.to_vec(),
         error: Some(ErrorCode::CoordinatorNotAvailable),
         fenced_by,
+        lost: Vec::new(),
     }));
     work
 }
 
-/// Returns the state epoch and the partition indexes of an initialization.
-fn initialization(work: ShareStateWork) -> (i32, Vec<i32>) {
-    match work {
-        ShareStateWork::Initialize {
-            state_epoch,
-            partitions,
-        } => (
-            state_epoch,
-            partitions.iter().map(|one| one.partition).collect(),
-        ),
-        other => panic!("{other:?}"),
-    }
+/// Returns the state epoch of an initialization, and its partition indexes with their start offsets.
+fn initialization(work: ShareStateWork) -> (i32, Vec<(i32, Option<i64>)>) {
+    let ShareStateWork::Initialize {
+        state_epoch,
+        partitions,
+    } = work
+    else {
+        panic!("{work:?}");
+    };
+    let start = |one: &StartOffset| (one.partition, one.offset.map(|offset| offset.0));
+    (state_epoch, partitions.iter().map(start).collect())
+}
+
+/// Returns the state epoch and the partitions of a deletion.
+fn deletion(work: ShareStateWork) -> (i32, Vec<(TopicId, i32)>) {
+    let ShareStateWork::Delete {
+        state_epoch,
+        partitions,
+    } = work
+    else {
+        panic!("{work:?}");
+    };
+    (state_epoch, partitions)
 }
 
 /// Sends a heartbeat for every member, and returns their assignments.
@@ -172,8 +185,8 @@ fn a_partition_is_assigned_only_after_its_state_is_initialized() {
         "the assignment is imminent"
     );
     assert_eq!(
-        initialization(fail(&mut group, &[(JOBS, 1)], None)),
-        (2, vec![0, 1])
+        initialization(fail(&mut group, &[(JOBS, 1)], None)).1,
+        [(0, None), (1, None)]
     );
     let partial = beat(&mut group, "a", 2, None);
     assert_eq!(
@@ -188,7 +201,7 @@ fn a_partition_is_assigned_only_after_its_state_is_initialized() {
 
     assert!(group.work.is_empty(), "the retry waits for its backoff");
     group.pass(Duration::from_secs(2));
-    assert_eq!(initialization(succeed(&mut group)), (4, vec![0]));
+    assert_eq!(initialization(succeed(&mut group)).1, [(0, None)]);
     let complete = beat(&mut group, "a", partial.member_epoch, None);
     assert_eq!(
         complete.assignment,
@@ -208,40 +221,114 @@ fn a_partition_is_assigned_only_after_its_state_is_initialized() {
 fn a_new_coordinator_resumes_unfinished_work_with_a_higher_state_epoch() {
     let mut group = group();
     beat(&mut group, "a", 0, Some(&["jobs"]));
+    let (first_epoch, _) = initialization(take_work(&mut group).unwrap());
     group.reload();
-    assert_eq!(initialization(succeed(&mut group)), (3, vec![0, 1]));
+    let (second_epoch, partitions) = initialization(succeed(&mut group));
+    assert_eq!(partitions, [(0, None), (1, None)]);
     beat(&mut group, "a", -1, None);
     group.send(delete_offsets(&[JOBS]));
     group.reload();
-    assert_eq!(
-        succeed(&mut group),
-        ShareStateWork::Delete(vec![(JOBS, 0), (JOBS, 1)])
-    );
+    let (third_epoch, partitions) = deletion(succeed(&mut group));
+    assert_eq!(partitions, [(JOBS, 0), (JOBS, 1)]);
+    assert!(first_epoch < second_epoch && second_epoch < third_epoch);
     assert!(group.work.is_empty());
 }
 
 #[test]
-fn state_left_by_an_earlier_group_is_replaced() {
+fn a_reset_that_an_earlier_group_fences_is_repeated_with_a_higher_epoch() {
     let mut group = group();
-    beat(&mut group, "a", 0, Some(&["mail"]));
-    fail(&mut group, &[], Some(40));
-    group.pass(Duration::from_secs(2));
-    assert_eq!(initialization(succeed(&mut group)), (41, vec![0]));
+    let ticket = group.send(alter(0, 7));
+    fail(&mut group, &[], Some(i32::MAX - 9));
+    assert_eq!(
+        initialization(succeed(&mut group)),
+        (i32::MAX - 8, vec![(0, Some(7))])
+    );
+    assert_eq!(
+        group.replies[&ticket],
+        Reply::Share(ShareReply::AlterOffsets)
+    );
+    assert_eq!(describe(&mut group).unwrap().epoch, 1);
 }
 
 #[test]
-fn new_partitions_are_initialized_and_deleted_topics_forgotten() {
+fn a_group_that_is_recreated_after_the_share_coordinator_has_forgotten_it_has_higher_state_epochs()
+{
+    let mut group = empty_group();
+    group.pass(Duration::from_secs(3 * 365 * 86_400));
+    group.send(Request::Delete);
+    let (deleted, _) = deletion(succeed(&mut group));
+    group.pass(Duration::from_secs(3_600));
+    group.reload();
+    group.send(alter(0, 0));
+    assert!(initialization(succeed(&mut group)).0 > deleted);
+}
+
+#[test]
+fn added_partitions_start_at_zero_and_deleted_topics_are_forgotten() {
     let mut group = group();
     beat(&mut group, "a", 0, Some(&["jobs", "mail"]));
-    succeed(&mut group);
+    fail(&mut group, &[(JOBS, 0), (MAIL, 0)], None);
     group.cluster.put("jobs", 1, 3);
-    group.topics_changed(&[]);
-    assert_eq!(initialization(succeed(&mut group)).1, [2]);
+    group.reload();
+    let expected = [(1, None), (2, Some(0))];
+    assert_eq!(initialization(fail(&mut group, &[], None)).1, expected);
+    group.reload();
+    assert_eq!(initialization(succeed(&mut group)).1, expected);
     group.delete_topics(&["mail"]);
     let remaining = Assignment::from([(JOBS, vec![0, 1, 2])]);
     assert_eq!(partitions(&mut group), remaining);
     assert_eq!(assignments(&mut group)["a"], remaining);
     group.assert_state_matches_log();
+}
+
+#[test]
+fn a_partition_that_is_added_while_the_group_is_empty_starts_at_zero() {
+    let mut group = group();
+    group.send(alter(0, 7));
+    succeed(&mut group);
+    group.cluster.put("jobs", 1, 3);
+    group.topics_changed(&[]);
+    beat(&mut group, "a", 0, Some(&["jobs"]));
+    assert_eq!(
+        initialization(succeed(&mut group)).1,
+        [(1, None), (2, Some(0))]
+    );
+}
+
+#[test]
+fn topic_changes_between_two_heartbeats_cost_two_epochs_as_in_kafka() {
+    let mut group = group();
+    assert_eq!(beat(&mut group, "a", 0, Some(&["x", "y"])).member_epoch, 2);
+    for (name, id) in [("x", 7), ("y", 8)] {
+        group.cluster.put(name, id, 2);
+        group.topics_changed(&[]);
+    }
+    assert_eq!(beat(&mut group, "a", 2, None).member_epoch, 3);
+    succeed(&mut group);
+    let reply = beat(&mut group, "a", 3, None);
+    assert_eq!(
+        (reply.member_epoch, reply.assignment.unwrap().len()),
+        (4, 2)
+    );
+}
+
+#[test]
+fn lost_state_is_replaced_and_starts_at_zero() {
+    let mut group = empty_group();
+    group.reload();
+    beat(&mut group, "a", 0, Some(&["jobs"]));
+    let all = vec![(JOBS, 0), (JOBS, 1), (MAIL, 0)];
+    assert_eq!(take_work(&mut group), Some(ShareStateWork::Verify(all)));
+    group.finish(Outcome::ShareState(ShareStateOutcome {
+        lost: vec![(JOBS, 1)],
+        ..ShareStateOutcome::default()
+    }));
+    assert_eq!(initialization(succeed(&mut group)).1, [(1, Some(0))]);
+    assignments(&mut group);
+    assert!(group.work.is_empty());
+    group.pass(Duration::from_secs(30));
+    assignments(&mut group);
+    assert!(matches!(succeed(&mut group), ShareStateWork::Verify(_)));
 }
 
 #[test]
@@ -326,6 +413,7 @@ fn offsets_change_only_in_an_empty_group_and_with_a_new_state_epoch() {
     // The failed request must not cause the partition to be initialized without an offset.
     group.reload();
     beat(&mut group, "a", 0, Some(&["jobs"]));
+    assert!(matches!(succeed(&mut group), ShareStateWork::Verify(_)));
     group.pass(Duration::from_secs(5));
     assert!(group.work.is_empty());
 }
@@ -334,7 +422,7 @@ fn offsets_change_only_in_an_empty_group_and_with_a_new_state_epoch() {
 fn deleting_offsets_reports_the_topics_that_had_state() {
     let mut group = empty_group();
     let ticket = group.send(delete_offsets(&[MAIL, Uuid([3; 16])]));
-    assert_eq!(succeed(&mut group), ShareStateWork::Delete(vec![(MAIL, 0)]));
+    assert_eq!(deletion(succeed(&mut group)).1, [(MAIL, 0)]);
     assert_eq!(
         group.replies[&ticket],
         Reply::Share(ShareReply::DeleteOffsets(BTreeSet::from([MAIL])))
@@ -359,8 +447,8 @@ fn a_group_is_deleted_only_after_its_delivery_state() {
     assert!(describe(&mut group).is_some());
     let ticket = group.send(Request::Delete);
     assert_eq!(
-        succeed(&mut group),
-        ShareStateWork::Delete(vec![(JOBS, 0), (JOBS, 1), (MAIL, 0)])
+        deletion(succeed(&mut group)).1,
+        [(JOBS, 0), (JOBS, 1), (MAIL, 0)]
     );
     assert_eq!(group.replies[&ticket], Reply::Delete(Ok(())));
     assert!(group.group.is_gone());

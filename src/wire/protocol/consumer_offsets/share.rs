@@ -14,7 +14,7 @@ use super::{Assignment, ConsumerGroupValue, TargetEpochValue, put_no_tags, text,
 use crate::model::TopicId;
 use crate::protocol::ProtocolError;
 use crate::protocol::reader::Reader;
-use crate::protocol::writer::{put_count, put_nullable_string, put_string};
+use crate::protocol::writer::{put_count, put_nullable_string, put_string, put_tagged_numbers};
 
 pub(super) const MEMBER: i16 = 10;
 pub(super) const GROUP: i16 = 11;
@@ -22,6 +22,10 @@ pub(super) const TARGET_EPOCH: i16 = 12;
 pub(super) const TARGET_MEMBER: i16 = 13;
 pub(super) const CURRENT_MEMBER: i16 = 14;
 pub(super) const STATE_PARTITIONS: i16 = 15;
+
+/// The tag of Milena's additions to Kafka's schema: the state epoch of a [`StatePartitionsValue`],
+/// and the initial partition count of a [`StateTopic`].
+const EXTENSION_TAG: u8 = 100;
 
 /// The minimum size of a topic: its id, the length of its name and a tagged field count.
 const TOPIC_BYTES_MIN: usize = 18;
@@ -97,6 +101,9 @@ pub struct StatePartitionsValue {
     pub initialized: StateTopics,
     /// The names of the topics whose state is being deleted.
     pub deleting: BTreeMap<TopicId, Arc<str>>,
+    /// The state epoch of the group's latest initialization or deletion. `None` if Kafka or an earlier
+    /// release wrote the record; they use the group epoch.
+    pub state_epoch: Option<i32>,
 }
 
 /// Partitions by topic id.
@@ -109,6 +116,9 @@ pub type StateTopics = BTreeMap<TopicId, StateTopic>;
 pub struct StateTopic {
     pub name: Arc<str>,
     pub partitions: BTreeSet<i32>,
+    /// The topic's partition count when the group first used it. `None` if Kafka or an earlier
+    /// release wrote the record.
+    pub initial_partitions: Option<i32>,
 }
 
 impl ShareRecord {
@@ -281,12 +291,24 @@ fn parse_state(bytes: &[u8]) -> Result<StatePartitionsValue, ProtocolError> {
         deleting.insert(reader.uuid()?, text(reader.str(true)?));
         reader.skip_tagged_fields()?;
     }
-    reader.skip_tagged_fields()?;
     Ok(StatePartitionsValue {
         initializing,
         initialized,
         deleting,
+        state_epoch: parse_extension(&mut reader)?,
     })
+}
+
+/// Reads a tagged field section, and returns the number with [`EXTENSION_TAG`].
+fn parse_extension(reader: &mut Reader<'_>) -> Result<Option<i32>, ProtocolError> {
+    let mut number = None;
+    reader.tagged_fields(|tag, field| {
+        if tag == u32::from(EXTENSION_TAG) {
+            number = Some(field.i32()?);
+        }
+        Ok(())
+    })?;
+    Ok(number)
 }
 
 fn parse_state_topics(reader: &mut Reader<'_>) -> Result<StateTopics, ProtocolError> {
@@ -295,7 +317,7 @@ fn parse_state_topics(reader: &mut Reader<'_>) -> Result<StateTopics, ProtocolEr
         let topic = topics.entry(reader.uuid()?).or_default();
         topic.name = text(reader.str(true)?);
         topic.partitions.extend(reader.i32_array(true)?);
-        reader.skip_tagged_fields()?;
+        topic.initial_partitions = parse_extension(reader)?;
     }
     Ok(topics)
 }
@@ -310,7 +332,7 @@ fn put_state(buffer: &mut BytesMut, value: &StatePartitionsValue) -> Result<(), 
         put_string(buffer, true, name)?;
         put_no_tags(buffer);
     }
-    put_no_tags(buffer);
+    put_tagged_numbers(buffer, &[(EXTENSION_TAG, value.state_epoch)]);
     Ok(())
 }
 
@@ -323,7 +345,7 @@ fn put_state_topics(buffer: &mut BytesMut, topics: &StateTopics) -> Result<(), P
         for partition in &topic.partitions {
             buffer.put_i32(*partition);
         }
-        put_no_tags(buffer);
+        put_tagged_numbers(buffer, &[(EXTENSION_TAG, topic.initial_partitions)]);
     }
     Ok(())
 }
