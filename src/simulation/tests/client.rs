@@ -85,6 +85,20 @@ impl Client {
         self.0.send_to(&target, request).await
     }
 
+    /// Looks up the coordinator of a group, and sends it a request.
+    pub(super) async fn send_to_coordinator<R>(
+        &self,
+        group: &str,
+        request: R,
+    ) -> Result<R::Response, CallError>
+    where
+        R: RequestResponsePair + Send + 'static,
+    {
+        let target = Target::Group(group.to_owned());
+        self.invalidate_on_error(&target, -1);
+        self.0.send_to(&target, request).await
+    }
+
     /// Returns the epoch of the leader that receives the partition's next request.
     pub(super) async fn leader_epoch(
         &self,

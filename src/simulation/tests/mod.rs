@@ -40,6 +40,8 @@ mod routing;
 mod safe_to_stop;
 mod scenario;
 mod seeds;
+mod share_changes;
+mod share_requests;
 mod share_state;
 mod share_workload;
 mod snapshots;

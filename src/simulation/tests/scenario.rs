@@ -101,6 +101,14 @@ impl Scenario {
         }
     }
 
+    /// Stops all three nodes cleanly, at the same time.
+    pub(super) async fn stop(&mut self) {
+        let stop = |broker: BrokerHandle| spawn_local(async move { broker.stop().await });
+        for stopped in Vec::from_iter(self.brokers.drain(..).map(stop)) {
+            stopped.await.unwrap().unwrap();
+        }
+    }
+
     pub(super) fn node(&mut self, id: i32) -> &mut Node {
         &mut self.nodes[usize::try_from(id - 1).unwrap()]
     }
