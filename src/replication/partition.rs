@@ -514,14 +514,15 @@ impl Partition {
     }
 
     /// Like [`Self::read_bound`], for a reader that may fetch from a follower (KIP-392). A replica
-    /// outside the ISR may never advance, so it redirects the reader to the leader.
+    /// outside the ISR or without a leader may never advance, so it redirects the reader. That
+    /// includes a leader that still waits for the remote tier, whose high watermark is stale.
     pub fn read_bound_anywhere(
         &self,
         reader: Reader,
         current_epoch: Option<LeaderEpoch>,
     ) -> Result<Offset, FetchRefusal> {
         self.check_epoch(current_epoch)?;
-        if self.is_in_sync(self.broker) {
+        if self.is_in_sync(self.broker) && self.assignment.leader != BrokerId::NONE {
             Ok(self.bound_of(reader))
         } else {
             Err(FetchRefusal::NotLeader)

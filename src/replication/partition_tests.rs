@@ -275,6 +275,20 @@ fn older_epochs_are_fenced_and_newer_epochs_are_unknown() {
 }
 
 #[test]
+fn a_replica_without_a_leader_serves_no_consumers() {
+    let not_leader = Err(FetchRefusal::NotLeader);
+    for (leader, expected) in [(BrokerId(2), Ok(Offset(3))), (BrokerId::NONE, not_leader)] {
+        let assignment = Assignment {
+            leader,
+            ..assignment(5, &[1, 2])
+        };
+        let partition = Partition::new(ME, assignment, CONFIG, (Offset(3), Offset(9)), Moment(0));
+        let bound = partition.read_bound_anywhere(Reader::Consumer, Some(LeaderEpoch(5)));
+        assert_eq!(bound, expected);
+    }
+}
+
+#[test]
 fn a_transaction_holds_committed_readers_back_until_its_marker_is_committed() {
     let mut partition = three(&[1, 2]);
     let ended = [(4, 8), (2, 6)].map(|(first, marker)| EndedTransaction {
