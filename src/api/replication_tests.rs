@@ -340,6 +340,27 @@ fn a_follower_behind_the_log_start_offset_restarts_from_it() {
 }
 
 #[test]
+fn a_follower_that_truncates_to_the_end_of_an_idle_log_learns_the_high_watermark() {
+    Simulation::run(7, async |simulation| {
+        let mut cluster = Cluster::start(simulation, &[]).await;
+        // Broker 1 commits neither record, and only the first reaches its successor.
+        cluster.simulation.network().isolate("host-3");
+        cluster.write();
+        cluster.simulation.pass(Duration::from_millis(100)).await;
+        cluster.simulation.network().isolate("host-1");
+        cluster.write();
+        cluster.simulation.pass(Duration::from_millis(100)).await;
+        cluster.kill(0, false).await;
+        cluster.simulation.pass(Duration::from_secs(1)).await;
+        assert_eq!(cluster.partition().leader, BrokerId(2));
+        cluster.simulation.network().heal();
+        cluster.simulation.pass(Duration::from_secs(40)).await;
+        let views = cluster.settle().await;
+        assert_eq!(views[0].high_watermark, Offset(1));
+    });
+}
+
+#[test]
 fn a_fetcher_that_panics_is_started_again() {
     Simulation::run(5, async |simulation| {
         let mut cluster = Cluster::start(simulation, &[]).await;

@@ -56,7 +56,7 @@ struct PartitionState {
     last_served: u64,
     /// The number of consecutive failures.
     failures: u32,
-    /// The position in the leader's fetch session.
+    /// The position in the leader's fetch session. `None` if the partition must be added anew.
     session_position: Option<Position>,
 }
 
@@ -193,6 +193,11 @@ impl Fetcher {
         let position = position.filter(|at| {
             truncated_from.is_none_or(|truncated_from| !at.has_same_end(&truncated_from))
         });
+        // Only an append applies the offsets of a response, and a session sends them only once. The
+        // partition therefore leaves the session, so that the leader sends them again.
+        if position.is_none() || truncated_from.is_some() {
+            followed.session_position = None;
+        }
         let Some(position) = position else {
             return self.back_off(task.key, None, now);
         };

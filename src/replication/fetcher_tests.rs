@@ -168,6 +168,29 @@ fn a_partition_with_a_new_epoch_leaves_the_session_before_it_is_added_again() {
 }
 
 #[test]
+fn a_partition_that_missed_a_high_watermark_leaves_the_session_before_it_is_added_again() {
+    let diverging = PartitionResponse {
+        diverging: Some((LeaderEpoch(1), Offset(5))),
+        ..response(false, 5)
+    };
+    // The first task is a truncation, and the second an append that fails.
+    for (response, result) in [(diverging, Some(at(5))), (response(true, 5), None)] {
+        let mut fetcher = ready(1);
+        fetcher.next_fetch(Moment(0)).unwrap();
+        let task = fetcher.handle_partition_response(key(0), &response, Moment(0));
+        fetcher.handle_fetched(RESPONDED, Moment(0));
+        fetcher.handle_done(&task.unwrap(), result, Moment(0));
+        for read in fetcher.due(Moment(5)) {
+            fetcher.handle_done(&read, Some(at(5)), Moment(5));
+        }
+        let fetch = fetcher.next_fetch(Moment(5)).unwrap();
+        assert_eq!((fetch.forgotten, fetch.partitions), (vec![key(0)], vec![]));
+        fetcher.handle_fetched(RESPONDED, Moment(5));
+        assert_eq!(indexes(fetcher.next_fetch(Moment(5))), [0]);
+    }
+}
+
+#[test]
 fn a_response_without_changes_creates_no_task() {
     let mut fetcher = ready(1);
     let mut round_trip = |response| {
@@ -309,6 +332,8 @@ fn a_diverging_log_is_truncated_and_backs_off_without_progress() {
     };
     let truncation = diverge(&mut fetcher, 5);
     fetcher.handle_done(&truncation, Some(at(5)), Moment(0));
+    assert_eq!(fetcher.next_fetch(Moment(0)).unwrap().forgotten, [key(0)]);
+    fetcher.handle_fetched(RESPONDED, Moment(0));
     let truncation = diverge(&mut fetcher, 3);
     // The truncation changed nothing, so an immediate retry would loop forever.
     fetcher.handle_done(&truncation, Some(at(5)), Moment(0));
