@@ -41,12 +41,15 @@ pub struct StoreFaults {
 /// An in-memory store for tests and simulations. Clones share their objects and faults.
 ///
 /// # Panics
-/// A write panics if it would replace an object with different content, except a writer's.
+/// A write panics if it would replace an object with different content, except a writer's. A write
+/// that is repeated may undo the damage of [`SeededStore::tamper`].
 #[derive(Clone)]
 pub struct SeededStore(Arc<Mutex<State>>);
 
 struct State {
     objects: BTreeMap<String, Bytes>,
+    /// The content that was written to the objects that a test has damaged since.
+    undamaged: BTreeMap<String, Bytes>,
     faults: StoreFaults,
     random: u64,
     repeats: Vec<Mutation>,
@@ -70,6 +73,7 @@ impl SeededStore {
     pub fn new(seed: u64) -> SeededStore {
         SeededStore(Arc::new(Mutex::new(State {
             objects: BTreeMap::new(),
+            undamaged: BTreeMap::new(),
             faults: StoreFaults::default(),
             random: seed,
             repeats: Vec::new(),
@@ -89,11 +93,14 @@ impl SeededStore {
 
     /// Replaces or removes an object, to simulate damage.
     pub fn tamper(&self, key: &str, content: Option<Bytes>) {
-        let objects = &mut lock(&self.0).objects;
-        match content {
-            Some(content) => objects.insert(key.to_owned(), content),
-            None => objects.remove(key),
+        let mut state = lock(&self.0);
+        let replaced = match content {
+            Some(content) => state.objects.insert(key.to_owned(), content),
+            None => state.objects.remove(key),
         };
+        if let Some(replaced) = replaced {
+            state.undamaged.entry(key.to_owned()).or_insert(replaced);
+        }
     }
 
     /// Returns the number of requests so far.
@@ -183,7 +190,8 @@ impl State {
     fn apply(&mut self, mutation: Mutation) {
         match mutation {
             Mutation::Put(key, bytes) => {
-                let is_unchanged = self.objects.get(&key).is_none_or(|old| *old == bytes);
+                let is_unchanged = self.objects.get(&key).is_none_or(|old| *old == bytes)
+                    || self.undamaged.get(&key) == Some(&bytes);
                 assert!(
                     is_unchanged || key.starts_with(WRITERS),
                     "{key} is overwritten"

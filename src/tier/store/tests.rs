@@ -60,6 +60,27 @@ async fn seeded_store_meets_the_contract() {
 }
 
 #[tokio::test]
+async fn repeated_write_replaces_an_object_that_was_damaged_meanwhile() {
+    let store = SeededStore::new(1);
+    store.set_faults(StoreFaults {
+        repeat_percent: 100,
+        ..StoreFaults::default()
+    });
+    store.put("key", "intact".into()).await.unwrap();
+    store.tamper("key", Some("rot".into()));
+    while store.get("key", None).await.unwrap() != "intact" {}
+}
+
+#[tokio::test]
+#[should_panic(expected = "key is overwritten")]
+async fn seeded_store_detects_other_content_for_a_damaged_object() {
+    let store = SeededStore::new(1);
+    store.put("key", "intact".into()).await.unwrap();
+    store.tamper("key", Some("rot".into()));
+    store.put("key", "other".into()).await.unwrap();
+}
+
+#[tokio::test]
 async fn directory_store_meets_the_contract_and_needs_its_root() {
     let disk = Arc::new(MemoryDisk::volatile());
     let store = DirectoryStore::new(disk.clone(), "/tier".into(), Blocking::inline());
