@@ -11,6 +11,8 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// How much longer the startup waits, because a replica leads only after its survey has timed out.
+const STARTUP_MARGIN: Duration = Duration::from_secs(1);
 /// How long leaders start without a survey, after one has timed out.
 const SKIP_TIME: Duration = Duration::from_secs(60);
 const CONCURRENCY: usize = 32;
@@ -43,7 +45,7 @@ impl Surveys {
     pub async fn finish_startup(&self) {
         self.has_started.store(true, Ordering::Relaxed);
         // The broker also starts without its store.
-        let _ = timeout(TIMEOUT, self.preparing.closed()).await;
+        let _ = timeout(TIMEOUT + STARTUP_MARGIN, self.preparing.closed()).await;
     }
 
     pub(crate) fn is_starting(&self) -> bool {
@@ -72,5 +74,29 @@ impl Surveys {
     pub(super) async fn while_leading<T>(&self, survey: impl Future<Output = T>) -> T {
         let _permit = self.while_leading.acquire().await;
         survey.await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn startup_waits_for_a_leader_whose_survey_has_timed_out() {
+        let surveys = Surveys::default();
+        let preparing = surveys.delay_startup();
+        let prepare = async {
+            assert_eq!(surveys.before_leading(pending::<()>()).await, None);
+            // The replica reads the position of its log before it leads.
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            drop(preparing);
+        };
+        let start = async {
+            surveys.finish_startup().await;
+            assert!(surveys.preparing.is_closed());
+        };
+        tokio::join!(prepare, start);
     }
 }
