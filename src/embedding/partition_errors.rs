@@ -16,7 +16,8 @@ use milena_wire::record::InvalidBatch;
 /// Why a batch was not appended.
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
-    /// There is no such partition, or another broker leads it.
+    /// There is no such partition, or another broker leads it. A tiered partition also returns this
+    /// while its leader adopts records from the object store.
     #[error("partition {1} of topic {0} does not exist or is not led by this broker")]
     NotHere(Arc<str>, i32),
     /// The batch is malformed or violates the topic's settings.
@@ -45,7 +46,8 @@ pub enum AppendError {
 /// Why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// There is no such partition, or another broker leads it.
+    /// There is no such partition, or another broker leads it. A tiered partition also returns this
+    /// while its leader adopts records from the object store.
     #[error("partition {1} of topic {0} does not exist or is not led by this broker")]
     NotHere(Arc<str>, i32),
     /// The offset was deleted, or is not written yet.

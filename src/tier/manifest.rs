@@ -73,6 +73,21 @@ stored_fields!(Root {
     leader_epochs,
 });
 
+impl Root {
+    /// Adds a segment at the end.
+    pub(crate) fn push(&mut self, segment: SegmentInfo) {
+        debug_assert!(segment.base_offset >= self.end_offset);
+        if self.first.is_none() {
+            self.first = Some(segment);
+            self.log_start_offset = self.log_start_offset.max(segment.base_offset);
+        }
+        self.tail.push(segment);
+        self.end_offset = segment.end_offset;
+        self.size_bytes = self.size_bytes.saturating_add(segment.size);
+        self.segment_count = self.segment_count.saturating_add(1);
+    }
+}
+
 /// One version of a partition's remote tier. It is immutable and cheap to clone. The default is the
 /// tier of a partition that has never written a manifest.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -126,14 +126,7 @@ fn append(root: &mut Root, segment: UploadedSegment) -> Result<(), TierError> {
             end: root.end_offset.0,
         });
     }
-    if root.first.is_none() {
-        root.first = Some(info);
-        root.log_start_offset = root.log_start_offset.max(info.base_offset);
-    }
-    root.tail.push(info);
-    root.end_offset = info.end_offset;
-    root.size_bytes = root.size_bytes.saturating_add(info.size);
-    root.segment_count = root.segment_count.saturating_add(1);
+    root.push(info);
     for entry in segment.leader_epochs.entries() {
         root.leader_epochs.assign(entry.epoch, entry.start_offset);
     }

@@ -1,4 +1,4 @@
-//! Rebuilds a partition's manifest from the objects of its segments.
+//! Rebuilds or extends a partition's manifest from the objects of its segments.
 //!
 //! The id of an upload has the sequence of the manifest on which it was based, so the segments of
 //! one history have increasing ids. The rebuild follows them backwards from the newest, which skips
@@ -49,13 +49,8 @@ impl PartitionTier {
         known: Range<Offset>,
         now: Timestamp,
     ) -> Result<Manifest, TierError> {
-        let uploads = self.list_uploads().await?;
-        let mut complete = Vec::new();
-        let all: Vec<_> = uploads.iter().copied().collect();
-        for some in all.chunks(READS_IN_FLIGHT) {
-            let reads = some.iter().map(|(id, base)| self.describe(*base, *id, now));
-            complete.extend(try_join_all(reads).await?.into_iter().flatten());
-        }
+        let uploads = self.list_uploads(Offset::ZERO, None).await?;
+        let complete = self.describe_all(&uploads, now).await?;
         let tail = chain(complete, &uploads, &known, now);
         if !tail.is_empty() && tail.iter().all(SegmentInfo::is_placeholder) {
             // This may be the wrong store. A manifest would let replicas delete their own copies.
@@ -83,15 +78,84 @@ impl PartitionTier {
         Ok(uploads.iter().fold(manifest, |it, (id, _)| it.after(*id)))
     }
 
-    async fn list_uploads(&self) -> Result<Uploads, TierError> {
+    /// Returns `base` with the segments that follow it and were uploaded after the object `after`.
+    /// Their manifests are lost, or were never written. The result is not stored: only its
+    /// successor is.
+    pub async fn extend_manifest(
+        &self,
+        base: &Manifest,
+        after: Option<ObjectId>,
+        now: Timestamp,
+    ) -> Result<Manifest, TierError> {
+        let uploads = self.list_uploads(base.end_offset(), after).await?;
+        let complete = self.describe_all(&uploads, now).await?;
+        let start = base.end_offset().max(base.log_start_offset());
+        let mut added = chain(complete, &uploads, &(start..start), now);
+        // Without a manifest, the log may have started anywhere.
+        if let Some(first) = added.first().copied().filter(|_| base.reference.is_some()) {
+            let gap = placeholder(start..first.base_offset, Some(first), &uploads, now);
+            added.splice(..0, gap);
+        }
+        let mut root = Root::clone(&base.root);
+        for entry in self.read_epochs(&added).await?.entries() {
+            root.leader_epochs.assign(entry.epoch, entry.start_offset);
+        }
+        for segment in added {
+            root.push(segment);
+        }
+        let manifest = Manifest {
+            reference: base.reference,
+            root: Arc::new(root),
+        };
+        Ok(uploads.iter().fold(manifest, |it, (id, _)| it.after(*id)))
+    }
+
+    /// Returns the end offset of the newest complete segment that starts at or after `from` and was
+    /// uploaded after the object `after`.
+    pub async fn newest_segment_end(
+        &self,
+        from: Offset,
+        after: Option<ObjectId>,
+    ) -> Result<Option<Offset>, TierError> {
+        for (id, base_offset) in self.list_uploads(from, after).await?.into_iter().rev() {
+            if let Some(segment) = self.describe(base_offset, id, Timestamp::NONE).await? {
+                return Ok(Some(segment.end_offset));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Lists the uploads that start at or after `from` and came after the object `after`.
+    async fn list_uploads(
+        &self,
+        from: Offset,
+        after: Option<ObjectId>,
+    ) -> Result<Uploads, TierError> {
         let prefix = self.keys.segments();
-        let mut listing = Listing::new(self.tier.store(), &prefix);
+        let start = self.keys.before_segments(from);
+        let mut listing = Listing::new(self.tier.store(), &prefix).after(start);
         let mut uploads = Uploads::new();
         while let Some(objects) = listing.next_page().await? {
             let parsed = objects.iter().filter_map(|it| parse_offset_and_id(&it.key));
             uploads.extend(parsed.map(|(base_offset, id)| (id, base_offset)));
         }
+        uploads.retain(|(id, _)| after.is_none_or(|after| id.is_after(after)));
         Ok(uploads)
+    }
+
+    /// Returns the manifest entries of the complete uploads, oldest first.
+    async fn describe_all(
+        &self,
+        uploads: &Uploads,
+        now: Timestamp,
+    ) -> Result<Vec<SegmentInfo>, TierError> {
+        let mut complete = Vec::new();
+        let all: Vec<_> = uploads.iter().copied().collect();
+        for some in all.chunks(READS_IN_FLIGHT) {
+            let reads = some.iter().map(|(id, base)| self.describe(*base, *id, now));
+            complete.extend(try_join_all(reads).await?.into_iter().flatten());
+        }
+        Ok(complete)
     }
 
     /// Returns the manifest entry of an upload, or `None` if its index is missing or damaged.

@@ -128,6 +128,39 @@ async fn rebuild_keeps_lost_segments_as_errors_until_they_are_put_back() {
 }
 
 #[tokio::test]
+async fn extended_manifest_has_the_later_segments_and_keeps_lost_ones_as_errors() {
+    for (lost, expected) in [(None, &[][..]), (Some(4), &[4]), (Some(6), &[6])] {
+        let (store, partition) = setup();
+        let older = filled(&partition, 2).await;
+        let mut newest = older.clone();
+        for start in [4, 6, 8] {
+            let source = source_with_epochs(start..start + 2);
+            newest = try_append(&partition, &newest, EPOCH, source)
+                .await
+                .unwrap();
+        }
+        if let Some(base) = lost {
+            remove(&store, &format!("segments/{base:020}"));
+        }
+        let id = |manifest: &Manifest| manifest.reference().map(|it| it.id);
+        let end_after = |manifest| partition.newest_segment_end(Offset(4), id(manifest));
+        assert_eq!(end_after(&older).await, Ok(Some(Offset(10))));
+        assert_eq!(end_after(&newest).await, Ok(None));
+
+        let base = partition.extend_manifest(&older, id(&older), Timestamp(1));
+        let base = base.await.unwrap();
+        let written = partition.write_manifest(&base, EPOCH, ManifestChange::default());
+        let extended = written.await.unwrap();
+        assert_eq!(problems(&partition, &extended).await, expected);
+        assert_eq!(extended.segment_count(), 5);
+        assert_eq!(extended.last_segment(), newest.last_segment());
+        let last_epoch = extended.leader_epochs().epoch_for(Offset(9));
+        assert_eq!(last_epoch, Some(LeaderEpoch(1)));
+        assert_eq!(partition.load_newest_manifest().await, Ok(Some(extended)));
+    }
+}
+
+#[tokio::test]
 async fn store_without_any_segment_is_not_rebuilt() {
     let (_, partition) = setup();
     let rebuilt = partition.rebuild_manifest(Offset(0)..Offset(8), Timestamp(1));

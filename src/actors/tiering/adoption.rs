@@ -1,8 +1,9 @@
 //! Brings the committed state of a partition's tier in line with what the object store has.
 //!
 //! The two differ after the metadata was rolled back, or when a manifest is lost. The leader then
-//! adopts the newest manifest, or rebuilds one from the segments. Every uploaded record was once
-//! committed, so adopting it is always allowed.
+//! adopts the newest manifest, or rebuilds one from the segments. An intact manifest may have had
+//! successors that are lost, so the leader also looks for segments after it. Every uploaded record
+//! was once committed, so adopting it is always allowed.
 //!
 //! Invariant: an adoption never replaces a record of the leader's log. Segments that contradict it
 //! are left out of the manifest, and stay in the store until they expire.
@@ -32,6 +33,15 @@ struct Source {
     manifest: Manifest,
     /// Whether it is in the store under its own reference, and can be committed as it is.
     is_stored: bool,
+}
+
+impl Source {
+    fn unstored(manifest: Manifest) -> Source {
+        Source {
+            manifest,
+            is_stored: false,
+        }
+    }
 }
 
 impl Replica {
@@ -125,7 +135,8 @@ impl Replica {
         }
     }
 
-    /// Returns `None` if the committed manifest is intact and the newest.
+    /// Returns `None` if the committed manifest is intact and the newest, and the log has all
+    /// records that were uploaded after it.
     async fn find_source(
         &self,
         remote: &RemoteLog,
@@ -139,16 +150,18 @@ impl Replica {
         if committed.is_none() && newest.is_none() && store.had_manifest().await? {
             own = None;
         }
-        let is_current = |own: &Manifest| {
+        let last = newest.max(committed);
+        if let Some(own) = &own {
             let has_more = own.end_offset() > remote.end;
-            // Tiering was disabled, and the manifest is about to be emptied.
-            let is_discarded = has_more && remote.end == Offset::ZERO;
+            if has_more && remote.end == Offset::ZERO {
+                // Tiering was disabled, and the manifest is about to be emptied.
+                return Ok(None);
+            }
             // A broker that was read-only has adopted only a part of it.
             let is_partial = has_more && !self.tiering.is_read_only();
-            is_discarded || !is_partial && !is_newer
-        };
-        if own.as_ref().is_some_and(is_current) {
-            return Ok(None);
+            if !is_partial && !is_newer {
+                return self.extend(own, last, phase).await;
+            }
         }
         let found = match newest {
             Some(id) => unless_lost(store.check_manifest(id, None).await)?,
@@ -159,23 +172,61 @@ impl Replica {
                 (found, is_newer)
             }
             (Some(_), Some(own)) => (own, false),
-            _ if phase == Phase::Starting && is_newer && !self.tiering.is_read_only() => {
-                return Err(TieringError::StoreIsAhead);
+            _ if phase == Phase::Starting => {
+                if self.has_upload_beyond_log(remote.end, committed).await? {
+                    return Err(TieringError::StoreIsAhead);
+                }
+                return Ok(None);
             }
-            _ if phase == Phase::Starting => return Ok(None),
             _ => {
                 // A rebuild reads every index, which is pointless if its result cannot be written.
                 let tier = self.tiering.tier().ok_or(TieringError::Disabled)?;
                 tier.check_owner().await?;
                 let rebuilt =
                     store.rebuild_manifest(remote.log_start..remote.end, self.tiering.clock.wall());
-                (rebuilt.await?, false)
+                return Ok(Some(Source::unstored(rebuilt.await?)));
             }
         };
-        Ok(Some(Source {
+        let extended = self.extend(&manifest, last, phase).await?;
+        Ok(extended.or(Some(Source {
             manifest,
             is_stored,
-        }))
+        })))
+    }
+
+    /// Adds the segments that were uploaded after the manifest `last` to `base`. Returns `None` if
+    /// the log reaches their end, because the leader then uploads its own records.
+    async fn extend(
+        &self,
+        base: &Manifest,
+        last: Option<ObjectId>,
+        phase: Phase,
+    ) -> Result<Option<Source>, TieringError> {
+        if !self.has_upload_beyond_log(base.end_offset(), last).await? {
+            return Ok(None);
+        }
+        if phase == Phase::Starting {
+            return Err(TieringError::StoreIsAhead);
+        }
+        let tier = self.tiering.tier().ok_or(TieringError::Disabled)?;
+        tier.check_owner().await?;
+        let now = self.tiering.clock.wall();
+        let extended = self.store()?.extend_manifest(base, last, now).await?;
+        Ok(Some(Source::unstored(extended)))
+    }
+
+    /// Returns whether a segment at or after `from`, uploaded after the manifest `after`, ends beyond
+    /// the log. A read-only broker ignores it, because it cannot write the manifest to adopt it.
+    async fn has_upload_beyond_log(
+        &self,
+        from: Offset,
+        after: Option<ObjectId>,
+    ) -> Result<bool, TieringError> {
+        if self.tiering.is_read_only() {
+            return Ok(false);
+        }
+        let end = self.store()?.newest_segment_end(from, after).await?;
+        Ok(end.is_some_and(|end| end > self.reader.log_end_offset()))
     }
 
     /// Returns the offset up to which the tier may take the segments of `source`.

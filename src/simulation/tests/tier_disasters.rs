@@ -88,6 +88,35 @@ fn a_restored_backup_adopts_later_uploads_after_an_outage_or_with_a_damaged_mani
 }
 
 #[test]
+fn a_restored_backup_adopts_the_uploads_whose_manifests_are_lost() {
+    // The offsets at which the backup, the surviving manifest and the uploads end.
+    for (backed_up, listed, uploaded) in [(5, 5, 20), (5, 10, 20), (5, 0, 20), (0, 0, 1)] {
+        Simulation::run(14, async |simulation| {
+            let mut site = Site::new(simulation.clone()).await;
+            site.write_and_upload(0..backed_up).await;
+            let backup = site.back_up().await;
+            site.write_and_upload(backed_up..listed.max(backed_up))
+                .await;
+            let older = site.objects("manifests/");
+            site.write_and_upload(listed.max(backed_up)..uploaded).await;
+            site.node.kill().await;
+            for key in site.objects("manifests/").keys() {
+                site.store.tamper(key, None);
+            }
+            for (key, content) in older.into_iter().filter(|_| listed > 0) {
+                site.store.tamper(&key, Some(content));
+            }
+
+            let site = Site::of(&simulation, &site.store, ("second", &backup), &[]).await;
+            let first_write = site.send_once_led(uploaded.to_string()).await;
+            assert_eq!(first_write, Offset(uploaded));
+            site.write_and_upload(uploaded + 1..30).await;
+            assert_eq!(read(&site.letters()).await, numbers(0..30));
+        });
+    }
+}
+
+#[test]
 fn no_replica_takes_a_reissued_producer_id_for_a_duplicate() {
     Simulation::run(10, async |simulation| {
         let store = SeededStore::new(1);
@@ -256,8 +285,15 @@ fn a_rebuilt_manifest_omits_an_upload_that_was_abandoned_before_a_rollback() {
             site.store.tamper(&key, Some(content));
         }
 
+        // The log must pass that upload before the leader can adopt it.
+        site.store.set_faults(StoreFaults {
+            fail_percent: 100,
+            ..StoreFaults::default()
+        });
         let site = Site::of(&simulation, &site.store, ("second", &backup), &[]).await;
-        site.write_and_upload(5..20).await;
+        site.write(5..10).await;
+        site.store.set_faults(StoreFaults::default());
+        site.write_and_upload(10..20).await;
         for key in site.objects("manifests/").keys() {
             site.store.tamper(key, None);
         }

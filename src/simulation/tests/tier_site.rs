@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::*;
-use crate::broker::{BrokerHandle, PartitionHandle};
+use crate::broker::{AppendError, BrokerHandle, PartitionHandle};
 use milena_metadata::PartitionImage;
 use milena_tier::SeededStore;
 use milena_wire::model::RemoteLog;
@@ -110,6 +110,18 @@ impl Site {
 
     pub(super) async fn write(&self, offsets: Range<i64>) {
         write(&self.simulation, &self.letters(), offsets).await;
+    }
+
+    /// Writes a record as soon as the leader has finished waiting for the store.
+    pub(super) async fn send_once_led(&self, value: String) -> Offset {
+        for _ in 0..10 * SETTLE.as_secs() {
+            match self.letters().send(value.clone()).await {
+                Err(AppendError::NotHere(..)) => {}
+                result => return result.unwrap(),
+            }
+            self.simulation.pass(Duration::from_millis(100)).await;
+        }
+        panic!("the leader accepts no writes");
     }
 
     pub(super) async fn write_and_upload(&self, offsets: Range<i64>) {
