@@ -230,6 +230,8 @@ pub enum Verdict {
     /// The group keeps up.
     #[default]
     Ok,
+    /// The group lags, and too few of its commits were sampled to show a trend.
+    Pending,
     /// The group has no offset for a partition that has records.
     Uncommitted,
     /// The lag could not be measured.
@@ -255,6 +257,7 @@ impl Verdict {
     pub fn name(self) -> &'static str {
         match self {
             Verdict::Ok => "ok",
+            Verdict::Pending => "pending",
             Verdict::Uncommitted => "uncommitted",
             Verdict::Unknown => "unknown",
             Verdict::Blocked => "blocked",

@@ -156,7 +156,7 @@ impl Routes<'_> {
         };
         let listed = rows
             .iter()
-            .filter(|row| lists_all || row.lag.verdict != Verdict::Ok);
+            .filter(|row| lists_all || row.lag.verdict > Verdict::Pending);
         let complete = rows.iter().filter(|row| row.commits == COMMITS).count();
         let status = json!({
             "cluster": cluster,

@@ -27,6 +27,9 @@ KAFKAJS = "2.2.4"
 QUICK_GROUPS = ["group.initial.rebalance.delay.ms=0", "group.consumer.min.session.timeout.ms=6000",
                 "group.consumer.session.timeout.ms=6000", "group.consumer.min.heartbeat.interval.ms=500",
                 "group.consumer.heartbeat.interval.ms=500"]
+QUICK_LAG = [*QUICK_GROUPS, "milena.lag.interval.ms=300", "log.retention.check.interval.ms=500", "log.initial.task.delay.ms=500",
+             "group.share.min.heartbeat.interval.ms=200", "group.share.heartbeat.interval.ms=200", "offsets.topic.num.partitions=3",
+             "transaction.state.log.num.partitions=1", "share.coordinator.state.topic.num.partitions=1"]
 OPEN_AUTHORIZER = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found=true"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
 FOR_CLUSTERS = ["health", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster"]
@@ -44,10 +47,9 @@ OVERRIDES = {
         "group.streams.initial.rebalance.delay.ms=0", "transaction.abort.timed.out.transaction.cleanup.interval.ms=500"],
     "tools": ["log.dirs={data},{data}-more"],
     "acls": OPEN_AUTHORIZER,
-    **dict.fromkeys(["lag", "lag-cluster"], [
-        *QUICK_GROUPS, "milena.lag.interval.ms=300", "log.retention.check.interval.ms=500", "log.initial.task.delay.ms=500",
-        "group.share.min.heartbeat.interval.ms=200", "group.share.heartbeat.interval.ms=200", "offsets.topic.num.partitions=3",
-        "transaction.state.log.num.partitions=1", "share.coordinator.state.topic.num.partitions=1"]),
+    "lag": [*QUICK_LAG, "remote.log.storage.system.enable=true", "milena.tier.directory={data}-tier",
+            "remote.log.manager.task.interval.ms=500"],
+    "lag-cluster": QUICK_LAG,
     "client-metrics": ["group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1"],
     **dict.fromkeys(["share", "share-cluster"], [
         *OPEN_AUTHORIZER, "group.share.min.heartbeat.interval.ms=200", "group.share.heartbeat.interval.ms=200",

@@ -22,6 +22,7 @@ const TRANSACTIONS_MAX: usize = 50;
 fn describe(verdict: Verdict) -> (Tone, &'static str, &'static str) {
     let (tone, label) = match verdict {
         Verdict::Ok => (Tone::Good, "OK"),
+        Verdict::Pending => (Tone::Plain, "Evaluating"),
         Verdict::Uncommitted => (Tone::Warn, "No offset"),
         Verdict::Unknown => (Tone::Warn, "Unknown"),
         Verdict::Blocked => (Tone::Warn, "Blocked"),
@@ -34,6 +35,7 @@ fn describe(verdict: Verdict) -> (Tone, &'static str, &'static str) {
     };
     let meaning = match verdict {
         Verdict::Ok => "is not falling behind",
+        Verdict::Pending => "has lag, and too few commits to show a trend",
         Verdict::Uncommitted => "has no offset for a partition that has records",
         Verdict::Unknown => "has a partition whose lag cannot be measured",
         Verdict::Blocked => "waits for an open transaction",
@@ -95,7 +97,7 @@ pub(super) fn findings(lag: Lag, transaction: Option<&OpenTransaction>) -> Vec<F
     }
     let (tone, _, meaning) = describe(lag.verdict);
     let is_named = lag.verdict == Verdict::Blocked && transaction.is_some();
-    if lag.verdict != Verdict::Ok && !is_named {
+    if lag.verdict > Verdict::Pending && !is_named {
         let is_loss = matches!(lag.verdict, Verdict::BeyondEnd | Verdict::Deleted);
         let tone = if is_loss { tone } else { Tone::Warn };
         add(tone, format!("{meaning} (lag {size})"));
@@ -168,12 +170,18 @@ impl Sample {
             Some(_) => sampled.map_or(Estimate::UNKNOWN, |sampled| sampled.age_ms),
             None => Estimate::UNKNOWN,
         };
-        let sampled = sampled.copied().unwrap_or_default();
+        let verdict = match sampled {
+            // The coordinator also knows which offsets hold only transaction markers.
+            Some(sampled) if sampled.records == records => sampled.verdict,
+            Some(sampled) => backlog.verdict().max(sampled.verdict),
+            None if records == Estimate::exact(0) => backlog.verdict(),
+            None => backlog.verdict().max(Verdict::Pending),
+        };
         Lag {
             records,
             age_ms,
-            verdict: backlog.verdict().max(sampled.verdict),
-            ..sampled
+            verdict,
+            ..sampled.copied().unwrap_or_default()
         }
     }
 

@@ -109,7 +109,7 @@ impl LagReport {
 /// some verdicts, and its clients know only its own.
 pub(crate) fn burrow_status(verdict: Verdict) -> (i64, &'static str) {
     match verdict {
-        Verdict::Ok => (1, "OK"),
+        Verdict::Ok | Verdict::Pending => (1, "OK"),
         Verdict::Uncommitted | Verdict::Unknown | Verdict::Blocked | Verdict::FallingBehind => {
             (2, "WARN")
         }

@@ -192,7 +192,7 @@ impl GroupHistory {
                 let offset = progress.offset().unwrap_or(bounds.start);
                 bounds.stable_end.0.saturating_sub(offset.0).max(0)
             });
-            if overdue > 0 && lag.verdict == Verdict::Ok {
+            if overdue > 0 && lag.verdict <= Verdict::Pending {
                 overdue_rows.push(rows.len());
             }
             let offset = progress.offset().map(|offset| offset.0);
@@ -326,6 +326,7 @@ impl History {
         let verdict = match backlog {
             Backlog::Deleted { .. } | Backlog::BeyondEnd => backlog.verdict(),
             _ if is_waiting && self.stable_intervals >= BLOCKED_INTERVALS => Verdict::Blocked,
+            _ if has_read_all => status,
             _ => backlog.verdict().max(status),
         };
         let age_ms = self.age_ms(backlog, first, bounds, now);
@@ -355,7 +356,10 @@ impl History {
             Progress::Committed { at, .. } => self.window.record(offset, at, end, now),
             _ => self.window.record_progress(offset, end, now),
         }
+        let commits = self.window.commits();
+        let has_history = commits.len() > 1 || commits.iter().any(|it| it.lag == Some(0));
         match self.window.status(end, now) {
+            LagStatus::Ok if offset < end && !has_history => Verdict::Pending,
             LagStatus::Ok => Verdict::Ok,
             LagStatus::Warning => Verdict::FallingBehind,
             LagStatus::Stop => Verdict::Stopped,

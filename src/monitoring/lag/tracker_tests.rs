@@ -125,6 +125,21 @@ fn a_group_at_an_open_transaction_is_blocked_and_not_stopped() {
 }
 
 #[test]
+fn a_lagging_group_is_not_ok_before_it_has_a_history() {
+    let mut model = Model::new(&[Some(10)], 50);
+    assert_eq!(model.measure().verdict, Verdict::Pending);
+    model.offsets[0] = Some(20);
+    assert_eq!(model.measure().verdict, Verdict::Ok);
+}
+
+#[test]
+fn a_partition_with_only_markers_needs_no_commit() {
+    let mut model = Model::new(&[None], 1);
+    model.markers = vec![0];
+    assert_eq!(model.measure().verdict, Verdict::Ok);
+}
+
+#[test]
 fn a_group_that_stops_before_an_open_transaction_is_stopped() {
     let mut model = Model::new(&[Some(19)], 50);
     model.logs[0].bounds.stable_end = Offset(20);

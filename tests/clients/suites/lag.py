@@ -38,7 +38,7 @@ def create(topic: str, partitions: int, *options: object) -> None:
 
 
 def write(topic: str, partitions: range, count: int, age: int = 0, writer: Producer = producer) -> None:
-    """Write `count` records that are `age` seconds old to each partition, in batches of their own."""
+    """Write `count` records that are `age` seconds old to each partition."""
     for partition in partitions:
         for _ in range(count):
             writer.produce(topic, b"x" * 100, partition=partition, timestamp=int((time.time() - age) * 1000))
@@ -169,13 +169,23 @@ with check("unread records that retention is about to delete, and then has delet
     shows("/group?group=late", "lost 30 records", "Records lost")
     has(milena(ALL, "why", "group", "late").stdout, "30 unread records deleted from expiring-0")
 
+with check("the age of an unread record is found in tiered storage"):
+    if len(BROKERS) > 1:
+        raise Skip("only the single broker has a tier")
+    create("archive", 1, "--config", "remote.storage.enable=true", "--config", "local.retention.ms=1000")
+    write("archive", range(1), 10, age=5 * HOUR)
+    write("archive", range(1), 10, age=2 * HOUR)
+    eventually(lambda: milena(ALL, "offsets", "--topic", "archive", "--time", "earliest-local").stdout.strip(), "archive:0:20", "the local start")
+    commit("historian", "archive", [12])
+    eventually(lambda: hours("groups", "historian"), [2] * 3, "the age of the oldest unread record")
+
 with check("a partition without a leader makes the lag unknown"):
     if len(BROKERS) == 1:
         raise Skip("it needs a cluster")
     milena(ALL, "topics", "--create", "--topic", "fragile", "--replica-assignment", "1,3")
     write("fragile", range(2), 5)
     commit("partial", "fragile", [5, 1])
-    eventually(lambda: burrow("partial"), ("OK", "ok", 4), "the status")
+    eventually(lambda: burrow("partial")[2], 4, "the lag")
     control("stop 3")
     eventually(lambda: burrow("partial"), ("WARN", "unknown", None), "the status")
     shows("/group?group=partial", "Lag unknown", "Verdict Unknown")
