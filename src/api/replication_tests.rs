@@ -255,8 +255,12 @@ impl Cluster {
         self.simulation.network().heal();
         self.start_all().await;
         let mut seen = Vec::new();
-        for _ in 0..600 {
+        for step in 0..600 {
             self.simulation.pass(Duration::from_millis(100)).await;
+            // A last ISR member that was killed leads again only after the controller's timer.
+            if step % 10 == 0 && self.partition().leader == BrokerId::NONE {
+                self.controller.decide(Request::AdvanceElections);
+            }
             let views = self.views().await;
             let ends = |view: &View| (view.log.log_end_offset(), view.high_watermark);
             seen = views.iter().map(ends).collect();
@@ -517,6 +521,11 @@ fn replicas_converge_after_random_faults() {
         acknowledged += run_random_schedule(seed, false).0;
     }
     assert!(acknowledged > 100, "{acknowledged}");
+}
+
+#[test]
+fn replicas_converge_when_the_last_isr_member_was_killed() {
+    run_random_schedule(918_000_000_077, false);
 }
 
 #[test]
