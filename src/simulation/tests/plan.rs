@@ -103,7 +103,6 @@ pub(super) enum Layout {
 pub(super) enum Workload {
     CompactionAndRetention,
     ConsumerGroup,
-    /// Only in the plans of its own test.
     StreamsGroup,
     ShareGroup,
     DeleteRecords,
@@ -129,6 +128,7 @@ pub(super) enum Workload {
 const SINGLE_BROKER_WORKLOADS: &[Workload] = &[
     Workload::CompactionAndRetention,
     Workload::ConsumerGroup,
+    Workload::StreamsGroup,
     Workload::ShareGroup,
     Workload::DeleteRecords,
     Workload::TopicChurn,
