@@ -5,9 +5,10 @@
 
 use std::io::{BufWriter, Write as _};
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
+use tokio::time::Instant;
 
 use super::consume::{Formatter, FormatterArguments, is_still_open};
 use super::session::{self, Done, Failure, Session, SessionArguments};
