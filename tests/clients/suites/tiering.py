@@ -194,8 +194,15 @@ class Deployment:
         self.kill_leader_while_writing(lambda _: self.objects_of_kills())
         self.wait_for_tiering(self.kills)
         started = self.metric(self.leader(self.kills), "remotecopyrequests")
+        failed = self.metric(self.leader(self.kills), "remotecopyerrors")
+
+        def is_uploading(leader: servers.Milena) -> bool:
+            # If the leader notices the paused store before a segment is full, its uploads fail without a request.
+            is_retrying = self.metric(leader, "remotecopyerrors") > failed and len(self.segments(leader, self.kills)) > 1
+            return is_retrying or self.metric(leader, "remotecopyrequests") > started
+
         self.store.process.send_signal(signal.SIGSTOP)
-        self.kill_leader_while_writing(lambda leader: self.metric(leader, "remotecopyrequests") > started)
+        self.kill_leader_while_writing(is_uploading)
         self.wait_for_tiering(self.kills)
         self.verify_reads(self.kills)
 
