@@ -61,6 +61,8 @@ final class GroupSuite extends Data {
         final Set<TopicPartition> owned = ConcurrentHashMap.newKeySet();
         final List<ConsumerRecord<byte[], byte[]>> read = new CopyOnWriteArrayList<>();
         final Thread thread;
+        /** The generation whose callbacks have all run, or -1 during a change. */
+        volatile int generation = -1;
         volatile boolean stop;
         volatile Throwable failure;
 
@@ -91,6 +93,7 @@ final class GroupSuite extends Data {
 
                     @Override
                     public void onPartitionsAssigned(Collection<TopicPartition> partitions) {
+                        generation = -1;
                         owned.addAll(partitions);
                         events.add("assigned " + partitions.size());
                     }
@@ -103,6 +106,7 @@ final class GroupSuite extends Data {
                 });
                 while (!stop) {
                     consumer.poll(Duration.ofMillis(50)).forEach(read::add);
+                    generation = consumer.groupMetadata().generationId();
                 }
                 consumer.commitSync();
             } catch (Throwable error) {
@@ -231,6 +235,9 @@ final class GroupSuite extends Data {
         Member left = Member.of(with(settings, "group.instance.id", "left"), group, topic);
         Member right = Member.of(with(settings, "group.instance.id", "right"), group, topic);
         awaitBalance(4, left, right);
+        // The rebalance that gave one member its partitions may not have reached the other yet.
+        await(() -> "generations " + left.generation + " and " + right.generation,
+            () -> left.generation >= 0 && left.generation == right.generation);
         Set<TopicPartition> mine = new HashSet<>(right.owned);
         int events = left.events.size();
         right.close();
