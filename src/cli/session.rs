@@ -449,8 +449,9 @@ impl Session {
         Some(usize::from(size.ws_col)).filter(|columns| *columns > 0)
     }
 
-    /// Prints a note to standard error.
+    /// Prints a note to standard error, with control characters escaped.
     pub(super) fn note(&self, message: &str) {
+        let message = escape_controls(message);
         // A closed standard error is not a failure.
         let _ = writeln!(std::io::stderr().lock(), "{message}");
     }

@@ -9,8 +9,11 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::SharePartitionOffsetInfo;
-use milena_wire::model::{Lasting, Offset, Timestamp, TopicPartition, shown};
+use milena_wire::model::{Lasting, Offset, Timestamp, TopicPartition, shell_operand, shown};
 use milena_wire::record::{AbortedTransactions, BatchHeader, TimestampType};
+
+/// A record whose timestamp is at most this far in the future counts as new.
+const CLOCK_SKEW_MS_MAX: i64 = 1_000;
 
 /// The offsets of a partition that determine the lag of its consumers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,11 +164,13 @@ impl Backlog {
         }
     }
 
-    /// Returns the age in milliseconds of the oldest unread record, given its timestamp.
+    /// Returns the age in milliseconds of the oldest unread record, given its timestamp. A timestamp
+    /// in the future says nothing about the age.
     pub fn age_ms(self, oldest: Option<Timestamp>, now: Timestamp) -> Estimate {
         let age = oldest
             .filter(|oldest| oldest.0 >= 0)
-            .map(|oldest| now.0.saturating_sub(oldest.0));
+            .map(|oldest| now.0.saturating_sub(oldest.0))
+            .filter(|age| *age >= -CLOCK_SKEW_MS_MAX);
         match (self, age) {
             (Backlog::Exact(0) | Backlog::Deleted { retained: 0, .. }, _) => Estimate::exact(0),
             (Backlog::BeyondEnd | Backlog::Unknown, _) | (_, None) => Estimate::UNKNOWN,
@@ -377,7 +382,7 @@ impl OpenTransaction {
     /// Returns the command with which to investigate the transaction.
     pub fn command(&self) -> String {
         match &self.transactional_id {
-            Some(id) => format!("milena why transaction {}", shown(id)),
+            Some(id) => format!("milena why transaction {}", shell_operand(id)),
             None => format!(
                 "milena transactions find-hanging --topic {} --partition {}",
                 self.partition.topic, self.partition.partition

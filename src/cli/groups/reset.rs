@@ -85,6 +85,7 @@ pub(super) async fn reset(
     for (id, group) in groups {
         match group {
             Ok(group) if !matches!(&*group.state, "Empty" | "Dead") => {
+                let id = milena_wire::model::shown(id);
                 let state = group.state;
                 return Err(format!(
                     "group {id} is {state}: stop its consumers first; nothing was changed"

@@ -12,7 +12,7 @@ use super::messages::{NO_TIMEOUT, Reply, Request, TransactionError};
 use super::{Decision, Producer, Transaction, current_producer, is_kept};
 use milena_wire::model::{
     BrokerId, Explanation, Lasting, ProducerEpoch, ProducerId, RECENT_MAX, Recent, RecentCount,
-    Timestamp,
+    Timestamp, shell_word,
 };
 use milena_wire::protocol::transaction_state::{Partitions, TransactionState, TransactionValue};
 
@@ -246,7 +246,8 @@ fn present(
             }
             sentence += &format!("; it includes {}", PartitionList(&known.partitions, named));
             let advice = format!(
-                "consumers with isolation.level=read_committed are blocked until it ends; if its producer is gone, abort it with milena transactions force-terminate --transactional-id {id}"
+                "consumers with isolation.level=read_committed are blocked until it ends; if its producer is gone, abort it with milena transactions force-terminate --transactional-id {}",
+                shell_word(id)
             );
             (sentence, Some(advice))
         }

@@ -12,6 +12,8 @@ use std::path::{self, Path};
 const CHARS_MAX: usize = 200;
 /// The length limit for paths, in characters (Linux's `PATH_MAX`).
 const PATH_CHARS_MAX: usize = 4096;
+/// The length limit for a word in a suggested command, in characters.
+const WORD_CHARS_MAX: usize = 1000;
 
 /// Displays a value on one line, truncated, with invisible characters escaped (`\n`, `\u{202e}`).
 #[derive(Debug, Clone, Copy)]
@@ -31,6 +33,35 @@ pub fn shown<T: Display>(text: T) -> Shown<T> {
 /// Wraps the path of a file with an untrusted name for display.
 pub fn shown_path(path: &Path) -> Shown<path::Display<'_>> {
     shown(path.display()).up_to(PATH_CHARS_MAX)
+}
+
+/// Quotes untrusted text as one word of a command that a user may paste into a shell. Very long text
+/// becomes the placeholder `ID`, because a truncated word would name something else.
+#[doc(hidden)]
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "._-:/@+,".contains(it);
+    if text.chars().count() > WORD_CHARS_MAX {
+        return "ID".to_owned();
+    }
+    if !text.is_empty() && text.chars().all(is_plain) {
+        return text.to_owned();
+    }
+    if !text.chars().any(|it| is_hidden(it) || it == '\\') {
+        return format!("'{}'", text.replace('\'', r"'\''"));
+    }
+    // Only `$'…'` has escapes. It contains no special character, in case a shell lacks it.
+    let escaped = text.bytes().map(|byte| match char::from(byte) {
+        plain if is_plain(plain) => plain.to_string(),
+        _ => format!(r"\x{byte:02x}"),
+    });
+    format!("$'{}'", escaped.collect::<String>())
+}
+
+/// Like [`shell_word`], for a last positional argument, which must not be taken for an option.
+#[doc(hidden)]
+pub fn shell_operand(text: &str) -> String {
+    let separator = if text.starts_with('-') { "-- " } else { "" };
+    format!("{separator}{}", shell_word(text))
 }
 
 impl<T> Shown<T> {
@@ -111,6 +142,21 @@ mod tests {
             ("", ""),
         ] {
             assert_eq!(shown(text).to_string(), expected);
+        }
+    }
+
+    #[test]
+    fn an_argument_of_a_suggested_command_is_one_literal_word() {
+        for (text, expected) in [
+            ("checkout-7", "checkout-7"),
+            ("", "''"),
+            ("a b; $(c) `d` ý", "'a b; $(c) `d` ý'"),
+            ("it's", r"'it'\''s'"),
+            ("a\n'\\\u{202e}", r"$'a\x0a\x27\x5c\xe2\x80\xae'"),
+            ("--help", "-- --help"),
+            (&"x".repeat(WORD_CHARS_MAX + 1), "ID"),
+        ] {
+            assert_eq!(shell_operand(text), expected);
         }
     }
 
