@@ -229,7 +229,11 @@ pub enum Reply {
     /// `None` if the group does not exist.
     Summarize(Option<Summary>),
     Delete(Result<(), GroupError>),
-    Explain(Result<Explanation, GroupError>),
+    Explain {
+        explanation: Result<Explanation, GroupError>,
+        /// The topics for which the group has offsets.
+        topics: Vec<Arc<str>>,
+    },
     /// The reply to any request that could not be processed.
     Failed(GroupError),
 }

@@ -147,7 +147,7 @@ impl Routes<'_> {
         let is_unknown = |row: &PartitionLag| row.lag.verdict == Verdict::Unknown;
         let (code, status, rows) = match found.as_ref().map(|it| it.partitions.as_slice()) {
             Some(rows) if rows.iter().all(is_unknown) => {
-                let message = "the group's lag is unknown, because its partitions have no reachable leader or exceed milena.metrics.partitions.max";
+                let message = "the group's lag is unknown, because the leaders or the share coordinators of its partitions did not respond, or the partitions exceed milena.metrics.partitions.max";
                 return Err((StatusCode::SERVICE_UNAVAILABLE, message));
             }
             Some(rows) => (StatusCode::OK, burrow_group_status(total.verdict).1, rows),

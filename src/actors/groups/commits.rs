@@ -1,10 +1,10 @@
-//! Reads the committed offsets of all groups for monitoring, and lists the subscribed partitions
-//! without one. A share group has no commits; its progress is read from the share coordinator.
+//! Reads the committed offsets of all groups for monitoring, and lists the partitions of their
+//! topics without one. A share group has no commits; its progress is read from the share coordinator.
 //!
 //! The read does not wait for the high watermark, because the caller polls again soon. Invariant:
-//! the replies together contain no more offsets than the caller's budget.
+//! after [`Budget::settle`], the replies together contain no more partitions than the budget.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -19,6 +19,7 @@ use crate::runtime::gather::{Slot, gather};
 use crate::share_state::ShareStateClient;
 use milena_coordination::group::offsets::CommittedOffsets;
 use milena_coordination::lag::share_progress;
+use milena_metadata::Image;
 use milena_wire::model::{Offset, Timestamp, TopicPartition};
 use milena_wire::protocol::consumer_offsets::share::StateTopics;
 
@@ -38,6 +39,9 @@ pub enum Progress {
     Shared { start: Offset, offset: Offset },
     /// The group subscribes to the partition, but has no offset for it.
     Missing,
+    /// The group has offsets only for other partitions of the topic, and is not known to read this
+    /// one. Its clients may assign themselves only some partitions.
+    Unclaimed,
     /// The share coordinator did not respond.
     Unavailable,
 }
@@ -47,7 +51,7 @@ impl Progress {
     pub fn offset(self) -> Option<Offset> {
         match self {
             Progress::Committed { offset, .. } | Progress::Shared { offset, .. } => Some(offset),
-            Progress::Missing | Progress::Unavailable => None,
+            Progress::Missing | Progress::Unclaimed | Progress::Unavailable => None,
         }
     }
 
@@ -79,24 +83,83 @@ pub struct GroupCommits {
     pub left_out: usize,
 }
 
+impl GroupCommits {
+    /// Adds those of a topic's `size` partitions that are not `known`, as far as the budget allows.
+    fn add_unclaimed(
+        &mut self,
+        topic: &Arc<str>,
+        size: usize,
+        known: &BTreeSet<i32>,
+        budget: &Budget,
+    ) {
+        let all = 0..i32::try_from(size).unwrap_or(i32::MAX);
+        let count = all.len() - known.range(all.clone()).count();
+        let included = reserve(&budget.unclaimed, &self.group, count);
+        let unclaimed = all
+            .filter(|index| !known.contains(index))
+            .take(included)
+            .map(|index| {
+                (
+                    TopicPartition::new(Arc::clone(topic), index),
+                    Progress::Unclaimed,
+                )
+            });
+        self.partitions.extend(unclaimed);
+        self.left_out += count - included;
+    }
+
+    fn sort(&mut self) {
+        self.partitions.sort_by(|one, other| one.0.cmp(&other.0));
+    }
+}
+
+/// The number of partitions that one read of all groups may still return. Unclaimed partitions get
+/// only what the others leave, so that they never displace a committed offset.
+#[derive(Debug)]
+pub struct Budget {
+    claimed: AtomicUsize,
+    unclaimed: AtomicUsize,
+}
+
+impl Budget {
+    /// Creates a budget of `partitions_max` partitions.
+    pub fn new(partitions_max: usize) -> Budget {
+        Budget {
+            claimed: AtomicUsize::new(partitions_max),
+            unclaimed: AtomicUsize::new(partitions_max),
+        }
+    }
+
+    /// Removes the unclaimed partitions that do not fit, once all groups have replied.
+    pub fn settle(&self, groups: &mut [GroupCommits]) {
+        for group in groups {
+            let count = group.partitions.len();
+            group.partitions.retain(|(_, progress)| {
+                *progress != Progress::Unclaimed || reserve(&self.claimed, &group.group, 1) == 1
+            });
+            group.left_out += count - group.partitions.len();
+        }
+    }
+}
+
 /// Reads the committed offsets of a shard's groups. A shard that is loading returns none.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ReadCommits {
-    /// The remaining budget of offsets, shared by all shards and groups.
-    pub room: Arc<AtomicUsize>,
+    /// Shared by all shards and groups.
+    pub budget: Arc<Budget>,
     pub slot: Slot<Vec<GroupCommits>>,
 }
 
 impl Handler<ReadCommits> for GroupShardActor {
     type Result = ();
 
-    fn handle(&mut self, ReadCommits { room, slot }: ReadCommits, ctx: &mut Context<Self>) {
+    fn handle(&mut self, ReadCommits { budget, slot }: ReadCommits, ctx: &mut Context<Self>) {
         let groups = self.group_actors();
         let (slots, commits) = gather(groups.len());
         for (group, slot) in groups.into_iter().zip(slots) {
-            let room = Arc::clone(&room);
-            group.do_send(ReadGroupCommits { room, slot });
+            let budget = Arc::clone(&budget);
+            group.do_send(ReadGroupCommits { budget, slot });
         }
         let reply = async move { slot.reply(commits.all().await.into_iter().flatten().collect()) };
         ctx.spawn(reply.into_actor(self));
@@ -107,7 +170,7 @@ impl Handler<ReadCommits> for GroupShardActor {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct ReadGroupCommits {
-    room: Arc<AtomicUsize>,
+    budget: Arc<Budget>,
     slot: Slot<GroupCommits>,
 }
 
@@ -116,13 +179,21 @@ impl Handler<ReadGroupCommits> for GroupActor {
 
     fn handle(&mut self, read: ReadGroupCommits, ctx: &mut Context<Self>) {
         let id = self.id();
+        let image = self.image();
         if let Some((topics, client)) = self.share_partitions() {
-            let commits = read_share_group(id, topics, client, &read.room);
+            let commits = read_share_group(id, topics, &image, client, &read.budget);
             ctx.spawn(async move { read.slot.reply(commits.await) }.into_actor(self));
             return;
         }
         let topics = self.consumed_topics();
-        let commits = read_group(id, self.committed_offsets(), &topics, &read.room);
+        let committed = self.committed_offsets();
+        let mut commits = read_group(id, committed, &topics, &read.budget.claimed);
+        let unsubscribed = committed.topics().filter(|it| !topics.contains_key(*it));
+        for topic in unsubscribed.filter_map(|name| image.topic(name)) {
+            let known = committed.partitions(&topic.name).collect();
+            commits.add_unclaimed(&topic.name, topic.partitions.len(), &known, &read.budget);
+        }
+        commits.sort();
         read.slot.reply(commits);
     }
 }
@@ -149,12 +220,11 @@ fn read_group(
     });
     let others = others()
         .map(|(topic, partition, offset, at)| (topic, partition, Progress::of_commit(offset, at)));
-    let mut partitions: Vec<_> = subscribed
+    let partitions = subscribed
         .chain(others)
         .take(included)
         .map(|(topic, index, progress)| (TopicPartition::new(Arc::clone(topic), index), progress))
         .collect();
-    partitions.sort_by(|one, other| one.0.cmp(&other.0));
     GroupCommits {
         group: Arc::clone(group),
         partitions,
@@ -175,11 +245,12 @@ fn reserve(room: &AtomicUsize, group: &str, count: usize) -> usize {
 fn read_share_group(
     group: &Arc<str>,
     topics: &StateTopics,
+    image: &Image,
     client: &ShareStateClient,
-    room: &AtomicUsize,
+    budget: &Budget,
 ) -> impl Future<Output = GroupCommits> + use<> {
     let count = topics.values().map(|topic| topic.partitions.len()).sum();
-    let included = reserve(room, group, count);
+    let included = reserve(&budget.claimed, group, count);
     let reads: Vec<_> = read_summaries(group, topics, client)
         .take(included)
         .collect();
@@ -188,6 +259,10 @@ fn read_share_group(
         partitions: Vec::new(),
         left_out: count - included,
     };
+    for (id, topic) in topics {
+        let size = image.topic_by_id(id).map_or(0, |it| it.partitions.len());
+        commits.add_unclaimed(&topic.name, size, &topic.partitions, budget);
+    }
     let deadline = Instant::now() + SHARE_TIMEOUT;
     async move {
         for (name, reply) in reads {
@@ -200,6 +275,7 @@ fn read_share_group(
             };
             commits.partitions.push((name, progress));
         }
+        commits.sort();
         commits
     }
 }
@@ -213,5 +289,21 @@ mod tests {
         let room = AtomicUsize::new(100);
         assert_eq!(reserve(&room, &"g".repeat(10_000), 50), 2);
         assert_eq!(reserve(&room, "g", 50), 20);
+    }
+
+    #[test]
+    fn unclaimed_partitions_get_only_the_budget_that_offsets_leave() {
+        let budget = Budget::new(10);
+        let mut groups = [GroupCommits {
+            group: "first".into(),
+            partitions: Vec::new(),
+            left_out: 0,
+        }];
+        groups[0].add_unclaimed(&"t".into(), 100, &BTreeSet::from([0, 100]), &budget);
+        assert_eq!(reserve(&budget.claimed, "second", 8), 8);
+        budget.settle(&mut groups);
+        let indexes = groups[0].partitions.iter().map(|(name, _)| name.partition);
+        assert_eq!(indexes.collect::<Vec<_>>(), [1, 2]);
+        assert_eq!(groups[0].left_out, 97);
     }
 }

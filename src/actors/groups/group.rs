@@ -31,6 +31,7 @@ use milena_coordination::messages::{GroupError, Reply, Request, TransactionalPro
 use milena_coordination::transaction::messages::TransactionError;
 use milena_coordination::work::Work;
 use milena_coordination::{GroupStep, Step, Ticket};
+use milena_metadata::Image;
 use milena_wire::model::{CONSUMER_OFFSETS, Explanation, Moment, Offset, shown};
 use milena_wire::protocol::consumer_offsets::share::{ShareRecord, StateTopics};
 use milena_wire::protocol::consumer_offsets::{GroupRecord, Record, streams};
@@ -112,6 +113,10 @@ impl GroupActor {
 
     pub(super) fn committed_offsets(&self) -> &CommittedOffsets {
         self.group.committed_offsets()
+    }
+
+    pub(super) fn image(&self) -> Arc<Image> {
+        self.context.image()
     }
 
     /// Returns the number of partitions of each existing topic that the members subscribe to.
@@ -430,7 +435,7 @@ impl Handler<ForwardedRequest> for GroupActor {
         if request == Request::Explain {
             // Reply without waiting for a commit, because a stuck commit may be the thing to
             // explain.
-            slot.reply(Reply::Explain(self.explain()));
+            slot.reply(self.group.explain_reply(self.explain()));
             return self.after_step(ctx);
         }
         let ticket = Ticket(self.handled);

@@ -87,11 +87,7 @@ async fn explain(
             if !may(Resource::Group(group)) {
                 return Err(ErrorCode::GroupAuthorizationFailed.into());
             }
-            match gateway.groups.send(group, GroupRequest::Explain).await {
-                GroupReply::Explain(Ok(explanation)) => Ok(explanation),
-                GroupReply::Explain(Err(error)) => Err((&error).into()),
-                other => Err((&failure(other)).into()),
-            }
+            explain_group(gateway, context, group).await
         }
         Explained::Partition(topic, _) if !may(Resource::Topic(topic)) => {
             Err(ErrorCode::TopicAuthorizationFailed.into())
@@ -101,6 +97,31 @@ async fn explain(
             Err(ErrorCode::TransactionalIdAuthorizationFailed.into())
         }
         Explained::TransactionalId(id) => explain_transaction(gateway, context, id).await,
+    }
+}
+
+/// Notes whether OffsetFetch omits topics for this client, which could not tell otherwise that the
+/// lag it computes is incomplete. The topics are not named.
+async fn explain_group(
+    gateway: &Gateway,
+    context: &RequestContext,
+    group: &str,
+) -> Result<Explanation, ApiError> {
+    match gateway.groups.send(group, GroupRequest::Explain).await {
+        GroupReply::Explain {
+            explanation,
+            topics,
+        } => {
+            let mut explanation = explanation.map_err(|error| ApiError::from(&error))?;
+            let sees = |topic: &Arc<str>| {
+                authorize_quietly(context, Operation::Describe, Resource::Topic(topic))
+            };
+            if !topics.iter().all(sees) {
+                explanation.mark_hidden_topics();
+            }
+            Ok(explanation)
+        }
+        other => Err((&failure(other)).into()),
     }
 }
 

@@ -44,6 +44,16 @@ impl Group {
         })
     }
 
+    /// Returns the reply to `milena why group` with this explanation.
+    pub fn explain_reply(&self, explanation: Result<Explanation, GroupError>) -> Reply {
+        let shared = self.share_partitions().into_iter().flatten();
+        let shared = shared.map(|(_, topic)| &topic.name);
+        Reply::Explain {
+            explanation,
+            topics: self.offsets.topics().chain(shared).cloned().collect(),
+        }
+    }
+
     fn known_since(&self) -> Option<(Timestamp, String)> {
         if self.decisions.has_forgotten()
             && let Some((at, _)) = self.decisions.iter().next()

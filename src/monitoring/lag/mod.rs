@@ -10,11 +10,11 @@ mod families;
 pub(super) mod probe;
 mod report;
 mod tracker;
+mod trend;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
@@ -26,7 +26,7 @@ use self::tracker::{Logs, Tracker};
 use super::BrokerView;
 use super::end_offsets::EndOffsets;
 use super::reports::{ClusterReports, Query, Report, Reporter};
-use milena_actors::groups::commits::{GroupCommits, ReadCommits};
+use milena_actors::groups::commits::{Budget, GroupCommits, ReadCommits};
 use milena_actors::groups::router::GroupRouter;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::gather::gather;
@@ -112,15 +112,17 @@ impl LagMonitor {
 
     /// Returns the progress of the groups that this broker coordinates.
     async fn commits(&self) -> Option<Vec<GroupCommits>> {
-        let room = Arc::new(AtomicUsize::new(self.parts.partitions_max));
+        let budget = Arc::new(Budget::new(self.parts.partitions_max));
         let shards = self.parts.groups.shards();
         let (slots, replies) = gather(shards.len());
         for (shard, slot) in shards.iter().zip(slots) {
-            let room = Arc::clone(&room);
-            shard.do_send(ReadCommits { room, slot });
+            let budget = Arc::clone(&budget);
+            shard.do_send(ReadCommits { budget, slot });
         }
         let replies = tokio::time::timeout(TIMEOUT, replies.all()).await.ok()?;
-        Some(replies.into_iter().flatten().flatten().collect())
+        let mut groups: Vec<_> = replies.into_iter().flatten().flatten().collect();
+        budget.settle(&mut groups);
+        Some(groups)
     }
 
     /// Returns the state of the groups' partitions, without those whose leader does not respond.

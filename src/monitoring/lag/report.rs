@@ -46,7 +46,7 @@ pub(crate) struct PartitionLag {
 /// The lag of one group.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GroupLag {
-    /// The partitions that the group has offsets for or subscribes to, sorted.
+    /// The partitions of the topics that the group has offsets for or subscribes to, sorted.
     pub(crate) partitions: Vec<PartitionLag>,
     /// The number of partitions omitted because of the limit.
     pub(crate) left_out: usize,

@@ -3,11 +3,12 @@
 //! Invariants: a log is searched once for each offset that a group has, however long the group
 //! stays there. Each deleted record is counted once.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::probe::{LogState, Target, share};
 use super::report::{GroupLag, LagReport, PartitionLag};
+use super::trend::{Totals, Trend};
 use milena_actors::groups::commits::{GroupCommits, Progress};
 use milena_client::lag::{Backlog, Estimate, Lag, LogBounds, NextRecord, Verdict};
 use milena_coordination::lag::{LagStatus, LagWindow};
@@ -15,8 +16,6 @@ use milena_wire::model::{Offset, Timestamp, TopicPartition};
 
 /// A transaction blocks a group once it has been open for this many intervals.
 const BLOCKED_INTERVALS: u32 = 3;
-/// A group falls behind once its total lag has grown in this many consecutive measurements.
-const TREND_SAMPLES: usize = 10;
 
 pub(super) type Logs = BTreeMap<TopicPartition, LogState>;
 /// The result of each search that was attempted.
@@ -31,16 +30,7 @@ pub(super) struct Tracker {
 #[derive(Default)]
 struct GroupHistory {
     partitions: BTreeMap<TopicPartition, History>,
-    /// The recent totals, oldest first.
-    trend: VecDeque<Totals>,
-}
-
-/// Sums over the partitions of a group.
-#[derive(Clone, Copy, Default)]
-struct Totals {
-    /// The unread records that the previous measurement had already seen.
-    overdue: i64,
-    offsets: i64,
+    trend: Trend,
 }
 
 /// The history of a group on one partition.
@@ -188,6 +178,8 @@ impl GroupHistory {
                 }
                 _ => Lag::UNKNOWN,
             };
+            // The growth of a partition that no client may want says nothing about the others.
+            let previous = previous.filter(|_| progress != Progress::Unclaimed);
             let overdue = previous.map_or(0, |bounds| {
                 let offset = progress.offset().unwrap_or(bounds.start);
                 bounds.stable_end.0.saturating_sub(offset.0).max(0)
@@ -213,25 +205,12 @@ impl GroupHistory {
             });
             self.partitions.insert(name, history);
         }
-        if self.falls_behind(totals) {
+        if self.trend.falls_behind(totals) {
             for at in overdue_rows {
                 rows[at].lag.verdict = Verdict::FallingBehind;
             }
         }
         rows
-    }
-
-    /// Records the totals, and returns whether the lag keeps growing although the group commits.
-    /// The rules for one partition miss this if a consumer reads its partitions in turns.
-    fn falls_behind(&mut self, totals: Totals) -> bool {
-        if self.trend.len() == TREND_SAMPLES {
-            self.trend.pop_front();
-        }
-        self.trend.push_back(totals);
-        let mut pairs = self.trend.iter().zip(self.trend.iter().skip(1));
-        self.trend.len() == TREND_SAMPLES
-            && pairs.clone().all(|(one, next)| one.overdue < next.overdue)
-            && pairs.any(|(one, next)| one.offsets < next.offsets)
     }
 }
 
@@ -383,8 +362,9 @@ impl History {
             return Estimate::exact(0);
         }
         if let Some(timestamp) = self.timestamp_at(first, bounds) {
-            self.floor = (timestamp.0 >= 0).then_some((first, timestamp));
-            return backlog.age_ms(Some(timestamp), now);
+            let age_ms = backlog.age_ms(Some(timestamp), now);
+            self.floor = age_ms.value().map(|_| (first, timestamp));
+            return age_ms;
         }
         match self.floor {
             Some((offset, at)) if offset <= first => Estimate::at_most(now.0.saturating_sub(at.0)),

@@ -235,3 +235,94 @@ fn a_consumer_that_reads_its_partitions_in_turns_too_slowly_falls_behind() {
     assert_eq!(verdict(100), Verdict::FallingBehind);
     assert_eq!(verdict(1_000), Verdict::Ok);
 }
+
+/// Returns the verdicts on a group that starts 3,000 records behind a producer of 100 records per
+/// second. It commits every `period_ms`, and is measured slightly less often than every interval.
+fn verdicts(read_per_second: i64, period_ms: i64) -> Vec<Verdict> {
+    let mut model = Model::new(&[Some(0)], 3_000);
+    let start = model.now.0;
+    let step = |_| {
+        model.now.0 += 50;
+        model.append(1_005);
+        let committed_ms = (model.now.0 + INTERVAL_MS - start) / period_ms * period_ms;
+        model.offsets[0] = Some(committed_ms * read_per_second / 1_000);
+        model.committed_at = Timestamp(start + committed_ms);
+        model.measure().verdict
+    };
+    (0..300).map(step).collect()
+}
+
+#[test]
+fn a_slowly_growing_lag_is_not_ok_when_the_timing_of_commits_makes_it_dip() {
+    for (rate, period_ms, noticed) in [(95, 5_000, 10), (99, 5_000, 10), (95, 7_000, 30)] {
+        let verdicts = verdicts(rate, period_ms).split_off(noticed);
+        let missed = verdicts.iter().filter(|it| **it != Verdict::FallingBehind);
+        assert_eq!(missed.count(), 0, "{rate}/s, every {period_ms} ms");
+    }
+}
+
+#[test]
+fn a_lag_that_only_fluctuates_or_shrinks_is_ok() {
+    for (rate, period_ms) in [(100, 7_000), (101, 7_000)] {
+        let verdicts = verdicts(rate, period_ms).split_off(30);
+        let flagged = verdicts.iter().filter(|it| **it != Verdict::Ok);
+        assert_eq!(flagged.count(), 0, "{rate}/s, every {period_ms} ms");
+    }
+}
+
+#[test]
+fn a_record_from_the_future_has_no_age_and_bounds_no_other() {
+    let mut model = Model::new(&[Some(5_000)], 6_000);
+    assert_eq!(model.measure().age_ms, Estimate::UNKNOWN);
+    model.offsets[0] = Some(5_001);
+    model.searches_max = 0;
+    assert_eq!(model.measure().age_ms, Estimate::UNKNOWN);
+}
+
+#[test]
+fn many_idle_groups_search_each_offset_once_within_the_limit_of_a_measurement() {
+    let (groups, logs) = Model::new(&[Some(0); 2_000], 50).inputs();
+    let group = |offset: i64| {
+        let progress = Progress::Committed {
+            offset: Offset(offset),
+            at: Timestamp(0),
+        };
+        let names = groups[0].partitions.iter().map(|(name, _)| name.clone());
+        GroupCommits {
+            group: offset.to_string().into(),
+            partitions: names.map(|name| (name, progress)).collect(),
+            left_out: 0,
+        }
+    };
+    let groups: Vec<_> = (0..20).map(group).collect();
+    let mut tracker = Tracker::default();
+    let measure = |round| {
+        let wanted = tracker.searches(&groups, &logs, super::super::SEARCHES_MAX);
+        let count = wanted.len();
+        let found = wanted.into_iter().map(|target| {
+            let next = NextRecord {
+                offset: target.offset,
+                timestamp: Some(Timestamp(0)),
+            };
+            (target, Some(next))
+        });
+        tracker.evaluate(groups.clone(), &logs, &found.collect(), Timestamp(round));
+        count
+    };
+    let counts: Vec<usize> = (0..21).map(measure).collect();
+    assert_eq!(counts, [vec![2_000; 20], vec![0]].concat());
+}
+
+#[test]
+fn a_sawtooth_or_a_burst_that_drains_is_no_growth() {
+    let sawtooth: fn(i64) -> i64 = |at| 1_000 * (at % 6);
+    let burst: fn(i64) -> i64 = |at| if at < 50 { 10 } else { 9_000 - 20 * at };
+    for overdue in [sawtooth, burst] {
+        let mut trend = Trend::default();
+        let totals = |at| Totals {
+            overdue: overdue(at),
+            offsets: at,
+        };
+        assert!(!(0..300).any(|at| trend.falls_behind(totals(at))));
+    }
+}

@@ -95,6 +95,23 @@ impl Explanation {
     }
 }
 
+/// Ends the state of a group whose offsets the client sees only in part.
+const HIDDEN_TOPICS: &str = "; the group has offsets for topics that you may not describe";
+
+impl Explanation {
+    /// Notes that the group has offsets for topics that the client may not describe.
+    #[doc(hidden)]
+    pub fn mark_hidden_topics(&mut self) {
+        self.present.push_str(HIDDEN_TOPICS);
+    }
+
+    /// Whether [`Explanation::mark_hidden_topics`] was called.
+    #[doc(hidden)]
+    pub fn has_hidden_topics(&self) -> bool {
+        self.present.ends_with(HIDDEN_TOPICS)
+    }
+}
+
 /// Starts the part of [`Explanation::present`] that only the responding broker knows.
 const TIER_FAILURES: &str = "; tiered storage is failing on broker ";
 

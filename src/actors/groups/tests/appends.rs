@@ -85,7 +85,11 @@ async fn explain_replies_immediately_while_a_commit_is_pending() {
     let waiting = groups.send("g", commit(1)).await;
     groups.partitions.work().await;
     let reply = answer(groups.send("g", Request::Explain).await).await;
-    let Some(Reply::Explain(Ok(reply))) = reply else {
+    let Some(Reply::Explain {
+        explanation: Ok(reply),
+        ..
+    }) = reply
+    else {
         panic!("{reply:?}");
     };
     let expected =

@@ -82,6 +82,21 @@ impl CommittedOffsets {
         })
     }
 
+    /// Returns the topics that have committed offsets.
+    pub fn topics(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.topics.keys()
+    }
+
+    /// Returns the partitions of a topic that have a committed offset.
+    pub fn partitions(&self, topic: &str) -> impl Iterator<Item = i32> {
+        let commits = self
+            .topics
+            .get(topic)
+            .into_iter()
+            .flat_map(TopicOffsets::commits);
+        commits.map(|(partition, ..)| partition)
+    }
+
     pub fn get(&self, topic: &str, partition: i32) -> Option<OffsetValue> {
         self.topics.get(topic)?.get(partition)
     }
