@@ -70,7 +70,8 @@ pub(super) fn run(arguments: &WhyArguments) -> ExitCode {
             session.print(&text(&explanation));
         }
         if let Subject::Group { name } = &arguments.subject {
-            let lag = GroupLag::of_group(&session.admin, name).await;
+            let lag =
+                GroupLag::of_group(&session.admin, name, explanation.has_hidden_topics()).await;
             json["lag"] = match &lag {
                 Ok(lag) => lag.to_json(),
                 Err(error) => json!({ "error": error.to_string() }),

@@ -20,8 +20,12 @@ impl Cluster {
     }
 
     pub(crate) fn start_with(setting: &str) -> Cluster {
+        Cluster::start_with_all(&[setting])
+    }
+
+    pub(crate) fn start_with_all(settings: &[&str]) -> Cluster {
         let dir = tempdir().expect("a directory");
-        let server = Server::start(dir.path(), &[setting]);
+        let server = Server::start(dir.path(), settings);
         Cluster { server, dir }
     }
 

@@ -32,10 +32,14 @@ fn letters(offset: i64) -> BTreeMap<TopicPartition, Offset> {
 }
 
 async fn commit(admin: &Admin, offset: i64) {
+    commit_as(admin, "g", offset).await;
+}
+
+async fn commit_as(admin: &Admin, group: &str, offset: i64) {
     let offsets = letters(offset).into_iter();
     let offsets =
         offsets.map(|(partition, offset)| (partition, OffsetAndMetadata::new(offset, "")));
-    let results = admin.alter_consumer_group_offsets("g", offsets.collect());
+    let results = admin.alter_consumer_group_offsets(group, offsets.collect());
     let results = results.await.expect("a response");
     assert!(results.values().all(Result::is_ok), "{results:?}");
 }
@@ -130,4 +134,174 @@ async fn the_commands_name_the_transaction_that_blocks_a_group() {
     let columns = table.trim().lines().next().unwrap().split_whitespace();
     expect!["GROUP TOPIC PARTITION CURRENT-OFFSET LOG-END-OFFSET LAG LAG-SECONDS CONSUMER-ID HOST CLIENT-ID"]
         .assert_eq(&columns.collect::<Vec<_>>().join(" "));
+}
+
+/// Starts a broker whose topic `letters` has three records in each of two partitions.
+async fn start_with_two_partitions(settings: &[(&str, &str)]) -> (BrokerHandle, SocketAddr) {
+    let (broker, address) = start_with_http(&[&OFTEN, settings].concat()).await;
+    let created = broker.create_topic("letters", 2, &[]).await;
+    created.expect("create the topic");
+    for index in 0..2 {
+        let partition = broker.partition("letters", index);
+        let stored = partition.send_all(["dear", "Milena", "yours"]).await;
+        stored.expect("stored");
+    }
+    (broker, address)
+}
+
+#[tokio::test]
+async fn partitions_without_an_offset_count_for_a_group_without_members() {
+    let (broker, address) = start_with_two_partitions(&[]).await;
+    let admin = broker.client(&[]).unwrap().admin().unwrap();
+    commit(&admin, 3).await;
+    let altered = admin.alter_share_group_offsets("s", letters(3)).await;
+    assert!(altered.unwrap().values().all(Result::is_ok));
+    for group in ["g", "s"] {
+        let lag = format!(
+            r#"kafka_consumergroup_lag{{consumergroup="{group}",topic="letters",partition="1"}} 3"#
+        );
+        let verdict =
+            format!(r#"milena_group_partitions{{consumer_group="{group}",verdict="ok"}} 1"#);
+        wait_for_metrics(address, &[&lag, &verdict]);
+        let (_, status) = get(address, &format!("/v3/kafka/c/consumer/{group}/status"), "");
+        let status: serde_json::Value = serde_json::from_str(&status).unwrap();
+        assert_eq!(status["status"]["status"], "WARN");
+        assert_eq!(status["status"]["totallag"], 3);
+    }
+    drop(admin);
+    broker.stop().await.expect("stop the broker");
+}
+
+#[tokio::test]
+async fn an_unknown_lag_in_burrows_route_names_all_its_causes() {
+    let no_room = [("milena.metrics.partitions.max", "0")];
+    let (broker, address) = start_with_two_partitions(&no_room).await;
+    commit(&broker.client(&[]).unwrap().admin().unwrap(), 3).await;
+    let (status, body) = wait_until("the group is measured", || {
+        let response = get(address, "/v3/kafka/c/consumer/g/status", "");
+        response.1.contains("lag is unknown").then_some(response)
+    });
+    assert_eq!(status, 503);
+    assert!(body.contains("share coordinator"), "{body}");
+    broker.stop().await.expect("stop the broker");
+}
+
+#[tokio::test]
+async fn a_group_id_in_a_label_is_escaped_only_as_the_format_requires() {
+    let (broker, address) = start().await;
+    let admin = broker.client(&[]).unwrap().admin().unwrap();
+    commit_as(&admin, "a\"\\\n\u{1b}ý", 1).await;
+    let labels = "consumergroup=\"a\\\"\\\\\\n\u{1b}ý\",topic=\"letters\",partition=\"0\"";
+    wait_for_metrics(
+        address,
+        &[&format!("kafka_consumergroup_lag{{{labels}}} 2")],
+    );
+    drop(admin);
+    broker.stop().await.expect("stop the broker");
+}
+
+/// Writes three records to partition 0 of the new topic `letters`, and returns an admin client.
+fn write_letters(cluster: &Cluster) -> Admin {
+    cluster.output("topics --create --topic letters --partitions 1");
+    cluster.feed("produce --topic letters", "dear\nMilena\nyours\n");
+    let client = Client::new(&cluster.address()).expect("an address");
+    client.admin().expect("an admin client")
+}
+
+#[tokio::test]
+async fn the_commands_count_partitions_that_were_added_to_an_idle_group() {
+    let cluster = Cluster::start();
+    let admin = write_letters(&cluster);
+    commit(&admin, 3).await;
+    let altered = admin.alter_share_group_offsets("s", letters(3)).await;
+    assert!(altered.unwrap().values().all(Result::is_ok));
+    cluster.output("topics --alter --topic letters --partitions 2");
+    let records: String = (0..20).map(|key| format!("{key}\tx\n")).collect();
+    cluster.feed(
+        "produce --topic letters --reader-property parse.key=true",
+        &records,
+    );
+    for (command, group) in [("groups", "g"), ("share-groups", "s")] {
+        let why = cluster.output(&format!("why group {group}"));
+        assert!(why.contains("lag: at most 20 records"), "{why}");
+        let (_, table, warnings) = cluster.run(&format!("{command} --group {group}"));
+        assert!(warnings.contains("no offset for letters-1"), "{warnings}");
+        assert_eq!(table.trim().lines().count(), 2, "Kafka's rows: {table}");
+        let json = cluster.output(&format!("{command} --group {group} --output json"));
+        let json: serde_json::Value = serde_json::from_str(&json).unwrap();
+        assert_eq!(json[0]["lag"]["records"], 20);
+        assert_eq!(json[0]["lag"]["isExact"], false);
+    }
+}
+
+#[tokio::test]
+async fn only_a_consumer_group_beyond_the_end_is_advised_to_reset_its_offsets() {
+    let cluster = Cluster::start();
+    let admin = write_letters(&cluster);
+    commit(&admin, 99).await;
+    let altered = admin.alter_share_group_offsets("s", letters(99)).await;
+    assert!(altered.unwrap().values().all(Result::is_ok));
+    for (group, is_advised) in [("g", true), ("s", false)] {
+        let why = cluster.output(&format!("why group {group}"));
+        assert!(why.contains("beyond the end of letters-0"), "{why}");
+        assert_eq!(why.contains("reset the offsets"), is_advised, "{why}");
+    }
+}
+
+#[tokio::test]
+async fn why_group_has_no_exact_lag_if_the_user_may_not_describe_a_topic() {
+    let settings = [
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "allow.everyone.if.no.acl.found=true",
+    ];
+    let cluster = Cluster::start_with_all(&settings);
+    let admin = write_letters(&cluster);
+    commit(&admin, 1).await;
+    let altered = admin.alter_share_group_offsets("s", letters(1)).await;
+    assert!(altered.unwrap().values().all(Result::is_ok));
+    cluster.feed("produce --topic open", "F.\n");
+    cluster.output("groups --reset-offsets --group g --topic open --to-earliest --execute");
+    assert!(cluster.output("why group g").contains("lag: 3 records"));
+    cluster.output("acls --add --allow-principal User:ada --operation Read --topic letters");
+    wait_until("the ACL applies", || {
+        (!cluster.output("topics --list").contains("letters")).then_some(())
+    });
+    for (group, lag) in [("g", "lag: at least 1 record"), ("s", "lag: unknown")] {
+        let why = cluster.output(&format!("why group {group}"));
+        assert!(why.contains(lag) && !why.contains("letters"), "{why}");
+    }
+}
+
+#[tokio::test]
+async fn the_commands_print_no_control_characters_of_a_group_id() {
+    let cluster = Cluster::start();
+    let admin = write_letters(&cluster);
+    commit_as(&admin, "g\u{1b}[2J\nforged", 1).await;
+    let altered = admin
+        .alter_share_group_offsets("s\u{1b}[2J\nforged", letters(1))
+        .await;
+    assert!(altered.unwrap().values().all(Result::is_ok));
+    for command in ["groups", "share-groups"] {
+        let (_, _, notes) = cluster.run(&format!("{command} --describe --all-groups --members"));
+        let escaped = r"\u{1b}[2J\nforged' has no active members";
+        assert!(notes.contains(escaped), "{notes:?}");
+    }
+}
+
+#[tokio::test]
+async fn suggested_commands_quote_the_transactional_id() {
+    let cluster = Cluster::start();
+    commit(&write_letters(&cluster), 3).await;
+    let client = Client::new(&cluster.address()).expect("an address");
+    let producer = client.producer(&[("transactional.id", "a;$(b)")]).unwrap();
+    producer.init_transactions().await.unwrap();
+    producer.begin_transaction().unwrap();
+    producer.send("letters", "F.").await.unwrap();
+    let (_, _, warnings) = cluster.run("groups --group g");
+    assert!(
+        warnings.contains("milena why transaction 'a;$(b)'\n"),
+        "{warnings}"
+    );
+    let why = cluster.output("why transaction a;$(b)");
+    assert!(why.contains("--transactional-id 'a;$(b)'\n"), "{why}");
 }

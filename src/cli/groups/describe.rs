@@ -13,7 +13,7 @@ use milena_client::{
     ClientError, ConsumerGroupDescription, GroupFilter, IsolationLevel, MemberDescription,
     OffsetAndMetadata, OffsetSpec,
 };
-use milena_wire::model::{ErrorCode, LeaderEpoch, TopicPartition};
+use milena_wire::model::{ErrorCode, LeaderEpoch, TopicPartition, shown};
 
 /// A partition that a group has committed or been assigned.
 struct Row<'a> {
@@ -105,7 +105,7 @@ async fn with_type_hint(session: &Session, id: &str, error: ClientError) -> Clie
 
 /// Prints a note if the group is empty or rebalancing.
 fn note_state(session: &Session, group: &ConsumerGroupDescription) {
-    let id = &group.group_id;
+    let id = shown(&group.group_id);
     match &*group.state {
         "Empty" => session.note(&format!("\nConsumer group '{id}' has no active members.")),
         "PreparingRebalance" | "CompletingRebalance" | "Assigning" | "Reconciling" => {
@@ -322,5 +322,6 @@ fn to_json(group: &ConsumerGroupDescription, rows: &[Row<'_>], lag: &GroupLag) -
         "coordinator": group.coordinator.id.0,
         "members": members.collect::<Vec<_>>(),
         "offsets": offsets.collect::<Vec<_>>(),
+        "lag": lag.to_json(),
     })
 }

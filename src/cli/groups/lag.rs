@@ -22,6 +22,7 @@ struct PartitionLag {
     age_ms: Estimate,
     /// Whether the next record belongs to an open transaction.
     is_blocked: bool,
+    is_share: bool,
 }
 
 /// The current lag of a group.
@@ -30,16 +31,19 @@ pub(in crate::cli) struct GroupLag {
     partitions: BTreeMap<TopicPartition, PartitionLag>,
     transactions: Vec<OpenTransaction>,
     has_ages: bool,
+    /// Whether the group has a topic that could not be described, so that partitions may be missing.
+    is_partial: bool,
 }
 
 impl GroupLag {
-    /// Measures the lag at these positions. With `has_ages`, it fetches a batch of each partition
-    /// that has unread records.
+    /// Measures the lag at these positions, and on the other partitions of their topics. With
+    /// `has_ages`, it fetches a batch of each partition that has unread records.
     pub(super) async fn measure(
         admin: &Admin,
-        positions: BTreeMap<TopicPartition, Position>,
+        mut positions: BTreeMap<TopicPartition, Position>,
         has_ages: bool,
     ) -> Result<GroupLag, ClientError> {
+        let is_partial = !add_other_partitions(admin, &mut positions).await;
         let bounds = admin
             .log_bounds(positions.keys().cloned().collect())
             .await?;
@@ -65,12 +69,20 @@ impl GroupLag {
             partitions,
             transactions: transactions.into_values().collect(),
             has_ages,
+            is_partial,
         })
     }
 
-    /// Measures the lag of a group of any type.
-    pub(in crate::cli) async fn of_group(admin: &Admin, id: &str) -> Result<GroupLag, ClientError> {
-        GroupLag::measure(admin, positions(admin, id).await?, true).await
+    /// Measures the lag of a group of any type. With `has_hidden_topics`, the broker omits some of
+    /// its offsets.
+    pub(in crate::cli) async fn of_group(
+        admin: &Admin,
+        id: &str,
+        has_hidden_topics: bool,
+    ) -> Result<GroupLag, ClientError> {
+        let mut lag = GroupLag::measure(admin, positions(admin, id).await?, true).await?;
+        lag.is_partial |= has_hidden_topics;
+        Ok(lag)
     }
 
     /// Describes the total, or returns `None` if the group has no partitions.
@@ -87,7 +99,11 @@ impl GroupLag {
 
     fn total(&self) -> Option<(Estimate, Estimate)> {
         let lags = self.partitions.values();
+        let omitted = self
+            .is_partial
+            .then_some((Estimate::UNKNOWN, Estimate::UNKNOWN));
         lags.map(|lag| (lag.backlog.records(), lag.age_ms))
+            .chain(omitted)
             .reduce(|one, other| (one.0.plus(other.0), one.1.larger(other.1)))
     }
 
@@ -102,6 +118,7 @@ impl GroupLag {
             _ => None,
         });
         let beyond = self.select(|lag| (lag.backlog == Backlog::BeyondEnd).then_some(0));
+        let is_share = self.partitions.values().any(|lag| lag.is_share);
         let unknown = self.select(|lag| (lag.backlog == Backlog::Unknown).then_some(0));
         let blocked = self.select(|lag| lag.is_blocked.then_some(0));
         let notes = [
@@ -113,8 +130,13 @@ impl GroupLag {
                 format!("{} deleted from {names}", plural(count, "unread record"))
             }),
             beyond.map(|(names, _)| {
-                format!("the offset is beyond the end of {names}, so new records may be skipped; reset the offsets")
+                if is_share {
+                    format!("the start offset is beyond the end of {names}; if the log was truncated, the group continues from that point by itself, and otherwise it may skip new records")
+                } else {
+                    format!("the offset is beyond the end of {names}, so new records may be skipped; reset the offsets")
+                }
             }),
+            self.is_partial.then(|| "the lag omits topics that could not be described".to_owned()),
             unknown.map(|(names, _)| format!("the lag on {names} is unknown; check that it has a leader with milena why partition")),
             blocked
                 .filter(|_| self.transactions.is_empty())
@@ -157,7 +179,8 @@ impl GroupLag {
     pub(super) fn print_notes(&self, session: &Session, group: &str) {
         let group = milena_wire::model::shown(group);
         for note in self.notes() {
-            session.note(&format!("Warning: Group '{group}': {note}."));
+            // A note can end with a command, so no period follows it.
+            session.note(&format!("Warning: Group '{group}': {note}"));
         }
     }
 
@@ -235,6 +258,7 @@ impl PartitionLag {
                 backlog.age_ms(next.and_then(|next| next.timestamp), now)
             },
             is_blocked: bounds.is_some_and(|bounds| bounds.blocks(first(bounds))),
+            is_share: matches!(position, Position::Share(_)),
         }
     }
 
@@ -244,6 +268,27 @@ impl PartitionLag {
             backlog => backlog.verdict().name(),
         }
     }
+}
+
+/// Adds the partitions without an offset of the topics in `positions`. Returns whether all topics
+/// could be described.
+async fn add_other_partitions(
+    admin: &Admin,
+    positions: &mut BTreeMap<TopicPartition, Position>,
+) -> bool {
+    let names: BTreeSet<String> = positions.keys().map(|it| it.topic.to_string()).collect();
+    let Ok(topics) = admin.describe_topics(names.into_iter().collect()).await else {
+        return false;
+    };
+    for topic in topics.values().flatten() {
+        for index in (0..).take(topic.partitions.len()) {
+            let partition = TopicPartition::new(topic.name.as_str(), index);
+            positions
+                .entry(partition)
+                .or_insert(Position::Committed(None));
+        }
+    }
+    topics.values().all(Result::is_ok)
 }
 
 fn first_unread(position: Position, bounds: LogBounds) -> Offset {

@@ -335,6 +335,7 @@ fn to_json(group: &ConsumerGroupDescription, offsets: &Offsets, lag: &GroupLag) 
         "coordinator": group.coordinator.id.0,
         "members": members.collect::<Value>(),
         "offsets": offsets.collect::<Value>(),
+        "lag": lag.to_json(),
     })
 }
 

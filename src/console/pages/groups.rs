@@ -30,14 +30,14 @@ pub(crate) async fn list(cx: &Context) -> Result<Page> {
     if cx.params.get("sort") == "lag" {
         // An unknown lag sorts first, because it can be the largest.
         let size = |lag: Lag| lag.records.value().unwrap_or(i64::MAX);
-        groups.sort_by_cached_key(|group| Reverse(lag::visible(cx, &group.group_id).map(size)));
+        groups.sort_by_cached_key(|group| Reverse(lag::of_group(cx, &group.group_id).map(size)));
     }
     let (page, pager) = widgets::paginate(cx, &groups);
     let rows = html! { @for group in page { tr {
         td.wrap { (widgets::group_link(&group.group_id)) }
         td { (widgets::state(&group.state)) }
         td { (name(&group.group_type)) @if !group.is_consumer_group() && !group.protocol_type.eq_ignore_ascii_case(&group.group_type) { " (" (name(&group.protocol_type)) ")" } }
-        (lag::cells(lag::visible(cx, &group.group_id)))
+        (lag::cells(lag::of_group(cx, &group.group_id)))
     } } };
     let body = html! { (notices) section.card {
         (widgets::search(cx, "Search groups", &[], &widgets::sort_select(cx, &[("", "name"), ("lag", "lag")])))
@@ -135,8 +135,8 @@ async fn consumer_detail(cx: &Context, group: &ConsumerGroupDescription) -> Resu
     // During a rebalance, only the sample has the subscribed partitions.
     let subscribed = sample.partitions().filter(|_| !group.members.is_empty());
     let assigned = owners.keys().copied().chain(subscribed);
-    let partitions: BTreeSet<&TopicPartition> = committed.keys().chain(assigned).collect();
-    let partitions: Vec<_> = partitions.into_iter().collect();
+    let partitions = lag::with_other_partitions(cx, committed.keys().chain(assigned));
+    let partitions: Vec<_> = partitions.iter().collect();
     let (page, pager) = widgets::paginate(cx, &partitions);
     let bounds = lag::bounds(cx, page.iter().copied()).await;
     let lags: Vec<Lag> = page

@@ -3,6 +3,7 @@
 //! Invariant: a lag that is unknown or only bounded is labelled as such, and its verdict is not OK.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use maud::{Markup, html};
 
@@ -61,6 +62,38 @@ pub(super) fn visible(cx: &Context, group: &str) -> Option<Lag> {
         .filter(|entry| cx.sees_topic(&entry.topic))
         .map(|entry| entry.lag)
         .reduce(Lag::plus)
+}
+
+/// Like [`visible`], but the lag on the other topics counts as unknown.
+pub(super) fn of_group(cx: &Context, group: &str) -> Option<Lag> {
+    let lag = visible(cx, group)?;
+    let activity = cx.state.activity.borrow();
+    let mut topics = activity.groups.get(group)?.iter();
+    let is_complete = topics.all(|entry| cx.sees_topic(&entry.topic));
+    Some(if is_complete {
+        lag
+    } else {
+        lag.plus(Lag::UNKNOWN)
+    })
+}
+
+/// Returns these partitions, and the other partitions of their topics.
+pub(super) fn with_other_partitions<'a>(
+    cx: &Context,
+    partitions: impl Iterator<Item = &'a TopicPartition>,
+) -> Vec<TopicPartition> {
+    let mut all: BTreeSet<TopicPartition> = partitions.cloned().collect();
+    let names: BTreeSet<_> = all.iter().map(|it| Arc::clone(&it.topic)).collect();
+    for topic in cx.state.host.topics() {
+        if let Some(name) = names
+            .get(topic.name.as_str())
+            .filter(|name| cx.sees_topic(name))
+        {
+            let indexes = (0..).take(topic.partitions);
+            all.extend(indexes.map(|index| TopicPartition::new(Arc::clone(name), index)));
+        }
+    }
+    all.into_iter().collect()
 }
 
 /// Returns the table cells under [`HEADINGS`].
@@ -131,13 +164,17 @@ pub(super) struct Sample {
     total: Option<Lag>,
     partitions: BTreeMap<TopicPartition, Lag>,
     transactions: BTreeMap<TopicPartition, OpenTransaction>,
+    /// Whether the group also has topics that the caller may not describe.
+    has_hidden_topics: bool,
 }
 
 impl Sample {
     pub(super) async fn load(cx: &Context, group: &str) -> Sample {
         let mut sample = cx.state.host.group_lag(group).await.unwrap_or_default();
+        let count = sample.partitions.len();
         sample.partitions.retain(|it, _| cx.sees_topic(&it.topic));
-        let omitted = sample.is_partial.then_some(Lag::UNKNOWN);
+        let has_hidden_topics = sample.partitions.len() < count;
+        let omitted = (sample.is_partial || has_hidden_topics).then_some(Lag::UNKNOWN);
         let lags = sample.partitions.values().copied().chain(omitted);
         let blocked = sample
             .partitions
@@ -148,6 +185,7 @@ impl Sample {
             total: lags.reduce(Lag::plus),
             transactions: open_transactions(cx, blocked).await,
             partitions: sample.partitions,
+            has_hidden_topics,
         }
     }
 
@@ -187,7 +225,9 @@ impl Sample {
 
     /// Returns the total lag, given the current lag on some of the group's `count` partitions.
     pub(super) fn total(&self, current: &[Lag], count: usize) -> Lag {
-        let sum = current.iter().copied().fold(Lag::default(), Lag::plus);
+        let hidden = self.has_hidden_topics.then_some(Lag::UNKNOWN);
+        let lags = current.iter().copied().chain(hidden);
+        let sum = lags.fold(Lag::default(), Lag::plus);
         match self.total {
             _ if count == 0 => Lag {
                 records: Estimate::UNKNOWN,
@@ -216,12 +256,13 @@ impl Sample {
         }
     }
 
-    /// Returns the notices about open transactions and retention.
+    /// Returns the notices about hidden topics, open transactions and retention.
     pub(super) fn notices(&self) -> Markup {
         let lag = self.total.unwrap_or_default();
         let mut producers = BTreeSet::new();
         let transactions = self.transactions.values();
         html! {
+            @if self.has_hidden_topics { p.notice.plain { "The lag omits topics that you may not describe." } }
             @for open in transactions.filter(|open| producers.insert(open.producer_id)) {
                 p.notice.warn {
                     "The group is blocked by " (shown(open).up_to(1_000)) ". "

@@ -28,22 +28,32 @@ pub(super) async fn offsets(
 }
 
 pub(super) async fn detail(cx: &Context, group: &ConsumerGroupDescription) -> Result<Page> {
-    let offsets: Vec<_> = offsets(cx, group).await?.into_iter().collect();
+    let known = offsets(cx, group).await?;
+    let offsets: Vec<_> = lag::with_other_partitions(cx, known.keys())
+        .into_iter()
+        .map(|partition| {
+            let info = known.get(&partition).copied();
+            (
+                partition,
+                info.map_or(Position::Committed(None), Position::Share),
+            )
+        })
+        .collect();
     let (page, pager) = widgets::paginate(cx, &offsets);
     let sample = Sample::load(cx, &group.group_id).await;
     let bounds = lag::bounds(cx, page.iter().map(|(partition, _)| partition)).await;
     let lags: Vec<Lag> = page
         .iter()
-        .map(|(partition, info)| {
+        .map(|(partition, position)| {
             let bounds = bounds.get(partition).copied();
-            sample.update(partition, Position::Share(*info), bounds)
+            sample.update(partition, *position, bounds)
         })
         .collect();
     let number = |number: Option<i64>| html! { td.number { (number.map_or("–".to_owned(), format::count)) } };
-    let rows = html! { @for ((partition, info), lag) in page.iter().zip(&lags) { tr {
+    let rows = html! { @for ((partition, position), lag) in page.iter().zip(&lags) { tr {
         td.wrap { (widgets::topic_link(&partition.topic)) }
         td.number { (partition.partition) }
-        (number(info.start_offset.map(|offset| offset.0))) (lag::number_cells(*lag))
+        (number(position.offset().map(|offset| offset.0))) (lag::number_cells(*lag))
         td.number { (group.members.iter().filter(|member| member.assignment.contains(partition)).count()) }
     } } };
     let body = html! {

@@ -86,7 +86,7 @@ def hours(command: str, group: str) -> list[float]:
     rows = milena_json(ALL, command, "--describe", "--group", group, "--lag-seconds")[0]["offsets"]
     ages = [series("milena_group_lag_seconds", group), [row["lagSeconds"] for row in rows],
             [milena_json(ALL, "why", "group", group)["lag"]["seconds"]]]
-    return [max(each, default=-HOUR) // HOUR for each in ages]
+    return [max((age for age in each if age is not None), default=-HOUR) // HOUR for each in ages]
 
 
 for protocol in ("classic", "consumer"):
@@ -110,6 +110,26 @@ for protocol in ("classic", "consumer"):
         shows(f"/group?group={protocol}", "Lag 220 records, the oldest 2 h")
         member.close()
 
+with check("a group that assigns itself one partition has the others as an upper bound"):
+    create("manual", 3)
+    write("manual", range(1), 10)
+    write("manual", range(1, 3), 2500)
+    member = consumer("picky")
+    member.assign([TopicPartition("manual", 0, 0)])
+    member.commit(read(member, 10)[-1], asynchronous=False)
+    eventually(lambda: burrow("picky"), ("WARN", "uncommitted", 5000), "the status")
+    equal(series("kafka_consumergroup_lag", "picky"), [0, 2500, 2500], "the lag in the metrics")
+    shows("/group?group=picky", "Lag at most 5,000", "No offset")
+    has(milena(ALL, "why", "group", "picky").stdout, "lag: at most 5000 records", "no offset for manual-1, manual-2")
+    member.close()
+
+with check("a record with a timestamp in the future has no age"):
+    create("early", 1)
+    write("early", range(1), 5, age=-HOUR // 2)
+    commit("patient", "early", [1])
+    eventually(lambda: series("kafka_consumergroup_lag", "patient"), [4], "the lag")
+    equal(hours("groups", "patient"), [-1] * 3, "the ages, which are -1 if unknown")
+
 with check("the lag of a share group equals its unfinished records"):
     create("jobs", 1)
     write("jobs", range(1), 30, age=5 * HOUR)
@@ -124,6 +144,14 @@ with check("the lag of a share group equals its unfinished records"):
     write("jobs", range(1), 7, age=2 * HOUR)
     eventually(lambda: (series("kafka_consumergroup_lag", "workers"), hours("share-groups", "workers")), ([7], [2] * 3), "the lag")
     shows("/group?group=workers", "Lag 7 unfinished records, the oldest 2 h")
+
+with check("the lag of an idle share group includes added partitions"):
+    milena(ALL, "topics", "--alter", "--topic", "jobs", "--partitions", 2)
+    # A new producer knows the added partition.
+    write("jobs", range(1, 2), 20, writer=Producer({"bootstrap.servers": ALL, "log_level": 0}))
+    eventually(lambda: burrow("workers")[2], 27, "the lag")
+    shows("/group?group=workers", "Lag at most 27")
+    has(milena(ALL, "why", "group", "workers").stdout, "lag: at most 27 records")
 
 with check("an offset beyond the end of the log is neither lag 0 nor OK"):
     create("short", 1)

@@ -13,7 +13,7 @@ use milena_client::lag::Position;
 use milena_client::{
     IsolationLevel, OffsetAndMetadata, OffsetSpec, StreamsGroupDescription, TaskAssignment,
 };
-use milena_wire::model::{LeaderEpoch, TopicPartition};
+use milena_wire::model::{LeaderEpoch, TopicPartition, shell_operand, shown};
 
 /// An input partition that has a committed offset or an active task.
 struct Input {
@@ -42,11 +42,12 @@ pub(super) async fn describe(session: &Session, arguments: &StreamsGroupsArgumen
             json.push(to_json(&group, &inputs, &lag));
             continue;
         }
-        let id = &group.group_id;
+        let id = shown(&group.group_id);
         match &*group.state {
             "Empty" => session.note(&format!("Streams group '{id}' has no active members.")),
             "NotReady" => session.note(&format!(
-                "Streams group '{id}' is not ready; see milena why group {id}"
+                "Streams group '{id}' is not ready; see milena why group {}",
+                shell_operand(&group.group_id)
             )),
             _ => {}
         }
@@ -58,7 +59,7 @@ pub(super) async fn describe(session: &Session, arguments: &StreamsGroupsArgumen
             topology(&group)
         } else {
             let (inputs, lag) = measure(session, &group, arguments.lag_seconds).await?;
-            offsets(id, &inputs, &lag, arguments.verbose)
+            offsets(&group.group_id, &inputs, &lag, arguments.verbose)
         };
         if !table.is_empty() {
             session.print_table(&table);
@@ -329,5 +330,6 @@ fn to_json(group: &StreamsGroupDescription, inputs: &[Input], lag: &GroupLag) ->
         "subtopologies": subtopologies.collect::<Vec<_>>(),
         "members": members.collect::<Vec<_>>(),
         "offsets": offsets.collect::<Vec<_>>(),
+        "lag": lag.to_json(),
     })
 }
