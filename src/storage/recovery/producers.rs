@@ -72,17 +72,28 @@ pub(super) fn load_producers(
     Ok((states, replayed))
 }
 
-/// Removes transaction index entries that reached the disk although their markers did not.
+/// Removes transaction index entries whose markers are not in their segment.
+///
+/// An entry can reach the disk without its marker. Its removal is durable only once the recovery
+/// point has passed the end of the segment, so a closed segment can have such an entry too.
 fn drop_aborts_without_marker(
     context: &RecoveryContext<'_>,
     range: &mut Range<'_>,
 ) -> Result<(), StorageError> {
-    let end = range.log_end_offset;
-    let Some(last) = range.segments.last_mut().filter(|last| last.has_aborted) else {
-        return Ok(());
-    };
-    write_aborted(context, last, end, &[])?;
-    range.rewritten.push(index_name(last));
+    let mut end = range.log_end_offset;
+    for segment in range.segments.iter_mut().rev() {
+        if segment.has_aborted {
+            write_aborted(context, segment, end, &[])?;
+            let name = index_name(segment);
+            if !range.rewritten.contains(&name) {
+                range.rewritten.push(name);
+            }
+        }
+        end = segment.base_offset;
+        if end < range.snapshot_max {
+            break;
+        }
+    }
     Ok(())
 }
 

@@ -247,3 +247,12 @@ fn aborted_transaction_survives_a_power_loss_after_a_recovery() {
 fn segment_whose_deletion_was_undone_survives_a_power_loss() {
     assert_eq!(run(&script(249_846_864_383), InjectedBug::Nothing), Ok(()));
 }
+
+/// In these seeds, a recovery removes an entry whose marker was lost. The segment is then closed,
+/// and a second power loss restores the entry, or a part of it.
+#[test]
+fn abort_without_a_marker_does_not_return_in_a_closed_segment() {
+    for seed in [704_316_669_630, 704_316_673_297] {
+        assert_eq!(run(&script(seed), InjectedBug::Nothing), Ok(()), "{seed}");
+    }
+}
