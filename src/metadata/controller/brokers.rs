@@ -71,9 +71,12 @@ impl Planner<'_, '_> {
         if unclean {
             // This broker may have lost records; the other ISR members have every acknowledged one.
             self.remove_from_isrs(broker, true);
-            if self.leads_any(broker) {
-                self.write(MetadataRecord::RaiseLeaderEpochs { broker });
-            }
+        }
+        // Files can also be damaged or replaced while a broker is stopped. Only a new epoch lets
+        // readers detect that offsets are reused.
+        let has_restarted = known.is_some_and(|known| !is_same_incarnation(&known));
+        if (unclean || has_restarted) && self.leads_any(broker) {
+            self.write(MetadataRecord::RaiseLeaderEpochs { broker });
         }
         self.remove_from_offline_directories(broker);
         if !fenced {

@@ -88,11 +88,13 @@ fn only_a_single_node_enables_the_new_group_types_and_only_once() {
 }
 
 #[test]
-fn every_unclean_start_gives_each_partition_a_new_leader_epoch() {
+fn every_start_gives_each_partition_a_new_leader_epoch() {
     let mut cluster = Cluster::of(1);
     cluster.topic(topic("t", 3, 1));
     cluster.submit(register(1, 2, false));
-    assert_eq!(describe(partition(&cluster, "t")), "1@0 [1]");
+    assert_eq!(describe(partition(&cluster, "t")), "1@1 [1]");
+    cluster.submit(register(1, 2, false));
+    assert_eq!(describe(partition(&cluster, "t")), "1@1 [1]", "a repeat");
     let before = cluster.log.len();
     cluster.submit(register(1, 3, true));
     assert_eq!(
@@ -104,7 +106,7 @@ fn every_unclean_start_gives_each_partition_a_new_leader_epoch() {
     assert!(
         epochs
             .iter()
-            .all(|p| (p.leader_epoch.0, p.partition_epoch) == (1, 1))
+            .all(|p| (p.leader_epoch.0, p.partition_epoch) == (2, 2))
     );
 }
 
@@ -133,12 +135,12 @@ fn a_stale_epoch_on_disk_counts_as_an_unclean_shutdown() {
         cluster.submit(registration_request(2, 1)),
         Reply::RegisterBroker(Ok(3))
     );
-    assert_eq!(describe(partition(&cluster, "both")), "1@0 [1,2]");
+    assert_eq!(describe(partition(&cluster, "both")), "1@1 [1,2]");
     assert_eq!(
         cluster.submit(registration_request(3, 1)),
         Reply::RegisterBroker(Ok(4))
     );
-    assert_eq!(describe(partition(&cluster, "both")), "2@1 [2]");
+    assert_eq!(describe(partition(&cluster, "both")), "2@2 [2]");
 }
 
 #[test]

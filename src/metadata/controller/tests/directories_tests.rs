@@ -103,13 +103,13 @@ fn partitions_in_a_failed_directory_are_leaderless_until_it_returns() {
         "a repeat is a no-op"
     );
     cluster.submit(with_directories(1, 2, &[A]));
-    assert_eq!(describe(&cluster, "t"), ["1@0 in a", "-1@1 in b"]);
+    assert_eq!(describe(&cluster, "t"), ["1@1 in a", "-1@1 in b"]);
     cluster.submit(with_directories(1, 3, &[A, B]));
-    assert_eq!(describe(&cluster, "t"), ["1@0 in a", "1@2 in b"]);
+    assert_eq!(describe(&cluster, "t"), ["1@2 in a", "1@2 in b"]);
     cluster.submit(with_directories(1, 4, &[B]));
     assert_eq!(
         describe(&cluster, "t"),
-        ["-1@1 in a", "1@2 in b"],
+        ["-1@4 in a", "1@3 in b"],
         "missing at a start"
     );
 }
@@ -137,18 +137,18 @@ fn a_replica_found_in_another_directory_leads_again_but_a_lost_one_does_not() {
     let (mut cluster, id) = two_directories();
     cluster.submit(assign(1, B, id, &[0, 1]));
     cluster.submit(with_directories(1, 2, &[A]));
-    assert_eq!(describe(&cluster, "t"), ["-1@1 in b", "-1@1 in b"]);
+    assert_eq!(describe(&cluster, "t"), ["-1@2 in b", "-1@2 in b"]);
     cluster.submit(assign(2, A, id, &[0]));
     cluster.submit(assign(2, LOST_DIRECTORY, id, &[1]));
-    assert_eq!(describe(&cluster, "t"), ["1@2 in a", "-1@1 in lost"]);
+    assert_eq!(describe(&cluster, "t"), ["1@3 in a", "-1@2 in lost"]);
     cluster.submit(with_directories(1, 3, &[A, B]));
     assert_eq!(
         describe(&cluster, "t")[1],
-        "-1@1 in lost",
+        "-1@2 in lost",
         "the broker has not reported the replica's directory"
     );
     cluster.submit(assign(3, B, id, &[1]));
-    assert_eq!(describe(&cluster, "t")[1], "1@2 in b");
+    assert_eq!(describe(&cluster, "t")[1], "1@3 in b");
 }
 
 #[test]
