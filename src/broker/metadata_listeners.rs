@@ -119,7 +119,8 @@ impl MetadataListeners {
             transactions::start_hosts(config, environment, world, id, &settings, routers, &places);
         others.extend(hosts);
         let routers = (&router, &share_state.router);
-        let hosts = share_state::start_hosts(config, clock, &settings, routers, &places);
+        let hosts =
+            share_state::start_hosts(config, environment, world, id, &settings, routers, &places);
         others.extend(hosts);
         let sources = (&router, &share_state.client);
         let mut shares = ShareHosts::start(config, environment, world, disks, sources, &places);

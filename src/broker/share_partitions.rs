@@ -11,7 +11,6 @@ use super::disks::Disks;
 use super::quorum::Quorum;
 use super::world::World;
 use crate::config::ServerConfig;
-use milena_actors::coordinator::peers::PeerSettings;
 use milena_actors::partition::host::PartitionRouter;
 use milena_actors::quorum::controller::ControllerRequest;
 use milena_actors::quorum::metadata::MetadataChanged;
@@ -51,13 +50,12 @@ impl ShareHosts {
             partitions: partitions.clone(),
             state: state.clone(),
             controller: Arc::default(),
-            peers: PeerSettings {
-                cluster_id: disks.cluster_id.clone(),
-                network: world.to_brokers(config, environment),
-                random: Arc::clone(&environment.random),
-                listener: config.listeners.inter_broker.as_str().into(),
-                timeout: file.millis("request.timeout.ms"),
-            },
+            peers: world.peers(
+                config,
+                environment,
+                &disks.cluster_id,
+                file.millis("request.timeout.ms"),
+            ),
             produce_rules: Arc::new(move |settings| {
                 produce_rules(settings, limits.decompressed_bytes_max, true, clock.wall())
             }),

@@ -17,7 +17,6 @@ use milena_actors::groups::context::CoordinatorSettings;
 use milena_actors::partition::host::{PartitionRouter, Share};
 use milena_actors::quorum::controller::ControllerRequest;
 use milena_actors::quorum::metadata::MetadataChanged;
-use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::placement::Placement;
 use milena_actors::share_state::host::{ShareStateHost, ShareStateSettings};
 use milena_actors::share_state::{ClientParts, ShareStateClient, ShareStateRouter};
@@ -29,6 +28,8 @@ use milena_wire::record::Codec;
 
 /// How much longer than the coordinator's write timeout another broker waits for its response.
 const RESPONSE_MARGIN: Duration = Duration::from_secs(2);
+/// How long the coordinator waits for the leader of a partition.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after the topic could not be created, which also limits the warnings.
 const CREATION_BACKOFF: Duration = Duration::from_secs(5);
 
@@ -74,19 +75,14 @@ pub(super) fn start_client(
     let tables = config.tables();
     let write_timeout =
         EffectiveConfig::of_file(&tables).millis("share.coordinator.write.timeout.ms");
+    let timeout = write_timeout + RESPONSE_MARGIN;
     let (create_topic, requests) = mpsc::channel(1);
     let parts = ClientParts {
         broker: config.node.id,
         image: Arc::clone(latest_image),
         router: ShareStateRouter::default(),
         clock: world.clock,
-        peers: PeerSettings {
-            cluster_id: cluster_id.to_owned(),
-            network: world.to_brokers(config, environment),
-            random: Arc::clone(&environment.random),
-            listener: config.listeners.inter_broker.as_str().into(),
-            timeout: write_timeout + RESPONSE_MARGIN,
-        },
+        peers: world.peers(config, environment, cluster_id, timeout),
         create_topic,
         metrics: environment.metrics.share_state.clone(),
     };
@@ -106,12 +102,16 @@ pub(super) fn start_client(
 /// metadata listeners.
 pub(super) fn start_hosts(
     config: &ServerConfig,
-    clock: Clock,
+    environment: &Environment,
+    world: &World,
+    cluster_id: &str,
     groups: &CoordinatorSettings,
     (partitions, router): (&PartitionRouter, &ShareStateRouter),
     threads: &[Placement],
 ) -> Vec<Recipient<MetadataChanged>> {
-    let settings = settings(config, groups);
+    let peers = world.peers(config, environment, cluster_id, LEADER_TIMEOUT);
+    let settings = settings(config, groups, peers);
+    let clock = world.clock;
     let count = threads.len();
     threads
         .iter()
@@ -128,7 +128,11 @@ pub(super) fn start_hosts(
         .collect()
 }
 
-fn settings(config: &ServerConfig, groups: &CoordinatorSettings) -> ShareStateSettings {
+fn settings(
+    config: &ServerConfig,
+    groups: &CoordinatorSettings,
+    peers: PeerSettings,
+) -> ShareStateSettings {
     let tables = config.tables();
     let file = EffectiveConfig::of_file(&tables);
     let metrics = groups.metrics.clone();
@@ -136,6 +140,7 @@ fn settings(config: &ServerConfig, groups: &CoordinatorSettings) -> ShareStateSe
     ShareStateSettings {
         broker: groups.broker,
         incarnation: groups.incarnation,
+        peers,
         topics: Arc::clone(&groups.topics),
         codec: Codec::ALL.get(codec).copied().unwrap_or_default(),
         load_bytes: file.read("share.coordinator.load.buffer.size"),

@@ -10,7 +10,6 @@ use arc_swap::ArcSwap;
 use super::Environment;
 use super::world::World;
 use crate::config::ServerConfig;
-use milena_actors::coordinator::peers::PeerSettings;
 use milena_actors::coordinator::quota::EntryQuota;
 use milena_actors::groups::context::CoordinatorSettings;
 use milena_actors::partition::host::{PartitionRouter, Share};
@@ -51,13 +50,12 @@ pub(super) fn start_verifier(
         image: Arc::clone(latest_image),
         router: router.clone(),
         clock: world.clock,
-        peers: PeerSettings {
-            cluster_id: cluster_id.to_owned(),
-            network: world.to_brokers(config, environment),
-            random: Arc::clone(&environment.random),
-            listener: config.listeners.inter_broker.as_str().into(),
-            timeout: file.millis("request.timeout.ms"),
-        },
+        peers: world.peers(
+            config,
+            environment,
+            cluster_id,
+            file.millis("request.timeout.ms"),
+        ),
         verifies: Arc::new(verifies),
         retry: (
             file.millis("add.partitions.to.txn.retry.backoff.ms"),
@@ -83,13 +81,7 @@ pub(super) fn start_hosts(
         broker: config.node.id,
         partitions: partitions.clone(),
         clock: world.clock,
-        peers: PeerSettings {
-            cluster_id: cluster_id.to_owned(),
-            network: world.to_brokers(config, environment),
-            random: Arc::clone(&environment.random),
-            listener: config.listeners.inter_broker.as_str().into(),
-            timeout: settings.commit_timeout,
-        },
+        peers: world.peers(config, environment, cluster_id, settings.commit_timeout),
         warnings: Arc::new(RateLimitedWarnings::new(
             "milena::transactions",
             Duration::from_secs(10),

@@ -5,10 +5,12 @@
 //! socket or starts a thread; timers are tokio's.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::Environment;
 use super::data_threads::DataThreads;
 use crate::config::ServerConfig;
+use milena_actors::coordinator::peers::PeerSettings;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::disk_threads::ThreadSource;
 use milena_api::faults::NodeFaults;
@@ -88,6 +90,23 @@ impl World {
             ..self.clone()
         };
         world.for_own_clients(config, environment)
+    }
+
+    /// Returns the settings with which a coordinator connects to other brokers.
+    pub(super) fn peers(
+        &self,
+        config: &ServerConfig,
+        environment: &Environment,
+        cluster_id: &str,
+        timeout: Duration,
+    ) -> PeerSettings {
+        PeerSettings {
+            cluster_id: cluster_id.to_owned(),
+            network: self.to_brokers(config, environment),
+            random: Arc::clone(&environment.random),
+            listener: config.listeners.inter_broker.as_str().into(),
+            timeout,
+        }
     }
 
     /// Like [`World::to_brokers`], for the clients inside this process, which get no priority.

@@ -35,8 +35,6 @@ pub struct ShareMetrics {
     pub dead_letters_dropped: Counter,
     /// Writes to the share coordinator that failed or timed out.
     pub failed_writes: Counter,
-    /// Share-partitions that moved back because their log had lost records.
-    pub truncations: Counter,
 }
 
 impl ShareMetrics {
@@ -65,7 +63,5 @@ impl ShareMetrics {
         add("dead_letters_dropped", help, &self.dead_letters_dropped);
         let help = "Writes to the share coordinator that failed or timed out";
         add("failed_state_writes", help, &self.failed_writes);
-        let help = "Share-partitions that moved back because their log had lost records";
-        add("truncations", help, &self.truncations);
     }
 }

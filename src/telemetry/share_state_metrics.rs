@@ -17,6 +17,8 @@ pub struct ShareStateMetrics {
     pub prunes: Counter,
     /// Requests to a share coordinator that still failed at their deadline.
     pub timeouts: Counter,
+    /// Share-partitions that moved back because their log had lost records.
+    pub truncations: Counter,
 }
 
 impl ShareStateMetrics {
@@ -40,6 +42,11 @@ impl ShareStateMetrics {
             "share_state_request_timeouts",
             "Requests of this broker for which no share coordinator was available in time",
             self.timeouts.clone(),
+        );
+        to.register(
+            "share_truncations",
+            "Share-partitions that moved back because their log had lost records",
+            self.truncations.clone(),
         );
     }
 }

@@ -176,6 +176,11 @@ impl<Step, Marker> AppendQueue<Step, Marker> {
         }
     }
 
+    /// Returns the steps of the batch in flight.
+    pub(crate) fn in_flight(&self) -> impl Iterator<Item = &Step> {
+        self.steps_in_flight.iter().map(|(step, _)| step)
+    }
+
     pub(crate) fn is_in_flight(&self) -> bool {
         self.marker_in_flight || !self.steps_in_flight.is_empty()
     }

@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use milena_metadata::Image;
 use milena_net::Network;
 use milena_net::connector::{Connector, ConnectorOptions, PeerCheck, Random};
 use milena_wire::model::{BrokerId, ClusterId};
+use milena_wire::protocol::messages::RequestResponsePair;
 
 /// How to connect to other brokers.
 #[derive(Clone)]
@@ -112,5 +113,37 @@ impl<T> Peers<T> {
             options,
             Arc::clone(&self.settings.random),
         )
+    }
+}
+
+/// A queued request, and the channel for its response.
+pub(crate) type Call<R> = (R, oneshot::Sender<<R as RequestResponsePair>::Response>);
+
+impl<R: RequestResponsePair + Send + 'static> Peers<Call<R>> {
+    /// Sends a request to a broker, after its earlier ones. Returns `None` if there is no response.
+    /// A request whose caller has stopped waiting is not sent.
+    pub(crate) async fn call(
+        &self,
+        image: &Image,
+        broker: BrokerId,
+        request: R,
+    ) -> Option<R::Response> {
+        let (reply, response) = oneshot::channel();
+        self.send(image, broker, (request, reply), send_calls);
+        response.await.ok()
+    }
+}
+
+async fn send_calls<R: RequestResponsePair + Send + 'static>(
+    connector: Connector,
+    mut queue: mpsc::UnboundedReceiver<Call<R>>,
+) {
+    while let Some((request, reply)) = queue.recv().await {
+        if !reply.is_closed()
+            && let Ok(response) = connector.send(request).await
+        {
+            // The caller may have stopped meanwhile.
+            let _ = reply.send(response);
+        }
     }
 }

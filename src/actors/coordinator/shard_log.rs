@@ -13,7 +13,7 @@ use super::log_replay::{LoadError, Replay, ReplayLimits, replay_log};
 use super::shards::{Leadership, ShardArgs};
 use crate::partition::host::PartitionRouter;
 use crate::partition::messages::{
-    Append, ForwardMarkersTo, GetView, HighWatermarkMoved, Listen, WriteError, WriteMarker,
+    Append, ForwardMarkersTo, HighWatermarkMoved, Listen, WriteError, WriteMarker,
 };
 use crate::runtime::disk_threads::JobFailure;
 use crate::runtime::gather::gather;
@@ -175,18 +175,8 @@ impl ShardLog {
             if let Some(markers) = markers {
                 partitions.send(vec![(key, ForwardMarkersTo(markers))]);
             }
-            let (mut slots, views) = gather(1);
-            if let Some(slot) = slots.pop() {
-                let request = GetView {
-                    current_epoch: Some(epoch),
-                    any_replica: false,
-                    slot,
-                };
-                partitions.send(vec![(key, request)]);
-            }
-            let Some(Ok(view)) = views.all().await.pop().flatten() else {
-                return Err(LoadError::Absent);
-            };
+            let view = partitions.leader_view(key, epoch).await;
+            let view = view.ok_or(LoadError::Absent)?;
             let high_watermark = view.high_watermark;
             let (state, end) = replay_log(view, limits, state).await?;
             Ok(Loaded {
@@ -238,10 +228,12 @@ impl ShardLog {
     }
 
     /// Sends a batch to the partition. The future yields its base offset as soon as it is in the
-    /// leader's log; it is committed once the high watermark has passed it.
+    /// leader's log; it is committed once the high watermark has passed it. With `must_flush`, the
+    /// high watermark waits for the leader's flush.
     pub(crate) fn append(
         &self,
         batch: ValidBatch,
+        must_flush: bool,
         deadline: Moment,
     ) -> impl Future<Output = Result<Offset, AppendFailure>> + use<> {
         let (mut slots, replies) = gather(1);
@@ -252,6 +244,7 @@ impl ShardLog {
                 acks: Acks::Appended,
                 current_epoch: Some(self.leadership.epoch),
                 may_add_producer: true,
+                must_flush,
                 deadline,
                 slot,
             };

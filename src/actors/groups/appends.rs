@@ -7,6 +7,7 @@ use super::shard::GroupShardActor;
 use crate::coordinator::append_queue::NextAppend;
 use crate::coordinator::shard_log::AppendFailure;
 use milena_wire::model::Offset;
+use milena_wire::protocol::consumer_offsets::share::ShareRecord;
 use milena_wire::protocol::consumer_offsets::{EncodedRecord, GroupRecord};
 
 impl GroupShardActor {
@@ -39,7 +40,8 @@ impl GroupShardActor {
             None => {}
             Some(NextAppend::Batch(batch)) => {
                 let deadline = self.context.clock.now() + self.context.settings.commit_timeout;
-                let append = self.log.append(batch, deadline);
+                let must_flush = self.appends.in_flight().any(needs_flush);
+                let append = self.log.append(batch, must_flush, deadline);
                 ctx.spawn(append.into_actor(self).map(|result, shard, ctx| {
                     match result {
                         Ok(base_offset) => shard.handle_appended(base_offset),
@@ -85,6 +87,17 @@ impl GroupShardActor {
             reject(step, error);
         }
     }
+}
+
+/// Whether a step lists the partitions that a share group has state for. Without that record, the
+/// group would apply `share.auto.offset.reset` to them again, and could skip records.
+fn needs_flush(step: &AppendRecords) -> bool {
+    step.records.iter().any(|record| {
+        matches!(
+            record,
+            GroupRecord::Share(ShareRecord::StatePartitions { .. })
+        )
+    })
 }
 
 fn reject(step: AppendRecords, error: StepError) {

@@ -295,7 +295,7 @@ impl LogActor {
         };
         self.device.note_written();
         let end = appended.last_offset + 1;
-        let flush_owed = unflushed_messages >= self.config.flush_messages;
+        let flush_owed = append.must_flush || unflushed_messages >= self.config.flush_messages;
         self.written_to = true;
         let bytes = if appended.duplicate {
             0

@@ -21,16 +21,17 @@ use self::metadata::PendingPartition;
 use self::requests::{AwaitOpen, ToPartitions};
 use super::PartitionActor;
 use super::leader_lease::LeaderLease;
-use super::messages::{PartitionKey, PartitionRequest};
+use super::messages::{GetView, PartitionKey, PartitionRequest, View};
 use super::opener::{HostedPartition, PartitionOpener};
 use super::replica_gauges::{ReplicaGauges, ReplicaState};
 use super::shutdown::close_all;
 use crate::log::device::DirectoryFailed;
+use crate::runtime::gather::gather;
 use crate::runtime::unfinished::unfinished;
 use milena_metadata::Image;
 use milena_storage::StorageError;
 use milena_tier::reader::TierReader;
-use milena_wire::model::DirectoryId;
+use milena_wire::model::{DirectoryId, LeaderEpoch};
 
 /// Opens, updates and closes the partitions of one arbiter, and forwards requests to them.
 pub struct PartitionHost {
@@ -252,6 +253,18 @@ impl PartitionRouter {
                 host.do_send(ToPartitions(part));
             }
         }
+    }
+
+    /// Returns a view of the partition, if this broker leads it in `epoch`.
+    pub(crate) async fn leader_view(&self, key: PartitionKey, epoch: LeaderEpoch) -> Option<View> {
+        let (mut slots, views) = gather(1);
+        let request = GetView {
+            current_epoch: Some(epoch),
+            any_replica: false,
+            slot: slots.pop()?,
+        };
+        self.send(vec![(key, request)]);
+        views.all().await.pop()??.ok()
     }
 
     /// Returns a future that completes when the partition is no longer being opened.

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use actix::WeakRecipient;
 
-use super::dead_letters::QueuedProduce;
-use crate::coordinator::peers::{PeerSettings, Peers};
+use crate::coordinator::peers::{Call, PeerSettings, Peers};
 use crate::partition::host::PartitionRouter;
 use crate::partition::messages::PartitionKey;
 use crate::quorum::controller::ControllerRequest;
@@ -22,6 +21,7 @@ use milena_telemetry::share_metrics::ShareMetrics;
 use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::share::SharePartitionKey;
 use milena_wire::model::{BrokerId, LeaderEpoch, ShareOffsetReset, TopicPartition, shown};
+use milena_wire::protocol::messages::ProduceRequest;
 use milena_wire::record::ProduceRules;
 
 /// The delay before a failed operation is attempted again.
@@ -52,7 +52,7 @@ pub struct ShareParts {
 /// The state that the share-partitions of one host share.
 pub(super) struct ShareContext {
     pub(super) parts: ShareParts,
-    pub(super) peers: Peers<QueuedProduce>,
+    pub(super) peers: Peers<Call<ProduceRequest>>,
     pub(super) warnings: RateLimitedWarnings,
     image: RefCell<Arc<Image>>,
 }

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use actix::WeakRecipient;
 use bytes::{Bytes, BytesMut};
-use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::context::{Identity, RETRY_BACKOFF, ShareContext};
@@ -21,7 +20,6 @@ use crate::runtime::gather::gather;
 use milena_coordination::share_partition::{DeadLetterCause, DeadLetters};
 use milena_metadata::controller::{NewTopic, Reply, Request};
 use milena_metadata::{EffectiveConfig, Refusal, TopicSettings};
-use milena_net::connector::Connector;
 use milena_replication::Acks;
 use milena_storage::ReadError;
 use milena_wire::message;
@@ -323,6 +321,7 @@ async fn produce_locally(
         acks: Acks::All,
         current_epoch: None,
         may_add_producer: true,
+        must_flush: false,
         deadline: context.parts.clock.now() + TIMEOUT,
         slot,
     });
@@ -332,13 +331,6 @@ async fn produce_locally(
         Some(Some(Ok(_))) => Ok(()),
         _ => Err(LetterError::TopicUnavailable),
     }
-}
-
-/// A Produce request for another broker.
-pub(super) struct QueuedProduce {
-    request: ProduceRequest,
-    /// Receives the error code of its only partition.
-    reply: oneshot::Sender<ErrorCode>,
 }
 
 async fn produce_remotely(
@@ -359,36 +351,23 @@ async fn produce_remotely(
             })],
         })],
     });
-    let (reply, code) = oneshot::channel();
-    let queued = QueuedProduce { request, reply };
-    let peers = &context.peers;
-    peers.send(&context.image(), destination.leader, queued, send_requests);
-    match code.await {
-        Ok(ErrorCode::None) => Ok(()),
-        Ok(
+    let image = context.image();
+    let response = context
+        .peers
+        .call(&image, destination.leader, request)
+        .await;
+    let code = response.and_then(|response| {
+        let partition = response.responses.first()?.partition_responses.first()?;
+        ErrorCode::from_code(partition.error_code)
+    });
+    match code {
+        Some(ErrorCode::None) => Ok(()),
+        Some(
             code @ (ErrorCode::CorruptMessage
             | ErrorCode::InvalidRecord
             | ErrorCode::MessageTooLarge
             | ErrorCode::TopicAuthorizationFailed),
         ) => Err(LetterError::Rejected(code.to_string())),
         _ => Err(LetterError::TopicUnavailable),
-    }
-}
-
-/// Serves the queue of one broker until it is closed. A share-partition has at most one request in
-/// it.
-async fn send_requests(connector: Connector, mut queue: mpsc::UnboundedReceiver<QueuedProduce>) {
-    while let Some(QueuedProduce { request, reply }) = queue.recv().await {
-        if reply.is_closed() {
-            continue;
-        }
-        let code = connector.send(request).await.ok().and_then(|response| {
-            let partition = response.responses.first()?.partition_responses.first()?;
-            ErrorCode::from_code(partition.error_code)
-        });
-        if let Some(code) = code {
-            // The share-partition may have stopped.
-            let _ = reply.send(code);
-        }
     }
 }

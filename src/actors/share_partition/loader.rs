@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use super::context::{Identity, RETRY_BACKOFF, ShareContext};
 use crate::partition::lookup::{find, tiered_log};
-use crate::partition::messages::{GetView, View};
-use crate::runtime::gather::gather;
+use crate::partition::messages::View;
 use milena_storage::StorageError;
 use milena_tier::TierError;
 use milena_wire::model::share::{ShareState, ShareStateError};
@@ -47,8 +46,7 @@ pub(super) async fn load(
 ) -> Result<(ShareState, Offset), ErrorCode> {
     let state = loop {
         match read_state(context, identity).await {
-            Ok(Some(state)) => break state,
-            Ok(None) => continue,
+            Ok(state) => break state,
             Err(error) => {
                 if let Some(code) = fencing_code(error) {
                     return Err(code);
@@ -75,65 +73,46 @@ pub(super) async fn load(
     }
 }
 
-/// Reads the stored state. If it covers records that the log has lost, truncates it instead.
+/// Reads the stored state. If it covers records that the log has lost, truncates it first.
 async fn read_state(
     context: &ShareContext,
     identity: &Identity,
-) -> Result<Option<ShareState>, ShareStateError> {
+) -> Result<ShareState, ShareStateError> {
     let client = &context.parts.state;
+    let key = &identity.key;
     let leader_epoch = identity.leader_epoch.get();
-    let state = client.read(identity.key.clone(), leader_epoch).await?;
-    let earlier_epoch = state.log_epoch.filter(|epoch| *epoch < leader_epoch);
-    let (Some(log_epoch), Some(state_end)) = (earlier_epoch, state.end_offset()) else {
-        return Ok(Some(state));
+    let state = client.read(key.clone(), leader_epoch).await?;
+    let is_current = state.log_epoch >= Some(leader_epoch);
+    let Some(state_end) = state.end_offset().filter(|_| !is_current) else {
+        return Ok(state);
     };
+    let log_epoch = state.log_epoch.unwrap_or(leader_epoch);
     let log_end = end_of_epoch(context, identity, log_epoch).await;
     if state_end <= log_end {
-        return Ok(Some(state));
+        return Ok(state);
     }
     client
-        .truncate(
-            identity.key.clone(),
-            state.state_epoch,
-            leader_epoch,
-            log_end,
-        )
+        .truncate(key.clone(), state.state_epoch, leader_epoch, log_end)
         .await?;
-    context.parts.metrics.truncations.inc();
-    log::warn!(
-        "{identity}: the group had reached offset {state_end}, but the log was truncated to offset \
-         {log_end}; delivery continues from there"
-    );
-    Ok(None)
+    client.read(key.clone(), leader_epoch).await
 }
 
-/// Returns the offset after the last record that this log has of an earlier leader epoch.
+/// Returns the offset after the last record that this log has of a leader epoch.
 async fn end_of_epoch(context: &ShareContext, identity: &Identity, epoch: LeaderEpoch) -> Offset {
     loop {
-        // Until the log has begun the current epoch, a follower's truncation may be pending.
         if let Ok(view) = view(context, identity).await
-            && view.log.latest_epoch() >= Some(view.leader_epoch)
+            && let Some((_, end)) = view.log.end_offset_for_epoch(epoch)
         {
-            let found = view.log.end_offset_for_epoch(epoch);
-            return found.map_or(view.log.log_end_offset(), |(_, end)| end);
+            return end;
         }
         tokio::time::sleep(RETRY_BACKOFF).await;
     }
 }
 
 async fn view(context: &ShareContext, identity: &Identity) -> Result<View, ResetError> {
-    let (slots, gathered) = gather(1);
-    let requests = slots.into_iter().map(|slot| {
-        let request = GetView {
-            current_epoch: Some(identity.leader_epoch.get()),
-            any_replica: false,
-            slot,
-        };
-        (identity.partition(), request)
-    });
-    context.parts.partitions.send(requests.collect());
-    let view = gathered.all().await.pop().flatten();
-    view.and_then(Result::ok).ok_or(ResetError::NotReady)
+    let partitions = &context.parts.partitions;
+    let view = partitions.leader_view(identity.partition(), identity.leader_epoch.get());
+    view.await.ok_or(ResetError::NotReady)
 }
 
 async fn initial_start(context: &ShareContext, identity: &Identity) -> Result<Offset, ResetError> {

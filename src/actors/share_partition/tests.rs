@@ -321,7 +321,6 @@ async fn delivery_continues_at_the_end_of_a_log_that_has_become_shorter() {
         fixture.partitions.write(JOBS, value).await.unwrap();
     }
     assert_eq!(fixture.fetch("a").ranges().await, [(1, 4, 1)]);
-    assert_eq!(fixture.metrics.truncations.get(), 1);
 }
 
 #[actix::test]

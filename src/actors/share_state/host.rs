@@ -7,8 +7,9 @@ use std::time::Duration;
 use actix::prelude::*;
 
 use super::ShareStateRouter;
-use super::shard::{ShardContext, ShareStateShard, TopicsDeleted};
+use super::shard::{PartitionsChanged, ShardContext, ShareStateShard, TopicsDeleted};
 use crate::coordinator::log_replay::ReplayLimits;
+use crate::coordinator::peers::{PeerSettings, Peers};
 use crate::coordinator::shard_metadata::ShardMetadata;
 use crate::coordinator::shards::{RESTART_CHECK_INTERVAL, Shards, Started};
 use crate::partition::host::{PartitionRouter, Share};
@@ -27,6 +28,8 @@ pub struct ShareStateSettings {
     pub broker: BrokerId,
     /// The incarnation id with which this broker registers.
     pub incarnation: Uuid,
+    /// Reaches the leaders of the partitions that share groups read.
+    pub peers: PeerSettings,
     /// Resolves the configuration of a topic.
     pub topics: SettingsSource,
     /// `share.coordinator.state.topic.compression.codec`.
@@ -61,8 +64,11 @@ impl ShareStateHost {
         router: ShareStateRouter,
     ) -> ShareStateHost {
         let broker = (settings.broker, settings.incarnation);
+        let client_id = format!("share-coordinator-{}", settings.broker);
         let context = ShardContext {
+            broker: settings.broker,
             clock,
+            leaders: Peers::new(settings.peers, client_id),
             partitions,
             metadata: ShardMetadata::new(SHARE_GROUP_STATE, settings.topics),
             codec: settings.codec,
@@ -110,6 +116,10 @@ impl Handler<MetadataChanged> for ShareStateHost {
         if !changed.delta.topics_deleted.is_empty() {
             self.shards.broadcast(|| TopicsDeleted);
         }
+        if !changed.delta.partitions_changed.is_empty() {
+            self.shards.broadcast(|| PartitionsChanged);
+        }
+        self.context.leaders.retain_registered(&changed.image);
         started.delay_change(&self.context.partitions, changed.unfinished);
     }
 }

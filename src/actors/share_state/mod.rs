@@ -9,6 +9,7 @@
 
 mod client;
 mod dispatcher;
+mod epoch_ends;
 pub mod host;
 mod remote;
 pub mod shard;

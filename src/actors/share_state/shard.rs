@@ -8,33 +8,41 @@
 //!   flushes its log before it deletes them (`MoveLogStart`).
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
 
+use super::epoch_ends::{Query, find_ends};
 use super::exists;
 use crate::coordinator::append_queue::{AppendQueue, NextAppend};
 use crate::coordinator::log_replay::{LogRecord, Replay, ReplayLimits};
+use crate::coordinator::peers::{Call, Peers};
 use crate::coordinator::shard_log::{Loaded, ShardLog, ShardState};
 use crate::coordinator::shard_metadata::ShardMetadata;
 use crate::coordinator::shards::{Resign, ShardArgs};
 use crate::partition::host::PartitionRouter;
+use crate::partition::lookup::find;
 use crate::partition::messages::{DeleteRecords, HighWatermarkMoved};
 use crate::runtime::clock::Clock;
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::{OnPanic, PanicWatch};
 use milena_coordination::share_state::ShareStates;
 use milena_coordination::share_state::messages::{Request, Response, StateError};
+use milena_coordination::share_state::truncation::LogCheck;
 use milena_telemetry::share_state_metrics::ShareStateMetrics;
 use milena_wire::model::share::SharePartitionKey;
-use milena_wire::model::{Moment, Offset, SHARE_GROUP_STATE};
+use milena_wire::model::{BrokerId, Moment, Offset, SHARE_GROUP_STATE, shown};
+use milena_wire::protocol::messages::OffsetForLeaderEpochRequest;
 use milena_wire::protocol::share_group_state::{Record, decode, encode};
 use milena_wire::record::Codec;
 
 /// How often a shard with pending requests checks their deadlines.
 const DEADLINE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The pause between two rounds of truncation checks.
+const LOG_CHECK_PAUSE: Duration = Duration::from_millis(500);
 
 /// The outcome of a [`StateCall`].
 pub type StateResult = Result<Response, StateError>;
@@ -54,9 +62,16 @@ pub struct StateCall {
 #[rtype(result = "()")]
 pub(super) struct TopicsDeleted;
 
+/// Some partitions may have a new leader epoch in the latest image.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct PartitionsChanged;
+
 /// Shared by the shards of one arbiter. See `ShareStateSettings`.
 pub(super) struct ShardContext {
+    pub(super) broker: BrokerId,
     pub(super) clock: Clock,
+    pub(super) leaders: Peers<Call<OffsetForLeaderEpochRequest>>,
     pub(super) partitions: PartitionRouter,
     pub(super) metadata: ShardMetadata,
     pub(super) codec: Codec,
@@ -116,6 +131,8 @@ pub struct ShareStateShard {
     /// Replies with the offset that the high watermark must reach, in ascending order.
     uncommitted: VecDeque<(Offset, PendingReply)>,
     checks_deadlines: bool,
+    /// Whether a round of truncation checks is running, or will follow.
+    checks_logs: bool,
     mark: PruneMark,
     /// The log start offset that this shard requested last.
     pruned: Offset,
@@ -137,6 +154,7 @@ impl ShareStateShard {
             log_end: Offset::ZERO,
             uncommitted: VecDeque::new(),
             checks_deadlines: false,
+            checks_logs: false,
             mark: PruneMark::default(),
             pruned: Offset::ZERO,
             reported: 0,
@@ -175,6 +193,7 @@ impl ShareStateShard {
         }
         self.delete_orphans();
         self.append_next(ctx);
+        self.check_logs(ctx);
         ctx.run_interval(self.context.prune_interval, |shard, ctx| {
             if shard.log.is_serving() {
                 shard.prune();
@@ -201,7 +220,12 @@ impl ShareStateShard {
         let exists = exists(&self.context.metadata.image(), &key);
         let now = self.context.clock.wall();
         let (change, result) = match self.states.plan(&key, request, exists, now) {
-            Ok(plan) => (plan.change, Ok(plan.response)),
+            Ok(plan) => {
+                if let Some(discarded) = plan.discarded {
+                    self.report_truncation(&key, discarded);
+                }
+                (plan.change, Ok(plan.response))
+            }
             Err(error) => (None, Err(error)),
         };
         let reply = PendingReply {
@@ -212,6 +236,64 @@ impl ShareStateShard {
         match change {
             Some(change) => self.store(Record { key, change }, Some(reply)),
             None => self.reply_once_committed(reply),
+        }
+    }
+
+    fn report_truncation(&self, key: &SharePartitionKey, Range { start, end }: Range<Offset>) {
+        self.context.metrics.truncations.inc();
+        let image = self.context.metadata.image();
+        let topic = image.topic_by_id(&key.topic_id);
+        log::warn!(
+            "{}-{} in share group {}: the group had reached offset {end}, but the log was truncated \
+             to offset {start}; delivery continues from there",
+            topic.map_or("", |topic| &topic.name),
+            key.partition,
+            shown(&key.group)
+        );
+    }
+
+    /// Compares the states with the logs of new leaders, in rounds until none is left.
+    fn check_logs(&mut self, ctx: &mut Context<Self>) {
+        if self.checks_logs || !self.log.is_serving() {
+            return;
+        }
+        self.checks_logs = true;
+        let image = self.context.metadata.image();
+        let checks = self.states.log_checks(|key| {
+            let (_, partition) = find(&image, &(key.topic_id, key.partition))?;
+            (partition.leader != BrokerId::NONE).then_some(partition.leader_epoch)
+        });
+        let queries = checks.iter().map(Query::of).collect();
+        let context = Rc::clone(&self.context);
+        let ends = async move { find_ends(&context, queries).await };
+        ctx.spawn(ends.into_actor(self).map(move |ends, shard, ctx| {
+            for check in &checks {
+                if let Some(end) = ends.get(&Query::of(check)) {
+                    shard.finish_log_check(check, *end);
+                }
+            }
+            shard.append_next(ctx);
+            ctx.run_later(LOG_CHECK_PAUSE, move |shard, ctx| {
+                shard.checks_logs = false;
+                if !checks.is_empty() || shard.context.metadata.image().version != image.version {
+                    shard.check_logs(ctx);
+                }
+            });
+        }));
+    }
+
+    fn finish_log_check(&mut self, check: &LogCheck, end: Offset) {
+        if self.log.is_serving()
+            && !self.appending.contains_key(&check.key)
+            && let Some(request) = self.states.finish_log_check(check, end)
+        {
+            let call = StateCall {
+                key: check.key.clone(),
+                request,
+                // After a failure, the next round repeats the check.
+                slot: Slot::calling(drop),
+            };
+            self.process(self.context.clock.now() + self.context.write_timeout, call);
         }
     }
 
@@ -247,7 +329,9 @@ impl ShareStateShard {
             }
         };
         let deadline = self.context.clock.now() + self.context.write_timeout;
-        let append = self.log.append(batch, deadline);
+        let sets_start = |record| self.states.sets_start(record);
+        let must_flush = self.appends.in_flight().any(sets_start);
+        let append = self.log.append(batch, must_flush, deadline);
         ctx.spawn(append.into_actor(self).map(|result, shard, ctx| {
             if shard.log.is_resigned() {
                 return ctx.stop();
@@ -444,6 +528,14 @@ impl Handler<TopicsDeleted> for ShareStateShard {
             self.delete_orphans();
             self.append_next(ctx);
         }
+    }
+}
+
+impl Handler<PartitionsChanged> for ShareStateShard {
+    type Result = ();
+
+    fn handle(&mut self, _: PartitionsChanged, ctx: &mut Context<Self>) {
+        self.check_logs(ctx);
     }
 }
 

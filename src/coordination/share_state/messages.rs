@@ -17,7 +17,7 @@ pub enum Request {
     Read(LeaderEpoch),
     Write(StateWrite),
     /// Discards the state of the offsets from `end` on, whose records the log has lost. It has no
-    /// effect once this leader has written anything, so a delayed copy is harmless.
+    /// effect once anything was written in this leader epoch, so a delayed copy is harmless.
     Truncate {
         state_epoch: i32,
         leader_epoch: LeaderEpoch,

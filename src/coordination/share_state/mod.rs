@@ -15,11 +15,13 @@ mod batches;
 pub mod messages;
 #[cfg(test)]
 mod tests;
+pub mod truncation;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-use self::batches::{before, combine, count_finished};
+use self::batches::combine;
 use self::messages::{Request, Response, StateError};
 use milena_wire::model::share::{SharePartitionKey, ShareState, StateSummary, StateWrite};
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId};
@@ -39,14 +41,21 @@ const GROUP_BYTES_MAX: usize = i16::MAX as usize;
 pub struct Plan {
     pub change: Option<Change>,
     pub response: Response,
+    /// The offsets whose state a truncation discards.
+    pub discarded: Option<Range<Offset>>,
 }
 
 impl Plan {
-    fn done(change: Option<Change>) -> Plan {
+    fn new(change: Option<Change>, response: Response) -> Plan {
         Plan {
             change,
-            response: Response::Done,
+            response,
+            discarded: None,
         }
+    }
+
+    fn done(change: Option<Change>) -> Plan {
+        Plan::new(change, Response::Done)
     }
 }
 
@@ -58,6 +67,8 @@ struct Entry {
     snapshot_offset: Offset,
     /// The number of updates since the last snapshot.
     updates: u32,
+    /// The latest leader epoch whose log is known to have the records of this state. It is not stored.
+    checked_epoch: Option<LeaderEpoch>,
 }
 
 /// The share-partitions of one shard.
@@ -104,6 +115,21 @@ impl ShareStates {
             .collect()
     }
 
+    /// Whether a record that is not replayed yet decides where a share-partition starts. If a power
+    /// loss undid it, the group could skip records; any other loss only causes redeliveries.
+    pub fn sets_start(&self, record: &Record) -> bool {
+        let stored = self.entries.get(&record.key).map(|entry| &entry.state);
+        let started = stored.filter(|stored| stored.progress.start_offset.is_some());
+        match &record.change {
+            Change::Snapshot(state) => {
+                state.progress.start_offset.is_some()
+                    && started.is_none_or(|stored| stored.state_epoch != state.state_epoch)
+            }
+            Change::Update(update) => update.start_offset.is_some() && started.is_none(),
+            Change::Tombstone => false,
+        }
+    }
+
     /// Applies the record at `offset`.
     pub fn replay(&mut self, Record { key, change }: Record, offset: Offset) {
         let replaced = match change {
@@ -115,6 +141,7 @@ impl ShareStates {
                     state,
                     snapshot_offset: offset,
                     updates: 0,
+                    checked_epoch: None,
                 };
                 self.entries.insert(key, entry)
             }
@@ -177,16 +204,13 @@ impl ShareStates {
             } => {
                 let entry = live.ok_or(StateError::WriteUninitialized)?;
                 check_epochs(&entry.state, state_epoch, leader_epoch)?;
-                Plan::done(truncate(entry, leader_epoch, end, now))
+                truncation::plan(entry, leader_epoch, end, now)
             }
             Request::Delete { state_epoch: None } => Plan::done(entry.map(|_| Change::Tombstone)),
             Request::Delete {
                 state_epoch: Some(epoch),
             } => Plan::done(self.delete(entry, epoch, now)?),
-            Request::ReadSummary => Plan {
-                change: None,
-                response: Response::Summary(summary(entry)),
-            },
+            Request::ReadSummary => Plan::new(None, Response::Summary(summary(entry))),
         };
         exists.then_some(plan).ok_or(StateError::UnknownPartition)
     }
@@ -252,7 +276,7 @@ impl ShareStates {
             batches: stored.batches.clone(),
             log_epoch: stored.log_epoch,
         });
-        Ok(Plan { change, response })
+        Ok(Plan::new(change, response))
     }
 
     fn write(
@@ -360,27 +384,6 @@ fn empty_state(
             log_epoch: None,
         },
     }
-}
-
-fn truncate(
-    entry: &Entry,
-    leader_epoch: LeaderEpoch,
-    end: Offset,
-    now: Timestamp,
-) -> Option<Change> {
-    let stored = &entry.state.progress;
-    if stored.log_epoch >= Some(leader_epoch) {
-        return None;
-    }
-    let batches = before(&stored.batches, end);
-    let progress = Progress {
-        start_offset: stored.start_offset.map(|start| start.min(end)),
-        delivery_complete_count: count_finished(&batches),
-        batches,
-        log_epoch: Some(leader_epoch),
-        ..*stored
-    };
-    Some(next_snapshot(entry, progress, now, now))
 }
 
 /// Checks the epochs of a request that changes the state.

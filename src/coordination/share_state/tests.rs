@@ -43,7 +43,8 @@ impl Shard {
     }
 
     fn state(&mut self) -> ShareState {
-        match self.send(0, Request::Read(LeaderEpoch(0))) {
+        let epoch = summary(self.states.entries.get(&key(0))).leader_epoch;
+        match self.send(0, Request::Read(epoch)) {
             Ok(Response::State(state)) => state,
             other => panic!("{other:?}"),
         }
@@ -243,6 +244,49 @@ fn a_truncation_discards_the_state_of_lost_records_once() {
     shard.send(0, write(1, 2, 8, &[])).unwrap();
     shard.send(0, truncate(2, 4)).unwrap();
     assert_eq!(shard.state().start_offset, Some(Offset(8)));
+}
+
+#[test]
+fn a_state_is_compared_with_the_log_once_per_leader_epoch() {
+    let mut shard = Shard::new(500);
+    let checks = |shard: &Shard, epoch| shard.states.log_checks(|_| Some(LeaderEpoch(epoch)));
+    shard.send(0, initialize(1, None)).unwrap();
+    assert_eq!(checks(&shard, 1), []);
+    shard.send(0, write(1, 1, 10, &[])).unwrap();
+    assert_eq!(checks(&shard, 1), []);
+
+    let intact = checks(&shard, 2).remove(0);
+    assert_eq!(intact.epoch(), LeaderEpoch(1));
+    assert_eq!(shard.states.finish_log_check(&intact, Offset(10)), None);
+    assert_eq!(checks(&shard, 2), []);
+
+    let outdated = checks(&shard, 3).remove(0);
+    shard.send(0, write(1, 2, 20, &[])).unwrap();
+    assert_eq!(shard.states.finish_log_check(&outdated, Offset(5)), None);
+
+    let short = checks(&shard, 3).remove(0);
+    let request = shard.states.finish_log_check(&short, Offset(15));
+    shard.send(0, request.unwrap()).unwrap();
+    assert_eq!(shard.state().start_offset, Some(Offset(15)));
+    let delayed = shard.send(0, write(1, 2, 25, &[]));
+    assert_eq!(delayed, Err(StateError::FencedLeaderEpoch));
+}
+
+#[test]
+fn a_state_without_a_log_epoch_gets_one_at_its_first_check() {
+    let mut shard = Shard::new(500);
+    let request = Request::Initialize {
+        state_epoch: 1,
+        start_offset: Some(Offset(10)),
+        log_epoch: None,
+    };
+    shard.send(0, request).unwrap();
+    let check = shard.states.log_checks(|_| Some(LeaderEpoch(4))).remove(0);
+    assert_eq!(check.epoch(), LeaderEpoch(4));
+    let request = shard.states.finish_log_check(&check, Offset(30));
+    shard.send(0, request.unwrap()).unwrap();
+    assert_eq!(shard.state().start_offset, Some(Offset(10)));
+    assert_eq!(shard.state().log_epoch, Some(LeaderEpoch(4)));
 }
 
 #[test]

@@ -42,6 +42,7 @@ mod scenario;
 mod seeds;
 mod share_changes;
 mod share_requests;
+mod share_restarts;
 mod share_state;
 mod share_workload;
 mod snapshots;

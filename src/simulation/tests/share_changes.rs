@@ -3,7 +3,8 @@
 //!
 //! The changes happen one at a time, so a model knows which records the group has not read.
 //! Invariants: each of them is delivered, no other record is, and the lag is their number. A power
-//! loss may only cause redeliveries, and only of records that were accepted since the last flush.
+//! loss may only cause redeliveries, and only of records that were accepted since the last flush. The
+//! lag may include those.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -54,13 +55,13 @@ fn config(id: i32, state_replicas: &str) -> ServerConfig {
 /// What the group must do with a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Expected {
-    /// It must be delivered. `was_finished` is set if only an unflushed reset has made it unread.
-    Unread { was_finished: bool },
+    /// It must be delivered.
+    Unread,
     /// It must not be delivered, except after a power loss.
     Finished,
-    /// It must not be delivered, because its acceptance is flushed.
+    /// It must not be delivered, because its acceptance or the start offset is flushed.
     Flushed,
-    /// A power loss may have undone its acceptance or its reset.
+    /// A power loss may have undone its acceptance.
     Unknown,
 }
 
@@ -127,14 +128,13 @@ impl Series {
         assert_eq!(altered.await, Ok(0));
     }
 
-    /// Lets the group start behind some older records of a new topic, and flushes that decision.
+    /// Lets the group start behind some older records of a new topic.
     async fn begin_at_latest(&mut self) {
         self.produce(0).await;
         self.records
             .values_mut()
-            .for_each(|it| *it = Expected::Finished);
+            .for_each(|it| *it = Expected::Flushed);
         self.drain().await;
-        self.restart().await;
     }
 
     async fn apply_random_change(&mut self) {
@@ -168,11 +168,8 @@ impl Series {
             matches!(result, Ok((0, _))).then_some(())
         })
         .await;
-        let unread = Expected::Unread {
-            was_finished: false,
-        };
         self.records
-            .extend((first..self.issued).map(|value| (value, unread)));
+            .extend((first..self.issued).map(|value| (value, Expected::Unread)));
         self.logs[partition as usize].extend(first..self.issued);
     }
 
@@ -187,7 +184,7 @@ impl Series {
         let acquired = member.acquire(partition).await;
         for value in acquired.values() {
             let expected = self.records[value];
-            let is_allowed = matches!(expected, Expected::Unread { .. } | Expected::Unknown);
+            let is_allowed = matches!(expected, Expected::Unread | Expected::Unknown);
             assert!(
                 is_allowed,
                 "record {value} is delivered although it is {expected:?}"
@@ -206,7 +203,7 @@ impl Series {
     fn unread(&self, partition: i32) -> Vec<u64> {
         let values = self.logs[partition as usize].iter().copied();
         values
-            .filter(|value| matches!(self.records[value], Expected::Unread { .. }))
+            .filter(|value| self.records[value] == Expected::Unread)
             .collect()
     }
 
@@ -215,7 +212,7 @@ impl Series {
         for (partition, lag) in requests::lag(&self.admin).await {
             let unread = i64::try_from(self.unread(partition).len()).unwrap();
             assert!(
-                lag == unread || !self.has_exact_lag,
+                lag == unread || (lag > unread && !self.has_exact_lag),
                 "partition {partition} has the lag {lag}, and {unread} unread records"
             );
         }
@@ -235,13 +232,7 @@ impl Series {
             );
         }
         member.leave().await;
-        for expected in self
-            .records
-            .values_mut()
-            .filter(|it| **it == Expected::Unknown)
-        {
-            *expected = Expected::Finished;
-        }
+        self.reclassify(Expected::Unknown, Expected::Finished);
         self.has_exact_lag = true;
     }
 
@@ -270,21 +261,11 @@ impl Series {
         let starts: Vec<i64> = offsets.iter().map(|offset| *offset as i64).collect();
         requests::reset_offsets(&self.admin, self.topic, &starts).await;
         for (log, start) in self.logs.iter().zip(offsets) {
-            for (offset, value) in log.iter().enumerate() {
-                let was_finished = self.records[value]
-                    != Expected::Unread {
-                        was_finished: false,
-                    };
-                let unread = Expected::Unread { was_finished };
-                self.records.insert(
-                    *value,
-                    if offset < start {
-                        Expected::Finished
-                    } else {
-                        unread
-                    },
-                );
-            }
+            let (skipped, unread) = log.split_at(start);
+            self.records
+                .extend(skipped.iter().map(|value| (*value, Expected::Flushed)));
+            self.records
+                .extend(unread.iter().map(|value| (*value, Expected::Unread)));
         }
         self.scenario.simulation.pass(LOCK_EXPIRY).await;
     }
@@ -353,14 +334,12 @@ impl Series {
         self.scenario.pass_seconds(2).await;
         self.scenario.stop().await;
         self.start_brokers().await;
-        for expected in self.records.values_mut() {
-            *expected = match *expected {
-                Expected::Finished => Expected::Flushed,
-                Expected::Unread { .. } => Expected::Unread {
-                    was_finished: false,
-                },
-                other => other,
-            };
+        self.reclassify(Expected::Finished, Expected::Flushed);
+    }
+
+    fn reclassify(&mut self, from: Expected, to: Expected) {
+        for expected in self.records.values_mut().filter(|it| **it == from) {
+            *expected = to;
         }
     }
 
@@ -371,14 +350,7 @@ impl Series {
         }
         self.start_brokers().await;
         self.has_exact_lag = false;
-        for expected in self.records.values_mut() {
-            if matches!(
-                *expected,
-                Expected::Finished | Expected::Unread { was_finished: true }
-            ) {
-                *expected = Expected::Unknown;
-            }
-        }
+        self.reclassify(Expected::Finished, Expected::Unknown);
         for partition in 0..self.partitions() {
             let fetched = self
                 .admin

@@ -1,4 +1,4 @@
-//! The requests of a share group's member and of its administrator, for `share_changes`.
+//! The requests of a share group's member and of its administrator, for scenarios.
 //!
 //! Except for acknowledgements, each is repeated until it succeeds.
 

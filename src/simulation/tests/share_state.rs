@@ -1,6 +1,6 @@
 //! Scenarios of the share coordinator: pruning its log, and deleted topics.
 
-use super::client::Client;
+use super::client::{Client, Topic};
 use super::*;
 use milena_wire::message;
 use milena_wire::model::SHARE_GROUP_STATE;
@@ -69,9 +69,19 @@ fn the_share_state_log_shrinks_to_one_snapshot_per_live_share_partition() {
         let config = || ServerConfig::embedded(&settings).unwrap();
         let mut node = simulation.node("broker-1");
         let broker = node.start(config()).await.unwrap();
-        broker.create_topic("jobs", 2, &[]).await.unwrap();
+        let flushed = [("flush.messages", "1")];
+        broker.create_topic("jobs", 2, &flushed).await.unwrap();
         let topic_id = broker.image().topic("jobs").unwrap().id;
         let client = Client::new(&simulation, "leader", 1);
+        let jobs = Topic {
+            name: "jobs",
+            id: topic_id,
+        };
+        for partition in [0, 1] {
+            let records = [(None, 0); 107];
+            let produced = client.produce(jobs, partition, &records, simulation.now(), None);
+            assert_eq!(produced.await.unwrap().0, 0);
+        }
         let lookup = message!(FindCoordinatorRequest {
             key_type: 2,
             coordinator_keys: vec![format!("g:{topic_id}:0").as_str().into()],
@@ -99,6 +109,7 @@ fn the_share_state_log_shrinks_to_one_snapshot_per_live_share_partition() {
         broker.delete_topic("jobs").await.unwrap();
         simulation.pass(PRUNED_WITHIN).await;
         let stored = broker.partition(SHARE_GROUP_STATE, 0).offsets().await;
-        assert_eq!(stored.unwrap(), Offset(106)..Offset(106));
+        // After the restart, the state that was never written got its log epoch.
+        assert_eq!(stored.unwrap(), Offset(107)..Offset(107));
     });
 }

@@ -1,0 +1,104 @@
+//! Moves a share-partition back when its log has lost records that the group had reached.
+//!
+//! The partition's leader compares the state with its log before it delivers. The coordinator does
+//! the same after each leader change, so that the lag of an idle group is correct too.
+
+use super::batches::{before, count_finished};
+use super::messages::Request;
+use super::{Entry, Plan, ShareStates, next_snapshot};
+use milena_wire::model::share::SharePartitionKey;
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
+use milena_wire::protocol::share_group_state::Progress;
+
+/// A state that has not been compared with the log of the partition's current leader.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogCheck {
+    pub key: SharePartitionKey,
+    /// The partition's current leader epoch.
+    pub leader_epoch: LeaderEpoch,
+    state_epoch: i32,
+    log_epoch: Option<LeaderEpoch>,
+    state_end: Offset,
+}
+
+impl LogCheck {
+    /// Returns the leader epoch whose end offset the check needs. A state of Kafka or of an earlier
+    /// release has no epoch, so it is compared with the end of the log.
+    pub fn epoch(&self) -> LeaderEpoch {
+        self.log_epoch.unwrap_or(self.leader_epoch)
+    }
+
+    fn of(key: &SharePartitionKey, entry: &Entry, leader_epoch: LeaderEpoch) -> Option<LogCheck> {
+        let stored = &entry.state.progress;
+        if stored.log_epoch.max(entry.checked_epoch) >= Some(leader_epoch) {
+            return None;
+        }
+        Some(LogCheck {
+            state_end: end_offset(stored)?,
+            key: key.clone(),
+            leader_epoch,
+            state_epoch: entry.state.state_epoch,
+            log_epoch: stored.log_epoch,
+        })
+    }
+}
+
+impl ShareStates {
+    /// Returns the checks that are due. `leader_epoch` is `None` for a partition without a leader.
+    pub fn log_checks(
+        &self,
+        leader_epoch: impl Fn(&SharePartitionKey) -> Option<LeaderEpoch>,
+    ) -> Vec<LogCheck> {
+        self.entries
+            .iter()
+            .filter_map(|(key, entry)| LogCheck::of(key, entry, leader_epoch(key)?))
+            .collect()
+    }
+
+    /// Completes a check, given the end offset of [`LogCheck::epoch`] in the leader's log. Returns
+    /// the request that corrects the state, or that stores its missing epoch.
+    pub fn finish_log_check(&mut self, check: &LogCheck, end: Offset) -> Option<Request> {
+        let entry = self.entries.get_mut(&check.key)?;
+        if LogCheck::of(&check.key, entry, check.leader_epoch).as_ref() != Some(check) {
+            return None;
+        }
+        if check.log_epoch.is_some() && check.state_end <= end {
+            entry.checked_epoch = Some(check.leader_epoch);
+            return None;
+        }
+        Some(Request::Truncate {
+            state_epoch: check.state_epoch,
+            leader_epoch: check.leader_epoch,
+            end,
+        })
+    }
+}
+
+/// Plans a [`Request::Truncate`]. It fences earlier leaders, whose writes refer to the lost records.
+pub(super) fn plan(entry: &Entry, leader_epoch: LeaderEpoch, end: Offset, now: Timestamp) -> Plan {
+    let stored = &entry.state.progress;
+    if stored.log_epoch >= Some(leader_epoch) {
+        return Plan::done(None);
+    }
+    let batches = before(&stored.batches, end);
+    let progress = Progress {
+        leader_epoch,
+        start_offset: stored.start_offset.map(|start| start.min(end)),
+        delivery_complete_count: count_finished(&batches),
+        batches,
+        log_epoch: Some(leader_epoch),
+        ..*stored
+    };
+    let discarded = end_offset(stored).map(|state_end| end..state_end);
+    Plan {
+        discarded: discarded.filter(|offsets| !offsets.is_empty()),
+        ..Plan::done(Some(next_snapshot(entry, progress, now, now)))
+    }
+}
+
+/// Returns the offset after the last record that has a stored state.
+fn end_offset(stored: &Progress) -> Option<Offset> {
+    let last = stored.batches.last();
+    last.map(|batch| Offset(batch.last_offset.0.saturating_add(1)))
+        .or(stored.start_offset)
+}
