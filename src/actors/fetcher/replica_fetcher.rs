@@ -21,6 +21,7 @@ use super::tasks::{FollowedLog, task_result};
 use crate::log::messages::Replicate;
 use crate::partition::messages::{FetchingReplica, LogStartMoved, PartitionKey};
 use crate::partition::throttles::Throttle;
+use crate::runtime::deadline_timer::{DeadlineTimer, Timeout};
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
 use milena_net::connector::{Connector, ConnectorOptions, PeerCheck};
@@ -97,8 +98,7 @@ pub(super) struct ReplicaFetcher {
     logged_errors: BTreeMap<PartitionKey, String>,
     /// The throttled partitions, with the time of their next check.
     throttled_until: BTreeSet<(Moment, PartitionKey)>,
-    /// The actor's only timer, with its deadline.
-    timer: Option<(Moment, SpawnHandle)>,
+    timer: DeadlineTimer,
     _watch: PanicWatch,
 }
 
@@ -135,7 +135,7 @@ impl ReplicaFetcher {
             topics: BTreeMap::new(),
             logged_errors: BTreeMap::new(),
             throttled_until: BTreeSet::new(),
-            timer: None,
+            timer: DeadlineTimer::default(),
             _watch: watch,
         }
     }
@@ -175,7 +175,9 @@ impl ReplicaFetcher {
                     .await;
             });
         }
-        self.rearm(ctx);
+        let timeouts = [self.fetcher.next_timeout(), self.catch_up.next_timeout()];
+        let deadline = timeouts.into_iter().flatten().min();
+        self.timer.fire_by(deadline, self.parts.clock, ctx);
     }
 
     fn fetch(&self, fetch: &Fetch, ctx: &mut Context<Self>) {
@@ -280,25 +282,14 @@ impl ReplicaFetcher {
             self.throttled_until.insert((until, *key));
         }
     }
+}
 
-    /// Ensures that the timer fires no later than the state machine's next deadline. A timer that
-    /// fires early finds nothing due and is re-armed.
-    fn rearm(&mut self, ctx: &mut Context<Self>) {
-        let timeouts = [self.fetcher.next_timeout(), self.catch_up.next_timeout()];
-        let Some(at) = timeouts.into_iter().flatten().min() else {
-            return;
-        };
-        if let Some((armed, timer)) = self.timer {
-            if armed <= at {
-                return;
-            }
-            ctx.cancel_future(timer);
-        }
-        let timer = ctx.run_later(self.parts.clock.until(at), |actor, ctx| {
-            actor.timer = None;
-            actor.advance(ctx);
-        });
-        self.timer = Some((at, timer));
+impl Handler<Timeout> for ReplicaFetcher {
+    type Result = ();
+
+    fn handle(&mut self, _: Timeout, ctx: &mut Context<Self>) {
+        self.timer.fired();
+        self.advance(ctx);
     }
 }
 

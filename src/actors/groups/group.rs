@@ -22,6 +22,7 @@ use super::messages::{
 };
 use crate::coordinator::quota::QuotaPermit;
 use crate::coordinator::router::partition_of;
+use crate::runtime::deadline_timer::{DeadlineTimer, Timeout};
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
 use crate::share_state::ShareStateClient;
@@ -78,8 +79,7 @@ pub(super) struct GroupActor {
     held: VecDeque<Held>,
     /// Work that waits for the high watermark to reach an offset, oldest first.
     held_work: VecDeque<(Offset, Work)>,
-    /// The actor's single timer, and when it fires.
-    timer: Option<(Moment, SpawnHandle)>,
+    timer: DeadlineTimer,
     memory: Reservation,
     _permit: QuotaPermit,
     _watch: PanicWatch,
@@ -101,7 +101,7 @@ impl GroupActor {
             committed: parts.committed,
             held: VecDeque::new(),
             held_work: VecDeque::new(),
-            timer: None,
+            timer: DeadlineTimer::default(),
             _permit: parts.permit,
             _watch: PanicWatch::new("group", on_panic),
         }
@@ -366,7 +366,9 @@ impl GroupActor {
         self.memory
             .settle(if exists { self.group.memory_bytes() } else { 0 });
         self.start_work(ctx);
-        self.reschedule_timer(ctx);
+        let held = self.held.front().map(|held| held.deadline);
+        let deadline = self.group.next_timeout().into_iter().chain(held).min();
+        self.timer.fire_by(deadline, self.context.clock, ctx);
         // Uncommitted tombstones may be truncated, so the shard must not report the group as
         // missing yet.
         let is_committed = self.committed >= self.appended;
@@ -377,29 +379,13 @@ impl GroupActor {
             });
         }
     }
+}
 
-    /// Ensures that the timer fires no later than the next deadline.
-    ///
-    /// A postponed deadline leaves the timer unchanged: it fires early, finds nothing due and is
-    /// rescheduled. A heartbeat only postpones deadlines, so it never touches the timer.
-    fn reschedule_timer(&mut self, ctx: &mut Context<Self>) {
-        let held = self.held.front().map(|held| held.deadline);
-        let Some(at) = self.group.next_timeout().into_iter().chain(held).min() else {
-            return;
-        };
-        if let Some((armed, timer)) = self.timer {
-            if armed <= at {
-                return;
-            }
-            ctx.cancel_future(timer);
-        }
-        let wait = self.context.clock.until(at);
-        let timer = ctx.run_later(wait, GroupActor::on_timer);
-        self.timer = Some((at, timer));
-    }
+impl Handler<Timeout> for GroupActor {
+    type Result = ();
 
-    fn on_timer(&mut self, ctx: &mut Context<Self>) {
-        self.timer = None;
+    fn handle(&mut self, _: Timeout, ctx: &mut Context<Self>) {
+        self.timer.fired();
         let now = self.context.now();
         self.expire_held_replies(now.moment);
         let due = self.group.next_timeout();

@@ -55,6 +55,7 @@ use crate::log::messages::{AppendToLog, Appended, ChangeRole, FromLog, PendingDe
 use crate::log_dir::LogDir;
 use crate::log_dir::assignment::LogDirs;
 use crate::runtime::clock::Clock;
+use crate::runtime::deadline_timer::{DeadlineTimer, Timeout};
 use crate::runtime::disk_threads::DiskThreads;
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
@@ -66,7 +67,7 @@ use milena_replication::{
     WriteOutcome,
 };
 use milena_storage::LogReader;
-use milena_wire::model::{LOST_DIRECTORY, Moment, Offset, TopicPartition};
+use milena_wire::model::{LOST_DIRECTORY, Offset, TopicPartition};
 
 /// A delayed request, with the reply to send if it succeeds.
 enum Caller {
@@ -117,8 +118,7 @@ pub struct PartitionActor {
     tiering: Arc<Tiering>,
     /// `Some` if the topic is tiered, or may still have objects in the store.
     tiered: Option<Box<Tiered>>,
-    /// The actor's only timer, with its deadline.
-    timer: Option<(Moment, SpawnHandle)>,
+    timer: DeadlineTimer,
     _watch: PanicWatch,
 }
 
@@ -179,7 +179,7 @@ impl PartitionActor {
             latest_image: parts.latest_image,
             tiering: parts.tiering,
             tiered: None,
-            timer: None,
+            timer: DeadlineTimer::default(),
             _watch: parts.watch,
         };
         actor.publish_offsets();
@@ -237,7 +237,8 @@ impl PartitionActor {
         }
         self.send_stored_replies();
         self.wake_fetches();
-        self.rearm(ctx);
+        self.timer
+            .fire_by(self.partition.next_timeout(), self.clock, ctx);
     }
 
     /// Notifies delayed fetches and fetch sessions of the current read bounds.
@@ -326,27 +327,16 @@ impl PartitionActor {
         self.next_ticket += 1;
         Ticket(self.next_ticket)
     }
+}
 
-    /// Ensures that the timer fires no later than the state machine's next deadline. A timer that
-    /// fires early finds nothing due and is re-armed.
-    fn rearm(&mut self, ctx: &mut Context<Self>) {
-        let Some(at) = self.partition.next_timeout() else {
-            return;
-        };
-        if let Some((armed, timer)) = self.timer {
-            if armed <= at {
-                return;
-            }
-            ctx.cancel_future(timer);
-        }
-        let timer = ctx.run_later(self.clock.until(at), |actor, ctx| {
-            actor.timer = None;
-            actor
-                .partition
-                .handle_timeout(actor.clock.now(), &mut actor.effects);
-            actor.apply_effects(ctx);
-        });
-        self.timer = Some((at, timer));
+impl Handler<Timeout> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Timeout, ctx: &mut Context<Self>) {
+        self.timer.fired();
+        self.partition
+            .handle_timeout(self.clock.now(), &mut self.effects);
+        self.apply_effects(ctx);
     }
 }
 

@@ -5,6 +5,7 @@ pub mod alarm;
 pub mod byte_throttle;
 pub mod clock;
 pub mod connection;
+pub(crate) mod deadline_timer;
 pub mod disk_threads;
 pub mod gather;
 pub mod panic_watch;

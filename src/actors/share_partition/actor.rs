@@ -18,6 +18,7 @@ use super::fetches::Fetches;
 use super::host::{ActorStopped, ShareHost};
 use super::loader::{self, fencing_code};
 use super::messages::{Acknowledge, ShareFailure, ShareRequest, UndoDelivery};
+use crate::runtime::deadline_timer::{DeadlineTimer, Timeout};
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
 use milena_coordination::share_partition::{
@@ -25,7 +26,7 @@ use milena_coordination::share_partition::{
 };
 use milena_telemetry::share_metrics::ShareMetrics;
 use milena_wire::model::share::{ShareStateError, StateSummary};
-use milena_wire::model::{ErrorCode, LeaderEpoch, Moment, Offset};
+use milena_wire::model::{ErrorCode, LeaderEpoch, Offset};
 
 /// An actor stops after a whole interval without requests, locks or unsaved changes.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
@@ -51,8 +52,7 @@ pub(super) struct SharePartitionActor {
     is_writing_dead_letters: bool,
     /// Whether a request has arrived in the current idle interval.
     is_used: bool,
-    /// The timer of the locks, with its deadline.
-    timer: Option<(Moment, SpawnHandle)>,
+    timer: DeadlineTimer,
     _watch: PanicWatch,
 }
 
@@ -79,7 +79,7 @@ impl SharePartitionActor {
             is_verifying: false,
             is_writing_dead_letters: false,
             is_used: true,
-            timer: None,
+            timer: DeadlineTimer::default(),
         }
     }
 
@@ -100,8 +100,9 @@ impl SharePartitionActor {
         self.verify_state(ctx);
         self.write_dead_letters(ctx);
         self.serve_fetches(ctx);
-        self.rearm(ctx);
         if let Some(partition) = &mut self.partition {
+            let clock = self.context.parts.clock;
+            self.timer.fire_by(partition.next_timeout(), clock, ctx);
             count_records(&self.context.parts.metrics, partition.take_counts());
         }
     }
@@ -252,28 +253,6 @@ impl SharePartitionActor {
         }));
     }
 
-    /// Ensures that the timer fires no later than the next lock expires.
-    fn rearm(&mut self, ctx: &mut Context<Self>) {
-        let Some(at) = self.partition.as_ref().and_then(|it| it.next_timeout()) else {
-            return;
-        };
-        if let Some((armed, timer)) = self.timer {
-            if armed <= at {
-                return;
-            }
-            ctx.cancel_future(timer);
-        }
-        let clock = self.context.parts.clock;
-        let timer = ctx.run_later(clock.until(at), move |actor, ctx| {
-            actor.timer = None;
-            if let Some(partition) = &mut actor.partition {
-                partition.handle_timeout(clock.now());
-            }
-            actor.advance(ctx);
-        });
-        self.timer = Some((at, timer));
-    }
-
     fn stop_if_idle(&mut self, ctx: &mut Context<Self>) {
         let is_used = std::mem::take(&mut self.is_used)
             || self.fetches.queue.iter().any(|it| it.reply.is_wanted());
@@ -303,6 +282,18 @@ fn count_records(metrics: &ShareMetrics, counts: RecordCounts) {
         if records > 0 {
             counter.inc_by(records.unsigned_abs());
         }
+    }
+}
+
+impl Handler<Timeout> for SharePartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Timeout, ctx: &mut Context<Self>) {
+        self.timer.fired();
+        if let Some(partition) = &mut self.partition {
+            partition.handle_timeout(self.context.parts.clock.now());
+        }
+        self.advance(ctx);
     }
 }
 
