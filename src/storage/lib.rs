@@ -23,6 +23,8 @@ mod offset_index;
 pub mod partition_metadata;
 pub mod producer_state;
 pub mod quorum_log;
+#[doc(hidden)]
+pub mod rate_limiter;
 mod read_plan;
 mod recovery;
 pub mod scrub;

@@ -1,9 +1,8 @@
 //! Limits the combined I/O rate of the cleaner's threads (`log.cleaner.io.max.bytes.per.second`,
 //! Kafka's `Throttler`), and signals them to stop.
 //!
-//! [`Throttle`] computes the delay, and [`SharedThrottle`] blocks the threads. Invariant: in any
-//! second in which a thread waits, the bytes transferred are at most the rate plus those of one
-//! call.
+//! Invariant: in any second in which a thread waits, the bytes transferred are at most the rate plus
+//! those of one call.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -13,63 +12,15 @@ use actix::Addr;
 
 use crate::log::LogActor;
 use crate::runtime::clock::Clock;
+use milena_storage::rate_limiter::RateLimiter;
 use milena_storage::{CleaningStopped, Pace};
-use milena_wire::model::Moment;
 
 /// The longest sleep before a thread checks again, because the rate may have changed.
 const WAIT_MAX: Duration = Duration::from_millis(300);
 
-/// The bytes that were transferred ahead of the rate.
-#[derive(Debug)]
-pub(super) struct Throttle {
-    bytes_per_second: f64,
-    owed: f64,
-    at: Moment,
-}
-
-impl Throttle {
-    pub(super) fn new(bytes_per_second: f64, now: Moment) -> Throttle {
-        Throttle {
-            bytes_per_second,
-            owed: 0.0,
-            at: now,
-        }
-    }
-
-    /// Sets a new rate, which also applies to the outstanding bytes.
-    pub(super) fn set_rate(&mut self, bytes_per_second: f64, now: Moment) {
-        self.settle(now);
-        self.bytes_per_second = bytes_per_second;
-    }
-
-    /// Accounts for transferred bytes.
-    #[expect(clippy::cast_precision_loss, reason = "a rate is not exact")]
-    pub(super) fn note(&mut self, bytes: u64, now: Moment) {
-        self.settle(now);
-        self.owed += bytes as f64;
-    }
-
-    /// Returns the time until the rate has caught up.
-    pub(super) fn wait(&mut self, now: Moment) -> Duration {
-        self.settle(now);
-        let seconds = self.owed / self.bytes_per_second;
-        // Ignore delays below the clock's resolution.
-        if seconds < 0.001 {
-            return Duration::ZERO;
-        }
-        Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
-    }
-
-    fn settle(&mut self, now: Moment) {
-        let passed = now.since(self.at).as_secs_f64();
-        self.at = now;
-        self.owed = (self.owed - passed * self.bytes_per_second).max(0.0);
-    }
-}
-
 /// The throttle and the stop flag that all cleaner threads share.
 pub(super) struct SharedThrottle {
-    throttle: Mutex<Throttle>,
+    throttle: Mutex<RateLimiter>,
     woken: Condvar,
     stopped: AtomicBool,
     clock: Clock,
@@ -80,7 +31,7 @@ pub(super) struct SharedThrottle {
 impl SharedThrottle {
     pub(super) fn new(bytes_per_second: f64, clock: Clock, waits: bool) -> SharedThrottle {
         SharedThrottle {
-            throttle: Mutex::new(Throttle::new(bytes_per_second, clock.now())),
+            throttle: Mutex::new(RateLimiter::new(bytes_per_second)),
             woken: Condvar::new(),
             stopped: AtomicBool::new(false),
             clock,
@@ -108,7 +59,7 @@ impl SharedThrottle {
 
     fn moved(&self, bytes: u64) -> Result<(), CleaningStopped> {
         let mut throttle = self.lock();
-        throttle.note(bytes, self.clock.now());
+        throttle.record(bytes, self.clock.now());
         loop {
             if self.is_stopped() {
                 return Err(CleaningStopped);
@@ -122,7 +73,7 @@ impl SharedThrottle {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Throttle> {
+    fn lock(&self) -> MutexGuard<'_, RateLimiter> {
         self.throttle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -147,30 +98,6 @@ impl Pace for LogPace<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn transferred_bytes_delay_the_caller() {
-        let mut throttle = Throttle::new(1000.0, Moment(0));
-        throttle.note(500, Moment(0));
-        throttle.note(500, Moment(0));
-        assert_eq!(throttle.wait(Moment(0)), Duration::from_secs(1));
-        assert_eq!(throttle.wait(Moment(400)), Duration::from_millis(600));
-        assert_eq!(throttle.wait(Moment(1000)), Duration::ZERO);
-        // Idle time earns no credit.
-        throttle.note(1000, Moment(60_000));
-        assert_eq!(throttle.wait(Moment(60_000)), Duration::from_secs(1));
-    }
-
-    #[test]
-    fn a_new_rate_applies_to_outstanding_bytes_and_the_maximum_never_waits() {
-        let mut throttle = Throttle::new(1.0, Moment(0));
-        throttle.note(2_000_000, Moment(0));
-        throttle.set_rate(1_000_000.0, Moment(0));
-        assert_eq!(throttle.wait(Moment(0)), Duration::from_secs(2));
-        throttle.set_rate(f64::MAX, Moment(0));
-        throttle.note(u64::MAX, Moment(0));
-        assert_eq!(throttle.wait(Moment(0)), Duration::ZERO);
-    }
 
     #[test]
     fn a_stop_interrupts_a_throttled_thread() {

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use milena_metadata::{Delta, Image, ResourceKind, ThrottledReplicas};
+use milena_storage::rate_limiter::RateLimiter;
 use milena_wire::model::{BrokerId, Moment};
 
 /// How far traffic may run ahead of the rate, because fetches arrive in bursts.
@@ -46,16 +47,7 @@ pub struct Throttle {
 struct State {
     rate: Option<u64>,
     replicas: BTreeMap<Arc<str>, ThrottledReplicas>,
-    /// The time at which the rate catches up with the bytes counted so far, in microseconds.
-    paid_at: u64,
-}
-
-impl State {
-    /// Returns the microseconds that `bytes` take at the configured rate.
-    fn micros_for(&self, bytes: usize) -> u64 {
-        let micros = |rate| u128::from(bytes as u64) * 1_000_000 / u128::from(rate);
-        u64::try_from(self.rate.map_or(0, micros)).unwrap_or(u64::MAX)
-    }
+    limiter: RateLimiter,
 }
 
 impl Throttles {
@@ -130,7 +122,8 @@ impl Throttle {
         self.change(|state| {
             let rate = (rate != u64::MAX).then_some(rate.max(1));
             if state.rate != rate {
-                (state.rate, state.paid_at) = (rate, 0);
+                state.rate = rate;
+                state.limiter = RateLimiter::new(rate.unwrap_or(0) as f64);
             }
         });
     }
@@ -174,21 +167,21 @@ impl Throttle {
     /// debt that it causes is capped.
     pub fn count(&self, bytes: usize, is_in_sync: bool, now: Moment) {
         let mut state = self.state();
-        let micros = |moment: Moment| moment.0.saturating_mul(1000);
-        let mut paid_at = state
-            .paid_at
-            .max(micros(now))
-            .saturating_add(state.micros_for(bytes));
-        if is_in_sync {
-            paid_at = paid_at.min(micros(now + IN_SYNC_OWED_MAX));
+        if state.rate.is_none() {
+            return;
         }
-        state.paid_at = state.paid_at.max(paid_at);
+        if is_in_sync {
+            state
+                .limiter
+                .record_up_to(bytes as u64, IN_SYNC_OWED_MAX, now);
+        } else {
+            state.limiter.record(bytes as u64, now);
+        }
     }
 
     /// Refunds bytes that were charged but not sent.
     pub fn take_back(&self, bytes: usize) {
-        let mut state = self.state();
-        state.paid_at = state.paid_at.saturating_sub(state.micros_for(bytes));
+        self.state().limiter.refund(bytes as u64);
     }
 
     /// Corrects the charge of an out-of-sync replica from `charged` to `sent` bytes.
@@ -202,8 +195,7 @@ impl Throttle {
 
     /// Returns the time at which traffic may resume, or `None` if it may flow now.
     pub fn free_at(&self, now: Moment) -> Option<Moment> {
-        let paid_at = Moment(self.state().paid_at / 1000);
-        let ahead = paid_at.since(now).checked_sub(AHEAD_MAX)?;
+        let ahead = self.state().limiter.wait(now).checked_sub(AHEAD_MAX)?;
         (!ahead.is_zero()).then(|| now + ahead)
     }
 

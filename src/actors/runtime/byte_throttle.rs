@@ -4,11 +4,11 @@
 //! The rate is read for each chunk, so a change takes effect immediately. Invariant: in any
 //! interval, the bytes copied exceed the rate by at most one chunk per copy.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::runtime::clock::Clock;
-use milena_wire::model::Moment;
+use milena_storage::rate_limiter::RateLimiter;
 
 /// Returns the current rate in bytes per second. `u64::MAX` means unlimited.
 pub type RateSource = Arc<dyn Fn() -> u64 + Send + Sync>;
@@ -22,31 +22,15 @@ const CHUNK_BYTES_MAX: usize = 1 << 20;
 pub(crate) struct ByteThrottle {
     clock: Clock,
     rate: RateSource,
-    debt: Mutex<Debt>,
-}
-
-/// The data that was copied ahead of the rate. It is kept as a size rather than a time, so that a
-/// new rate also applies to it.
-#[derive(Clone, Copy)]
-struct Debt {
-    /// In thousandths of a byte: a rate in bytes per second repays that many each millisecond.
-    millibytes: u64,
-    updated: Moment,
-    /// The rate at that time.
-    rate: u64,
+    limiter: Mutex<RateLimiter>,
 }
 
 impl ByteThrottle {
     pub(crate) fn new(clock: Clock, rate: RateSource) -> ByteThrottle {
-        let debt = Debt {
-            millibytes: 0,
-            updated: clock.now(),
-            rate: 0,
-        };
         ByteThrottle {
             clock,
             rate,
-            debt: Mutex::new(debt),
+            limiter: Mutex::default(),
         }
     }
 
@@ -58,39 +42,25 @@ impl ByteThrottle {
 
     /// Accounts for a copied chunk.
     pub(crate) fn record(&self, bytes: usize) {
-        self.update(bytes as u64);
+        self.limiter((self.rate)())
+            .record(bytes as u64, self.clock.now());
     }
 
     /// Returns how long to wait before calling this again, or `None` if the next chunk may be
     /// copied.
     pub(crate) fn wait(&self) -> Option<Duration> {
-        let debt = self.update(0);
-        let Some(millis) = debt.millibytes.checked_div(debt.rate) else {
+        let rate = (self.rate)();
+        let wait = self.limiter(rate).wait(self.clock.now());
+        if rate == 0 {
             return Some(RECHECK_INTERVAL);
-        };
-        (millis > 0).then(|| Duration::from_millis(millis).min(RECHECK_INTERVAL))
+        }
+        (!wait.is_zero()).then(|| wait.min(RECHECK_INTERVAL))
     }
 
-    /// Subtracts what has been repaid since the last update, and adds `bytes`.
-    fn update(&self, bytes: u64) -> Debt {
-        let mut current = self.debt.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = *current;
-        let now = self.clock.now();
-        let elapsed_ms = now.0.saturating_sub(before.updated.0);
-        let repaid = before.rate.saturating_mul(elapsed_ms);
-        let left = before.millibytes.saturating_sub(repaid);
-        let rate = (self.rate)();
-        let millibytes = match rate {
-            u64::MAX => 0,
-            _ => left.saturating_add(bytes.saturating_mul(1000)),
-        };
-        let debt = Debt {
-            millibytes,
-            updated: now,
-            rate,
-        };
-        *current = debt;
-        debt
+    fn limiter(&self, rate: u64) -> MutexGuard<'_, RateLimiter> {
+        let mut limiter = self.limiter.lock().unwrap_or_else(PoisonError::into_inner);
+        limiter.set_rate(rate as f64, self.clock.now());
+        limiter
     }
 }
 

@@ -10,11 +10,13 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+use milena_storage::rate_limiter::RateLimiter;
 use milena_telemetry::tier_metrics::{TierCount, TierOperation};
+use milena_wire::model::Moment;
 
+use super::Shared;
 use super::cache::{Job, Loaded, Task};
 use super::chunk::ChunkFiles;
-use super::{ReadLimits, Shared};
 use crate::tier::lock;
 use crate::{Tier, TierError};
 
@@ -39,37 +41,18 @@ impl Drop for Downloader {
     }
 }
 
-/// The bytes that were downloaded ahead of `remote.log.manager.fetch.max.bytes.per.second`. They
-/// are kept as a size rather than a time, so that a new rate also applies to them.
-struct RateDebt {
-    bytes: f64,
-    updated: Instant,
-}
-
-impl RateDebt {
-    /// Returns the time until the next chunk may start, or `None` if it may start now.
-    fn wait(&mut self, limits: &ReadLimits) -> Option<Duration> {
-        let now = Instant::now();
-        let rate = limits.bytes_per_second.max(1) as f64;
-        self.bytes = (self.bytes - (now - self.updated).as_secs_f64() * rate).max(0.0);
-        self.updated = now;
-        let seconds = (self.bytes / rate).min(RATE_RECHECK_INTERVAL.as_secs_f64());
-        (seconds >= 0.001).then(|| Duration::from_secs_f64(seconds))
-    }
-}
-
 impl Downloader {
     /// Runs until the reader is stopped or all its clones are dropped.
     pub async fn run(mut self) {
         // Lookups have their own slots, so that slow or throttled chunks do not delay them.
         let mut lookups = FuturesUnordered::new();
         let mut chunks = FuturesUnordered::new();
-        let mut debt = RateDebt {
-            bytes: 0.0,
-            updated: Instant::now(),
-        };
+        let mut limiter = RateLimiter::default();
+        let started = Instant::now();
         loop {
             let limits = (self.shared.limits)();
+            let now = Moment(0) + started.elapsed();
+            limiter.set_rate(limits.bytes_per_second.max(1) as f64, now);
             let throttled_for = {
                 let mut running = lock(&self.shared.running);
                 let Some(running) = running.as_mut() else {
@@ -83,13 +66,14 @@ impl Downloader {
                     lookups.push(run_job(&self.shared, &self.tier, &self.files, job));
                 }
                 while chunks.len() < limits.concurrency
-                    && debt.wait(&limits).is_none()
+                    && limiter.wait(now).is_zero()
                     && let Some(job) = cache.next_job(|job| job.chunk_length().is_some())
                 {
-                    debt.bytes += f64::from(job.chunk_length().unwrap_or(0));
+                    limiter.record(job.chunk_length().unwrap_or(0).into(), now);
                     chunks.push(run_job(&self.shared, &self.tier, &self.files, job));
                 }
-                debt.wait(&limits).filter(|_| cache.has_queued_jobs())
+                let wait = limiter.wait(now).min(RATE_RECHECK_INTERVAL);
+                (!wait.is_zero() && cache.has_queued_jobs()).then_some(wait)
             };
             let throttle = async { tokio::time::sleep(throttled_for.unwrap_or_default()).await };
             tokio::select! {
