@@ -7,10 +7,10 @@
 use std::fmt::{self, Display};
 use std::time::Duration;
 
-use actix::Recipient;
+use actix::prelude::*;
 
+use super::host::{Leadership, ShardArgs};
 use super::log_replay::{LoadError, Replay, ReplayLimits, replay_log};
-use super::shards::{Leadership, ShardArgs};
 use crate::partition::host::PartitionRouter;
 use crate::partition::messages::{
     Append, ForwardMarkersTo, HighWatermarkMoved, Listen, WriteError, WriteMarker,
@@ -69,6 +69,48 @@ pub(crate) struct ShardName {
 impl Display for ShardName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.topic, self.partition)
+    }
+}
+
+/// A shard actor, which loads its state from its log before it serves requests.
+pub(crate) trait Shard:
+    Actor<Context = Context<Self>> + Handler<HighWatermarkMoved>
+{
+    type Loader: Replay;
+
+    fn log(&mut self) -> &mut ShardLog;
+
+    /// Returns the empty state that a load starts from, and the limits of the load.
+    fn loader(&self) -> (Self::Loader, ReplayLimits);
+
+    /// Returns the recipient of the partition's transaction markers, if the shard appends them.
+    fn markers(_ctx: &Context<Self>) -> Option<Recipient<WriteMarker>> {
+        None
+    }
+
+    /// Takes over the loaded state. The log is already in [`ShardState::Serving`].
+    fn serve(&mut self, loaded: Loaded<Self::Loader>, ctx: &mut Context<Self>);
+
+    /// Loads the log, and retries until that succeeds or the shard resigns.
+    fn load(&mut self, ctx: &mut Context<Self>) {
+        let (loader, limits) = self.loader();
+        let listener = ctx.address().recipient();
+        let load = self
+            .log()
+            .load(loader, limits, listener, Self::markers(ctx));
+        ctx.spawn(
+            load.into_actor(self)
+                .map(|result, shard, ctx| match result {
+                    _ if shard.log().is_resigned() => {}
+                    Ok(loaded) => {
+                        shard.log().start_serving(&loaded);
+                        shard.serve(loaded, ctx);
+                    }
+                    Err(error) => {
+                        ctx.run_later(shard.log().load_failed(&error), Self::load);
+                    }
+                }),
+        );
     }
 }
 
@@ -143,12 +185,11 @@ impl ShardLog {
     }
 
     /// Replays the whole log into `state`, once the predecessors have stopped and the partition is
-    /// open. Pass the result to [`ShardLog::start_serving`] or [`ShardLog::load_failed`], unless
-    /// the shard has resigned meanwhile.
+    /// open.
     ///
     /// From then on the partition reports its high watermark to `listener`. If `markers` is set, it
     /// also forwards transaction markers there instead of appending them itself.
-    pub(crate) fn load<R: Replay>(
+    fn load<R: Replay>(
         &mut self,
         state: R,
         limits: ReplayLimits,
@@ -187,7 +228,7 @@ impl ShardLog {
         }
     }
 
-    pub(crate) fn start_serving<R>(&mut self, loaded: &Loaded<R>) {
+    fn start_serving<R>(&mut self, loaded: &Loaded<R>) {
         self.advance_high_watermark(loaded.high_watermark);
         self.state = ShardState::Serving;
         self.first_load = None;
@@ -195,7 +236,7 @@ impl ShardLog {
 
     /// Marks the shard unavailable, and returns the backoff before the next load. Only the first of
     /// consecutive failures is logged.
-    pub(crate) fn load_failed(&mut self, error: &LoadError) -> Duration {
+    fn load_failed(&mut self, error: &LoadError) -> Duration {
         if self.state == ShardState::Loading {
             // An offline partition has already been logged where it went offline.
             let level = match error {

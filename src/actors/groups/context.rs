@@ -63,13 +63,13 @@ pub struct CoordinatorSettings {
 }
 
 /// Shared by the shards and groups of one arbiter.
-pub(super) struct GroupContext {
+pub struct GroupContext {
     pub(super) clock: Clock,
     pub(super) partitions: PartitionRouter,
     pub(super) settings: CoordinatorSettings,
     /// Rate-limits the warnings that clients can trigger at will.
     pub(super) warnings: RateLimitedWarnings,
-    image: RefCell<Arc<Image>>,
+    pub(super) image: RefCell<Arc<Image>>,
 }
 
 impl GroupContext {
@@ -85,10 +85,6 @@ impl GroupContext {
             warnings: RateLimitedWarnings::new("milena::actors::groups", WARNINGS_INTERVAL),
             image: RefCell::default(),
         }
-    }
-
-    pub(super) fn set_image(&self, image: Arc<Image>) {
-        self.image.replace(image);
     }
 
     pub(super) fn image(&self) -> Arc<Image> {

@@ -1,26 +1,20 @@
-//! The host actor that manages the group shards of one arbiter.
+//! The host of the group shards of one arbiter, and the metadata changes that it passes to them.
 
 use std::rc::Rc;
 use std::sync::Arc;
-
-use actix::prelude::*;
 
 use super::context::{CoordinatorSettings, GroupContext};
 use super::messages::TopicsChanged;
 use super::router::GroupRouter;
 use super::shard::{ConfigsChanged, GroupShardActor};
-use crate::coordinator::shards::{RESTART_CHECK_INTERVAL, Shards, Started};
+use crate::coordinator::host::{Coordinator, ShardArgs, ShardHost};
 use crate::partition::host::{PartitionRouter, Share};
-use crate::quorum::metadata::MetadataChanged;
 use crate::runtime::clock::Clock;
 use milena_metadata::{Delta, Image, ResourceKind};
-use milena_wire::model::CONSUMER_OFFSETS;
+use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, Uuid};
 
-/// Applies metadata changes to the group shards of one arbiter, and restarts shards that panic.
-pub struct GroupHost {
-    context: Rc<GroupContext>,
-    shards: Shards<GroupShardActor>,
-}
+/// The host of the group coordinator.
+pub type GroupHost = ShardHost<GroupContext>;
 
 impl GroupHost {
     /// Creates a host without shards. Its shards are registered in `router`.
@@ -31,17 +25,49 @@ impl GroupHost {
         settings: CoordinatorSettings,
         router: GroupRouter,
     ) -> GroupHost {
-        let broker = (settings.broker, settings.incarnation);
-        GroupHost {
-            context: Rc::new(GroupContext::new(clock, partitions, settings)),
-            shards: Shards::new(share, CONSUMER_OFFSETS, broker, router),
-        }
+        ShardHost::of(
+            GroupContext::new(clock, partitions, settings),
+            share,
+            router,
+        )
+    }
+}
+
+impl Coordinator for GroupContext {
+    type Shard = GroupShardActor;
+
+    const TOPIC: &str = CONSUMER_OFFSETS;
+
+    fn broker(&self) -> (BrokerId, Uuid) {
+        (self.settings.broker, self.settings.incarnation)
     }
 
-    fn reconcile(&mut self, image: &Image) -> Started {
-        self.shards.reconcile(image, |args| {
-            GroupShardActor::new(args, Rc::clone(&self.context)).start()
-        })
+    fn partitions(&self) -> &PartitionRouter {
+        &self.partitions
+    }
+
+    fn new_shard(self: Rc<Self>, args: ShardArgs) -> GroupShardActor {
+        GroupShardActor::new(args, self)
+    }
+
+    fn set_image(&self, image: Arc<Image>) {
+        self.image.replace(image);
+    }
+
+    fn notify_shards(host: &GroupHost, delta: &Delta) {
+        if let Some(changed) = topics_changed(delta) {
+            host.broadcast(|| changed.clone());
+        }
+        if let Some(groups) = configs_changed(delta) {
+            let broker = delta
+                .configs_changed
+                .iter()
+                .any(|resource| resource.kind == ResourceKind::Broker);
+            host.broadcast(|| ConfigsChanged {
+                groups: Arc::clone(&groups),
+                broker,
+            });
+        }
     }
 }
 
@@ -68,40 +94,4 @@ fn configs_changed(delta: &Delta) -> Option<Arc<[Arc<str>]>> {
     changed.peek()?;
     let groups = changed.filter(|resource| resource.kind == ResourceKind::Group);
     Some(groups.map(|group| Arc::from(group.name.as_str())).collect())
-}
-
-impl Actor for GroupHost {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Context<Self>) {
-        ctx.run_interval(RESTART_CHECK_INTERVAL, |host, _| {
-            if host.shards.has_stopped_shard() {
-                host.reconcile(&host.context.image());
-            }
-        });
-    }
-}
-
-impl Handler<MetadataChanged> for GroupHost {
-    type Result = ();
-
-    fn handle(&mut self, changed: MetadataChanged, _: &mut Context<Self>) {
-        self.context.set_image(Arc::clone(&changed.image));
-        let started = self.reconcile(&changed.image);
-        if let Some(changed) = topics_changed(&changed.delta) {
-            self.shards.broadcast(|| changed.clone());
-        }
-        if let Some(groups) = configs_changed(&changed.delta) {
-            let broker = changed
-                .delta
-                .configs_changed
-                .iter()
-                .any(|resource| resource.kind == ResourceKind::Broker);
-            self.shards.broadcast(|| ConfigsChanged {
-                groups: Arc::clone(&groups),
-                broker,
-            });
-        }
-        started.delay_change(&self.context.partitions, changed.unfinished);
-    }
 }

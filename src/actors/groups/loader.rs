@@ -19,7 +19,7 @@ use milena_wire::record::BatchHeader;
 pub(super) type OpenTransactions = HashMap<ProducerId, BTreeSet<Arc<str>>>;
 
 /// Replays each record into the state machine of its group.
-pub(super) struct GroupLoader {
+pub(crate) struct GroupLoader {
     /// Includes the groups whose records were all deleted.
     pub(super) groups: HashMap<Arc<str>, Group>,
     pub(super) transactions: OpenTransactions,

@@ -25,10 +25,10 @@ use super::messages::{
 };
 use super::uncommitted_markers::UncommittedMarkers;
 use crate::coordinator::append_queue::AppendQueue;
+use crate::coordinator::host::{Resign, ShardArgs};
 use crate::coordinator::log_replay::ReplayLimits;
 use crate::coordinator::quota::QuotaPermit;
-use crate::coordinator::shard_log::{Loaded, ShardLog, ShardState};
-use crate::coordinator::shards::{Resign, ShardArgs};
+use crate::coordinator::shard_log::{Loaded, Shard, ShardLog, ShardState};
 use crate::partition::messages::{HighWatermarkMoved, PartitionRequest, WriteMarker};
 use crate::runtime::gather::{Slot, gather};
 use crate::runtime::panic_watch::PanicWatch;
@@ -94,53 +94,6 @@ impl GroupShardActor {
             log,
             _watch: PanicWatch::new(name, Arc::clone(&settings.on_panic)),
             context,
-        }
-    }
-
-    fn load(&mut self, ctx: &mut Context<Self>) {
-        let settings = &self.context.settings;
-        let limits = ReplayLimits {
-            chunk_bytes: settings.load_bytes,
-            decompressed_bytes_max: settings.decompressed_bytes_max,
-        };
-        let loader = GroupLoader::new(settings.clone(), self.context.image());
-        let markers = Some(ctx.address().recipient());
-        let load = self
-            .log
-            .load(loader, limits, ctx.address().recipient(), markers);
-        ctx.spawn(
-            load.into_actor(self)
-                .map(|result, shard, ctx| match result {
-                    _ if shard.log.is_resigned() => {}
-                    Ok(loaded) => shard.serve(loaded, ctx),
-                    Err(error) => {
-                        ctx.run_later(shard.log.load_failed(&error), GroupShardActor::load);
-                    }
-                }),
-        );
-    }
-
-    fn serve(&mut self, loaded: Loaded<GroupLoader>, ctx: &mut Context<Self>) {
-        self.log.start_serving(&loaded);
-        let GroupLoader {
-            mut groups,
-            transactions,
-            records,
-            ..
-        } = loaded.state;
-        groups.retain(|_, group| !group.is_gone());
-        if records > 0 {
-            log::info!(
-                "{}: loaded {} groups from {records} records",
-                self.log.name(),
-                groups.len()
-            );
-        }
-        self.loaded_end = loaded.end;
-        self.transactions = transactions;
-        for (id, group) in in_order(groups.into_iter()) {
-            let permit = self.context.settings.quota.acquire_loaded(1);
-            self.start_group(id, group, permit, ctx);
         }
     }
 
@@ -338,6 +291,53 @@ fn may_create(request: &Request) -> bool {
 fn bytes_max(context: &GroupContext) -> usize {
     let settings = (context.settings.topics)(&context.image(), CONSUMER_OFFSETS);
     usize::try_from(settings.max_message_bytes).unwrap_or(0)
+}
+
+impl Shard for GroupShardActor {
+    type Loader = GroupLoader;
+
+    fn log(&mut self) -> &mut ShardLog {
+        &mut self.log
+    }
+
+    fn loader(&self) -> (GroupLoader, ReplayLimits) {
+        let settings = &self.context.settings;
+        let limits = ReplayLimits {
+            chunk_bytes: settings.load_bytes,
+            decompressed_bytes_max: settings.decompressed_bytes_max,
+        };
+        (
+            GroupLoader::new(settings.clone(), self.context.image()),
+            limits,
+        )
+    }
+
+    fn markers(ctx: &Context<Self>) -> Option<Recipient<WriteMarker>> {
+        Some(ctx.address().recipient())
+    }
+
+    fn serve(&mut self, loaded: Loaded<GroupLoader>, ctx: &mut Context<Self>) {
+        let GroupLoader {
+            mut groups,
+            transactions,
+            records,
+            ..
+        } = loaded.state;
+        groups.retain(|_, group| !group.is_gone());
+        if records > 0 {
+            log::info!(
+                "{}: loaded {} groups from {records} records",
+                self.log.name(),
+                groups.len()
+            );
+        }
+        self.loaded_end = loaded.end;
+        self.transactions = transactions;
+        for (id, group) in in_order(groups.into_iter()) {
+            let permit = self.context.settings.quota.acquire_loaded(1);
+            self.start_group(id, group, permit, ctx);
+        }
+    }
 }
 
 impl Actor for GroupShardActor {

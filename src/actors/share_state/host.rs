@@ -1,23 +1,20 @@
-//! The host actor that manages the share coordinator's shards of one arbiter.
+//! The host of the share coordinator's shards of one arbiter, and its settings.
 
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::prelude::*;
-
 use super::ShareStateRouter;
 use super::shard::{PartitionsChanged, ShardContext, ShareStateShard, TopicsDeleted};
+use crate::coordinator::host::{Coordinator, ShardArgs, ShardHost};
 use crate::coordinator::log_replay::ReplayLimits;
 use crate::coordinator::peers::{PeerSettings, Peers};
 use crate::coordinator::shard_metadata::ShardMetadata;
-use crate::coordinator::shards::{RESTART_CHECK_INTERVAL, Shards, Started};
 use crate::partition::host::{PartitionRouter, Share};
 use crate::partition::settings::SettingsSource;
-use crate::quorum::metadata::MetadataChanged;
 use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::OnPanic;
-use milena_metadata::Image;
+use milena_metadata::{Delta, Image};
 use milena_telemetry::share_state_metrics::ShareStateMetrics;
 use milena_wire::model::{BrokerId, SHARE_GROUP_STATE, Uuid};
 use milena_wire::record::Codec;
@@ -48,11 +45,8 @@ pub struct ShareStateSettings {
     pub on_panic: OnPanic,
 }
 
-/// Applies metadata changes to the shards of one arbiter, and restarts shards that panic.
-pub struct ShareStateHost {
-    context: Rc<ShardContext>,
-    shards: Shards<ShareStateShard>,
-}
+/// The host of the share coordinator.
+pub type ShareStateHost = ShardHost<ShardContext>;
 
 impl ShareStateHost {
     /// Creates a host without shards. Its shards are registered in `router`.
@@ -63,10 +57,10 @@ impl ShareStateHost {
         settings: ShareStateSettings,
         router: ShareStateRouter,
     ) -> ShareStateHost {
-        let broker = (settings.broker, settings.incarnation);
         let client_id = format!("share-coordinator-{}", settings.broker);
         let context = ShardContext {
             broker: settings.broker,
+            incarnation: settings.incarnation,
             clock,
             leaders: Peers::new(settings.peers, client_id),
             partitions,
@@ -82,44 +76,38 @@ impl ShareStateHost {
             metrics: settings.metrics,
             on_panic: settings.on_panic,
         };
-        ShareStateHost {
-            context: Rc::new(context),
-            shards: Shards::new(share, SHARE_GROUP_STATE, broker, router),
-        }
-    }
-
-    fn reconcile(&mut self, image: &Image) -> Started {
-        self.shards.reconcile(image, |args| {
-            ShareStateShard::new(args, Rc::clone(&self.context)).start()
-        })
+        ShardHost::of(context, share, router)
     }
 }
 
-impl Actor for ShareStateHost {
-    type Context = Context<Self>;
+impl Coordinator for ShardContext {
+    type Shard = ShareStateShard;
 
-    fn started(&mut self, ctx: &mut Context<Self>) {
-        ctx.run_interval(RESTART_CHECK_INTERVAL, |host, _| {
-            if host.shards.has_stopped_shard() {
-                host.reconcile(&host.context.metadata.image());
-            }
-        });
+    const TOPIC: &str = SHARE_GROUP_STATE;
+
+    fn broker(&self) -> (BrokerId, Uuid) {
+        (self.broker, self.incarnation)
     }
-}
 
-impl Handler<MetadataChanged> for ShareStateHost {
-    type Result = ();
+    fn partitions(&self) -> &PartitionRouter {
+        &self.partitions
+    }
 
-    fn handle(&mut self, changed: MetadataChanged, _: &mut Context<Self>) {
-        self.context.metadata.set_image(Arc::clone(&changed.image));
-        let started = self.reconcile(&changed.image);
-        if !changed.delta.topics_deleted.is_empty() {
-            self.shards.broadcast(|| TopicsDeleted);
+    fn new_shard(self: Rc<Self>, args: ShardArgs) -> ShareStateShard {
+        ShareStateShard::new(args, self)
+    }
+
+    fn set_image(&self, image: Arc<Image>) {
+        self.leaders.retain_registered(&image);
+        self.metadata.set_image(image);
+    }
+
+    fn notify_shards(host: &ShareStateHost, delta: &Delta) {
+        if !delta.topics_deleted.is_empty() {
+            host.broadcast(|| TopicsDeleted);
         }
-        if !changed.delta.partitions_changed.is_empty() {
-            self.shards.broadcast(|| PartitionsChanged);
+        if !delta.partitions_changed.is_empty() {
+            host.broadcast(|| PartitionsChanged);
         }
-        self.context.leaders.retain_registered(&changed.image);
-        started.delay_change(&self.context.partitions, changed.unfinished);
     }
 }

@@ -18,11 +18,11 @@ use actix::prelude::*;
 use super::epoch_ends::{Query, find_ends};
 use super::exists;
 use crate::coordinator::append_queue::{AppendQueue, NextAppend};
+use crate::coordinator::host::{Resign, ShardArgs};
 use crate::coordinator::log_replay::{LogRecord, Replay, ReplayLimits};
 use crate::coordinator::peers::{Call, Peers};
-use crate::coordinator::shard_log::{Loaded, ShardLog, ShardState};
+use crate::coordinator::shard_log::{Loaded, Shard, ShardLog, ShardState};
 use crate::coordinator::shard_metadata::ShardMetadata;
-use crate::coordinator::shards::{Resign, ShardArgs};
 use crate::partition::host::PartitionRouter;
 use crate::partition::lookup::find;
 use crate::partition::messages::{DeleteRecords, HighWatermarkMoved};
@@ -34,7 +34,7 @@ use milena_coordination::share_state::messages::{Request, Response, StateError};
 use milena_coordination::share_state::truncation::LogCheck;
 use milena_telemetry::share_state_metrics::ShareStateMetrics;
 use milena_wire::model::share::SharePartitionKey;
-use milena_wire::model::{BrokerId, Moment, Offset, SHARE_GROUP_STATE, shown};
+use milena_wire::model::{BrokerId, Moment, Offset, SHARE_GROUP_STATE, Uuid, shown};
 use milena_wire::protocol::messages::OffsetForLeaderEpochRequest;
 use milena_wire::protocol::share_group_state::{Record, decode, encode};
 use milena_wire::record::Codec;
@@ -68,8 +68,9 @@ pub(super) struct TopicsDeleted;
 pub(super) struct PartitionsChanged;
 
 /// Shared by the shards of one arbiter. See `ShareStateSettings`.
-pub(super) struct ShardContext {
+pub struct ShardContext {
     pub(super) broker: BrokerId,
+    pub(super) incarnation: Uuid,
     pub(super) clock: Clock,
     pub(super) leaders: Peers<Call<OffsetForLeaderEpochRequest>>,
     pub(super) partitions: PartitionRouter,
@@ -162,45 +163,6 @@ impl ShareStateShard {
             _watch: PanicWatch::new(name, Arc::clone(&context.on_panic)),
             context,
         }
-    }
-
-    fn load(&mut self, ctx: &mut Context<Self>) {
-        let states = ShareStates::new(self.context.updates_per_snapshot);
-        let limits = self.context.replay_limits;
-        let load = self
-            .log
-            .load(states, limits, ctx.address().recipient(), None);
-        ctx.spawn(
-            load.into_actor(self)
-                .map(|result, shard, ctx| match result {
-                    _ if shard.log.is_resigned() => {}
-                    Ok(loaded) => shard.serve(loaded, ctx),
-                    Err(error) => {
-                        ctx.run_later(shard.log.load_failed(&error), ShareStateShard::load);
-                    }
-                }),
-        );
-    }
-
-    fn serve(&mut self, loaded: Loaded<ShareStates>, ctx: &mut Context<Self>) {
-        self.log.start_serving(&loaded);
-        self.states = loaded.state;
-        self.log_end = loaded.end;
-        self.report_size();
-        if self.reported > 0 {
-            let name = self.log.name();
-            log::info!("{name}: loaded {} share-partitions", self.reported);
-        }
-        self.delete_orphans();
-        self.append_next(ctx);
-        self.check_logs(ctx);
-        ctx.run_interval(self.context.prune_interval, |shard, ctx| {
-            if shard.log.is_serving() {
-                shard.prune();
-                shard.delete_orphans();
-                shard.append_next(ctx);
-            }
-        });
     }
 
     fn report_size(&mut self) {
@@ -477,6 +439,39 @@ fn fail(reply: Option<PendingReply>) {
 impl Drop for ShareStateShard {
     fn drop(&mut self) {
         self.context.metrics.partitions.dec_by(self.reported);
+    }
+}
+
+impl Shard for ShareStateShard {
+    type Loader = ShareStates;
+
+    fn log(&mut self) -> &mut ShardLog {
+        &mut self.log
+    }
+
+    fn loader(&self) -> (ShareStates, ReplayLimits) {
+        let states = ShareStates::new(self.context.updates_per_snapshot);
+        (states, self.context.replay_limits)
+    }
+
+    fn serve(&mut self, loaded: Loaded<ShareStates>, ctx: &mut Context<Self>) {
+        self.states = loaded.state;
+        self.log_end = loaded.end;
+        self.report_size();
+        if self.reported > 0 {
+            let name = self.log.name();
+            log::info!("{name}: loaded {} share-partitions", self.reported);
+        }
+        self.delete_orphans();
+        self.append_next(ctx);
+        self.check_logs(ctx);
+        ctx.run_interval(self.context.prune_interval, |shard, ctx| {
+            if shard.log.is_serving() {
+                shard.prune();
+                shard.delete_orphans();
+                shard.append_next(ctx);
+            }
+        });
     }
 }
 

@@ -11,7 +11,6 @@ use crate::partition::host::PartitionRouter;
 use crate::partition::settings::SettingsSource;
 use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::OnPanic;
-use milena_metadata::Image;
 use milena_wire::model::{BrokerId, TRANSACTION_STATE, Uuid};
 
 /// The configuration of the transaction coordinator.
@@ -40,7 +39,7 @@ pub struct TransactionSettings {
 }
 
 /// Shared by the shards of one arbiter.
-pub(super) struct TransactionContext {
+pub struct TransactionContext {
     pub(super) clock: Clock,
     pub(super) partitions: PartitionRouter,
     pub(super) settings: TransactionSettings,
@@ -57,10 +56,5 @@ impl TransactionContext {
             settings,
             markers: Markers::new(markers),
         }
-    }
-
-    pub(super) fn set_image(&self, image: Arc<Image>) {
-        self.markers.set_image(&image);
-        self.metadata.set_image(image);
     }
 }

@@ -10,7 +10,7 @@ use milena_wire::protocol::transaction_state::decode;
 
 /// Keeps the last record of each transactional id.
 #[derive(Default)]
-pub(super) struct TransactionLoader {
+pub(crate) struct TransactionLoader {
     pub(super) transactions: BTreeMap<Arc<str>, Transaction>,
 }
 

@@ -22,9 +22,9 @@ use super::loader::TransactionLoader;
 use super::markers::Job;
 use super::messages::{ListTransactions, MarkersWritten, TransactionCall};
 use crate::coordinator::append_queue::{AppendQueue, NextAppend};
+use crate::coordinator::host::{Resign, ShardArgs};
 use crate::coordinator::log_replay::ReplayLimits;
-use crate::coordinator::shard_log::{AppendFailure, Loaded, ShardLog, ShardState};
-use crate::coordinator::shards::{Resign, ShardArgs};
+use crate::coordinator::shard_log::{AppendFailure, Loaded, Shard, ShardLog, ShardState};
 use crate::partition::messages::HighWatermarkMoved;
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
@@ -87,56 +87,6 @@ impl TransactionShardActor {
             _watch: PanicWatch::new(name, Arc::clone(&context.settings.on_panic)),
             context,
         }
-    }
-
-    fn load(&mut self, ctx: &mut Context<Self>) {
-        let settings = &self.context.settings;
-        let limits = ReplayLimits {
-            chunk_bytes: settings.load_bytes,
-            decompressed_bytes_max: settings.decompressed_bytes_max,
-        };
-        let loader = TransactionLoader::default();
-        let load = self
-            .log
-            .load(loader, limits, ctx.address().recipient(), None);
-        ctx.spawn(
-            load.into_actor(self)
-                .map(|result, shard, ctx| match result {
-                    _ if shard.log.is_resigned() => {}
-                    Ok(loaded) => shard.serve(loaded, ctx),
-                    Err(error) => {
-                        ctx.run_later(shard.log.load_failed(&error), TransactionShardActor::load);
-                    }
-                }),
-        );
-    }
-
-    fn serve(&mut self, loaded: Loaded<TransactionLoader>, ctx: &mut Context<Self>) {
-        self.log.start_serving(&loaded);
-        let transactions = loaded.state.transactions;
-        if !transactions.is_empty() {
-            log::info!(
-                "{}: loaded {} transactional ids",
-                self.log.name(),
-                transactions.len()
-            );
-        }
-        self.appended = loaded.end;
-        let wall = self.context.clock.wall();
-        let quota = self.context.settings.quota.clone();
-        let decisions = quota.decisions().clone();
-        for (id, mut transaction) in transactions {
-            transaction.handle_loaded(wall);
-            let is_completing = transaction.pending_markers().is_some();
-            let permit = quota.acquire_loaded(quota_entries(&id, transaction.value()));
-            let entry = TransactionEntry::new(transaction, loaded.end, permit, &decisions);
-            self.ids.insert(Arc::clone(&id), entry);
-            // The previous coordinator may not have written all markers.
-            if is_completing {
-                self.hold(loaded.end, Held::Markers(id), ctx);
-            }
-        }
-        self.release(ctx);
     }
 
     /// Queues a request for its transactional id. InitProducerId creates the id if necessary.
@@ -484,6 +434,50 @@ impl TransactionShardActor {
             ShardState::Loading => Some(TransactionError::LoadInProgress),
             ShardState::Unavailable => Some(TransactionError::CoordinatorNotAvailable),
         }
+    }
+}
+
+impl Shard for TransactionShardActor {
+    type Loader = TransactionLoader;
+
+    fn log(&mut self) -> &mut ShardLog {
+        &mut self.log
+    }
+
+    fn loader(&self) -> (TransactionLoader, ReplayLimits) {
+        let settings = &self.context.settings;
+        let limits = ReplayLimits {
+            chunk_bytes: settings.load_bytes,
+            decompressed_bytes_max: settings.decompressed_bytes_max,
+        };
+        (TransactionLoader::default(), limits)
+    }
+
+    fn serve(&mut self, loaded: Loaded<TransactionLoader>, ctx: &mut Context<Self>) {
+        let transactions = loaded.state.transactions;
+        if !transactions.is_empty() {
+            log::info!(
+                "{}: loaded {} transactional ids",
+                self.log.name(),
+                transactions.len()
+            );
+        }
+        self.appended = loaded.end;
+        let wall = self.context.clock.wall();
+        let quota = self.context.settings.quota.clone();
+        let decisions = quota.decisions().clone();
+        for (id, mut transaction) in transactions {
+            transaction.handle_loaded(wall);
+            let is_completing = transaction.pending_markers().is_some();
+            let permit = quota.acquire_loaded(quota_entries(&id, transaction.value()));
+            let entry = TransactionEntry::new(transaction, loaded.end, permit, &decisions);
+            self.ids.insert(Arc::clone(&id), entry);
+            // The previous coordinator may not have written all markers.
+            if is_completing {
+                self.hold(loaded.end, Held::Markers(id), ctx);
+            }
+        }
+        self.release(ctx);
     }
 }
 

@@ -8,7 +8,7 @@ use actix::{Actor, Addr};
 
 use crate::coordinator::peers::PeerSettings;
 use crate::coordinator::quota::EntryQuota;
-use crate::coordinator::shards::Resign;
+use crate::coordinator::host::Resign;
 use crate::partition::host::Share;
 use crate::partition::host::tests::fixture::{Fixture, NODE, outcome, topic};
 use crate::quorum::metadata::MetadataChanged;

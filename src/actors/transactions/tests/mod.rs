@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::fixture::*;
-use crate::coordinator::shards::RESTART_CHECK_INTERVAL;
+use crate::coordinator::host::RESTART_CHECK_INTERVAL;
 use milena_coordination::transaction::messages::{Reply, Request, TransactionError};
 use milena_metadata::MetadataRecord;
 use milena_storage::disk::{FaultyDisk, MemoryDisk};

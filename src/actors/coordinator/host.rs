@@ -1,7 +1,8 @@
-//! Starts and stops the shards of one arbiter as partition leadership changes.
+//! The actor that starts and stops a coordinator's shards on one arbiter as partition leadership
+//! changes, and restarts those that panic.
 //!
-//! The owning host receives metadata changes after the partition hosts, and before the image is
-//! published to `api`.
+//! It receives metadata changes after the partition hosts, and before the image is published to
+//! `api`.
 //!
 //! Invariants:
 //! - A shard runs on the arbiter of its partition, for one leader epoch. Every new epoch reloads
@@ -11,17 +12,19 @@
 //!   has registered.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
-use actix::dev::ToEnvelope;
 use actix::prelude::*;
 
 use super::router::ShardRouter;
 use crate::partition::host::{PartitionRouter, Share};
 use crate::partition::messages::PartitionKey;
+use crate::quorum::metadata::MetadataChanged;
 use crate::runtime::probe::{self, Point};
 use crate::runtime::unfinished::{Finished, Unfinished, unfinished};
-use milena_metadata::Image;
+use milena_metadata::{Delta, Image};
 use milena_wire::model::{BrokerId, LeaderEpoch, Uuid};
 
 /// How often a host checks for shards that have panicked.
@@ -60,34 +63,48 @@ struct RunningShard<S: Actor> {
     ended: Finished,
 }
 
-/// The shards of one internal topic on one arbiter.
-pub(crate) struct Shards<S: Actor> {
-    share: Share,
-    topic: &'static str,
+/// The state that a coordinator's shards on one arbiter share.
+pub(crate) trait Coordinator: Sized + 'static {
+    type Shard: Actor<Context = Context<Self::Shard>> + Handler<Resign>;
+
+    /// The internal topic whose partitions are the shards.
+    const TOPIC: &str;
+
     /// This broker's id and incarnation id.
-    broker: (BrokerId, Uuid),
-    router: ShardRouter<S>,
-    running: BTreeMap<i32, RunningShard<S>>,
+    fn broker(&self) -> (BrokerId, Uuid);
+
+    fn partitions(&self) -> &PartitionRouter;
+
+    fn new_shard(self: Rc<Self>, args: ShardArgs) -> Self::Shard;
+
+    /// Receives a new image, before any shard starts or stops for it.
+    fn set_image(&self, image: Arc<Image>);
+
+    /// Notifies the running shards of the changes that concern them.
+    fn notify_shards(_host: &ShardHost<Self>, _delta: &Delta) {}
+}
+
+/// Owns the shards of one coordinator on one arbiter.
+#[expect(private_bounds, reason = "other crates name only its aliases")]
+pub struct ShardHost<C: Coordinator> {
+    share: Share,
+    coordinator: Rc<C>,
+    image: Arc<Image>,
+    router: ShardRouter<C::Shard>,
+    running: BTreeMap<i32, RunningShard<C::Shard>>,
     /// Completion signals of resigned shards, by partition. The partition's next shard waits for
     /// it.
     ending: BTreeMap<i32, Finished>,
 }
 
-impl<S> Shards<S>
-where
-    S: Actor<Context = Context<S>> + Handler<Resign>,
-{
-    /// Creates an empty set. Shards are registered in `router` when they start.
-    pub(crate) fn new(
-        share: Share,
-        topic: &'static str,
-        broker: (BrokerId, Uuid),
-        router: ShardRouter<S>,
-    ) -> Shards<S> {
-        Shards {
+#[expect(private_bounds, reason = "other crates name only its aliases")]
+impl<C: Coordinator> ShardHost<C> {
+    /// Creates a host without shards. Shards are registered in `router` when they start.
+    pub(crate) fn of(coordinator: C, share: Share, router: ShardRouter<C::Shard>) -> ShardHost<C> {
+        ShardHost {
             share,
-            topic,
-            broker,
+            coordinator: Rc::new(coordinator),
+            image: Arc::default(),
             router,
             running: BTreeMap::new(),
             ending: BTreeMap::new(),
@@ -95,13 +112,13 @@ where
     }
 
     /// Returns the topic's partitions that this broker leads and that belong to this arbiter.
-    fn led(&self, image: &Image) -> BTreeMap<i32, Leadership> {
-        let (broker, incarnation) = self.broker;
-        let me = image.brokers.get(&broker);
+    fn led(&self) -> BTreeMap<i32, Leadership> {
+        let (broker, incarnation) = self.coordinator.broker();
+        let me = self.image.brokers.get(&broker);
         if me.is_none_or(|me| me.incarnation != incarnation) {
             return BTreeMap::new();
         }
-        let Some(topic) = image.topic(self.topic) else {
+        let Some(topic) = self.image.topic(C::TOPIC) else {
             return BTreeMap::new();
         };
         (0..)
@@ -119,12 +136,8 @@ where
     }
 
     /// Stops the shards whose leader epoch has ended, and starts shards for new epochs.
-    pub(crate) fn reconcile(
-        &mut self,
-        image: &Image,
-        start: impl Fn(ShardArgs) -> Addr<S>,
-    ) -> Started {
-        let led = self.led(image);
+    fn reconcile(&mut self) -> Started {
+        let led = self.led();
         let (first_loads, loaded) = unfinished();
         let mut changes = BTreeMap::new();
         for (index, shard) in std::mem::take(&mut self.running) {
@@ -144,12 +157,13 @@ where
             keys.push(led.key);
             probe::reach(Point::CoordinatorLoading);
             let (alive, ended) = unfinished();
-            let actor = start(ShardArgs {
+            let args = ShardArgs {
                 leadership: led,
                 predecessor: self.ending.remove(&index),
                 first_load: first_loads.clone(),
                 alive,
-            });
+            };
+            let actor = Rc::clone(&self.coordinator).new_shard(args).start();
             changes.insert(index, Some(actor.clone()));
             self.running
                 .insert(index, RunningShard { led, actor, ended });
@@ -160,17 +174,11 @@ where
         Started { keys, loaded }
     }
 
-    /// Whether a shard has stopped unexpectedly (by a panic). [`Shards::reconcile`] restarts it.
-    pub(crate) fn has_stopped_shard(&self) -> bool {
-        self.running.values().any(|shard| !shard.actor.connected())
-    }
-
     /// Sends a message to every shard.
     pub(crate) fn broadcast<M>(&self, message: impl Fn() -> M)
     where
         M: Message<Result = ()> + Send + 'static,
-        S: Handler<M>,
-        S::Context: ToEnvelope<S, M>,
+        C::Shard: Handler<M>,
     {
         for shard in self.running.values() {
             shard.actor.do_send(message());
@@ -178,8 +186,32 @@ where
     }
 }
 
+impl<C: Coordinator> Actor for ShardHost<C> {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        ctx.run_interval(RESTART_CHECK_INTERVAL, |host, _| {
+            if host.running.values().any(|shard| !shard.actor.connected()) {
+                host.reconcile();
+            }
+        });
+    }
+}
+
+impl<C: Coordinator> Handler<MetadataChanged> for ShardHost<C> {
+    type Result = ();
+
+    fn handle(&mut self, changed: MetadataChanged, _: &mut Context<Self>) {
+        self.image = Arc::clone(&changed.image);
+        self.coordinator.set_image(changed.image);
+        let started = self.reconcile();
+        C::notify_shards(self, &changed.delta);
+        started.delay_change(self.coordinator.partitions(), changed.unfinished);
+    }
+}
+
 /// Newly started shards that are still loading.
-pub(crate) struct Started {
+struct Started {
     keys: Vec<PartitionKey>,
     loaded: Finished,
 }
@@ -188,7 +220,7 @@ impl Started {
     /// Delays the completion of a metadata change until the shards have loaded, so that clients
     /// find a working coordinator. Large shards are not waited for; they return
     /// COORDINATOR_LOAD_IN_PROGRESS.
-    pub(crate) fn delay_change(self, partitions: &PartitionRouter, change: Unfinished) {
+    fn delay_change(self, partitions: &PartitionRouter, change: Unfinished) {
         if self.keys.is_empty() {
             return;
         }
