@@ -3,10 +3,10 @@
 //! Used by host programs and, through `testing`, by their tests. Each broker has its own threads,
 //! environment and two ports. Invariant: a restarted broker keeps its ports.
 
-use std::future::poll_fn;
 use std::io;
 use std::path::Path;
-use std::task::Poll;
+
+use futures_util::future::try_join_all;
 
 use super::broker_thread::BrokerThread;
 use super::{BrokerHandle, Environment, StartError, StopError, World};
@@ -193,9 +193,8 @@ impl EmbeddedCluster {
             .map(|((broker, member), pending)| async move {
                 member.running = Some(pending.finish().await.map_err(failed(broker))?);
                 Ok(())
-            })
-            .collect();
-        let outcome = try_join_all(starting).await;
+            });
+        let outcome = try_join_all(starting).await.map(drop);
         if outcome.is_err() {
             for pending in &mut pending {
                 pending.end().await;
@@ -288,29 +287,6 @@ impl EmbeddedCluster {
         }
         outcome
     }
-}
-
-/// Waits until all tasks have succeeded or one has failed.
-async fn try_join_all<E>(tasks: Vec<impl Future<Output = Result<(), E>>>) -> Result<(), E> {
-    let mut tasks: Vec<_> = tasks.into_iter().map(Box::pin).collect();
-    poll_fn(|context| {
-        let mut outcome = Ok(());
-        tasks.retain_mut(|task| match task.as_mut().poll(context) {
-            Poll::Pending => true,
-            Poll::Ready(ended) => {
-                if outcome.is_ok() {
-                    outcome = ended;
-                }
-                false
-            }
-        });
-        if tasks.is_empty() || outcome.is_err() {
-            Poll::Ready(outcome)
-        } else {
-            Poll::Pending
-        }
-    })
-    .await
 }
 
 impl Member {

@@ -22,12 +22,12 @@ use hyper::header::HeaderValue;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 pub use hyper::{Method, StatusCode, header};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::LocalBoxFuture;
-use super::hyper_io::{HyperIo, HyperTimer};
 use super::listener::{Accepted, Listener};
 use super::quota::{ConnectionQuota, QuotaLimits};
 use super::shutdown::Shutdown;
@@ -201,7 +201,7 @@ async fn serve_connection(
         Ok::<_, hyper::Error>(response)
     });
     let connection = http1::Builder::new()
-        .timer(HyperTimer)
+        .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
         .max_header_size(options.head_bytes_max)
         .max_buf_size(BUFFER_BYTES_MAX)
@@ -210,7 +210,7 @@ async fn serve_connection(
         .title_case_headers(true)
         // The date would come from the system's clock, even in the simulation.
         .auto_date_header(false)
-        .serve_connection(HyperIo(&mut transport), service);
+        .serve_connection(TokioIo::new(&mut transport), service);
     let result = tokio::select! {
         biased;
         () = expired(deadline) => return Err(io::ErrorKind::TimedOut.into()),

@@ -13,8 +13,8 @@ use std::time::Duration;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION, USER_AGENT};
 use hyper::{Method, Request, Response, StatusCode, Uri};
+use hyper_util::rt::TokioIo;
 
-use super::hyper_io::HyperIo;
 use super::network::Network;
 use super::tls::{TlsError, TlsNetwork, TlsSettings};
 use milena_security::sasl::encode_base64;
@@ -218,7 +218,7 @@ impl HttpClient {
         };
         let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
             .max_buf_size(HEAD_BYTES_MAX)
-            .handshake(HyperIo(connecting.await?))
+            .handshake(TokioIo::new(connecting.await?))
             .await?;
         let mut exchange = pin!(async move {
             let (head, body) = sender.send_request(request).await?.into_parts();

@@ -20,7 +20,6 @@ mod error;
 mod frame;
 pub mod http;
 pub mod http_client;
-mod hyper_io;
 mod limits;
 pub mod listener;
 mod network;

@@ -9,14 +9,14 @@ use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper::Uri;
 use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{HOST, HeaderValue, USER_AGENT};
-use hyper::rt::ReadBufCursor;
+use hyper_util::rt::TokioIo;
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
@@ -41,7 +41,6 @@ const BODY_BYTES_MAX: usize = 1 << 30;
 const RESERVED_BYTES_MAX: usize = 16 << 20;
 /// How often an attempt checks for progress within its stall timeout.
 const PROGRESS_CHECKS: u32 = 8;
-const READ_BYTES: usize = 128 << 10;
 
 /// A pool of connections. It is cheap to clone.
 #[derive(Clone)]
@@ -209,11 +208,10 @@ impl Pool {
             self.network.connect(&origin.host, origin.port)
         };
         let has_progressed = Arc::default();
-        let stream = HyperIo {
+        let stream = TokioIo::new(WatchedTransport {
             has_progressed: Arc::clone(&has_progressed),
             transport: connecting.await?,
-            buffer: vec![0; READ_BYTES],
-        };
+        });
         let (sender, connection) = http1::handshake(stream).await.map_err(io::Error::other)?;
         // The task ends when the sender is dropped, and passes its errors to the pending request.
         tokio::spawn(connection);
@@ -284,50 +282,40 @@ fn error(kind: HttpErrorKind, message: String) -> HttpError {
     HttpError::new_boxed(kind, message.into())
 }
 
-/// Adapts a transport to hyper's I/O traits, with large reads and vectored writes.
-struct HyperIo {
+/// A transport that notes each read and write, so that a stalled attempt can be detected.
+struct WatchedTransport {
     transport: Transport,
-    /// Reading into hyper's buffer directly would need `unsafe`.
-    buffer: Vec<u8>,
     has_progressed: Arc<AtomicBool>,
 }
 
-impl HyperIo {
-    fn note_write(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
-        if written.is_ready() {
+impl WatchedTransport {
+    fn note<T>(&self, result: Poll<T>) -> Poll<T> {
+        if result.is_ready() {
             self.has_progressed.store(true, Ordering::Relaxed);
         }
-        written
+        result
     }
 }
 
-impl hyper::rt::Read for HyperIo {
+impl AsyncRead for WatchedTransport {
     fn poll_read(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        mut cursor: ReadBufCursor<'_>,
+        buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let HyperIo {
-            transport,
-            buffer,
-            has_progressed,
-        } = self.get_mut();
-        let mut buffer = ReadBuf::new(&mut buffer[..READ_BYTES.min(cursor.remaining())]);
-        ready!(AsyncRead::poll_read(Pin::new(transport), cx, &mut buffer))?;
-        has_progressed.store(true, Ordering::Relaxed);
-        cursor.put_slice(buffer.filled());
-        Poll::Ready(Ok(()))
+        let read = AsyncRead::poll_read(Pin::new(&mut self.transport), cx, buffer);
+        self.note(read)
     }
 }
 
-impl hyper::rt::Write for HyperIo {
+impl AsyncWrite for WatchedTransport {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = AsyncWrite::poll_write(Pin::new(&mut self.transport), cx, bytes);
-        self.note_write(written)
+        self.note(written)
     }
 
     fn poll_write_vectored(
@@ -336,7 +324,7 @@ impl hyper::rt::Write for HyperIo {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = AsyncWrite::poll_write_vectored(Pin::new(&mut self.transport), cx, slices);
-        self.note_write(written)
+        self.note(written)
     }
 
     fn is_write_vectored(&self) -> bool {
