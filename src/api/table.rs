@@ -59,7 +59,7 @@ macro_rules! served_requests {
             DescribeDelegationTokenRequest      1..=3  security::delegation_tokens::describe;
             DeleteGroupsRequest                 0..=3  groups::delete_groups::handle;
             ElectLeadersRequest                 0..=2  admin::elect_leaders::handle;
-            IncrementalAlterConfigsRequest      0..=1  admin::incremental_alter_configs::handle;
+            IncrementalAlterConfigsRequest      0..=1  admin::alter_configs::handle_incremental;
             AlterPartitionReassignmentsRequest  0..=1  admin::alter_partition_reassignments::handle;
             ListPartitionReassignmentsRequest   0..=0  admin::list_partition_reassignments::handle;
             OffsetDeleteRequest                 0..=0  groups::offset_delete::handle;

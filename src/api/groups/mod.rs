@@ -1,6 +1,7 @@
 //! The handlers of the group coordinator: the classic and consumer protocols, committed offsets
 //! and group administration. FindCoordinator also serves transactional ids.
 
+pub(crate) mod commit_path;
 pub(crate) mod common;
 pub(crate) mod consumer_group_describe;
 pub(crate) mod consumer_group_heartbeat;

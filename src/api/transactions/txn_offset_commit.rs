@@ -4,21 +4,17 @@
 //! Version 2 adds leader epochs, 3 the member identity, 4 TRANSACTION_ABORTABLE, 5 implicit
 //! AddOffsetsToTxn (KIP-890) and 6 topic ids (KIP-1319).
 
-use std::sync::Arc;
+use std::iter::repeat;
 
-use crate::errors::{group_code, group_result_code, transaction_code};
+use crate::errors::{group_code, transaction_code};
 use crate::gateway::Gateway;
-use crate::groups::common::{failure, owned, owned_option};
-use crate::groups::offset_commit::find_topic;
+use crate::groups::commit_path::{Commit, RequestedOffset, find_topic};
+use crate::groups::common::{owned, owned_option};
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
-use milena_coordination::messages::{
-    CommitOffset, CommitOffsets, GroupError, Identity, Reply, Request, TransactionalProducer,
-};
+use milena_coordination::messages::{CommitOffsets, GroupError, Identity, TransactionalProducer};
 use milena_coordination::transaction::messages::TransactionError;
-use milena_metadata::TopicImage;
 use milena_wire::message;
-use milena_wire::model::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
-use milena_wire::protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestPartition;
+use milena_wire::model::{ErrorCode, ProducerEpoch, ProducerId};
 use milena_wire::protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
@@ -41,65 +37,27 @@ pub(crate) async fn handle(
 ) -> TxnOffsetCommitResponse {
     let id = Resource::TransactionalId(&request.transactional_id);
     if !authorize(context, Operation::Write, id) {
-        return build_response(&request, || ErrorCode::TransactionalIdAuthorizationFailed);
+        return build_response(
+            &request,
+            repeat(ErrorCode::TransactionalIdAuthorizationFailed),
+        );
     }
     if !authorize(context, Operation::Read, Resource::Group(&request.group_id)) {
-        return build_response(&request, || ErrorCode::GroupAuthorizationFailed);
+        return build_response(&request, repeat(ErrorCode::GroupAuthorizationFailed));
     }
     let image = gateway.image.load_full();
-    // The validation error of each partition, in request order.
-    let mut refused: Vec<Option<ErrorCode>> = Vec::new();
-    let mut offsets = Vec::new();
+    let mut commit = Commit::default();
     for topic in &request.topics {
         let id = (version >= FIRST_WITH_TOPIC_IDS).then(|| model_uuid(topic.topic_id));
-        let found = find_topic(&image, &topic.name, id, context);
-        for partition in &topic.partitions {
-            let known = found.and_then(|topic| {
-                topic
-                    .partition(partition.partition_index)
-                    .ok_or(ErrorCode::UnknownTopicOrPartition)?;
-                Ok(commit_offset(topic, partition))
-            });
-            refused.push(known.as_ref().err().copied());
-            offsets.extend(known.ok());
-        }
+        let partitions = topic.partitions.iter().map(|partition| RequestedOffset {
+            partition: partition.partition_index,
+            offset: partition.committed_offset,
+            leader_epoch: partition.committed_leader_epoch,
+            metadata: partition.committed_metadata.as_ref(),
+        });
+        commit.add(find_topic(&image, &topic.name, id, context), partitions);
     }
-    let codes = if offsets.is_empty() {
-        Vec::new()
-    } else {
-        commit_to_group(gateway, &request, version, offsets).await
-    };
-    let mut refused = refused.into_iter();
-    let mut codes = codes.into_iter();
-    build_response(&request, || {
-        refused
-            .next()
-            .flatten()
-            .or_else(|| codes.next())
-            .unwrap_or_default()
-    })
-}
-
-fn commit_offset(topic: &TopicImage, partition: &TxnOffsetCommitRequestPartition) -> CommitOffset {
-    CommitOffset {
-        topic: Arc::clone(&topic.name),
-        topic_id: topic.id,
-        partition: partition.partition_index,
-        offset: Offset(partition.committed_offset),
-        leader_epoch: LeaderEpoch(partition.committed_leader_epoch),
-        metadata: owned_option(partition.committed_metadata.as_ref()).unwrap_or_default(),
-    }
-}
-
-/// Sends the commit to the group. Returns one error code per offset.
-async fn commit_to_group(
-    gateway: &Gateway,
-    request: &TxnOffsetCommitRequest,
-    version: i16,
-    offsets: Vec<CommitOffset>,
-) -> Vec<ErrorCode> {
-    let count = offsets.len();
-    let commit = Request::CommitOffsets(CommitOffsets {
+    let build = |offsets| CommitOffsets {
         identity: Identity {
             member_id: owned(&request.member_id),
             instance_id: owned_option(request.group_instance_id.as_ref()),
@@ -113,20 +71,15 @@ async fn commit_to_group(
         }),
         transactional_id: Some(owned(&request.transactional_id)),
         offsets,
-    });
-    let results = match gateway.groups.send(&request.group_id, commit).await {
-        Reply::CommitOffsets(results) => results,
-        other => Err(failure(other)),
     };
-    match results {
-        Ok(results) => results.iter().map(group_result_code).collect(),
-        Err(error) => vec![refusal_code(&error, version); count],
-    }
+    let codes = commit.send(gateway, &request.group_id, build, |error| {
+        refusal_code(error, version)
+    });
+    build_response(&request, codes.await)
 }
 
 fn refusal_code(error: &GroupError, version: i16) -> ErrorCode {
     match error {
-        GroupError::TooLarge => ErrorCode::InvalidCommitOffsetSize,
         GroupError::LoadInProgress if version < FIRST_TO_KNOW_LOADING => {
             ErrorCode::CoordinatorNotAvailable
         }
@@ -145,16 +98,16 @@ fn refusal_code(error: &GroupError, version: i16) -> ErrorCode {
     }
 }
 
-/// Builds the response. `code` is called once per partition, in request order.
+/// Builds the response from the code of each partition, in request order.
 fn build_response(
     request: &TxnOffsetCommitRequest,
-    mut code: impl FnMut() -> ErrorCode,
+    mut codes: impl Iterator<Item = ErrorCode>,
 ) -> TxnOffsetCommitResponse {
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
             message!(TxnOffsetCommitResponsePartition {
                 partition_index: partition.partition_index,
-                error_code: code().code(),
+                error_code: codes.next().unwrap_or_default().code(),
             })
         });
         message!(TxnOffsetCommitResponseTopic {
