@@ -219,6 +219,29 @@ impl Call {
         }
     }
 
+    /// Asks a coordinator to describe one group or transactional id. `items` selects the response's
+    /// descriptions, and `error` the code and message of one. Returns the coordinator too.
+    pub(super) async fn describe_at_coordinator<R, T>(
+        &self,
+        key: (CoordinatorType, &str),
+        request: R,
+        items: fn(&R::Response) -> &[T],
+        error: fn(&T) -> (i16, Option<&str>),
+    ) -> Result<(BrokerId, T), ClientError>
+    where
+        R: RequestResponsePair + Clone + Send + 'static,
+        T: Clone + Default,
+    {
+        let code = |response: &R::Response| items(response).first().map(|item| error(item).0);
+        let (coordinator, response) = self
+            .send_to_coordinator(key, Intent::ReadOnly, move |_| request, code)
+            .await?;
+        let item = items(&response).first().cloned().unwrap_or_default();
+        let (code, message) = error(&item);
+        ClientError::check_response(code, message)?;
+        Ok((coordinator, item))
+    }
+
     /// Sends one request to each partition leader, and retries the partitions that fail with a
     /// retriable error. `read` splits a response into per-partition results.
     pub(super) async fn send_to_leaders<R, Q, T>(

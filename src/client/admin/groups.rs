@@ -142,11 +142,7 @@ impl Admin {
         &self,
         group_ids: Vec<String>,
     ) -> Result<Each<String, ConsumerGroupDescription>, ClientError> {
-        let describe = async |call: Call| {
-            call.brokers().await?;
-            Ok(call.each(group_ids, describe).await)
-        };
-        self.call(describe).await
+        self.call_each(group_ids, describe).await
     }
 
     /// Describes a classic group of any protocol type, such as the workers of Kafka Connect.
@@ -167,11 +163,7 @@ impl Admin {
         &self,
         group_ids: Vec<String>,
     ) -> Result<Each<String, ()>, ClientError> {
-        let delete = async |call: Call| {
-            call.brokers().await?;
-            Ok(call.each(group_ids, delete).await)
-        };
-        self.call(delete).await
+        self.call_each(group_ids, delete).await
     }
 
     /// Removes `members` from a group, or all members if the list is empty. A removed consumer that
@@ -226,25 +218,19 @@ async fn list(
 }
 
 async fn describe(call: Call, group_id: String) -> Result<ConsumerGroupDescription, ClientError> {
-    let key = (CoordinatorType::Group, &*group_id);
-    let name = group_id.clone();
-    let build = move |_| {
-        message!(ConsumerGroupDescribeRequest {
-            group_ids: vec![name.into()]
-        })
-    };
-    let response = call.send_to_coordinator(key, Intent::ReadOnly, build, |response| {
-        response.groups.first().map(|group| group.error_code)
+    let request = message!(ConsumerGroupDescribeRequest {
+        group_ids: vec![group_id.clone().into()]
     });
-    let described = match response.await {
-        Ok((broker, response)) => {
-            let group = response.groups.into_iter().next().unwrap_or_default();
-            let result =
-                ClientError::check_response(group.error_code, group.error_message.as_deref());
-            result.map(|()| consumer_group(group, node(&call, broker)))
-        }
-        Err(error) => Err(error),
-    };
+    let key = (CoordinatorType::Group, &*group_id);
+    let described = call
+        .describe_at_coordinator(
+            key,
+            request,
+            |it| &it.groups,
+            |it| (it.error_code, it.error_message.as_deref()),
+        )
+        .await
+        .map(|(broker, group)| consumer_group(group, node(&call, broker)));
     // These errors indicate a classic group, or a broker without KIP-848.
     let is_classic = |error: &ClientError| {
         matches!(
@@ -272,20 +258,18 @@ async fn describe_classic(
     group_id: String,
     protocols: Protocols,
 ) -> Result<ConsumerGroupDescription, ClientError> {
-    let name = group_id.clone();
-    let build = move |_| {
-        message!(DescribeGroupsRequest {
-            groups: vec![name.into()]
-        })
-    };
+    let request = message!(DescribeGroupsRequest {
+        groups: vec![group_id.clone().into()]
+    });
     let key = (CoordinatorType::Group, &*group_id);
-    let (broker, response) = call
-        .send_to_coordinator(key, Intent::ReadOnly, build, |response| {
-            response.groups.first().map(|group| group.error_code)
-        })
+    let (broker, group) = call
+        .describe_at_coordinator(
+            key,
+            request,
+            |it| &it.groups,
+            |it| (it.error_code, it.error_message.as_deref()),
+        )
         .await?;
-    let group = response.groups.into_iter().next().unwrap_or_default();
-    ClientError::check_response(group.error_code, group.error_message.as_deref())?;
     let is_consumer_group = group.protocol_type.is_empty() || &*group.protocol_type == CONSUMER;
     if !is_consumer_group && protocols == Protocols::ConsumerOnly {
         let kind = &group.protocol_type;

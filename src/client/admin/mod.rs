@@ -115,4 +115,22 @@ impl Admin {
             .run(move |cluster| begin(Call::begin(cluster)))
             .await
     }
+
+    /// Runs `query` for each key. Fails as a whole if no broker responds.
+    async fn call_each<K, T, F>(
+        &self,
+        keys: Vec<K>,
+        query: impl Fn(Call, K) -> F + Send + 'static,
+    ) -> Result<Each<K, T>, ClientError>
+    where
+        K: Ord + Clone + Send + 'static,
+        T: Send + 'static,
+        F: Future<Output = Result<T, ClientError>> + 'static,
+    {
+        self.call(async move |call: Call| {
+            call.brokers().await?;
+            Ok(call.each(keys, query).await)
+        })
+        .await
+    }
 }

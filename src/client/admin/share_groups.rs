@@ -45,11 +45,7 @@ impl Admin {
         &self,
         group_ids: Vec<String>,
     ) -> Result<Each<String, ConsumerGroupDescription>, ClientError> {
-        self.call(async |call: Call| {
-            call.brokers().await?;
-            Ok(call.each(group_ids, describe).await)
-        })
-        .await
+        self.call_each(group_ids, describe).await
     }
 
     /// Lists the start offsets and the lag of share groups. A group that does not exist has none.
@@ -60,11 +56,7 @@ impl Admin {
         &self,
         group_ids: Vec<String>,
     ) -> Result<Each<String, BTreeMap<TopicPartition, SharePartitionOffsetInfo>>, ClientError> {
-        self.call(async |call: Call| {
-            call.brokers().await?;
-            Ok(call.each(group_ids, list_offsets).await)
-        })
-        .await
+        self.call_each(group_ids, list_offsets).await
     }
 
     /// Sets the start offsets of an empty share group, and discards the acknowledgements and
@@ -113,20 +105,18 @@ impl Admin {
 }
 
 async fn describe(call: Call, group_id: String) -> Result<ConsumerGroupDescription, ClientError> {
-    let name = group_id.clone();
-    let build = move |_| {
-        message!(ShareGroupDescribeRequest {
-            group_ids: vec![name.into()]
-        })
-    };
+    let request = message!(ShareGroupDescribeRequest {
+        group_ids: vec![group_id.clone().into()]
+    });
     let key = (CoordinatorType::Group, &*group_id);
-    let (broker, response) = call
-        .send_to_coordinator(key, Intent::ReadOnly, build, |response| {
-            response.groups.first().map(|group| group.error_code)
-        })
+    let (broker, group) = call
+        .describe_at_coordinator(
+            key,
+            request,
+            |it| &it.groups,
+            |it| (it.error_code, it.error_message.as_deref()),
+        )
         .await?;
-    let group = response.groups.into_iter().next().unwrap_or_default();
-    ClientError::check_response(group.error_code, group.error_message.as_deref())?;
     Ok(ConsumerGroupDescription {
         group_id,
         group_type: "Share",

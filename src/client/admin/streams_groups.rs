@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::brokers::Node;
-use super::call::{Call, Intent};
+use super::call::Call;
 use super::groups::{ConsumerGroupDescription, MemberDescription, node};
 use super::{Admin, Each};
 use crate::ClientError;
@@ -154,29 +154,23 @@ impl Admin {
         &self,
         group_ids: Vec<String>,
     ) -> Result<Each<String, StreamsGroupDescription>, ClientError> {
-        let describe = async |call: Call| {
-            call.brokers().await?;
-            Ok(call.each(group_ids, describe).await)
-        };
-        self.call(describe).await
+        self.call_each(group_ids, describe).await
     }
 }
 
 async fn describe(call: Call, group_id: String) -> Result<StreamsGroupDescription, ClientError> {
-    let name = group_id.clone();
-    let build = move |_| {
-        message!(StreamsGroupDescribeRequest {
-            group_ids: vec![name.into()]
-        })
-    };
+    let request = message!(StreamsGroupDescribeRequest {
+        group_ids: vec![group_id.clone().into()]
+    });
     let key = (CoordinatorType::Group, &*group_id);
-    let (broker, response) = call
-        .send_to_coordinator(key, Intent::ReadOnly, build, |response| {
-            response.groups.first().map(|group| group.error_code)
-        })
+    let (broker, group) = call
+        .describe_at_coordinator(
+            key,
+            request,
+            |it| &it.groups,
+            |it| (it.error_code, it.error_message.as_deref()),
+        )
         .await?;
-    let group = response.groups.into_iter().next().unwrap_or_default();
-    ClientError::check_response(group.error_code, group.error_message.as_deref())?;
     let topology = group.topology.unwrap_or_default();
     Ok(StreamsGroupDescription {
         group_id,

@@ -251,24 +251,18 @@ async fn describe(
     call: Call,
     transactional_id: String,
 ) -> Result<TransactionDescription, ClientError> {
-    let name = transactional_id.clone();
-    let build = move |_| {
-        message!(DescribeTransactionsRequest {
-            transactional_ids: vec![name.into()]
-        })
-    };
+    let request = message!(DescribeTransactionsRequest {
+        transactional_ids: vec![transactional_id.clone().into()]
+    });
     let key = (CoordinatorType::Transaction, &*transactional_id);
-    let (coordinator, response) = call
-        .send_to_coordinator(key, Intent::ReadOnly, build, |response| {
-            response
-                .transaction_states
-                .first()
-                .map(|item| item.error_code)
-        })
+    let (coordinator, found) = call
+        .describe_at_coordinator(
+            key,
+            request,
+            |it| &it.transaction_states,
+            |it| (it.error_code, None),
+        )
         .await?;
-    let found = response.transaction_states.into_iter().next();
-    let found = found.unwrap_or_default();
-    ClientError::check_response(found.error_code, None)?;
     let partitions = found.topics.into_iter().flat_map(|topic| {
         let name: Arc<str> = Arc::from(&*topic.topic);
         let tp = move |number| TopicPartition::new(Arc::clone(&name), number);
