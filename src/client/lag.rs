@@ -9,7 +9,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::SharePartitionOffsetInfo;
-use milena_wire::model::{Lasting, Offset, Timestamp, TopicPartition, shell_operand, shown};
+use milena_wire::model::{Offset, ShortDuration, Timestamp, TopicPartition, shell_operand, shown};
 use milena_wire::record::{AbortedTransactions, BatchHeader, TimestampType};
 
 /// A record whose timestamp is at most this far in the future counts as new.
@@ -108,7 +108,7 @@ impl Estimate {
     pub fn describe_ms(self) -> String {
         self.describe(|ms| match ms {
             0 => "0 s".to_owned(),
-            ms => Lasting(ms).to_string(),
+            ms => ShortDuration(ms).to_string(),
         })
     }
 }

@@ -39,10 +39,14 @@ pub use monitoring::MonitoringConfig;
 pub use notice::Notice;
 pub use sasl::{JwksSource, SaslConfig};
 pub use server_config::{
-    EngineConfig, LimitsConfig, LogDirsConfig, NodeConfig, QuorumConfig, ServerConfig,
-    SocketConfig, TopicsConfig, UpkeepConfig,
+    EngineConfig, LimitsConfig, LogDirsConfig, LogMaintenanceConfig, NodeConfig, QuorumConfig,
+    ServerConfig, SocketConfig, TopicsConfig,
 };
 #[cfg(feature = "cli")]
 pub(crate) use sources::ProcessSettings;
 pub use sources::Sources;
 pub use values::{Place, StaticValue, StaticValues};
+
+// The names of earlier releases.
+#[doc(hidden)]
+pub use self::LogMaintenanceConfig as UpkeepConfig;

@@ -141,7 +141,7 @@ pub struct EngineConfig {
 
 /// The intervals of retention checks and checkpoints.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UpkeepConfig {
+pub struct LogMaintenanceConfig {
     /// `log.retention.check.interval.ms`, or `producer.id.expiration.check.interval.ms` if that is
     /// shorter: one pass does both.
     pub retention_check_interval_ms: u64,
@@ -196,7 +196,7 @@ pub struct ServerConfig {
     /// Thread counts and disk I/O settings.
     pub engine: EngineConfig,
     /// Retention and checkpoint intervals.
-    pub upkeep: UpkeepConfig,
+    pub upkeep: LogMaintenanceConfig,
     /// Topic creation and deletion.
     pub topics: TopicsConfig,
     /// Snapshots of the metadata log.
@@ -479,10 +479,10 @@ fn engine(values: &StaticValues) -> Result<EngineConfig, ConfigError> {
     })
 }
 
-fn upkeep(values: &StaticValues) -> Result<UpkeepConfig, ConfigError> {
+fn upkeep(values: &StaticValues) -> Result<LogMaintenanceConfig, ConfigError> {
     let for_retention: u64 = values.number("log.retention.check.interval.ms")?;
     let for_producers: u64 = values.number("producer.id.expiration.check.interval.ms")?;
-    Ok(UpkeepConfig {
+    Ok(LogMaintenanceConfig {
         retention_check_interval_ms: for_retention.min(for_producers),
         first_retention_check_ms: values.number("log.initial.task.delay.ms")?,
         recovery_point_interval_ms: values.number("log.flush.offset.checkpoint.interval.ms")?,

@@ -3,7 +3,7 @@
 //! BouncyCastle writes PKCS #12 files with indefinite lengths and with octet strings split into chunks. Invariant:
 //! the nesting depth is bounded.
 
-use super::der::{Der, NoDer, encode, tag};
+use super::der::{Der, InvalidDer, encode, tag};
 
 const DEPTH_MAX: usize = 32;
 const CONSTRUCTED: u8 = 0x20;
@@ -11,15 +11,15 @@ const INDEFINITE_LENGTH: u8 = 0x80;
 const END_OF_CONTENTS: &[u8] = &[0, 0];
 
 /// Re-encodes the first element of `bytes` with definite lengths and unsplit octet strings.
-pub(crate) fn to_der(mut bytes: &[u8]) -> Result<Vec<u8>, NoDer> {
+pub(crate) fn to_der(mut bytes: &[u8]) -> Result<Vec<u8>, InvalidDer> {
     let (tag, content) = convert(&mut bytes, 0)?;
     Ok(encode(tag, &content))
 }
 
 /// Consumes one element and returns its tag and converted content.
-fn convert(input: &mut &[u8], depth: usize) -> Result<(u8, Vec<u8>), NoDer> {
+fn convert(input: &mut &[u8], depth: usize) -> Result<(u8, Vec<u8>), InvalidDer> {
     if depth > DEPTH_MAX {
-        return Err(NoDer);
+        return Err(InvalidDer);
     }
     let bytes = *input;
     if let [tag, INDEFINITE_LENGTH, rest @ ..] = bytes
@@ -28,7 +28,7 @@ fn convert(input: &mut &[u8], depth: usize) -> Result<(u8, Vec<u8>), NoDer> {
     {
         *input = rest;
         let converted = convert_children(*tag, input, depth)?;
-        *input = input.strip_prefix(END_OF_CONTENTS).ok_or(NoDer)?;
+        *input = input.strip_prefix(END_OF_CONTENTS).ok_or(InvalidDer)?;
         return Ok(converted);
     }
     let element = Der::new(bytes).read()?;
@@ -38,17 +38,21 @@ fn convert(input: &mut &[u8], depth: usize) -> Result<(u8, Vec<u8>), NoDer> {
     }
     let mut children = element.content;
     let converted = convert_children(element.tag, &mut children, depth)?;
-    children.is_empty().then_some(converted).ok_or(NoDer)
+    children.is_empty().then_some(converted).ok_or(InvalidDer)
 }
 
 /// Consumes elements up to the end of `input` or an end-of-contents marker.
-fn convert_children(parent: u8, input: &mut &[u8], depth: usize) -> Result<(u8, Vec<u8>), NoDer> {
+fn convert_children(
+    parent: u8,
+    input: &mut &[u8],
+    depth: usize,
+) -> Result<(u8, Vec<u8>), InvalidDer> {
     let is_chunked = parent == tag::OCTET_STRING | CONSTRUCTED;
     let mut content = Vec::new();
     while !input.is_empty() && !input.starts_with(END_OF_CONTENTS) {
         match convert(input, depth + 1)? {
             (tag::OCTET_STRING, chunk) if is_chunked => content.extend(chunk),
-            _ if is_chunked => return Err(NoDer),
+            _ if is_chunked => return Err(InvalidDer),
             (tag, child) => content.extend(encode(tag, &child)),
         }
     }
@@ -74,6 +78,6 @@ mod tests {
     #[test]
     fn deep_nesting_is_rejected() {
         let nested = [[0x30, 0x80].repeat(100_000), [0, 0].repeat(100_000)].concat();
-        assert_eq!(to_der(&nested), Err(NoDer));
+        assert_eq!(to_der(&nested), Err(InvalidDer));
     }
 }

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 
 use chrono::NaiveDate;
 
-use super::der::{Der, Element, NoDer, tag};
+use super::der::{Der, Element, InvalidDer, tag};
 use super::distinguished_name;
 
 const KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x0f];
@@ -43,7 +43,7 @@ impl<'a> Certificate<'a> {
     ///
     /// # Errors
     /// If the bytes are not a certificate.
-    pub fn read(bytes: &'a [u8]) -> Result<Certificate<'a>, NoDer> {
+    pub fn read(bytes: &'a [u8]) -> Result<Certificate<'a>, InvalidDer> {
         let whole = Der::new(bytes).expect(tag::SEQUENCE)?;
         let signed = whole.elements().expect(tag::SEQUENCE)?;
         let mut fields = signed.elements();
@@ -122,9 +122,9 @@ impl<'a> Certificate<'a> {
         self.has_ca_extensions().unwrap_or(false)
     }
 
-    fn has_ca_extensions(&self) -> Result<bool, NoDer> {
-        let extensions = self.extensions.ok_or(NoDer)?;
-        let mut constraints = find_extension(extensions, BASIC_CONSTRAINTS)?.ok_or(NoDer)?;
+    fn has_ca_extensions(&self) -> Result<bool, InvalidDer> {
+        let extensions = self.extensions.ok_or(InvalidDer)?;
+        let mut constraints = find_extension(extensions, BASIC_CONSTRAINTS)?.ok_or(InvalidDer)?;
         let constraints = constraints.expect(tag::SEQUENCE)?;
         let is_ca = matches!(
             constraints.elements().expect(tag::BOOLEAN)?.content,
@@ -154,7 +154,7 @@ impl<'a> Certificate<'a> {
     ///
     /// # Errors
     /// If the subject is malformed.
-    pub fn subject(&self) -> Result<String, NoDer> {
+    pub fn subject(&self) -> Result<String, InvalidDer> {
         distinguished_name::write(self.subject)
     }
 
@@ -213,7 +213,7 @@ impl<'a> Certificate<'a> {
 pub(super) fn find_extension<'a>(
     extensions: Element<'a>,
     wanted: &[u8],
-) -> Result<Option<Der<'a>>, NoDer> {
+) -> Result<Option<Der<'a>>, InvalidDer> {
     let mut extensions = extensions.elements();
     while !extensions.is_empty() {
         let mut extension = extensions.expect(tag::SEQUENCE)?.elements();

@@ -37,7 +37,7 @@ pub mod tag {
 /// The input is not valid DER, or does not have the expected structure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the data is corrupt or not in DER format")]
-pub struct NoDer;
+pub struct InvalidDer;
 
 /// A DER element: a tag, a length and contents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,20 +57,20 @@ impl<'a> Element<'a> {
     }
 
     /// Returns the element if it has this tag.
-    pub fn is(self, tag: u8) -> Result<Element<'a>, NoDer> {
+    pub fn is(self, tag: u8) -> Result<Element<'a>, InvalidDer> {
         if self.tag == tag {
             Ok(self)
         } else {
-            Err(NoDer)
+            Err(InvalidDer)
         }
     }
 
     /// Returns the value of a non-negative integer that fits into 32 bits.
-    pub fn number(&self) -> Result<u32, NoDer> {
+    pub fn number(&self) -> Result<u32, InvalidDer> {
         let digits = self.is(tag::INTEGER)?.content;
         let digits = digits.strip_prefix(&[0]).unwrap_or(digits);
         if digits.len() > 4 {
-            return Err(NoDer);
+            return Err(InvalidDer);
         }
         Ok(digits
             .iter()
@@ -96,29 +96,29 @@ impl<'a> Der<'a> {
     }
 
     /// Reads the next element.
-    pub fn read(&mut self) -> Result<Element<'a>, NoDer> {
+    pub fn read(&mut self) -> Result<Element<'a>, InvalidDer> {
         let bytes = self.rest;
         let [tag, first, ..] = *bytes else {
-            return Err(NoDer);
+            return Err(InvalidDer);
         };
         // Multi-byte tags do not occur in the supported structures.
         if tag & 0x1f == 0x1f {
-            return Err(NoDer);
+            return Err(InvalidDer);
         }
         let (begin, length) = match first {
             0..=0x7f => (2, usize::from(first)),
             0x81..=0x84 => {
                 let digits = usize::from(first & 0x7f);
-                let digits = bytes.get(2..2 + digits).ok_or(NoDer)?;
+                let digits = bytes.get(2..2 + digits).ok_or(InvalidDer)?;
                 let length = digits
                     .iter()
                     .fold(0, |length, digit| length << 8 | usize::from(*digit));
                 (2 + digits.len(), length)
             }
-            _ => return Err(NoDer),
+            _ => return Err(InvalidDer),
         };
-        let end = begin.checked_add(length).ok_or(NoDer)?;
-        let whole = bytes.get(..end).ok_or(NoDer)?;
+        let end = begin.checked_add(length).ok_or(InvalidDer)?;
+        let whole = bytes.get(..end).ok_or(InvalidDer)?;
         self.rest = &bytes[end..];
         Ok(Element {
             tag,
@@ -128,12 +128,12 @@ impl<'a> Der<'a> {
     }
 
     /// Reads the next element, which must have this tag.
-    pub fn expect(&mut self, tag: u8) -> Result<Element<'a>, NoDer> {
+    pub fn expect(&mut self, tag: u8) -> Result<Element<'a>, InvalidDer> {
         self.read()?.is(tag)
     }
 
     /// Reads the next element only if it has this tag.
-    pub fn optional(&mut self, tag: u8) -> Result<Option<Element<'a>>, NoDer> {
+    pub fn optional(&mut self, tag: u8) -> Result<Option<Element<'a>>, InvalidDer> {
         match self.rest.first() {
             Some(first) if *first == tag => self.read().map(Some),
             _ => Ok(None),
@@ -158,6 +158,10 @@ pub fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
     element
 }
 
+// The names of earlier releases.
+#[doc(hidden)]
+pub use self::InvalidDer as NoDer;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -175,7 +179,7 @@ mod tests {
             &[0x04, 0x80, 0x00, 0x00],
             &[0x1f, 0x81, 0x01, 0x00],
         ] {
-            assert_eq!(Der::new(wrong).read(), Err(NoDer), "{wrong:x?}");
+            assert_eq!(Der::new(wrong).read(), Err(InvalidDer), "{wrong:x?}");
         }
     }
 }

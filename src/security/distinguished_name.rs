@@ -6,7 +6,7 @@
 
 use std::fmt::Write as _;
 
-use super::der::{Element, NoDer, tag};
+use super::der::{Element, InvalidDer, tag};
 
 /// The attribute types that have a keyword.
 const KEYWORDS: &[(&[u8], &str)] = &[
@@ -32,7 +32,7 @@ const SPECIAL: &str = ",=+<>#;\"\\";
 ///
 /// # Errors
 /// If the element is not a valid name.
-pub fn write(name: Element<'_>) -> Result<String, NoDer> {
+pub fn write(name: Element<'_>) -> Result<String, InvalidDer> {
     let mut parts = Vec::new();
     let mut sets = name.elements();
     while !sets.is_empty() {
@@ -65,7 +65,7 @@ pub fn common_name(name: Element<'_>) -> Option<String> {
     found
 }
 
-fn part(part: Element<'_>) -> Result<String, NoDer> {
+fn part(part: Element<'_>) -> Result<String, InvalidDer> {
     let mut part = part.elements();
     let kind = part.expect(tag::OBJECT_IDENTIFIER)?;
     let value = part.read()?;
@@ -106,11 +106,11 @@ fn hexadecimal(bytes: &[u8]) -> String {
 }
 
 /// Formats an object identifier in dotted notation.
-fn dotted(id: &[u8]) -> Result<String, NoDer> {
+fn dotted(id: &[u8]) -> Result<String, InvalidDer> {
     let mut numbers = Vec::new();
     let mut number = 0_u64;
     for byte in id {
-        number = number.checked_mul(128).ok_or(NoDer)? | u64::from(byte & 0x7f);
+        number = number.checked_mul(128).ok_or(InvalidDer)? | u64::from(byte & 0x7f);
         if byte & 0x80 == 0 {
             // The first two arcs are encoded as one number.
             if numbers.is_empty() {

@@ -15,8 +15,8 @@ use crate::public_key::PublicKey;
 use crate::revocation::RevokedCertificates;
 use crate::sasl::{
     AccessToken, Account, BearerRules, ClientExchange, ClientLogin, Denied, Exchange, Jaas,
-    JaasFile, Jwks, Login, Mechanism, PlainUsers, Rules, Step, Users, WrittenCredential, made_up,
-    token_error_code,
+    JaasFile, Jwks, Login, Mechanism, PlainUsers, Rules, Step, Users, WrittenCredential,
+    decoy_credential, token_error_code,
 };
 use crate::{ScramMechanism, ber};
 
@@ -164,7 +164,7 @@ struct UnknownPasswords;
 impl Users for UnknownPasswords {
     fn find(&self, mechanism: ScramMechanism, user: &str, _: bool) -> Account {
         Account {
-            credential: made_up(mechanism, b"secret", user, 4096),
+            credential: decoy_credential(mechanism, b"secret", user, 4096),
             login: Some(Login::of(user.to_owned())),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::der::{Der, NoDer, encode, tag};
+use super::der::{Der, InvalidDer, encode, tag};
 use super::keystore::PrivateKey;
 
 const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];
@@ -65,7 +65,7 @@ pub struct PublicKey<'a> {
 
 impl<'a> PublicKey<'a> {
     #[doc(hidden)]
-    pub fn parse(info: &'a [u8]) -> Result<PublicKey<'a>, NoDer> {
+    pub fn parse(info: &'a [u8]) -> Result<PublicKey<'a>, InvalidDer> {
         let mut fields = Der::new(info).expect(tag::SEQUENCE)?.elements();
         let mut algorithm = fields.expect(tag::SEQUENCE)?.elements();
         let bit_string = fields.expect(tag::BIT_STRING)?.content;
@@ -113,7 +113,7 @@ impl<'a> PublicKey<'a> {
     }
 }
 
-fn ec_scalar(private: &PrivateKey) -> Result<&[u8], NoDer> {
+fn ec_scalar(private: &PrivateKey) -> Result<&[u8], InvalidDer> {
     let sec1 = match private {
         PrivateKey::Sec1(key) => key.as_slice(),
         PrivateKey::Pkcs8(key) => {
@@ -122,17 +122,17 @@ fn ec_scalar(private: &PrivateKey) -> Result<&[u8], NoDer> {
             let _algorithm = fields.expect(tag::SEQUENCE)?;
             fields.expect(tag::OCTET_STRING)?.content
         }
-        PrivateKey::Pkcs1(_) => return Err(NoDer),
+        PrivateKey::Pkcs1(_) => return Err(InvalidDer),
     };
     let mut fields = Der::new(sec1).expect(tag::SEQUENCE)?.elements();
     let _version = fields.expect(tag::INTEGER)?;
     Ok(fields.expect(tag::OCTET_STRING)?.content)
 }
 
-fn modulus_bits(bit_string: &[u8]) -> Result<usize, NoDer> {
-    let key = Der::new(bit_string.get(1..).ok_or(NoDer)?).expect(tag::SEQUENCE)?;
+fn modulus_bits(bit_string: &[u8]) -> Result<usize, InvalidDer> {
+    let key = Der::new(bit_string.get(1..).ok_or(InvalidDer)?).expect(tag::SEQUENCE)?;
     let modulus = without_leading_zeros(key.elements().expect(tag::INTEGER)?.content);
-    let unused_bits = modulus.first().ok_or(NoDer)?.leading_zeros() as usize;
+    let unused_bits = modulus.first().ok_or(InvalidDer)?.leading_zeros() as usize;
     Ok(modulus.len() * 8 - unused_bits)
 }
 

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::certificate::{Certificate, find_extension};
-use super::der::{Der, Element, NoDer, tag};
+use super::der::{Der, Element, InvalidDer, tag};
 use super::keystore::pem_blocks;
 
 /// The entry extension of an indirect list, which revokes certificates of other issuers.
@@ -27,8 +27,8 @@ pub enum CrlError {
     Indirect,
 }
 
-impl From<NoDer> for CrlError {
-    fn from(_: NoDer) -> CrlError {
+impl From<InvalidDer> for CrlError {
+    fn from(_: InvalidDer) -> CrlError {
         CrlError::Malformed
     }
 }

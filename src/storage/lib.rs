@@ -40,7 +40,7 @@ pub use checkpoints::Checkpoints;
 pub use cleaner::{CleaningError, CleaningStats, CleaningStopped, OffsetMap, Pace};
 pub use error::StorageError;
 pub use log::{
-    AppendError, Appended, Blueprint, Chunk, Cleanable, Cleaning, CleaningHold, CopyError,
+    AppendError, Appended, Chunk, Cleanable, Cleaning, CleaningHold, CopyError, CopySettings,
     DamageWatch, DeletedFiles, DeletionReason, FlushJob, Flushed, Inspection, Log, LogReader,
     RUN_BATCHES_MAX, RUN_BYTES_MAX, ReadError, Replacement, Replicated, Suspect, TimestampedOffset,
     Verdict,
@@ -56,3 +56,7 @@ pub use recovery::RecoveryOptions;
 pub use recovery::{ClosedLog, Progress, RecoveryInput, RecoveryReport};
 pub use scrub::damage::Damage;
 pub use segment::open_files::OpenFiles;
+
+// The names of earlier releases.
+#[doc(hidden)]
+pub use self::CopySettings as Blueprint;

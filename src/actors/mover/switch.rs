@@ -25,7 +25,7 @@ use crate::log_dir::assignment::LogDirs;
 use crate::log_dir::open_logs::OpenLog;
 use crate::runtime::probe::{self, Point};
 use milena_storage::log_dir::{DirectoryRole, current_directory_name};
-use milena_storage::{Blueprint, CleaningHold, CopyError, Log, LogReader, StorageError};
+use milena_storage::{CleaningHold, CopyError, CopySettings, Log, LogReader, StorageError};
 use milena_wire::model::{Offset, Timestamp, TopicPartition, Uuid};
 
 /// The maximum bytes to copy while appends are blocked.
@@ -34,7 +34,7 @@ const HELD_BYTES_MAX: usize = 1 << 20;
 /// Returns the inputs for copying the log. Compaction is paused while the hold exists, because it
 /// could remove the tombstones of keys that are already in the copy.
 #[derive(Message)]
-#[rtype(result = "Option<(Blueprint, LogReader, CleaningHold)>")]
+#[rtype(result = "Option<(CopySettings, LogReader, CleaningHold)>")]
 pub struct DescribeCopy;
 
 /// Replaces the log with its copy.
@@ -301,7 +301,7 @@ fn report_rename_failure(log: &Log, error: &StorageError, from: &Device) {
 }
 
 impl Handler<DescribeCopy> for LogActor {
-    type Result = ResponseFuture<Option<(Blueprint, LogReader, CleaningHold)>>;
+    type Result = ResponseFuture<Option<(CopySettings, LogReader, CleaningHold)>>;
 
     fn handle(&mut self, _: DescribeCopy, _: &mut Context<Self>) -> Self::Result {
         let (reply, described) = oneshot::channel();

@@ -29,7 +29,7 @@ use milena_metadata::health::Staleness;
 use milena_metadata::{ConfigLayers, PartitionChanges, TopicSettings, partition_status};
 use milena_net::{LocalBoxFuture, Reply};
 use milena_wire::model::{ErrorCode, Explained, Explanation, TopicId, TopicPartition};
-use milena_wire::protocol::explanation::{VERSIONS, read_question, write_answer};
+use milena_wire::protocol::explanation::{VERSIONS, read_request, write_response};
 use milena_wire::protocol::{ProtocolError, RequestHead, Response, Segment, api_key};
 
 /// The timeout for a partition's history, the quorum and the replicas. The response omits what is
@@ -52,7 +52,7 @@ fn serve(
 ) -> LocalBoxFuture<'static, Reply> {
     Box::pin(async move {
         let id = head.correlation_id;
-        let explained = match read_question(head.body) {
+        let explained = match read_request(head.body) {
             Ok(explained) => explained,
             Err(error) => return Reply::Close(error.to_string()),
         };
@@ -66,7 +66,7 @@ fn respond(id: i32, result: Result<Explanation, ApiError>) -> Result<Reply, Prot
         let message = error.message.map(|message| message.to_string());
         (error.code, message.unwrap_or_default())
     });
-    let body = write_answer(&result)?;
+    let body = write_response(&result)?;
     let mut head = BytesMut::with_capacity(8);
     let size = i32::try_from(body.len() + 4);
     let size = size.map_err(|error| ProtocolError::Unencodable(error.to_string()))?;

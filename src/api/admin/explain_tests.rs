@@ -9,17 +9,17 @@ use milena_metadata::controller::Request as ControllerRequest;
 use milena_security::{Acl, AclOperation, AclPattern, Permission, Principal, ResourceType};
 use milena_wire::model::{BrokerId, ProducerEpoch, ProducerId};
 use milena_wire::protocol::encode_request_head;
-use milena_wire::protocol::explanation::{Refused, read_answer, write_question};
+use milena_wire::protocol::explanation::{Refused, read_response, write_request};
 
 fn send(fixture: &Fixture, explained: &Explained) -> Result<Explanation, Refused> {
-    let body = write_question(explained).unwrap();
+    let body = write_request(explained).unwrap();
     let head = encode_request_head(api_key::EXPLAIN, 0, 7, "test", body.len()).unwrap();
     let frame = [&head[4..], &body].concat();
     match fixture.send(frame.into()) {
         Reply::Respond(response) => {
             let response = Bytes::from(response.read_to_bytes().unwrap());
             assert_eq!(response[4..8], 7i32.to_be_bytes());
-            read_answer(response.slice(8..)).unwrap()
+            read_response(response.slice(8..)).unwrap()
         }
         other => panic!("{other:?}"),
     }

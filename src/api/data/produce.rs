@@ -26,7 +26,7 @@ use milena_net::Reply;
 use milena_replication::Acks;
 use milena_wire::model::{BrokerId, ErrorCode, Moment, shown};
 use milena_wire::protocol::produce::{
-    PartitionAnswer, PartitionData, ProduceEncoder, ProduceRequest, RecordError,
+    PartitionData, PartitionResult, ProduceEncoder, ProduceRequest, RecordError,
 };
 use milena_wire::protocol::{NodeEndpoint, ProtocolError, RequestHead, TopicKey};
 use milena_wire::record::{InvalidBatch, ProduceRules, ValidBatch, validate_produce_within};
@@ -46,7 +46,7 @@ const ADMIN_CLIENT_ID: &str = "__admin_client";
 struct PendingProduce {
     request: ProduceRequest,
     /// For each partition in request order: its validation error, or `None` if the batch was sent.
-    rejections: Vec<Option<PartitionAnswer>>,
+    rejections: Vec<Option<PartitionResult>>,
     gathered: Gathered<AppendReply>,
 }
 
@@ -162,7 +162,7 @@ fn begin(
             let batch = records.next().flatten();
             let validated = topic
                 .as_ref()
-                .map_err(|error| PartitionAnswer::failed(partition.index, *error, None))
+                .map_err(|error| PartitionResult::failed(partition.index, *error, None))
                 .and_then(|topic| topic.validate(&validation, partition, batch));
             match validated {
                 Ok(batch) => {
@@ -278,12 +278,12 @@ impl OpenTopic<'_> {
         validation: &Validation<'_>,
         partition: &PartitionData,
         batch: Option<bytes::Bytes>,
-    ) -> Result<(PartitionKey, ValidBatch), PartitionAnswer> {
+    ) -> Result<(PartitionKey, ValidBatch), PartitionResult> {
         let index = partition.index;
         find_led_partition(self.topic, index, validation.broker()).map_err(|(error, leader)| {
-            PartitionAnswer {
+            PartitionResult {
                 current_leader: leader,
-                ..PartitionAnswer::failed(index, error, None)
+                ..PartitionResult::failed(index, error, None)
             }
         })?;
         let mut scratch = validation.gateway.data.codec_scratch.borrow_mut();
@@ -293,20 +293,20 @@ impl OpenTopic<'_> {
             .map_err(|invalid| refuse(index, &invalid))?;
         if batch.header.is_transactional() && validation.in_transaction != Ok(true) {
             let error = ErrorCode::TransactionalIdAuthorizationFailed;
-            return Err(PartitionAnswer::failed(index, error, None));
+            return Err(PartitionResult::failed(index, error, None));
         }
         Ok(((self.topic.id, index), batch))
     }
 }
 
-fn refuse(index: i32, invalid: &InvalidBatch) -> PartitionAnswer {
+fn refuse(index: i32, invalid: &InvalidBatch) -> PartitionResult {
     let record_errors = invalid.record_errors().iter().map(|error| RecordError {
         batch_index: error.index,
         message: Some(error.message.clone()),
     });
-    PartitionAnswer {
+    PartitionResult {
         record_errors: record_errors.collect(),
-        ..PartitionAnswer::failed(
+        ..PartitionResult::failed(
             index,
             errors::batch_code(invalid),
             Some(invalid.to_string()),
@@ -319,9 +319,9 @@ fn merge_results(
     gateway: &Gateway,
     request: &ProduceRequest,
     api_version: i16,
-    rejections: Vec<Option<PartitionAnswer>>,
+    rejections: Vec<Option<PartitionResult>>,
     replies: Vec<Option<AppendReply>>,
-) -> Vec<PartitionAnswer> {
+) -> Vec<PartitionResult> {
     let image = gateway.data.router.newest(&gateway.image);
     let partitions = request.topics().flat_map(|(key, partitions)| {
         partitions
@@ -344,29 +344,29 @@ fn partition_result(
     index: i32,
     api_version: i16,
     reply: Option<AppendReply>,
-) -> PartitionAnswer {
+) -> PartitionResult {
     let error = match reply {
         Some(Ok(stored)) => {
-            return PartitionAnswer {
+            return PartitionResult {
                 base_offset: stored.base_offset,
                 log_append_time: stored.log_append_time,
                 log_start_offset: stored.log_start_offset,
-                ..PartitionAnswer::failed(index, ErrorCode::None, None)
+                ..PartitionResult::failed(index, ErrorCode::None, None)
             };
         }
         Some(Err(error)) => error,
         None => {
             let error = errors::absent_partition_code(image, key, index);
-            return PartitionAnswer::failed(index, error, None);
+            return PartitionResult::failed(index, error, None);
         }
     };
     let code = match &error {
         WriteError::NotInTransaction(error) => unverified_code(error, api_version),
         error => errors::write_code(error),
     };
-    PartitionAnswer {
+    PartitionResult {
         current_leader: new_leader(image, key, index, code),
-        ..PartitionAnswer::failed(index, code, Some(error.to_string()))
+        ..PartitionResult::failed(index, code, Some(error.to_string()))
     }
 }
 
@@ -391,7 +391,7 @@ fn unverified_code(error: &TransactionError, api_version: i16) -> ErrorCode {
 }
 
 /// Completes a request with acks=0. As in Kafka, an error is signalled by closing the connection.
-fn complete_without_response(results: &[PartitionAnswer]) -> Reply {
+fn complete_without_response(results: &[PartitionResult]) -> Reply {
     match results.iter().find(|result| result.error_code.is_error()) {
         Some(failed) => Reply::Close(format!(
             "a Produce request with acks=0 failed for partition {}: {}",
@@ -406,7 +406,7 @@ fn encode(
     correlation_id: i32,
     api_version: i16,
     request: &ProduceRequest,
-    results: &[PartitionAnswer],
+    results: &[PartitionResult],
     endpoints: &[NodeEndpoint],
     throttle_time_ms: i32,
 ) -> Result<Reply, ProtocolError> {

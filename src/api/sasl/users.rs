@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use super::TokenKeys;
 use milena_actors::runtime::clock::Clock;
 use milena_metadata::Image;
-use milena_security::sasl::{Account, Denied, ITERATIONS_MIN, Login, Users, made_up};
+use milena_security::sasl::{Account, Denied, ITERATIONS_MIN, Login, Users, decoy_credential};
 use milena_security::{DelegationToken, ScramCredential, ScramMechanism, TokenSecret};
 
 /// The maximum number of users scanned to choose an iteration count for an unknown user, so that
@@ -37,7 +37,7 @@ impl Users for ClusterUsers {
     fn find(&self, mechanism: ScramMechanism, user: &str, by_token: bool) -> Account {
         let image = self.image.load();
         if let (true, Some(secret)) = (by_token, &self.tokens) {
-            let unknown = made_up(mechanism, &self.secret, user, ITERATIONS_MIN);
+            let unknown = decoy_credential(mechanism, &self.secret, user, ITERATIONS_MIN);
             // Skip the password hashing for unknown ids. They cannot be guessed, and hashing every
             // attempt would delay other clients.
             let Some(token) = image.security.tokens.get(user) else {
@@ -75,7 +75,7 @@ impl Users for ClusterUsers {
             .find(|((_, of), _)| *of == mechanism)
             .map_or(ITERATIONS_MIN, |(_, credential)| credential.iterations);
         Account {
-            credential: made_up(mechanism, &self.secret, user, iterations),
+            credential: decoy_credential(mechanism, &self.secret, user, iterations),
             login: None,
         }
     }
@@ -122,7 +122,7 @@ pub struct NoUsers;
 impl Users for NoUsers {
     fn find(&self, mechanism: ScramMechanism, user: &str, _: bool) -> Account {
         Account {
-            credential: made_up(mechanism, &[], user, ITERATIONS_MIN),
+            credential: decoy_credential(mechanism, &[], user, ITERATIONS_MIN),
             login: None,
         }
     }

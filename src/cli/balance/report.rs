@@ -6,7 +6,7 @@ use crate::cli::warn;
 use milena_wire::model::operations::{
     BrokerStatus, Goal, OperationsStatus, Rebalance, RebalancePlan, RebalanceState,
 };
-use milena_wire::model::{BrokerId, Lasting, shown};
+use milena_wire::model::{BrokerId, ShortDuration, shown};
 
 /// The number of moves that the text lists. The JSON output has more.
 const MOVES_SHOWN: usize = 10;
@@ -115,7 +115,7 @@ fn summary(goal: &Goal, plan: &RebalancePlan, throttle: Option<u64>) -> String {
     if let Some(rate) = throttle
         && let Some(seconds @ 1..) = growth.max().and_then(|bytes| bytes.checked_div(rate))
     {
-        let time = Lasting(i64::try_from(seconds.saturating_mul(1000)).unwrap_or(i64::MAX));
+        let time = ShortDuration(i64::try_from(seconds.saturating_mul(1000)).unwrap_or(i64::MAX));
         text += &format!(" At {}/s this takes at least {time}.", size(rate));
     }
     text

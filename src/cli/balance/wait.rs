@@ -9,7 +9,7 @@ use super::report;
 use crate::cli::session::{Done, Failure, Session};
 use crate::cli::signals::StopSignals;
 use crate::cli::terminal::Progress;
-use milena_wire::model::Lasting;
+use milena_wire::model::ShortDuration;
 use milena_wire::model::operations::{Goal, OperationsStatus, Rebalance, RebalanceState};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -107,10 +107,10 @@ fn share(rebalance: &Rebalance, bytes_copied: u64) -> u64 {
 }
 
 /// Extrapolates the remaining time from the progress that was made in `elapsed`.
-fn time_left(from: u64, to: u64, elapsed: Duration) -> Option<Lasting> {
+fn time_left(from: u64, to: u64, elapsed: Duration) -> Option<ShortDuration> {
     let progress = to.checked_sub(from).filter(|progress| *progress > 0)?;
     let seconds = elapsed.as_secs_f64() * (COMPLETE - to) as f64 / progress as f64;
-    (elapsed.as_secs() >= 2 && to < COMPLETE).then(|| Lasting(seconds.ceil() as i64 * 1000))
+    (elapsed.as_secs() >= 2 && to < COMPLETE).then(|| ShortDuration(seconds.ceil() as i64 * 1000))
 }
 
 struct ProgressDisplay {

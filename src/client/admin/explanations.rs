@@ -129,7 +129,7 @@ async fn explain_on(
     broker: BrokerId,
     explained: &Explained,
 ) -> Result<Explanation, ClientError> {
-    let body = explanation::write_question(explained);
+    let body = explanation::write_request(explained);
     let body = body.map_err(|error| ClientError::Invalid(error.to_string()))?;
     let request = EncodedRequest {
         api_key: api_key::EXPLAIN,
@@ -149,7 +149,7 @@ async fn explain_on(
         // The request is read-only, so it can be retried whatever its outcome.
         error => ClientError::Unreachable(format!("broker {broker}: {error}")),
     })?;
-    let response = explanation::read_answer(response.body);
+    let response = explanation::read_response(response.body);
     let response = response.map_err(|error| ClientError::Invalid(error.to_string()))?;
     response.map_err(|(code, message)| ClientError::Refused {
         code,

@@ -16,7 +16,7 @@ use super::delivery::Written;
 use super::verdict::{AttemptResult, Verdict, classify};
 use crate::ClientError;
 use milena_wire::model::{ProducerEpoch, ProducerId};
-use milena_wire::record::{next_sequence, produced_again};
+use milena_wire::record::{next_sequence, with_producer_fields};
 
 /// The number of batches that a broker retains per producer and partition for deduplication.
 const RETAINED_BATCHES: usize = 5;
@@ -247,7 +247,7 @@ impl Queue {
         for sent in &mut self.sent {
             let Identity { id, epoch } = self.identity;
             sent.base_sequence = self.next_sequence;
-            let again = produced_again(&sent.sending.bytes, id, epoch, sent.base_sequence);
+            let again = with_producer_fields(&sent.sending.bytes, id, epoch, sent.base_sequence);
             if let Some(again) = again {
                 sent.sending.bytes = again;
             }

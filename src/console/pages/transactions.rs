@@ -10,7 +10,7 @@ use crate::params::link;
 use crate::widgets::{self, field, name, table};
 use milena_client::TransactionFilter;
 use milena_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
-use milena_wire::model::{Lasting, Offset, Timestamp, TopicPartition};
+use milena_wire::model::{Offset, ShortDuration, Timestamp, TopicPartition};
 
 /// The maximum number of partitions in a search of all topics.
 const SEARCHED_PARTITIONS_MAX: usize = 20_000;
@@ -132,7 +132,7 @@ async fn find_hanging(cx: &Context) -> Result<Markup> {
             td.wrap { (partition) }
             td.number { (producer.producer_id) }
             td.number { (start) }
-            td.number { (Lasting(cx.now().0.saturating_sub(producer.last_timestamp))) }
+            td.number { (ShortDuration(cx.now().0.saturating_sub(producer.last_timestamp))) }
             td.links { @if cx.is_writable() {
                 a.destructive href={ (widgets::partition_url("/transactions/hanging/abort", partition)) "&offset=" (start) } { "Abort" }
             } }

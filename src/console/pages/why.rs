@@ -10,14 +10,14 @@ use crate::format;
 use crate::layout::Page;
 use crate::widgets::{self, stat};
 use milena_security::acl::{AclOperation, ResourceType};
-use milena_wire::model::{Explained, Lasting, TopicPartition, shown};
+use milena_wire::model::{Explained, ShortDuration, TopicPartition, shown};
 
 const SENTENCE_CHARS_MAX: usize = 2_000;
 
 async fn timeline(cx: &Context, subject: Explained) -> Result<Markup> {
     let explanation = cx.admin()?.explain(subject).await?;
     let sentence = |text: &str| html! { (shown(text).up_to(SENTENCE_CHARS_MAX)) };
-    let time = |at| html! { time { (format::time(at)) " UTC · " (Lasting((cx.now().0 - at.0).max(1_000))) " ago" } };
+    let time = |at| html! { time { (format::time(at)) " UTC · " (ShortDuration((cx.now().0 - at.0).max(1_000))) " ago" } };
     let list = html! { ol.timeline {
         li.present {
             time { "Now" }
@@ -69,11 +69,11 @@ pub(crate) async fn transaction(cx: &Context) -> Result<Page> {
     let age = transaction
         .start_time_ms
         .filter(|_| is_open)
-        .map(|start| Lasting(cx.now().0.saturating_sub(start)));
+        .map(|start| ShortDuration(cx.now().0.saturating_sub(start)));
     let body = html! {
         dl.stats {
             (stat("State", &transaction.state, format_args!("at broker {}", transaction.coordinator)))
-            (stat("Open for", age.map_or("–".to_owned(), |age| age.to_string()), format_args!("timeout {}", Lasting(transaction.timeout_ms.into()))))
+            (stat("Open for", age.map_or("–".to_owned(), |age| age.to_string()), format_args!("timeout {}", ShortDuration(transaction.timeout_ms.into()))))
             (stat("Producer ID", transaction.producer_id, format_args!("epoch {}", transaction.producer_epoch)))
             (stat("Partitions", transaction.partitions.len(), "in the transaction"))
         }

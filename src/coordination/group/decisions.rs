@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::messages::{Client, GroupError};
-use milena_wire::model::{ErrorCode, Lasting, shown, truncate_utf8};
+use milena_wire::model::{ErrorCode, ShortDuration, shown, truncate_utf8};
 
 /// Longer client-supplied strings are truncated.
 const NAME_BYTES_MAX: usize = 200;
@@ -343,7 +343,7 @@ fn write_timeout(
     timeout_kind: TimeoutKind,
     time: Duration,
 ) -> fmt::Result {
-    let time = Lasting(i64::try_from(time.as_millis()).unwrap_or(i64::MAX));
+    let time = ShortDuration(i64::try_from(time.as_millis()).unwrap_or(i64::MAX));
     match timeout_kind {
         TimeoutKind::Heartbeat => write!(
             f,

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use super::messages::{NO_TIMEOUT, Reply, Request, TransactionError};
 use super::{Decision, Producer, Transaction, current_producer, is_kept};
 use milena_wire::model::{
-    BrokerId, Explanation, Lasting, ProducerEpoch, ProducerId, RECENT_MAX, Recent, RecentCount,
-    Timestamp, shell_word,
+    BrokerId, Explanation, ProducerEpoch, ProducerId, RECENT_MAX, Recent, RecentCount,
+    ShortDuration, Timestamp, shell_word,
 };
 use milena_wire::protocol::transaction_state::{Partitions, TransactionState, TransactionValue};
 
@@ -200,13 +200,13 @@ fn describe_event(past: &Event, at: Timestamp) -> String {
             match times {
                 1 => format!("a transaction was {ended}"),
                 times => {
-                    let time = Lasting(last.0.saturating_sub(at.0));
+                    let time = ShortDuration(last.0.saturating_sub(at.0));
                     format!("{times} transactions were {ended} within {time}")
                 }
             }
         }
         Event::TimedOut(timeout_ms) => {
-            let time = Lasting(i64::from(*timeout_ms));
+            let time = ShortDuration(i64::from(*timeout_ms));
             format!("the open transaction exceeded transaction.timeout.ms ({time}); it was aborted and its producer fenced")
         }
         Event::Rejected(why, 1) => format!("a producer request was rejected: {why}"),
@@ -224,7 +224,7 @@ fn present(
     missing: &[MissingMarker],
     named: bool,
 ) -> (String, Option<String>) {
-    let since = |at: Timestamp| Lasting(now.0.saturating_sub(at.0));
+    let since = |at: Timestamp| ShortDuration(now.0.saturating_sub(at.0));
     match known.state {
         TransactionState::Empty => ("no transaction is open".to_owned(), None),
         TransactionState::CompleteCommit => (
@@ -239,7 +239,7 @@ fn present(
             let mut sentence = format!("a transaction has been open for {}", since(known.started));
             match known.timeout_ms {
                 NO_TIMEOUT => sentence += " (no timeout)",
-                timeout => sentence += &format!(" (timeout {})", Lasting(timeout.into())),
+                timeout => sentence += &format!(" (timeout {})", ShortDuration(timeout.into())),
             }
             if is_kept(known) {
                 sentence += "; a new producer took it over and must commit or abort it";

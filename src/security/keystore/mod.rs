@@ -14,7 +14,7 @@ mod tests;
 use std::fmt;
 
 use super::certificate::Certificate;
-use super::der::NoDer;
+use super::der::InvalidDer;
 pub(super) use pem::blocks as pem_blocks;
 
 /// The contents of a keystore or truststore.
@@ -92,8 +92,8 @@ pub enum KeystoreError {
     Unsupported(&'static str),
 }
 
-impl From<NoDer> for KeystoreError {
-    fn from(_: NoDer) -> KeystoreError {
+impl From<InvalidDer> for KeystoreError {
+    fn from(_: InvalidDer) -> KeystoreError {
         KeystoreError::Damaged
     }
 }

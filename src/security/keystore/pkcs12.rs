@@ -8,7 +8,7 @@
 use super::encryption::{NO_PASSWORD, decrypt, decrypt_key, verify_mac};
 use super::{KeyEntry, Keystore, KeystoreError, Passwords, PrivateKey, chain_of};
 use crate::ber;
-use crate::der::{Der, Element, NoDer, tag};
+use crate::der::{Der, Element, InvalidDer, tag};
 
 /// The OID prefix of content types: 1 is plain data, 6 is encrypted data.
 const CONTENT_TYPE: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 7];
@@ -83,13 +83,13 @@ fn verified_password<'a>(
 }
 
 /// Parses a `ContentInfo` into the last arc of its content type and its content.
-fn content_info(content_info: Element<'_>) -> Result<(u8, Element<'_>), NoDer> {
+fn content_info(content_info: Element<'_>) -> Result<(u8, Element<'_>), InvalidDer> {
     let mut parts = content_info.elements();
     let kind = parts.expect(tag::OBJECT_IDENTIFIER)?.content;
     let content = parts.expect(tag::context(0))?.elements().read()?;
     match kind.strip_prefix(CONTENT_TYPE) {
         Some([kind]) => Ok((*kind, content)),
-        _ => Err(NoDer),
+        _ => Err(InvalidDer),
     }
 }
 
@@ -177,7 +177,7 @@ impl Bags {
 }
 
 /// Returns a bag's local key id and whether Java marked it as trusted.
-fn attributes_of(attributes: Element<'_>) -> Result<(Option<Vec<u8>>, bool), NoDer> {
+fn attributes_of(attributes: Element<'_>) -> Result<(Option<Vec<u8>>, bool), InvalidDer> {
     let mut id = None;
     let mut is_trusted = false;
     let mut attributes = attributes.elements();

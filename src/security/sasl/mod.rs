@@ -33,7 +33,7 @@ pub use credential_spec::WrittenCredential;
 pub use jaas::{InvalidJaas, InvalidJaasFile, Jaas, JaasFile};
 pub use jwks::Jwks;
 pub use plain::PlainUsers;
-pub use scram::{ITERATIONS_MAX, ITERATIONS_MIN, made_up, new_salt};
+pub use scram::{ITERATIONS_MAX, ITERATIONS_MIN, decoy_credential, new_salt};
 pub use server::{Exchange, Rules, Step, Users};
 
 /// A supported SASL mechanism.
@@ -126,3 +126,7 @@ pub enum Refused {
     #[error("{0}")]
     Message(&'static str),
 }
+
+// The names of earlier releases.
+#[doc(hidden)]
+pub use self::decoy_credential as made_up;

@@ -49,7 +49,7 @@ pub(super) fn new_nonce(random: [u8; 16]) -> String {
 
 /// Returns a decoy credential for an unknown user. Its salt is stable for each name and, without
 /// `secret`, indistinguishable from a real one.
-pub fn made_up(
+pub fn decoy_credential(
     mechanism: ScramMechanism,
     secret: &[u8],
     user: &str,

@@ -125,11 +125,16 @@ fn client_rejects_invalid_challenges() {
 
 #[test]
 fn decoy_salt_is_stable_and_has_the_usual_format() {
-    let made_up = |user| made_up(ScramMechanism::Sha256, b"secret", user, 4096).salt;
-    assert_eq!(made_up("alice"), made_up("alice"));
-    assert_ne!(made_up("alice"), made_up("bob"));
+    let decoy_credential =
+        |user| decoy_credential(ScramMechanism::Sha256, b"secret", user, 4096).salt;
+    assert_eq!(decoy_credential("alice"), decoy_credential("alice"));
+    assert_ne!(decoy_credential("alice"), decoy_credential("bob"));
     // 130 bits have 25 or 26 base-36 digits, rarely fewer.
-    let salts = [new_salt([200; 16]), made_up("alice"), made_up("bob")];
+    let salts = [
+        new_salt([200; 16]),
+        decoy_credential("alice"),
+        decoy_credential("bob"),
+    ];
     for salt in salts {
         assert!((23..=26).contains(&salt.len()), "{salt:?}");
         assert!(salt.iter().all(u8::is_ascii_alphanumeric));

@@ -168,7 +168,7 @@ mod tests {
 
     use super::*;
     use crate::ScramCredential;
-    use crate::sasl::{ClientExchange, ClientLogin, Jaas, made_up, new_salt};
+    use crate::sasl::{ClientExchange, ClientLogin, Jaas, decoy_credential, new_salt};
 
     struct Alice;
 
@@ -182,7 +182,7 @@ mod tests {
                 }
             } else {
                 Account {
-                    credential: made_up(mechanism, b"x", user, 4096),
+                    credential: decoy_credential(mechanism, b"x", user, 4096),
                     login: None,
                 }
             }

@@ -123,8 +123,8 @@ impl Chunk {
 
 impl Log {
     /// Returns the settings needed to create a copy of this log.
-    pub fn blueprint(&self) -> Blueprint {
-        Blueprint {
+    pub fn blueprint(&self) -> CopySettings {
+        CopySettings {
             disk: Arc::clone(&self.shared.disk),
             config: Arc::clone(&self.config),
             topic_id: self.topic_id,
@@ -242,7 +242,7 @@ impl Log {
 
 /// The settings that a copy inherits from the original log.
 #[derive(Debug, Clone)]
-pub struct Blueprint {
+pub struct CopySettings {
     disk: Arc<dyn Disk>,
     config: Arc<LogConfig>,
     topic_id: Option<TopicId>,
@@ -250,7 +250,7 @@ pub struct Blueprint {
     generation: u64,
 }
 
-impl Blueprint {
+impl CopySettings {
     /// Creates an empty copy that starts at offset `start`. `directory` must not exist.
     ///
     /// # Errors

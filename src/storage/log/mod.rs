@@ -52,7 +52,7 @@ pub use cleaning::{Cleaning, CleaningHold};
 pub use deferred_read::DeferredRead;
 pub use flush_job::{FlushJob, Flushed};
 pub use inspection::{Inspection, Verdict};
-pub use log_copy::{Blueprint, Chunk, CopyError};
+pub use log_copy::{Chunk, CopyError, CopySettings};
 pub use reader::{LogReader, ReadError};
 pub use retention::{DeletedFiles, DeletionReason};
 pub use segment_swap::Replacement;

@@ -11,7 +11,7 @@ use crate::segment::scan::Located;
 use milena_wire::model::{Offset, Timestamp};
 use milena_wire::record::{Scratch, records};
 
-use super::{Finding, Tell};
+use super::{Finding, FindingSink};
 
 /// A safety limit for corrupt data. The real decompression limit was enforced on append.
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
@@ -51,7 +51,7 @@ pub(super) fn check_batches(
     extent: Extent,
     targets: &IndexTargets<'_>,
     scratch: &mut Scratch,
-    report: Tell<'_>,
+    report: FindingSink<'_>,
 ) -> Result<Batches, StorageError> {
     let file = disk.open(path, OpenMode::Read)?;
     let mut walk = Walk::new(file, extent);

@@ -14,7 +14,7 @@ use crate::quorum_log::verify_file;
 use crate::scrub::read_damaged_ranges;
 use milena_wire::model::{Offset, TopicPartition};
 
-use super::{Checked, Finding, Tell, unless_corrupt};
+use super::{Checked, Finding, FindingSink, unless_corrupt};
 
 /// Kafka's KRaft metadata log, which is not verified.
 const KRAFT_DIRECTORY: &str = "__cluster_metadata-0";
@@ -38,7 +38,7 @@ pub type Ends = BTreeMap<TopicPartition, Checked>;
 pub fn list_directory(
     disk: &dyn Disk,
     directory: &Path,
-    report: Tell<'_>,
+    report: FindingSink<'_>,
 ) -> Result<Contents, StorageError> {
     let mut contents = Contents::default();
     for entry in disk.list(directory)? {
@@ -86,7 +86,7 @@ pub fn list_directory(
 fn check_small_files(
     disk: &dyn Disk,
     directory: &Path,
-    report: Tell<'_>,
+    report: FindingSink<'_>,
 ) -> Result<(), StorageError> {
     let properties = log_dir::read_meta_properties(disk, directory);
     if let Some(None) = unless_corrupt(properties, report)? {
@@ -100,7 +100,11 @@ fn check_small_files(
     Ok(())
 }
 
-fn check_quorum(disk: &dyn Disk, directory: &Path, report: Tell<'_>) -> Result<(), StorageError> {
+fn check_quorum(
+    disk: &dyn Disk,
+    directory: &Path,
+    report: FindingSink<'_>,
+) -> Result<(), StorageError> {
     for entry in disk.list(directory)? {
         let path = directory.join(&entry.name);
         if !entry.is_file || entry.name.ends_with(".tmp") {
@@ -124,7 +128,7 @@ pub fn check_checkpoints(
     disk: &dyn Disk,
     directory: &Path,
     ends: &Ends,
-    report: Tell<'_>,
+    report: FindingSink<'_>,
 ) -> Result<(), StorageError> {
     let names = [
         RECOVERY_POINT_CHECKPOINT,

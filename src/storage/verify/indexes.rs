@@ -14,7 +14,7 @@ use crate::transaction_index::TransactionIndex;
 use milena_wire::model::{Offset, Timestamp};
 
 use super::batches::{BatchSummary, Batches};
-use super::{Finding, Tell, unless_corrupt};
+use super::{Finding, FindingSink, unless_corrupt};
 
 /// Maximum size of an index file, far above any real one.
 const LENGTH_MAX: usize = 1 << 30;
@@ -31,7 +31,7 @@ pub(super) fn read_offset_index(
     disk: &Arc<dyn Disk>,
     path: &Path,
     base_offset: Offset,
-    report: Tell<'_>,
+    report: FindingSink<'_>,
 ) -> Result<Vec<OffsetEntry>, StorageError> {
     let Some(bytes) = read(disk, path, report)? else {
         return Ok(Vec::new());
@@ -71,7 +71,7 @@ pub(super) fn read_time_index(
     disk: &Arc<dyn Disk>,
     path: &Path,
     base_offset: Offset,
-    report: Tell<'_>,
+    report: FindingSink<'_>,
 ) -> Result<Vec<TimeEntry>, StorageError> {
     let Some(bytes) = read(disk, path, report)? else {
         return Ok(Vec::new());
@@ -108,7 +108,7 @@ pub(super) fn read_time_index(
 fn read(
     disk: &Arc<dyn Disk>,
     path: &Path,
-    report: Tell<'_>,
+    report: FindingSink<'_>,
 ) -> Result<Option<Vec<u8>>, StorageError> {
     match disk.read_file(path, LENGTH_MAX) {
         Err(error) if error.is_not_found() => {
@@ -122,7 +122,7 @@ fn read(
     }
 }
 
-fn report_partial_entry(path: &Path, length: usize, rest: usize, report: Tell<'_>) {
+fn report_partial_entry(path: &Path, length: usize, rest: usize, report: FindingSink<'_>) {
     if rest > 0 {
         let from = (length - rest) as u64;
         let to = length as u64;
@@ -135,7 +135,7 @@ fn report_entries_after_zeroes<const N: usize>(
     path: &Path,
     entries: &[[u8; N]],
     at: usize,
-    report: Tell<'_>,
+    report: FindingSink<'_>,
 ) {
     let behind = entries[at..].iter().position(|entry| *entry != [0; N]);
     if let Some(behind) = behind {
@@ -155,7 +155,7 @@ pub(super) fn compare_offsets(
     path: &Path,
     entries: &[OffsetEntry],
     batches: &Batches,
-    report: Tell<'_>,
+    report: FindingSink<'_>,
 ) {
     for (at, entry) in entries.iter().enumerate() {
         let position = u64::from(entry.position);
@@ -188,7 +188,7 @@ pub(super) fn compare_times(
     path: &Path,
     entries: &[TimeEntry],
     batches: &Batches,
-    report: Tell<'_>,
+    report: FindingSink<'_>,
 ) {
     if !batches.gaps.is_empty() {
         // The running maximum is unknown if earlier batches are damaged.
@@ -229,7 +229,7 @@ pub(super) fn check_transaction_index(
     path: &Path,
     base_offset: Offset,
     log_end: Option<Offset>,
-    report: Tell<'_>,
+    report: FindingSink<'_>,
 ) -> Result<(), StorageError> {
     let index = TransactionIndex::read(&**disk, path, base_offset);
     let index = unless_corrupt(index, report)?.flatten();

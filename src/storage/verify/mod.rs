@@ -97,7 +97,7 @@ impl fmt::Display for Finding {
 /// Reports a corrupt or unsupported file as a finding and returns `None`. Other errors propagate.
 fn unless_corrupt<T>(
     read: Result<T, StorageError>,
-    report: Tell<'_>,
+    report: FindingSink<'_>,
 ) -> Result<Option<T>, StorageError> {
     match read {
         Err(error) => {
@@ -110,4 +110,8 @@ fn unless_corrupt<T>(
 }
 
 /// The callback that receives each finding.
-pub type Tell<'a> = &'a mut dyn FnMut(Finding);
+pub type FindingSink<'a> = &'a mut dyn FnMut(Finding);
+
+// The names of earlier releases.
+#[doc(hidden)]
+pub use self::FindingSink as Tell;

@@ -17,7 +17,7 @@ use milena_wire::record::Scratch;
 
 use super::batches::{Batches, IndexTargets, check_batches};
 use super::indexes::{self, Entries};
-use super::{Finding, Tell, unless_corrupt};
+use super::{Finding, FindingSink, unless_corrupt};
 
 /// Maximum size of a producer snapshot, whose entries have 46 bytes each.
 const SNAPSHOT_LENGTH_MAX: usize = 256 << 20;
@@ -47,7 +47,7 @@ type Files = BTreeMap<(FileKind, Offset), u64>;
 pub fn verify_partition(
     disk: &Arc<dyn Disk>,
     directory: &Path,
-    report: Tell<'_>,
+    report: FindingSink<'_>,
 ) -> Result<Checked, StorageError> {
     let files = list(disk, directory, report)?;
     let epochs = read_epochs(disk, directory, report)?;
@@ -87,7 +87,11 @@ pub fn verify_partition(
 }
 
 /// Lists the segment files and reports unrecognised, leftover and orphaned ones.
-fn list(disk: &Arc<dyn Disk>, directory: &Path, report: Tell<'_>) -> Result<Files, StorageError> {
+fn list(
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+    report: FindingSink<'_>,
+) -> Result<Files, StorageError> {
     let mut files = Files::new();
     let mut unfinished = Vec::new();
     for entry in disk.list(directory)? {
@@ -133,13 +137,18 @@ fn list(disk: &Arc<dyn Disk>, directory: &Path, report: Tell<'_>) -> Result<File
 fn read_epochs(
     disk: &Arc<dyn Disk>,
     directory: &Path,
-    report: Tell<'_>,
+    report: FindingSink<'_>,
 ) -> Result<LeaderEpochs, StorageError> {
     let epochs = unless_corrupt(LeaderEpochs::read(&**disk, directory), report)?;
     Ok(epochs.unwrap_or_default())
 }
 
-fn check_epochs(directory: &Path, epochs: &LeaderEpochs, end: Option<Offset>, report: Tell<'_>) {
+fn check_epochs(
+    directory: &Path,
+    epochs: &LeaderEpochs,
+    end: Option<Offset>,
+    report: FindingSink<'_>,
+) {
     let Some((latest, end)) = epochs.latest().zip(end) else {
         return;
     };
@@ -158,7 +167,7 @@ fn check_epochs(directory: &Path, epochs: &LeaderEpochs, end: Option<Offset>, re
 fn check_metadata(
     disk: &Arc<dyn Disk>,
     directory: &Path,
-    report: Tell<'_>,
+    report: FindingSink<'_>,
 ) -> Result<(), StorageError> {
     let path = directory.join(PARTITION_METADATA);
     let read = unless_corrupt(read_partition_metadata(&**disk, directory), report)?;
@@ -174,7 +183,7 @@ fn check_snapshots(
     directory: &Path,
     files: &Files,
     end: Option<Offset>,
-    report: Tell<'_>,
+    report: FindingSink<'_>,
 ) -> Result<(), StorageError> {
     let snapshots = files.keys().filter(|(kind, _)| *kind == FileKind::Snapshot);
     for (kind, offset) in snapshots {
@@ -212,7 +221,11 @@ impl Segment<'_> {
         self.directory.join(name.to_string())
     }
 
-    fn check(&self, scratch: &mut Scratch, report: Tell<'_>) -> Result<Batches, StorageError> {
+    fn check(
+        &self,
+        scratch: &mut Scratch,
+        report: FindingSink<'_>,
+    ) -> Result<Batches, StorageError> {
         let base = self.extent.base_offset;
         let index = self.path(FileKind::OffsetIndex);
         let times = self.path(FileKind::TimeIndex);

@@ -45,9 +45,9 @@ impl Explanation {
 
 /// A duration in milliseconds that displays as `300 ms`, `45 s`, `12 min` or `3 h`, rounded down.
 #[derive(Debug, Clone, Copy)]
-pub struct Lasting(pub i64);
+pub struct ShortDuration(pub i64);
 
-impl fmt::Display for Lasting {
+impl fmt::Display for ShortDuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const SECOND: i64 = 1_000;
         const MINUTE: i64 = 60 * SECOND;
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn durations_are_formatted_in_readable_units() {
-        let format = |ms| Lasting(ms).to_string();
+        let format = |ms| ShortDuration(ms).to_string();
         let durations = [300, 45_999, 90_000, 300_000, 725_000, 3_600_000, 5_000_000];
         assert_eq!(
             durations.map(format),

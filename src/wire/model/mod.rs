@@ -28,7 +28,7 @@ pub mod topic_pattern;
 pub use error_code::ErrorCode;
 #[doc(hidden)]
 pub use explanation::truncate_utf8;
-pub use explanation::{Explained, Explanation, Lasting};
+pub use explanation::{Explained, Explanation, ShortDuration};
 pub use ids::{
     BrokerId, ClusterId, DirectoryId, InvalidUuid, LOST_DIRECTORY, TopicId, UNASSIGNED_DIRECTORY,
     Uuid,
@@ -48,3 +48,7 @@ pub use topic_name::{
     CONSUMER_OFFSETS, InvalidTopicName, SHARE_GROUP_STATE, TRANSACTION_STATE, TopicPartition,
     collision_key, has_collision_characters, is_internal, validate_topic_name,
 };
+
+// The names of earlier releases.
+#[doc(hidden)]
+pub use self::ShortDuration as Lasting;

@@ -37,7 +37,7 @@ pub type Refused = (ErrorCode, String);
 ///
 /// # Errors
 /// [`ProtocolError::Unencodable`] if the name exceeds the protocol's length limit.
-pub fn write_question(explained: &Explained) -> Result<Bytes> {
+pub fn write_request(explained: &Explained) -> Result<Bytes> {
     let (kind, name, index) = match explained {
         Explained::Group(name) => (GROUP, name, -1),
         Explained::Partition(topic, index) => (PARTITION, topic, *index),
@@ -54,7 +54,7 @@ pub fn write_question(explained: &Explained) -> Result<Bytes> {
 ///
 /// # Errors
 /// [`ProtocolError::Malformed`] if the body is invalid.
-pub fn read_question(body: Bytes) -> Result<Explained> {
+pub fn read_request(body: Bytes) -> Result<Explained> {
     let mut reader = Reader::for_frame(&body);
     let kind = reader.i8()?;
     let name = reader.string(true)?.to_string();
@@ -71,7 +71,7 @@ pub fn read_question(body: Bytes) -> Result<Explained> {
 ///
 /// # Errors
 /// None in practice, because the truncated fields are always encodable.
-pub fn write_answer(answer: &std::result::Result<Explanation, Refused>) -> Result<Bytes> {
+pub fn write_response(answer: &std::result::Result<Explanation, Refused>) -> Result<Bytes> {
     let mut body = BytesMut::new();
     body.put_i16(FORMAT);
     let explanation = match answer {
@@ -109,7 +109,7 @@ pub fn write_answer(answer: &std::result::Result<Explanation, Refused>) -> Resul
 ///
 /// # Errors
 /// [`ProtocolError::Malformed`] if the body is invalid or has an unknown format version.
-pub fn read_answer(body: Bytes) -> Result<std::result::Result<Explanation, Refused>> {
+pub fn read_response(body: Bytes) -> Result<std::result::Result<Explanation, Refused>> {
     if body.len() > RESPONSE_BYTES_MAX {
         let bytes = body.len();
         return Err(ProtocolError::Malformed(format!(
@@ -151,6 +151,16 @@ fn truncated(text: &str) -> &str {
     model::truncate_utf8(text, SENTENCE_BYTES_MAX)
 }
 
+// The names of earlier releases.
+#[doc(hidden)]
+pub use self::read_request as read_question;
+#[doc(hidden)]
+pub use self::read_response as read_answer;
+#[doc(hidden)]
+pub use self::write_request as write_question;
+#[doc(hidden)]
+pub use self::write_response as write_answer;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -172,13 +182,13 @@ mod tests {
             Explained::Partition("letters".to_owned(), 3),
             Explained::TransactionalId(String::new()),
         ] {
-            let body = write_question(&question).expect("encodes");
-            assert_eq!(read_question(body), Ok(question));
+            let body = write_request(&question).expect("encodes");
+            assert_eq!(read_request(body), Ok(question));
         }
         let refused = (ErrorCode::GroupIdNotFound, "there is none".to_owned());
         for answer in [Ok(explanation(3)), Ok(Explanation::default()), Err(refused)] {
-            let body = write_answer(&answer).expect("encodes");
-            assert_eq!(read_answer(body), Ok(answer));
+            let body = write_response(&answer).expect("encodes");
+            assert_eq!(read_response(body), Ok(answer));
         }
     }
 
@@ -186,26 +196,26 @@ mod tests {
     fn oversized_response_keeps_the_newest_decisions() {
         let mut long = explanation(1_000);
         long.present = "ý".repeat(1 << 20);
-        let body = write_answer(&Ok(long)).expect("encodes");
+        let body = write_response(&Ok(long)).expect("encodes");
         assert!(body.len() < 10_000, "{}", body.len());
-        let newest = read_answer(body).expect("reads").expect("no error");
+        let newest = read_response(body).expect("reads").expect("no error");
         assert_eq!(newest.decisions.len(), DECISIONS_MAX);
         assert_eq!(newest.decisions[0].1, "decision 900");
     }
 
     #[test]
     fn truncated_and_malformed_bodies_are_rejected() {
-        let body = write_answer(&Ok(explanation(3))).expect("encodes");
+        let body = write_response(&Ok(explanation(3))).expect("encodes");
         for end in 0..body.len() {
-            assert!(read_answer(body.slice(..end)).is_err(), "{end}");
+            assert!(read_response(body.slice(..end)).is_err(), "{end}");
         }
-        let question = write_question(&Explained::Group("g".to_owned())).expect("encodes");
+        let question = write_request(&Explained::Group("g".to_owned())).expect("encodes");
         for end in 0..question.len() {
-            assert!(read_question(question.slice(..end)).is_err(), "{end}");
+            assert!(read_request(question.slice(..end)).is_err(), "{end}");
         }
-        assert!(read_question(Bytes::from_static(b"\x09\x02g\0\0\0\0")).is_err());
-        assert!(read_question(Bytes::from_static(b"\x00\xff\xff\xff\xff\x0fg")).is_err());
-        let newer = read_answer(Bytes::from_static(b"\0\x01\0\0\x01")).unwrap_err();
+        assert!(read_request(Bytes::from_static(b"\x09\x02g\0\0\0\0")).is_err());
+        assert!(read_request(Bytes::from_static(b"\x00\xff\xff\xff\xff\x0fg")).is_err());
+        let newer = read_response(Bytes::from_static(b"\0\x01\0\0\x01")).unwrap_err();
         assert!(newer.to_string().contains("newer"), "{newer}");
     }
 }

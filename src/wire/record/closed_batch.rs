@@ -46,7 +46,7 @@ impl ClosedBatch {
 }
 
 /// Returns a copy of `batch` with new producer fields, or `None` if its header is invalid.
-pub fn produced_again(
+pub fn with_producer_fields(
     batch: &[u8],
     id: ProducerId,
     epoch: ProducerEpoch,
@@ -97,7 +97,7 @@ mod tests {
         let known = builder.producer(ProducerId(3), ProducerEpoch(1), 40);
         let first = closed.seal_for(ProducerId(3), ProducerEpoch(1), 40);
         assert_eq!(first, known.build().unwrap());
-        let again = produced_again(&first, ProducerId(3), ProducerEpoch(2), 0).unwrap();
+        let again = with_producer_fields(&first, ProducerId(3), ProducerEpoch(2), 0).unwrap();
         assert!(verify_crc(&again));
         let header = BatchHeader::parse(&again).unwrap();
         assert_eq!(

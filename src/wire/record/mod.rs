@@ -47,7 +47,7 @@ pub use builder::{BatchBuilder, BuildError};
 pub use checksum::BatchChecksum;
 #[doc(hidden)]
 pub use closed_batch::append_without_producer;
-pub use closed_batch::{ClosedBatch, produced_again};
+pub use closed_batch::{ClosedBatch, with_producer_fields};
 #[doc(hidden)]
 pub use compression::{DecompressError, decompress};
 #[doc(hidden)]
@@ -68,3 +68,7 @@ pub use validation::{validate_produce, validate_produce_within};
 mod malformed_batch_tests;
 #[cfg(test)]
 mod round_trip_tests;
+
+// The names of earlier releases.
+#[doc(hidden)]
+pub use self::with_producer_fields as produced_again;

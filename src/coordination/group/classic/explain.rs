@@ -6,7 +6,7 @@ use super::{ClassicGroup, Deadline, Member, State};
 use crate::Now;
 use crate::group::decisions::{Decision, MemberLabel, MemberList};
 use crate::group::history::CurrentStatus;
-use milena_wire::model::{Lasting, Moment};
+use milena_wire::model::{Moment, ShortDuration};
 
 impl ClassicGroup {
     /// Returns the decisions made since the last call.
@@ -39,7 +39,7 @@ impl ClassicGroup {
     fn explain_join_phase(&self, now: Now) -> CurrentStatus {
         let end = self.deadlines.get(&Deadline::Join).unwrap_or(Moment(0));
         let left = i64::try_from(end.since(now.moment).as_millis()).unwrap_or(i64::MAX);
-        let left = Lasting(left);
+        let left = ShortDuration(left);
         let missing: Vec<&Member> = self
             .members
             .iter()

@@ -12,7 +12,7 @@ mod tests;
 
 pub use outbound::{OutboundProduce, OutboundTopic};
 pub use request::{PartitionData, ProduceRequest, TopicData};
-pub use response::{PartitionAnswer, ProduceEncoder, RecordError};
+pub use response::{PartitionResult, ProduceEncoder, RecordError};
 
 /// The first flexible version.
 const FLEXIBLE_FROM: i16 = 9;
@@ -20,3 +20,7 @@ const FLEXIBLE_FROM: i16 = 9;
 const TOPIC_IDS_FROM: i16 = 13;
 /// The versions that can be read and written.
 const VERSIONS: std::ops::RangeInclusive<i16> = 3..=13;
+
+// The names of earlier releases.
+#[doc(hidden)]
+pub use self::PartitionResult as PartitionAnswer;

@@ -14,7 +14,7 @@ use crate::protocol::{CurrentLeader, NodeEndpoint, TopicKey, api_key};
 
 /// The result for one partition of a Produce request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PartitionAnswer {
+pub struct PartitionResult {
     /// The partition index.
     pub index: i32,
     /// [`ErrorCode::None`] if the batch was appended.
@@ -33,10 +33,10 @@ pub struct PartitionAnswer {
     pub current_leader: Option<CurrentLeader>,
 }
 
-impl PartitionAnswer {
+impl PartitionResult {
     /// Creates a result with only an error.
     pub fn failed(index: i32, error_code: ErrorCode, error_message: Option<String>) -> Self {
-        PartitionAnswer {
+        PartitionResult {
             index,
             error_code,
             base_offset: Offset::NONE,
@@ -108,7 +108,7 @@ impl<'a> ProduceEncoder<'a> {
     /// # Errors
     /// [`ProtocolError::Unencodable`] if there are more partitions than announced, or a message
     /// exceeds the version's length limit.
-    pub fn partition(&mut self, answer: &PartitionAnswer) -> Result<(), ProtocolError> {
+    pub fn partition(&mut self, answer: &PartitionResult) -> Result<(), ProtocolError> {
         self.topics.partition()?;
         let flexible = self.topics.flexible;
         let buffer = &mut *self.buffer;

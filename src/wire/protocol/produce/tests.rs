@@ -183,8 +183,8 @@ fn request_encoding_matches_the_generated_codec() {
     }
 }
 
-fn random_partition(sample: &mut Sample, version: i16) -> PartitionAnswer {
-    let mut answer = PartitionAnswer::failed(
+fn random_partition(sample: &mut Sample, version: i16) -> PartitionResult {
+    let mut answer = PartitionResult::failed(
         sample.next() as i32,
         ErrorCode::ALL[sample.below(ErrorCode::ALL.len())],
         None,
@@ -207,7 +207,7 @@ fn random_partition(sample: &mut Sample, version: i16) -> PartitionAnswer {
     answer
 }
 
-fn wire_partition(answer: &PartitionAnswer, version: i16) -> wire::PartitionProduceResponse {
+fn wire_partition(answer: &PartitionResult, version: i16) -> wire::PartitionProduceResponse {
     let mut partition = message!(wire::PartitionProduceResponse {
         index: answer.index,
         error_code: answer.error_code.code(),
@@ -307,7 +307,7 @@ fn single_partition_response_has_the_expected_bytes() {
     encoder
         .topic(&TopicKey::Name(StrBytes::from("t")), 1)
         .expect("announced");
-    let mut answer = PartitionAnswer::failed(3, ErrorCode::None, None);
+    let mut answer = PartitionResult::failed(3, ErrorCode::None, None);
     answer.base_offset = Offset(258);
     answer.log_start_offset = Offset(0);
     encoder.partition(&answer).expect("announced");
@@ -335,7 +335,7 @@ fn single_partition_response_has_the_expected_bytes() {
 #[test]
 fn encoder_rejects_counts_that_differ_from_the_announced_ones() {
     let key = TopicKey::Name(StrBytes::from("t"));
-    let answer = PartitionAnswer::failed(0, ErrorCode::None, None);
+    let answer = PartitionResult::failed(0, ErrorCode::None, None);
     let mut buffer = BytesMut::new();
     let encoder = ProduceEncoder::new(&mut buffer, 1, 8, 1).expect("served");
     assert!(encoder.finish(0, &[]).is_err(), "a topic is missing");
