@@ -15,6 +15,19 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 /// The interval at which [`wait_until`] polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// Lets later child processes receive SIGHUP, even if this process ignores it, as under `nohup`. A
+/// child inherits an ignored signal, but gets the default action for one that has a handler.
+pub(crate) fn stop_ignoring_sighup() {
+    use tokio::signal::unix::{SignalKind, signal};
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_io()
+        .build();
+    let listener = runtime
+        .expect("a runtime")
+        .block_on(async { signal(SignalKind::hangup()) });
+    drop(listener.expect("a handler, which stays installed"));
+}
+
 /// Polls `check` until it returns a value. Panics after [`TIMEOUT`].
 pub(crate) fn wait_until<T>(description: &str, mut check: impl FnMut() -> Option<T>) -> T {
     for _ in 0..TIMEOUT.as_millis() / POLL_INTERVAL.as_millis() {

@@ -11,7 +11,9 @@ use rustix::process::Signal;
 use rustix::pty::{self, OpenptFlags};
 use tempfile::tempdir;
 
-use crate::binary::{Client, Server, TIMEOUT, array, command, request, run, text};
+use crate::binary::{
+    Client, Server, TIMEOUT, array, command, request, run, stop_ignoring_sighup, text,
+};
 
 const FETCH: i16 = 1;
 const METADATA: i16 = 3;
@@ -139,6 +141,7 @@ fn a_parked_fetch_does_not_delay_shutdown() {
 
 #[test]
 fn sigint_and_sighup_also_shut_down_cleanly() {
+    stop_ignoring_sighup();
     for signal in [Signal::INT, Signal::HUP] {
         let dir = tempdir().unwrap();
         let server = Server::start(dir.path(), &[]);

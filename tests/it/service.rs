@@ -6,7 +6,7 @@ use std::process::Command;
 use rustix::process::Signal;
 use tempfile::tempdir;
 
-use crate::binary::{Server, TIMEOUT};
+use crate::binary::{Server, TIMEOUT, stop_ignoring_sighup};
 
 #[test]
 fn the_service_notifies_readiness_and_reloads_its_file_on_sighup() {
@@ -25,6 +25,7 @@ fn the_service_notifies_readiness_and_reloads_its_file_on_sighup() {
         std::fs::write(&file, format!("{always}{lines}")).unwrap();
     };
     write("log.retention.ms=1000000\n");
+    stop_ignoring_sighup();
     let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
     command.arg(&file).env("NOTIFY_SOCKET", &socket);
     command.current_dir(dir.path()).env_remove("RUST_LOG");

@@ -202,12 +202,13 @@ fn a_restarted_broker_waits_for_its_old_session_across_controller_restarts() {
         let _controller = controller.start(dedicated(11)).await.unwrap();
         let _broker = broker.start(dedicated(1)).await.unwrap();
         controller.kill().await;
-        let restarted = broker.launch(dedicated(1)).await;
+        let mut restarted = broker.launch(dedicated(1)).await;
         // Each new controller gives the old incarnation a full session.
         let mut controllers = Vec::new();
         for _ in 0..3 {
             controllers.push(controller.start(dedicated(11)).await.unwrap());
             simulation.pass(SESSION / 2).await;
+            assert!(restarted.try_recv().is_err(), "the broker has not waited");
         }
         restarted.await.unwrap().unwrap();
     });
