@@ -45,16 +45,16 @@ pub(super) struct AclsArguments {
     #[arg(long, value_name = "ADDRESS", requires = "deny_principal", value_parser = address)]
     deny_host: Vec<String>,
     /// Use the operations that a producer needs on the given topics and transactional IDs
-    #[arg(long, requires = "topic", conflicts_with_all = ["operation", "deny_principal", "deny_host", "list"])]
+    #[arg(long, requires = "topic", conflicts_with_all = ["operation", "deny_principal", "deny_host"])]
     producer: bool,
     /// Use the operations that a consumer needs on the given topics and groups
-    #[arg(long, requires = "topic", requires = "group", conflicts_with_all = ["operation", "deny_principal", "deny_host", "list"])]
+    #[arg(long, requires = "topic", requires = "group", conflicts_with_all = ["operation", "deny_principal", "deny_host"])]
     consumer: bool,
     /// With --producer, also include IdempotentWrite on the cluster
-    #[arg(long, requires = "producer")]
+    #[arg(long)]
     idempotent: bool,
     /// With --list, show only the ACLs of this principal (repeatable)
-    #[arg(long, value_name = "PRINCIPAL", conflicts_with_all = ["add", "remove"])]
+    #[arg(long, value_name = "PRINCIPAL")]
     principal: Vec<Principal>,
     /// Accepted for compatibility with kafka-acls.sh; this command never prompts
     #[arg(long, hide = true)]

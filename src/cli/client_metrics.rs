@@ -19,7 +19,7 @@ const KEYS: [&str; 3] = ["interval.ms", "match", "metrics"];
 #[command(group(ArgGroup::new("subscription").args(["name", "generate_name"])))]
 pub(super) struct ClientMetricsArguments {
     /// List the names of the subscriptions
-    #[arg(long, group = "action", conflicts_with = "name")]
+    #[arg(long, group = "action")]
     list: bool,
     /// Show one subscription, or all (default)
     #[arg(long, group = "action")]
@@ -70,9 +70,6 @@ impl ClientMetricsArguments {
 /// Runs `milena client-metrics`.
 pub(super) fn run(arguments: &ClientMetricsArguments) -> ExitCode {
     let changes = arguments.changes();
-    if !arguments.alter && (arguments.generate_name || !changes.is_empty()) {
-        return super::fail("--generate-name, --interval, --match and --metrics need --alter");
-    }
     session::run(&arguments.session, &[], async |session| {
         match &arguments.name {
             name if arguments.alter => {

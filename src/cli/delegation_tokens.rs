@@ -31,22 +31,22 @@ pub(super) struct TokensArguments {
     #[arg(long, group = "action")]
     describe: bool,
     /// Owner of the token, such as User:alice (repeatable with --describe)
-    #[arg(long, value_name = "PRINCIPAL", conflicts_with = "hmac")]
+    #[arg(long, value_name = "PRINCIPAL")]
     owner_principal: Vec<Principal>,
     /// With --create, an additional principal that may renew the token (repeatable)
-    #[arg(long, value_name = "PRINCIPAL", requires = "action", conflicts_with_all = ["renew", "expire", "describe"])]
+    #[arg(long, value_name = "PRINCIPAL")]
     renewer_principal: Vec<Principal>,
     /// HMAC of the token to renew or expire
-    #[arg(long, requires = "action", conflicts_with_all = ["create", "describe"])]
+    #[arg(long)]
     hmac: Option<String>,
     /// With --create, the maximum lifetime in milliseconds; -1 uses the brokers' maximum
-    #[arg(long, value_name = "MS", default_value_t = -1, requires = "action", conflicts_with_all = ["renew", "expire", "describe"])]
+    #[arg(long, value_name = "MS", default_value_t = -1)]
     max_life_time_period: i64,
     /// With --renew, the renewal period in milliseconds; -1 uses the brokers' maximum
-    #[arg(long, value_name = "MS", default_value_t = -1, requires = "action", conflicts_with_all = ["create", "expire", "describe"])]
+    #[arg(long, value_name = "MS", default_value_t = -1)]
     renew_time_period: i64,
     /// With --expire, the delay in milliseconds; -1 expires the token immediately
-    #[arg(long, value_name = "MS", default_value_t = -1, requires = "action", conflicts_with_all = ["create", "renew", "describe"])]
+    #[arg(long, value_name = "MS", default_value_t = -1)]
     expiry_time_period: i64,
     #[command(flatten)]
     session: SessionArguments,

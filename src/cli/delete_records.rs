@@ -23,10 +23,10 @@ pub(super) struct DeleteRecordsArguments {
     #[arg(long, value_name = "NAME", conflicts_with = "offset_json_file")]
     topic: Option<String>,
     /// Delete only from this partition [default: all partitions]
-    #[arg(long, value_name = "NUMBER", requires = "topic")]
+    #[arg(long, value_name = "NUMBER")]
     partition: Option<i32>,
     /// Delete the records before this offset [default: all records]
-    #[arg(long, value_name = "OFFSET", requires = "topic")]
+    #[arg(long, value_name = "OFFSET")]
     offset: Option<i64>,
     #[command(flatten)]
     session: SessionArguments,

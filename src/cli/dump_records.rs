@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::dump_log::BATCH_BYTES_MAX;
-use super::record_json::to_json;
 use super::session::read_file;
+use milena_client::record_json::to_json;
 use milena_storage::log_dir::PartitionDirectory;
 use milena_storage::log_dir::truncated::Truncated;
 use milena_wire::model::{Offset, TopicPartition};

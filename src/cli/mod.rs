@@ -29,6 +29,7 @@ mod java_options;
 mod kafka_scripts;
 mod log_dirs;
 mod offsets;
+mod option_scopes;
 mod partition_files;
 mod perf;
 mod produce;
@@ -36,7 +37,6 @@ mod profiles;
 mod quorum;
 mod quotas;
 mod reassign;
-mod record_json;
 mod recover_quorum;
 mod restore;
 mod selection;
@@ -64,7 +64,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{Args, CommandFactory as _, Parser, Subcommand};
+use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use self::sources::SourceArguments;
 use crate::config::{Notice, Place, StaticValues};
@@ -114,9 +114,9 @@ enum Command {
     /// List, describe and delete consumer groups, and reset their offsets.
     Groups(Box<groups::GroupsArguments>),
     /// List, describe and delete share groups, and reset their offsets.
-    ShareGroups(Box<groups::share::ShareGroupsArguments>),
+    ShareGroups(Box<groups::CommonArguments>),
     /// List, describe and delete the groups of Kafka Streams applications, and reset their offsets.
-    StreamsGroups(Box<groups::streams::StreamsGroupsArguments>),
+    StreamsGroups(Box<groups::StreamsGroupsArguments>),
     /// Print the earliest, latest or timestamp-based offsets of partitions.
     Offsets(Box<offsets::OffsetsArguments>),
     /// Delete the records before a given offset.
@@ -288,7 +288,7 @@ struct ServeArguments {
     #[arg(long, conflicts_with_all = ["file", "config", "env", "daemon"])]
     ephemeral: bool,
     /// Number of nodes of an ephemeral cluster [default: 1]
-    #[arg(long, value_name = "COUNT", requires = "ephemeral", value_parser = clap::value_parser!(u8).range(1..=9))]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(1..=9))]
     nodes: Option<u8>,
     /// Stop when the parent process exits
     #[arg(long, hide = true)]
@@ -301,8 +301,12 @@ pub fn main() -> ExitCode {
         Ok(words) => words,
         Err(message) => return fail(&message),
     };
-    let arguments = match Arguments::try_parse_from(words) {
-        Ok(arguments) => arguments,
+    let mut root = Arguments::command();
+    let parsed = root
+        .try_get_matches_from_mut(words)
+        .and_then(|matches| Ok((Arguments::from_arg_matches(&matches)?, matches)));
+    let (arguments, matches) = match parsed {
+        Ok(parsed) => parsed,
         Err(error) => {
             // clap also reports --help and --version as errors, which exit with status 0. A failure
             // to print cannot be reported.
@@ -310,6 +314,11 @@ pub fn main() -> ExitCode {
             return ExitCode::from(u8::from(error.use_stderr()));
         }
     };
+    if let Err(error) = option_scopes::check(&root, &matches) {
+        return fail(&error.to_string());
+    }
+    // A broker runs for a long time, and does not need the parser.
+    drop((root, matches));
     run(arguments)
 }
 
@@ -334,8 +343,8 @@ fn run(arguments: Arguments) -> ExitCode {
         Some(Command::ClientMetrics(arguments)) => client_metrics::run(&arguments),
         Some(Command::Acls(arguments)) => acls::run(&arguments),
         Some(Command::Groups(arguments)) => groups::run(&arguments),
-        Some(Command::ShareGroups(arguments)) => groups::share::run(&arguments),
-        Some(Command::StreamsGroups(arguments)) => groups::streams::run(&arguments),
+        Some(Command::ShareGroups(arguments)) => groups::run_share(&arguments),
+        Some(Command::StreamsGroups(arguments)) => groups::run_streams(&arguments),
         Some(Command::Offsets(arguments)) => offsets::run(&arguments),
         Some(Command::DeleteRecords(arguments)) => delete_records::run(&arguments),
         Some(Command::Produce(arguments)) => produce::run(&arguments),

@@ -31,7 +31,7 @@ enum Action {
         #[arg(long, conflicts_with = "status")]
         replication: bool,
         /// Print relative times, such as "3 ms ago"
-        #[arg(long, requires = "replication")]
+        #[arg(long)]
         human_readable: bool,
     },
     /// Promote an observer controller to a voter.

@@ -26,10 +26,10 @@ pub(super) struct StrayArguments {
     #[arg(long, conflicts_with_all = ["describe", "topic_list", "list_strays"])]
     remove_strays: bool,
     /// Delete only the stray directory with this path (repeatable)
-    #[arg(long, value_name = "PATH", requires = "remove_strays")]
+    #[arg(long, value_name = "PATH")]
     path: Vec<String>,
     /// Delete without asking
-    #[arg(long, requires = "remove_strays")]
+    #[arg(long)]
     execute: bool,
 }
 

@@ -35,6 +35,15 @@ impl Table {
         self.rows.push(cells.collect());
     }
 
+    /// Adds a row whose cells `cell` returns for the names of the columns.
+    pub(super) fn row_by_name(&mut self, cell: impl Fn(&str) -> String) {
+        let cells = self
+            .columns
+            .iter()
+            .map(|(name, _)| shown(cell(name)).to_string());
+        self.rows.push(cells.collect());
+    }
+
     /// Removes a column.
     pub(super) fn hide(&mut self, name: &str) {
         if let Some(index) = self.columns.iter().position(|(item, _)| *item == name) {

@@ -39,21 +39,21 @@ pub(super) struct TopicsArguments {
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
     /// Topic ID to describe, instead of --topic
-    #[arg(long, value_name = "ID", conflicts_with_all = ["create", "alter", "delete"])]
+    #[arg(long, value_name = "ID")]
     topic_id: Option<String>,
     /// Number of partitions to create, or the new total with --alter [default: the cluster's
     /// num.partitions]
-    #[arg(long, value_name = "COUNT", conflicts_with_all = ["list", "describe", "delete"])]
+    #[arg(long, value_name = "COUNT")]
     partitions: Option<i32>,
     /// Number of replicas per partition [default: the cluster's default.replication.factor]
-    #[arg(long, value_name = "COUNT", conflicts_with_all = ["list", "describe", "alter", "delete"])]
+    #[arg(long, value_name = "COUNT")]
     replication_factor: Option<i16>,
     /// Explicit broker IDs for each partition; for example, 1:2,2:3 is two partitions with two
     /// replicas each
-    #[arg(long, value_name = "IDS", conflicts_with_all = ["list", "describe", "delete", "replication_factor"])]
+    #[arg(long, value_name = "IDS", conflicts_with = "replication_factor")]
     replica_assignment: Option<String>,
     /// Configuration override for the new topic (repeatable)
-    #[arg(long, value_name = "KEY=VALUE", conflicts_with_all = ["list", "describe", "alter", "delete"])]
+    #[arg(long, value_name = "KEY=VALUE")]
     config: Vec<String>,
     /// With --create, succeed if the topic already exists
     #[arg(long)]
@@ -104,9 +104,6 @@ pub(super) fn run(arguments: &TopicsArguments) -> ExitCode {
         }
         if arguments.delete {
             return delete(session, arguments).await;
-        }
-        if arguments.partitions.is_some() || !arguments.config.is_empty() {
-            return Err("no action specified; add --create, or --alter to add partitions".into());
         }
         let is_named = arguments.topic.is_some() || arguments.topic_id.is_some();
         if arguments.describe || is_named && !arguments.list {

@@ -28,6 +28,8 @@ pub mod lag;
 #[doc(hidden)]
 pub mod offset_reset;
 mod producer;
+#[doc(hidden)]
+pub mod record_json;
 pub(crate) mod settings;
 mod share_consumer;
 mod streams_records;

@@ -1,10 +1,6 @@
-//! Converts the bytes of a record to text: previews, indented JSON, hex dumps and export lines.
+//! Converts the bytes of a record to text: previews, indented JSON and hex dumps.
 
 use std::fmt::Write as _;
-
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
 
 use milena_client::internal_records::{Fields, InternalTopic};
 use milena_wire::model::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_hidden, truncate_utf8};
@@ -138,31 +134,6 @@ pub(crate) fn decode_internal(record: &ConsumerRecord) -> Option<(String, Option
         decoded.key.1.to_string(),
         decoded.value.map(|(_, value)| value.to_string()),
     ))
-}
-
-/// Formats a record as a line of JSON. Bytes are `null`, a string, or `{"base64": …}`.
-pub(crate) fn export_line(record: &ConsumerRecord) -> String {
-    let field = |bytes: Option<&[u8]>| match bytes {
-        None => Value::Null,
-        Some(bytes) => {
-            as_text(bytes).map_or_else(|| json!({ "base64": STANDARD.encode(bytes) }), Value::from)
-        }
-    };
-    let headers = record
-        .headers
-        .iter()
-        .map(|(name, value)| json!([name, field(value.as_deref())]));
-    let line = json!({
-        "topic": &*record.topic,
-        "partition": record.partition,
-        "offset": record.offset.0,
-        "timestamp": record.timestamp.0,
-        "timestampType": format!("{:?}", record.timestamp_type),
-        "key": field(record.key.as_deref()),
-        "value": field(record.value.as_deref()),
-        "headers": headers.collect::<Vec<_>>(),
-    });
-    format!("{line}\n")
 }
 
 #[cfg(test)]

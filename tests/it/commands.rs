@@ -34,6 +34,18 @@ impl Cluster {
         self.server.address("PLAINTEXT").to_string()
     }
 
+    /// Returns the console's address, from the line that the broker logs when it is ready.
+    pub(crate) fn console_address(&self) -> &str {
+        let (_, rest) = self
+            .server
+            .ready
+            .split_once("console at http://")
+            .expect("a console");
+        rest.split(['/', ',', ' ', '\n'])
+            .next()
+            .expect("an address")
+    }
+
     /// Runs a command line. Returns its exit code, standard output and standard error.
     pub(crate) fn run(&self, line: &str) -> (Option<i32>, String, String) {
         let address = self.server.address("PLAINTEXT").to_string();
@@ -290,6 +302,36 @@ fn groups_are_listed_described_reset_and_deleted() {
             $ milena groups
         "#]],
     );
+}
+
+#[test]
+fn a_dry_run_deletes_no_group_and_no_offset() {
+    let cluster = Cluster::start();
+    cluster.output("topics --create --topic letters");
+    for command in ["groups --group g", "share-groups --group s"] {
+        cluster.output(&format!(
+            "{command} --reset-offsets --topic letters --to-earliest --execute"
+        ));
+        for action in ["--delete", "--delete-offsets --topic letters"] {
+            let (status, _, errors) = cluster.run(&format!("{command} {action} --dry-run"));
+            assert_eq!(status, Some(1));
+            assert_eq!(
+                errors,
+                "milena: --dry-run applies only with --reset-offsets\n"
+            );
+        }
+        assert!(cluster.output(command).contains("letters"));
+        let (_, _, errors) = cluster.run(&format!("{command} --state Stable"));
+        assert!(
+            errors.contains("--state takes a value only with --list"),
+            "{errors}"
+        );
+        let deleted = cluster.output(&format!(
+            "{command} --delete-offsets --topic letters --output json"
+        ));
+        let deleted: serde_json::Value = serde_json::from_str(&deleted).unwrap();
+        assert_eq!(deleted[0]["STATUS"], "Successful");
+    }
 }
 
 #[test]

@@ -249,7 +249,7 @@ async fn only_a_consumer_group_beyond_the_end_is_advised_to_reset_its_offsets() 
 }
 
 #[tokio::test]
-async fn why_group_has_no_exact_lag_if_the_user_may_not_describe_a_topic() {
+async fn the_commands_have_no_exact_lag_if_the_user_may_not_describe_a_topic() {
     let settings = [
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         "allow.everyone.if.no.acl.found=true",
@@ -269,6 +269,13 @@ async fn why_group_has_no_exact_lag_if_the_user_may_not_describe_a_topic() {
     for (group, lag) in [("g", "lag: at least 1 record"), ("s", "lag: unknown")] {
         let why = cluster.output(&format!("why group {group}"));
         assert!(why.contains(lag) && !why.contains("letters"), "{why}");
+    }
+    for command in ["groups --group g", "share-groups --group s"] {
+        let json = cluster.output(&format!("{command} --output json"));
+        let json: serde_json::Value = serde_json::from_str(&json).unwrap();
+        assert_eq!(json[0]["lag"]["isExact"], false, "{json}");
+        let (_, _, warnings) = cluster.run(command);
+        assert!(warnings.contains("the lag omits topics"), "{warnings}");
     }
 }
 

@@ -1,11 +1,14 @@
 //! Tests of the bounds and formats of `consume`, the inputs of `produce`, and profiles.
 
 use std::io::Write as _;
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use milena::client::{Client, ProducerRecord};
 use milena::testing::TestBroker;
+
+use crate::commands::Cluster;
 
 /// Runs a command with these environment variables and this standard input.
 fn run(variables: &[(&str, &str)], line: &str, input: &[u8]) -> Output {
@@ -89,6 +92,38 @@ fn a_topic_survives_a_round_trip_through_json() {
         text(&broker, "consume --topic small --last 1 --format %o"),
         "5"
     );
+}
+
+#[test]
+fn the_export_of_the_console_can_be_imported() {
+    let cluster =
+        Cluster::start_with_all(&["log.retention.ms=-1", "milena.console.listener=127.0.0.1:0"]);
+    cluster.output("topics --create --topic letters --partitions 2");
+    cluster.output("topics --create --topic copy --partitions 2");
+    cluster.feed("produce --topic letters --input json", LETTERS);
+    cluster.feed("produce --topic letters", "zero\0byte\n");
+
+    // An HTTP/1.0 response has no chunks.
+    let mut console = TcpStream::connect(cluster.console_address()).unwrap();
+    let request = "GET /topic/export?topic=letters HTTP/1.0\r\nHost: localhost\r\n\r\n";
+    console.write_all(request.as_bytes()).unwrap();
+    let response = std::io::read_to_string(console).unwrap();
+    let (_, export) = response.split_once("\r\n\r\n").unwrap();
+    assert_eq!(
+        export.matches(r#""timestampType":"CreateTime""#).count(),
+        5,
+        "{response}"
+    );
+    assert!(export.contains(r#"{"base64":"emVybwBieXRl"}"#), "{export}");
+
+    cluster.feed("produce --topic copy --input json", export);
+    let read = |topic| {
+        cluster.output(&format!(
+            "consume --topic {topic} --until-end --output json"
+        ))
+    };
+    let copy = read("copy").replace("copy", "letters");
+    assert_eq!(sorted(&copy), sorted(&read("letters")));
 }
 
 #[test]

@@ -6,9 +6,9 @@ use chrono::{DateTime, SecondsFormat};
 use serde_json::{Value, json};
 
 use super::template::{self, Part};
-use crate::cli::record_json;
 use milena_client::deserializer::Deserializer;
 use milena_client::internal_records::{Decoded, Fields, InternalTopic};
+use milena_client::record_json;
 use milena_wire::model::{LeaderEpoch, shown};
 use milena_wire::record::ConsumerRecord;
 

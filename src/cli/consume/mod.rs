@@ -51,12 +51,7 @@ pub(super) struct ConsumeArguments {
     #[arg(long, value_name = "NUMBER", conflicts_with_all = ["group", "include"])]
     partition: Option<i32>,
     /// Start offset in the partition: earliest, latest or a number [default: latest]
-    #[arg(
-        long,
-        value_name = "OFFSET",
-        requires = "partition",
-        conflicts_with = "from_beginning"
-    )]
+    #[arg(long, value_name = "OFFSET", conflicts_with = "from_beginning")]
     offset: Option<String>,
     /// Start at a time: an age such as 15m, 2h or 7d, a time such as 2026-01-31T12:00:00 (UTC
     /// unless it has an offset), or milliseconds since 1970

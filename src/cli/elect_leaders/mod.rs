@@ -27,7 +27,7 @@ pub(super) struct ElectLeadersArguments {
     #[arg(long, value_name = "NAME", group = "which", requires = "partition")]
     topic: Option<String>,
     /// Partition to elect a leader for
-    #[arg(long, value_name = "NUMBER", requires = "topic")]
+    #[arg(long, value_name = "NUMBER")]
     partition: Option<i32>,
     /// JSON file with partitions: {"partitions":[{"topic":"orders","partition":0}]}
     #[arg(long, value_name = "FILE", group = "which")]
@@ -68,9 +68,6 @@ impl ElectLeadersArguments {
 
 /// Runs `milena elect-leaders`.
 pub(super) fn run(arguments: &ElectLeadersArguments) -> ExitCode {
-    if arguments.dry_run && arguments.election_type == Election::Preferred {
-        return super::fail("--dry-run applies only to --election-type unclean");
-    }
     session::run(&arguments.session, &[], async |session| {
         let partitions = arguments.partitions()?;
         if arguments.dry_run {

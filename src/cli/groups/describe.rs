@@ -1,200 +1,206 @@
-//! `milena groups --describe`: the offsets and lag, the members, or the state of groups.
+//! `--describe` of the group commands: collects the offsets and lag, the members or the state of
+//! groups, and prints them as JSON or as the tables of Kafka's tools.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
 use super::lag::GroupLag;
-use super::{GroupsArguments, chosen, shown_number};
-use crate::cli::session::{Done, Failure, Session};
-use crate::cli::table::{NOTHING, Table};
+use super::{Group, GroupCommand, Kind, streams, words};
+use crate::cli::session::{Done, Failure};
 use milena_client::lag::Position;
-use milena_client::{
-    ClientError, ConsumerGroupDescription, GroupFilter, IsolationLevel, MemberDescription,
-    OffsetAndMetadata, OffsetSpec,
-};
-use milena_wire::model::{ErrorCode, LeaderEpoch, TopicPartition, shown};
+use milena_client::{IsolationLevel, MemberDescription, OffsetSpec};
+use milena_wire::model::{Explained, LeaderEpoch, TopicPartition, shell_operand, shown};
 
-/// A partition that a group has committed or been assigned.
-struct Row<'a> {
-    tp: TopicPartition,
-    committed: Option<OffsetAndMetadata>,
-    end: Option<i64>,
-    member: Option<&'a MemberDescription>,
+/// A partition for which a group has an offset, or which it has been assigned.
+pub(super) struct Row<'a> {
+    pub(super) tp: TopicPartition,
+    pub(super) offset: Option<i64>,
+    pub(super) leader_epoch: Option<LeaderEpoch>,
+    pub(super) end: Option<i64>,
+    /// The lag as Kafka's tool computes it.
+    pub(super) lag: Option<i64>,
+    pub(super) member: Option<&'a MemberDescription>,
 }
 
-impl Row<'_> {
-    fn current(&self) -> Option<i64> {
-        self.committed.as_ref().map(|committed| committed.offset.0)
-    }
-
-    fn position(&self) -> (TopicPartition, Position) {
-        let offset = self.committed.as_ref().map(|committed| committed.offset);
-        (self.tp.clone(), Position::Committed(offset))
-    }
-
-    fn lag(&self) -> Option<i64> {
-        Some(self.end? - self.current()?)
-    }
-}
-
-/// Describes the selected groups.
-pub(super) async fn describe(session: &Session, arguments: &GroupsArguments) -> Done {
-    let ids = chosen(session, arguments).await?;
-    let mut groups = Vec::new();
-    for (id, described) in session.admin.describe_consumer_groups(ids).await? {
-        match described {
-            Ok(group) => groups.push(group),
-            Err(error) => {
-                let error = with_type_hint(session, &id, error).await;
-                session.failed(format!("group {id}"), &error);
+impl GroupCommand<'_> {
+    /// Describes the selected groups.
+    pub(super) async fn describe(&self) -> Done {
+        let GroupCommand {
+            session, arguments, ..
+        } = self;
+        if !words(arguments.state.as_deref()).is_empty() {
+            return Err("--state takes a value only with --list".into());
+        }
+        let shows_offsets =
+            !arguments.members && arguments.state.is_none() && !self.streams.topology;
+        let mut json = Vec::new();
+        for mut group in self.groups().await? {
+            if self.kind == Kind::Share {
+                let members = &mut group.common.members;
+                members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
+            }
+            if !session.is_json() {
+                self.note_state(&group, shows_offsets);
+            }
+            // The JSON of a streams group is the same in every view.
+            let (rows, lag) = if shows_offsets || session.is_json() && self.kind == Kind::Streams {
+                self.measure(&group).await?
+            } else {
+                Default::default()
+            };
+            if session.is_json() {
+                json.push(self.to_json(&group, &rows, &lag));
+                continue;
+            }
+            let table = match &group.streams {
+                Some(group) if self.streams.topology => streams::topology(group),
+                _ if arguments.members => self.members_table(&group),
+                _ if shows_offsets => self.offsets_table(&group, &rows, &lag),
+                _ => self.state_table(&group),
+            };
+            if !table.is_empty() {
+                if self.kind != Kind::Streams {
+                    session.print("\n");
+                }
+                session.print_table(&table);
+            } else if shows_offsets && self.kind == Kind::Share {
+                let id = shown(&group.common.group_id);
+                session.print(&format!(
+                    "\nShare group '{id}' has no offset information.\n"
+                ));
             }
         }
-    }
-    let view = &arguments.view;
-    let mut json = Vec::new();
-    for group in &groups {
-        if !session.is_json() {
-            note_state(session, group);
+        if session.is_json() {
+            session.print_json(&Value::Array(json));
         }
-        let table = match (view.members, view.state.is_some() && !view.offsets) {
-            (true, _) => members(group, view.verbose),
-            (_, true) => state(group, view.verbose),
-            _ => {
-                let rows = rows(session, group).await?;
-                let positions = rows.iter().map(Row::position).collect();
-                let lag = GroupLag::measure(&session.admin, positions, view.lag_seconds).await?;
-                lag.print_notes(session, &group.group_id);
-                json.push(to_json(group, &rows, &lag));
-                offsets(group, &rows, &lag, view.verbose)
+        Ok(())
+    }
+
+    /// Prints a note if the group is empty, rebalancing or not ready.
+    fn note_state(&self, group: &Group, shows_offsets: bool) {
+        let group = &group.common;
+        let id = shown(&group.group_id);
+        self.session.note(&match (self.kind, &*group.state) {
+            (Kind::Consumer, "Empty") => format!("\nConsumer group '{id}' has no active members."),
+            (
+                Kind::Consumer,
+                "PreparingRebalance" | "CompletingRebalance" | "Assigning" | "Reconciling",
+            ) => {
+                format!("\nWarning: Consumer group '{id}' is rebalancing.")
             }
+            (Kind::Share, _) if !shows_offsets && group.members.is_empty() => {
+                format!("\nShare group '{id}' has no active members.")
+            }
+            (Kind::Streams, "Empty") => format!("Streams group '{id}' has no active members."),
+            (Kind::Streams, "NotReady") => {
+                let operand = shell_operand(&group.group_id);
+                format!("Streams group '{id}' is not ready; see milena why group {operand}")
+            }
+            _ => return,
+        });
+    }
+
+    /// Returns the rows and the lag of a group, and prints the warnings about the lag.
+    async fn measure<'a>(&self, group: &'a Group) -> Result<(Vec<Row<'a>>, GroupLag), Failure> {
+        let admin = &self.session.admin;
+        let id = &group.common.group_id;
+        let positions = self.kind.positions(admin, group).await?;
+        // An offset is unknown for a deleted or leaderless partition.
+        let lookup = async |spec: OffsetSpec, is_needed: bool| {
+            let mut found = BTreeMap::new();
+            if is_needed {
+                let requested = positions.keys().map(|tp| (tp.clone(), spec)).collect();
+                found = admin
+                    .list_offsets(requested, IsolationLevel::default())
+                    .await?;
+            }
+            Ok::<_, Failure>(move |tp: &TopicPartition| {
+                Some(found.get(tp)?.as_ref().ok()?.offset?.0)
+            })
         };
-        if session.is_json() && (view.members || view.state.is_some()) {
-            json.push(to_json(group, &[], &GroupLag::default()));
-        } else if !session.is_json() && !table.is_empty() {
-            session.print("\n");
-            session.print_table(&table);
+        // Without an offset, a whole partition counts as the lag of a streams group.
+        let start = lookup(OffsetSpec::Earliest, self.kind == Kind::Streams).await?;
+        let end = lookup(OffsetSpec::Latest, self.kind != Kind::Share).await?;
+        let mut members = BTreeMap::new();
+        for member in &group.common.members {
+            members.extend(member.assignment.iter().map(|tp| (tp, member)));
         }
-    }
-    if session.is_json() {
-        session.print_json(&Value::Array(json));
-    }
-    Ok(())
-}
-
-/// Replaces the broker's message for a share or streams group with the command that describes it.
-async fn with_type_hint(session: &Session, id: &str, error: ClientError) -> ClientError {
-    let Some(code @ ErrorCode::GroupIdNotFound) = error.code() else {
-        return error;
-    };
-    let filter = GroupFilter {
-        types: vec!["share".to_owned(), "streams".to_owned()],
-        ..GroupFilter::default()
-    };
-    let by_broker = session.admin.list_groups(filter).await.unwrap_or_default();
-    let mut groups = by_broker.into_values().flatten().flatten();
-    match groups.find(|group| group.group_id == id && !group.is_consumer_group()) {
-        Some(group) => {
-            let kind = group.group_type.to_ascii_lowercase();
-            let message = Some(format!("it is a {kind} group; use milena {kind}-groups"));
-            ClientError::Refused { code, message }
-        }
-        None => error,
-    }
-}
-
-/// Prints a note if the group is empty or rebalancing.
-fn note_state(session: &Session, group: &ConsumerGroupDescription) {
-    let id = shown(&group.group_id);
-    match &*group.state {
-        "Empty" => session.note(&format!("\nConsumer group '{id}' has no active members.")),
-        "PreparingRebalance" | "CompletingRebalance" | "Assigning" | "Reconciling" => {
-            session.note(&format!("\nWarning: Consumer group '{id}' is rebalancing."));
-        }
-        _ => {}
-    }
-}
-
-/// Returns a row for every partition that has a committed offset or is assigned to a member.
-async fn rows<'a>(
-    session: &Session,
-    group: &'a ConsumerGroupDescription,
-) -> Result<Vec<Row<'a>>, Failure> {
-    let ids = vec![group.group_id.clone()];
-    let committed = session.admin.list_consumer_group_offsets(ids).await?;
-    let committed = committed.into_values().next().transpose()?;
-    let mut committed = committed.unwrap_or_default();
-    let mut members = BTreeMap::new();
-    for member in &group.members {
-        members.extend(member.assignment.iter().map(|tp| (tp.clone(), member)));
-    }
-    let all: BTreeSet<TopicPartition> = committed.keys().chain(members.keys()).cloned().collect();
-    let requested = all.iter().map(|tp| (tp.clone(), OffsetSpec::Latest));
-    let ends = session
-        .admin
-        .list_offsets(requested.collect(), IsolationLevel::default())
+        let rows = positions.iter().map(|(tp, (position, leader_epoch))| {
+            let offset = position.offset().map(|offset| offset.0);
+            let lag = match position {
+                Position::Share(info) => info.lag,
+                Position::Committed(_) => end(tp)
+                    .zip(offset.or(start(tp)))
+                    .map(|(end, first)| end - first),
+            };
+            Row {
+                tp: tp.clone(),
+                offset,
+                leader_epoch: *leader_epoch,
+                end: end(tp),
+                lag,
+                member: members.get(tp).copied(),
+            }
+        });
+        let rows = rows.collect();
+        // Only Milena's brokers report that they omit topics that the user may not describe.
+        let explained = admin.explain(Explained::Group(id.clone())).await;
+        let has_hidden_topics = explained.is_ok_and(|it| it.has_hidden_topics());
+        let lag = GroupLag::measure(
+            admin,
+            &positions,
+            self.arguments.lag_seconds,
+            has_hidden_topics,
+        )
         .await?;
-    let rows = all.into_iter().map(|tp| {
-        // The log end offset is unknown for a deleted or leaderless partition.
-        let end = ends.get(&tp).and_then(|end| end.as_ref().ok()?.offset);
-        Row {
-            committed: committed.remove(&tp),
-            end: end.map(|end| end.0),
-            member: members.get(&tp).copied(),
-            tp,
-        }
-    });
-    Ok(rows.collect())
-}
+        lag.print_notes(self.session, id);
+        Ok((rows, lag))
+    }
 
-fn offsets(
-    group: &ConsumerGroupDescription,
-    rows: &[Row<'_>],
-    lag: &GroupLag,
-    is_verbose: bool,
-) -> Table {
-    let mut table = Table::new(&[
-        ("GROUP", 15),
-        ("TOPIC", 15),
-        ("PARTITION", 10),
-        ("LEADER-EPOCH", 15),
-        ("CURRENT-OFFSET", 15),
-        ("LOG-END-OFFSET", 15),
-        ("LAG", 15),
-        ("LAG-SECONDS", 15),
-        ("CONSUMER-ID", 15),
-        ("HOST", 15),
-        ("CLIENT-ID", 0),
-    ]);
-    for row in rows {
-        let epoch = row
-            .committed
-            .as_ref()
-            .map(|committed| committed.leader_epoch);
-        let epoch = epoch.filter(|epoch| *epoch != LeaderEpoch::NONE);
-        let of_member = |field: fn(&MemberDescription) -> &String| {
-            row.member
-                .map_or(NOTHING, |member| field(member))
-                .to_owned()
+    fn to_json(&self, group: &Group, rows: &[Row<'_>], lag: &GroupLag) -> Value {
+        let common = &group.common;
+        let offsets = rows.iter().map(|row| {
+            let mut object =
+                json!({"topic": &*row.tp.topic, "partition": row.tp.partition, "lag": row.lag});
+            if self.kind == Kind::Share {
+                object["startOffset"] = json!(row.offset);
+            } else {
+                object["currentOffset"] = json!(row.offset);
+                object["logEndOffset"] = json!(row.end);
+            }
+            if self.kind == Kind::Consumer {
+                object["consumerId"] = json!(row.member.map(|member| &member.member_id));
+            }
+            lag.extend_json(&row.tp, object)
+        });
+        let members = common.members.iter().map(|member| {
+            let mut object = json!({
+                "consumerId": member.member_id,
+                "clientId": member.client_id,
+                "host": member.host,
+                "assignment": assigned(&member.assignment),
+            });
+            if self.kind == Kind::Consumer {
+                object["groupInstanceId"] = json!(member.group_instance_id);
+            }
+            object
+        });
+        let mut object = match &group.streams {
+            Some(group) => streams::to_json(group),
+            None => json!({ "members": members.collect::<Value>() }),
         };
-        table.row([
-            group.group_id.clone(),
-            row.tp.topic.to_string(),
-            row.tp.partition.to_string(),
-            shown_number(epoch.map(|epoch| epoch.0.into())),
-            shown_number(row.current()),
-            shown_number(row.end),
-            shown_number(row.lag()),
-            lag.seconds(&row.tp),
-            of_member(|member| &member.member_id),
-            of_member(|member| &member.host),
-            of_member(|member| &member.client_id),
-        ]);
+        if self.kind == Kind::Consumer {
+            object["type"] = json!(common.group_type);
+            object["assignmentStrategy"] = json!(common.partition_assignor);
+        }
+        object["group"] = json!(common.group_id);
+        object["state"] = json!(common.state);
+        object["coordinator"] = json!(common.coordinator.id.0);
+        object["offsets"] = offsets.collect();
+        object["lag"] = lag.to_json();
+        object
     }
-    if !is_verbose {
-        table.hide("LEADER-EPOCH");
-    }
-    lag.finish(table)
 }
 
 /// Formats partitions as `orders:0,1;payments:2`.
@@ -209,119 +215,4 @@ pub(super) fn assigned(partitions: &BTreeSet<TopicPartition>) -> String {
         .map(|(topic, numbers)| format!("{topic}:{}", numbers.join(",")))
         .collect::<Vec<_>>()
         .join(";")
-}
-
-fn members(group: &ConsumerGroupDescription, is_verbose: bool) -> Table {
-    let mut table = Table::new(&[
-        ("GROUP", 15),
-        ("CONSUMER-ID", 15),
-        ("GROUP-INSTANCE-ID", 17),
-        ("HOST", 15),
-        ("CLIENT-ID", 15),
-        ("#PARTITIONS", 15),
-        ("CURRENT-EPOCH", 15),
-        ("CURRENT-ASSIGNMENT", 20),
-        ("TARGET-EPOCH", 15),
-        ("TARGET-ASSIGNMENT", 20),
-    ]);
-    for member in &group.members {
-        let instance = member.group_instance_id.as_deref().unwrap_or(NOTHING);
-        let target = member.target_assignment.as_ref().map(assigned);
-        table.row([
-            group.group_id.clone(),
-            member.member_id.clone(),
-            instance.to_owned(),
-            member.host.clone(),
-            member.client_id.clone(),
-            member.assignment.len().to_string(),
-            shown_number(member.member_epoch.map(i64::from)),
-            assigned(&member.assignment),
-            shown_number(group.target_assignment_epoch.map(i64::from)),
-            target.unwrap_or_else(|| NOTHING.to_owned()),
-        ]);
-    }
-    // Kafka's tool shows that column only if there are static members.
-    if !group
-        .members
-        .iter()
-        .any(|member| member.group_instance_id.is_some())
-    {
-        table.hide("GROUP-INSTANCE-ID");
-    }
-    if !is_verbose {
-        let more = [
-            "CURRENT-EPOCH",
-            "CURRENT-ASSIGNMENT",
-            "TARGET-EPOCH",
-            "TARGET-ASSIGNMENT",
-        ];
-        for name in more {
-            table.hide(name);
-        }
-    }
-    table
-}
-
-fn state(group: &ConsumerGroupDescription, is_verbose: bool) -> Table {
-    let mut table = Table::new(&[
-        ("GROUP", 15),
-        ("COORDINATOR (ID)", 25),
-        ("ASSIGNMENT-STRATEGY", 20),
-        ("STATE", 20),
-        ("GROUP-EPOCH", 15),
-        ("TARGET-ASSIGNMENT-EPOCH", 25),
-        ("#MEMBERS", 0),
-    ]);
-    let node = &group.coordinator;
-    let assignor = match &*group.partition_assignor {
-        "" => NOTHING,
-        assignor => assignor,
-    };
-    table.row([
-        group.group_id.clone(),
-        format!("{}:{}  ({})", node.host, node.port, node.id),
-        assignor.to_owned(),
-        group.state.clone(),
-        shown_number(group.group_epoch.map(i64::from)),
-        shown_number(group.target_assignment_epoch.map(i64::from)),
-        group.members.len().to_string(),
-    ]);
-    if !is_verbose {
-        table.hide("GROUP-EPOCH");
-        table.hide("TARGET-ASSIGNMENT-EPOCH");
-    }
-    table
-}
-
-fn to_json(group: &ConsumerGroupDescription, rows: &[Row<'_>], lag: &GroupLag) -> Value {
-    let offsets = rows.iter().map(|row| {
-        let object = json!({
-            "topic": &*row.tp.topic,
-            "partition": row.tp.partition,
-            "currentOffset": row.current(),
-            "logEndOffset": row.end,
-            "lag": row.lag(),
-            "consumerId": row.member.map(|member| &member.member_id),
-        });
-        lag.extend_json(&row.tp, object)
-    });
-    let members = group.members.iter().map(|member| {
-        json!({
-            "consumerId": member.member_id,
-            "groupInstanceId": member.group_instance_id,
-            "clientId": member.client_id,
-            "host": member.host,
-            "assignment": assigned(&member.assignment),
-        })
-    });
-    json!({
-        "group": group.group_id,
-        "type": group.group_type,
-        "state": group.state,
-        "assignmentStrategy": group.partition_assignor,
-        "coordinator": group.coordinator.id.0,
-        "members": members.collect::<Vec<_>>(),
-        "offsets": offsets.collect::<Vec<_>>(),
-        "lag": lag.to_json(),
-    })
 }

@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use chrono::Utc;
 use serde_json::{Value, json};
 
+use super::kind::{Kind, Positions, only};
 use crate::cli::session::Session;
-use crate::cli::table::{NOTHING, Table};
+use crate::cli::table::NOTHING;
 use milena_client::lag::{Backlog, Estimate, LogBounds, NextRecord, OpenTransaction, Position};
-use milena_client::{Admin, ClientError, ConsumerGroupDescription, Each};
+use milena_client::{Admin, ClientError};
 use milena_wire::model::{ErrorCode, Offset, Timestamp, TopicPartition};
 
 /// The maximum number of partitions or transactions that a note names.
@@ -37,13 +38,19 @@ pub(in crate::cli) struct GroupLag {
 
 impl GroupLag {
     /// Measures the lag at these positions, and on the other partitions of their topics. With
-    /// `has_ages`, it fetches a batch of each partition that has unread records.
+    /// `has_ages`, it fetches a batch of each partition that has unread records. With
+    /// `has_hidden_topics`, the broker has omitted some of the positions.
     pub(super) async fn measure(
         admin: &Admin,
-        mut positions: BTreeMap<TopicPartition, Position>,
+        positions: &Positions,
         has_ages: bool,
+        has_hidden_topics: bool,
     ) -> Result<GroupLag, ClientError> {
-        let is_partial = !add_other_partitions(admin, &mut positions).await;
+        let mut positions = positions
+            .iter()
+            .map(|(tp, it)| (tp.clone(), it.0))
+            .collect();
+        let is_partial = !add_other_partitions(admin, &mut positions).await || has_hidden_topics;
         let bounds = admin
             .log_bounds(positions.keys().cloned().collect())
             .await?;
@@ -73,16 +80,27 @@ impl GroupLag {
         })
     }
 
-    /// Measures the lag of a group of any type. With `has_hidden_topics`, the broker omits some of
-    /// its offsets.
+    /// Measures the lag of a group of any type.
     pub(in crate::cli) async fn of_group(
         admin: &Admin,
         id: &str,
         has_hidden_topics: bool,
     ) -> Result<GroupLag, ClientError> {
-        let mut lag = GroupLag::measure(admin, positions(admin, id).await?, true).await?;
-        lag.is_partial |= has_hidden_topics;
-        Ok(lag)
+        let mut positions = Positions::new();
+        for kind in [Kind::Consumer, Kind::Streams, Kind::Share] {
+            match only(kind.describe(admin, vec![id.to_owned()]).await?) {
+                Ok(group) => {
+                    positions = kind.positions(admin, &group).await?;
+                    break;
+                }
+                // The group has another protocol type than `consumer`.
+                Err(ClientError::Invalid(_)) => break,
+                Err(error)
+                    if kind == Kind::Share || error.code() == Some(ErrorCode::GroupIdNotFound) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        GroupLag::measure(admin, &positions, true, has_hidden_topics).await
     }
 
     /// Describes the total, or returns `None` if the group has no partitions.
@@ -194,14 +212,6 @@ impl GroupLag {
         }
     }
 
-    /// Removes the `LAG-SECONDS` column unless it was requested.
-    pub(super) fn finish(&self, mut table: Table) -> Table {
-        if !self.has_ages {
-            table.hide("LAG-SECONDS");
-        }
-        table
-    }
-
     /// Adds the fields that Kafka's tools lack to the JSON object of a partition.
     pub(super) fn extend_json(&self, partition: &TopicPartition, mut object: Value) -> Value {
         if let Some(lag) = self.partitions.get(partition) {
@@ -301,55 +311,4 @@ fn seconds(ms: Estimate) -> Option<f64> {
 
 fn plural(count: i64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
-/// Returns the only result of a request for one group.
-fn only<T>(results: Each<String, T>) -> Result<T, ClientError> {
-    let result = results.into_values().next();
-    result.unwrap_or_else(|| Err(ClientError::Invalid("the response is empty".to_owned())))
-}
-
-/// Describes a consumer group or a streams group. Returns `None` for a group of another type.
-async fn describe(
-    admin: &Admin,
-    id: &str,
-) -> Result<Option<ConsumerGroupDescription>, ClientError> {
-    let ids = vec![id.to_owned()];
-    let described = match only(admin.describe_consumer_groups(ids.clone()).await?) {
-        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
-            only(admin.describe_streams_groups(ids).await?).map(|it| it.to_consumer_group())
-        }
-        described => described,
-    };
-    match described {
-        Ok(group) => Ok(Some(group)),
-        // The group has another protocol type than `consumer`.
-        Err(ClientError::Invalid(_)) => Ok(None),
-        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-/// Returns a group's position in each partition that it has an offset for or is assigned.
-async fn positions(
-    admin: &Admin,
-    id: &str,
-) -> Result<BTreeMap<TopicPartition, Position>, ClientError> {
-    let ids = vec![id.to_owned()];
-    let Some(group) = describe(admin, id).await? else {
-        if only(admin.describe_share_groups(ids.clone()).await?).is_err() {
-            return Ok(BTreeMap::new());
-        }
-        let offsets = only(admin.list_share_group_offsets(ids).await?)?.into_iter();
-        return Ok(offsets
-            .map(|(it, info)| (it, Position::Share(info)))
-            .collect());
-    };
-    let assigned = group.members.into_iter().flat_map(|it| it.assignment);
-    let committed = only(admin.list_consumer_group_offsets(ids).await?)?.into_iter();
-    Ok(assigned
-        .map(|partition| (partition, None))
-        .chain(committed.map(|(partition, it)| (partition, Some(it.offset))))
-        .map(|(partition, offset)| (partition, Position::Committed(offset)))
-        .collect())
 }

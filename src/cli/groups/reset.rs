@@ -1,20 +1,20 @@
-//! `--reset-offsets` of `milena groups` and `milena share-groups`: computes new offsets, prints them,
-//! and commits them with `--execute`.
+//! `--reset-offsets` of the group commands: computes new offsets, prints them, and commits them
+//! with `--execute`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use chrono::{DateTime, Utc};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{offsets_csv, partitions};
+use super::{Group, GroupCommand, Kind, offsets_csv, partitions, streams};
 use crate::cli::session::{Done, Failure, Session, read_file};
 use crate::cli::table::Table;
 use milena_client::offset_reset::{Offsets, ResetError, ResetPlan, ResetTarget};
 use milena_client::{OffsetAndMetadata, OffsetSpec};
 use milena_wire::model::parse_iso_duration;
-use milena_wire::model::{ErrorCode, Offset, Timestamp, TopicPartition};
+use milena_wire::model::{ErrorCode, Offset, Timestamp, shown};
 
 /// The options of `--reset-offsets`.
 #[derive(Debug, Args)]
@@ -57,81 +57,143 @@ pub(super) struct ResetArguments {
     from_file: Option<PathBuf>,
 }
 
-/// The groups and topics whose offsets are reset.
-pub(super) struct ResetScope<'a> {
-    pub(super) groups: Vec<String>,
-    /// The values of `--topic`.
-    pub(super) topics: &'a [String],
-    pub(super) all_topics: bool,
-    /// The topics that `all_topics` leaves out.
-    pub(super) skipped_topics: &'a [String],
-    /// Whether the groups are share groups, whose start offsets are reset.
-    pub(super) is_share: bool,
-}
-
-/// Resets the offsets of the selected groups.
-pub(super) async fn reset(
-    session: &Session,
-    scope: &ResetScope<'_>,
-    reset: &ResetArguments,
-) -> Done {
-    let ids = scope.groups.clone();
-    let groups = if scope.is_share {
-        session.admin.describe_share_groups(ids).await?
-    } else {
-        session.admin.describe_consumer_groups(ids).await?
-    };
-    let mut plans = BTreeMap::new();
-    for (id, group) in groups {
-        match group {
-            Ok(group) if !matches!(&*group.state, "Empty" | "Dead") => {
-                let id = milena_wire::model::shown(id);
-                let state = group.state;
-                return Err(format!(
-                    "group {id} is {state}: stop its consumers first; nothing was changed"
-                )
-                .into());
-            }
-            // The first commit creates the group.
-            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {}
-            group => drop(group?),
+impl GroupCommand<'_> {
+    /// Resets the offsets of the selected groups, and then deletes their selected internal topics.
+    pub(super) async fn reset_offsets(&self) -> Done {
+        let session = self.session;
+        let reset = &self.arguments.reset;
+        let (ids, groups) = self.empty_groups().await?;
+        let topics = self.internal_topics(&groups)?;
+        if ids.is_empty() && self.kind == Kind::Streams {
+            return Ok(());
         }
-        let plan = plan(session, scope, reset, &id).await?;
-        plans.insert(id, plan);
-    }
-    for (id, plan) in &plans {
-        if reset.execute {
-            commit(session, scope, id, plan).await?;
-        }
-    }
-    print(session, reset, &plans);
-    if !reset.execute && !reset.dry_run {
-        session.note("dry run: nothing was changed; add --execute to commit these offsets");
-    }
-    Ok(())
-}
-
-async fn commit(session: &Session, scope: &ResetScope<'_>, id: &str, plan: &Offsets) -> Done {
-    let results = if scope.is_share {
-        session
-            .admin
-            .alter_share_group_offsets(id, plan.clone())
-            .await?
-    } else {
-        let offsets = plan
+        let repartition_topics: Vec<&str> = groups
             .iter()
-            .map(|(tp, offset)| (tp.clone(), OffsetAndMetadata::from(*offset)));
-        session
-            .admin
-            .alter_consumer_group_offsets(id, offsets.collect())
-            .await?
-    };
-    for (tp, result) in results {
-        if let Err(error) = result {
-            session.failed(format!("{}-{}", tp.topic, tp.partition), &error);
+            .filter_map(|group| group.streams.as_ref())
+            .flat_map(|group| group.subtopologies.values())
+            .flat_map(|subtopology| &subtopology.repartition_source_topics)
+            .map(String::as_str)
+            .collect();
+        let mut plans = BTreeMap::new();
+        for id in &ids {
+            let plan = self.plan(id, ids.len() == 1, &repartition_topics).await?;
+            plans.insert(id.clone(), plan);
         }
+        if reset.execute {
+            for (id, plan) in &plans {
+                self.commit(id, plan).await?;
+            }
+        }
+        print(session, reset, &plans);
+        if !reset.execute && !reset.dry_run {
+            session.note("dry run: nothing was changed; add --execute to commit these offsets");
+        }
+        if reset.execute && !session.has_failed() {
+            streams::delete_topics(session, &topics).await?;
+        } else {
+            for topic in topics.values().flatten() {
+                session.note(&format!(
+                    "topic {topic} is deleted once the offsets are reset"
+                ));
+            }
+        }
+        Ok(())
     }
-    Ok(())
+
+    /// Returns the ids of the groups to reset, and those groups that exist. Fails if one has members.
+    async fn empty_groups(&self) -> Result<(Vec<String>, Vec<Group>), Failure> {
+        let mut ids = Vec::new();
+        let mut groups = Vec::new();
+        for (id, group) in self
+            .kind
+            .describe(&self.session.admin, self.ids().await?)
+            .await?
+        {
+            match group {
+                Ok(group) if !matches!(&*group.common.state, "Empty" | "Dead") => {
+                    let id = shown(id);
+                    let state = group.common.state;
+                    let members = if self.kind == Kind::Streams {
+                        "the application"
+                    } else {
+                        "its consumers"
+                    };
+                    return Err(format!(
+                        "group {id} is {state}: stop {members} first; nothing was changed"
+                    )
+                    .into());
+                }
+                Err(error) if self.kind == Kind::Streams => {
+                    self.session.failed(format!("group {id}"), &error);
+                    continue;
+                }
+                // The first commit creates a consumer group or a share group.
+                Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {}
+                group => groups.push(group?),
+            }
+            ids.push(id);
+        }
+        Ok((ids, groups))
+    }
+
+    /// Computes the new offsets of one group. `--all-topics` leaves out `skipped_topics`.
+    async fn plan(
+        &self,
+        id: &str,
+        is_only_group: bool,
+        skipped_topics: &[&str],
+    ) -> Result<Offsets, Failure> {
+        let GroupCommand {
+            session, arguments, ..
+        } = self;
+        if let Some(path) = &arguments.reset.from_file {
+            let name = path.display();
+            let wanted = offsets_csv::parse(&read_file(path)?, id, is_only_group)
+                .map_err(|error| format!("{name}, {error}"))?;
+            if wanted.is_empty() {
+                session.note(&format!("note: {name} has no offsets for group {id}"));
+            }
+            return report(session, session.admin.clamp_offsets(wanted).await);
+        }
+        let stored = self.kind.stored_positions(&session.admin, id).await?;
+        let committed: Offsets = stored
+            .iter()
+            .filter_map(|(tp, (position, _))| Some((tp.clone(), position.offset()?)))
+            .collect();
+        let all = if arguments.all_topics {
+            stored
+                .into_keys()
+                .filter(|tp| !skipped_topics.contains(&&*tp.topic))
+                .collect()
+        } else if arguments.topic.is_empty() {
+            return Err(self.no_topic());
+        } else {
+            partitions(session, &arguments.topic).await?
+        };
+        let target = arguments.reset.target().ok_or("no reset target specified; add --to-earliest, --to-latest, --to-offset, --shift-by, --to-datetime, --by-duration, --to-current or --from-file")?;
+        let plan = session.admin.plan_offset_reset(all, &committed, target);
+        report(session, plan.await)
+    }
+
+    async fn commit(&self, id: &str, plan: &Offsets) -> Done {
+        let admin = &self.session.admin;
+        let results = if self.kind == Kind::Share {
+            admin.alter_share_group_offsets(id, plan.clone()).await?
+        } else {
+            let offsets = plan
+                .iter()
+                .map(|(tp, offset)| (tp.clone(), OffsetAndMetadata::from(*offset)));
+            admin
+                .alter_consumer_group_offsets(id, offsets.collect())
+                .await?
+        };
+        for (tp, result) in results {
+            if let Err(error) = result {
+                self.session.failed(tp.to_string(), &error);
+            }
+        }
+        Ok(())
+    }
 }
 
 fn print(session: &Session, reset: &ResetArguments, plans: &BTreeMap<String, Offsets>) {
@@ -177,84 +239,7 @@ fn print(session: &Session, reset: &ResetArguments, plans: &BTreeMap<String, Off
     }
 }
 
-/// Computes the new offsets of one group.
-async fn plan(
-    session: &Session,
-    scope: &ResetScope<'_>,
-    reset: &ResetArguments,
-    id: &str,
-) -> Result<Offsets, Failure> {
-    if let Some(path) = &reset.from_file {
-        let wanted = offsets_csv::parse(&read_file(path)?, id, scope.groups.len() == 1)
-            .map_err(|error| format!("{}, {error}", path.display()))?;
-        if wanted.is_empty() {
-            session.note(&format!(
-                "note: {} has no offsets for group {id}",
-                path.display()
-            ));
-        }
-        return report(session, session.admin.clamp_offsets(wanted).await);
-    }
-    let current = current_offsets(session, scope, id).await?;
-    let committed: Offsets = current
-        .iter()
-        .filter_map(|(tp, offset)| Some((tp.clone(), (*offset)?)))
-        .collect();
-    let all: BTreeSet<TopicPartition> = match (scope.all_topics, scope.topics.is_empty()) {
-        (true, _) => {
-            let is_skipped = |topic: &str| scope.skipped_topics.iter().any(|it| it == topic);
-            current
-                .into_keys()
-                .filter(|tp| !is_skipped(&tp.topic))
-                .collect()
-        }
-        (_, false) => partitions(session, scope.topics).await?,
-        _ => return Err("no topic specified; add --topic NAME or --all-topics".into()),
-    };
-    let target = reset.target().ok_or("no reset target specified; add --to-earliest, --to-latest, --to-offset, --shift-by, --to-datetime, --by-duration, --to-current or --from-file")?;
-    let plan = session.admin.plan_offset_reset(all, &committed, target);
-    report(session, plan.await)
-}
-
-/// Returns the partitions that a group has offsets for. A share group's partition has no offset
-/// until a member has fetched from it.
-async fn current_offsets(
-    session: &Session,
-    scope: &ResetScope<'_>,
-    id: &str,
-) -> Result<BTreeMap<TopicPartition, Option<Offset>>, Failure> {
-    let ids = vec![id.to_owned()];
-    if scope.is_share {
-        let listed = session.admin.list_share_group_offsets(ids).await?;
-        let offsets = listed
-            .into_values()
-            .next()
-            .transpose()?
-            .into_iter()
-            .flatten();
-        return Ok(offsets.map(|(tp, info)| (tp, info.start_offset)).collect());
-    }
-    let listed = session.admin.list_consumer_group_offsets(ids).await?;
-    let offsets = listed
-        .into_values()
-        .next()
-        .transpose()?
-        .into_iter()
-        .flatten();
-    Ok(offsets.map(|(tp, item)| (tp, Some(item.offset))).collect())
-}
-
 impl ResetArguments {
-    /// Whether `--execute` is given.
-    pub(super) fn is_executed(&self) -> bool {
-        self.execute
-    }
-
-    /// Whether `--dry-run` is given.
-    pub(super) fn is_dry_run(&self) -> bool {
-        self.dry_run
-    }
-
     fn target(&self) -> Option<ResetTarget> {
         let ago = |ms: i64| Timestamp(Utc::now().timestamp_millis().saturating_sub(ms));
         let since = self.to_datetime.or(self.by_duration.map(ago));

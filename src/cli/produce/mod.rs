@@ -15,9 +15,9 @@ use std::sync::mpsc;
 use clap::{Args, ValueEnum};
 
 use self::lines::LineReader;
-use super::record_json::JsonRecord;
 use super::session::{self, Done, Failure, Session, SessionArguments, properties_of};
 use super::signals::StopSignals;
+use milena_client::record_json::JsonRecord;
 use milena_client::{Admin, ClientError, Destination, Producer};
 use milena_wire::record::ProducerRecord;
 

@@ -9,7 +9,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::header::CONTENT_DISPOSITION;
 use hyper::{Response, StatusCode};
-use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
@@ -17,9 +16,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::records::{self, Selection};
 use crate::context::Context;
 use crate::error::{PageError, Result};
-use crate::record_text;
 use crate::response::{self, Body};
 use crate::scan::{self, Cursor, Filter, RangeReader};
+use milena_client::record_json;
 use milena_wire::model::shown;
 
 /// The time after which a stream ends. The browser then resumes a tail at its last position.
@@ -185,8 +184,7 @@ pub(crate) async fn export(cx: &Rc<Context>) -> Result<Response<Body>> {
             ))
         };
         if let Err(error) = result.unwrap_or_else(timed_out) {
-            let line = json!({ "error": format!("The export is incomplete. {error}") });
-            send(&sender, format!("{line}\n")).await;
+            send(&sender, record_json::failed_export_line(&error)).await;
         }
     });
     let response = response::new(StatusCode::OK, "application/jsonl", Body::Stream(receiver));
@@ -209,7 +207,7 @@ async fn write_records(
         check_session(cx)?;
         let records = reader.poll().await?;
         let matching = records.iter().filter(|record| filter.matches(record));
-        let lines: String = matching.map(record_text::export_line).collect();
+        let lines: String = matching.map(record_json::export_line).collect();
         if sender.is_closed() || !(lines.is_empty() || send(sender, lines).await) {
             return Err(PageError::Unavailable("The download stalled.".to_owned()));
         }

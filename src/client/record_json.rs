@@ -1,60 +1,91 @@
-//! The JSON form of a record, which `consume --output json` writes and `produce --input json` reads.
+//! The JSON form of a record, which `consume --output json`, `dump-log --output json` and the
+//! console's export write, and `produce --input json` reads.
 //!
 //! Invariant: no byte is lost. Bytes are a string if they are valid UTF-8, and otherwise
 //! `{"base64": "…"}`.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
+use milena_security::sasl::{decode_base64, encode_base64};
 use milena_wire::model::Timestamp;
 use milena_wire::record::{ConsumerRecord, ProducerRecord};
 
-/// Converts a key, value or header value.
-pub(super) fn bytes_to_json(bytes: Option<&[u8]>) -> Value {
-    match bytes.map(|bytes| (bytes, std::str::from_utf8(bytes))) {
+/// The beginning of the message with which a failed export ends.
+const INCOMPLETE: &str = "The export is incomplete.";
+
+/// Converts a key, value or header value. UTF-8 is a string if `is_text` accepts it.
+fn bytes_to_json(bytes: Option<&[u8]>, is_text: fn(&str) -> bool) -> Value {
+    match bytes.map(|bytes| (bytes, str::from_utf8(bytes))) {
         None => Value::Null,
-        Some((_, Ok(text))) => text.into(),
-        Some((bytes, Err(_))) => json!({ "base64": STANDARD.encode(bytes) }),
+        Some((_, Ok(text))) if is_text(text) => text.into(),
+        Some((bytes, _)) => json!({ "base64": encode_base64(bytes) }),
     }
 }
 
-/// Converts a record.
-pub(super) fn to_json(record: &ConsumerRecord) -> Value {
+fn object(record: &ConsumerRecord, is_text: fn(&str) -> bool) -> Value {
+    let field = |bytes: Option<&[u8]>| bytes_to_json(bytes, is_text);
     let headers = record
         .headers
         .iter()
-        .map(|(name, value)| json!([name, bytes_to_json(value.as_deref())]));
+        .map(|(name, value)| json!([name, field(value.as_deref())]));
     json!({
         "topic": &*record.topic,
         "partition": record.partition,
         "offset": record.offset.0,
         "timestamp": record.timestamp.0,
-        "key": bytes_to_json(record.key.as_deref()),
-        "value": bytes_to_json(record.value.as_deref()),
+        "key": field(record.key.as_deref()),
+        "value": field(record.value.as_deref()),
         "headers": headers.collect::<Vec<_>>(),
     })
 }
 
+/// Converts a record as the commands print it.
+pub fn to_json(record: &ConsumerRecord) -> Value {
+    object(record, |_| true)
+}
+
+/// Formats a record as a line of the console's export, which adds `timestampType` and also uses
+/// Base64 for text with a zero byte.
+pub fn export_line(record: &ConsumerRecord) -> String {
+    let mut line = object(record, |text| !text.contains('\0'));
+    line["timestampType"] = format!("{:?}", record.timestamp_type).into();
+    format!("{line}\n")
+}
+
+/// Formats the last line of an export that failed.
+pub fn failed_export_line(error: &dyn std::fmt::Display) -> String {
+    format!("{}\n", json!({ "error": format!("{INCOMPLETE} {error}") }))
+}
+
 /// Why a line is not a record.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum JsonError {
+#[non_exhaustive]
+pub enum JsonError {
+    /// The line starts with the byte order mark of UTF-16.
     #[error("the input is UTF-16; save it as UTF-8")]
     Utf16,
+    /// The line is not JSON.
     #[error("invalid JSON at column {}; each line must be one object, as from `milena consume --output json`", .0.column())]
     Syntax(#[from] serde_json::Error),
+    /// The line is the one with which the console ends a failed export.
+    #[error("the export ended with an error, so records are missing: {0}")]
+    FailedExport(String),
+    /// The line is not an object with a `value`.
     #[error("expected an object with a \"value\"; to send JSON documents as values, omit --input")]
     NoValue,
+    /// The object has a field that records do not have.
     #[error("unknown field {0:?}; the fields are key, value, headers, timestamp and partition")]
     UnknownField(String),
+    /// A field does not have the expected type.
     #[error("\"{0}\" must be {1}")]
     Field(&'static str, &'static str),
 }
 
 /// A record that was read from JSON.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct JsonRecord {
-    pub(super) partition: Option<i32>,
+pub struct JsonRecord {
+    /// The partition, if the line names one.
+    pub partition: Option<i32>,
     timestamp: Option<Timestamp>,
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
@@ -63,7 +94,7 @@ pub(super) struct JsonRecord {
 
 impl JsonRecord {
     /// Parses a line. Returns `None` if it is blank.
-    pub(super) fn parse(line: &[u8]) -> Result<Option<JsonRecord>, JsonError> {
+    pub fn parse(line: &[u8]) -> Result<Option<JsonRecord>, JsonError> {
         const FIELDS: &[&str] = &[
             "key",
             "value",
@@ -72,6 +103,7 @@ impl JsonRecord {
             "partition",
             "topic",
             "offset",
+            "timestampType",
         ];
         if line.starts_with(b"\xff\xfe") || line.starts_with(b"\xfe\xff") {
             return Err(JsonError::Utf16);
@@ -81,6 +113,11 @@ impl JsonRecord {
             return Ok(None);
         }
         let record: Value = serde_json::from_slice(line)?;
+        if let (Value::String(error), None) = (&record["error"], record.get("value"))
+            && error.starts_with(INCOMPLETE)
+        {
+            return Err(JsonError::FailedExport(format!("{error:?}")));
+        }
         let fields = record
             .as_object()
             .filter(|fields| fields.contains_key("value"));
@@ -97,7 +134,8 @@ impl JsonRecord {
         }))
     }
 
-    pub(super) fn record(&self) -> ProducerRecord<'_> {
+    /// Returns the record to send, without its partition.
+    pub fn record(&self) -> ProducerRecord<'_> {
         let mut record = ProducerRecord::new(self.value.as_deref()).key(self.key.as_deref());
         for (name, value) in &self.headers {
             record = record.header(name, value.as_deref());
@@ -128,7 +166,7 @@ fn bytes(value: &Value, name: &'static str) -> Result<Option<Vec<u8>>, JsonError
         Value::String(text) => Some(text.clone().into_bytes()),
         Value::Object(fields) if fields.len() == 1 => value["base64"]
             .as_str()
-            .and_then(|text| STANDARD.decode(text).ok()),
+            .and_then(|text| decode_base64(text.as_bytes())),
         _ => None,
     };
     let expected = "a string, null, or {\"base64\": \"…\"} with valid Base64";
@@ -162,7 +200,7 @@ mod tests {
             Some(b"caf\xc3\xa9\n\0"),
             Some(b"caf\xe9"),
         ] {
-            let converted = bytes(&bytes_to_json(original), "value").unwrap();
+            let converted = bytes(&bytes_to_json(original, |_| true), "value").unwrap();
             assert_eq!(converted.as_deref(), original);
         }
     }
@@ -176,6 +214,7 @@ mod tests {
         assert!(error(br#"{"value": "", "keys": ""}"#).contains("\"keys\""));
         assert!(error(br#"{"value": {"name": "Franz"}}"#).contains("must be a string"));
         assert!(error(br#"{"value": "", "partition": 1.5}"#).contains("\"partition\""));
+        assert!(error(failed_export_line(&"Timeout").as_bytes()).contains("records are missing"));
         assert_eq!(JsonRecord::parse(b"\xef\xbb\xbf ").unwrap(), None);
     }
 }
