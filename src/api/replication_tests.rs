@@ -160,7 +160,6 @@ impl Cluster {
             acks: Acks::All,
             current_epoch: None,
             may_add_producer: true,
-            must_flush: false,
             deadline: self.controller.clock.now() + TIMEOUT,
             slot: slots.pop().unwrap(),
         };

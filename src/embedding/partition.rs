@@ -126,7 +126,6 @@ impl PartitionHandle {
             acks: Acks::All,
             current_epoch: None,
             may_add_producer: true,
-            must_flush: false,
             deadline,
             slot,
         });

@@ -11,9 +11,10 @@
 use std::collections::VecDeque;
 use std::convert::Infallible;
 
+use crate::log::FLUSH_SEQUENCE;
 use milena_coordination::group::offsets::RECORD_OVERHEAD;
 use milena_coordination::messages::TransactionalProducer;
-use milena_wire::model::{Offset, Timestamp};
+use milena_wire::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use milena_wire::protocol::EncodedRecord;
 use milena_wire::record::{BatchBuilder, Codec, Scratch, ValidBatch};
 
@@ -114,16 +115,33 @@ impl<Step, Marker> AppendQueue<Step, Marker> {
 
     /// Takes the next append. Returns `None` if one is in flight or the queue is empty.
     pub(crate) fn pop(&mut self) -> Option<NextAppend<Step, Marker>> {
+        self.pop_flushing(|_| false)
+    }
+
+    /// Like [`AppendQueue::pop`]. If a step `needs_flush`, every replica flushes the batch before it
+    /// is committed. Such a step must not be transactional.
+    pub(crate) fn pop_flushing(
+        &mut self,
+        needs_flush: impl Fn(&Step) -> bool,
+    ) -> Option<NextAppend<Step, Marker>> {
         if self.is_in_flight() {
             return None;
         }
-        let OpenBatch { builder, steps, .. } = match self.queued.pop_front()? {
+        let OpenBatch {
+            mut builder,
+            transaction,
+            steps,
+        } = match self.queued.pop_front()? {
             Queued::Batch(batch) => batch,
             Queued::Marker(marker) => {
                 self.marker_in_flight = true;
                 return Some(NextAppend::Marker(marker));
             }
         };
+        if steps.iter().any(|(step, _)| needs_flush(step)) {
+            debug_assert!(transaction.is_none());
+            builder = builder.producer(ProducerId::NONE, ProducerEpoch::NONE, FLUSH_SEQUENCE);
+        }
         self.steps_in_flight = steps;
         let batch = builder
             .build()
@@ -174,11 +192,6 @@ impl<Step, Marker> AppendQueue<Step, Marker> {
                 reject(marker);
             }
         }
-    }
-
-    /// Returns the steps of the batch in flight.
-    pub(crate) fn in_flight(&self) -> impl Iterator<Item = &Step> {
-        self.steps_in_flight.iter().map(|(step, _)| step)
     }
 
     pub(crate) fn is_in_flight(&self) -> bool {

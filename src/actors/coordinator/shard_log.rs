@@ -269,12 +269,10 @@ impl ShardLog {
     }
 
     /// Sends a batch to the partition. The future yields its base offset as soon as it is in the
-    /// leader's log; it is committed once the high watermark has passed it. With `must_flush`, the
-    /// high watermark waits for the leader's flush.
+    /// leader's log; it is committed once the high watermark has passed it.
     pub(crate) fn append(
         &self,
         batch: ValidBatch,
-        must_flush: bool,
         deadline: Moment,
     ) -> impl Future<Output = Result<Offset, AppendFailure>> + use<> {
         let (mut slots, replies) = gather(1);
@@ -285,7 +283,6 @@ impl ShardLog {
                 acks: Acks::Appended,
                 current_epoch: Some(self.leadership.epoch),
                 may_add_producer: true,
-                must_flush,
                 deadline,
                 slot,
             };

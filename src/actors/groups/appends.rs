@@ -36,12 +36,11 @@ impl GroupShardActor {
     }
 
     pub(super) fn append_next(&mut self, ctx: &mut Context<Self>) {
-        match self.appends.pop() {
+        match self.appends.pop_flushing(needs_flush) {
             None => {}
             Some(NextAppend::Batch(batch)) => {
                 let deadline = self.context.clock.now() + self.context.settings.commit_timeout;
-                let must_flush = self.appends.in_flight().any(needs_flush);
-                let append = self.log.append(batch, must_flush, deadline);
+                let append = self.log.append(batch, deadline);
                 ctx.spawn(append.into_actor(self).map(|result, shard, ctx| {
                     match result {
                         Ok(base_offset) => shard.handle_appended(base_offset),

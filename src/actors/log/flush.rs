@@ -12,14 +12,20 @@ use actix::prelude::*;
 use super::messages::FromLog;
 use super::{LogActor, Ownership};
 use milena_storage::{Flushed, Log, StorageError};
-use milena_wire::model::Offset;
+use milena_wire::model::{CONSUMER_OFFSETS, Offset, SHARE_GROUP_STATE};
+use milena_wire::record::batches;
 
 /// The delay before retrying a flush that hit the limit on open files.
 const FLUSH_RETRY: Duration = Duration::from_millis(100);
+/// The base sequence with which a coordinator marks a batch that each replica must flush, whatever
+/// the topic's flush policy. The field has no other meaning in a batch without a producer.
+pub(crate) const FLUSH_SEQUENCE: i32 = -2;
 
 /// The flush state of one log.
 #[derive(Default)]
 pub(super) struct FlushState {
+    /// Whether [`FLUSH_SEQUENCE`] applies. Clients must not be able to force flushes.
+    is_coordinator_log: bool,
     in_progress: bool,
     /// A flush was requested while another was running or the log was on a disk thread. It starts
     /// afterwards.
@@ -31,6 +37,25 @@ pub(super) struct FlushState {
     /// The number of truncations. A flush that began before one does not cover the records appended
     /// after it.
     truncations: u64,
+}
+
+impl FlushState {
+    pub(super) fn new(log: &Log) -> FlushState {
+        let name = log.directory().file_name().and_then(|name| name.to_str());
+        let topic = name.and_then(|name| Some(name.rsplit_once('-')?.0));
+        FlushState {
+            is_coordinator_log: matches!(topic, Some(CONSUMER_OFFSETS | SHARE_GROUP_STATE)),
+            ..FlushState::default()
+        }
+    }
+
+    /// Whether a coordinator has marked one of these batches with [`FLUSH_SEQUENCE`].
+    pub(super) fn is_requested_by(&self, bytes: &[u8]) -> bool {
+        self.is_coordinator_log
+            && batches(bytes)
+                .flatten()
+                .any(|(header, _)| header.base_sequence == FLUSH_SEQUENCE)
+    }
 }
 
 impl LogActor {

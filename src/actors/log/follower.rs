@@ -97,7 +97,7 @@ impl LogActor {
                 self.written_to = true;
                 let topic = self.gauges.topic();
                 topic.add(TopicCount::ReplicationBytesIn, stored.bytes as u64);
-                replicated.flush_owed = unflushed_messages >= self.config.flush_messages;
+                replicated.flush_owed |= unflushed_messages >= self.config.flush_messages;
                 let owed = replicated.flush_owed.then_some(replicated.end);
                 self.notify_partition(FromLog::Replicated(replicated));
                 self.count_for_flush(stored.bytes, owed, stored.rolled, ctx);
@@ -162,6 +162,7 @@ impl Handler<Replicate> for LogActor {
         let now = self.clock.wall();
         let gauges = Arc::clone(&self.gauges);
         let blocks = !self.device.keeps_up() || self.makes_files_for(&bytes);
+        let is_flush_requested = self.flush.is_requested_by(&bytes);
         let step = move |log: &mut Log| {
             let start = log.log_end_offset();
             if start != from {
@@ -176,7 +177,7 @@ impl Handler<Replicate> for LogActor {
                     start,
                     end: log.log_end_offset(),
                     bytes: result.as_ref().map_or(0, |stored| stored.bytes),
-                    flush_owed: false,
+                    flush_owed: stored && is_flush_requested,
                     transactions: stored.then(|| transactions_of(log, gauges.high_watermark())),
                     slot,
                 },

@@ -30,6 +30,7 @@ use actix::prelude::*;
 use tokio::sync::oneshot;
 
 use self::device::Device;
+pub(crate) use self::flush::FLUSH_SEQUENCE;
 use self::flush::FlushState;
 use self::follower::{Step, StepResult};
 use self::gauges::PartitionGauges;
@@ -125,6 +126,7 @@ impl LogActor {
             .clone();
         LogActor {
             hanging: Arc::new(HangingTransaction::new(hanging)),
+            flush: FlushState::new(&log),
             ownership: Ownership::Here(Box::new(log)),
             queue: VecDeque::new(),
             gathered_bytes: 0,
@@ -135,7 +137,6 @@ impl LogActor {
             config,
             local_retention: None,
             clock,
-            flush: FlushState::default(),
             gauges,
             bytes_unflushed: 0,
             dirty: DirtyShare::default(),
@@ -295,7 +296,8 @@ impl LogActor {
         };
         self.device.note_written();
         let end = appended.last_offset + 1;
-        let flush_owed = append.must_flush || unflushed_messages >= self.config.flush_messages;
+        let flush_owed = unflushed_messages >= self.config.flush_messages
+            || self.flush.is_requested_by(&append.batch.bytes);
         self.written_to = true;
         let bytes = if appended.duplicate {
             0

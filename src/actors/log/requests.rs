@@ -37,8 +37,6 @@ pub struct Append {
     pub current_epoch: Option<LeaderEpoch>,
     /// Whether the batch may come from a producer that the partition does not know yet.
     pub may_add_producer: bool,
-    /// Whether the leader flushes the batch before it is committed, whatever the topic's flush policy.
-    pub must_flush: bool,
     /// When the write times out.
     pub deadline: Moment,
     pub slot: Slot<AppendReply>,

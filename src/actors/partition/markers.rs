@@ -58,7 +58,6 @@ impl Handler<WriteMarker> for PartitionActor {
                 acks: Acks::All,
                 current_epoch: None,
                 may_add_producer: true,
-                must_flush: false,
                 deadline,
                 slot,
             });
@@ -81,7 +80,6 @@ impl Handler<WriteForwardedMarker> for PartitionActor {
             acks: Acks::Appended,
             current_epoch: Some(write.current_epoch),
             may_add_producer: true,
-            must_flush: false,
             deadline: write.deadline,
             slot: write.slot,
         });

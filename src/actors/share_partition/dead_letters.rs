@@ -321,7 +321,6 @@ async fn produce_locally(
         acks: Acks::All,
         current_epoch: None,
         may_add_producer: true,
-        must_flush: false,
         deadline: context.parts.clock.now() + TIMEOUT,
         slot,
     });

@@ -110,6 +110,8 @@ struct PendingReply {
 struct Appending {
     /// The reply for that record. Snapshots and tombstones of the shard's own have none.
     reply: Option<PendingReply>,
+    /// The offsets whose state that record discards.
+    discarded: Option<Range<Offset>>,
     /// Later requests with their deadlines, oldest first.
     waiting: VecDeque<(Moment, StateCall)>,
 }
@@ -181,14 +183,9 @@ impl ShareStateShard {
         let StateCall { key, request, slot } = call;
         let exists = exists(&self.context.metadata.image(), &key);
         let now = self.context.clock.wall();
-        let (change, result) = match self.states.plan(&key, request, exists, now) {
-            Ok(plan) => {
-                if let Some(discarded) = plan.discarded {
-                    self.report_truncation(&key, discarded);
-                }
-                (plan.change, Ok(plan.response))
-            }
-            Err(error) => (None, Err(error)),
+        let (change, discarded, result) = match self.states.plan(&key, request, exists, now) {
+            Ok(plan) => (plan.change, plan.discarded, Ok(plan.response)),
+            Err(error) => (None, None, Err(error)),
         };
         let reply = PendingReply {
             deadline,
@@ -196,7 +193,7 @@ impl ShareStateShard {
             result,
         };
         match change {
-            Some(change) => self.store(Record { key, change }, Some(reply)),
+            Some(change) => self.store(Record { key, change }, Some(reply), discarded),
             None => self.reply_once_committed(reply),
         }
     }
@@ -261,7 +258,12 @@ impl ShareStateShard {
 
     /// Queues a record for appending. A record without a reply is dropped if its share-partition is
     /// busy or the ISR is too small; the next pruning round plans it again.
-    fn store(&mut self, record: Record, reply: Option<PendingReply>) {
+    fn store(
+        &mut self,
+        record: Record,
+        reply: Option<PendingReply>,
+        discarded: Option<Range<Offset>>,
+    ) {
         // Fail fast, instead of appending a record that may be committed much later.
         let can_append = !self.appending.contains_key(&record.key)
             && self
@@ -274,6 +276,7 @@ impl ShareStateShard {
         };
         let appending = Appending {
             reply,
+            discarded,
             waiting: VecDeque::new(),
         };
         self.appending.insert(record.key.clone(), appending);
@@ -282,7 +285,8 @@ impl ShareStateShard {
     }
 
     fn append_next(&mut self, ctx: &mut Context<Self>) {
-        let batch = match self.appends.pop() {
+        let sets_start = |record: &Record| self.states.sets_start(record);
+        let batch = match self.appends.pop_flushing(sets_start) {
             None => return,
             Some(NextAppend::Batch(batch)) => batch,
             Some(NextAppend::Invalid(records)) => {
@@ -291,9 +295,7 @@ impl ShareStateShard {
             }
         };
         let deadline = self.context.clock.now() + self.context.write_timeout;
-        let sets_start = |record| self.states.sets_start(record);
-        let must_flush = self.appends.in_flight().any(sets_start);
-        let append = self.log.append(batch, must_flush, deadline);
+        let append = self.log.append(batch, deadline);
         ctx.spawn(append.into_actor(self).map(|result, shard, ctx| {
             if shard.log.is_resigned() {
                 return ctx.stop();
@@ -311,6 +313,9 @@ impl ShareStateShard {
     fn replay_appended(&mut self, base_offset: Offset) {
         for (record, end) in self.appends.appended(base_offset) {
             let appending = self.appending.remove(&record.key).unwrap_or_default();
+            if let Some(discarded) = appending.discarded {
+                self.report_truncation(&record.key, discarded);
+            }
             self.states.replay(record, end + -1);
             self.log_end = end;
             self.context.metrics.writes.inc();
@@ -378,7 +383,7 @@ impl ShareStateShard {
             .states
             .plan_tombstones(|id| image.topic_by_id(id).is_some(), now)
         {
-            self.store(record, None);
+            self.store(record, None, None);
         }
     }
 
@@ -398,7 +403,7 @@ impl ShareStateShard {
             .states
             .plan_idle_snapshots(previous.log_end, self.log_end, now)
         {
-            self.store(record, None);
+            self.store(record, None, None);
         }
     }
 
@@ -456,6 +461,12 @@ impl Shard for ShareStateShard {
 
     fn serve(&mut self, loaded: Loaded<ShareStates>, ctx: &mut Context<Self>) {
         self.states = loaded.state;
+        let image = self.context.metadata.image();
+        if image.brokers.len() == 1 {
+            self.states.assume_written_before(|key| {
+                Some(find(&image, &(key.topic_id, key.partition))?.1.leader_epoch)
+            });
+        }
         self.log_end = loaded.end;
         self.report_size();
         if self.reported > 0 {

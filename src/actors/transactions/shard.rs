@@ -239,7 +239,7 @@ impl TransactionShardActor {
             }
         };
         let deadline = self.context.clock.now() + self.context.settings.commit_timeout;
-        let append = self.log.append(batch, false, deadline);
+        let append = self.log.append(batch, deadline);
         ctx.spawn(append.into_actor(self).map(|result, shard, ctx| {
             if shard.log.is_resigned() {
                 return ctx.stop();

@@ -179,7 +179,6 @@ fn begin(
     let may_add_producer = may_add_producers(gateway, context);
     let append = |batch: ValidBatch, slot| Append {
         may_add_producer,
-        must_flush: false,
         transaction: transaction
             .clone()
             .filter(|_| batch.header.is_transactional()),

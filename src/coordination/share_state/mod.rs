@@ -69,6 +69,8 @@ struct Entry {
     updates: u32,
     /// The latest leader epoch whose log is known to have the records of this state. It is not stored.
     checked_epoch: Option<LeaderEpoch>,
+    /// The offset at which the log is known to be truncated, until that is stored.
+    truncated_at: Option<Offset>,
 }
 
 /// The share-partitions of one shard.
@@ -142,6 +144,7 @@ impl ShareStates {
                     snapshot_offset: offset,
                     updates: 0,
                     checked_epoch: None,
+                    truncated_at: None,
                 };
                 self.entries.insert(key, entry)
             }
@@ -150,6 +153,7 @@ impl ShareStates {
                 if let Some(entry) = self.entries.get_mut(&key) {
                     entry.state.progress = merged(&entry.state.progress, &update);
                     entry.updates = entry.updates.saturating_add(1);
+                    entry.truncated_at = None;
                 }
                 None
             }
@@ -435,13 +439,21 @@ fn next_snapshot(entry: &Entry, progress: Progress, created: Timestamp, now: Tim
 
 fn summary(entry: Option<&Entry>) -> StateSummary {
     match entry {
-        Some(Entry { state, .. }) => StateSummary {
-            is_missing: state.is_deleted,
-            state_epoch: state.state_epoch,
-            leader_epoch: state.progress.leader_epoch,
-            start_offset: state.progress.start_offset,
-            delivery_complete_count: state.progress.delivery_complete_count,
-        },
+        Some(Entry {
+            state,
+            truncated_at,
+            ..
+        }) => {
+            let truncated = truncated_at.map(|end| truncation::cut(&state.progress, end));
+            let progress = truncated.as_ref().unwrap_or(&state.progress);
+            StateSummary {
+                is_missing: state.is_deleted,
+                state_epoch: state.state_epoch,
+                leader_epoch: progress.leader_epoch,
+                start_offset: progress.start_offset,
+                delivery_complete_count: progress.delivery_complete_count,
+            }
+        }
         None => StateSummary {
             is_missing: true,
             state_epoch: 0,

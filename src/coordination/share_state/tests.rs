@@ -266,6 +266,8 @@ fn a_state_is_compared_with_the_log_once_per_leader_epoch() {
 
     let short = checks(&shard, 3).remove(0);
     let request = shard.states.finish_log_check(&short, Offset(15));
+    let unstored = summary(shard.states.entries.get(&key(0)));
+    assert_eq!(unstored.start_offset, Some(Offset(15)));
     shard.send(0, request.unwrap()).unwrap();
     assert_eq!(shard.state().start_offset, Some(Offset(15)));
     let delayed = shard.send(0, write(1, 2, 25, &[]));
@@ -287,6 +289,21 @@ fn a_state_without_a_log_epoch_gets_one_at_its_first_check() {
     shard.send(0, request.unwrap()).unwrap();
     assert_eq!(shard.state().start_offset, Some(Offset(10)));
     assert_eq!(shard.state().log_epoch, Some(LeaderEpoch(4)));
+}
+
+#[test]
+fn a_single_node_compares_old_state_with_the_log_before_its_restart() {
+    let mut shard = Shard::new(500);
+    let request = Request::Initialize {
+        state_epoch: 1,
+        start_offset: Some(Offset(200)),
+        log_epoch: None,
+    };
+    shard.send(0, request).unwrap();
+    let current = |_: &SharePartitionKey| Some(LeaderEpoch(4));
+    shard.states.assume_written_before(current);
+    assert_eq!(shard.states.log_checks(current)[0].epoch(), LeaderEpoch(3));
+    assert_eq!(shard.state().log_epoch, Some(LeaderEpoch(3)));
 }
 
 #[test]

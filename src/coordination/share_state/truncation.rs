@@ -44,6 +44,21 @@ impl LogCheck {
 }
 
 impl ShareStates {
+    /// Gives each state without a log epoch the epoch before the partition's current one. That is
+    /// right on a single node: an earlier release wrote the state, and the restart began a new epoch.
+    pub fn assume_written_before(
+        &mut self,
+        leader_epoch: impl Fn(&SharePartitionKey) -> Option<LeaderEpoch>,
+    ) {
+        for (key, entry) in &mut self.entries {
+            let log_epoch = &mut entry.state.progress.log_epoch;
+            if log_epoch.is_none() {
+                let current = leader_epoch(key).filter(|epoch| epoch.0 > 0);
+                *log_epoch = current.map(|epoch| LeaderEpoch(epoch.0 - 1));
+            }
+        }
+    }
+
     /// Returns the checks that are due. `leader_epoch` is `None` for a partition without a leader.
     pub fn log_checks(
         &self,
@@ -56,7 +71,8 @@ impl ShareStates {
     }
 
     /// Completes a check, given the end offset of [`LogCheck::epoch`] in the leader's log. Returns
-    /// the request that corrects the state, or that stores its missing epoch.
+    /// the request that corrects the state, or that stores its missing epoch. Summaries show the
+    /// correction even while it cannot be stored.
     pub fn finish_log_check(&mut self, check: &LogCheck, end: Offset) -> Option<Request> {
         let entry = self.entries.get_mut(&check.key)?;
         if LogCheck::of(&check.key, entry, check.leader_epoch).as_ref() != Some(check) {
@@ -66,6 +82,7 @@ impl ShareStates {
             entry.checked_epoch = Some(check.leader_epoch);
             return None;
         }
+        entry.truncated_at = Some(end).filter(|end| *end < check.state_end);
         Some(Request::Truncate {
             state_epoch: check.state_epoch,
             leader_epoch: check.leader_epoch,
@@ -80,19 +97,26 @@ pub(super) fn plan(entry: &Entry, leader_epoch: LeaderEpoch, end: Offset, now: T
     if stored.log_epoch >= Some(leader_epoch) {
         return Plan::done(None);
     }
-    let batches = before(&stored.batches, end);
     let progress = Progress {
         leader_epoch,
-        start_offset: stored.start_offset.map(|start| start.min(end)),
-        delivery_complete_count: count_finished(&batches),
-        batches,
         log_epoch: Some(leader_epoch),
-        ..*stored
+        ..cut(stored, end)
     };
     let discarded = end_offset(stored).map(|state_end| end..state_end);
     Plan {
         discarded: discarded.filter(|offsets| !offsets.is_empty()),
         ..Plan::done(Some(next_snapshot(entry, progress, now, now)))
+    }
+}
+
+/// Returns the state without the offsets from `end` on.
+pub(super) fn cut(stored: &Progress, end: Offset) -> Progress {
+    let batches = before(&stored.batches, end);
+    Progress {
+        start_offset: stored.start_offset.map(|start| start.min(end)),
+        delivery_complete_count: count_finished(&batches),
+        batches,
+        ..*stored
     }
 }
 

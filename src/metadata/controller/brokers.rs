@@ -74,7 +74,7 @@ impl Planner<'_, '_> {
         }
         // Files can also be damaged or replaced while a broker is stopped. Only a new epoch lets
         // readers detect that offsets are reused.
-        let has_restarted = known.is_some_and(|known| !is_same_incarnation(&known));
+        let has_restarted = known.is_none_or(|known| !is_same_incarnation(&known));
         if (unclean || has_restarted) && self.leads_any(broker) {
             self.write(MetadataRecord::RaiseLeaderEpochs { broker });
         }

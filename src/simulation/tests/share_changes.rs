@@ -398,3 +398,30 @@ fn a_share_group_skips_no_record_through_a_series_of_changes() {
         });
     }
 }
+
+#[test]
+fn the_start_of_a_share_group_survives_a_power_loss_on_every_replica() {
+    Simulation::run(1, async |simulation| {
+        init_logging(&simulation);
+        let mut scenario = Scenario::new(&simulation, "broker");
+        scenario.start(|id| config(id, "3")).await;
+        let topic = create_topic(&scenario).await;
+        let client = Client::new(&simulation, "worker", 3);
+        let mut member = Member::join(client, "member".to_owned(), topic, 1).await;
+        assert!(member.acquire(0).await.is_empty());
+        let state_logs = |scenario: &mut Scenario, id| {
+            let mut files = scenario.node(id).files();
+            files.retain(|path, _| {
+                let path = path.to_string_lossy();
+                path.contains(SHARE_GROUP_STATE) && path.ends_with(".log")
+            });
+            files
+        };
+        for id in BROKERS {
+            let written = state_logs(&mut scenario, id);
+            assert!(!written.is_empty());
+            scenario.node(id).lose_power().await;
+            assert_eq!(state_logs(&mut scenario, id), written, "broker {id}");
+        }
+    });
+}

@@ -109,7 +109,6 @@ fn the_share_state_log_shrinks_to_one_snapshot_per_live_share_partition() {
         broker.delete_topic("jobs").await.unwrap();
         simulation.pass(PRUNED_WITHIN).await;
         let stored = broker.partition(SHARE_GROUP_STATE, 0).offsets().await;
-        // After the restart, the state that was never written got its log epoch.
-        assert_eq!(stored.unwrap(), Offset(107)..Offset(107));
+        assert_eq!(stored.unwrap(), Offset(106)..Offset(106));
     });
 }

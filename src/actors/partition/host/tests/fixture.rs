@@ -367,7 +367,6 @@ impl Fixture {
             acks,
             current_epoch: None,
             may_add_producer: true,
-            must_flush: false,
             deadline: self.clock.now() + timeout,
             slot: slots.pop().unwrap(),
         };
