@@ -93,7 +93,10 @@ pub(crate) fn recover(
     let (producers, replayed) = producers::load_producers(context, &mut range, now)?;
     recovered.unflushed_files = range.rewritten;
     recovered.producers = producers;
-    if !report.set_aside.is_empty() {
+    // A recovery that was interrupted may have set files aside too. An empty log has no flush that
+    // would make that durable before its recovery point is checkpointed.
+    let may_have_set_aside = !input.clean_shutdown && recovered.segments.is_empty();
+    if may_have_set_aside || !report.set_aside.is_empty() {
         // Otherwise a power loss could restore those files next to the segments that replace them.
         context.disk.sync_dir(context.directory)?;
     }

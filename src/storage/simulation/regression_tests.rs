@@ -256,3 +256,9 @@ fn abort_without_a_marker_does_not_return_in_a_closed_segment() {
         assert_eq!(run(&script(seed), InjectedBug::Nothing), Ok(()), "{seed}");
     }
 }
+
+/// In this seed, a recovery is interrupted after it has set the only segment aside.
+#[test]
+fn torn_segment_that_was_set_aside_does_not_return_after_a_power_loss() {
+    assert_eq!(run(&script(211_451_681_222), InjectedBug::Nothing), Ok(()));
+}
