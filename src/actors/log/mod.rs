@@ -537,8 +537,9 @@ impl LogActor {
     /// Returns the append if it was accepted in the log's current leader epoch, and rejects it
     /// otherwise.
     fn accept(&self, append: AppendToLog) -> Option<AppendToLog> {
-        if self.retired {
-            // The partition is gone. Dropping the slot notifies the caller.
+        if self.retired || self.device.is_offline() {
+            // The partition is gone, or is about to be stopped. Dropping the slot notifies the
+            // caller.
             return None;
         }
         let accepted_in = Leadership {
