@@ -328,7 +328,13 @@ fn open(
     let tls = Tls::load(config, world)?;
     let console = ConsoleServer::load(config, world)?;
     let bound = listeners::bind(&config.listeners.open, config, world.network.as_ref())?;
-    let monitoring = Monitoring::open(config, &environment.metrics, world.clock, &world.network);
+    let monitoring = Monitoring::open(
+        config,
+        &environment.metrics,
+        world.clock,
+        &world.network,
+        world.threads.has_threads(),
+    );
     Ok((tls, bound, monitoring, console))
 }
 

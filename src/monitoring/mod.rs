@@ -110,11 +110,12 @@ impl Monitoring {
         metrics: &Metrics,
         clock: Clock,
         network: &Arc<dyn Network>,
+        has_threads: bool,
     ) -> Monitoring {
         let health = Arc::<Health>::default();
         let (collector, collections) = mpsc::channel(status::COLLECTIONS_MAX);
         let mut monitoring = Monitoring {
-            reporter: Reporter::new(Arc::clone(&health), metrics.clone(), collector),
+            reporter: Reporter::new(Arc::clone(&health), metrics.clone(), collector, has_threads),
             health,
             address: Arc::default(),
             shutdown: Shutdown::new(),

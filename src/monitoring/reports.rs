@@ -122,7 +122,8 @@ pub(crate) struct Reporter {
     pub(super) metrics: Metrics,
     /// Reaches the task that collects the status of brokers.
     pub(super) collector: mpsc::Sender<Collect>,
-    threads: Arc<Semaphore>,
+    /// Limits the threads of reports. `None` in the simulation, whose time would not wait for them.
+    threads: Option<Arc<Semaphore>>,
 }
 
 impl Reporter {
@@ -130,6 +131,7 @@ impl Reporter {
         health: Arc<Health>,
         metrics: Metrics,
         collector: mpsc::Sender<Collect>,
+        has_threads: bool,
     ) -> Reporter {
         Reporter {
             health,
@@ -138,7 +140,7 @@ impl Reporter {
             lag_wanted: Arc::default(),
             metrics,
             collector,
-            threads: Arc::new(Semaphore::new(THREADS_MAX)),
+            threads: has_threads.then(|| Arc::new(Semaphore::new(THREADS_MAX))),
         }
     }
 
@@ -167,8 +169,11 @@ impl Reporter {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
+        let Some(threads) = &self.threads else {
+            return Some(work());
+        };
         let computed = async {
-            let permit = Arc::clone(&self.threads).acquire_owned().await.ok()?;
+            let permit = Arc::clone(threads).acquire_owned().await.ok()?;
             let (sender, result) = oneshot::channel();
             let work = move || {
                 // The caller may have timed out.
