@@ -176,7 +176,7 @@ pub(crate) const ALWAYS: &str = "1";
 const NEVER: &str = "9223372036854775807";
 
 #[test]
-fn a_clean_restart_keeps_all_records_and_the_leader_epoch() {
+fn a_clean_restart_keeps_all_records_and_bumps_the_leader_epoch() {
     let disk = run_broker(NEVER, 20, End::Stopped);
     let mark = Path::new("/data/.kafka_cleanshutdown");
     assert!(disk.exists(mark).expect("a disk"));
@@ -187,8 +187,10 @@ fn a_clean_restart_keeps_all_records_and_the_leader_epoch() {
         "startup removes the marker"
     );
     let mut client = broker.client();
+    assert_eq!(fetch(&mut client), written(20, 0));
     assert_eq!(produce(&mut client, "record 20"), (0, 20));
-    assert_eq!(fetch(&mut client), written(21, 0));
+    let last = fetch(&mut client).pop();
+    assert_eq!(last, Some((1, 20, "record 20".to_owned())));
     drop(client);
     broker.end(End::Stopped);
 }

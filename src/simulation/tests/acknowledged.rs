@@ -203,11 +203,11 @@ fn a_restarted_broker_waits_for_its_old_session_across_controller_restarts() {
         let _broker = broker.start(dedicated(1)).await.unwrap();
         controller.kill().await;
         let mut restarted = broker.launch(dedicated(1)).await;
-        // Each new controller gives the old incarnation a full session.
+        // Each controller is replaced before it can conclude that the old incarnation has exited.
         let mut controllers = Vec::new();
-        for _ in 0..3 {
+        for _ in 0..60 {
             controllers.push(controller.start(dedicated(11)).await.unwrap());
-            simulation.pass(SESSION / 2).await;
+            simulation.pass(SESSION / 60).await;
             assert!(restarted.try_recv().is_err(), "the broker has not waited");
         }
         restarted.await.unwrap().unwrap();
