@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use actix::{Actor, Addr};
 
+use crate::coordinator::host::Resign;
 use crate::coordinator::peers::PeerSettings;
 use crate::coordinator::quota::EntryQuota;
-use crate::coordinator::host::Resign;
 use crate::partition::host::Share;
 use crate::partition::host::tests::fixture::{Fixture, NODE, outcome, topic};
 use crate::quorum::metadata::MetadataChanged;
