@@ -537,7 +537,8 @@ impl LogActor {
     /// Returns the append if it was accepted in the log's current leader epoch, and rejects it
     /// otherwise.
     fn accept(&self, append: AppendToLog) -> Option<AppendToLog> {
-        if self.retired || self.device.is_offline() {
+        // A log that has failed itself rejects the append with its own error.
+        if self.retired || (self.device.is_offline() && !self.failed) {
             // The partition is gone, or is about to be stopped. Dropping the slot notifies the
             // caller.
             return None;
