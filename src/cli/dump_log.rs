@@ -315,7 +315,7 @@ fn batch_line(header: &BatchHeader, batch: &[u8], position: usize) -> String {
         header.last_offset(),
         header.records_count,
         header.base_sequence,
-        header.last_sequence(),
+        last_sequence(header),
         header.producer_id.0,
         header.producer_epoch.0,
         header.partition_leader_epoch,
@@ -329,10 +329,18 @@ fn batch_line(header: &BatchHeader, batch: &[u8], position: usize) -> String {
     )
 }
 
+/// Returns the last sequence as Kafka prints it, which treats only -1 as no sequence.
+fn last_sequence(header: &BatchHeader) -> i32 {
+    match header.base_sequence {
+        base @ ..-1 => base.saturating_add(header.last_offset_delta),
+        _ => header.last_sequence(),
+    }
+}
+
 fn record_fields(header: &BatchHeader, record: &RecordView<'_>) -> String {
     let size = |bytes: Option<&[u8]>| bytes.map_or(-1, |bytes| bytes.len().cast_signed());
     let sequence = match header.base_sequence {
-        -1 => -1,
+        ..0 => -1,
         base => next_sequence(base, record.offset_delta),
     };
     let headers = record.headers().map(|header| {
