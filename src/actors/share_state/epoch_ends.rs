@@ -4,8 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::shard::ShardContext;
 use crate::partition::lookup::find;
@@ -21,6 +23,9 @@ use milena_wire::protocol::messages::offset_for_leader_epoch_request::{
 
 /// The maximum number of partitions in one request.
 const QUERIES_MAX: usize = 500;
+/// How long a round waits for a local partition. One on a stalled disk must not stop the checks of
+/// the others.
+const VIEW_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The part of a check that its partition's leader answers. Groups often have it in common.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,9 +78,10 @@ async fn read_locally(context: &ShardContext, queries: Vec<Query>) -> Vec<(Query
         let view = context
             .partitions
             .leader_view(query.partition, query.leader_epoch);
-        let found = view
-            .await
-            .and_then(|view| view.log.end_offset_for_epoch(query.epoch));
+        let Ok(view) = timeout(VIEW_TIMEOUT, view).await else {
+            continue;
+        };
+        let found = view.and_then(|view| view.log.end_offset_for_epoch(query.epoch));
         ends.extend(found.map(|(_, end)| (query, end)));
     }
     ends
