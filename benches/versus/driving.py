@@ -9,6 +9,7 @@ import threading
 import time
 
 import brokers
+import installs
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = brokers.ROOT
@@ -122,21 +123,17 @@ class Driver:
 
     def __init__(self):
         self.program = load_program()
-        self._python = None
 
     def load(self, name, server, gated=False, within=180, touch_mib=0, at=None, **options):
         if server is not None:
-            options["addr"] = server.address
+            options["addr"] = server.bootstrap
         if gated or at:
             options["gate"] = "yes"
         return call([self.program, name, *words(options)], server, within, touch_mib, at)
 
     def librdkafka(self, name, server, within=180, touch_mib=0, **options):
-        if self._python is None:
-            import installs
-            self._python = installs.python()
-        options.update(addr=server.address)
-        return call([self._python, str(HERE / "librdkafka.py"), name, *words(options)], server, within, touch_mib)
+        options.update(addr=server.bootstrap)
+        return call([installs.python(), str(HERE / "librdkafka.py"), name, *words(options)], server, within, touch_mib)
 
 
 def complain(text):

@@ -5,7 +5,6 @@ Kafka beforehand, with different group names, to warm up the JVM.
 """
 import contextlib
 import pathlib
-import shutil
 import signal
 import socket
 import struct
@@ -34,15 +33,11 @@ def prime(driver, server):
 def broker(kind, driver, directory, overrides=()):
     """Run a server with these settings, and discard it afterwards."""
     place = pathlib.Path(tempfile.mkdtemp(prefix=f"{kind}-groups-", dir=directory))
-    server = brokers.BROKERS[kind](place, overrides=[*QUIET, *overrides])
-    try:
-        server.start()
+    server = brokers.broker(kind, place, overrides=[*QUIET, *overrides])
+    with brokers.running(server):
         time.sleep(1 if kind == "milena" else 5)
         prime(driver, server)
         yield server
-    finally:
-        server.discard()
-        shutil.rmtree(place, ignore_errors=True)
 
 
 def idle(kind, driver, directory, asked):
@@ -123,7 +118,7 @@ def offsets_load(kind, driver, directory, asked):
         # One connection commits once for every group. Several connections would split the total unevenly.
         driver.load("commits", server, within=900, kind="simple", commits=groups * 100, warm="no", connections=1, **shape)
         for name, number in (("clean", signal.SIGTERM), ("killed", signal.SIGKILL)):
-            server.end(number)
+            server.stop(number)
             begun = time.perf_counter()
             numbers[f"{name}_start_ms"] = server.start()
             asking = (time.perf_counter() - begun) * 1000

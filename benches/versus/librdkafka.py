@@ -1,6 +1,6 @@
-"""Loads through librdkafka (confluent-kafka for Python), called by driving.py with an interpreter that has it.
+"""The latency load through librdkafka (confluent-kafka for Python), called by driving.py with an interpreter that has it.
 
-    librdkafka.py produce|consume|latency key=value…
+    librdkafka.py latency key=value…
 
 Like the load generator, it prints `begin` and `end`, waits for an input line after each, and then prints the result.
 """
@@ -33,64 +33,14 @@ def summary(samples_ns):
     return {"samples": len(samples), "p50_us": at(0.5), "p99_us": at(0.99), "p999_us": at(0.999), "max_us": at(1.0)}
 
 
-def way(options):
-    """Return the connection settings. With `ca`, they enable TLS."""
-    tls = {"security.protocol": "ssl", "ssl.ca.location": options["ca"]} if "ca" in options else {}
-    return {"bootstrap.servers": options["addr"], **tls}
-
-
 def producer(options, **more):
-    return Producer({**way(options), "acks": "all", **more})
+    return Producer({"bootstrap.servers": options["addr"], "acks": "all", **more})
 
 
 def consumer(options, offset, **more):
-    made = Consumer({**way(options), "group.id": "unused", "enable.auto.commit": False, **more})
+    made = Consumer({"bootstrap.servers": options["addr"], "group.id": "unused", "enable.auto.commit": False, **more})
     made.assign([TopicPartition(options["topic"], 0, offset)])
     return made
-
-
-def produce(options):
-    value, records = os.urandom(int(options["record_bytes"])), int(options["records"])
-    made = producer(options, **{"linger.ms": 5, "batch.size": int(options["batch_bytes"]),
-                                "batch.num.messages": 1_000_000, "queue.buffering.max.messages": 1_000_000,
-                                "queue.buffering.max.kbytes": 1 << 20})
-    topic = options["topic"]
-
-    def send(count):
-        for _ in range(count):
-            while True:
-                try:
-                    made.produce(topic, value)
-                    break
-                except BufferError:
-                    made.poll(0.01)
-        if made.flush(PATIENCE_SECONDS):
-            raise RuntimeError("records were not acknowledged")
-
-    send(min(records, 10_000))
-    mark("begin")
-    begun = time.perf_counter()
-    send(records)
-    seconds = time.perf_counter() - begun
-    mark("end")
-    result({"records": records, "seconds": seconds, "records_per_second": records / seconds})
-
-
-def consume(options):
-    records, seen = int(options["records"]), 0
-    made = consumer(options, 0, **{"queued.min.messages": 1_000_000})
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    # Fetching starts with the assignment, so little is fetched before the first mark.
-    mark("begin")
-    begun = time.perf_counter()
-    while seen < records:
-        seen += sum(1 for message in made.consume(10_000, 1.0) if not message.error())
-        if time.monotonic() > deadline:
-            raise RuntimeError(f"received {seen} of {records} records")
-    seconds = time.perf_counter() - begun
-    mark("end")
-    result({"records": records, "seconds": seconds, "records_per_second": records / seconds})
-    made.close()
 
 
 def receive(options):
@@ -151,5 +101,5 @@ def latency(options):
 
 
 if __name__ == "__main__":
-    commands = {"produce": produce, "consume": consume, "latency": latency, "receive": receive}
+    commands = {"latency": latency, "receive": receive}
     commands[sys.argv[1]](dict(word.split("=", 1) for word in sys.argv[2:]))

@@ -1,12 +1,14 @@
 """Benchmarks start, stop, idle resource usage and idle partitions."""
+import os
 import pathlib
 import signal
-import statistics
 import subprocess
 import tempfile
+import threading
 import time
 
 import brokers
+import harness
 from driving import OUT
 
 
@@ -14,19 +16,15 @@ from driving import OUT
 PER_TOPIC = 1000
 
 
-def median(samples):
-    return statistics.median(samples) if samples else None
-
-
 def starts(kind, directory, rounds):
     """Measure start to first response and SIGTERM to exit, in milliseconds, on empty directories."""
     up, down = [], []
     for number in range(rounds):
-        broker = brokers.BROKERS[kind](pathlib.Path(directory) / f"{kind}-start-{number}")
+        broker = brokers.broker(kind, pathlib.Path(directory) / f"{kind}-start-{number}")
         try:
             up.append(broker.start())
             time.sleep(0.5)
-            down.append(broker.end())
+            down.append(broker.stop())
         finally:
             broker.discard()
     return {"start_ms": up, "stop_ms": down}
@@ -34,17 +32,14 @@ def starts(kind, directory, rounds):
 
 def idle(kind, directory, seconds):
     """Measure the resource usage of an idle broker."""
-    broker = brokers.BROKERS[kind](pathlib.Path(directory) / f"{kind}-idle")
-    try:
-        broker.start()
+    broker = brokers.broker(kind, pathlib.Path(directory) / f"{kind}-idle")
+    with brokers.running(broker):
         time.sleep(3 if kind == "milena" else 15)
         before, begun = broker.cpu_ns(), time.monotonic_ns()
         time.sleep(seconds)
         cpu, taken = broker.cpu_ns() - before, time.monotonic_ns() - begun
-        return {"resident_mib": broker.resident_kib() / 1024, "threads": broker.threads(),
+        return {"resident_mib": broker.resident_kib() / 1024, "threads": harness.proc_status(broker.child.pid)["Threads"],
                 "open_files": broker.open_files(), "cpu_percent_of_a_core": 100 * cpu / taken}
-    finally:
-        broker.discard()
 
 
 def partitions(kind, driver, directory, count, settle):
@@ -52,7 +47,7 @@ def partitions(kind, driver, directory, count, settle):
 
     The page cache is warm. Start time runs until the first response, which is sent once all partitions have a leader.
     """
-    broker = brokers.BROKERS[kind](pathlib.Path(directory) / f"{kind}-partitions")
+    broker = brokers.broker(kind, pathlib.Path(directory) / f"{kind}-partitions")
     topics = {"topic": "still", "topics": max(1, count // PER_TOPIC), "partitions": min(count, PER_TOPIC)}
     found = {"partitions": topics["topics"] * topics["partitions"]}
     count = found["partitions"]
@@ -67,7 +62,7 @@ def partitions(kind, driver, directory, count, settle):
 
     def again(name, number):
         """Restart the broker and verify that all partitions have a leader."""
-        found[f"{name}_stop_ms"] = broker.end(number, seconds=300)
+        found[f"{name}_stop_ms"] = broker.stop(number, seconds=300)
         found[f"{name}_start_ms"] = broker.start(seconds=300)
         found[f"{name}_start_cpu_ms"] = broker.cpu_ns() / 1e6
         asked = driver.load("questions", broker, rounds=5)
@@ -83,8 +78,7 @@ def partitions(kind, driver, directory, count, settle):
         time.sleep(max(settle, 15))
         found[f"{name}_cpu_percent_of_a_core"] = 100 * (broker.cpu_ns() - before) / (time.monotonic_ns() - begun)
 
-    try:
-        broker.start()
+    with brokers.running(broker):
         look("empty", settle)
         before = broker.cpu_ns()
         created = driver.load("create", broker, within=600, **topics)
@@ -103,9 +97,7 @@ def partitions(kind, driver, directory, count, settle):
         again("written_killed", signal.SIGKILL)
         again("written_clean", signal.SIGTERM)
         idle("restarted")
-        found["untouched_stop_ms"] = broker.end(seconds=300)
-    finally:
-        broker.discard()
+        found["untouched_stop_ms"] = broker.stop(seconds=300)
     return found
 
 
@@ -115,7 +107,7 @@ def until_taken(driver, broker, load, **options):
         try:
             return driver.load(load, broker, within=600, **options)
         except RuntimeError:
-            if left == 0 or not broker.alive():
+            if left == 0 or broker.has_exited():
                 raise
             time.sleep(3)
 
@@ -124,13 +116,12 @@ def binary():
     """Size of the stripped binary in MB."""
     OUT.mkdir(parents=True, exist_ok=True)
     with tempfile.NamedTemporaryFile(dir=OUT) as stripped:
-        subprocess.run(["strip", "-o", stripped.name, str(brokers.Milena.binary())], check=True)
+        subprocess.run(["strip", "-o", stripped.name, str(harness.milena_binary())], check=True)
         return {"stripped_mb": pathlib.Path(stripped.name).stat().st_size / 1e6}
 
 
 def many(driver, broker, seconds, rate, prefill_mib):
     """Run 1,000 producers and 50 tail consumers, then add a reader from the log start. Memory is sampled throughout."""
-    import threading
     samples, over = [], threading.Event()
 
     def sample():
@@ -147,7 +138,8 @@ def many(driver, broker, seconds, rate, prefill_mib):
     try:
         for scan in ("no", "yes"):
             if scan == "yes":
-                forget_pages(broker.data)
+                os.sync()
+                broker.evict()
             result = driver.load("many", broker, gated=True, topic="many", partitions=100, rate=rate, seconds=seconds,
                                  scan=scan, scan_mb_per_second=100)
             cores = result["cpu_ns"] / 1e9 / (seconds + 2.5)
@@ -158,16 +150,3 @@ def many(driver, broker, seconds, rate, prefill_mib):
         driver.load("delete", broker, topic="many")
     found["resident_mib"] = samples
     return found
-
-
-def forget_pages(data):
-    """Evict a data directory from the page cache, so that reads go to the disk."""
-    import os
-    os.sync()
-    for path in pathlib.Path(data).rglob("*.log"):
-        try:
-            file = os.open(path, os.O_RDONLY)
-        except OSError:
-            continue
-        os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)
-        os.close(file)

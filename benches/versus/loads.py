@@ -5,9 +5,8 @@ quick one. Every load has its own topic, which is deleted afterwards.
 """
 import dataclasses
 import itertools
+import os
 import typing
-
-from lifecycle import forget_pages
 
 MIB = 1 << 20
 _topics = itertools.count()
@@ -36,7 +35,7 @@ class Topic:
         if self.server.name != "floor":
             made = self.driver.load("create", self.server, topic=self.name, partitions=self.partitions, config=self.config)
             # Loads connect to one address, which in a cluster must be the leader's.
-            self.server.address = made["leader"]
+            self.server.bootstrap = made["leader"]
         return self.name
 
     def __exit__(self, *_):
@@ -89,34 +88,6 @@ def consume(mib, rounds, record_bytes):
     return measure
 
 
-def pair(mib, record_bytes, batch_bytes):
-    """Produce and consume concurrently. The request types are mixed, so no per-request cost is reported."""
-    def measure(driver, server, size):
-        records = int(mib * size * MIB // record_bytes)
-        with Topic(driver, server) as topic:
-            result = driver.load("pair", server, gated=True, touch_mib=touched(mib, size), topic=topic,
-                                 records=records, record_bytes=record_bytes, batch_bytes=batch_bytes)
-        return {"cpu_us_per_record": result["cpu_ns"] / result["records"] / 1e3,
-                "records_per_second": result["records_per_second"],
-                "answer_p50_us": result["produce"]["answered"]["p50_us"]}
-    return measure
-
-
-def librdkafka(mib, record_bytes, batch_bytes):
-    """Produce and then consume with librdkafka, and report metrics for both."""
-    def measure(driver, server, size):
-        records = int(mib * size * MIB // record_bytes)
-        with Topic(driver, server) as topic:
-            numbers = {}
-            for name in ("produce", "consume"):
-                touch_mib = touched(mib, size) if name == "produce" else 0
-                result = driver.librdkafka(name, server, touch_mib=touch_mib, topic=topic, records=records,
-                                           record_bytes=record_bytes, batch_bytes=batch_bytes)
-                numbers.update({f"{name}_{key}": value for key, value in per_record(result).items()})
-            return numbers
-    return measure
-
-
 def latency(rate, seconds):
     def measure(driver, server, size):
         with Topic(driver, server) as topic:
@@ -149,29 +120,6 @@ def acknowledged(config, seconds):
     return measure
 
 
-def catch_up(mib, cold):
-    """One client reads old records at full speed, while 200 requests of ten records per second are produced and consumed.
-
-    The cost of the live traffic is measured beforehand for the same duration, and subtracted.
-    """
-    def measure(driver, server, size):
-        records = int(mib * size * MIB // 1024)
-        steady = {"rate": 200, "batch_records": 10, "record_bytes": 1024, "within": 300}
-        with Topic(driver, server) as topic, Topic(driver, server, partitions=4) as old:
-            prefill(driver, server, old, records)
-            alone = driver.load("beside", server, gated=True, topic=topic, seconds=max(1.0, 3 * size), **steady)
-            if cold:
-                forget_pages(server.data)
-            both = driver.load("beside", server, gated=True, topic=topic, seconds=120, scan="yes", old=old, old_partitions=4,
-                               laps=1, **steady)
-        scan = both["scan"]
-        cpu_ns = both["cpu_ns"] - alone["cpu_ns"] / alone["seconds"] * both["seconds"]
-        return {"cpu_us_per_record": cpu_ns / scan["records"] / 1e3, "records_per_second": scan["records"] / scan["seconds"],
-                "mb_per_second": scan["mb_per_second"], "tail_p99_us": both["received"]["p99_us"],
-                "answer_p50_us": scan["answered"]["p50_us"]}
-    return measure
-
-
 def tails(mib, mb_per_second):
     """Measure three tail readers at 500 records/s: alone, and with a catch-up reader served from the page cache or the disk."""
     def measure(driver, server, size):
@@ -183,7 +131,8 @@ def tails(mib, mb_per_second):
             reader = {"scan": "yes", "old": old, "old_partitions": 4, "scan_mb_per_second": mb_per_second}
             for name, more in (("quiet", {}), ("warm", reader), ("cold", reader)):
                 if name == "cold":
-                    forget_pages(server.data)
+                    os.sync()
+                    server.evict()
                 result = driver.load("beside", server, gated=True, topic=topic, **steady, **more)
                 numbers.update({f"{name}_{key}": result["received"][f"{key}_us"] for key in ("p50", "p99")})
                 if result["scan"]:
@@ -212,13 +161,7 @@ FIGURES = [
     Figure("keyed-50", "50 keyed producers, batches of ten 100 B", "cpu", keyed(20_000), {"goal": 2.0}, True),
     Figure("consume-1k", "consume 1 KiB", "cpu", consume(256, 2, 1024), {"goal": 0.25}, True),
     Figure("consume-100b", "consume 100 B", "cpu", consume(256, 2, 100), {"goal": 0.03}, True),
-    Figure("pair-1k-16k", "producer and consumer at once, 1 KiB, 16 KiB batches", "pair", pair(256, 1024, 16_384), {}),
-    Figure("pair-100b-16k", "producer and consumer at once, 100 B, 16 KiB batches", "pair", pair(256, 100, 16_384), {}),
     *(compressed(codec) for codec in ("gzip", "snappy", "lz4", "zstd")),
-    Figure("librdkafka-1k", "librdkafka 1 KiB, 1 MB batches", "librdkafka", librdkafka(192, 1024, 1_000_000),
-           {"produce": 0.6, "consume": 0.25}),
-    Figure("librdkafka-100b", "librdkafka 100 B, 1 MB batches", "librdkafka", librdkafka(64, 100, 1_000_000),
-           {"produce": 0.08, "consume": 0.03}),
     Figure("latency-1k", "plain sockets, 1,000 records/s", "latency", latency(1000, 3), {"p50": "relay x 2",
                                                                                         "p99": "relay x 3"}),
     Figure("latency-rd-1k", "librdkafka at both ends, 1,000 records/s", "latency", librdkafka_latency(1000, 3),
@@ -228,8 +171,6 @@ FIGURES = [
     Figure("ack", "produce latency, no fsync, 300/s", "latency", acknowledged("", 1), {}),
     Figure("ack-fsync", "produce latency, flush.messages=1, 300/s", "latency", acknowledged("flush.messages:1", 2),
            {"p50": "fdatasync x 2"}),
-    Figure("catch-up-warm", "catch-up read under live traffic, 1 KiB, page cache warm", "catch-up", catch_up(1024, False), {}),
-    Figure("catch-up-cold", "catch-up read under live traffic, 1 KiB, from disk", "catch-up", catch_up(1024, True), {}),
     Figure("tails", "tail readers during a catch-up read", "catch-up", tails(1024, 100), {}),
 ]
 

@@ -2,9 +2,7 @@
 
 Each benchmark starts its own servers and measures them alternately. It reports metrics by name for each server and round.
 """
-import contextlib
 import pathlib
-import signal
 import threading
 import time
 
@@ -15,18 +13,9 @@ NAMES = ["recovery", "clean"]
 MIB = 1 << 20
 
 
-@contextlib.contextmanager
 def servers(kinds, directory, name, overrides=()):
     """Run one server of each kind with these settings, and discard them afterwards."""
-    found = {}
-    try:
-        for kind in kinds:
-            found[kind] = brokers.BROKERS[kind](pathlib.Path(directory) / f"{kind}-{name}", overrides=overrides)
-            found[kind].start()
-        yield found
-    finally:
-        for server in found.values():
-            server.discard()
+    return brokers.running(*(brokers.broker(kind, pathlib.Path(directory) / f"{kind}-{name}", overrides) for kind in kinds))
 
 
 def turns(found, number):
@@ -52,11 +41,11 @@ def recovery(kinds, driver, directory, asked, note):
 
 
 def killed(driver, server, topics):
-    killing = threading.Timer(2, lambda: server.end(signal.SIGKILL))
+    killing = threading.Timer(2, server.kill)
     driver.load("spread", server, within=300, mib=1, batch_bytes=1024, record_bytes=100, on_mb_per_second=10,
                 at={"begin": lambda: None, "end": killing.start}, **topics)
     killing.join()
-    size = sum(path.stat().st_size for path in server.data.rglob("*.log"))
+    size = sum(path.stat().st_size for path in server.data_dir.rglob("*.log"))
     server.prepare()
     result = driver.load("serving", server, within=300, record_bytes=100, at={"begin": server.spawn, "end": lambda: None},
                          **topics)
@@ -91,14 +80,14 @@ def cleaned(driver, server, asked, number, record_bytes):
     try:
         driver.load("produce", server, within=300, topic=topic, records=records, record_bytes=record_bytes, keys="yes",
                     keys_max=records // 10, batch_bytes=16_384, ring_mib=256)
-        directory = server.data / f"{topic}-0"
+        directory = server.data_dir / f"{topic}-0"
         before = {int(path.stem): path.stat().st_size for path in directory.glob("*.log")}
         active = max(before)
         input_bytes = sum(size for base, size in before.items() if base < active)
         cpu, begun = server.cpu_ns(), time.monotonic()
         driver.load("alter", server, topic=topic, config="cleanup.policy:compact")
-        while clean_until(server.data, topic) < active:
-            if time.monotonic() - begun > 120 or not server.alive():
+        while clean_until(server.data_dir, topic) < active:
+            if time.monotonic() - begun > 120 or server.has_exited():
                 raise RuntimeError(f"{topic} is not clean after {time.monotonic() - begun:.0f} s")
             time.sleep(0.02)
         seconds, cpu = time.monotonic() - begun, server.cpu_ns() - cpu

@@ -15,10 +15,10 @@ import sys
 import tempfile
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 import brokers  # noqa: E402
+import harness  # noqa: E402
 import installs  # noqa: E402
-import kafka  # noqa: E402
+from harness import kafka  # noqa: E402
 
 MINIMA = [1, 65_536, 524_288, 1_000_000, 1_048_576, 4_194_304]
 TOPIC, RECORD_BYTES = "old", 1024
@@ -67,7 +67,7 @@ def python(program, *arguments):
 
 
 def java_consumer(server, minimum, records):
-    command = kafka.java("org.apache.kafka.tools.ConsumerPerformance", "--bootstrap-server", server.address,
+    command = kafka.java("org.apache.kafka.tools.ConsumerPerformance", "--bootstrap-server", server.bootstrap,
                          "--topic", TOPIC, "--num-records", str(records), "--timeout", "60000", "--hide-header",
                          "--command-property", f"fetch.min.bytes={minimum}")
     done = subprocess.run(command, check=True, capture_output=True, text=True)
@@ -77,18 +77,13 @@ def java_consumer(server, minimum, records):
 
 def measure(name, server, asked):
     records = asked.mib * 1024 * 1024 // RECORD_BYTES
-    if asked.port:
-        server.port, server.address = asked.port, f"127.0.0.1:{asked.port}"
-    server.start()
-    try:
-        python(FILL, server.address, TOPIC, records, RECORD_BYTES, asked.segment_mib << 20)
+    with brokers.running(server):
+        python(FILL, server.bootstrap, TOPIC, records, RECORD_BYTES, asked.segment_mib << 20)
         for client, read in (
-                ("librdkafka", lambda least: float(python(CONSUME, server.address, TOPIC, records, least, asked.seconds))),
+                ("librdkafka", lambda least: float(python(CONSUME, server.bootstrap, TOPIC, records, least, asked.seconds))),
                 ("Java", lambda least: java_consumer(server, least, records // 10))):
             cells = "".join(f"{read(least):12.1f}" for least in MINIMA)
             print(f"{name[-22:]:22} {client:12}{cells}", flush=True)
-    finally:
-        server.discard()
 
 
 def main():
@@ -102,10 +97,10 @@ def main():
     print(f"{'':22} {'':12}" + "".join(f"{least:12}" for least in MINIMA))
     with tempfile.TemporaryDirectory(prefix="milena-minimum-") as directory:
         directory = pathlib.Path(directory)
-        measure(f"Kafka {kafka.VERSION}", brokers.Kafka(directory / "kafka"), asked)
-        for number, binary in enumerate([str(brokers.Milena.binary()), *asked.binaries]):
+        measure(f"Kafka {kafka.VERSION}", brokers.broker("kafka", directory / "kafka", port=asked.port), asked)
+        for number, binary in enumerate([str(harness.milena_binary()), *asked.binaries]):
             os.environ["MILENA_BIN"] = binary
-            measure(binary, brokers.Milena(directory / str(number)), asked)
+            measure(binary, brokers.broker("milena", directory / str(number), port=asked.port), asked)
 
 
 if __name__ == "__main__":

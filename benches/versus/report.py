@@ -10,8 +10,8 @@ import clusters
 import groups
 import logs
 import transactions
-from brokers import kafka
 from driving import OUT, ROOT
+from harness import kafka
 
 
 def short(value):
@@ -71,20 +71,18 @@ def cpu(samples, figures):
     """Broker CPU: a line for each load that was measured."""
     rows = []
     for figure in figures:
-        for prefix in ("", "produce_", "consume_"):
-            name = f"{prefix}cpu_us_per_record"
-            if not samples.all(figure.name, "milena", name) and not samples.all(figure.name, "kafka", name):
-                continue
-            if figure.group == "latency":
-                continue
-            kind = prefix.rstrip("_")
-            goal = figure.goals.get(kind or "goal")
-            rows.append([f"{figure.title}{', ' + kind if kind else ''}", samples.shown(figure.name, "milena", name),
-                         judged(goal, samples.median(figure.name, "milena", name)), samples.shown(figure.name, "kafka", name),
-                         samples.ratio(figure.name, name), samples.shown(figure.name, "floor", name),
-                         samples.ratio(figure.name, name, over="milena", under="floor"),
-                         short(samples.median(figure.name, "milena", f"{prefix}cpu_us_per_request")),
-                         short(samples.median(figure.name, "milena", f"{prefix}requests"))])
+        name = "cpu_us_per_record"
+        if not samples.all(figure.name, "milena", name) and not samples.all(figure.name, "kafka", name):
+            continue
+        if figure.group == "latency":
+            continue
+        goal = figure.goals.get("goal")
+        rows.append([figure.title, samples.shown(figure.name, "milena", name),
+                     judged(goal, samples.median(figure.name, "milena", name)), samples.shown(figure.name, "kafka", name),
+                     samples.ratio(figure.name, name), samples.shown(figure.name, "floor", name),
+                     samples.ratio(figure.name, name, over="milena", under="floor"),
+                     short(samples.median(figure.name, "milena", "cpu_us_per_request")),
+                     short(samples.median(figure.name, "milena", "requests"))])
     return table(["broker CPU, µs per record", "Milena", "goal", "Kafka", "Kafka / Milena", "floor", "Milena / floor",
                   "Milena µs per request", "requests"], rows) if rows else ""
 
@@ -92,18 +90,16 @@ def cpu(samples, figures):
 def throughput(samples, figures):
     rows = []
     for figure in figures:
-        for prefix in ("", "produce_", "consume_"):
-            name = f"{prefix}records_per_second"
-            if not samples.all(figure.name, "milena", name) and not samples.all(figure.name, "kafka", name):
-                continue
-            kind = prefix.rstrip("_")
-            rows.append([f"{figure.title}{', ' + kind if kind else ''}", samples.shown(figure.name, "milena", name),
-                         samples.shown(figure.name, "kafka", name),
-                         samples.ratio(figure.name, name, over="milena", under="kafka"),
-                         samples.shown(figure.name, "floor", name),
-                         short(samples.median(figure.name, "milena", "answer_p50_us")),
-                         short(samples.median(figure.name, "kafka", "answer_p50_us"))])
-    return table(["records per second, one client (pair)", "Milena", "Kafka", "Milena / Kafka", "floor",
+        name = "records_per_second"
+        if not samples.all(figure.name, "milena", name) and not samples.all(figure.name, "kafka", name):
+            continue
+        rows.append([figure.title, samples.shown(figure.name, "milena", name),
+                     samples.shown(figure.name, "kafka", name),
+                     samples.ratio(figure.name, name, over="milena", under="kafka"),
+                     samples.shown(figure.name, "floor", name),
+                     short(samples.median(figure.name, "milena", "answer_p50_us")),
+                     short(samples.median(figure.name, "kafka", "answer_p50_us"))])
+    return table(["records per second, one client", "Milena", "Kafka", "Milena / Kafka", "floor",
                   "Milena p50 latency, µs", "Kafka p50 latency, µs"], rows) if rows else ""
 
 

@@ -10,32 +10,28 @@ Each request has one record of 16 KB and acks=all. The producers are those of th
 """
 import argparse
 import contextlib
+import functools
 import math
 import os
 import re
 import resource
 import signal
 import statistics
-import subprocess
 import sys
 import tempfile
 import time
-import urllib.request
 from collections.abc import Iterator
 from typing import NamedTuple
 
 sys.dont_write_bytecode = True
 import brokers  # noqa: E402
-import clusters  # noqa: E402
-
-sys.path.insert(0, str(brokers.ROOT / "tests" / "clients" / "suites"))
+import harness  # noqa: E402
 import wire  # noqa: E402
 from overload.flood import Flood, Response, Target  # noqa: E402
 
 BATCH_BYTES = 16_000
 PARTITIONS = 12
 PAUSE_SECONDS = 2
-METRICS_PORT_OFFSET = 312
 # The peak is the best throughput among these numbers of producers.
 PEAK_PRODUCERS = (8, 32, 128)
 # After the overload, a request is slow if it takes twice the p99 of the load before it, and at least this long.
@@ -53,44 +49,39 @@ class Size(NamedTuple):
     warm_seconds: float
 
 
-def admin(cluster: clusters.Cluster, *arguments: str) -> str:
+def admin(cluster: harness.Cluster, *arguments: str) -> str:
     """Run a command of `milena`, which works with either kind of cluster."""
-    command = [str(brokers.Milena.binary()), *arguments, "--bootstrap-server", cluster.addresses()]
-    return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, timeout=120).stdout
+    return harness.milena(*arguments, "--bootstrap-server", cluster.addresses, seconds=120).stdout
 
 
-def controller(cluster: clusters.Cluster) -> tuple[int, int]:
+def controller(cluster: harness.Cluster) -> tuple[int, int]:
     """Return the leader and the epoch of the metadata quorum."""
     status = dict(re.findall(r"(\w+):\s+(\d+)", admin(cluster, "quorum", "describe", "--status")))
     return int(status["LeaderId"]), int(status["LeaderEpoch"])
 
 
-def create(cluster: clusters.Cluster, topic: str, leaders: list[int]) -> list[Target]:
+def accepts_record(target: Target) -> bool:
+    connection = wire.Connection(target.address)
+    connection.produce(target.topic, target.partition, wire.record_batch(100, int(time.time() * 1000)), acks=-1)
+    return connection.produced()[0] == 0
+
+
+def create(cluster: harness.Cluster, topic: str, leaders: list[int]) -> list[Target]:
     """Create a topic whose partitions are led by these nodes in turn, and wait until each partition accepts a record."""
     firsts = [leaders[partition % len(leaders)] for partition in range(PARTITIONS)]
     assignment = ",".join(":".join(str((first + step - 1) % 3 + 1) for step in range(3)) for first in firsts)
     admin(cluster, "topics", "--create", "--topic", topic, "--replica-assignment", assignment)
-    targets = [Target(cluster.nodes[first - 1].address, topic, partition) for partition, first in enumerate(firsts)]
-    deadline = time.monotonic() + 60
+    targets = [Target(cluster.nodes[first - 1].bootstrap, topic, partition) for partition, first in enumerate(firsts)]
     for target in targets:
-        connection = wire.Connection(target.address)
-        while True:
-            connection.produce(topic, target.partition, wire.record_batch(100, int(time.time() * 1000)), acks=-1)
-            if connection.produced()[0] == 0:
-                break
-            if time.monotonic() > deadline:
-                raise RuntimeError(f"{target} accepts no records")
-            time.sleep(0.1)
+        harness.wait_until(f"{target} accepts a record", functools.partial(accepts_record, target), seconds=60)
     return targets
 
 
-def isr_changes(cluster: clusters.Cluster) -> int:
+def isr_changes(cluster: harness.Cluster) -> int:
     """Return the number of ISR changes since the start, from Milena's metrics or from Kafka's log."""
     if cluster.name == "kafka":
-        return sum((node.directory / "server.log").read_text(errors="replace").count("ISR updated to") for node in cluster.nodes)
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    urls = [f"http://127.0.0.1:{node.port + METRICS_PORT_OFFSET}/metrics" for node in cluster.nodes]
-    pages = [opener.open(url, timeout=30).read().decode() for url in urls]
+        return sum(node.output().count("ISR updated to") for node in cluster.nodes)
+    pages = [harness.read_url(f"http://127.0.0.1:{node.port + harness.MONITORING}/metrics") for node in cluster.nodes]
     return sum(int(count) for page in pages for count in re.findall(r"^milena_isr_(?:shrinks|expands)_total (\d+)$", page, re.MULTILINE))
 
 
@@ -125,17 +116,17 @@ def p99(responses: list[Response]) -> float:
     return statistics.quantiles(latencies, n=100, method="inclusive")[98] if len(latencies) > 1 else math.nan
 
 
-def pause(cluster: clusters.Cluster, size: Size) -> Figures:
+def pause(cluster: harness.Cluster, size: Size) -> Figures:
     """The controller leads the partitions, so the paused follower is never the controller."""
     leader, epoch = controller(cluster)
-    follower = cluster.nodes[leader % 3].process
+    follower = cluster.nodes[leader % 3]
     targets = create(cluster, "pause", [leader])
     changes = isr_changes(cluster)
     with running(Flood(targets, size.producers, BATCH_BYTES)) as flood:
         phase(size.phase_seconds / 2)
-        follower.send_signal(signal.SIGSTOP)
+        follower.pause()
         phase(PAUSE_SECONDS)
-        follower.send_signal(signal.SIGCONT)
+        follower.resume()
         phase(size.phase_seconds / 2)
     return {"acknowledged requests": len(flood.responses), "errors": flood.errors.total(), "ISR changes": isr_changes(cluster) - changes,
             "controller elections": controller(cluster)[1] - epoch, "longest gap, s": flood.longest_gap()}
@@ -151,7 +142,7 @@ def peak(targets: list[Target], size: Size) -> float:
     return max(rates)
 
 
-def excess(cluster: clusters.Cluster, size: Size) -> Figures:
+def excess(cluster: harness.Cluster, size: Size) -> Figures:
     """The cluster has recovered when the last slow request, of the overload or after it, has its response."""
     targets = create(cluster, "excess", [1, 2, 3])
     changes = isr_changes(cluster)
@@ -180,17 +171,12 @@ MEASURES = {"pause": pause, "excess": excess}
 def measure(kind: str, name: str, size: Size) -> Figures:
     """Run one measurement on a new cluster. Kafka's JVMs are warmed up first."""
     with tempfile.TemporaryDirectory(prefix="milena-saturation-") as directory:
-        cluster = clusters.Cluster(kind, directory)
-        for node in cluster.nodes:
-            node.overrides += BROKER_SETTINGS
-        try:
-            os.sync()
-            cluster.start()
+        cluster = brokers.cluster(kind, directory, BROKER_SETTINGS)
+        os.sync()
+        with brokers.running(cluster):
             with running(Flood(create(cluster, "warm-up", [1, 2, 3]), PEAK_PRODUCERS[1], BATCH_BYTES)):
                 phase(size.warm_seconds if kind == "kafka" else size.phase_seconds / 5)
             return MEASURES[name](cluster, size)
-        finally:
-            cluster.discard()
 
 
 def print_table(name: str, results: dict[str, list[Figures]]) -> None:
@@ -207,7 +193,7 @@ def print_table(name: str, results: dict[str, list[Figures]]) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--server", choices=list(clusters.NODES), help="measure only this server")
+    parser.add_argument("--server", choices=brokers.KINDS, help="measure only this server")
     parser.add_argument("--only", choices=list(MEASURES), help="run only this measurement")
     parser.add_argument("--rounds", type=int, default=1, help="repeat each measurement on new clusters")
     parser.add_argument("--quick", action="store_true", help="a smoke test with 50 producers and phases of a second")
@@ -218,7 +204,7 @@ def main() -> None:
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
     for name in [options.only] if options.only else MEASURES:
-        results: dict[str, list[Figures]] = {kind: [] for kind in ([options.server] if options.server else clusters.NODES)}
+        results: dict[str, list[Figures]] = {kind: [] for kind in ([options.server] if options.server else brokers.KINDS)}
         for _ in range(options.rounds):
             for kind, rounds in results.items():
                 rounds.append(measure(kind, name, size))

@@ -21,12 +21,10 @@ import uuid
 from typing import NamedTuple
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 import brokers  # noqa: E402
+import harness  # noqa: E402
 import installs  # noqa: E402
 from driving import SETTLE_SECONDS  # noqa: E402
-
-sys.path.append(str(brokers.ROOT / "tests" / "clients" / "suites"))
 from wire import Connection, Reader, compact, compact_many, text  # noqa: E402
 
 FIND_COORDINATOR, INCREMENTAL_ALTER_CONFIGS, SHARE_FETCH, ALTER_SHARE_GROUP_OFFSETS = 10, 44, 78, 91
@@ -77,8 +75,8 @@ def expect_success(response: Reader, what: str) -> None:
 class Member:
     """A share session for partition 0 of a topic."""
 
-    def __init__(self, server: brokers.Broker, group: str, topic: str) -> None:
-        self.connection = Connection(server.address)
+    def __init__(self, server: harness.Broker, group: str, topic: str) -> None:
+        self.connection = Connection(server.bootstrap)
         self.topic_id = self.connection.topic_id(topic).bytes
         self.names = compact(group) + compact(uuid.uuid4().hex)
         self.epoch = 0
@@ -104,9 +102,9 @@ class Member:
         return [response.take("qqhb")[:2] for _ in range(response.unsigned() - 1)]
 
 
-def new_group(server: brokers.Broker, topic: str, lock_ms: int | None = None) -> str:
+def new_group(server: harness.Broker, topic: str, lock_ms: int | None = None) -> str:
     """Create a group that starts at offset 0. The first attempts fail while the coordinators load."""
-    group, connection = f"group-{next(GROUP_NUMBERS)}", Connection(server.address)
+    group, connection = f"group-{next(GROUP_NUMBERS)}", Connection(server.bootstrap)
     if lock_ms:
         setting = compact("share.record.lock.duration.ms") + b"\0" + compact(str(lock_ms)) + NO_TAGS
         resource = bytes([GROUP_RESOURCE]) + compact(group) + compact_many([setting]) + NO_TAGS
@@ -132,12 +130,12 @@ def new_group(server: brokers.Broker, topic: str, lock_ms: int | None = None) ->
     return group
 
 
-def fill(server: brokers.Broker, topic: str, records: int, record_bytes: int) -> None:
-    Connection(server.address).create_topic(topic)
-    subprocess.run([installs.python(), "-c", FILL, server.address, topic, str(records), str(record_bytes)], check=True)
+def fill(server: harness.Broker, topic: str, records: int, record_bytes: int) -> None:
+    Connection(server.bootstrap).create_topic(topic)
+    subprocess.run([installs.python(), "-c", FILL, server.bootstrap, topic, str(records), str(record_bytes)], check=True)
 
 
-def consume(server: brokers.Broker, load: Load) -> tuple[float, float]:
+def consume(server: harness.Broker, load: Load) -> tuple[float, float]:
     """Accept all records of a load. Return the broker's CPU per record in µs, and the records per second."""
     group = new_group(server, load.topic)
     members = [Member(server, group, load.topic) for _ in range(MEMBERS)]
@@ -160,7 +158,7 @@ def consume(server: brokers.Broker, load: Load) -> tuple[float, float]:
     return (server.cpu_ns() - cpu_ns) / 1000 / load.records, load.records / seconds
 
 
-def redelivery_ms(server: brokers.Broker) -> float:
+def redelivery_ms(server: harness.Broker) -> float:
     """Let a lock expire while another member waits. The time counts from the first request, so it is an upper bound."""
     group = new_group(server, "single", LOCK_MS)
     first, second = Member(server, group, "single"), Member(server, group, "single")
@@ -178,7 +176,7 @@ def spread(values: list[float], digits: int) -> str:
     return f"{statistics.median(values):,.{digits}f} ({min(values):,.{digits}f}–{max(values):,.{digits}f})"
 
 
-def measure(servers: list[brokers.Broker], loads: list[Load], rounds: int, warm_seconds: int) -> None:
+def measure(servers: list[harness.Broker], loads: list[Load], rounds: int, warm_seconds: int) -> None:
     for server in servers:
         server.start()
         fill(server, "single", 2, 100)
@@ -203,14 +201,14 @@ def measure(servers: list[brokers.Broker], loads: list[Load], rounds: int, warm_
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--server", choices=["both", *brokers.BROKERS], default="both")
+    parser.add_argument("--server", choices=["both", *brokers.KINDS], default="both")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--warm", type=int, default=45, help="seconds for which Kafka runs the loads beforehand")
     parser.add_argument("--quick", action="store_true", help="a smoke test: one round with a hundredth of the records")
     options = parser.parse_args()
     loads = [load._replace(records=load.records // 100) for load in LOADS] if options.quick else LOADS
     with tempfile.TemporaryDirectory(prefix="milena-share-") as directory:
-        servers = [kind(pathlib.Path(directory, name), OVERRIDES) for name, kind in brokers.BROKERS.items()
+        servers = [brokers.broker(name, pathlib.Path(directory, name), OVERRIDES) for name in brokers.KINDS
                    if options.server in ("both", name)]
         try:
             measure(servers, loads, *((1, 0) if options.quick else (options.rounds, options.warm)))

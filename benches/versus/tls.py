@@ -1,33 +1,26 @@
 #!/usr/bin/env python3
-"""Measures the broker's CPU per record with and without TLS, for Milena and Apache Kafka.
+"""Measures TLS handshakes and the memory of an idle TLS connection, for Milena and Apache Kafka.
 
-    benches/versus/tls.py [--rounds 5] [--records 300000] [--warm 15] [--server milena|kafka]
+    benches/versus/tls.py [--rounds 5] [--warm 15] [--server milena|kafka]
 
-librdkafka writes 1 KiB records in 16 KiB batches and reads them back, over TLS 1.3 with AES-GCM and a P-256 key. It passes
-each record to TLS and the socket separately; Kafka's Java producer, which writes the same data, passes whole requests. Each
-handshake is a full one, followed by one request. Figures are the median of the rounds.
+Each handshake is a full one of TLS 1.3 with a P-256 key, followed by one request. The rate is the median of the rounds.
+The steady workload `tls` measures the cost per record.
 """
 import argparse
 import pathlib
 import socket
 import ssl
 import statistics
-import struct
 import subprocess
 import sys
 import tempfile
 import time
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 import brokers  # noqa: E402
-import driving  # noqa: E402
-import installs  # noqa: E402
+import harness  # noqa: E402
 
-HERE = pathlib.Path(__file__).resolve().parent
-RECORD_BYTES, BATCH_BYTES = 1024, 16_384
 CONNECTIONS = 500
-API_VERSIONS = struct.pack(">ihhih", 10, 18, 0, 1, -1)
 
 
 def certificate(directory):
@@ -43,43 +36,15 @@ def certificate(directory):
 
 def start(kind, directory, keystore, overrides=()):
     """Start a server with an additional TLS listener, and return it with that listener's address."""
-    server = brokers.BROKERS[kind](directory / kind, overrides)
-    protected = f"127.0.0.1:{server.port + 2}"
-    listeners = f"PLAINTEXT://{server.address},SSL://{protected}"
+    server = brokers.broker(kind, directory / kind, overrides)
+    protected = f"127.0.0.1:{harness.free_port()}"
+    listeners = f"PLAINTEXT://{server.bootstrap},SSL://{protected}"
     if kind == "kafka":
-        listeners += f",CONTROLLER://127.0.0.1:{server.port + 1}"
+        listeners += f",CONTROLLER://{server.controller}"
         server.overrides += ["ssl.keystore.type=PEM", f"advertised.listeners={listeners}"]
     server.overrides += [f"listeners={listeners}", f"ssl.keystore.location={keystore}"]
-    try:
-        server.start()
-    except BaseException:
-        server.discard()
-        raise
+    server.start()
     return server, protected
-
-
-def per_record(server, address, records, **tls):
-    """Measure CPU microseconds per record produced and per record fetched."""
-    topic, mib = f"records-{time.monotonic_ns()}", records * RECORD_BYTES >> 20
-
-    def librdkafka(load, touch_mib=0, **options):
-        options = {"addr": address, "topic": topic, "records": records, **options, **tls}
-        command = [installs.python(), str(HERE / "librdkafka.py"), load, *driving.words(options)]
-        return driving.call(command, server, touch_mib=touch_mib)["cpu_ns"]
-
-    def java():
-        way = ["security.protocol=SSL", "ssl.truststore.type=PEM", f"ssl.truststore.location={tls['ca']}"] if tls else []
-        options = f"--bootstrap-server {address} --topic {topic} --num-records {records} --record-size {RECORD_BYTES} --throughput -1"
-        driving.touch_memory(2 * mib)
-        before = server.cpu_ns()
-        subprocess.run(brokers.kafka.java("org.apache.kafka.tools.ProducerPerformance", *options.split(), "--command-property", "acks=all", *way),
-                       check=True, capture_output=True, timeout=180)
-        return server.cpu_ns() - before
-
-    used = {"produce, librdkafka": librdkafka("produce", 2 * mib, record_bytes=RECORD_BYTES, batch_bytes=BATCH_BYTES),
-            "fetch, librdkafka": librdkafka("consume"), "produce, Java": java()}
-    subprocess.run([brokers.Milena.binary(), "topics", "--bootstrap-server", server.address, "--delete", "--topic", topic], check=True)
-    return {f"{name}{', TLS' if tls else ''}: µs of CPU per record": ns / records / 1e3 for name, ns in used.items()}
 
 
 def handshakes(server, address, chain):
@@ -90,7 +55,7 @@ def handshakes(server, address, chain):
     cpu, resident = server.cpu_ns(), server.resident_kib()
     for _ in range(CONNECTIONS):
         connections.append(context.wrap_socket(socket.create_connection(address.split(":"), 30), server_hostname="127.0.0.1"))
-        connections[-1].sendall(API_VERSIONS)
+        connections[-1].sendall(harness.API_VERSIONS)
         connections[-1].recv(1 << 16)
     found = CONNECTIONS * 1e9 / (server.cpu_ns() - cpu), (server.resident_kib() - resident) / CONNECTIONS
     for connection in connections:
@@ -99,25 +64,20 @@ def handshakes(server, address, chain):
 
 
 def measure(server, protected, chain, asked, warm):
-    def one_round():
-        return {**per_record(server, server.address, asked.records), **per_record(server, protected, asked.records, ca=chain),
-                "handshakes per second and core": handshakes(server, protected, chain)[0]}
-
     # Measure this first, before other loads leave free memory that the connections could reuse.
     _, idle = handshakes(server, protected, chain)
     until = time.monotonic() + warm
     while time.monotonic() < until:
-        one_round()
-    rounds = [one_round() for _ in range(asked.rounds)]
-    return {**{name: statistics.median(one[name] for one in rounds) for name in rounds[0]}, "KiB per idle connection": idle}
+        handshakes(server, protected, chain)
+    rates = [handshakes(server, protected, chain)[0] for _ in range(asked.rounds)]
+    return {"handshakes per second and core": statistics.median(rates), "KiB per idle connection": idle}
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--records", type=int, default=300_000)
     parser.add_argument("--warm", type=int, default=15, help="seconds of JVM warm-up before measuring")
-    parser.add_argument("--server", choices=sorted(brokers.BROKERS))
+    parser.add_argument("--server", choices=brokers.KINDS)
     asked = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="milena-tls-") as directory:
         directory = pathlib.Path(directory)

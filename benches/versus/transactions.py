@@ -4,11 +4,9 @@ Each benchmark starts its own servers with default settings, measures them alter
 name.
 """
 import pathlib
-import signal
 import time
 
 import brokers
-import clusters
 import loads
 from logs import MIB, servers, turns
 
@@ -91,40 +89,27 @@ def one(kinds, driver, directory, asked, note):
 
 def three(kinds, driver, directory, asked, note):
     """Repeat the commit benchmark with a replication factor of 3 for all topics."""
-    found = {kind: clusters.Cluster(kind, pathlib.Path(directory) / "transactions") for kind in kinds}
-    for server in found.values():
-        for node in server.nodes:
-            node.overrides += ["transaction.state.log.replication.factor=3", "transaction.state.log.min.isr=2"]
-    try:
-        for server in found.values():
-            server.start()
+    settings = ["transaction.state.log.replication.factor=3", "transaction.state.log.min.isr=2"]
+    with brokers.running(*(brokers.cluster(kind, pathlib.Path(directory) / "transactions", settings) for kind in kinds)) as found:
         in_turn(found, driver, asked, note, {"txn-cluster-commit": commit})
-    finally:
-        for server in found.values():
-            server.discard()
 
 
 def ids(kinds, driver, directory, asked, note):
     """Measure idle transactional ids: their memory, and the coordinator's load time after SIGKILL."""
     for kind in kinds:
-        server = brokers.BROKERS[kind](pathlib.Path(directory) / f"{kind}-ids")
-        try:
-            server.start()
+        server = brokers.broker(kind, pathlib.Path(directory) / f"{kind}-ids")
+        with brokers.running(server):
             note("transactional-ids", kind, lambda: lying_still(driver, server, 10_000 if asked.quick else 100_000))
-        finally:
-            server.discard()
 
 
 def lying_still(driver, server, count):
     result = driver.load("transactional-ids", server, gated=True, within=600, ids=count)
     before, after = result["parts"][-1]["resident_kib"]
     numbers = {"ids": count, "growth_mib": (after - before) / 1024, "cpu_us": result["cpu_ns"] / count / 1e3}
-    server.end(signal.SIGKILL)
-    server.prepare()
-    begun = server.spawn()
-    server.wait(begun)
+    server.kill()
+    server.start()
     driver.load("transactional-ids-known", server, within=300, ids=count)
-    return {**numbers, "known_ms": (time.perf_counter() - begun) * 1000, "resident_mib": server.resident_kib() / 1024}
+    return {**numbers, "known_ms": (time.perf_counter() - server.launched_at) * 1000, "resident_mib": server.resident_kib() / 1024}
 
 
 MEASURES = dict(zip(NAMES, (one, three, ids)))

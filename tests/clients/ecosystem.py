@@ -9,14 +9,14 @@ import subprocess
 from collections.abc import Callable
 
 import installs
-import kafka
-from installs import CACHE, Missing, build, needs, quiet
+from harness import CACHE, kafka
+from installs import Missing, build, needs, quiet
 
 Suite = tuple[list[str], dict[str, str]]
 Artifact = tuple[str, str, str]
 
 SOURCES = installs.SUITES_DIR / "ecosystem"
-LOG4J = str(CACHE / f"kafka-{kafka.VERSION}" / "log4j2-INFO.xml")
+LOG4J = kafka.log4j("INFO")
 LOGGER = ("org.apache.logging.log4j", "log4j-slf4j-impl", "2.25.4")
 
 MIRROR_MAKER = [("org.apache.kafka", "connect-mirror", "4.3.1"), ("org.apache.kafka", "connect-runtime", "4.3.1"), LOGGER]
@@ -59,8 +59,7 @@ def compiled(name: str, artifacts: list[Artifact], *shared: pathlib.Path) -> str
 
 
 def script(name: str, **environment: str) -> Suite:
-    return [installs.python(), str(SOURCES / f"{name}.py")], {
-        "PYTHONPATH": f"{installs.SUITES_DIR}:{installs.HERE}", "LOG4J": LOG4J, **environment}
+    return [installs.python(), str(SOURCES / f"{name}.py")], {"LOG4J": LOG4J, **environment}
 
 
 def java_script(name: str, classpath: str, **environment: str) -> Suite:

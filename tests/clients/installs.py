@@ -10,13 +10,12 @@ import shutil
 import subprocess
 import sys
 
-import kafka
-import minio
-import stores
+from harness import CACHE, kafka, stores
 
 HERE = pathlib.Path(__file__).resolve().parent
 SUITES_DIR = HERE / "suites"
-CACHE = kafka.CACHE
+# Every suite can import the other suites' modules and the harness.
+PYTHONPATH = f"{SUITES_DIR}:{HERE}"
 
 PYTHON_PACKAGES = ["confluent-kafka==2.16.1", "kafka-python==3.0.12", "aiokafka==0.14.0", "lz4==4.4.5", "python-snappy==0.7.3",
                    "zstandard==0.25.0", "cramjam==2.14.0"]
@@ -35,6 +34,22 @@ OPEN_AUTHORIZER = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.S
 FOR_CLUSTERS = ["health", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster"]
 FOR_ONE_BROKER = ["lag", "operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering",
                   "tier-stores", "tier-recovery"]
+# Checks that assume a single broker, by suite. They are skipped on a cluster.
+CHECKS_FOR_ONE_BROKER = {
+    "kcat": ["metadata of the cluster lists this broker as controller"],
+    "librdkafka": ["admin: create a topic with counts and configs, and describe it", "admin: topic creation errors",
+                   "admin: describe the cluster"],
+    "java": ["admin: createTopics with the broker's defaults", "admin: createTopics rejects invalid requests",
+             "admin: describeTopics by name (DescribeTopicPartitions) and by id", "admin: describeCluster",
+             "admin: describeMetadataQuorum"],
+    "franz-go": ["admin: api versions and metadata", "admin: describe log directories"],
+    "tools": ["kafka-metadata-quorum, kafka-cluster, kafka-broker-api-versions"],
+    "durability": ["DumpLogSegments reads every segment, index and snapshot without errors",
+                   "a corrupt batch is reported by storage verify, returns CORRUPT_MESSAGE, and can be skipped by seeking",
+                   "segments written by Apache Kafka are read back here",
+                   "segments written here are read back by Apache Kafka"],
+    "kafkajs": ["admin: describeCluster", "admin: fetchTopicMetadata"],
+}
 OVERRIDES = {
     **dict.fromkeys(["groups", "java", "franz-go", "sarama", "kafkajs", "kafka-python", "aiokafka"], QUICK_GROUPS),
     "durability": ["log.segment.bytes=1048576"],
@@ -107,7 +122,7 @@ def python(name: str = "python", packages: list[str] = PYTHON_PACKAGES) -> str:
 
 def script(name):
     def suite():
-        return [python(), str(SUITES_DIR / f"{name}.py")], {"PYTHONPATH": str(SUITES_DIR)}
+        return [python(), str(SUITES_DIR / f"{name}.py")], {}
     return suite
 
 
@@ -148,7 +163,7 @@ def alerts() -> tuple[list[str], dict[str, str]]:
 def console() -> tuple[list[str], dict[str, str]]:
     debian("chromium")
     interpreter = python("browser", [PYTHON_PACKAGES[0], "playwright==1.66.1"])
-    return [interpreter, str(SUITES_DIR / "console.py")], {"PYTHONPATH": str(SUITES_DIR)}
+    return [interpreter, str(SUITES_DIR / "console.py")], {}
 
 
 def terminal():
@@ -172,7 +187,7 @@ def java_classes(folder, more=""):
 
 
 def waits():
-    return [sys.executable, str(SUITES_DIR / "waits.py")], {"PYTHONPATH": str(SUITES_DIR)}
+    return [sys.executable, str(SUITES_DIR / "waits.py")], {}
 
 
 def jars_of_kafka():
@@ -184,8 +199,7 @@ def jars_of_kafka():
 
 def java():
     classpath = java_classes("suites/java")
-    log4j = CACHE / f"kafka-{kafka.VERSION}" / "log4j2-ERROR.xml"
-    return ["java", "-Xmx512m", f"-Dlog4j2.configurationFile={log4j}", "-cp", classpath, "JavaSuite"], {}
+    return ["java", "-Xmx512m", f"-Dlog4j2.configurationFile={kafka.log4j()}", "-cp", classpath, "JavaSuite"], {}
 
 
 def go_environment() -> dict[str, str]:
@@ -222,28 +236,23 @@ def ephemeral() -> tuple[list[str], dict[str, str]]:
     _, of_node = kafkajs()
     interpreter = python("pytest", [PYTHON_PACKAGES[0], "pytest==8.4.2"])
     binary = os.path.abspath(os.environ.get("MILENA_BIN", HERE.parents[1] / "target/release/milena"))
-    return [interpreter, str(SUITES_DIR / "ephemeral.py")], {"PYTHONPATH": str(SUITES_DIR), "MILENA_BIN": binary,
-                                                             **of_node, **go_environment()}
+    return [interpreter, str(SUITES_DIR / "ephemeral.py")], {"MILENA_BIN": binary, **of_node, **go_environment()}
 
 
 def ask():
-    return [sys.executable, str(SUITES_DIR / "ask.py")], {"PYTHONPATH": str(SUITES_DIR), "ASK_CLASSES": java_classes("ask"),
-                                                          "LOG4J": str(CACHE / f"kafka-{kafka.VERSION}" / "log4j2-ERROR.xml")}
+    return [sys.executable, str(SUITES_DIR / "ask.py")], {"ASK_CLASSES": java_classes("ask"), "LOG4J": kafka.log4j()}
 
 
 def tools():
     jars = jars_of_kafka()
-    return [sys.executable, str(SUITES_DIR / "tools.py")], {
-        "PYTHONPATH": str(SUITES_DIR), "KAFKA_JARS": jars,
-        "LOG4J": str(CACHE / f"kafka-{kafka.VERSION}" / "log4j2-ERROR.xml")}
+    return [sys.executable, str(SUITES_DIR / "tools.py")], {"KAFKA_JARS": jars, "LOG4J": kafka.log4j()}
 
 
 def with_jars(name):
     def suite():
         jars = jars_of_kafka()
         command, environment = script(name)()
-        return command, {**environment, "KAFKA_JARS": jars,
-                         "LOG4J": str(CACHE / f"kafka-{kafka.VERSION}" / "log4j2-ERROR.xml")}
+        return command, {**environment, "KAFKA_JARS": jars, "LOG4J": kafka.log4j()}
     return suite
 
 
@@ -267,7 +276,7 @@ def share() -> tuple[list[str], dict[str, str]]:
 def tiering() -> tuple[list[str], dict[str, str]]:
     debian("curl")
     try:
-        minio.installed()
+        stores.Minio.installed()
     except RuntimeError as error:
         raise Missing(str(error)) from None
     command, environment = with_jars("tiering")()

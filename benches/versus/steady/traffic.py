@@ -14,10 +14,10 @@ import pathlib
 import subprocess
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import brokers
-import clusters
+import harness
 import installs
 from workloads import Workload
 
@@ -46,8 +46,8 @@ class Window:
 @functools.cache
 def java_client() -> list[str]:
     classes = OUT / "steady-classes"
-    subprocess.run(["javac", "-nowarn", "-cp", brokers.kafka.installed(), "-d", classes, HERE / "SteadyClient.java"], check=True)
-    java, logging, flag, jars, name = brokers.kafka.java("SteadyClient")
+    subprocess.run(["javac", "-nowarn", "-cp", harness.kafka.installed(), "-d", classes, HERE / "SteadyClient.java"], check=True)
+    java, logging, flag, jars, name = harness.kafka.java("SteadyClient")
     return [java, *JAVA_OPTIONS, logging, flag, f"{jars}:{classes}", name]
 
 
@@ -64,7 +64,7 @@ def percentile_ms(buckets: collections.Counter[int], part: float) -> float:
 class Traffic:
     """Client processes, and the counts that they have reported."""
 
-    def __init__(self, nodes: list[brokers.Process], copies: int = 1) -> None:
+    def __init__(self, nodes: Sequence[harness.Process], copies: int = 1) -> None:
         self.nodes = nodes
         # How often each record is received.
         self.copies = copies
@@ -98,12 +98,10 @@ class Traffic:
                 raise RuntimeError(f"{process.args[0]} exited with status {process.returncode}")
 
     def wait_until(self, what: str, condition: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + TIMEOUT_SECONDS
-        while not condition():
+        def holds() -> bool:
             self.check_alive()
-            if time.monotonic() > deadline:
-                raise RuntimeError(f"timed out waiting for {what}: {dict(self.totals)}")
-            time.sleep(0.05)
+            return condition()
+        harness.wait_until(lambda: f"{what}: {dict(self.totals)}", holds, seconds=TIMEOUT_SECONDS, every=0.05)
 
     def start_window(self) -> collections.Counter[int]:
         """Start a new window, and return the latencies of the previous one."""
@@ -137,8 +135,8 @@ class Traffic:
 class KafkaTraffic(Traffic):
     """The topics, producers and consumers of one workload."""
 
-    def __init__(self, workload: Workload, server: brokers.Broker | clusters.Cluster, connection: dict[str, str]) -> None:
-        super().__init__(getattr(server, "nodes", [server]), workload.groups)
+    def __init__(self, workload: Workload, server: harness.Broker | harness.Cluster, connection: dict[str, str]) -> None:
+        super().__init__(server.nodes, workload.groups)
         self.workload = workload
         self.server = server
         self.connection = connection
@@ -152,8 +150,7 @@ class KafkaTraffic(Traffic):
         return [*program, role, *(f"{key}={value}" for key, value in options.items())]
 
     def administer_topics(self, *words: str) -> None:
-        subprocess.run([brokers.Milena.binary(), "topics", "--bootstrap-server", self.server.address, *words],
-                       check=True, stdout=subprocess.DEVNULL)
+        harness.milena("topics", "--bootstrap-server", self.server.bootstrap, *words, seconds=None)
 
     def start(self, backlog_records: int = 0) -> None:
         """Create the topics, write the backlog and start the clients. Return once records arrive."""

@@ -8,8 +8,8 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
 from confluent_kafka.admin import (AclBinding, AclBindingFilter, AclOperation, AclPermissionType, AdminClient, NewTopic,
                                    ResourcePatternType, ResourceType)
 
-from checks import BOOTSTRAP, SERVER, check, equal, finish, true
-from kafka_tools import TOOLS, has, tool
+from checks import BOOTSTRAP, SERVER, check, equal, finish, has, true
+from kafka_tools import TOOLS, tool
 
 ME = "User:ANONYMOUS"
 admin = AdminClient({"bootstrap.servers": BOOTSTRAP})

@@ -7,13 +7,13 @@ Kafka itself; a mismatch is then skipped on either server.
 """
 import json
 import os
-import pathlib
 import re
 import subprocess
 
+import harness
 from checks import BOOTSTRAP, SERVER, finish
 
-ASK = pathlib.Path(os.environ["CLIENTS"]) / "ask"
+ASK = harness.ROOT / "tests/clients/ask"
 EXPECTED = ASK / "expected"
 PORT = int(BOOTSTRAP.split(":")[1])
 

@@ -38,6 +38,12 @@ def true(condition, what):
         raise AssertionError(what)
 
 
+def has(text: str, *parts: str) -> None:
+    excerpt = text if len(text) < 480 else f"{text[:200]} ... {text[-280:]}"
+    for part in parts:
+        true(part in text, f"no {part!r} in {excerpt!r}")
+
+
 def short(value):
     text = repr(value)
     return text if len(text) < 300 else text[:300] + f"... ({len(text)} characters)"

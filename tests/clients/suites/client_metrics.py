@@ -4,17 +4,15 @@ import os
 import re
 import subprocess
 import sys
-import urllib.request
 from collections.abc import Callable
 
 from confluent_kafka import Consumer, Producer
 
-from checks import SERVER, check, control, equal, finish, true
-from kafka_tools import TOOLS, has, tool
+import harness
+from checks import SERVER, check, control, equal, finish, has, true
+from harness import MONITORING, read_url
+from kafka_tools import TOOLS, tool
 from programs import BROKERS, IS_CLUSTER, JAVA, SOON_BACK, create, wait_until
-
-sys.path.insert(0, os.environ["CLIENTS"])
-import servers  # noqa: E402
 
 if SERVER == "kafka":
     print("skip (whole suite): Kafka accepts client metrics only with a plug-in")
@@ -23,16 +21,12 @@ if SERVER == "kafka":
 
 TOPIC = "observed"
 RECORDS = 50
-# The default port of a broker's metrics is this far above its client port.
-METRICS_PORT_OFFSET = 312
-PORTS = [int(broker.split(":")[1]) + METRICS_PORT_OFFSET for broker in BROKERS.split(",")]
+PORTS = [int(broker.split(":")[1]) + MONITORING for broker in BROKERS.split(",")]
 SAMPLE = re.compile(r'[a-zA-Z_]\w*(\{([a-zA-Z_]\w*="([^"\\]|\\["\\n])*",?)*\})? \S+')
 
 
 def scrape(port: int) -> list[str]:
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    with opener.open(f"http://127.0.0.1:{port}/metrics", timeout=30) as response:
-        return list(response.read().decode().splitlines())
+    return read_url(f"http://127.0.0.1:{port}/metrics").splitlines()
 
 
 def series(prefix: str, client: str, ports: list[int] = PORTS) -> list[str]:
@@ -49,12 +43,11 @@ def wait_for(what: str, condition: Callable[[], object]) -> None:
     def poll() -> bool:
         consumer.poll(0.2)
         return bool(condition())
-    wait_until(lambda: what, poll)
+    wait_until(what, poll)
 
 
-def milena(*arguments: str) -> subprocess.CompletedProcess[str]:
-    command = [str(servers.Milena.install()), "client-metrics", "--bootstrap-server", BROKERS, *arguments]
-    return subprocess.run(command, capture_output=True, text=True, timeout=90, check=False)
+def milena(*arguments: str) -> harness.Result:
+    return harness.milena("client-metrics", "--bootstrap-server", BROKERS, *arguments, status=None, seconds=90)
 
 
 def java(name: str, main: str, *arguments: str) -> subprocess.Popen[bytes]:
@@ -77,7 +70,7 @@ with check("Kafka's tool and milena create, list and describe subscriptions alik
     altered = milena("--alter", "--name", "rd", "--metrics", "org.apache.kafka.producer.,org.apache.kafka.consumer.",
                      "--interval", "500", "--match", "client_id=rd-.*")
     equal(altered.stdout, "Altered client metrics config for rd.\n")
-    wait_until(lambda: "both are listed", lambda: milena("--list").stdout == "java\nrd\n")
+    wait_until("both are listed", lambda: milena("--list").stdout == "java\nrd\n")
     equal(sorted(milena("--describe").stdout.splitlines()), sorted(tool(TOOLS + "ClientMetricsCommand", "--describe").splitlines()))
 
 with check("an invalid selector is rejected"):

@@ -11,15 +11,13 @@ import re
 import shlex
 import subprocess
 import sys
-import time
 
 from confluent_kafka import Producer, ShareConsumer
 
-from checks import BOOTSTRAP, check, control, equal, finish, true
-from kafka_tools import JAVA, TOOLS, has
-
-sys.path.insert(0, os.environ["CLIENTS"])
-import servers  # noqa: E402
+import harness
+from checks import BOOTSTRAP, check, control, equal, finish, has, true
+from harness import wait_until
+from kafka_tools import JAVA, TOOLS
 
 CLASSES = {
     "topics": "TopicCommand", "configs": "ConfigCommand", "acls": "AclCommand", "groups": "GroupsCommand",
@@ -38,7 +36,7 @@ DATA = pathlib.Path(os.environ["DATA_DIR"])
 NUMBERS = r"-?\d+(\.\d+)?"
 
 for script in CLASSES:
-    pathlib.Path(f"kafka-{script}.sh").symlink_to(servers.Milena.install())
+    pathlib.Path(f"kafka-{script}.sh").symlink_to(harness.milena_binary())
 
 
 def command(who, line):
@@ -79,11 +77,8 @@ def same(line, *, varying="", in_order=True, **options):
         true(not differences, "\n".join(differences))
 
 
-def wait_for(line, part):
-    deadline = time.monotonic() + 60
-    while part not in subprocess.run(command(OURS, line), capture_output=True, text=True, timeout=60).stdout:
-        true(time.monotonic() < deadline, f"{line} never printed {part}")
-        time.sleep(0.1)
+def wait_for(line: str, part: str) -> None:
+    wait_until(f"{line} prints {part}", lambda: part in harness.run(*command(OURS, line), status=None).stdout, seconds=60, every=0.1)
 
 
 same("topics --create --topic WHO --partitions 2 --config message.timestamp.type=LogAppendTime")

@@ -3,6 +3,7 @@
 Records keep their offsets, tombstones stay visible for their retention time and are then removed, restarts and kills
 change nothing, and Kafka's DumpLogSegments accepts the cleaned segments.
 """
+import functools
 import os
 import pathlib
 import subprocess
@@ -13,6 +14,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import KafkaConsumer
 from kafka import TopicPartition as KafkaPythonPartition
 
+import harness
 from checks import BOOTSTRAP, check, control, equal, finish, true
 
 DATA_DIR = pathlib.Path(os.environ["DATA_DIR"])
@@ -94,14 +96,7 @@ class Table:
             self.write([(b"filler", os.urandom(900_000))])
 
 
-def until(what, condition, seconds=60):
-    deadline = time.monotonic() + seconds
-    while True:
-        told = condition()
-        if told:
-            return told
-        true(time.monotonic() < deadline, f"{what}: not within {seconds} s")
-        time.sleep(0.2)
+wait_until = functools.partial(harness.wait_until, seconds=60)
 
 
 table = Table(TOPIC)
@@ -115,7 +110,7 @@ with check("a table reads correctly while it is written with every codec and com
 
 with check("the log shrinks, and every retained record keeps its offset"):
     table.roll()
-    left = until("compaction", lambda: (lambda records: records if len(records) < KEYS * 5 else None)(read_all(TOPIC)))
+    left = wait_until("compaction", lambda: (lambda records: records if len(records) < KEYS * 5 else None)(read_all(TOPIC)))
     equal(as_table(left), table.living())
     offsets = [offset for offset, _, _ in left]
     equal(offsets, sorted(set(offsets)), "offsets")
@@ -147,7 +142,7 @@ with check("a fetch from any offset returns the next retained record"):
     offsets = [offset for offset, _, _ in left]
     for start in range(0, offsets[-1], max(1, offsets[-1] // 40)):
         consumer.assign([TopicPartition(TOPIC, 0, start)])
-        message = until("a record", lambda: consumer.poll(1), 20)
+        message = wait_until("a record", lambda: consumer.poll(1), seconds=20)
         equal(message.error(), None)
         equal(message.offset(), next(offset for offset in offsets if offset >= start), f"from {start}")
     consumer.close()
@@ -165,7 +160,7 @@ with check("a tombstone is visible for its retention time and is then removed"):
     deleted.write((b"key %d" % key, b"value") for key in range(50))
     deleted.write((b"key %d" % key, None) for key in range(0, 50, 2))
     deleted.roll()
-    records = until("removal of the deleted values", lambda: (lambda found: found if not any(
+    records = wait_until("removal of the deleted values", lambda: (lambda found: found if not any(
         value == b"value" and int(key.split()[1]) % 2 == 0 for _, key, value in found if key != b"filler") else None
     )(read_all("deleted")))
     equal(sum(value is None for _, _, value in records), 25, "tombstones")
@@ -175,7 +170,7 @@ with check("a tombstone is visible for its retention time and is then removed"):
         # The cleaner only revisits a log that has dirty records.
         deleted.roll()
         return not any(value is None for _, _, value in read_all("deleted"))
-    until("removal of the tombstones", gone)
+    wait_until("removal of the tombstones", gone)
     equal(as_table(read_all("deleted")), deleted.living())
 
 both = Table("both")
@@ -184,7 +179,7 @@ with check("compact,delete compacts the log and deletes expired segments"):
     create("both", **{"cleanup.policy": "compact,delete", "retention.ms": "600000"})
     both.fill(15)
     both.roll()
-    until("compaction", lambda: len(read_all("both")) < KEYS * 5)
+    wait_until("compaction", lambda: len(read_all("both")) < KEYS * 5)
     equal(as_table(read_all("both")), both.living())
     # The timestamps are from 1970, so every segment before the active one expires.
     admin = AdminClient({"bootstrap.servers": BOOTSTRAP})
@@ -192,7 +187,7 @@ with check("compact,delete compacts the log and deletes expired segments"):
     entry = ConfigEntry("retention.ms", "1000", incremental_operation=AlterConfigOpType.SET)
     resource = ConfigResource(ResourceType.TOPIC, "both", incremental_configs=[entry])
     admin.incremental_alter_configs([resource])[resource].result(20)
-    until("retention", lambda: not any(key.startswith(b"key") for _, key, _ in read_all("both")))
+    wait_until("retention", lambda: not any(key.startswith(b"key") for _, key, _ in read_all("both")))
 
 with check("committed offsets survive compaction of the offsets topic"):
     admin = AdminClient({"bootstrap.servers": BOOTSTRAP})
@@ -209,7 +204,7 @@ with check("committed offsets survive compaction of the offsets topic"):
         except KafkaException as error:
             # The coordinator is still loading.
             true(error.args[0].retriable() or error.args[0].code() == KafkaError.NOT_COORDINATOR, str(error))
-    equal(until("the committed offset", committed), 399)
+    equal(wait_until("the committed offset", committed), 399)
     consumer.close()
 
 with check("DumpLogSegments reads the compacted segments without errors"):

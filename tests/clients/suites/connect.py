@@ -6,21 +6,18 @@ order. `FAULTS` sets the number of kills.
 import json
 import os
 import pathlib
-import sys
 import urllib.error
 import urllib.request
 
+import harness
 from checks import check, equal, finish, true
 from programs import BROKERS, IS_CLUSTER, JAVA, Program, Reader, create, read_all, restart, wait_until
-
-sys.path.insert(0, os.environ["CLIENTS"])
-import servers  # noqa: E402
 
 TOPIC = "lines"
 FAULTS = int(os.environ.get("FAULTS", "4" if IS_CLUSTER else "2"))
 # Enough lines that some remain after each fault.
 LINES = [f"line {number}" for number in range(3000 * (FAULTS + 1))]
-ADDRESS = f"http://127.0.0.1:{servers.free_port()}"
+ADDRESS = f"http://127.0.0.1:{harness.free_port()}"
 CONVERTER = "org.apache.kafka.connect.storage.StringConverter"
 WORKER = {
     "bootstrap.servers": BROKERS, "group.id": "connect", "listeners": ADDRESS, "exactly.once.source.support": "enabled",
@@ -49,7 +46,7 @@ def ask(method, path, body=None):
 
 def came(count):
     wait_until(lambda: f"{count} lines, {reader.counts}, {ask('GET', '/connectors/lines/status')}",
-               lambda: reader.counts[TOPIC] >= count, 120)
+               lambda: reader.counts[TOPIC] >= count, seconds=120)
 
 
 pathlib.Path("worker.properties").write_text("".join(f"{key}={value}\n" for key, value in WORKER.items()))
@@ -64,7 +61,7 @@ for one in (worker, reader):
 with check("a source with exactly.once.support=required is accepted"):
     connector = {"connector.class": "LinesConnector", "tasks.max": 1, "exactly.once.support": "required",
                  "file": str(pathlib.Path("lines.txt").resolve()), "topic": TOPIC}
-    wait_until(lambda: "the worker accepts the connector",
+    wait_until("the worker accepts the connector",
                lambda: ask("PUT", "/connectors/lines/config", connector) is not None)
 
 with check("the connector makes progress after every kill"):

@@ -7,18 +7,15 @@ import json
 import os
 import pathlib
 import shutil
-import sys
 from collections.abc import Callable
 from typing import Any
 
+import harness
 from checks import check, equal, finish, true
 from confluent_kafka import Consumer, Producer, ShareConsumer
 from confluent_kafka.admin import ConfigResource
-from console_site import SECONDS, Site, eventually, leave_hanging_transaction
+from console_site import SECONDS, Site, leave_hanging_transaction, wait_until
 from playwright.sync_api import Browser, expect, sync_playwright
-
-sys.path.insert(0, os.environ["CLIENTS"])
-import servers
 
 MARKUP = "<img id=injected src=x onerror=alert(1)>\"'&/../"
 BIG = "12345678901234567890123"
@@ -43,13 +40,13 @@ def topics(site: Site) -> None:
     site.page.get_by_text("Manage").click()
     site.follow("Add partitions")
     site.submit("Add partitions", partitions=3)
-    eventually(lambda: len(site.topics()["orders"].partitions) == 3, "the topic has three partitions")
+    wait_until("the topic has three partitions", lambda: len(site.topics()["orders"].partitions) == 3)
     site.follow("Configuration")
     site.follow("Edit retention.ms")
     site.submit("Save", value=7_200_000)
     site.shows("Changes saved")
     resource = ConfigResource("topic", "orders")
-    eventually(lambda: site.admin.describe_configs([resource])[resource].result()["retention.ms"].value == "7200000", "the key is set")
+    wait_until("the key is set", lambda: site.admin.describe_configs([resource])[resource].result()["retention.ms"].value == "7200000")
     site.open("/topics", q="ORD")
     equal(site.rows.count(), 1, "number of matching topics")
 
@@ -141,7 +138,7 @@ def share_groups(site: Site) -> None:
             worker.poll(0.5)
             return site.open("/group", group=group) == 200 and site.main.inner_text().count("\t0\t0 s\t1") == 3
 
-        eventually(has_start_offsets, "each partition has no lag and one consumer")
+        wait_until("each partition has no lag and one consumer", has_start_offsets)
         site.open("/groups")
         site.follow(group)
         site.shows("Stable", "share group", "orders [0, 1, 2]")
@@ -235,7 +232,7 @@ def deletion(site: Site) -> None:
     site.shows("Nothing was deleted")
     site.submit("Delete topic", confirm="orders")
     site.shows("Topic deleted")
-    eventually(lambda: "orders" not in site.topics(), "the topic is gone")
+    wait_until("the topic is gone", lambda: "orders" not in site.topics())
     equal(site.faults, [], "script errors and policy violations")
 
 
@@ -251,13 +248,13 @@ def run(prefix: str, site: Site, *flows: Callable[[Site], None]) -> None:
 COMMON = [topics, records, produce_and_export, live_tail, groups, share_groups, transactions, users_and_quotas, layout, guards]
 
 
-def await_console(node: servers.Milena, starts: int = 1) -> None:
-    eventually(lambda: node.log.read_text().count("the web console is served") == starts, "the console is served")
+def await_console(node: harness.Broker, starts: int = 1) -> None:
+    wait_until("the console is served", lambda: node.log.read_text().count("the web console is served") == starts)
 
 
 def one_node(browser: Browser) -> None:
-    port = servers.free_port()
-    node = servers.Milena(pathlib.Path.cwd() / "one", [
+    port = harness.free_port()
+    node = harness.Milena(pathlib.Path.cwd() / "one", [
         *SETTINGS, "node.id=1", f"milena.console.listener=127.0.0.1:{port}", "transaction.partition.verification.enable=false"])
     node.start()
     try:
@@ -301,7 +298,7 @@ def reassignment(site: Site) -> None:
     site.open_until("not the preferred replica", "/reassignments")
     site.follow("Elect preferred leaders")
     site.submit("Elect leaders")
-    eventually(lambda: site.topics()["orders"].partitions[0].leader == replicas[0], "the preferred replica leads")
+    wait_until("the preferred replica leads", lambda: site.topics()["orders"].partitions[0].leader == replicas[0])
 
 
 def balancing(site: Site) -> None:
@@ -312,7 +309,7 @@ def balancing(site: Site) -> None:
     site.follow("Start maintenance")
     site.submit("Start maintenance")
     site.shows("Maintenance")
-    eventually(lambda: all(partition.leader != 1 for partition in partitions()), "broker 1 leads nothing")
+    wait_until("broker 1 leads nothing", lambda: all(partition.leader != 1 for partition in partitions()))
     site.follow("End maintenance")
     site.submit("End maintenance")
     for factor in (2, 3):
@@ -320,7 +317,7 @@ def balancing(site: Site) -> None:
         site.submit("Show the plan", topic="orders", replicas=factor)
         site.submit("Change replication factor", throttle=10)
         site.open_until("Completed", "/balance")
-        eventually(lambda factor=factor: all(len(partition.isrs) == factor for partition in partitions()), f"{factor} replicas are in sync")
+        wait_until(f"{factor} replicas are in sync", lambda factor=factor: all(len(partition.isrs) == factor for partition in partitions()))
     site.follow("Decommission")
     site.shows("would lack a replica")
     equal(site.post("/balance/decommission", broker=1, confirm=2), 400, "status with a wrong confirmation")
@@ -329,7 +326,7 @@ def balancing(site: Site) -> None:
 def rights(site: Site, guest: Site) -> None:
     site.open("/users/set")
     site.submit("Save", user="guest", password="secret")
-    eventually(lambda: "guest" in guest.admin.describe_user_scram_credentials().result(), "the user exists")
+    wait_until("the user exists", lambda: "guest" in guest.admin.describe_user_scram_credentials().result())
     guest.sign_in("guest", "secret")
     for path in ["/", "/topics", "/groups", "/transactions"]:
         equal(guest.open(path), 200, f"status of {path}")
@@ -357,14 +354,14 @@ def rights(site: Site, guest: Site) -> None:
 
 def three_nodes(browser: Browser) -> None:
     jaas = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="node" password="n" user_node="n" user_alice="secret";'
-    cluster = servers.Cluster(pathlib.Path.cwd() / "three", [
+    cluster = harness.Cluster(pathlib.Path.cwd() / "three", [
         *SETTINGS, "listener.security.protocol.map=CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:SASL_PLAINTEXT",
         "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256", "listener.name.controller.sasl.enabled.mechanisms=PLAIN",
         "inter.broker.listener.name=PLAINTEXT",
         "sasl.mechanism.inter.broker.protocol=PLAIN", "sasl.mechanism.controller.protocol=PLAIN",
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:node;User:alice",
         f"listener.name.plaintext.plain.sasl.jaas.config={jaas}", f"listener.name.controller.plain.sasl.jaas.config={jaas}"])
-    ports = [servers.free_port() for _ in cluster.nodes]
+    ports = [harness.free_port() for _ in cluster.nodes]
     for node, port in zip(cluster.nodes, ports, strict=True):
         node.overrides.append(f"milena.console.listener=127.0.0.1:{port}")
     kafka = {"bootstrap.servers": cluster.bootstrap, "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN",

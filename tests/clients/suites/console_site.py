@@ -1,12 +1,12 @@
 """The console of a server under test, as a browser and a Kafka client see it."""
+import functools
 import http.client
 import socket
 import struct
-import time
 import urllib.parse
-from collections.abc import Callable
 from typing import Any
 
+import harness
 from checks import equal, true
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
@@ -18,11 +18,7 @@ SECONDS = 30
 expect.set_options(timeout=SECONDS * 1000)
 
 
-def eventually(condition: Callable[[], object], what: str) -> None:
-    deadline = time.monotonic() + SECONDS
-    while not condition():
-        true(time.monotonic() < deadline, f"timed out waiting until {what}")
-        time.sleep(0.2)
+wait_until = functools.partial(harness.wait_until, seconds=SECONDS)
 
 
 class Site:
@@ -45,7 +41,7 @@ class Site:
         return self.page.goto(f"{path}?{urllib.parse.urlencode(query)}").status
 
     def open_until(self, text: str, path: str, **query: object) -> None:
-        eventually(lambda: self.open(path, **query) == 200 and text in self.main.inner_text(), f"{path} shows {text!r}")
+        wait_until(f"{path} shows {text!r}", lambda: self.open(path, **query) == 200 and text in self.main.inner_text())
 
     def follow(self, name: str, within: Locator | None = None) -> None:
         with self.page.expect_navigation():

@@ -6,9 +6,10 @@ import json
 import os
 import pathlib
 
-from checks import check, equal, finish, true
-from kafka_tools import TOOLS, has, tool
-from nodes import Node, form, milena, start, wait_until
+from checks import check, equal, finish, has, true
+from harness import Node, form, start, wait_until
+from kafka_tools import TOOLS, tool
+from operator_tools import milena_text
 
 BROKERS = os.environ["BROKERS"]
 CLASSES = {"features": "FeatureCommand", "configs": "ConfigCommand", "acls": "AclCommand", "quorum": "MetadataQuorumCommand",
@@ -31,7 +32,7 @@ class Target:
         return str(tool(TOOLS + CLASSES[command], *arguments, server=False, status=status, seconds=120))
 
     def ours(self, command: str, line: str, status: int | None = 0) -> str:
-        return milena(command, *line.split(), *self.options, status=status)
+        return milena_text(command, *line.split(), *self.options, status=status)
 
     def both(self, command: str, line: str, *expected: str) -> None:
         wait_until(f"{command} {line} prints {expected}", lambda: all(part in self.ours(command, line) for part in expected))
@@ -43,12 +44,12 @@ def jaas(user: str) -> str:
 
 
 def at_broker(line: str) -> str:
-    return milena(*line.split(), "--bootstrap-server", BROKERS)
+    return milena_text(*line.split(), "--bootstrap-server", BROKERS)
 
 
 host, port = BROKERS.split(",")[0].split(":")
 combined = Target(f"{host}:{int(port) + 1}")
-wait_until("all brokers are unfenced", lambda: milena("brokers", "--bootstrap-server", BROKERS, status=None).count("unfenced") == 3)
+wait_until("all brokers are unfenced", lambda: milena_text("brokers", "--bootstrap-server", BROKERS, status=None).count("unfenced") == 3)
 
 with check("combined: features are described and changed"):
     combined.both("features", "describe", "Feature: metadata.version", "FinalizedVersionLevel: 4.4-IV2")
@@ -75,7 +76,7 @@ with check("combined: reassignments are listed and cancelled"):
     at_broker("topics --create --topic moving --replica-assignment 1")
     plan = {"version": 1, "partitions": [{"topic": "moving", "partition": 0, "replicas": [2]}]}
     pathlib.Path("plan.json").write_text(json.dumps(plan))
-    milena("produce", "--topic", "moving", "--bootstrap-server", BROKERS, stdin=("x" * 100_000 + "\n") * 80)
+    milena_text("produce", "--topic", "moving", "--bootstrap-server", BROKERS, stdin=("x" * 100_000 + "\n") * 80)
     for cancel in (combined.java, combined.ours):
         at_broker("reassign --execute --reassignment-json-file plan.json --throttle 1024")
         combined.both("reassign", "--list", "moving-0")

@@ -9,17 +9,14 @@ import pathlib
 import shutil
 import struct
 import subprocess
-import sys
 import threading
 import time
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+import harness
 from checks import BOOTSTRAP, SERVER, Skip, check, control, equal, finish, true
-
-sys.path.insert(0, os.environ["CLIENTS"])
-import servers  # noqa: E402
 
 TOPIC = "durable"
 PARTITIONS = 4
@@ -262,7 +259,7 @@ with check("a corrupt batch is reported by storage verify, returns CORRUPT_MESSA
     position, first, behind = list(batches_of(segment))[3]
     # Corrupt the magic byte, which is detected without verifying the checksum.
     turn_bit(segment, position + 16)
-    verify = [str(servers.Milena.install()), "storage", "verify", str(DATA_DIR / "rotten-0")]
+    verify = [str(harness.milena_binary()), "storage", "verify", str(DATA_DIR / "rotten-0")]
     said = subprocess.run(verify, capture_output=True, text=True, timeout=60)
     equal(said.returncode, 1, f"the status, with {said.stdout}")
     true(f"bytes {position} to " in said.stdout and f"offsets {first} to {behind}" in said.stdout, said.stdout)
@@ -300,7 +297,7 @@ if SERVER == "milena":
     control("stop")
 
 
-other = servers.Kafka(DATA_DIR.parent / "other-kafka")
+other = harness.Kafka(DATA_DIR.parent / "other-kafka")
 
 try:
     with check("segments written by Apache Kafka are read back here"):

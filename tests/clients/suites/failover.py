@@ -21,6 +21,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import KafkaProducer
 
 from checks import check, control, equal, finish, true
+from harness import wait_until
 from kafka_tools import JAVA, TOOLS
 
 BROKERS = os.environ["BROKERS"]
@@ -174,13 +175,8 @@ def read_all(topic):
 def wait_for_progress(writers, seconds=60):
     """Wait until every writer has new records acknowledged."""
     before = [len(writer.acknowledged) for writer in writers]
-    deadline = time.monotonic() + seconds
-    while any(len(writer.acknowledged) < count + 50 for writer, count in zip(writers, before)):
-        if time.monotonic() > deadline:
-            after = [len(writer.acknowledged) for writer in writers]
-            names = [writer.topic for writer in writers]
-            raise AssertionError(f"after {seconds} s {names} went from {before} to {after}")
-        time.sleep(0.05)
+    wait_until(lambda: f"{[writer.topic for writer in writers]} went from {before} to {[len(writer.acknowledged) for writer in writers]}",
+               lambda: all(len(writer.acknowledged) >= count + 50 for writer, count in zip(writers, before)), seconds=seconds, every=0.05)
 
 
 def disturb(writers, way, node):

@@ -1,6 +1,7 @@
 """Consumer groups with librdkafka: both protocols, eager and cooperative rebalancing, static members, member and broker
 crashes.
 """
+import functools
 import json
 import os
 import signal
@@ -13,6 +14,7 @@ from confluent_kafka import (Consumer, ConsumerGroupState, ConsumerGroupTopicPar
                              KafkaException, Producer, TopicPartition)
 from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
 
+import harness
 from checks import BOOTSTRAP, check, control, equal, finish, true
 
 PATIENCE = 40
@@ -27,13 +29,7 @@ WAYS = {
 }
 
 
-def eventually(what, condition, seconds=PATIENCE):
-    """Wait until the condition holds. On timeout, raise an AssertionError with `what` (a string or a function)."""
-    deadline = time.monotonic() + seconds
-    while not condition():
-        if time.monotonic() > deadline:
-            raise AssertionError(what() if callable(what) else what)
-        time.sleep(0.05)
+wait_until = functools.partial(harness.wait_until, seconds=PATIENCE, every=0.05)
 
 
 class Member:
@@ -114,14 +110,14 @@ def owns_all(members, topic, partitions):
 
 
 def balanced(members, topic, partitions):
-    eventually(lambda: f"owned: {[sorted(m.owned) for m in members]}", lambda: owns_all(members, topic, partitions))
+    wait_until(lambda: f"owned: {[sorted(m.owned) for m in members]}", lambda: owns_all(members, topic, partitions))
 
 
 def all_read(members, values):
     wanted = set(values)
     def seen():
         return {event[3] for member in members for event in member.read()}
-    eventually(lambda: f"{len(wanted - seen())} of {len(wanted)} records were not read", lambda: wanted <= seen())
+    wait_until(lambda: f"{len(wanted - seen())} of {len(wanted)} records were not read", lambda: wanted <= seen())
 
 
 def committed(group, topic, partitions):
@@ -139,7 +135,7 @@ for number, way in enumerate(WAYS):
         produce(topic, [f"a{i}" for i in range(100)], 4)
         with Member(group, topic, way) as member:
             all_read([member], [f"a{i}" for i in range(100)])
-            eventually("commits", lambda: committed(group, topic, 4) == [25] * 4)
+            wait_until("commits", lambda: committed(group, topic, 4) == [25] * 4)
             member.close()
         produce(topic, [f"b{i}" for i in range(20)], 4)
         with Member(group, topic, way) as member:
@@ -187,7 +183,7 @@ for number, way in enumerate(WAYS):
             balanced([one, two], topic, 4)
             two.kill()
             produce(topic, [f"e{i}" for i in range(40)], 4)
-            eventually(lambda: f"owned: {sorted(one.owned)}", lambda: owns_all([one], topic, 4), 75)
+            wait_until(lambda: f"owned: {sorted(one.owned)}", lambda: owns_all([one], topic, 4), seconds=75)
             all_read([one], [f"e{i}" for i in range(40)])
             one.close()
 
@@ -200,10 +196,10 @@ for number, way in enumerate(WAYS):
                 mine, changes = set(right.owned), len(left.of("assigned")) + len(left.of("revoked"))
                 right.close()
             with Member(group, topic, way, **{"group.instance.id": "right"}) as again:
-                eventually(lambda: f"owned {again.owned}", lambda: again.owned == mine)
+                wait_until(lambda: f"owned {again.owned}", lambda: again.owned == mine)
                 equal(len(left.of("assigned")) + len(left.of("revoked")), changes, "callbacks of the other member")
                 with Member(group, topic, way, **{"group.instance.id": "right"}) as usurper:
-                    eventually("neither member was fenced", lambda: again.of("error") or usurper.of("error"))
+                    wait_until("one member is fenced", lambda: again.of("error") or usurper.of("error"))
                     texts = " ".join(e for m in (again, usurper) for (e,) in m.of("error"))
                     true("instance" in texts.lower() or "fenced" in texts.lower(), texts)
             left.close()
@@ -217,7 +213,7 @@ for number, way in enumerate(WAYS):
             list(admin.create_partitions([NewPartitions(grown, 3)]).values())[0].result(20)
             balanced([one], grown, 3)
             create(f"grown-{number}-more", 1)
-            eventually(lambda: f"owned: {one.owned}", lambda: (f"grown-{number}-more", 0) in one.owned)
+            wait_until(lambda: f"owned: {one.owned}", lambda: (f"grown-{number}-more", 0) in one.owned)
             one.close()
 
     with check(f"{label} a group is described, listed, has its offsets altered and is deleted"):
@@ -241,7 +237,7 @@ for number, way in enumerate(WAYS):
             except KafkaException as failure:
                 equal(failure.args[0].code(), KafkaError.NON_EMPTY_GROUP)
             one.close()
-        eventually("the group did not become empty", lambda: admin.describe_consumer_groups([name])[name].result(20).state
+        wait_until("the group is empty", lambda: admin.describe_consumer_groups([name])[name].result(20).state
                    == ConsumerGroupState.EMPTY)
         altered = ConsumerGroupTopicPartitions(name, [TopicPartition(topic, 1, 3)])
         admin.alter_consumer_group_offsets([altered])[name].result(20)
@@ -287,14 +283,14 @@ for way in WAYS:
             time.sleep(2)
             control("kill")
             control("start")
-            eventually(lambda: f"owned: {[sorted(m.owned) for m in members[1:]]}",
-                       lambda: owns_all(members[1:], topic, 6), 90)
+            wait_until(lambda: f"owned: {[sorted(m.owned) for m in members[1:]]}",
+                       lambda: owns_all(members[1:], topic, 6), seconds=90)
             control("stop")
             control("start")
             time.sleep(2)
             stop.set()
             feeder.join()
-            eventually(lambda: "some records were not read", lambda: set(values) <= {e[3] for m in members for e in m.read()}, 60)
+            wait_until("all records are read", lambda: set(values) <= {e[3] for m in members for e in m.read()}, seconds=60)
             for member in members:
                 runs = {}
                 for _, kind, *rest in member.events:

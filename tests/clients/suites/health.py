@@ -4,17 +4,13 @@ import os
 import pathlib
 from typing import Any
 
-from checks import check, control, equal, finish, true
-from operator_tools import CONSOLE, HEALTH, MONITORING, WAIT, http, milena, milena_json, wait_until
+from checks import check, control, equal, finish, has, true
+from harness import CONSOLE, MONITORING, http, wait_until
+from operator_tools import HEALTH, WAIT, milena, milena_json
 
 ALL = os.environ["BROKERS"]
 BROKERS = dict(enumerate(ALL.split(","), 1))
 DATA_OF_FIRST = pathlib.Path(os.environ["DATA_DIR"])
-
-
-def has(text: str, *parts: str) -> None:
-    for part in parts:
-        true(part in text, f"{part!r} is not in {text!r}")
 
 
 def kinds(problems: list[Any]) -> set[str]:

@@ -4,18 +4,15 @@ import json
 import os
 import pathlib
 import re
-import subprocess
 import sys
 import time
 
 from confluent_kafka import AcknowledgeType, Consumer, KafkaError, Producer, ShareConsumer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
+import harness
 from checks import SERVER, Skip, check, equal, finish, true
-
-sys.path.insert(0, os.environ["CLIENTS"])
-import servers  # noqa: E402
-from installs import OPEN_AUTHORIZER  # noqa: E402
+from installs import OPEN_AUTHORIZER
 
 HERE = pathlib.Path(os.environ["DATA_DIR"]).parent
 GROUP = {"group.id": "readers", "enable.auto.commit": False, "auto.offset.reset": "earliest", "session.timeout.ms": 6000}
@@ -85,8 +82,7 @@ def digest(directory):
 
 
 def administer(server, line):
-    command = [servers.Milena.install(), *line.split(), "--bootstrap-server", server.bootstrap]
-    return subprocess.run(command, check=True, capture_output=True, text=True, timeout=60).stdout
+    return harness.milena(*line.split(), "--bootstrap-server", server.bootstrap).stdout
 
 
 def make_users(server):
@@ -116,7 +112,7 @@ def work(bootstrap: str, count: int, released: set[int]) -> dict[int, int]:
     return deliveries
 
 
-def make_share_group(server: servers.Kafka) -> None:
+def make_share_group(server: harness.Kafka) -> None:
     """Create a share group that has finished ten records, except those at offsets 3 and 7."""
     administer(server, "topics --create --topic jobs --partitions 1")
     administer(server, "configs --group workers --add-config share.auto.offset.reset=earliest")
@@ -128,7 +124,7 @@ def make_share_group(server: servers.Kafka) -> None:
     work(server.bootstrap, 10, released={3, 7})
 
 
-def share_offsets(server: servers.Kafka | servers.Milena) -> list[dict[str, object]]:
+def share_offsets(server: harness.Kafka | harness.Milena) -> list[dict[str, object]]:
     return list(json.loads(administer(server, "share-groups --describe --group workers --output json"))[0]["offsets"])
 
 
@@ -138,10 +134,7 @@ def users(server):
 
 
 def milena(*arguments, status=0):
-    command = [servers.Milena.install(), "storage", "import", *map(str, arguments)]
-    done = subprocess.run(command, cwd=HERE, capture_output=True, text=True, timeout=240)
-    equal(done.returncode, status, f"status ({(done.stdout + done.stderr)[-600:]})")
-    return done.stdout + done.stderr
+    return harness.run(harness.milena_binary(), "storage", "import", *arguments, status=status, seconds=240, cwd=HERE).text
 
 
 if SERVER != "milena":
@@ -150,7 +143,7 @@ if SERVER != "milena":
     finish()
     sys.exit()
 
-kafka = servers.Kafka(HERE / "old-kafka", OPEN_AUTHORIZER)
+kafka = harness.Kafka(HERE / "old-kafka", OPEN_AUTHORIZER)
 kafka.start()
 try:
     make_users(kafka)
@@ -172,7 +165,7 @@ with check("without --execute the import is a dry run"):
 
 with check("with --execute clients see the same data as before, and the group resumes"):
     true("--override log.dirs=" in milena(kafka.data_dir, "--to", moved_in, "--execute"), "the output does not show how to start the broker")
-    new = servers.Milena(HERE / "new", ["node.id=1", *OPEN_AUTHORIZER])
+    new = harness.Milena(HERE / "new", ["node.id=1", *OPEN_AUTHORIZER])
     new.data_dir = moved_in
     new.start()
     try:

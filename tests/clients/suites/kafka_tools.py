@@ -2,7 +2,7 @@
 import os
 import subprocess
 
-from checks import BOOTSTRAP, equal, true
+from checks import BOOTSTRAP, equal
 
 TOOLS = "org.apache.kafka.tools."
 # The flags make short runs of the JVM cheap.
@@ -25,8 +25,3 @@ def tool(name, *arguments, status=0, stdin=None, server=True, bootstrap=BOOTSTRA
     if status is not None:
         equal(done.returncode, status, f"status ({text[:900].strip()})")
     return text
-
-
-def has(text, *parts):
-    for part in parts:
-        true(part in text, f"no {part!r} in {text[:400]!r}")

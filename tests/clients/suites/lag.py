@@ -1,17 +1,19 @@
 """Compares the lag in the metrics, Burrow's routes, the console and the commands with what librdkafka's consumers have not read.
 It runs against one broker and against three."""
+import functools
 import html
 import json
 import os
 import re
 import time
-from collections.abc import Callable
 from typing import Any
 
 from confluent_kafka import Consumer, Message, Producer, ShareConsumer, TopicPartition
 
-from checks import Skip, check, control, equal, finish, true
-from operator_tools import CONSOLE, MONITORING, http, milena, milena_json
+import harness
+from checks import Skip, check, control, equal, finish, has
+from harness import CONSOLE, MONITORING, http
+from operator_tools import milena, milena_json
 
 ALL = os.environ["BROKERS"]
 BROKERS = ALL.split(",")
@@ -21,16 +23,7 @@ SECONDS = int(os.environ.get("LAG_DEADLINE_SECONDS", 60))
 producer = Producer({"bootstrap.servers": ALL, "log_level": 0})
 
 
-def eventually(read: Callable[[], Any], expected: Any, what: str) -> None:
-    deadline = time.monotonic() + SECONDS
-    while (found := read()) != expected and time.monotonic() < deadline:
-        time.sleep(0.2)
-    equal(found, expected, what)
-
-
-def has(text: str, *parts: str) -> None:
-    for part in parts:
-        true(part in text, f"{part!r} is not in {text!r}")
+wait_for_value = functools.partial(harness.wait_for_value, seconds=SECONDS)
 
 
 def create(topic: str, partitions: int, *options: object) -> None:
@@ -78,7 +71,7 @@ def page(path: str) -> str:
 
 
 def shows(path: str, *parts: str) -> None:
-    eventually(lambda: [part for part in parts if part not in page(path)], [], f"the text that {path} lacks")
+    wait_for_value(f"the text that {path} lacks", lambda: [part for part in parts if part not in page(path)], [])
 
 
 def hours(command: str, group: str) -> list[float]:
@@ -97,16 +90,16 @@ for protocol in ("classic", "consumer"):
         member = consumer(protocol, protocol)
         member.subscribe([protocol])
         unread = {(message.partition(), message.offset()) for message in read(member, 100 * PARTITIONS)}
-        eventually(lambda: burrow(protocol), ("WARN", "uncommitted", len(unread)), "the status without commits")
+        wait_for_value("the status without commits", lambda: burrow(protocol), ("WARN", "uncommitted", len(unread)))
         shows(f"/group?group={protocol}", "Lag at most 600", "No offset")
         has(milena(ALL, "groups", "--group", protocol).stderr, "up to 600 records may be unread")
         for partitions, offset, age in [(range(2), 100, 5), (range(2, PARTITIONS), 45, 2)]:
             member.commit(offsets=[TopicPartition(protocol, index, offset) for index in partitions], asynchronous=False)
             unread = {record for record in unread if record[0] not in partitions or record[1] >= offset}
-            eventually(lambda: sum(series("kafka_consumergroup_lag", protocol)), len(unread), "the lag in the metrics")
+            wait_for_value("the lag in the metrics", lambda: sum(series("kafka_consumergroup_lag", protocol)), len(unread))
             equal(burrow(protocol)[2], len(unread), "the lag in Burrow's route")
             equal(milena_json(ALL, "why", "group", protocol)["lag"]["records"], len(unread), "the lag in milena why")
-            eventually(lambda: hours("groups", protocol), [age] * 3, "the age of the oldest unread record")
+            wait_for_value("the age of the oldest unread record", lambda: hours("groups", protocol), [age] * 3)
         shows(f"/group?group={protocol}", "Lag 220 records, the oldest 2 h")
         member.close()
 
@@ -117,7 +110,7 @@ with check("a group that assigns itself one partition has the others as an upper
     member = consumer("picky")
     member.assign([TopicPartition("manual", 0, 0)])
     member.commit(read(member, 10)[-1], asynchronous=False)
-    eventually(lambda: burrow("picky"), ("WARN", "uncommitted", 5000), "the status")
+    wait_for_value("the status", lambda: burrow("picky"), ("WARN", "uncommitted", 5000))
     equal(series("kafka_consumergroup_lag", "picky"), [0, 2500, 2500], "the lag in the metrics")
     shows("/group?group=picky", "Lag at most 5,000", "No offset")
     has(milena(ALL, "why", "group", "picky").stdout, "lag: at most 5000 records", "no offset for manual-1, manual-2")
@@ -127,29 +120,29 @@ with check("a record with a timestamp in the future has no age"):
     create("early", 1)
     write("early", range(1), 5, age=-HOUR // 2)
     commit("patient", "early", [1])
-    eventually(lambda: series("kafka_consumergroup_lag", "patient"), [4], "the lag")
+    wait_for_value("the lag", lambda: series("kafka_consumergroup_lag", "patient"), [4])
     equal(hours("groups", "patient"), [-1] * 3, "the ages, which are -1 if unknown")
 
 with check("the lag of a share group equals its unfinished records"):
     create("jobs", 1)
     write("jobs", range(1), 30, age=5 * HOUR)
     milena(ALL, "share-groups", "--reset-offsets", "--group", "workers", "--topic", "jobs", "--to-earliest", "--execute")
-    eventually(lambda: hours("share-groups", "workers"), [5] * 3, "the age of the oldest unfinished record")
+    wait_for_value("the age of the oldest unfinished record", lambda: hours("share-groups", "workers"), [5] * 3)
     worker = ShareConsumer({"bootstrap.servers": ALL, "group.id": "workers", "log_level": 0})
     worker.subscribe(["jobs"])
     received: list[Message] = []
-    eventually(lambda: received.extend(worker.poll(0.5)) or len(received), 30, "the number of delivered records")
+    wait_for_value("the number of delivered records", lambda: received.extend(worker.poll(0.5)) or len(received), 30)
     worker.commit_sync(SECONDS)
     worker.close()
     write("jobs", range(1), 7, age=2 * HOUR)
-    eventually(lambda: (series("kafka_consumergroup_lag", "workers"), hours("share-groups", "workers")), ([7], [2] * 3), "the lag")
+    wait_for_value("the lag", lambda: (series("kafka_consumergroup_lag", "workers"), hours("share-groups", "workers")), ([7], [2] * 3))
     shows("/group?group=workers", "Lag 7 unfinished records, the oldest 2 h")
 
 with check("the lag of an idle share group includes added partitions"):
     milena(ALL, "topics", "--alter", "--topic", "jobs", "--partitions", 2)
     # A new producer knows the added partition.
     write("jobs", range(1, 2), 20, writer=Producer({"bootstrap.servers": ALL, "log_level": 0}))
-    eventually(lambda: burrow("workers")[2], 27, "the lag")
+    wait_for_value("the lag", lambda: burrow("workers")[2], 27)
     shows("/group?group=workers", "Lag at most 27")
     has(milena(ALL, "why", "group", "workers").stdout, "lag: at most 27 records")
 
@@ -157,7 +150,7 @@ with check("an offset beyond the end of the log is neither lag 0 nor OK"):
     create("short", 1)
     write("short", range(1), 5)
     commit("ahead", "short", [99])
-    eventually(lambda: burrow("ahead"), ("ERR", "beyond-end", None), "the status")
+    wait_for_value("the status", lambda: burrow("ahead"), ("ERR", "beyond-end", None))
     equal(series("kafka_consumergroup_lag", "ahead") + series("burrow_kafka_consumer_lag_total", "ahead"), [], "the lag in the metrics")
     shows("/group?group=ahead", "Lag unknown", "Beyond the end")
     has(milena(ALL, "why", "group", "ahead").stdout, "lag: unknown", "beyond the end of short-0")
@@ -174,25 +167,25 @@ with check("a group that waits for an open transaction is blocked, and the trans
     member.subscribe(["payments"])
     # This offset precedes two markers and an aborted transaction.
     member.commit(read(member, 3)[-1], asynchronous=False)
-    eventually(lambda: burrow("ledger")[:2], ("WARN", "blocked"), "the status")
+    wait_for_value("the status", lambda: burrow("ledger")[:2], ("WARN", "blocked"))
     named = "blocked by open transaction checkout-7 at offset 7 of payments-0"
     has(milena(ALL, "why", "group", "ledger").stdout, named, "milena why transaction checkout-7")
     shows("/group?group=ledger", named, "Verdict Blocked")
     shows("/", f"Group ledger is {named}")
     writer.commit_transaction(SECONDS)
     member.commit(read(member, 4)[-1], asynchronous=False)
-    eventually(lambda: (burrow("ledger")[:2], hours("groups", "ledger")), (("OK", "ok"), [0] * 3), "the status before the last marker")
+    wait_for_value("the status before the last marker", lambda: (burrow("ledger")[:2], hours("groups", "ledger")), (("OK", "ok"), [0] * 3))
     member.close()
 
 with check("unread records that retention is about to delete, and then has deleted, are reported"):
     create("expiring", 1, "--config", f"retention.ms={10 * HOUR * 1000}")
     write("expiring", range(1), 50, age=9 * HOUR)
     commit("late", "expiring", [20])
-    eventually(lambda: series("milena_group_retention_used_ratio", "late"), [0.9], "the used share of the retention")
+    wait_for_value("the used share of the retention", lambda: series("milena_group_retention_used_ratio", "late"), [0.9])
     equal(series("milena_group_deleted_unread_records_total", "late"), [0], "the deleted records")
     shows("/", "Group late has unread records that retention is about to delete")
     milena(ALL, "configs", "--alter", "--topic", "expiring", "--add-config", f"retention.ms={HOUR * 1000}")
-    eventually(lambda: series("milena_group_deleted_unread_records_total", "late"), [30], "the deleted records")
+    wait_for_value("the deleted records", lambda: series("milena_group_deleted_unread_records_total", "late"), [30])
     equal(burrow("late")[:2], ("ERR", "deleted"), "the status")
     shows("/group?group=late", "lost 30 records", "Records lost")
     has(milena(ALL, "why", "group", "late").stdout, "30 unread records deleted from expiring-0")
@@ -203,9 +196,9 @@ with check("the age of an unread record is found in tiered storage"):
     create("archive", 1, "--config", "remote.storage.enable=true", "--config", "local.retention.ms=1000")
     write("archive", range(1), 10, age=5 * HOUR)
     write("archive", range(1), 10, age=2 * HOUR)
-    eventually(lambda: milena(ALL, "offsets", "--topic", "archive", "--time", "earliest-local").stdout.strip(), "archive:0:20", "the local start")
+    wait_for_value("the local start", lambda: milena(ALL, "offsets", "--topic", "archive", "--time", "earliest-local").stdout.strip(), "archive:0:20")
     commit("historian", "archive", [12])
-    eventually(lambda: hours("groups", "historian"), [2] * 3, "the age of the oldest unread record")
+    wait_for_value("the age of the oldest unread record", lambda: hours("groups", "historian"), [2] * 3)
 
 with check("a partition without a leader makes the lag unknown"):
     if len(BROKERS) == 1:
@@ -213,9 +206,9 @@ with check("a partition without a leader makes the lag unknown"):
     milena(ALL, "topics", "--create", "--topic", "fragile", "--replica-assignment", "1,3")
     write("fragile", range(2), 5)
     commit("partial", "fragile", [5, 1])
-    eventually(lambda: burrow("partial")[2], 4, "the lag")
+    wait_for_value("the lag", lambda: burrow("partial")[2], 4)
     control("stop 3")
-    eventually(lambda: burrow("partial"), ("WARN", "unknown", None), "the status")
+    wait_for_value("the status", lambda: burrow("partial"), ("WARN", "unknown", None))
     shows("/group?group=partial", "Lag unknown", "Verdict Unknown")
 
 finish()

@@ -13,12 +13,10 @@ import time
 
 from confluent_kafka import Producer
 
-from checks import SERVER, Skip, check, equal, finish, true
+import harness
+from checks import SERVER, Skip, check, equal, finish, has, true
 from issuer import Issuer
-from kafka_tools import JAVA, TOOLS, has, tool
-
-sys.path.insert(0, os.environ["CLIENTS"])
-import servers  # noqa: E402
+from kafka_tools import JAVA, TOOLS, tool
 
 HERE, SUITES = pathlib.Path.cwd(), pathlib.Path(__file__).parent
 SECURITY = "org.apache.kafka.common.security."
@@ -32,10 +30,8 @@ if SERVER != "milena":
     sys.exit()
 
 
-def run(*command):
-    done = subprocess.run([str(word) for word in command], capture_output=True, text=True, timeout=60)
-    equal(done.returncode, 0, f"status of {command[:2]} ({done.stderr[-300:]})")
-    return done.stdout
+def run(*command: object) -> str:
+    return harness.run(*command).stdout
 
 
 def request(name, subject, *more):
@@ -84,12 +80,12 @@ CLIENTS = {
     "kafka-python": described(sys.executable, SUITES / "login.py", "kafka-python"),
     "franz-go": described(os.environ["GO_SUITE"], "login"),
     "kafkajs": described("node", SUITES / "login.js"),
-    "milena": console(servers.Milena.install(), "produce"),
+    "milena": console(harness.milena_binary(), "produce"),
 }
 
 
 def milena(*arguments):
-    return run(servers.Milena.install(), *arguments, "--bootstrap-server", server.bootstrap)
+    return run(harness.milena_binary(), *arguments, "--bootstrap-server", server.bootstrap)
 
 
 def stored(topic):
@@ -118,8 +114,8 @@ REFUSED = {"an expired certificate": keystore("expired", "alice", days=-1), "a c
 Issuer.new_key("issuer")
 (HERE / "keys.json").write_text(json.dumps({"keys": list(Issuer.keys.values())}))
 
-server = servers.Milena(HERE / "guarded")
-WITH_CERTIFICATES, WITH_SASL = f"127.0.0.1:{server.port + 1}", f"127.0.0.1:{servers.free_port()}"
+server = harness.Milena(HERE / "guarded")
+WITH_CERTIFICATES, WITH_SASL = f"127.0.0.1:{server.port + 1}", f"127.0.0.1:{harness.free_port()}"
 server.overrides = [
     f"listeners=PLAINTEXT://{server.bootstrap},SSL://{WITH_CERTIFICATES},SASL_SSL://{WITH_SASL}",
     f"ssl.keystore.location={keystore('broker', 'broker')}", f"ssl.truststore.location={HERE / 'ours.crt'}", "ssl.client.auth=required",
@@ -154,7 +150,7 @@ try:
 
     with check("milena delegation-tokens creates a token that Kafka's tool lists and that authenticates until it is revoked"):
         def tokens(*arguments):
-            return run(servers.Milena.install(), "delegation-tokens", *arguments, "--bootstrap-server", WITH_CERTIFICATES,
+            return run(harness.milena_binary(), "delegation-tokens", *arguments, "--bootstrap-server", WITH_CERTIFICATES,
                        "--command-config", properties(ALICE))
 
         token, hmac = tokens("--create", "--renewer-principal", "User:bob").splitlines()[-1].split()[:2]

@@ -2,24 +2,17 @@
 
 Invalid membership changes and assignments are rejected with a clear message and have no effect.
 """
-import atexit
 import json
 import os
 import pathlib
-import signal
-import subprocess
-import sys
-import time
 
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
 
-from checks import check, control, equal, finish, true
-from kafka_tools import TOOLS, has
+from checks import check, control, equal, finish, has, true
+from harness import Node, wait_until
+from kafka_tools import TOOLS
 from kafka_tools import tool as run_tool
-
-sys.path.insert(0, os.environ["CLIENTS"])
-import servers  # noqa: E402
 
 BROKERS = os.environ["BROKERS"]
 CONTROLLERS = ",".join(f"127.0.0.1:{int(broker.split(':')[1]) + 1}" for broker in BROKERS.split(","))
@@ -31,37 +24,17 @@ def tool(name, *arguments, **options):
     return run_tool(TOOLS + name, *arguments, bootstrap=BROKERS, seconds=240, **options)
 
 
-class Node:
-    """A node that discovers the cluster through its controllers."""
-
-    def __init__(self, number, name, **settings):
-        self.port = servers.free_port()
-        self.directory = pathlib.Path(name).absolute()
-        self.config = pathlib.Path(f"{name}.properties")
-        every = {"node.id": number, "process.roles": "broker,controller", "log.dirs": self.directory, "controller.quorum.bootstrap.servers": CONTROLLERS,
-                 "listeners": f"PLAINTEXT://127.0.0.1:{self.port},CONTROLLER://127.0.0.1:{self.port + 1}",
-                 "controller.listener.names": "CONTROLLER", **settings}
-        self.config.write_text("".join(f"{key}={value}\n" for key, value in every.items() if value is not None))
-        self.log = open(f"{name}.log", "wb")
-        self.process = subprocess.Popen([str(servers.Milena.install()), str(self.config)], stdout=self.log, stderr=self.log)
-        atexit.register(self.process.kill)
-
-    def told(self):
-        return pathlib.Path(self.log.name).read_text()
-
-    def wait_until_ready(self):
-        wait_until("the node is ready", lambda: "is ready" in self.told())
-
-    def stop(self):
-        self.process.send_signal(signal.SIGTERM)
-        equal(self.process.wait(60), 0, "exit status")
+def join(number: int, name: str, **settings: str | None) -> Node:
+    """Spawn a node that discovers the cluster through its controllers, and has the default HTTP listeners."""
+    node = Node(name, number, "broker,controller")
+    node.configure({"controller.quorum.bootstrap.servers": CONTROLLERS, "milena.http.listener": None, "milena.console.listener": None, **settings})
+    node.spawn()
+    return node
 
 
-def wait_until(what, condition, seconds=120):
-    deadline = time.monotonic() + seconds
-    while not condition():
-        true(time.monotonic() < deadline, f"not within {seconds} s: {what}")
-        time.sleep(0.1)
+def stop(node: Node) -> None:
+    node.stop()
+    equal(node.child.returncode, 0, "exit status")
 
 
 def replicas(topic=TOPIC):
@@ -93,7 +66,7 @@ before = [[1, 2, 3], [2, 3, 1]]
 tool("TopicCommand", "--create", "--topic", TOPIC, "--replica-assignment", "1:2:3,2:3:1")
 
 with check("a fourth node becomes a voter when kafka-metadata-quorum adds it"):
-    node = Node(4, "fourth")
+    node = join(4, "fourth")
     node.wait_until_ready()
     has(tool("MetadataQuorumCommand", "--command-config", str(node.config), "add-controller"), "Added controller 4")
     voters = [line for line in tool("MetadataQuorumCommand", "describe", "--status").splitlines() if "CurrentVoters" in line]
@@ -107,10 +80,10 @@ with check("partitions are reassigned to the new node and back"):
     wait_until("the partitions are back", lambda: replicas() == before)
 
 with check("the node is removed from the quorum and unregistered"):
-    identity = dict(line.split("=") for line in (node.directory / "meta.properties").read_text().splitlines() if "=" in line)
+    identity = dict(line.split("=") for line in (node.data_dir / "meta.properties").read_text().splitlines() if "=" in line)
     has(tool("MetadataQuorumCommand", "remove-controller", "--controller-id", "4", "--controller-directory-id",
              identity["directory.id"]), "Removed KRaft controller 4")
-    node.stop()
+    stop(node)
     has(tool("ClusterTool", "unregister", "--id", "4", "--bootstrap-server", BROKERS, server=False), "Broker 4 is no longer registered")
 
 with check("an out-of-sync replica becomes leader only through kafka-leader-election"):
@@ -144,16 +117,16 @@ with check("a reassignment to an unknown or duplicate broker is rejected"):
     equal(replicas(), before)
 
 with check("a node whose id is in use is rejected"):
-    node = Node(2, "double")
+    node = join(2, "double")
     equal(node.process.wait(60), 1, "exit status")
-    has(node.told(), "node.id=2 is in use by another broker")
+    has(node.output(), "node.id=2 is in use by another broker")
 
 with check("a node of another cluster is rejected"):
-    node = Node(7, "stranger", **{"controller.quorum.bootstrap.servers": None})
+    node = join(7, "stranger", **{"controller.quorum.bootstrap.servers": None})
     node.wait_until_ready()
-    node.stop()
-    node = Node(7, "stranger", **{"initial.broker.registration.timeout.ms": "1000"})
+    stop(node)
+    node = join(7, "stranger", **{"initial.broker.registration.timeout.ms": "1000"})
     equal(node.process.wait(60), 1, "exit status")
-    has(node.told(), "node 7 belongs to cluster")
+    has(node.output(), "node 7 belongs to cluster")
 
 finish()

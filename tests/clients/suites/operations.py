@@ -15,8 +15,10 @@ from typing import Any
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
+import harness
 from checks import check, equal, finish
-from operator_tools import DEADLINE_SECONDS, HEALTH, MONITORING, WAIT, http, milena, milena_json, servers, wait_until
+from harness import MONITORING, http, wait_until
+from operator_tools import DEADLINE_SECONDS, HEALTH, WAIT, milena, milena_json
 
 TOPIC, GROUP = "orders", "billing"
 PARTITIONS, OFFSETS_PARTITIONS = 15, 5
@@ -28,7 +30,7 @@ DISCONNECTS = {KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN}
 # The number of the record at each partition and offset.
 Log = dict[tuple[int, int], int]
 
-nodes = {number: servers.Milena(pathlib.Path(f"node-{number}").absolute()) for number in range(1, 6)}
+nodes = {number: harness.Milena(pathlib.Path(f"node-{number}").absolute()) for number in range(1, 6)}
 BOOTSTRAP = ",".join(nodes[number].bootstrap for number in (1, 2, 3))
 errors: list[str] = []
 

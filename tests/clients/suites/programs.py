@@ -1,14 +1,15 @@
 """Helpers for the exactly-once suites: client programs that can be killed, a writer, and a read_committed reader."""
-import atexit
 import collections
+import functools
 import os
-import subprocess
+import pathlib
 import threading
 import time
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+import harness
 from checks import control, true
 
 BROKERS = os.environ["BROKERS"]
@@ -16,40 +17,26 @@ IS_CLUSTER = "," in BROKERS
 SOON_BACK = {"reconnect.backoff.max.ms": 500}
 # JVM options for short-lived programs.
 JAVA = ["java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", f"-Dlog4j2.configurationFile={os.environ['LOG4J']}"]
+# These conditions are cheap, and a fault should follow them promptly.
+wait_until = functools.partial(harness.wait_until, seconds=90, every=0.02)
 
 
 def create(topic, partitions):
     admin = AdminClient({"bootstrap.servers": BROKERS})
     # In a cluster that has just started, some brokers may not be registered yet.
-    wait_until(lambda: "all brokers are registered", lambda: len(admin.list_topics(timeout=30).brokers) == BROKERS.count(",") + 1)
+    wait_until("all brokers are registered", lambda: len(admin.list_topics(timeout=30).brokers) == BROKERS.count(",") + 1)
     admin.create_topics([NewTopic(topic, partitions)])[topic].result(30)
 
 
-def wait_until(what, condition, seconds=90, every=0.02):
-    deadline = time.monotonic() + seconds
-    while not condition():
-        if time.monotonic() >= deadline:
-            true(False, f"not within {seconds} s: {what()}")
-        time.sleep(every)
+class Program(harness.Process):
+    """A client program. Its output goes to a log file named after it."""
 
+    def __init__(self, name: str, command: list[str]) -> None:
+        super().__init__(name, pathlib.Path(f"{name}.log"))
+        self.command = command
 
-class Program:
-    """A program in its own process. Its output goes to a log file named after it."""
-
-    def __init__(self, name, command):
-        self.name, self.command, self.process = name, command, None
-        # Kill the process however the suite exits.
-        atexit.register(self.kill)
-
-    def start(self):
-        with open(f"{self.name}.log", "ab") as log:
-            self.process = subprocess.Popen(self.command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-
-    def kill(self):
-        """Kill the process without letting it clean up."""
-        if self.process:
-            self.process.kill()
-            self.process.wait()
+    def start(self) -> None:
+        self.launch(self.command)
 
 
 class Writer(threading.Thread):

@@ -5,13 +5,13 @@ import socket
 import struct
 import tempfile
 import time
-import urllib.request
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from checks import BOOTSTRAP, SERVER, Skip, check, equal, finish, true
-from kafka_tools import TOOLS, has, tool
+from checks import BOOTSTRAP, SERVER, Skip, check, equal, finish, has, true
+from harness import DIRECT, MONITORING
+from kafka_tools import TOOLS, tool
 
 RATE = 500_000
 SECONDS = 12
@@ -104,7 +104,7 @@ with check("/metrics reports how long clients were throttled"):
     if SERVER != "milena" or "," in os.environ["BROKERS"]:
         raise Skip("it needs a single Milena broker")
     host, port = BOOTSTRAP.split(":")
-    with urllib.request.urlopen(f"http://{host}:{int(port) + 312}/metrics", timeout=30) as answer:
+    with DIRECT.open(f"http://{host}:{int(port) + MONITORING}/metrics", timeout=30) as answer:
         seconds = answer.read().decode().split('milena_throttled_seconds_total{quota="producer_byte_rate"} ')[1].split()[0]
     true(float(seconds) > 0, f"{seconds} seconds")
 

@@ -6,25 +6,21 @@ from collections.abc import Callable
 
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
 
-from checks import check, equal, finish, true
-from nodes import Node, form, milena, start, wait_until
+from checks import check, equal, finish, has, true
+from harness import Node, form, start, wait_until
+from operator_tools import milena_text
 
 TOPIC = "orders"
 PARTITIONS = 3
 SETTINGS = {"offsets.topic.num.partitions": "1", "offsets.topic.replication.factor": "2", "default.replication.factor": "2"}
 
 
-def has(text: str, *parts: str) -> None:
-    for part in parts:
-        true(part in text, f"no {part!r} in {text[-500:]!r}")
-
-
 def admin(node: Node, line: str, status: int | None = 0) -> str:
-    return milena(*line.split(), "--bootstrap-server", node.broker, status=status)
+    return milena_text(*line.split(), "--bootstrap-server", node.bootstrap, status=status)
 
 
 def recover(node: Node, *options: object, status: int = 0, stdin: str = "") -> str:
-    return milena("storage", "recover-quorum", node.config, *options, status=status, stdin=stdin)
+    return milena_text("storage", "recover-quorum", node.config, *options, status=status, stdin=stdin)
 
 
 def position(text: str) -> str:
@@ -32,7 +28,7 @@ def position(text: str) -> str:
 
 
 def quorum_files(node: Node, name: str = "quorum") -> dict[str, bytes]:
-    return {path.name: path.read_bytes() for path in (node.directory / name).iterdir()}
+    return {path.name: path.read_bytes() for path in (node.data_dir / name).iterdir()}
 
 
 def wait_for_health(node: Node, voters: int) -> None:
@@ -47,7 +43,7 @@ class Ledger:
     """Produces with acks=all, and remembers the value at each acknowledged offset."""
 
     def __init__(self, nodes: list[Node]) -> None:
-        self.brokers = ",".join(node.broker for node in nodes)
+        self.brokers = ",".join(node.bootstrap for node in nodes)
         self.acknowledged: dict[tuple[int | None, int | None], object] = {}
         self.sent = 0
 
@@ -123,7 +119,7 @@ def disaster() -> None:
     for node in nodes:
         node.kill()
     # A copy for the check of a returning voter.
-    shutil.copytree(one.directory, "old-disk")
+    shutil.copytree(one.data_dir, "old-disk")
     one.lose_disk()
     two.lose_disk()
 
@@ -148,8 +144,8 @@ with check("the survivor becomes the only voter, and its old log is kept"):
     equal(admin(three, "topics --describe --unavailable-partitions").strip(), "", "offline partitions")
 
 with check("a voter that returns with its old disk stops"):
-    shutil.move("old-disk", one.directory)
-    one.start()
+    shutil.move("old-disk", one.data_dir)
+    one.spawn()
     wait_until("it exits", one.has_exited)
     has(one.output(), "recover-quorum --rejoin")
     has(admin(three, "quorum describe --status"), "LeaderId:               3")
@@ -180,7 +176,7 @@ with check("after all controllers have lost their disks, the brokers are not tol
     for node in controllers:
         node.lose_disk()
     start(*controllers)
-    brokers[0].start()
+    brokers[0].spawn()
     wait_until("it is rejected", lambda: "refuses this node" in brokers[0].output())
     has(brokers[0].output(), "keep its data", "recover-quorum")
     for node in nodes:
@@ -190,11 +186,11 @@ with check("the quorum is recovered from a broker's copy of the metadata"):
     positions = {node: position(recover(node)) for node in brokers}
     newest = max(brokers, key=lambda node: [int(part) for part in positions[node].split(":")])
     has(recover(newest, "--execute", "--force", status=1), "has no controller listener")
-    shutil.copytree(newest.directory / "quorum", "copy/quorum")
-    shutil.copy(newest.directory / "meta.properties", "copy")
+    shutil.copytree(newest.data_dir / "quorum", "copy/quorum")
+    shutil.copy(newest.data_dir / "meta.properties", "copy")
     has(recover(controllers[0], "--from", "copy", "--execute", "--force", status=1), "belongs to cluster")
     for node in controllers:
-        node.directory.rename(f"{node.directory}.new-cluster")
+        node.data_dir.rename(f"{node.data_dir}.new-cluster")
     has(recover(controllers[0], "--from", "copy", "--execute", "--force"), "without an in-sync replica on this node: 4", "orders-0 [")
     has(recover(newest, "--rejoin=0:1", "--execute", "--force", status=1), "this log is newer")
     for node in brokers:
@@ -208,12 +204,12 @@ with check("the quorum is recovered from a broker's copy of the metadata"):
 with check("an outdated copy reuses no producer id, and a topic that it lacks can be taken back"):
     holder = brokers[0]
     holder.stop()
-    shutil.copytree(holder.directory / "quorum", "outdated/quorum")
-    shutil.copy(holder.directory / "meta.properties", "outdated")
+    shutil.copytree(holder.data_dir / "quorum", "outdated/quorum")
+    shutil.copy(holder.data_dir / "meta.properties", "outdated")
     start(holder)
     wait_for_health(holder, 3)
     admin(holder, f"topics --create --topic late --replica-assignment {holder.number}")
-    milena("produce", "--topic", "late", "--bootstrap-server", holder.broker, stdin="kept\n")
+    milena_text("produce", "--topic", "late", "--bootstrap-server", holder.bootstrap, stdin="kept\n")
     lost_id = producer_id(holder, "late")
     for node in reversed(nodes):
         node.stop()
@@ -227,15 +223,15 @@ with check("an outdated copy reuses no producer id, and a topic that it lacks ca
     wait_for_health(holder, 3)
     ledger.verify()
     admin(holder, f"topics --create --topic new --replica-assignment {holder.number}")
-    milena("produce", "--topic", "new", "--bootstrap-server", holder.broker, stdin="x\n")
+    milena_text("produce", "--topic", "new", "--bootstrap-server", holder.bootstrap, stdin="x\n")
     true(producer_id(holder, "new") > lost_id + 1_000_000, "the producer ids were not skipped")
     holder.stop()
-    shutil.move(holder.directory / "late-0", "late-0")
+    shutil.move(holder.data_dir / "late-0", "late-0")
     start(holder)
     admin(holder, f"topics --create --topic late --replica-assignment {holder.number}")
     holder.stop()
-    shutil.move("late-0", holder.directory)
-    (holder.directory / "late-0/partition.metadata").unlink()
+    shutil.move("late-0", holder.data_dir)
+    (holder.data_dir / "late-0/partition.metadata").unlink()
     start(holder)
     has(admin(holder, "consume --topic late --partition 0 --offset 0 --max-messages 1"), "kept")
 

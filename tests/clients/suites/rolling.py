@@ -1,4 +1,5 @@
 """Kafka's tools work normally during continuous rolling restarts of a three-broker cluster, while a producer writes."""
+import functools
 import json
 import os
 import pathlib
@@ -8,8 +9,9 @@ import time
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
 
-from checks import check, control, equal, finish, true
-from kafka_tools import TOOLS, has
+import harness
+from checks import check, control, equal, finish, has, true
+from kafka_tools import TOOLS
 from kafka_tools import tool as run_tool
 
 BROKERS = os.environ["BROKERS"]
@@ -38,11 +40,7 @@ def partitions_of(topic):
     return [(found[number].leader, found[number].replicas, sorted(found[number].isrs)) for number in sorted(found)]
 
 
-def wait_until(what, condition, seconds=120):
-    deadline = time.monotonic() + seconds
-    while not condition():
-        true(time.monotonic() < deadline, f"not within {seconds} s: {what}")
-        time.sleep(0.1)
+wait_until = functools.partial(harness.wait_until, every=0.1)
 
 
 def is_whole():
@@ -137,7 +135,7 @@ with check("kafka-consumer-groups follows a group"):
     has(tool("consumer.group.ConsumerGroupCommand", "--describe", "--group", "rolling", "--offsets"), TOPIC)
     # If the coordinator restarts as the consumer leaves, the member stays until its session times out.
     state = ["consumer.group.ConsumerGroupCommand", "--describe", "--group", "rolling", "--state"]
-    wait_until("the group is empty", lambda: "Empty" in tool(*state), 120)
+    wait_until("the group is empty", lambda: "Empty" in tool(*state), seconds=120)
     has(tool("consumer.group.ConsumerGroupCommand", "--reset-offsets", "--group", "rolling", "--topic", TOPIC, "--to-latest",
              "--execute"), TOPIC)
     has(tool("consumer.group.ConsumerGroupCommand", "--delete", "--group", "rolling"), "was successful")

@@ -3,13 +3,12 @@ import json
 import os
 import pathlib
 import re
-import shutil
-import subprocess
 
+import harness
 from checks import equal, true
-from nodes import Node, form, servers, start, wait_until
+from harness import Node, form, start, wait_until
 
-TEXT = (pathlib.Path(os.environ["CLIENTS"]) / "../../docs/runbooks.md").read_text()
+TEXT = (harness.ROOT / "docs/runbooks.md").read_text()
 PARTITIONS = 3
 PLAIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="root" password="secret" user_root="secret";'
 LOGINS = {"listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms": "PLAIN",
@@ -39,11 +38,6 @@ COMMANDS = commands_by_section()
 TYPED: set[tuple[str, str]] = set()
 
 
-def has(text: str, *parts: str) -> None:
-    for part in parts:
-        true(part in text, f"no {part!r} in {text[-500:]!r}")
-
-
 class Site:
     """A cluster with the topic `orders`, and an operator's shell. Each node has a home directory with its server.properties."""
 
@@ -56,7 +50,7 @@ class Site:
         programs = pathlib.Path("bin").absolute()
         programs.mkdir(exist_ok=True)
         if not (programs / "milena").exists():
-            (programs / "milena").symlink_to(servers.Milena.install())
+            (programs / "milena").symlink_to(harness.milena_binary())
         self.environment = {**os.environ, **(CREDENTIALS if logins else {}), "PATH": f"{programs}:{os.environ['PATH']}"}
         for node in self.nodes:
             self.home(node).mkdir()
@@ -65,17 +59,13 @@ class Site:
 
     @staticmethod
     def home(node: Node) -> pathlib.Path:
-        return node.directory.with_suffix(".home")
+        return node.data_dir.with_suffix(".home")
 
     def shell(self, line: str, on: Node | None = None, status: int | None = 0, stdin: str = "") -> str:
         """Run a command line on a node's machine, connected to the running brokers."""
-        running = ",".join(node.broker for node in self.brokers if not node.has_exited()) or self.brokers[0].broker
-        done = subprocess.run(["bash", "-c", line], cwd=self.home(on or self.nodes[0]), input=stdin, text=True, check=False,
-                              env={**self.environment, "MILENA_BOOTSTRAP_SERVER": running}, capture_output=True, timeout=180)
-        text = done.stdout + done.stderr
-        if status is not None:
-            equal(done.returncode, status, f"the status of `{line}` ({text[-500:].strip()})")
-        return text
+        running = ",".join(node.bootstrap for node in self.brokers if not node.has_exited()) or self.brokers[0].bootstrap
+        return harness.run("bash", "-c", line, status=status, stdin=stdin, seconds=180, cwd=self.home(on or self.nodes[0]),
+                           env={**self.environment, "MILENA_BOOTSTRAP_SERVER": running}).text
 
     def type(self, section: str, ending: str, on: Node | None = None, status: int | None = 0, stdin: str = "",
              values: dict[str, object] | None = None) -> str:
@@ -114,8 +104,7 @@ class Site:
 
     def end(self) -> None:
         for node in self.nodes:
-            node.kill()
-            shutil.rmtree(node.directory, ignore_errors=True)
+            node.discard()
 
 
 def typed(section: str, ending: str) -> str:
@@ -130,10 +119,10 @@ def typed(section: str, ending: str) -> str:
 def lose_power(*nodes: Node) -> None:
     """Kill the nodes, and make their next start look like that of a rebooted machine."""
     for node in nodes:
-        node.freeze()
+        node.pause()
     for node in nodes:
         node.kill()
-        for marker in node.directory.glob("**/milena-boot-id"):
+        for marker in node.data_dir.glob("**/milena-boot-id"):
             marker.unlink()
 
 

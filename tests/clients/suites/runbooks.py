@@ -11,9 +11,9 @@ from collections.abc import Iterator
 import wire
 from confluent_kafka import Producer
 
-from checks import check, equal, finish, true
-from nodes import Node, start, wait_until
-from runbook import COMMANDS, PARTITIONS, TYPED, Site, has, lose_power, restart, typed
+from checks import check, equal, finish, has, true
+from harness import Node, start, wait_until
+from runbook import COMMANDS, PARTITIONS, TYPED, Site, lose_power, restart, typed
 
 OFFLINE = "A partition is offline"
 FULL = "A disk is full"
@@ -124,9 +124,9 @@ with check("after a power loss of all nodes, the replica that lost least leads")
     for partition, keeper in enumerate(site.nodes):
         for node in site.nodes:
             if node is not keeper:
-                os.truncate(node.directory / f"orders-{partition}/00000000000000000000.log", 0)
+                os.truncate(node.data_dir / f"orders-{partition}/00000000000000000000.log", 0)
     for node in site.nodes:
-        (node.directory / "recovery-point-offset-checkpoint").unlink(missing_ok=True)
+        (node.data_dir / "recovery-point-offset-checkpoint").unlink(missing_ok=True)
     start(*site.nodes)
     site.wait_until_healthy()
     site.verify()
@@ -145,8 +145,8 @@ for is_clean in (False, True):
         lose_power(one, two)
         one.lose_disk()
         two.lose_disk()
-        one.start()
-        two.start()
+        one.spawn()
+        two.spawn()
         wait_until("the warning of the runbook", lambda: "those that lost their log cannot vote" in three.output())
         has(three.output(), "the metadata quorum has no leader")
         has(site.type(QUORUM, "--status", status=1), "cannot reach an active controller")
@@ -177,8 +177,8 @@ with check("the quorum is recovered from a broker after all controllers and a br
     positions = {node: position(site, node) for node in survivors}
     newest = max(survivors, key=lambda node: [int(part) for part in positions[node].split(":")])
     copy = site.home(controller) / "copy"
-    shutil.copytree(newest.directory / "quorum", copy / "quorum")
-    shutil.copy(newest.directory / "meta.properties", copy)
+    shutil.copytree(newest.data_dir / "quorum", copy / "quorum")
+    shutil.copy(newest.data_dir / "meta.properties", copy)
     site.type(MAJORITY, "--from /tmp/copy --execute", controller, stdin="yes\n", values={"/tmp/copy": copy})
     start(controller)
     for node in survivors:
@@ -193,14 +193,14 @@ with check("a node that loses its metadata disk keeps the partitions of its othe
     site.create_orders("--replica-assignment 3,3,3,3")
     for partition in range(4):
         site.produce(25, partition)
-    kept = sorted(int(path.name[-1]) for path in three.directory.glob("b/orders-*"))
+    kept = sorted(int(path.name[-1]) for path in three.data_dir.glob("b/orders-*"))
     equal(len(kept), 2, "the partitions on the second disk")
     site.values = [value for partition in kept for value in site.values[25 * partition:25 * partition + 25]]
     lose_power(three)
-    shutil.rmtree(three.directory / "a")
+    shutil.rmtree(three.data_dir / "a")
     wait_until("another node leads", lambda: re.search(r"LeaderId: +[12]", site.type(METADATA_DISK, "--status", status=None)))
-    (three.directory / "a").mkdir()
-    three.start()
+    (three.data_dir / "a").mkdir()
+    three.spawn()
     wait_until("it refuses to start", three.has_exited)
     has(three.output(), "--rejoin")
     site.type(METADATA_DISK, "--rejoin --execute", three, stdin="yes\n")
@@ -219,10 +219,10 @@ with check("a node that loses its metadata disk keeps the partitions of its othe
 
     # One of several disks: the intact one has the metadata.
     lose_power(three)
-    shutil.rmtree(three.directory / "b")
-    (three.directory / "b").mkdir()
-    known = three.directory / "a/milena-log-dirs"
-    known.write_text(known.read_text().replace(str(three.directory / "b"), "gone"))
+    shutil.rmtree(three.data_dir / "b")
+    (three.data_dir / "b").mkdir()
+    known = three.data_dir / "a/milena-log-dirs"
+    known.write_text(known.read_text().replace(str(three.data_dir / "b"), "gone"))
     start(three)
     has(three.output(), "formatted the log directory", "partitions were recreated empty")
     site.wait_until_healthy()
@@ -235,16 +235,16 @@ with check("a backup of stopped nodes is restored"), cluster("backup", COMBINED,
     for node in site.nodes:
         node.stop()
     for node in site.nodes:
-        site.type("Backup", ".", node, values={"/var/lib/milena": node.directory})
+        site.type("Backup", ".", node, values={"/var/lib/milena": node.data_dir})
     start(*site.nodes)
     site.wait_until_healthy()
     site.shell("milena topics --delete --topic orders")
     lose_power(*site.nodes)
     for node in site.nodes:
-        shutil.rmtree(node.directory)
-        node.directory.mkdir()
-        site.type("Restore", "node-1.tar", node, values={"/var/lib/milena": node.directory})
-        has(site.type("Restore", "/var/lib/milena", node, values={"/var/lib/milena": node.directory}), "0 damaged places")
+        shutil.rmtree(node.data_dir)
+        node.data_dir.mkdir()
+        site.type("Restore", "node-1.tar", node, values={"/var/lib/milena": node.data_dir})
+        has(site.type("Restore", "/var/lib/milena", node, values={"/var/lib/milena": node.data_dir}), "0 damaged places")
     start(*site.nodes)
     wait_until("all partitions have leaders", lambda: not site.type("Restore", "--unavailable-partitions").strip())
     site.wait_until_healthy()
@@ -270,7 +270,7 @@ with cluster("routine", COMBINED, UNVERIFIED) as site:
         return [row.split()[-1] for row in rows if row.split()[-1] != "None"]
 
     with check("an open transaction whose producer is gone is aborted"):
-        producer = Producer({"bootstrap.servers": site.nodes[0].broker, "transactional.id": "writer", "log_level": 0})
+        producer = Producer({"bootstrap.servers": site.nodes[0].bootstrap, "transactional.id": "writer", "log_level": 0})
         producer.init_transactions(60)
         producer.begin_transaction()
         producer.produce("orders", b"never committed", partition=0)
@@ -286,7 +286,7 @@ with cluster("routine", COMBINED, UNVERIFIED) as site:
         record = b"\x00\x00\x00\x01" + wire.varint(7) + b"hanging\x00"
         yesterday = int(time.time() - 86_400) * 1000
         batch = wire.batch_of(wire.varint(len(record)) + record, 1, yesterday, codec=0x10, producer=(987_654, 0, 0))
-        connection = wire.Connection(leader.broker)
+        connection = wire.Connection(leader.bootstrap)
         data = wire.many([wire.text("orders") + wire.many([struct.pack(">ii", 0, len(batch)) + batch])])
         connection.send(wire.PRODUCE, 7, wire.text("unknown") + struct.pack(">hi", -1, 10_000) + data)
         error, offset = connection.produced()

@@ -4,7 +4,6 @@ The suite starts its own servers, because the runner's has no SASL listener. Use
 listener.
 """
 import http.server
-import os
 import pathlib
 import shutil
 import subprocess
@@ -15,12 +14,10 @@ import time
 import confluent_kafka
 from confluent_kafka.admin import AdminClient
 
-from checks import SERVER, Skip, check, equal, finish, true
+import harness
+from checks import SERVER, Skip, check, equal, finish, has, true
 from issuer import Issuer
-from kafka_tools import TOOLS, has, tool
-
-sys.path.insert(0, os.environ["CLIENTS"])
-import servers  # noqa: E402
+from kafka_tools import TOOLS, tool
 
 HERE = pathlib.Path.cwd()
 SECURITY = "org.apache.kafka.common.security."
@@ -35,8 +32,8 @@ def module(mechanism, options):
 
 def start(name, more=()):
     """Start a server with PLAINTEXT and SASL_PLAINTEXT listeners. Return it with the SASL listener's address."""
-    server = servers.SERVERS[SERVER](HERE / name)
-    sasl = f"127.0.0.1:{servers.free_port()}"
+    server = (harness.Kafka if SERVER == "kafka" else harness.Milena)(HERE / name)
+    sasl = f"127.0.0.1:{harness.free_port()}"
     listeners = f"PLAINTEXT://{server.bootstrap},SASL_PLAINTEXT://{sasl}"
     if SERVER == "kafka":
         listeners += f",CONTROLLER://127.0.0.1:{server.port + 1}"
@@ -217,9 +214,7 @@ with check("OAUTHBEARER: signed tokens are accepted, invalid ones are rejected, 
 
 
 def milena(*arguments, status=0):
-    done = subprocess.run([str(servers.Milena.install()), *arguments], capture_output=True, text=True, timeout=60)
-    equal(done.returncode, status, f"status ({(done.stdout + done.stderr)[:600]})")
-    return done.stdout + done.stderr
+    return harness.milena(*arguments, status=status).text
 
 
 def only_here():
@@ -229,14 +224,14 @@ def only_here():
 
 with check("storage format creates the first user, and the milena command authenticates as that user"):
     only_here()
-    port, data = servers.free_port(), HERE / "formatted"
+    port, data = harness.free_port(), HERE / "formatted"
     config = HERE / "formatted.properties"
     config.write_text(f"listeners=SASL_PLAINTEXT://127.0.0.1:{port}\nsecurity.inter.broker.protocol=SASL_PLAINTEXT\n"
                       f"sasl.enabled.mechanisms=SCRAM-SHA-256\nlog.dirs={data}\n")
     cluster = milena("storage", "random-uuid").strip()
     milena("storage", "format", "-t", cluster, "-c", str(config), "--add-scram", "SCRAM-SHA-256=[name=alice,password=geheim]")
-    with open(HERE / "formatted.log", "ab") as log:
-        process = subprocess.Popen([str(servers.Milena.install()), str(config)], stdout=log, stderr=log)
+    formatted = harness.Process("milena", HERE / "formatted.log")
+    formatted.launch([harness.milena_binary(), config])
     try:
         file = properties("SCRAM-SHA-256", "alice", "geheim")
         at = ["--bootstrap-server", f"127.0.0.1:{port}", "--command-config"]
@@ -247,16 +242,15 @@ with check("storage format creates the first user, and the milena command authen
         has(milena("topics", "--list", *at, properties("SCRAM-SHA-256", "bob", "b0b")), "letters")
         wrong = milena("topics", "--list", *at, properties("SCRAM-SHA-256", "bob", "wrong"), status=1)
         has(wrong, "invalid user name or password")
-        logged = (HERE / "formatted.log").read_text()
+        logged = formatted.output()
         true("b0b" not in logged and "geheim" not in logged, "a password is in the log")
     finally:
-        process.terminate()
-        process.wait(30)
+        formatted.stop(seconds=30)
 
 with check("three nodes with ACLs authenticate to each other, and stay available when one is killed"):
     only_here()
     node = module("PLAIN", 'username="node" password="among-us" user_node="among-us" user_alice="secret"')
-    cluster = servers.Cluster(HERE / "cluster", ["broker.session.timeout.ms=3000", "replica.lag.time.max.ms=3000"])
+    cluster = harness.Cluster(HERE / "cluster", ["broker.session.timeout.ms=3000", "replica.lag.time.max.ms=3000"])
     for one in cluster.nodes:
         one.overrides += [
             "listener.security.protocol.map=CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN",

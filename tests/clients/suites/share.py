@@ -19,7 +19,7 @@ from confluent_kafka.admin import (AclBinding, AclOperation, AclPermissionType, 
                                    ConfigResource, NewPartitions, NewTopic, ResourcePatternType, ResourceType)
 
 from checks import Skip, check, control, equal, finish, true
-from nodes import milena
+from operator_tools import milena_text
 from programs import BROKERS, IS_CLUSTER, JAVA, Program, Writer, create, wait_until
 
 CLIENTS = {
@@ -52,7 +52,7 @@ class Worker(Program):
         return [Event(kind, *map(int, numbers)) for kind, *numbers in lines]
 
     def wait_for(self, what: str, condition: Callable[[], object]) -> None:
-        wait_until(lambda: f"{what}; {self.name} printed {self.output()[-300:]!r}", condition, 60)
+        wait_until(lambda: f"{what}; {self.name} printed {self.output()[-300:]!r}", condition, seconds=60)
 
 
 def configure(group: str, settings: dict[str, object]) -> None:
@@ -83,7 +83,7 @@ def join(group: str, topic: str) -> ShareConsumer:
 def poll(consumer: ShareConsumer) -> list[Message]:
     """Return the next records without acknowledging them."""
     messages: list[Message] = []
-    wait_until(lambda: "a record arrives", lambda: messages.extend(consumer.poll(0.2)) or messages, 60)
+    wait_until("a record arrives", lambda: messages.extend(consumer.poll(0.2)) or messages, seconds=60)
     return messages
 
 
@@ -110,7 +110,7 @@ def dead_letters(topic: str, count: int) -> list[Message]:
     consumer.assign([TopicPartition(topic, 0, 0)])
     found: list[Message] = []
     wait_until(lambda: f"{count} dead letters in {topic}, {len(found)} so far",
-               lambda: found.extend(it for it in consumer.consume(10, 0.2) if not it.error()) or len(found) >= count, 60)
+               lambda: found.extend(it for it in consumer.consume(10, 0.2) if not it.error()) or len(found) >= count, seconds=60)
     consumer.close()
     return found
 
@@ -166,7 +166,7 @@ def check_dead_letter_creation() -> None:
     with join("creating", "jobs") as consumer:
         for message in poll(consumer):
             consumer.acknowledge(message, AcknowledgeType.REJECT if message.offset() == 7 else AcknowledgeType.ACCEPT)
-    wait_until(lambda: "dlq.created exists", lambda: "dlq.created" in admin.list_topics(timeout=30).topics)
+    wait_until("dlq.created exists", lambda: "dlq.created" in admin.list_topics(timeout=30).topics)
     equal([dict(it.headers())["__dlq.errors.offset"] for it in dead_letters("dlq.created", 1)], [b"7"])
 
 
@@ -190,7 +190,7 @@ def check_offset_resets() -> None:
     equal(consume_until("by-duration", "aged", "recent"), ["recent"])
     with join("latest", "aged") as consumer:
         messages: list[Message] = []
-        wait_until(lambda: "a new record arrives", lambda: produce("aged", ["new"]) or messages.extend(consumer.poll(0.3)) or messages)
+        wait_until("a new record arrives", lambda: produce("aged", ["new"]) or messages.extend(consumer.poll(0.3)) or messages)
         equal({it.value() for it in messages}, {b"new"})
 
 
@@ -227,7 +227,7 @@ def check_added_partitions() -> None:
     # The group starts at the latest offset, so its first record shows that it has started.
     worker.wait_for("a record", lambda: produce("growing", ["accept"]) or worker.events())
     admin.create_partitions([NewPartitions("growing", 4)])["growing"].result(30)
-    wait_until(lambda: "the partitions exist", lambda: len(admin.list_topics("growing", 30).topics["growing"].partitions) == 4)
+    wait_until("the partitions exist", lambda: len(admin.list_topics("growing", 30).topics["growing"].partitions) == 4)
     for partition in range(1, 4):
         produce("growing", ["accept"] * 5, partition=partition)
     written = {Event("confirmed", partition, offset, 1) for partition in range(1, 4) for offset in range(5)}
@@ -246,8 +246,8 @@ def check_removed_follower() -> None:
         held = poll(consumer)
         plan = {"version": 1, "partitions": [{"topic": "shrinking", "partition": 0, "replicas": [kept, kept % 3 + 1]}]}
         pathlib.Path("plan.json").write_text(json.dumps(plan))
-        milena("reassign", "--bootstrap-server", BROKERS, "--reassignment-json-file", "plan.json", "--execute")
-        wait_until(lambda: "the follower is removed",
+        milena_text("reassign", "--bootstrap-server", BROKERS, "--reassignment-json-file", "plan.json", "--execute")
+        wait_until("the follower is removed",
                    lambda: len(admin.list_topics("shrinking", 30).topics["shrinking"].partitions[0].replicas) == 2)
         equal(accept(consumer, held), [None], "the result of the acknowledgement")
 

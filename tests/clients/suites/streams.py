@@ -38,7 +38,7 @@ def instance(name):
 def caught_up(more=50):
     """Wait until every word written so far, and `more` further lines, have been counted."""
     words = (writer.count + more) * WORDS_A_LINE
-    wait_until(lambda: f"{words} counts, {reader.counts}", lambda: reader.counts[COUNTS] >= words, 120)
+    wait_until(lambda: f"{words} counts, {reader.counts}", lambda: reader.counts[COUNTS] >= words, seconds=120)
 
 
 def counts(found, topic):

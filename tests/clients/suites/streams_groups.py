@@ -6,19 +6,15 @@ import json
 import os
 import pathlib
 import subprocess
-import sys
-import urllib.request
 from collections.abc import Callable
 from typing import Any
 
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
+import harness
 from checks import check, equal, true
-from operator_tools import MONITORING, http
+from harness import DIRECT, MONITORING, http
 from programs import BROKERS, JAVA, Program, wait_until
-
-sys.path.insert(0, os.environ["CLIENTS"])
-import servers  # noqa: E402
 
 GROUP = "words"
 TOOL = "org.apache.kafka.tools.streams.StreamsGroupCommand"
@@ -32,7 +28,7 @@ def configure(key: str, value: str) -> None:
 
 
 def endpoint_setting() -> str:
-    return f"application.server=127.0.0.1:{servers.free_port()}"
+    return f"application.server=127.0.0.1:{harness.free_port()}"
 
 
 def output(command: list[str], arguments: str) -> str:
@@ -44,7 +40,7 @@ def output(command: list[str], arguments: str) -> str:
 def ours(arguments: str) -> str:
     script = pathlib.Path("kafka-streams-groups.sh").absolute()
     if not script.exists():
-        script.symlink_to(servers.Milena.install())
+        script.symlink_to(harness.milena_binary())
     return output([str(script)], arguments)
 
 
@@ -59,15 +55,14 @@ def wait_until_stable(is_expected: Callable[[list[dict[str, Any]]], bool]) -> di
     def is_stable() -> bool:
         group.update(described())
         return group["state"] == "Stable" and len(group["members"]) == 2 and is_expected(group["members"])
-    wait_until(lambda: f"a stable group: {group}", is_stable, 120, every=0.3)
+    wait_until(lambda: f"a stable group: {group}", is_stable, seconds=120, every=0.3)
     return group
 
 
 def query(endpoint: str, word: str) -> list[str]:
     """Return the active endpoint, the standby endpoints and the local count of a word, as one instance sees them."""
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     try:
-        with opener.open(f"http://{endpoint}/{word}", timeout=10) as response:
+        with DIRECT.open(f"http://{endpoint}/{word}", timeout=10) as response:
             return response.read().decode().split()
     except OSError as error:
         return [str(error)]
@@ -107,8 +102,7 @@ def check_lag() -> None:
 
 
 def stop(instance: Program) -> None:
-    instance.process.terminate()
-    instance.process.wait(60)
+    instance.stop(seconds=60)
 
 
 def check_static_member(instances: list[Program]) -> None:
@@ -131,13 +125,13 @@ def check_removal(instances: list[Program], changelog: str) -> None:
     for instance in instances:
         stop(instance)
     with check("the group becomes empty when the application stops"):
-        wait_until(described, lambda: described()["state"] == "Empty", 120, every=0.3)
+        wait_until(described, lambda: described()["state"] == "Empty", seconds=120, every=0.3)
     check_same_output(f"--reset-offsets --group {GROUP} --all-input-topics --to-earliest --execute")
     with check("deleting the group also deletes its internal topics"):
         ours(f"--delete --group {GROUP} --delete-all-internal-topics")
         equal(ours("--list"), "")
         admin = AdminClient({"bootstrap.servers": BROKERS})
-        wait_until(lambda: "the changelog is deleted", lambda: changelog not in admin.list_topics(timeout=30).topics)
+        wait_until("the changelog is deleted", lambda: changelog not in admin.list_topics(timeout=30).topics)
         true("lines" in admin.list_topics(timeout=30).topics, "the source topic is kept")
 
 

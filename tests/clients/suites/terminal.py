@@ -2,18 +2,16 @@
 import os
 import pathlib
 import subprocess
-import sys
 import time
 
+import harness
 from checks import BOOTSTRAP, check, equal, finish, true
-
-sys.path.insert(0, os.environ["CLIENTS"])
-import servers  # noqa: E402
+from harness import wait_until
 
 COLUMNS = 100
 ESCAPE = "\x1b"
 HERE = pathlib.Path.cwd()
-(HERE / "milena").symlink_to(servers.Milena.install())
+(HERE / "milena").symlink_to(harness.milena_binary())
 ENVIRONMENT = {"PATH": f"{HERE}:{os.environ['PATH']}", "AT": f"--bootstrap-server={BOOTSTRAP}", "LANG": "C.UTF-8"}
 
 
@@ -24,11 +22,9 @@ def tmux(*arguments):
 
 def screen(awaited):
     """Wait until the terminal shows `awaited`, and return the screen with its colour codes."""
-    deadline = time.monotonic() + 30
-    while awaited not in (shown := tmux("capture-pane", "-p", "-e", "-J")):
-        true(time.monotonic() < deadline, f"no {awaited!r} in {shown.strip()!r}")
-        time.sleep(0.05)
-    return shown
+    def capture() -> str:
+        return tmux("capture-pane", "-p", "-e", "-J")
+    return wait_until(lambda: f"{awaited!r} in {capture().strip()!r}", lambda: awaited in (shown := capture()) and shown, seconds=30, every=0.05)
 
 
 def begin(line):

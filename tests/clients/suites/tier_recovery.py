@@ -9,10 +9,10 @@ from collections.abc import Iterator
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from checks import check, equal, finish
-from nodes import start, wait_until
+from checks import check, equal, finish, has
+from harness import start, wait_until
 from programs import JAVA, Program
-from runbook import PARTITIONS, Site, has, lose_power
+from runbook import PARTITIONS, Site, lose_power
 
 COMBINED = ["broker,controller"] * 3
 DEDICATED = ["broker"] * 3 + ["controller"] * 3
@@ -66,15 +66,15 @@ with check("a restored backup of stopped nodes serves what was uploaded after it
     for node in site.nodes:
         node.stop()
     for node in site.nodes:
-        site.type("Backup", ".", node, values={"/var/lib/milena": node.directory})
+        site.type("Backup", ".", node, values={"/var/lib/milena": node.data_dir})
     start(*site.nodes)
     site.wait_until_healthy()
     upload(site)
     lose_power(*site.nodes)
     for node in site.nodes:
-        shutil.rmtree(node.directory)
-        node.directory.mkdir()
-        site.type("Restore", "node-1.tar", node, values={"/var/lib/milena": node.directory})
+        shutil.rmtree(node.data_dir)
+        node.data_dir.mkdir()
+        site.type("Restore", "node-1.tar", node, values={"/var/lib/milena": node.data_dir})
     start(*site.nodes)
     continue_after_recovery(site)
 
@@ -98,7 +98,7 @@ class Application:
 
     def __init__(self, site: Site) -> None:
         self.site, self.rounds, self.starts = site, 0, 0
-        self.settings = {"bootstrap.servers": ",".join(node.broker for node in site.brokers), "security.protocol": "SASL_PLAINTEXT",
+        self.settings = {"bootstrap.servers": ",".join(node.bootstrap for node in site.brokers), "security.protocol": "SASL_PLAINTEXT",
                          "sasl.mechanism": "SCRAM-SHA-256"}
         self.login = {**self.settings, "sasl.username": "app", "sasl.password": "secret", "log_level": 0}
         site.shell("milena configs --alter --entity-type users --entity-name app --add-config 'SCRAM-SHA-256=[password=secret]'")
@@ -109,7 +109,7 @@ class Application:
     def count(self, rounds: int) -> None:
         """Run an instance without local state, until it has counted each word this many times more."""
         self.starts += 1
-        name = f"{self.site.nodes[0].directory.name}-app-{self.starts}"
+        name = f"{self.site.nodes[0].data_dir.name}-app-{self.starts}"
         settings = {**self.settings, "sasl.jaas.config": f'{SCRAM} username="app" password="secret";'}
         command = [*JAVA, "-cp", os.environ["STREAMS_CLASSES"], "WordCount", "lines", "word-counts", name]
         instance = Program(name, command + [f"{key}={value}" for key, value in settings.items()])
@@ -142,7 +142,7 @@ class Application:
                     found[message.key().decode()].append(int.from_bytes(message.value(), "big"))
             return sum(map(len, found.values())) >= self.rounds * len(WORDS)
 
-        wait_until("all words are counted", is_complete, 180)
+        wait_until("all words are counted", is_complete, seconds=180)
         consumer.close()
         return found
 
@@ -191,7 +191,7 @@ def restore(site: Site, is_dedicated: bool) -> None:
     has(site.shell(command, first), "restored without records: words-by-word-repartition (not tiered)", "not restored: 1 SCRAM",
         "not restored: transactional ids", "not restored: the dynamic setting log.cleaner.threads of broker 2", "With 3 brokers running")
     if is_dedicated:
-        shutil.copytree(site.home(first) / "metadata", controller.directory)
+        shutil.copytree(site.home(first) / "metadata", controller.data_dir)
         start(controller)
     start(first)
     has(site.shell("milena cluster health", status=1), "restored topics have fewer replicas")

@@ -1,18 +1,13 @@
 """Tiered storage against SeaweedFS and Azurite: a topic with more objects than one listing has survives two kinds of restore."""
-import os
 import pathlib
 import shutil
-import subprocess
-import sys
 
 from confluent_kafka import Producer
 
+import harness
 from checks import SERVER, check, equal, finish
+from harness import stores
 from programs import wait_until
-
-sys.path.insert(0, os.environ["CLIENTS"])
-import servers  # noqa: E402
-import stores  # noqa: E402
 
 SETTINGS = ["remote.log.storage.system.enable=true", "remote.log.manager.task.interval.ms=200", "log.retention.check.interval.ms=200",
             "log.initial.task.delay.ms=0", "milena.tier.backup.interval.ms=1000", "milena.tier.delete.delay.ms=0", "milena.console=off"]
@@ -22,14 +17,12 @@ FIRST_RECORDS = [340, 10]
 
 
 def milena(*arguments: str) -> str:
-    done = subprocess.run([servers.Milena.install(), *arguments], capture_output=True, text=True, timeout=300, check=False)
-    equal(done.returncode, 0, f"the status of milena {arguments[0]} ({done.stdout}{done.stderr})")
-    return done.stdout
+    return harness.milena(*arguments, seconds=300).stdout
 
 
 class Site:
     def __init__(self, name: str, store_settings: list[str]) -> None:
-        self.node = servers.Milena(pathlib.Path.cwd() / name, [*SETTINGS, *store_settings])
+        self.node = harness.Milena(pathlib.Path.cwd() / name, [*SETTINGS, *store_settings])
         self.topic = ["--bootstrap-server", self.node.bootstrap, "--topic", "events"]
         self.values: list[list[str]] = [[] for _ in FIRST_RECORDS]
 
@@ -43,7 +36,7 @@ class Site:
         equal(producer.flush(120), 0, "the number of unacknowledged records")
         ends = [f"events:{partition}:{len(values)}" for partition, values in enumerate(self.values)]
         local_starts = ["offsets", *self.topic, "--time", "earliest-local"]
-        wait_until(lambda: "all records are tiered", lambda: milena(*local_starts).split() == ends, 300)
+        wait_until("all records are tiered", lambda: milena(*local_starts).split() == ends, seconds=300)
 
     def verify(self) -> None:
         for partition, values in enumerate(self.values):

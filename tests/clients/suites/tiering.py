@@ -4,27 +4,20 @@ The suite starts its own servers. Every read is compared with the offsets, times
 """
 import concurrent.futures
 import contextlib
-import os
+import functools
 import pathlib
 import re
 import shutil
-import signal
-import subprocess
-import sys
 import time
-import urllib.request
 from collections.abc import Callable
 
 from confluent_kafka import ElectionType, ShareConsumer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, PartitionMetadata
 
+import harness
 from checks import SERVER, check, equal, finish, true
-from programs import wait_until
+from harness import read_url, stores
 from tiering_clients import QUIET, Java, Librdkafka, Partition, Record, record_of
-
-sys.path.insert(0, os.environ["CLIENTS"])
-import minio  # noqa: E402
-import servers  # noqa: E402
 
 LATEST, EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING_UPLOAD = -1, -2, -4, -5, -6
 BROKER_SETTINGS = [
@@ -41,14 +34,13 @@ GROUP_OFFSET = 123
 BEGAN = int(time.time())
 
 
-def until(what: str, condition: Callable[[], object]) -> None:
-    wait_until(lambda: what, condition, 60)
+wait_until = functools.partial(harness.wait_until, seconds=60, every=0.02)
 
 
 class Deployment:
     """A broker or a cluster with its bucket. The topic `events` lasts through all checks; `kills` is deleted."""
 
-    def __init__(self, kind: type[servers.Server], bucket: str, store: minio.Minio, java: Java) -> None:
+    def __init__(self, kind: type[harness.Milena | harness.Cluster], bucket: str, store: stores.Minio, java: Java) -> None:
         self.bucket = bucket
         self.store = store
         self.java = java
@@ -56,7 +48,7 @@ class Deployment:
         self.clients = [self.librdkafka, java]
         self.server = kind(pathlib.Path.cwd() / bucket, [*BROKER_SETTINGS, *store.create_bucket(bucket)])
         self.nodes = self.server.nodes
-        self.http = {node: f"127.0.0.1:{servers.free_port()}" for node in self.nodes}
+        self.http = {node: f"127.0.0.1:{harness.free_port()}" for node in self.nodes}
         for node, address in self.http.items():
             node.overrides.append(f"milena.http.listener={address}")
         self.brokers = ",".join(node.bootstrap for node in self.nodes)
@@ -66,15 +58,13 @@ class Deployment:
     def start(self) -> None:
         self.server.start()
         self.admin = AdminClient({"bootstrap.servers": self.brokers, **QUIET})
-        until("all brokers are registered", lambda: len(self.admin.list_topics(timeout=30).brokers) == len(self.nodes))
+        wait_until("all brokers are registered", lambda: len(self.admin.list_topics(timeout=30).brokers) == len(self.nodes))
 
     def create(self, topic: str, partitions: int) -> None:
         self.admin.create_topics([NewTopic(topic, partitions, config=TOPIC_SETTINGS)])[topic].result(30)
 
     def milena(self, *arguments: str) -> str:
-        done = subprocess.run([servers.Milena.install(), *arguments], capture_output=True, text=True, timeout=60, check=False)
-        equal(done.returncode, 0, f"the status of milena {arguments[0]} ({done.stdout}{done.stderr})")
-        return done.stdout
+        return harness.milena(*arguments).stdout
 
     def metadata(self, partition: Partition) -> PartitionMetadata | None:
         """Return the state of a partition, or None unless all its replicas are in sync."""
@@ -83,21 +73,19 @@ class Deployment:
         return state if state and state.leader > 0 and len(state.isrs) == len(state.replicas) else None
 
     def in_sync(self, partition: Partition) -> PartitionMetadata:
-        states = []
-        until("all replicas are in sync", lambda: states.append(self.metadata(partition)) or states[-1])
-        return states[-1]
+        return wait_until("all replicas are in sync", lambda: self.metadata(partition))
 
-    def leader(self, partition: Partition) -> servers.Milena:
+    def leader(self, partition: Partition) -> harness.Broker:
         return self.nodes[self.in_sync(partition).leader - 1]
 
-    def metric(self, node: servers.Milena, name: str) -> float:
+    def metric(self, node: harness.Broker, name: str) -> float:
         """Return a broker's total of one of Kafka's tier metrics, or the value of one of Milena's."""
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{self.http[node]}/metrics", timeout=30) as page:
-            found = re.search(rf"^(?:kafka_server_brokertopicmetrics|milena_tier)_{name}(?:_total)? (\S+)", page.read().decode(), re.MULTILINE)
+        page = read_url(f"http://{self.http[node]}/metrics")
+        found = re.search(rf"^(?:kafka_server_brokertopicmetrics|milena_tier)_{name}(?:_total)? (\S+)", page, re.MULTILINE)
         true(found, f"no metric {name}")
         return float(found[1])
 
-    def segments(self, node: servers.Milena, partition: Partition) -> list[int]:
+    def segments(self, node: harness.Broker, partition: Partition) -> list[int]:
         """Return the base offsets of the segments on a broker's disk."""
         return sorted(int(path.stem) for path in node.data_dir.glob(f"{partition.topic}-{partition.index}/*.log"))
 
@@ -106,7 +94,7 @@ class Deployment:
 
     def wait_for_tiering(self, partition: Partition) -> int:
         """Wait until the leader has only its active segment, and return the base offset of that segment."""
-        until("closed segments are deleted locally", lambda: len(self.segments(self.leader(partition), partition)) == 1)
+        wait_until("closed segments are deleted locally", lambda: len(self.segments(self.leader(partition), partition)) == 1)
         (border,) = self.segments(self.leader(partition), partition)
         true(border > 0, "no segment was closed")
         return border
@@ -131,7 +119,7 @@ class Deployment:
         consumer.close()
         for partition in self.events:
             self.wait_for_tiering(partition)
-            until("followers delete uploaded segments", lambda: all(self.segments(node, partition)[0] > 0 for node in self.nodes))
+            wait_until("followers delete uploaded segments", lambda: all(self.segments(node, partition)[0] > 0 for node in self.nodes))
 
     def list_offsets(self) -> None:
         """ListOffsets returns the log start, the local start, the last tiered and the first pending offset"""
@@ -169,19 +157,19 @@ class Deployment:
             found: set[tuple[int, Record]] = set()
             with ShareConsumer({"bootstrap.servers": self.brokers, "group.id": isolation, **QUIET}) as consumer:
                 consumer.subscribe(["events"])
-                until("all records are delivered",
+                wait_until("all records are delivered",
                       lambda: found.update((it.partition(), record_of(it)) for it in consumer.poll(0.2)) or found >= expected)
             equal(found - expected, set(), "the set of unexpected records")
 
-    def kill_leader_while_writing(self, is_due: Callable[[servers.Milena], bool]) -> None:
+    def kill_leader_while_writing(self, is_due: Callable[[harness.Broker], bool]) -> None:
         leader = self.leader(self.kills)
         with concurrent.futures.ThreadPoolExecutor() as pool:
             writes = [pool.submit(client.write, self.kills, 3 * RECORDS, ["plain"]) for client in self.clients]
             try:
-                until("the leader uploads", lambda: is_due(leader))
+                wait_until("the leader uploads", lambda: is_due(leader))
                 leader.kill()
             finally:
-                self.store.process.send_signal(signal.SIGCONT)
+                self.store.resume()
             leader.start()
             for write in writes:
                 write.result()
@@ -196,12 +184,12 @@ class Deployment:
         started = self.metric(self.leader(self.kills), "remotecopyrequests")
         failed = self.metric(self.leader(self.kills), "remotecopyerrors")
 
-        def is_uploading(leader: servers.Milena) -> bool:
+        def is_uploading(leader: harness.Broker) -> bool:
             # If the leader notices the paused store before a segment is full, its uploads fail without a request.
             is_retrying = self.metric(leader, "remotecopyerrors") > failed and len(self.segments(leader, self.kills)) > 1
             return is_retrying or self.metric(leader, "remotecopyrequests") > started
 
-        self.store.process.send_signal(signal.SIGSTOP)
+        self.store.pause()
         self.kill_leader_while_writing(is_uploading)
         self.wait_for_tiering(self.kills)
         self.verify_reads(self.kills)
@@ -219,12 +207,12 @@ class Deployment:
         node.stop()
         shutil.rmtree(node.data_dir)
         node.start()
-        until("the replica has a log", lambda: any(self.segments(node, partition)))
+        wait_until("the replica has a log", lambda: any(self.segments(node, partition)))
         self.in_sync(partition)
         equal(self.segments(node, partition)[0], border, "the first offset on the new disk")
         equal(self.metric(node, "remotefetchbytes"), 0, "the size of the records that the replica downloaded")
         self.admin.elect_leaders(ElectionType.PREFERRED, [TopicPartition("events", 0)]).result(30)
-        until("the replica leads", lambda: self.leader(partition) is node)
+        wait_until("the replica leads", lambda: self.leader(partition) is node)
         self.verify_reads(partition)
         true(self.metric(node, "remotefetchbytes") > 0, "the new leader did not read from the store")
 
@@ -241,7 +229,7 @@ class Deployment:
         try:
             for client in self.clients:
                 client.write(self.kills, RECORDS, ["plain"])
-            until("the metrics count a failed upload", lambda: self.metric(leader, "remotecopyerrors") > errors)
+            wait_until("the metrics count a failed upload", lambda: self.metric(leader, "remotecopyerrors") > errors)
             true(self.metric(leader, "remotecopylagbytes") > 0, "the metrics show no upload lag")
             for node, name in [(leader, "oldest_pending"), (self.nodes[0], "backup")]:
                 true(BEGAN <= self.metric(node, f"{name}_timestamp_seconds") <= time.time(), f"the metric of the {name} time is wrong")
@@ -253,7 +241,7 @@ class Deployment:
         finally:
             self.store.start()
         true(self.wait_for_tiering(self.kills) > border, "the tier did not grow")
-        until("milena why reports no failure", lambda: "cannot upload" not in why())
+        wait_until("milena why reports no failure", lambda: "cannot upload" not in why())
         self.verify_reads(self.kills)
 
     def deletion(self) -> None:
@@ -268,15 +256,15 @@ class Deployment:
         middle = self.wait_for_tiering(self.kills) // 2
         first_kept = max(base for base in remote_segments() if base <= middle)
         delete_before(middle)
-        until("segments below the log start are deleted", lambda: remote_segments()[0] >= first_kept)
+        wait_until("segments below the log start are deleted", lambda: remote_segments()[0] >= first_kept)
         equal(self.java.offsets(self.kills, EARLIEST, 1), [middle, middle], "the log start and the first offset by time")
         self.verify_reads(self.kills, middle)
         delete_before(*self.java.offsets(self.kills, LATEST))
-        until("all remote segments are deleted", lambda: not remote_segments())
+        wait_until("all remote segments are deleted", lambda: not remote_segments())
         self.librdkafka.write(self.kills, 2 * RECORDS, ["plain"])
-        until("uploads continue in the emptied tier", remote_segments)
+        wait_until("uploads continue in the emptied tier", remote_segments)
         self.admin.delete_topics(["kills"])["kills"].result(30)
-        until("the topic's objects are deleted", lambda: not self.objects_of_kills())
+        wait_until("the topic's objects are deleted", lambda: not self.objects_of_kills())
         equal({key for key in self.objects_of_events if "/segments/" in key} - self.objects(), set(), "the set of lost objects")
 
     def restore(self) -> None:
@@ -285,7 +273,7 @@ class Deployment:
         subscription = ["configs", "--bootstrap-server", self.nodes[0].bootstrap, "--entity-type", "client-metrics", "--entity-name", "all"]
         self.milena(*subscription, "--alter", "--add-config", "interval.ms=4321")
         backups = {key for key in self.store.keys(self.bucket) if key.startswith("backups/cluster/")}
-        until("a later backup exists", lambda: sum(key > max(backups) for key in self.store.keys(self.bucket) if key.startswith("backups/cluster/")) > 1)
+        wait_until("a later backup exists", lambda: sum(key > max(backups) for key in self.store.keys(self.bucket) if key.startswith("backups/cluster/")) > 1)
         self.server.kill()
         for node in self.nodes:
             shutil.rmtree(node.data_dir)
@@ -298,7 +286,7 @@ class Deployment:
         self.milena("storage", "restore", str(properties), "--execute", "--add-scram", "SCRAM-SHA-256=[name=rescuer,password=secret]")
         self.start()
         true("interval.ms=4321" in self.milena(*subscription, "--describe"), "the subscription is lost")
-        until("the user exists", lambda: "rescuer" in self.admin.describe_user_scram_credentials().result(30))
+        wait_until("the user exists", lambda: "rescuer" in self.admin.describe_user_scram_credentials().result(30))
         consumer = self.librdkafka.consumer(self.events[0])
         equal(consumer.committed([TopicPartition("events", 0)], 60)[0].offset, GROUP_OFFSET, "the group's offset")
         consumer.close()
@@ -322,7 +310,7 @@ class Deployment:
                 self.server.stop()
                 for node in self.nodes:
                     equal(node.process.returncode, 0, "the exit status")
-                    equal(re.findall(f".*(?:panicked|{minio.SECRET_KEY}).*", node.log.read_text()), [], "the list of such lines")
+                    equal(re.findall(f".*(?:panicked|{stores.SECRET_KEY}).*", node.log.read_text()), [], "the list of such lines")
         finally:
             self.server.kill()
 
@@ -334,11 +322,11 @@ def main() -> None:
     with contextlib.ExitStack() as cleanup:
         java = Java()
         cleanup.callback(java.process.kill)
-        store = minio.Minio(pathlib.Path.cwd() / "minio")
+        store = stores.Minio(pathlib.Path.cwd() / "minio")
         store.start()
         cleanup.callback(store.kill)
-        Deployment(servers.Milena, "single", store, java).run("one node")
-        Deployment(servers.Cluster, "cluster", store, java).run("three nodes")
+        Deployment(harness.Milena, "single", store, java).run("one node")
+        Deployment(harness.Cluster, "cluster", store, java).run("three nodes")
 
 
 main()

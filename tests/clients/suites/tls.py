@@ -3,33 +3,23 @@
 The suite starts its own cluster. One node has a PKCS #12 keystore and one a JKS keystore, both written by Java's keytool;
 the third has a PEM file written by openssl.
 """
+import functools
 import os
 import pathlib
 import socket
 import ssl
-import subprocess
-import sys
 import time
 
-from checks import check, equal, finish, true
-
-sys.path.insert(0, os.environ["CLIENTS"])
-import servers  # noqa: E402
-
-# The local `kafka` module would shadow the kafka-python client.
-sys.path.pop(0)
-sys.modules.pop("kafka")
+import harness
+from checks import check, equal, finish, has, true
 
 PASSWORD = "secret"
 HERE = pathlib.Path.cwd() / "tls"
 HERE.mkdir(exist_ok=True)
 
 
-def run(*command, stdin=None, status=0, seconds=60):
-    done = subprocess.run([str(part) for part in command], capture_output=True, text=True, input=stdin, timeout=seconds)
-    text = done.stdout + done.stderr
-    equal(done.returncode, status, f"status of {command[0]} ({text[-600:].strip()})")
-    return text
+def run(*command: object, stdin: str | None = None, status: int = 0, seconds: int = 60) -> str:
+    return harness.run(*command, stdin=stdin, status=status, seconds=seconds).text
 
 
 def keytool(*arguments):
@@ -74,7 +64,7 @@ def as_pem(store):
 def start_cluster():
     stores = [signed("broker-1"), signed("broker-2", "JKS"), as_pem(signed("broker-3"))]
     kinds = [("PKCS12", "ca.p12"), ("JKS", "ca-trust.jks"), ("PEM", "ca.crt")]
-    nodes = [servers.Milena(HERE.parent / f"node-{number}") for number in (1, 2, 3)]
+    nodes = [harness.Milena(HERE.parent / f"node-{number}") for number in (1, 2, 3)]
     voters = ",".join(f"{number}@localhost:{node.port + 1}" for number, node in enumerate(nodes, 1))
     for number, (node, store, (kind, trusted)) in enumerate(zip(nodes, stores, kinds), 1):
         node.overrides += [
@@ -96,11 +86,7 @@ def certificate_at(port, authority):
         return connection.getpeercert()["serialNumber"]
 
 
-def wait_until(what, condition, seconds=60):
-    deadline = time.monotonic() + seconds
-    while not condition():
-        true(time.monotonic() < deadline, f"not within {seconds} s: {what}")
-        time.sleep(0.1)
+wait_until = functools.partial(harness.wait_until, seconds=60, every=0.1)
 
 
 new_authority("ca")
@@ -117,7 +103,7 @@ config.write_text(f"security.protocol=SSL\nssl.keystore.location={alice}\nssl.ke
 
 def milena(*arguments, bootstrap=BROKERS, config=config, **options):
     way = ["--command-config", config] if config else []
-    return run(nodes[0].install(), *arguments, "--bootstrap-server", bootstrap, *way, **options)
+    return run(harness.milena_binary(), *arguments, "--bootstrap-server", bootstrap, *way, **options)
 
 
 def in_sync():
@@ -173,7 +159,7 @@ try:
         reader.close()
 
     if "KAFKA_JARS" in os.environ:
-        from kafka_tools import TOOLS, has, tool
+        from kafka_tools import TOOLS, tool
         with check("Kafka's own producer, consumer and tools work"):
             java = {"bootstrap": BROKERS, "seconds": 120}
             tool(TOOLS + "ConsoleProducer", "--topic", "letters", "--command-config", str(config), stdin="from Java\n", **java)

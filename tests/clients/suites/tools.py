@@ -4,8 +4,8 @@ import os
 import pathlib
 import subprocess
 
-from checks import BOOTSTRAP, SERVER, Skip, check, equal, finish, true
-from kafka_tools import JAVA, TOOLS, has, tool
+from checks import BOOTSTRAP, SERVER, Skip, check, equal, finish, has, true
+from kafka_tools import JAVA, TOOLS, tool
 
 TOPIC = "tools.topic"
 

@@ -8,14 +8,14 @@ import tempfile
 import urllib.error
 import urllib.request
 
-import servers
+import harness
 from checks import check, finish, true
 from support import Cluster, announce, configure, eventually, jar_version, java, output_of, same_sequence, started
 
 TOPIC = "shop.public.orders"
 ROWS_PER_ROUND = 100
 POSTGRES = pathlib.Path(os.environ["POSTGRES_BIN"])
-DATABASE_PORT, REST_PORT = servers.free_port(), servers.free_port()
+DATABASE_PORT, REST_PORT = harness.free_port(), harness.free_port()
 # The operation (None for a tombstone), the primary key and the new amount.
 Change = tuple[str | None, int, int | None]
 expected: list[Change] = []

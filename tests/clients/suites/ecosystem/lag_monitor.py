@@ -13,11 +13,12 @@ from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import ConfigResource, ResourceType
 
 from checks import BOOTSTRAP, SERVER, Skip, check, equal, finish
+from harness import MONITORING
 from support import Cluster, announce, eventually, lines_of, output_of, started
 
 MONITOR = os.environ["LAG_MONITOR"]
 # The default port of the HTTP endpoint.
-HTTP_PORT = int(BOOTSTRAP.split(":")[1]) + 312
+HTTP_PORT = int(BOOTSTRAP.split(":")[1]) + MONITORING
 leaving = threading.Event()
 
 

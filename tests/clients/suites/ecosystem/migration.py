@@ -3,19 +3,18 @@ import os
 import pathlib
 import re
 import shlex
-import signal
 import threading
 
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import ConfigResource, ResourceType
 
-import kafka
-import servers
+import harness
 from checks import check, equal, finish, true
+from harness import kafka
 from programs import BROKERS
 from support import Cluster, announce, apache_kafka, eventually, jar_version, java, output_of, same_sequence, started
 
-GUIDE = (kafka.ROOT / "docs" / "migration.md").read_text()
+GUIDE = (harness.ROOT / "docs" / "migration.md").read_text()
 CONFIGURE, START, REMAINING, KAFKA_GROUPS, MILENA_GROUPS, CLEAN_UP = re.findall(r"^```sh\n(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
 (NOTHING_REMAINS,) = re.findall(r"^```text\n(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
 TOPICS = ["orders", "payments"]
@@ -79,7 +78,7 @@ def install_commands() -> None:
     """Put `milena` on the PATH, and a script that starts the same class as Kafka's connect-mirror-maker.sh."""
     directory = pathlib.Path("bin").resolve()
     directory.mkdir()
-    (directory / "milena").symlink_to(servers.Milena.install().resolve())
+    (directory / "milena").symlink_to(harness.milena_binary().resolve())
     script = directory / "connect-mirror-maker.sh"
     script.write_text(f'#!/bin/sh\nexec {shlex.join(java("org.apache.kafka.connect.mirror.MirrorMaker"))} "$@"\n')
     script.chmod(0o755)
@@ -109,7 +108,7 @@ with check("the [migration guide](migration.md) copies live topics and their con
     eventually("the payments are copied", lambda: server.ends("payments"), [20], mirror_maker)
     eventually("orders are copied", lambda: sum(server.ends("orders")) > 20, program=mirror_maker)
     # While MirrorMaker is paused, the guide's command must show records that remain.
-    mirror_maker.process.send_signal(signal.SIGSTOP)
+    mirror_maker.pause()
     try:
         count = len(written)
         eventually("more orders are written", lambda: len(written) > count + 4)
@@ -117,7 +116,7 @@ with check("the [migration guide](migration.md) copies live topics and their con
         remaining = dict(line.split() for line in output_of(*SHELL, REMAINING).splitlines())
         true(int(remaining["orders:0"]) > 0, f"nothing remains while MirrorMaker is paused: {remaining}")
     finally:
-        mirror_maker.process.send_signal(signal.SIGCONT)
+        mirror_maker.resume()
     eventually("the remaining offsets", lambda: output_of(*SHELL, REMAINING), NOTHING_REMAINS, mirror_maker)
     for topic in TOPICS:
         for copy, original in zip(server.values(topic), source.values(topic), strict=True):
@@ -131,8 +130,7 @@ with check("a consumer group moves to Milena and reads every record exactly once
     eventually("no lag on Kafka, apart from the last marker", lambda: lags(KAFKA_GROUPS) in (["0", "0", "0"], ["0", "0", "1"]))
     application.stop()
     eventually("the lag on Milena", lambda: lags(MILENA_GROUPS), ["0", "0", "0"], mirror_maker)
-    mirror_maker.process.terminate()
-    mirror_maker.process.wait(120)
+    mirror_maker.stop()
     count = len(written)
     application = Application(server)
     eventually("orders are written to Milena", lambda: len(written) > count + 20)

@@ -10,8 +10,8 @@ from confluent_kafka.admin import (AclBinding, AclBindingFilter, AclOperation, A
                                    ConfigResource, NewPartitions, ResourcePatternType, ResourceType)
 
 import ecosystem
-import kafka
 from checks import check, equal, finish, true
+from harness import kafka
 from support import Cluster, announce, apache_kafka, configure, eventually, jar_version, java, same_sequence, started
 
 DELETED = 50

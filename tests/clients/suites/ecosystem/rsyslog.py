@@ -4,7 +4,7 @@ import pathlib
 import socket
 import time
 
-import servers
+import harness
 from checks import check, equal, finish
 from programs import Program
 from support import Cluster, announce, configure, eventually, lines_of, output_of, started
@@ -12,7 +12,7 @@ from support import Cluster, announce, configure, eventually, lines_of, output_o
 HOME = pathlib.Path(os.environ["RSYSLOG_HOME"])
 (MODULES,) = HOME.glob("usr/lib/*/rsyslog/omkafka.so")
 RSYSLOGD = ["env", f"LD_LIBRARY_PATH={MODULES.parents[1]}", str(HOME / "usr/sbin/rsyslogd")]
-PORT = servers.free_port()
+PORT = harness.free_port()
 # rsyslog's own messages go to its standard error instead of the system's journal or the topic.
 GLOBALS = 'global(localHostname="test" net.enableDNS="off" processInternalMessages="on")\nif $inputname == "rsyslogd" then stop\n'
 TCP_INPUT = f'module(load="imtcp")\ninput(type="imtcp" address="127.0.0.1" port="{PORT}")\n'

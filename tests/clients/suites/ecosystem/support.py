@@ -1,5 +1,4 @@
 """Helpers for the ecosystem suites: the documented configurations, waits that notice a dead program, and broker kills."""
-import atexit
 import os
 import pathlib
 import subprocess
@@ -11,8 +10,9 @@ from confluent_kafka import (OFFSET_BEGINNING, OFFSET_STORED, Consumer, Consumer
                              KafkaException, Message, Producer, TopicPartition)
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
-import servers
+import harness
 from checks import control, equal, true
+from harness import wait_for_value
 from programs import BROKERS, IS_CLUSTER, JAVA, SOON_BACK, Program
 
 CONFIGS = pathlib.Path(__file__).parent / "config"
@@ -69,19 +69,15 @@ def lines_of(path: str) -> list[str]:
 
 def eventually(what: str, observe: Callable[[], object], expected: object = True, program: Program | None = None) -> None:
     """Wait until `observe` returns `expected`. Kafka errors are retried, and the exit of `program` ends the wait."""
-    deadline = time.monotonic() + WAIT_SECONDS
-    while True:
+    def read() -> object:
         try:
             found = observe()
         except KafkaException as error:
             found = error
-        if found == expected:
-            return
-        if program and program.process.poll() is not None:
-            raise AssertionError(f"{program.name} exited with status {program.process.returncode}, see {program.name}.log")
-        if time.monotonic() > deadline:
-            equal(found, expected, f"after {WAIT_SECONDS} s, {what}")
-        time.sleep(0.3)
+        if found != expected and program and program.has_exited():
+            raise AssertionError(f"{program.name} exited with status {program.child.returncode}, see {program.log}")
+        return found
+    wait_for_value(what, read, expected, seconds=WAIT_SECONDS, every=0.3)
 
 
 def same_sequence(found: list[Any], expected: list[Any], what: str) -> None:
@@ -194,9 +190,8 @@ class Cluster:
 def apache_kafka(*overrides: str) -> Cluster:
     """Start an Apache Kafka broker beside the server under test. It is killed when the suite ends."""
     os.environ["JDK_JAVA_OPTIONS"] = "-XX:+UseSerialGC -XX:TieredStopAtLevel=1"
-    server = servers.Kafka("apache-kafka", ["group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1",
+    server = harness.Kafka("apache-kafka", ["group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1",
                                             "transaction.state.log.num.partitions=1", *overrides])
-    atexit.register(server.kill)
     server.start()
     del os.environ["JDK_JAVA_OPTIONS"]
     return Cluster(server.bootstrap)

@@ -53,8 +53,7 @@ with check("`inputs.kafka_consumer` reads every metric and commits its offsets")
     verify_output()
 
 with check("a restarted agent resumes from its offsets after a broker kill"):
-    consumer.process.terminate()
-    consumer.process.wait(120)
+    consumer.stop()
     server.kill_leader("metrics", lambda: eventually("the number of records", lambda: sum(server.ends("metrics")), len(metrics)))
     send_metrics()
     consumer.start()

@@ -17,7 +17,7 @@ import time
 import traceback
 from collections.abc import Callable
 
-import servers
+import harness
 
 from . import connections, crowds, disks, large_requests, much_state, producers, small_memory
 from .deployment import Deployment
@@ -139,7 +139,7 @@ def main() -> int:
     if options.binary:
         os.environ["MILENA_BIN"] = options.binary
     try:
-        os.environ["MILENA_BIN"] = str(servers.Milena.install().absolute())
+        os.environ["MILENA_BIN"] = str(harness.milena_binary())
     except RuntimeError as error:
         sys.exit(str(error))
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)

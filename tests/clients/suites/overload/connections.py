@@ -6,10 +6,10 @@ import socket
 import struct
 import time
 
-import servers
+import harness
 import wire
 from checks import equal, true
-from operator_tools import MONITORING, http
+from harness import MONITORING, http
 
 from .deployment import BOUNDED, Deployment
 from .flood import API_VERSIONS, Flood
@@ -100,7 +100,7 @@ def reconnect_storm(cluster: Deployment) -> None:
                  lambda: all(cluster.metric(node, "milena_connections") < 40 for node in cluster.nodes))
 
 
-def fill(node: servers.Milena, clients: list[socket.socket]) -> None:
+def fill(node: harness.Broker, clients: list[socket.socket]) -> None:
     """Add clients beyond max.connections. Unless the broker closes them, some wait for any slot that becomes free."""
     for _ in range(2 * CONNECTIONS_MAX):
         if sum(not is_readable(client) for client in clients) >= WAITING_CLIENTS:
@@ -134,7 +134,7 @@ def connection_limit(cluster: Deployment) -> None:
 
     def under_replicated() -> float:
         return cluster.metric(leader, "kafka_server_replicamanager_underreplicatedpartitions")
-    idle: dict[servers.Milena, list[socket.socket]] = {leader: [], bystander: []}
+    idle: dict[harness.Broker, list[socket.socket]] = {leader: [], bystander: []}
 
     def fill_all() -> None:
         for node, clients in idle.items():

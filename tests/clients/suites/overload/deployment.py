@@ -6,12 +6,11 @@ import shutil
 from collections.abc import Callable, Mapping
 from typing import Any
 
-import servers
+import harness
 from checks import equal, true
 from confluent_kafka.admin import AdminClient, NewTopic
-from nodes import wait_until
-from operator_tools import MONITORING, http
 
+from harness import MONITORING, http, wait_until
 from .flood import Target
 from .memory import MIB, MemoryCgroup, PeakMemory
 
@@ -36,8 +35,8 @@ class Deployment:
         self.directory = directory
         self.is_full_size = is_full_size
         self.may_use_cgroups = may_use_cgroups
-        self.server = (servers.Cluster if node_count > 1 else servers.Milena)(directory, SETTINGS)
-        self.nodes: list[servers.Milena] = self.server.nodes
+        self.server = (harness.Cluster if node_count > 1 else harness.Milena)(directory, SETTINGS)
+        self.nodes: list[harness.Broker] = self.server.nodes
         self.bootstrap = ",".join(node.bootstrap for node in self.nodes)
         self.notes: list[str] = []
         self.cgroups: list[MemoryCgroup] = []
@@ -93,10 +92,10 @@ class Deployment:
         def holds() -> object:
             true(not self.exits(), f"a broker exited before: {what}")
             return condition()
-        wait_until(what, holds, seconds, every=0.05)
+        wait_until(what, holds, seconds=seconds, every=0.05)
 
     def create(self, topic: str, partitions: int, config: Mapping[str, object] | None = None,
-               leader: servers.Milena | None = None) -> list[Target]:
+               leader: harness.Broker | None = None) -> list[Target]:
         """Create a topic with a replica on every node. Its partitions are led by `leader`, or by all nodes in turn."""
         count = len(self.nodes)
         leaders = [self.nodes.index(leader) if leader else partition % count for partition in range(partitions)]
@@ -106,17 +105,17 @@ class Deployment:
         self.wait(f"every replica of {topic} exists", lambda: all(len(self.log_ends(node, topic)) == partitions for node in self.nodes))
         return [Target(self.nodes[first].bootstrap, topic, partition) for partition, first in enumerate(leaders)]
 
-    def series(self, node: servers.Milena, name: str) -> dict[str, float]:
+    def series(self, node: harness.Broker, name: str) -> dict[str, float]:
         """Return the values of a metric by their labels."""
         status, body = http(node.bootstrap, MONITORING, "/metrics")
         equal(status, 200, f"the status of /metrics ({body[:100]})")
         return {labels: float(value) for labels, value in re.findall(rf"^{name}(\{{.*\}})? (\S+)$", body, re.MULTILINE)}
 
-    def metric(self, node: servers.Milena, name: str) -> float:
+    def metric(self, node: harness.Broker, name: str) -> float:
         """Return the value of a metric without labels."""
         return self.series(node, name)[""]
 
-    def log_ends(self, node: servers.Milena, topic: str) -> dict[int, int]:
+    def log_ends(self, node: harness.Broker, topic: str) -> dict[int, int]:
         series = self.series(node, "kafka_log_log_logendoffset")
         return {int(re.findall(r'partition="(\d+)"', labels)[0]): int(end)
                 for labels, end in series.items() if f'topic="{topic}"' in labels}

@@ -2,12 +2,10 @@
 import collections
 import concurrent.futures
 import contextlib
-import os
 import pathlib
 import time
 
 import installs
-import servers
 import wire
 from checks import equal, true
 
@@ -47,28 +45,19 @@ def slow_disk(cluster: Deployment) -> None:
     cluster.note(f"{counter.stat().st_size} delayed flushes")
 
 
-def evict(node: servers.Milena, topic: str) -> None:
-    """Drop the files of a topic from the page cache. Dirty pages cannot be dropped, so they are written first."""
-    for path in node.data_dir.glob(f"{topic}-*/*"):
-        with contextlib.suppress(FileNotFoundError), open(path, "rb") as file:
-            os.fdatasync(file)
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-
-
 def device_reads(cluster: Deployment) -> collections.Counter[str]:
     """Return the bytes that the brokers have read from the device: in `all` threads, and in `data` threads."""
     def read_bytes(directory: pathlib.Path) -> int:
         return int(dict(line.split(": ") for line in (directory / "io").read_text().splitlines())["read_bytes"])
     reads: collections.Counter[str] = collections.Counter()
     for node in cluster.nodes:
-        process = pathlib.Path(f"/proc/{node.process.pid}")
         data_threads = []
-        for task in (process / "task").iterdir():
+        for task in (node.proc_dir / "task").iterdir():
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
                 if (task / "comm").read_text().startswith(DATA_THREADS):
                     data_threads.append(read_bytes(task))
         true(data_threads, f"no thread's name starts with one of {DATA_THREADS}")
-        reads.update({"all": read_bytes(process), "data": sum(data_threads)})
+        reads.update({"all": read_bytes(node.proc_dir), "data": sum(data_threads)})
     return reads
 
 
@@ -85,7 +74,7 @@ def backlog(cluster: Deployment) -> None:
         equal({connection.produced()[0] for _ in range(batches)}, {0}, "the error codes")
     load = Load(cluster, [], [GroupConsumer(cluster)])
     for node in cluster.nodes:
-        evict(node, "backlog")
+        node.evict("backlog-*/*")
     before = device_reads(cluster)
     offsets = collections.defaultdict(list)
     for message in read_to_end(cluster, "backlog", len(targets)):
@@ -124,7 +113,7 @@ def backlog_crowd(cluster: Deployment) -> None:
             missing -= received
     # After the writes, the kernel keeps nearly the whole cache on its active list and evicts loaded pages at once. One pass ends that.
     for _ in range(2):
-        evict(cluster.controller, "backlog")
+        cluster.controller.evict("backlog-*/*")
         before = device_reads(cluster)
         with concurrent.futures.ThreadPoolExecutor(40) as threads:
             list(threads.map(drain, range(0, len(targets), 8)))

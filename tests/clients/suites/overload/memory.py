@@ -5,7 +5,7 @@ import threading
 import time
 from collections.abc import Sequence
 
-import servers
+import harness
 
 MIB = 1 << 20
 CGROUPS = pathlib.Path("/sys/fs/cgroup")
@@ -51,7 +51,7 @@ class PeakMemory(threading.Thread):
     Sampling can miss a short peak. The kernel's peak RSS does not, but it includes file pages, so their maximum is subtracted.
     """
 
-    def __init__(self, nodes: Sequence[servers.Milena]) -> None:
+    def __init__(self, nodes: Sequence[harness.Broker]) -> None:
         super().__init__(daemon=True)
         self.nodes = nodes
         self.peak_kib = 0
@@ -67,8 +67,7 @@ class PeakMemory(threading.Thread):
         for pid in [node.process.pid for node in self.nodes if node.process and node.process.returncode is None]:
             # A process that has exited has no status file, or one without these fields.
             with contextlib.suppress(OSError, KeyError):
-                lines = pathlib.Path(f"/proc/{pid}/status").read_text().splitlines()
-                kib = {line.split(":")[0]: int(line.split()[1]) for line in lines if line.endswith(" kB")}
+                kib = harness.proc_status(pid)
                 self.file_kib[pid] = max(self.file_kib.get(pid, 0), kib["RssFile"])
                 self.peak_kib = max(self.peak_kib, kib["RssAnon"], kib["VmHWM"] - self.file_kib[pid])
         return self.peak_kib / 1024

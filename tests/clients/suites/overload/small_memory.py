@@ -1,15 +1,14 @@
 """Scenarios in which features that need memory of their own run in little of it."""
 import json
 import time
-import urllib.request
 
 import wire
 import zstandard
 from checks import equal, true
 from confluent_kafka import Producer
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
-from operator_tools import CONSOLE, http
 
+from harness import CONSOLE, DIRECT, http
 from .deployment import BOUNDED, Deployment
 from .flood import Flood
 from .large_requests import join_small_streams_group
@@ -109,7 +108,7 @@ def export(cluster: Deployment, search: str) -> tuple[int, str | None]:
     """Download an export of the packed topic. Return the number of its records, and the error with which it ended."""
     url = f"http://127.0.0.1:{cluster.controller.port + CONSOLE}/topic/export?topic=packed&q={search}"
     count = 0
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=120) as response:
+    with DIRECT.open(url, timeout=120) as response:
         for line in response:
             if len(line) < PACKED_VALUE_BYTES:
                 return count, json.loads(line)["error"]

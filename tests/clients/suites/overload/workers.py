@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 from checks import equal, true
 from confluent_kafka import Consumer, KafkaError, Message, Producer, ShareConsumer, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
-from operator_tools import CONSOLE, http
 
+from harness import CONSOLE, http
 from .deployment import DEADLINE_SECONDS, Deployment
 
 PARTITIONS = 3

@@ -1,0 +1,17 @@
+"""The harness of the client suites and the benchmarks: waiting, ports, processes, commands, brokers and object stores.
+
+It needs only the standard library, and is independent of the released package in python/. Its failures are RuntimeErrors.
+"""
+from . import kafka, stores
+from .brokers import Broker, Cluster, Kafka, Milena, Node, form, start
+from .commands import Result, milena, run
+from .network import API_VERSIONS, CONSOLE, DIRECT, MONITORING, free_port, http, read_url
+from .paths import CACHE, ROOT, milena_binary
+from .processes import Process, proc_status
+from .waiting import WaitTimeout, wait_for_value, wait_until
+
+__all__ = [
+    "API_VERSIONS", "CACHE", "CONSOLE", "DIRECT", "MONITORING", "ROOT", "Broker", "Cluster", "Kafka", "Milena", "Node", "Process", "Result",
+    "WaitTimeout", "form", "free_port", "http", "kafka", "milena", "milena_binary", "proc_status", "read_url", "run", "start",
+    "stores", "wait_for_value", "wait_until",
+]
