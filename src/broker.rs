@@ -87,6 +87,7 @@ mod tiering;
 mod tls;
 mod token_expiry;
 mod transactions;
+mod upgrade_epochs;
 mod world;
 
 use std::sync::atomic::AtomicUsize;

@@ -9,8 +9,8 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 use tokio::sync::mpsc;
 
-use super::Environment;
 use super::world::World;
+use super::{Environment, upgrade_epochs};
 use crate::config::ServerConfig;
 use milena_actors::coordinator::peers::PeerSettings;
 use milena_actors::groups::context::CoordinatorSettings;
@@ -22,6 +22,7 @@ use milena_actors::share_state::host::{ShareStateHost, ShareStateSettings};
 use milena_actors::share_state::{ClientParts, ShareStateClient, ShareStateRouter};
 use milena_api::gateway::{Controller, ShareStateAccess};
 use milena_api::internal_topics;
+use milena_coordination::share_state::truncation::UpgradeEpochs;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image};
 use milena_wire::model::SHARE_GROUP_STATE;
 use milena_wire::record::Codec;
@@ -110,7 +111,9 @@ pub(super) fn start_hosts(
     threads: &[Placement],
 ) -> Vec<Recipient<MetadataChanged>> {
     let peers = world.peers(config, environment, cluster_id, LEADER_TIMEOUT);
-    let settings = settings(config, groups, peers);
+    let directory = config.log_dirs.absolute_metadata();
+    let epochs = upgrade_epochs::load(&environment.disk, &directory, &world.first_records);
+    let settings = settings(config, groups, peers, epochs);
     let clock = world.clock;
     let count = threads.len();
     threads
@@ -132,6 +135,7 @@ fn settings(
     config: &ServerConfig,
     groups: &CoordinatorSettings,
     peers: PeerSettings,
+    upgrade_epochs: UpgradeEpochs,
 ) -> ShareStateSettings {
     let tables = config.tables();
     let file = EffectiveConfig::of_file(&tables);
@@ -141,6 +145,7 @@ fn settings(
         broker: groups.broker,
         incarnation: groups.incarnation,
         peers,
+        upgrade_epochs,
         topics: Arc::clone(&groups.topics),
         codec: Codec::ALL.get(codec).copied().unwrap_or_default(),
         load_bytes: file.read("share.coordinator.load.buffer.size"),

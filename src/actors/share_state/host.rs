@@ -14,6 +14,7 @@ use crate::partition::host::{PartitionRouter, Share};
 use crate::partition::settings::SettingsSource;
 use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::OnPanic;
+use milena_coordination::share_state::truncation::UpgradeEpochs;
 use milena_metadata::{Delta, Image};
 use milena_telemetry::share_state_metrics::ShareStateMetrics;
 use milena_wire::model::{BrokerId, SHARE_GROUP_STATE, Uuid};
@@ -41,6 +42,7 @@ pub struct ShareStateSettings {
     pub write_timeout: Duration,
     /// `milena.share.state.prune.interval.ms`.
     pub prune_interval: Duration,
+    pub upgrade_epochs: UpgradeEpochs,
     pub metrics: ShareStateMetrics,
     pub on_panic: OnPanic,
 }
@@ -73,6 +75,7 @@ impl ShareStateHost {
             updates_per_snapshot: settings.updates_per_snapshot,
             write_timeout: settings.write_timeout,
             prune_interval: settings.prune_interval,
+            upgrade_epochs: settings.upgrade_epochs,
             metrics: settings.metrics,
             on_panic: settings.on_panic,
         };

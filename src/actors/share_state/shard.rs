@@ -31,7 +31,7 @@ use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::{OnPanic, PanicWatch};
 use milena_coordination::share_state::ShareStates;
 use milena_coordination::share_state::messages::{Request, Response, StateError};
-use milena_coordination::share_state::truncation::LogCheck;
+use milena_coordination::share_state::truncation::{LogCheck, UpgradeEpochs};
 use milena_telemetry::share_state_metrics::ShareStateMetrics;
 use milena_wire::model::share::SharePartitionKey;
 use milena_wire::model::{BrokerId, Moment, Offset, SHARE_GROUP_STATE, Uuid, shown};
@@ -78,6 +78,7 @@ pub struct ShardContext {
     pub(super) codec: Codec,
     pub(super) replay_limits: ReplayLimits,
     pub(super) updates_per_snapshot: u32,
+    pub(super) upgrade_epochs: UpgradeEpochs,
     pub(super) write_timeout: Duration,
     pub(super) prune_interval: Duration,
     pub(super) metrics: ShareStateMetrics,
@@ -180,8 +181,22 @@ impl ShareStateShard {
         if let Some(appending) = self.appending.get_mut(&call.key) {
             return appending.waiting.push_back((deadline, call));
         }
-        let StateCall { key, request, slot } = call;
-        let exists = exists(&self.context.metadata.image(), &key);
+        let StateCall {
+            key,
+            mut request,
+            slot,
+        } = call;
+        let image = self.context.metadata.image();
+        // The group coordinator of an earlier release sends no epoch.
+        if let Request::Initialize {
+            log_epoch: log_epoch @ None,
+            ..
+        } = &mut request
+        {
+            *log_epoch =
+                find(&image, &(key.topic_id, key.partition)).map(|(_, it)| it.leader_epoch);
+        }
+        let exists = exists(&image, &key);
         let now = self.context.clock.wall();
         let (change, discarded, result) = match self.states.plan(&key, request, exists, now) {
             Ok(plan) => (plan.change, plan.discarded, Ok(plan.response)),
@@ -455,18 +470,13 @@ impl Shard for ShareStateShard {
     }
 
     fn loader(&self) -> (ShareStates, ReplayLimits) {
-        let states = ShareStates::new(self.context.updates_per_snapshot);
+        let states = ShareStates::new(self.context.updates_per_snapshot)
+            .with_upgrade_epochs(self.context.upgrade_epochs.clone());
         (states, self.context.replay_limits)
     }
 
     fn serve(&mut self, loaded: Loaded<ShareStates>, ctx: &mut Context<Self>) {
         self.states = loaded.state;
-        let image = self.context.metadata.image();
-        if image.brokers.len() == 1 {
-            self.states.assume_written_before(|key| {
-                Some(find(&image, &(key.topic_id, key.partition))?.1.leader_epoch)
-            });
-        }
         self.log_end = loaded.end;
         self.report_size();
         if self.reported > 0 {

@@ -23,6 +23,7 @@ use std::ops::Range;
 
 use self::batches::combine;
 use self::messages::{Request, Response, StateError};
+use self::truncation::UpgradeEpochs;
 use milena_wire::model::share::{SharePartitionKey, ShareState, StateSummary, StateWrite};
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId};
 use milena_wire::protocol::share_group_state::{Change, Progress, Record, Snapshot, UNKNOWN_COUNT};
@@ -80,6 +81,7 @@ pub struct ShareStates {
     /// The number of entries whose state is deleted.
     deleted: usize,
     updates_per_snapshot: u32,
+    upgrade_epochs: UpgradeEpochs,
 }
 
 impl ShareStates {
@@ -89,6 +91,7 @@ impl ShareStates {
             entries: BTreeMap::new(),
             deleted: 0,
             updates_per_snapshot,
+            upgrade_epochs: UpgradeEpochs::default(),
         }
     }
 
@@ -195,7 +198,7 @@ impl ShareStates {
                 Plan::done(self.initialize(entry, state)?)
             }
             Request::Read(epoch) => {
-                self.read(live.ok_or(StateError::ReadUninitialized)?, epoch, now)?
+                self.read(key, live.ok_or(StateError::ReadUninitialized)?, epoch, now)?
             }
             Request::Write(write) => {
                 let entry = live.ok_or(StateError::WriteUninitialized)?;
@@ -263,12 +266,21 @@ impl ShareStates {
         }
     }
 
-    fn read(&self, entry: &Entry, epoch: LeaderEpoch, now: Timestamp) -> Result<Plan, StateError> {
+    fn read(
+        &self,
+        key: &SharePartitionKey,
+        entry: &Entry,
+        epoch: LeaderEpoch,
+        now: Timestamp,
+    ) -> Result<Plan, StateError> {
         let stored = &entry.state.progress;
         check_leader_epoch(stored, epoch)?;
+        // The update replaces the leader epoch from which this is derived, so it stores the result.
+        let log_epoch = self.upgrade_epochs.log_epoch(key, stored, epoch);
         let change = (epoch > stored.leader_epoch).then(|| {
             let update = Progress {
                 leader_epoch: epoch,
+                log_epoch,
                 batches: Vec::new(),
                 ..*stored
             };
@@ -278,7 +290,7 @@ impl ShareStates {
             state_epoch: entry.state.state_epoch,
             start_offset: stored.start_offset,
             batches: stored.batches.clone(),
-            log_epoch: stored.log_epoch,
+            log_epoch,
         });
         Ok(Plan::new(change, response))
     }

@@ -274,36 +274,42 @@ fn a_state_is_compared_with_the_log_once_per_leader_epoch() {
     assert_eq!(delayed, Err(StateError::FencedLeaderEpoch));
 }
 
-#[test]
-fn a_state_without_a_log_epoch_gets_one_at_its_first_check() {
+/// Returns a shard with a state without a log epoch, which was upgraded in this leader epoch.
+fn upgraded_shard(epoch: i32) -> Shard {
     let mut shard = Shard::new(500);
-    let request = Request::Initialize {
-        state_epoch: 1,
-        start_offset: Some(Offset(10)),
-        log_epoch: None,
-    };
-    shard.send(0, request).unwrap();
-    let check = shard.states.log_checks(|_| Some(LeaderEpoch(4))).remove(0);
-    assert_eq!(check.epoch(), LeaderEpoch(4));
-    let request = shard.states.finish_log_check(&check, Offset(30));
-    shard.send(0, request.unwrap()).unwrap();
-    assert_eq!(shard.state().start_offset, Some(Offset(10)));
-    assert_eq!(shard.state().log_epoch, Some(LeaderEpoch(4)));
+    shard.send(0, initialize(1, Some(10))).unwrap();
+    let epochs = BTreeMap::from([(key(0).topic_id, vec![LeaderEpoch(epoch)])]);
+    shard.states.upgrade_epochs = UpgradeEpochs(epochs.into());
+    shard
 }
 
 #[test]
-fn a_single_node_compares_old_state_with_the_log_before_its_restart() {
-    let mut shard = Shard::new(500);
-    let request = Request::Initialize {
-        state_epoch: 1,
-        start_offset: Some(Offset(200)),
-        log_epoch: None,
-    };
-    shard.send(0, request).unwrap();
-    let current = |_: &SharePartitionKey| Some(LeaderEpoch(4));
-    shard.states.assume_written_before(current);
-    assert_eq!(shard.states.log_checks(current)[0].epoch(), LeaderEpoch(3));
-    assert_eq!(shard.state().log_epoch, Some(LeaderEpoch(3)));
+fn a_state_without_a_log_epoch_gets_one_at_its_first_check() {
+    for upgrade_epoch in [2, 4] {
+        let mut shard = upgraded_shard(upgrade_epoch);
+        let check = shard.states.log_checks(|_| Some(LeaderEpoch(4))).remove(0);
+        assert_eq!(check.epoch(), LeaderEpoch(upgrade_epoch));
+        let request = shard.states.finish_log_check(&check, Offset(30));
+        shard.send(0, request.unwrap()).unwrap();
+        assert_eq!(shard.state().start_offset, Some(Offset(10)));
+        assert_eq!(shard.state().log_epoch, Some(LeaderEpoch(4)));
+    }
+}
+
+#[test]
+fn a_read_by_a_new_leader_keeps_the_epoch_of_an_old_state() {
+    let mut shard = upgraded_shard(2);
+    shard.send(0, Request::Read(LeaderEpoch(5))).unwrap();
+    assert_eq!(shard.state().log_epoch, Some(LeaderEpoch(2)));
+}
+
+#[test]
+fn an_old_state_that_was_read_after_the_upgrade_has_the_epoch_of_its_reader() {
+    let mut shard = upgraded_shard(2);
+    let entry = shard.states.entries.get_mut(&key(0)).unwrap();
+    entry.state.progress.leader_epoch = LeaderEpoch(3);
+    let check = shard.states.log_checks(|_| Some(LeaderEpoch(6))).remove(0);
+    assert_eq!(check.epoch(), LeaderEpoch(3));
 }
 
 #[test]

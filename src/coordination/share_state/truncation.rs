@@ -3,12 +3,44 @@
 //! The partition's leader compares the state with its log before it delivers. The coordinator does
 //! the same after each leader change, so that the lag of an idle group is correct too.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use super::batches::{before, count_finished};
 use super::messages::Request;
 use super::{Entry, Plan, ShareStates, next_snapshot};
 use milena_wire::model::share::SharePartitionKey;
-use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId};
 use milena_wire::protocol::share_group_state::Progress;
+
+/// The leader epoch of each partition of each topic when this node was upgraded or imported.
+#[derive(Debug, Clone, Default)]
+pub struct UpgradeEpochs(pub Arc<BTreeMap<TopicId, Vec<LeaderEpoch>>>);
+
+impl UpgradeEpochs {
+    /// Returns the leader epoch of the log to which a state refers, or `None` if the state must be
+    /// compared with the end of the log.
+    ///
+    /// Kafka and earlier releases do not store that epoch. The epoch of the last leader that read
+    /// the state is a lower bound, but alone it would undo a later reset to a higher offset. The
+    /// epoch at the upgrade includes such a reset, and precedes every truncation since.
+    pub(super) fn log_epoch(
+        &self,
+        key: &SharePartitionKey,
+        stored: &Progress,
+        current: LeaderEpoch,
+    ) -> Option<LeaderEpoch> {
+        stored.log_epoch.or_else(|| {
+            let epoch = self.get(key).max(Some(stored.leader_epoch));
+            epoch.filter(|epoch| *epoch < current)
+        })
+    }
+
+    fn get(&self, key: &SharePartitionKey) -> Option<LeaderEpoch> {
+        let index = usize::try_from(key.partition).ok()?;
+        self.0.get(&key.topic_id)?.get(index).copied()
+    }
+}
 
 /// A state that has not been compared with the log of the partition's current leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,13 +54,17 @@ pub struct LogCheck {
 }
 
 impl LogCheck {
-    /// Returns the leader epoch whose end offset the check needs. A state of Kafka or of an earlier
-    /// release has no epoch, so it is compared with the end of the log.
+    /// Returns the leader epoch whose end offset the check needs.
     pub fn epoch(&self) -> LeaderEpoch {
         self.log_epoch.unwrap_or(self.leader_epoch)
     }
 
-    fn of(key: &SharePartitionKey, entry: &Entry, leader_epoch: LeaderEpoch) -> Option<LogCheck> {
+    fn of(
+        key: &SharePartitionKey,
+        entry: &Entry,
+        leader_epoch: LeaderEpoch,
+        upgrade: &UpgradeEpochs,
+    ) -> Option<LogCheck> {
         let stored = &entry.state.progress;
         if stored.log_epoch.max(entry.checked_epoch) >= Some(leader_epoch) {
             return None;
@@ -38,25 +74,17 @@ impl LogCheck {
             key: key.clone(),
             leader_epoch,
             state_epoch: entry.state.state_epoch,
-            log_epoch: stored.log_epoch,
+            log_epoch: upgrade.log_epoch(key, stored, leader_epoch),
         })
     }
 }
 
 impl ShareStates {
-    /// Gives each state without a log epoch the epoch before the partition's current one. That is
-    /// right on a single node: an earlier release wrote the state, and the restart began a new epoch.
-    pub fn assume_written_before(
-        &mut self,
-        leader_epoch: impl Fn(&SharePartitionKey) -> Option<LeaderEpoch>,
-    ) {
-        for (key, entry) in &mut self.entries {
-            let log_epoch = &mut entry.state.progress.log_epoch;
-            if log_epoch.is_none() {
-                let current = leader_epoch(key).filter(|epoch| epoch.0 > 0);
-                *log_epoch = current.map(|epoch| LeaderEpoch(epoch.0 - 1));
-            }
-        }
+    /// Sets the epochs that date the states of Kafka and of earlier releases.
+    #[must_use]
+    pub fn with_upgrade_epochs(mut self, epochs: UpgradeEpochs) -> ShareStates {
+        self.upgrade_epochs = epochs;
+        self
     }
 
     /// Returns the checks that are due. `leader_epoch` is `None` for a partition without a leader.
@@ -66,7 +94,9 @@ impl ShareStates {
     ) -> Vec<LogCheck> {
         self.entries
             .iter()
-            .filter_map(|(key, entry)| LogCheck::of(key, entry, leader_epoch(key)?))
+            .filter_map(|(key, entry)| {
+                LogCheck::of(key, entry, leader_epoch(key)?, &self.upgrade_epochs)
+            })
             .collect()
     }
 
@@ -75,10 +105,12 @@ impl ShareStates {
     /// correction even while it cannot be stored.
     pub fn finish_log_check(&mut self, check: &LogCheck, end: Offset) -> Option<Request> {
         let entry = self.entries.get_mut(&check.key)?;
-        if LogCheck::of(&check.key, entry, check.leader_epoch).as_ref() != Some(check) {
+        if LogCheck::of(&check.key, entry, check.leader_epoch, &self.upgrade_epochs).as_ref()
+            != Some(check)
+        {
             return None;
         }
-        if check.log_epoch.is_some() && check.state_end <= end {
+        if entry.state.progress.log_epoch.is_some() && check.state_end <= end {
             entry.checked_epoch = Some(check.leader_epoch);
             return None;
         }

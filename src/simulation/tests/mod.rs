@@ -44,6 +44,7 @@ mod share_changes;
 mod share_requests;
 mod share_restarts;
 mod share_state;
+mod share_upgrade;
 mod share_workload;
 mod snapshots;
 mod stale_names;

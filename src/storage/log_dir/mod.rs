@@ -54,6 +54,9 @@ pub const FIRST_USERS_FILE: &str = "first-users.json";
 /// The file in the metadata directory that names the object store which this node has used.
 #[doc(hidden)]
 pub const USED_STORE_FILE: &str = "milena-tier-store";
+/// The file in the metadata directory with the leader epochs at the node's upgrade.
+#[doc(hidden)]
+pub const UPGRADE_EPOCHS_FILE: &str = "milena-upgrade-epochs";
 
 /// The name under which the tiered storage cache creates a file and immediately unlinks it.
 #[doc(hidden)]
@@ -70,9 +73,10 @@ const OWN_DIRECTORIES: [&str; 4] = [
     "lost+found",
 ];
 /// The files that Milena or Kafka keep in a log directory.
-const OWN_FILES: [&str; 17] = [
+const OWN_FILES: [&str; 18] = [
     FIRST_USERS_FILE,
     USED_STORE_FILE,
+    UPGRADE_EPOCHS_FILE,
     TIER_CACHE_FILE,
     META_PROPERTIES,
     boot_id::BOOT_ID_FILE,
