@@ -156,5 +156,4 @@ fn is_software_name(name: &str) -> bool {
 }
 
 #[cfg(test)]
-#[path = "api_versions_tests.rs"]
 mod tests;

@@ -37,12 +37,8 @@ pub mod table;
 pub mod throttling;
 mod transactions;
 
-#[cfg(test)]
-mod authorization_tests;
-#[cfg(test)]
-mod fixture_tests;
-#[cfg(test)]
-mod replication_tests;
-
 pub use admin::alter_replica_log_dirs;
 pub use security::impersonation;
+
+#[cfg(test)]
+mod tests;

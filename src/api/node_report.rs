@@ -74,8 +74,8 @@ mod tests {
 
     use super::*;
     use crate::dispatch::Dispatcher;
-    use crate::fixture_tests::Fixture;
     use crate::node_request::NODE_REQUEST;
+    use crate::tests::fixture::Fixture;
     use milena_net::Service;
     use milena_wire::protocol::encode_request_head;
 

@@ -105,8 +105,8 @@ mod tests {
 
     use super::*;
     use crate::dispatch::Dispatcher;
-    use crate::fixture_tests::Fixture;
     use crate::node_request::read_node_response;
+    use crate::tests::fixture::Fixture;
     use milena_metadata::controller::Request;
     use milena_net::Service;
     use milena_security::acl::CLUSTER_NAME;

@@ -283,7 +283,7 @@ impl Work {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture_tests::Fixture;
+    use crate::tests::fixture::Fixture;
 
     #[test]
     fn a_used_burst_is_remembered_when_idle_clients_are_forgotten() {

@@ -215,5 +215,4 @@ pub fn request_times(metrics: &Metrics) -> ServedTimes {
 }
 
 #[cfg(test)]
-#[path = "table_tests.rs"]
 mod tests;

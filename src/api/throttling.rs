@@ -190,5 +190,4 @@ impl Future for Timed {
 }
 
 #[cfg(test)]
-#[path = "throttling_tests.rs"]
 mod tests;

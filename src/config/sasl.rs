@@ -345,5 +345,4 @@ fn login(values: &StaticValues, listener: &str, key: &str) -> Result<ClientLogin
 }
 
 #[cfg(test)]
-#[path = "sasl_tests.rs"]
 mod tests;

@@ -346,5 +346,4 @@ pub fn check_known(
 }
 
 #[cfg(test)]
-#[path = "config_check_tests.rs"]
 mod tests;

@@ -308,5 +308,4 @@ pub fn in_units(value: &str, units: i64) -> String {
 }
 
 #[cfg(test)]
-#[path = "config_layers_tests.rs"]
 mod tests;

@@ -260,5 +260,4 @@ async fn drain(transport: &mut Transport) -> io::Result<()> {
 }
 
 #[cfg(test)]
-#[path = "http_tests.rs"]
 mod tests;

@@ -255,5 +255,4 @@ async fn read_body(mut body: Incoming) -> Result<Vec<u8>, HttpError> {
 }
 
 #[cfg(test)]
-#[path = "http_client_tests.rs"]
 pub(super) mod tests;

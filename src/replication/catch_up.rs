@@ -206,5 +206,4 @@ impl CatchUp {
 }
 
 #[cfg(test)]
-#[path = "catch_up_tests.rs"]
 mod tests;

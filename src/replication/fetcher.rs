@@ -515,5 +515,4 @@ impl PartitionState {
 }
 
 #[cfg(test)]
-#[path = "fetcher_tests.rs"]
 mod tests;

@@ -5,17 +5,11 @@
 //! replication factor of one has no code path of its own: it is an ISR of size one.
 
 pub mod catch_up;
-#[cfg(test)]
-mod cluster_tests;
 pub mod data_loss;
 pub mod fetcher;
 pub mod first_sequences;
 mod follower;
-#[cfg(test)]
-mod follower_tests;
 mod leader;
-#[cfg(test)]
-mod leader_tests;
 mod messages;
 pub mod partition;
 mod purgatory;
@@ -32,3 +26,6 @@ pub use messages::{
 pub use partition::Partition;
 pub use purgatory::Ticket;
 pub use transactions::{EndedTransaction, Transactions};
+
+#[cfg(test)]
+mod tests;

@@ -651,5 +651,4 @@ impl Partition {
 }
 
 #[cfg(test)]
-#[path = "partition_tests.rs"]
 mod tests;

@@ -235,5 +235,4 @@ pub fn has_moved_to_tier(
 }
 
 #[cfg(test)]
-#[path = "tiering_tests.rs"]
 mod tests;

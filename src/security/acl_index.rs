@@ -439,5 +439,4 @@ impl AclIndex {
 }
 
 #[cfg(test)]
-#[path = "acl_index_tests.rs"]
 mod tests;

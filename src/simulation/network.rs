@@ -29,8 +29,6 @@
 //!
 //! Invariant: the network's behaviour depends only on the seed and the order of calls.
 
-#[cfg(test)]
-mod connector_tests;
 mod delivery;
 mod flow;
 mod state;

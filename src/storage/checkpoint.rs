@@ -192,5 +192,4 @@ pub(super) fn read_text(
 }
 
 #[cfg(test)]
-#[path = "checkpoint_tests.rs"]
 mod tests;

@@ -222,5 +222,4 @@ impl LeaderEpochs {
 }
 
 #[cfg(test)]
-#[path = "leader_epochs_tests.rs"]
 mod tests;

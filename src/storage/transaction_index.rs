@@ -317,5 +317,4 @@ impl TransactionIndex {
 }
 
 #[cfg(test)]
-#[path = "transaction_index_tests.rs"]
 mod tests;

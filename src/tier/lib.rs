@@ -24,8 +24,6 @@ mod part_window;
 mod partition;
 pub mod reader;
 mod rebuild;
-#[cfg(test)]
-mod recovery_tests;
 mod segment;
 mod snapshots;
 mod store;

@@ -1,5 +1,7 @@
 //! Tests of uploads, manifests, garbage collection and ownership, over the in-memory store.
 
+mod recovery;
+
 use std::io::IoSlice;
 use std::ops::Range;
 use std::path::Path;

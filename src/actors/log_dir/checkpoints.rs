@@ -231,5 +231,4 @@ pub async fn write_checkpoints(logs: Arc<OpenLogs>, force: bool) -> Result<(), S
 }
 
 #[cfg(test)]
-#[path = "checkpoints_tests.rs"]
 mod tests;

@@ -388,5 +388,4 @@ impl Handler<StopReporting> for LogDirReporter {
 }
 
 #[cfg(test)]
-#[path = "reporter_tests.rs"]
 mod tests;

@@ -330,5 +330,4 @@ fn take(
 }
 
 #[cfg(test)]
-#[path = "setup_tests.rs"]
 mod tests;

@@ -436,5 +436,4 @@ impl Handler<AwaitLeadership> for ControllerActor {
 }
 
 #[cfg(test)]
-#[path = "controller_tests.rs"]
 mod tests;

@@ -374,5 +374,4 @@ impl Handler<AwaitPublished> for MetadataActor {
 }
 
 #[cfg(test)]
-#[path = "metadata_tests.rs"]
 mod tests;

@@ -180,5 +180,4 @@ pub(super) struct Voted {
 }
 
 #[cfg(test)]
-#[path = "peer_messages_tests.rs"]
 mod tests;

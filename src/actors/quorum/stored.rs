@@ -261,5 +261,4 @@ impl StateSnapshot {
 }
 
 #[cfg(test)]
-#[path = "stored_tests.rs"]
 mod tests;

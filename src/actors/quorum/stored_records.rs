@@ -215,5 +215,4 @@ kinds! {
 }
 
 #[cfg(test)]
-#[path = "stored_records_tests.rs"]
 mod tests;

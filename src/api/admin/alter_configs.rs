@@ -80,5 +80,4 @@ handler! {
 }
 
 #[cfg(test)]
-#[path = "config_changes_tests.rs"]
 mod tests;

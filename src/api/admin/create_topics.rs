@@ -249,5 +249,4 @@ fn configs(created: CreatedTopic) -> Vec<CreatableTopicConfigs> {
 }
 
 #[cfg(test)]
-#[path = "create_topics_tests.rs"]
 mod tests;

@@ -259,5 +259,4 @@ fn refused(topic: RequestedTopic, error: ApiError, version: i16) -> DeletableTop
 }
 
 #[cfg(test)]
-#[path = "delete_topics_tests.rs"]
 mod tests;

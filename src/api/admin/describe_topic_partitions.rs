@@ -193,5 +193,4 @@ fn no_topic(name: &str, code: ErrorCode) -> DescribeTopicPartitionsResponseTopic
 }
 
 #[cfg(test)]
-#[path = "describe_topic_partitions_tests.rs"]
 mod tests;

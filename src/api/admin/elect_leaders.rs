@@ -112,5 +112,4 @@ fn topic_result(
 }
 
 #[cfg(test)]
-#[path = "elect_leaders_tests.rs"]
 mod tests;

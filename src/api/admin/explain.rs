@@ -238,5 +238,4 @@ fn tier_failures(gateway: &Gateway, name: &TopicPartition) -> Option<String> {
 }
 
 #[cfg(test)]
-#[path = "explain_tests.rs"]
 mod tests;

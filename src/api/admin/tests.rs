@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use crate::fixture_tests::Fixture;
 use crate::gateway::{LogDirReplica, LogDirReport};
+use crate::tests::fixture::Fixture;
 use milena_actors::quorum::{QuorumDescription, QuorumReplica};
 use milena_metadata::controller::{GROUP_VERSION, METADATA_VERSION, RECORDS_VERSION};
 use milena_wire::message;

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::instances::INSTANCES_MAX;
 use super::series::POINTS_PER_PUSH_MAX;
 use super::*;
-use crate::fixture_tests::Fixture;
+use crate::tests::fixture::Fixture;
 use milena_telemetry::exposition::Format;
 use milena_wire::model::Moment;
 use milena_wire::protocol::messages::incremental_alter_configs_request::{

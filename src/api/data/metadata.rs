@@ -395,5 +395,4 @@ fn no_topic_of_name(name: StrBytes, error: ErrorCode) -> MetadataResponseTopic {
 }
 
 #[cfg(test)]
-#[path = "metadata_tests.rs"]
 mod tests;

@@ -1,11 +1,13 @@
 //! Tests of the group handlers against a scripted coordinator: request translation, validation, and
 //! the placement of errors in each version.
 
+mod consumer;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::fixture_tests::Fixture;
+use crate::tests::fixture::Fixture;
 use milena_coordination::messages::{
     ClassicDescription, ClassicMemberDescription, Client, FetchedOffset, GroupError, JoinError,
     Joined, JoinedMember, Reply, Request, Summary, Synced,

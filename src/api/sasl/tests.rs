@@ -6,8 +6,8 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::dispatch::Dispatcher;
-use crate::fixture_tests::Fixture;
 use crate::request_context::Connection;
+use crate::tests::fixture::Fixture;
 use milena_security::ScramMechanism;
 use milena_security::sasl::{ClientExchange, ClientLogin, Jaas, Mechanism, PlainUsers, Rules};
 use milena_wire::message;

@@ -307,5 +307,4 @@ async fn submit_deletions(
 }
 
 #[cfg(test)]
-#[path = "acls_tests.rs"]
 mod tests;

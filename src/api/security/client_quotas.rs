@@ -310,5 +310,4 @@ async fn submit(
 }
 
 #[cfg(test)]
-#[path = "client_quotas_tests.rs"]
 mod tests;

@@ -356,5 +356,4 @@ fn describe_token(
 }
 
 #[cfg(test)]
-#[path = "delegation_tokens_tests.rs"]
 mod tests;

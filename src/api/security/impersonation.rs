@@ -112,5 +112,4 @@ pub(crate) fn accept(context: &RequestContext, body: &[u8]) -> Result<Connection
 }
 
 #[cfg(test)]
-#[path = "impersonation_tests.rs"]
 mod tests;

@@ -228,5 +228,4 @@ async fn change(gateway: &Gateway, users: Users) -> BTreeMap<String, ApiError> {
 }
 
 #[cfg(test)]
-#[path = "scram_credentials_tests.rs"]
 mod tests;

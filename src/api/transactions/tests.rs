@@ -1,6 +1,6 @@
 //! Tests of the transaction requests across versions.
 
-use crate::fixture_tests::Fixture;
+use crate::tests::fixture::Fixture;
 use milena_wire::message;
 use milena_wire::protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,

@@ -280,5 +280,4 @@ impl Chunk {
 }
 
 #[cfg(test)]
-#[path = "fetch_buffer_tests.rs"]
 mod tests;

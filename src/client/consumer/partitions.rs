@@ -662,5 +662,4 @@ impl Assigned {
 }
 
 #[cfg(test)]
-#[path = "partitions_tests.rs"]
 mod tests;

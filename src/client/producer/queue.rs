@@ -390,5 +390,4 @@ fn backoff(attempts: u32, policy: &SendPolicy) -> Duration {
 }
 
 #[cfg(test)]
-#[path = "queue_tests.rs"]
 mod tests;

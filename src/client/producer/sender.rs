@@ -470,5 +470,4 @@ impl PartitionState {
 }
 
 #[cfg(test)]
-#[path = "sender_tests.rs"]
 mod tests;

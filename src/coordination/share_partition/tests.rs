@@ -1,5 +1,7 @@
 //! Scenarios of one share-partition. Ranges are written as (first offset, end offset, count).
 
+mod random;
+
 use std::iter::once;
 
 use super::*;

@@ -377,5 +377,4 @@ fn refuse<A>(held: Vec<Held<A>>, reason: ControllerUnavailable, steps: &mut Vec<
 }
 
 #[cfg(test)]
-#[path = "pipeline_tests.rs"]
 mod tests;

@@ -1,21 +1,21 @@
 //! Tests the controller state machine request by request, against the responses of a Kafka 4.4
 //! broker.
 
-mod brokers_tests;
-mod capacity_tests;
-mod configs_tests;
-mod directories_tests;
-mod elections_tests;
-mod history_tests;
-mod large_requests_tests;
-mod operations_tests;
-mod placement_property_tests;
-mod property_tests;
-mod reassignments_tests;
-mod remote_logs_tests;
-mod security_tests;
-mod topics_tests;
-mod unclean_recovery_tests;
+mod brokers;
+mod capacity;
+mod configs;
+mod directories;
+mod elections;
+mod history;
+mod large_requests;
+mod operations;
+mod placement_property;
+mod property;
+mod reassignments;
+mod remote_logs;
+mod security;
+mod topics;
+mod unclean_recovery;
 
 pub(super) use super::test_support::{controller, register, topic};
 use super::*;

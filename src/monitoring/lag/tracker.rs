@@ -387,5 +387,4 @@ fn retention_percent(records: Estimate, age_ms: Estimate, log: &LogState) -> Opt
 }
 
 #[cfg(test)]
-#[path = "tracker_tests.rs"]
 mod tests;

@@ -1,5 +1,8 @@
 //! Connection tests over an in-memory pipe in paused time, and over a real socket for sendfile(2).
 
+mod admission;
+mod sharing;
+
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::fs::File;

@@ -1,5 +1,7 @@
 //! TLS handshakes with generated certificates, over in-memory pipes.
 
+mod trust;
+
 use std::sync::Mutex;
 use std::time::Duration;
 

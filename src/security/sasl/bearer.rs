@@ -155,5 +155,4 @@ impl BearerRules {
 }
 
 #[cfg(test)]
-#[path = "bearer_tests.rs"]
 mod tests;

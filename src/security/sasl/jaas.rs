@@ -327,5 +327,4 @@ impl Parser<'_> {
 }
 
 #[cfg(test)]
-#[path = "jaas_tests.rs"]
 mod tests;

@@ -1,3 +1,5 @@
+mod connector;
+
 use std::collections::HashMap;
 use std::future::Future;
 

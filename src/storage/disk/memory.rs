@@ -490,5 +490,4 @@ impl DiskFile for MemoryFile {
 }
 
 #[cfg(test)]
-#[path = "memory_tests.rs"]
 mod tests;

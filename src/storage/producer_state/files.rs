@@ -147,5 +147,4 @@ pub fn delete_snapshots(
 }
 
 #[cfg(test)]
-#[path = "files_tests.rs"]
 mod tests;

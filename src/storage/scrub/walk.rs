@@ -450,5 +450,4 @@ fn may_be_batch(bytes: &[u8], left: u64, first: Offset, extent: &Extent) -> bool
 }
 
 #[cfg(test)]
-#[path = "walk_tests.rs"]
 mod tests;

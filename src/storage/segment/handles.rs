@@ -164,5 +164,4 @@ fn eviction_candidate(open: &[OpenFile]) -> usize {
 }
 
 #[cfg(test)]
-#[path = "handles_tests.rs"]
 mod tests;

@@ -169,5 +169,4 @@ impl SegmentList {
 }
 
 #[cfg(test)]
-#[path = "list_tests.rs"]
 mod tests;

@@ -1,3 +1,6 @@
+mod quorum;
+mod regression;
+
 use super::script::script;
 use super::shrink::{as_test, shrink};
 use super::*;

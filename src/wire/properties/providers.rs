@@ -232,5 +232,4 @@ pub fn read_secret(path: &Path) -> std::io::Result<String> {
 }
 
 #[cfg(test)]
-#[path = "providers_tests.rs"]
 mod tests;

@@ -251,5 +251,4 @@ fn i64_at(head: &[u8; HEADER_SIZE], at: usize) -> i64 {
 }
 
 #[cfg(test)]
-#[path = "batch_header_tests.rs"]
 mod tests;

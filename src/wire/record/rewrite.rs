@@ -302,5 +302,4 @@ pub fn padding_batch(offset: Offset, leader_epoch: LeaderEpoch) -> [u8; HEADER_S
 }
 
 #[cfg(test)]
-#[path = "rewrite_tests.rs"]
 mod tests;

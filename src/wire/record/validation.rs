@@ -354,5 +354,4 @@ impl From<RecordFault> for InvalidBatch {
 }
 
 #[cfg(test)]
-#[path = "validation_tests.rs"]
 mod tests;

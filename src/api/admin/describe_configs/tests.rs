@@ -8,8 +8,8 @@ use std::rc::Rc;
 use log::Level;
 
 use super::*;
-use crate::fixture_tests::Fixture;
 use crate::request_context::Connection;
+use crate::tests::fixture::Fixture;
 use milena_metadata::controller::{ConfigOperation, Operation, Request};
 use milena_metadata::{ConfigResource, ResourceKind};
 use milena_wire::protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};

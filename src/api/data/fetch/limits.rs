@@ -56,5 +56,4 @@ pub(super) fn is_due(found: &[PartitionRead], bytes_awaited: usize) -> bool {
 }
 
 #[cfg(test)]
-#[path = "limits_tests.rs"]
 mod tests;

@@ -1,8 +1,8 @@
 //! Tests of the streams group handlers, against a scripted group coordinator. The `ask` client suite
 //! compares their responses with Kafka's.
 
-use crate::fixture_tests::Fixture;
 use crate::groups::tests::{received_requests, reply_with};
+use crate::tests::fixture::Fixture;
 use milena_coordination::group::streams::TASKS_MAX;
 use milena_coordination::group::streams::messages::{
     Description, HeartbeatReply, Status, StatusCode,

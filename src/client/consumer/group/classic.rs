@@ -404,5 +404,4 @@ pub(crate) fn parse_assignment(bytes: &[u8]) -> Result<Vec<TopicPartition>, Clie
 }
 
 #[cfg(test)]
-#[path = "classic_tests.rs"]
 mod tests;

@@ -269,5 +269,4 @@ impl Member for ConsumerProtocolMember {
 }
 
 #[cfg(test)]
-#[path = "consumer_group_tests.rs"]
 mod tests;

@@ -1,12 +1,12 @@
 //! The harness for the consumer group tests. It acts as the group actor: it appends and replays
 //! each step, and checks that the state equals a replay of the whole log.
 
-mod cost_tests;
-mod membership_tests;
-mod permissions_tests;
-mod property_tests;
-mod reconciliation_tests;
-mod regex_tests;
+mod cost;
+mod membership;
+mod permissions;
+mod property;
+mod reconciliation;
+mod regex;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

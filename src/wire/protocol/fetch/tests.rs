@@ -14,7 +14,7 @@ use super::*;
 use crate::message;
 use crate::model::{BrokerId, ErrorCode, LeaderEpoch, Offset, ProducerId};
 use crate::protocol::messages::{self, StrBytes};
-use crate::protocol::sample_tests::Sample;
+use crate::protocol::tests::sample::Sample;
 use crate::protocol::{
     CurrentLeader, FileRange, NodeEndpoint, RangeSource, Segment, TopicKey, decode_body,
     encode_response,

@@ -12,7 +12,7 @@ use super::*;
 use crate::message;
 use crate::model::{BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp};
 use crate::protocol::messages::{self, StrBytes};
-use crate::protocol::sample_tests::Sample;
+use crate::protocol::tests::sample::Sample;
 use crate::protocol::{
     CurrentLeader, NodeEndpoint, ProtocolError, TopicKey, decode_body, encode_response,
 };

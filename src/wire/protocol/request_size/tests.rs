@@ -4,7 +4,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::*;
 use crate::protocol::messages::{self, Request};
-use crate::protocol::sample_tests::Sample;
+use crate::protocol::tests::sample::Sample;
 use crate::protocol::writer::put_count;
 use crate::protocol::{STRING_BYTES_MAX, api_key, decode_body, encode_body, supported_versions};
 

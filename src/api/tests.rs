@@ -1,0 +1,3 @@
+mod authorization;
+pub(crate) mod fixture;
+mod replication;

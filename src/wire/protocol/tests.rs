@@ -1,0 +1,2 @@
+mod frame;
+pub(crate) mod sample;

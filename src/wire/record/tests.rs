@@ -1,0 +1,2 @@
+mod malformed_batch;
+mod round_trip;
