@@ -12,7 +12,7 @@ use milena::record::{
     BatchBuilder, BatchHeader, Codec, ProduceRules, Scratch, TimestampType, TopicCompression,
     records, validate_produce, verify_crc,
 };
-use milena_wire::random::SplitMix64;
+use milena_random::SplitMix64;
 
 const BYTES_MAX: usize = 100 << 20;
 const SHAPES: [(&str, usize, usize); 4] = [

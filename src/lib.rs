@@ -38,37 +38,33 @@
 #[doc(inline)]
 pub use milena_security as security;
 #[doc(inline)]
-pub use milena_wire::{message, model, protocol, record};
+pub use milena_wire::{message, protocol, record};
 
+#[cfg(feature = "cli")]
+#[doc(inline)]
+pub use milena_cli as cli;
 #[cfg(feature = "client")]
 #[doc(inline)]
 pub use milena_client as client;
+#[cfg(feature = "simulation")]
+#[doc(inline)]
+pub use milena_server::simulation;
 #[cfg(feature = "broker")]
 #[doc(inline)]
-pub use milena_storage as storage;
+pub use {
+    milena_config as config, milena_server::broker, milena_server::testing,
+    milena_storage as storage,
+};
 
-#[cfg(feature = "broker")]
-mod backup;
-#[cfg(feature = "broker")]
-pub mod broker;
-#[cfg(feature = "cli")]
-pub mod cli;
-#[cfg(feature = "broker")]
-mod cluster;
-#[cfg(feature = "broker")]
-pub mod config;
-#[cfg(feature = "broker")]
-mod embedding;
-#[cfg(feature = "cli")]
-mod import;
-#[cfg(feature = "broker")]
-mod monitoring;
-#[cfg(feature = "cli")]
-mod restore;
-#[cfg(all(feature = "broker", any(test, feature = "simulation")))]
-pub mod simulation;
-#[cfg(feature = "broker")]
-pub mod testing;
+/// Basic value types: ids, offsets, epochs, timestamps, topic names and error codes.
+pub mod model {
+    #[doc(inline)]
+    pub use milena_wire::model::*;
+    #[doc(hidden)]
+    pub use {milena_patterns::java_regex, milena_settings::ProviderReference};
+    #[doc(inline)]
+    pub use {milena_patterns::topic_pattern, milena_settings::config_key};
+}
 
 // Internal layers. Tests and benchmarks use them; they may change in any release.
 #[doc(hidden)]
@@ -77,7 +73,7 @@ pub use milena_wire::assignment;
 #[doc(hidden)]
 pub use {
     milena_actors as actors, milena_api as api, milena_api::served_requests,
-    milena_coordination as coordination, milena_metadata as metadata,
+    milena_coordination as coordination, milena_metadata as metadata, milena_quorum as quorum,
     milena_replication as replication,
 };
 #[cfg(feature = "client")]

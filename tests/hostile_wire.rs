@@ -13,7 +13,7 @@ use milena::protocol::fetch::FetchRequest;
 use milena::protocol::messages::{self, Request};
 use milena::protocol::produce::ProduceRequest;
 use milena::protocol::{decode_body, encode_request, parse_request, supported_versions};
-use milena_wire::random::SplitMix64;
+use milena_random::SplitMix64;
 
 /// The number of corrupted bodies per request type, over all its versions.
 const ROUNDS: usize = 4000;

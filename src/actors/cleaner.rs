@@ -22,8 +22,8 @@ use std::time::Duration;
 use actix::prelude::*;
 use tokio::sync::oneshot;
 
+use crate::control_plane::MetadataChanged;
 use crate::log_dir::assignment::LogDirs;
-use crate::quorum::metadata::MetadataChanged;
 use crate::runtime::clock::Clock;
 use crate::runtime::disk_threads::ThreadSource;
 use jobs::{Candidate, Cleaned, CleanerPool, Outcome, ScannedLog};

@@ -27,9 +27,9 @@ use self::replica_fetcher::{Address, Change, Follow, Leader, ReplicaFetcher, Sto
 use super::partition::host::Share;
 use super::partition::lookup::find;
 use super::partition::messages::PartitionKey;
-use super::quorum::metadata::MetadataChanged;
 use super::runtime::panic_watch::PanicWatch;
 use super::runtime::placement::Placement;
+use crate::control_plane::MetadataChanged;
 use milena_metadata::{Delta, Image};
 use milena_wire::model::{BrokerId, LeaderEpoch};
 

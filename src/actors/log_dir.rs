@@ -16,6 +16,7 @@ mod recovery_progress;
 pub mod reporter;
 pub mod scrubber;
 pub mod setup;
+pub mod stalled;
 pub mod startup;
 pub mod stray_removal;
 mod strays;

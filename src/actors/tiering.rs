@@ -24,7 +24,7 @@ use tokio::sync::Semaphore;
 pub(crate) use self::leader::Leader;
 pub use self::surveys::Surveys;
 pub use self::topic_deletion::delete_topics;
-use crate::quorum::controller::ControllerRequest;
+use crate::control_plane::ControllerRequest;
 use crate::runtime::byte_throttle::{ByteThrottle, RateSource};
 use crate::runtime::clock::Clock;
 use crate::runtime::disk_threads::JobFailure;

@@ -16,8 +16,6 @@ use tokio::sync::watch;
 use super::admin::{describe_cluster, describe_quorum, raft_voters};
 use super::authorization::Authorization;
 use super::gateway::{Gateway, QuorumClient};
-use super::node_request::respond;
-pub use super::node_request::{NODE_REQUEST, NODE_REQUEST_VERSIONS, Refused, read_node_response};
 use super::request_context::{
     Connection, Operation, Principal, RequestContext, Resource, authorize, authorize_quietly,
 };
@@ -25,8 +23,12 @@ use super::{api_versions, dispatch, handler, table};
 use milena_actors::runtime::clock::Clock;
 use milena_metadata::Image;
 use milena_net::{LocalBoxFuture, Peer, Reply, Service};
+pub use milena_quorum::node_request::{
+    NODE_REQUEST, NODE_REQUEST_VERSIONS, Refused, read_node_response,
+};
+use milena_quorum::node_request::{NodeRequestHandler, respond};
 use milena_wire::message;
-use milena_wire::model::{ClusterId, ErrorCode};
+use milena_wire::model::ErrorCode;
 use milena_wire::protocol::messages::api_versions_response::ApiVersion;
 use milena_wire::protocol::messages::{
     AddRaftVoterRequest, ApiVersionsRequest, ApiVersionsResponse, DescribeClusterRequest,
@@ -74,15 +76,6 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The requests that `sasl` handles before they reach this dispatcher.
 const LOGIN: [i16; 2] = [api_key::SASL_HANDSHAKE, api_key::SASL_AUTHENTICATE];
-
-/// The local node's handler for node requests.
-pub trait NodeRequestHandler: QuorumClient {
-    /// The cluster id, once the node has one.
-    fn cluster_id(&self) -> Option<ClusterId>;
-
-    /// Handles the body of a node request and returns the body of the response.
-    fn handle(&self, request: Bytes) -> LocalBoxFuture<'static, Result<Vec<u8>, Refused>>;
-}
 
 /// Provides the dependencies of the admin handlers on a node that has started.
 pub trait GatewaySource: Send + Sync {

@@ -16,21 +16,19 @@ use super::faults::ConnectionFaults;
 use super::gateway::Gateway;
 use super::handler::{Row, refused, respond};
 use super::node_report;
-use super::node_request;
 use super::node_status;
 use super::request_context::{Connection, RequestContext};
 use super::security::impersonation;
 use super::table;
 use super::throttling;
 use milena_net::{LocalBoxFuture, NodeIdentity, Peer, Reply, RequestMemory, Service};
+use milena_quorum::node_request;
 use milena_telemetry::request_metrics::RequestTimes;
+use milena_wire::protocol::ELEMENT_BYTES;
 use milena_wire::protocol::{
     RequestHead, STRING_BYTES_MAX, api_key, count_elements, parse_request,
 };
 
-/// The memory that one array element of a request is assumed to take in the decoded request, the
-/// handler and the response together.
-pub const ELEMENT_BYTES: usize = 512;
 /// The requests whose response grows only with their own elements, and which clients need in order
 /// to keep working. Fetched records stay in their files when memory is scarce.
 const PROPORTIONAL_REQUESTS: &[i16] = &[

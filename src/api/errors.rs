@@ -3,9 +3,9 @@
 //! The matches are exhaustive, so a new error variant does not compile until it has a code here.
 
 use super::fetch_session::SessionError;
+use milena_actors::control_plane::ControllerUnavailable;
 use milena_actors::mover::NotMoved;
 use milena_actors::partition::messages::{DeleteRecordsError, ReadFailure, WriteError};
-use milena_actors::quorum::controller::ControllerUnavailable;
 use milena_actors::share_partition::messages::ShareFailure;
 use milena_coordination::messages::GroupError;
 use milena_coordination::share_partition::AcknowledgeError;

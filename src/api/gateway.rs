@@ -10,7 +10,6 @@ mod groups;
 mod listeners;
 mod log_dirs;
 mod loggers;
-mod quorum;
 mod share_state;
 mod transactions;
 
@@ -25,8 +24,8 @@ use super::client_metrics::ClientMetrics;
 use super::data_path::DataPath;
 use super::node_report::ReportSource;
 use super::quotas::ClientQuotas;
-use milena_actors::quorum::metadata::GetPartitionChanges;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image};
+use milena_quorum::metadata::GetPartitionChanges;
 use milena_security::TokenSecret;
 use milena_telemetry::outcome_metrics::OutcomeMetrics;
 use milena_telemetry::record_metrics::RecordMetrics;
@@ -42,7 +41,7 @@ pub use groups::{GroupClient, Groups};
 pub use listeners::{ListenerSettings, NoListenerSettings};
 pub use log_dirs::{Directories, LogDirClient, LogDirReplica, LogDirReport};
 pub use loggers::{Levels, Loggers};
-pub use quorum::{QuorumClient, QuorumState};
+pub use milena_quorum::client::{QuorumClient, QuorumState};
 pub use share_state::ShareStateAccess;
 pub use transactions::{CoordinatorRequest, TransactionClient, Transactions};
 

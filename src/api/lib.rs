@@ -27,7 +27,6 @@ mod groups;
 mod handler;
 pub mod internal_topics;
 pub mod node_report;
-mod node_request;
 mod node_status;
 mod quotas;
 pub mod request_context;

@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::gateway::Gateway;
-use crate::node_request::respond;
-pub use crate::node_request::{Refused, read_node_response};
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_metadata::health::BrokerStatus;
 use milena_net::connector::NODE_REPORT;
 use milena_net::{LocalBoxFuture, Reply};
+use milena_quorum::node_request::respond;
+pub use milena_quorum::node_request::{Refused, read_node_response};
 use milena_wire::model::health::StatusRequest;
 use milena_wire::model::{BrokerId, ErrorCode};
 use milena_wire::protocol::RequestHead;
@@ -74,9 +74,9 @@ mod tests {
 
     use super::*;
     use crate::dispatch::Dispatcher;
-    use crate::node_request::NODE_REQUEST;
     use crate::tests::fixture::Fixture;
     use milena_net::Service;
+    use milena_quorum::node_request::NODE_REQUEST;
     use milena_wire::protocol::encode_request_head;
 
     #[actix::test]

@@ -10,11 +10,11 @@ use std::rc::Rc;
 use crate::errors::ApiError;
 use crate::gateway::Gateway;
 use crate::handler::REQUEST_TIMEOUT;
-use crate::node_request::{Refused, respond};
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_metadata::controller;
 use milena_net::connector::NODE_STATUS;
 use milena_net::{LocalBoxFuture, Reply};
+use milena_quorum::node_request::{Refused, respond};
 use milena_wire::model::ErrorCode;
 use milena_wire::model::health::StatusRequest;
 use milena_wire::protocol::RequestHead;
@@ -105,10 +105,10 @@ mod tests {
 
     use super::*;
     use crate::dispatch::Dispatcher;
-    use crate::node_request::read_node_response;
     use crate::tests::fixture::Fixture;
     use milena_metadata::controller::Request;
     use milena_net::Service;
+    use milena_quorum::node_request::read_node_response;
     use milena_security::acl::CLUSTER_NAME;
     use milena_security::{Acl, AclPattern, Permission, Principal, ResourceType};
     use milena_wire::protocol::encode_request_head;

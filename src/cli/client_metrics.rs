@@ -7,8 +7,8 @@ use clap::{ArgGroup, Args};
 use serde_json::{Map, Value, json};
 
 use super::session::{self, Done, Failure, Session, SessionArguments};
-use crate::broker::Environment;
 use milena_client::{AlterConfigOp, ConfigResource, ConfigResourceType};
+use milena_server::broker::Environment;
 use milena_wire::model::Uuid;
 
 /// The keys of a subscription.

@@ -19,7 +19,7 @@ use super::fail;
 use super::health::{self, HealthArguments};
 use super::serve::CONSOLE_AT;
 use super::signals::StopSignals;
-use crate::config::properties::parse;
+use milena_config::properties::parse;
 
 /// The default number of brokers.
 const BROKERS: u16 = 3;

@@ -12,10 +12,10 @@ use super::quotas::{self, Named, QuotaArguments, QuotaKind};
 use super::selection::missing;
 use super::session::{self, Done, Failure, Session, SessionArguments, read_file};
 use super::users;
-use crate::config::properties;
 use milena_client::{
     AlterConfigOp, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource, GroupFilter,
 };
+use milena_config::properties;
 use milena_security::QuotaName;
 
 /// The arguments of `milena configs`.

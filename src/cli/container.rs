@@ -3,10 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::config::variables::Variable;
-use crate::config::{LogDirsConfig, Notice};
+use milena_config::variables::Variable;
+use milena_config::{LogDirsConfig, Notice};
+use milena_settings::properties::providers::read_secret;
 use milena_storage::log_dir::META_PROPERTIES;
-use milena_wire::properties::providers::read_secret;
 
 /// Variables that name a store in the secrets directory, and their keys.
 const STORES: [(&str, &str); 2] = [

@@ -12,13 +12,13 @@ use std::rc::Rc;
 use super::signals::StopSignals;
 use super::sources::split_override;
 use super::{ServeArguments, fail, host, print, warn};
-use crate::broker::EmbeddedCluster;
-use crate::config::Notice;
-use crate::testing::{self, Faults};
 use control::Control;
+use milena_config::Notice;
 use milena_net::Shutdown;
 use milena_net::http::{self, ServerOptions};
 use milena_net::listener::{ListenOptions, Listener};
+use milena_server::broker::EmbeddedCluster;
+use milena_server::testing::{self, Faults};
 use milena_telemetry::log_setup;
 
 /// The keys that a cluster sets differently for each node.

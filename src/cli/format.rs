@@ -13,11 +13,11 @@ use clap::Args;
 use super::features;
 use super::sources::SourceArguments;
 use super::users::credentials;
-use crate::broker::Environment;
-use crate::broker::bootstrap_users::{self, BootstrapUser};
-use crate::config::ServerConfig;
+use milena_config::ServerConfig;
 use milena_security::sasl::new_salt;
 use milena_security::{ScramCredential, ScramMechanism};
+use milena_server::broker::Environment;
+use milena_server::broker::bootstrap_users::{self, BootstrapUser};
 use milena_storage::StorageError;
 use milena_storage::disk::Disk;
 use milena_storage::log_dir::{

@@ -21,8 +21,8 @@ use self::kind::{Group, Kind};
 use self::list::ListArguments;
 use self::streams::StreamsArguments;
 use super::session::{self, Failure, Session, SessionArguments};
+use milena_patterns::topic_pattern::TopicPattern;
 use milena_wire::model::TopicPartition;
-use milena_wire::model::topic_pattern::TopicPattern;
 
 /// The arguments of all group commands. Without an action, a command describes the named groups, or
 /// lists all groups of its type.

@@ -1,67 +1,93 @@
-//! `milena storage import`: prints the plan for importing a stopped Apache Kafka node, including
-//! anything that cannot be imported, and performs it with `--execute`.
+//! Converts the data of a stopped Apache Kafka node into a Milena log directory.
+//!
+//! Called by `milena storage import`. The metadata is translated. Partitions are only copied,
+//! because their file format is the same, and a broker then validates every batch. Invariants:
+//! Kafka's files are never modified, and the copy is removed if the import fails.
 
-use std::io::{self, Write as _};
-use std::path::PathBuf;
-use std::process::ExitCode;
+pub(crate) mod command;
+mod kafka_cluster;
+mod kafka_users;
+mod metadata_log;
+mod source;
+mod target;
 
-use clap::Args;
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use super::terminal::Progress;
-use crate::import::ImportPlan;
-use milena_telemetry::log_setup;
+use self::source::Lock;
+use self::target::Copied;
+use milena_config::ServerConfig;
+use milena_metadata::MetadataRecord;
+use milena_storage::disk::DiskFile;
+use milena_storage::log_dir::MetaProperties;
+use milena_wire::model::{Offset, TopicPartition};
 
-/// The arguments of `milena storage import`.
-#[derive(Debug, Args)]
-pub(super) struct ImportArguments {
-    /// Kafka's log directories: all of log.dirs, and metadata.log.dir if it is set
-    #[arg(value_name = "DIR", required = true)]
-    from: Vec<PathBuf>,
-    /// Log directory to create; must be empty or not exist
-    #[arg(long, value_name = "DIR", default_value = "./milena-data")]
-    to: PathBuf,
-    /// Perform the import instead of printing the plan
-    #[arg(long)]
-    execute: bool,
+/// A validated import that has not written anything yet.
+pub(crate) struct ImportPlan {
+    /// The cluster id and node id of the Kafka node.
+    pub(crate) properties: MetaProperties,
+    pub(crate) topic_count: usize,
+    /// The source directory of each partition.
+    pub(crate) partitions: BTreeMap<TopicPartition, PathBuf>,
+    /// A description of each item of metadata that cannot be imported.
+    pub(crate) skipped: Vec<String>,
+    /// The absolute path of the new log directory.
+    pub(crate) to: PathBuf,
+    config: ServerConfig,
+    records: Vec<MetadataRecord>,
+    offsets: [BTreeMap<TopicPartition, Offset>; 2],
+    _locks: Vec<Arc<dyn DiskFile>>,
 }
 
-/// Runs `milena storage import`.
-pub(super) fn run(arguments: &ImportArguments) -> ExitCode {
-    match import(arguments) {
-        Ok(text) => super::print(&text),
-        Err(message) => super::fail(&message),
-    }
-}
-
-fn import(arguments: &ImportArguments) -> Result<String, String> {
-    let plan = ImportPlan::new(&arguments.from, &arguments.to, super::storage::take)?;
-    let cluster_id = &plan.properties.cluster_id;
-    let node = plan.properties.node_id;
-    let directory = plan.to.display().to_string();
-    let topics = plan.topic_count;
-    let count = plan.partitions.len();
-    let mut text =
-        format!("cluster {cluster_id}, node {node}: {topics} topics, {count} partitions\n");
-    for what in &plan.skipped {
-        text.push_str(&format!("not imported: {what}\n"));
-    }
-    if !arguments.execute {
-        text.push_str(&format!(
-            "dry run: add --execute to copy the data to {directory}\n"
-        ));
-        return Ok(text);
-    }
-    // Print the plan before the copy, which can take a long time.
-    io::stdout()
-        .lock()
-        .write_all(text.as_bytes())
+impl ImportPlan {
+    /// Locks and validates Kafka's directories, and checks that `to` is empty.
+    pub(crate) fn new(from: &[PathBuf], to: &Path, lock: Lock) -> Result<ImportPlan, String> {
+        let source = source::inspect(from, lock)?;
+        let to = std::path::absolute(to).map_err(|error| error.to_string())?;
+        let directory = to.display().to_string();
+        if fs::read_dir(&to).is_ok_and(|mut entries| entries.next().is_some()) {
+            return Err(format!(
+                "{directory} is not empty; choose another directory with --to"
+            ));
+        }
+        let node = source.properties.node_id;
+        // Disable retention and compaction, because the broker does not have its real settings yet.
+        let config = ServerConfig::embedded(&[
+            ("log.dirs", &directory),
+            ("node.id", &node.to_string()),
+            ("log.initial.task.delay.ms", "2000000000"),
+            ("log.cleaner.enable", "false"),
+        ])
         .map_err(|error| error.to_string())?;
-    // Show warnings from log recovery, but not the one about the disabled cleaner.
-    log_setup::install(Some("warn,milena::actors::cleaner=error"))?;
-    let mut progress = Progress::new(count as u64, "partitions");
-    let imported = plan.execute(move |copied| progress.show(copied))?;
-    Ok(format!(
-        "imported {imported} records into {directory}. Start the broker with Kafka's configuration file, which has your retention and other defaults:\n    \
-         milena KAFKA/config/server.properties --override log.dirs={directory} --override node.id={node}\n"
-    ))
+        let topic_count = source.cluster.topics_count();
+        let (records, skipped) = source.cluster.into_records(node, &config.tables());
+        Ok(ImportPlan {
+            properties: source.properties,
+            topic_count,
+            partitions: source.partitions,
+            skipped,
+            to,
+            config,
+            records,
+            offsets: source.offsets,
+            _locks: source.locks,
+        })
+    }
+
+    /// Performs the import and returns the number of records. `progress` receives the number of
+    /// partitions copied so far.
+    pub(crate) fn execute(self, progress: impl FnMut(u64)) -> Result<i64, String> {
+        let copied = Copied::start(&self.partitions, &self.to, progress)?;
+        let imported = target::recover(
+            self.config,
+            &self.to,
+            &self.properties,
+            &self.offsets,
+            self.records,
+        )?;
+        copied.keep();
+        Ok(imported)
+    }
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use milena_security::sasl::{JaasFile, Mechanism};
-use milena_wire::properties::encoding;
-use milena_wire::properties::providers::read_file;
+use milena_settings::properties::encoding;
+use milena_settings::properties::providers::read_file;
 
 const LOGIN_CONFIG: &str = "java.security.auth.login.config";
 const CLIENT_SECTION: &str = "KafkaClient";

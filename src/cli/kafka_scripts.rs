@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use clap::{Arg, Command};
 
-use crate::config::nearest;
+use milena_config::nearest;
 
 /// Kafka's scripts and the equivalent subcommands.
 const SCRIPTS: &[(&str, &[&str])] = &[
@@ -263,10 +263,7 @@ mod tests {
 
     fn rewritten(line: &str) -> Result<String, String> {
         let given = line.split(' ').map(OsString::from);
-        let words = words(
-            given,
-            <crate::cli::Arguments as clap::CommandFactory>::command(),
-        )?;
+        let words = words(given, <crate::Arguments as clap::CommandFactory>::command())?;
         let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
         Ok(words.join(" "))
     }

@@ -155,7 +155,7 @@ mod tests {
     use clap::CommandFactory as _;
 
     use super::*;
-    use crate::cli::Arguments;
+    use crate::Arguments;
 
     fn rejected_option(line: &str) -> Option<&'static str> {
         let root = Arguments::command();

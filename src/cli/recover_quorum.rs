@@ -14,12 +14,12 @@ use std::time::Duration;
 use clap::Args;
 
 use super::sources::SourceArguments;
-use crate::broker::Environment;
-use crate::config::{ConfigError, QuorumNodes, ServerConfig};
-use milena_actors::quorum::recovery::{
+use milena_config::{ConfigError, QuorumNodes, ServerConfig};
+use milena_metadata::Image;
+use milena_quorum::raft::recovery::{
     LogPosition, RecoveryError, SurvivingLog, backup_path, copy_log, set_log_aside,
 };
-use milena_metadata::Image;
+use milena_server::broker::Environment;
 use milena_storage::StorageError;
 use milena_storage::disk::{Disk, SystemDisk};
 use milena_storage::log_dir::{

@@ -1,236 +1,347 @@
-//! `milena storage restore`: shows what an object store holds, and with `--execute` creates a
-//! cluster from it.
+//! Rebuilds a cluster from its object store alone, for `milena storage restore`.
+//!
+//! The restore creates the log directories of a new single-node cluster. Its tiered partitions point
+//! at the newest manifests, and its compacted ones are downloaded. It commits the group offsets, hands
+//! the metadata to a dedicated controller if the node is none, and finally takes over the store,
+//! unless that is read-only.
+//!
+//! Invariants: the store is not changed before that last step, and a failed restore leaves the
+//! directories empty.
 
-use std::fmt::Write as _;
-use std::path::PathBuf;
-use std::process::ExitCode;
+pub(crate) mod command;
+mod contents;
+mod controller;
+mod logs;
+mod records;
+#[cfg(test)]
+mod tests;
 
-use clap::Args;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
 
-use super::log_dirs::bytes;
-use super::sources::SourceArguments;
-use super::table::{NOTHING, Table};
-use crate::broker::Environment;
-use crate::broker::bootstrap_users::BootstrapUser;
-use crate::config::ServerConfig;
-use crate::restore::{Bucket, Contents, Controller, RestoreError, TopicContents};
+pub(crate) use contents::{Contents, TopicContents};
+pub(crate) use controller::Controller;
 use milena_actors::runtime::clock::Clock;
-use milena_tier::{Manifest, Snapshot};
-use milena_wire::model::{BrokerId, TRANSACTION_STATE, Timestamp, shown};
+use milena_client::{ClientError, Each};
+use milena_config::{ConfigError, ServerConfig};
+use milena_metadata::EffectiveConfig;
+use milena_metadata::controller::PENDING_FACTOR;
+use milena_quorum::raft::recovery::RecoveryError;
+use milena_server::backup::{self, BackupError, ClusterBackup};
+use milena_server::broker::bootstrap_users::{self, BootstrapUser};
+use milena_server::broker::object_store::TierRuntime;
+use milena_server::broker::{
+    BrokerHandle, Environment, StartError, StopError, TopicError, World, spawn_with_metadata,
+};
+use milena_storage::disk::{Disk as _, SystemDisk};
+use milena_storage::log_dir::{MetaProperties, QUORUM_DIRECTORY, write_meta_properties};
+use milena_storage::{AppendError, StorageError};
+use milena_tier::{BackupKind, Tier, TierError};
+use milena_wire::model::{BrokerId, TopicPartition, Uuid, is_internal, shown};
 
-/// The arguments of `milena storage restore`.
-#[derive(Debug, Args)]
-pub(super) struct RestoreArguments {
-    #[command(flatten)]
-    sources: SourceArguments,
-    /// Create the cluster in the empty log directories, and take over the object store
-    #[arg(long)]
-    execute: bool,
-    /// Add a SCRAM user to the restored cluster, as SCRAM-SHA-256=[name=alice,password=SECRET]
-    /// (repeatable)
-    #[arg(short = 'S', long, value_name = "USER")]
-    add_scram: Vec<String>,
-    /// On a node that is only a broker: an empty directory that receives the metadata for the first
-    /// controller
-    #[arg(long, value_name = "DIR")]
-    controller_dir: Option<PathBuf>,
-    /// The node id of that controller [default: the lowest in controller.quorum.voters]
-    #[arg(long, value_name = "ID", requires = "controller_dir", value_parser = clap::value_parser!(i32).range(0..))]
-    controller_id: Option<i32>,
+/// The prefixes of the keys that the temporary broker takes from the user's configuration. It has
+/// no listeners, peers or authorizer.
+const INHERITED_KEYS: &[&str] = &[
+    "node.id",
+    "log.dir",
+    "metadata.log.dir",
+    "offsets.topic.num.partitions",
+    "offsets.topic.segment.bytes",
+    "offset.metadata.max.bytes",
+    "remote.log.storage.system.enable",
+    "rsm.config.",
+    "milena.tier.",
+];
+
+/// Why the store cannot be read or the cluster cannot be restored.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RestoreError {
+    #[error(
+        "tiered storage is not configured; pass the broker's configuration file, with \
+         remote.log.storage.system.enable=true and the keys of the object store"
+    )]
+    NoStore,
+    #[error("{0} contains no intact backup; check the bucket name and rsm.config.key.prefix")]
+    NoBackup(String),
+    #[error("no cluster has used {0}; check the bucket name and rsm.config.key.prefix")]
+    Unused(String),
+    #[error(
+        "the old cluster is still writing backups to {0}; stop all of its nodes, or rehearse the \
+         restore with milena.tier.read.only=true"
+    )]
+    StillRunning(String),
+    #[error(
+        "this node has no broker role, so it cannot hold partitions; restore on a broker, with \
+         --controller-dir"
+    )]
+    NoBroker,
+    #[error(
+        "this broker is no controller; add --controller-dir with an empty directory, which \
+         receives the metadata for the first controller"
+    )]
+    NoController,
+    #[error("this node is a controller and keeps the metadata; omit --controller-dir")]
+    OwnController,
+    #[error("{0}; name a node that has the controller role with --controller-id")]
+    ControllerId(String),
+    #[error("{} is a directory of this node; choose another --controller-dir", .0.display())]
+    SharedDirectory(PathBuf),
+    #[error(
+        "cannot read a snapshot: {0}; delete a damaged object to restore its partition from an \
+         older snapshot, or without records"
+    )]
+    Snapshot(TierError),
+    #[error("cannot write a compacted partition: {0}")]
+    Append(#[from] AppendError),
+    #[error("cannot write the controller's metadata: {0}")]
+    Metadata(#[from] RecoveryError),
+    #[error("{} is not empty; a restore needs empty log directories", .0.display())]
+    NotEmpty(PathBuf),
+    #[error("cannot read the segments of {partition}: {source}")]
+    Manifest {
+        partition: String,
+        source: TierError,
+    },
+    #[error("cannot commit the offsets of group {}: {source}", shown(.group))]
+    Offsets { group: String, source: ClientError },
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    #[error(transparent)]
+    Tier(#[from] TierError),
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Topic(#[from] TopicError),
+    #[error(transparent)]
+    Start(#[from] StartError),
+    #[error(transparent)]
+    Stop(#[from] StopError),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
 }
 
-/// Runs `milena storage restore`.
-pub(super) fn run(arguments: &RestoreArguments) -> ExitCode {
-    let config = match arguments.sources.read() {
-        Ok(config) => config,
-        Err(message) => return super::fail(&message),
-    };
-    let users = match super::format::users(&arguments.add_scram, &Environment::system()) {
-        Ok(users) => users,
-        Err(message) => return super::fail(&message),
-    };
-    match actix_rt::System::new().block_on(restore(config, users, arguments)) {
-        Ok(text) => super::print(&text),
-        Err(error) => super::fail(&error.to_string()),
-    }
-}
-
-async fn restore(
+/// A configuration's object store, opened on behalf of a new cluster.
+pub(crate) struct Bucket {
+    pub(crate) tier: Tier,
+    /// The id that the restored cluster gets. It differs from the old one, so that surviving nodes
+    /// of the old cluster can neither join it nor change the store.
+    pub(crate) cluster_id: String,
     config: ServerConfig,
+    /// The SCRAM users that the restored node creates at its first start.
     users: Vec<BootstrapUser>,
-    arguments: &RestoreArguments,
-) -> Result<String, RestoreError> {
-    let node = config.node.id;
-    let bucket = Bucket::open(config)?.with_users(users);
-    let contents = Contents::read(&bucket.tier).await?;
-    for error in &contents.damaged_backups {
-        super::warn(&format!("{error}; using an older backup, if there is one"));
-    }
-    let now = Clock::system().wall();
-    super::print(&describe(&bucket.tier.location(), &contents, now));
-    if !arguments.execute {
-        return Ok("dry run: stop all nodes of the old cluster, then add --execute\n".to_owned());
-    }
-    let controller_id = arguments.controller_id.map(BrokerId);
-    let bucket = bucket.with_controller(arguments.controller_dir.as_deref(), controller_id)?;
-    let seconds = bucket.quiet_period(&contents).as_secs();
-    if seconds > 0 {
-        super::print(&format!(
-            "waiting {seconds} s to confirm that the old cluster has stopped\n"
-        ));
-    }
-    bucket.restore(&contents).await?;
-    Ok(next_steps(&bucket, &contents, node))
+    /// The first voter, if this node is only a broker.
+    pub(crate) controller: Option<Controller>,
+    _runtime: TierRuntime,
 }
 
-fn next_steps(bucket: &Bucket, contents: &Contents, node: BrokerId) -> String {
-    let mut steps = Vec::new();
-    if let Some(Controller { id, directory, .. }) = &bucket.controller {
-        steps.push(format!(
-            "Copy the content of {} into the empty metadata directory of controller {id}, and start that controller.",
-            directory.display()
-        ));
+impl Bucket {
+    /// Opens the store without contacting it. Requires an actix `System`.
+    pub(crate) fn open(config: ServerConfig) -> Result<Bucket, RestoreError> {
+        let environment = Environment::system();
+        let cluster_id = Uuid::from_random((environment.random)()).to_string();
+        let runtime = TierRuntime::open(&config, &environment, &World::system(), &cluster_id)?;
+        Ok(Bucket {
+            tier: runtime.get().ok_or(RestoreError::NoStore)?,
+            cluster_id,
+            config,
+            users: Vec::new(),
+            controller: None,
+            _runtime: runtime,
+        })
     }
-    steps.push("Start this node with the same configuration.".to_owned());
-    steps.push("Start any other nodes with empty directories.".to_owned());
-    if bucket.has_dynamic_quorum() {
-        steps.push(
-            "Give each other controller a vote, unless it joins by itself: milena quorum add-controller --controller-id ID".to_owned(),
-        );
-    }
-    match contents.backup.replication_factors.values().max() {
-        None => steps.push(
-            "The backup has no replication factors. In a cluster, run: milena replicate --replication-factor 3 --all-topics --execute".to_owned(),
-        ),
-        Some(factor @ 2..) => steps.push(format!(
-            "With {factor} brokers running, the topics regain their replication factors. Wait for that with: milena cluster health --wait 3600"
-        )),
-        Some(_) => {}
-    }
-    let mut text = format!(
-        "restored as cluster {}, with one replica of each partition on node {node}. Next:\n",
-        bucket.cluster_id
-    );
-    for (number, step) in (1..).zip(steps) {
-        let _ = writeln!(text, "  {number}. {step}");
-    }
-    text
-}
 
-fn describe(location: &str, contents: &Contents, now: Timestamp) -> String {
-    let backup = &contents.backup;
-    let mut text = format!(
-        "{location} has a backup of cluster {} from {}\ntopics: {}, groups: {}, ACLs: {}, quotas: {}\n",
-        shown(&backup.cluster_id),
-        age(Timestamp(backup.time_ms), now),
-        contents.topics.len(),
-        contents.groups.len(),
-        backup.acls.len(),
-        backup.quotas.len(),
-    );
-    let mut table = Table::new(&[
-        ("TOPIC", 0),
-        ("PARTITION", 0),
-        ("START-OFFSET", 0),
-        ("END-OFFSET", 0),
-        ("SIZE", 0),
-        ("NEWEST-RECORD", 0),
-        ("SNAPSHOT", 0),
-    ]);
-    for topic in &contents.topics {
-        if topic.topic.is_tiered || !topic.snapshots.is_empty() {
-            add_rows(&mut table, topic, now);
+    /// Gives the restored cluster these users, because the backup has no credentials.
+    pub(crate) fn with_users(self, users: Vec<BootstrapUser>) -> Bucket {
+        Bucket { users, ..self }
+    }
+
+    /// Names the directory and id of the first controller, which a node without that role needs.
+    pub(crate) fn with_controller(
+        self,
+        directory: Option<&Path>,
+        id: Option<BrokerId>,
+    ) -> Result<Bucket, RestoreError> {
+        let roles = self.config.roles();
+        let controller = match directory {
+            _ if !roles.broker => return Err(RestoreError::NoBroker),
+            None if roles.controller => None,
+            None => return Err(RestoreError::NoController),
+            Some(_) if roles.controller => return Err(RestoreError::OwnController),
+            Some(directory) => Some(Controller::of(&self.config, directory, id)?),
+        };
+        Ok(Bucket { controller, ..self })
+    }
+
+    /// Whether the configuration finds the controllers by address, and so lists no voters.
+    pub(crate) fn has_dynamic_quorum(&self) -> bool {
+        let nodes = self.config.quorum_nodes();
+        nodes.is_ok_and(|nodes| nodes.voters.is_empty() && !nodes.servers.is_empty())
+    }
+
+    /// Returns how much longer a restore waits for the next backup, which would show that the old
+    /// cluster is still running.
+    pub(crate) fn quiet_period(&self, contents: &Contents) -> Duration {
+        if self.config.is_tier_read_only() {
+            return Duration::ZERO;
         }
+        let tables = self.config.tables();
+        let interval = EffectiveConfig::of_file(&tables).millis("milena.tier.backup.interval.ms");
+        let now = Clock::system().wall();
+        let age_ms = u64::try_from(now.0.saturating_sub(contents.backup.time_ms)).unwrap_or(0);
+        let period = interval.saturating_mul(2);
+        period.saturating_sub(Duration::from_millis(age_ms))
     }
-    if !table.is_empty() {
-        let _ = write!(text, "\n{}\n", table.text(None));
-    }
-    text + &omissions(contents)
-}
 
-/// Lists what the restored cluster will lack.
-fn omissions(contents: &Contents) -> String {
-    let backup = &contents.backup;
-    let mut notes = String::new();
-    for TopicContents {
-        topic, snapshots, ..
-    } in &contents.topics
-    {
-        let name = shown(&topic.name);
-        if !snapshots.is_empty() {
-            let partitions = (0..).zip(&topic.partitions);
-            for (index, _) in partitions.filter(|(index, _)| !snapshots.contains_key(index)) {
-                let _ = writeln!(
-                    notes,
-                    "restored without records: {name}-{index} (compacted, without a snapshot)"
-                );
+    /// Creates the cluster in the configured log directories.
+    pub(crate) async fn restore(&self, contents: &Contents) -> Result<(), RestoreError> {
+        let mut directories = self.config.log_dirs.absolute();
+        let metadata = self.config.log_dirs.absolute_metadata();
+        directories.retain(|directory| *directory != metadata);
+        directories.push(metadata);
+        let handed = self.controller.as_ref().map(|it| &it.directory);
+        if let Some(shared) = handed.filter(|it| directories.iter().any(|own| it.starts_with(own)))
+        {
+            return Err(RestoreError::SharedDirectory(shared.clone()));
+        }
+        for directory in directories.iter().chain(handed) {
+            if !entries(directory)?.is_empty() {
+                return Err(RestoreError::NotEmpty(directory.clone()));
             }
         }
-        if topic.is_tiered || !snapshots.is_empty() {
-            continue;
+        tokio::time::sleep(self.quiet_period(contents)).await;
+        let created = self.create(&directories, contents).await;
+        if created.is_err() {
+            for directory in directories.iter().chain(handed) {
+                if let Err(error) = clear(directory) {
+                    log::warn!("cannot empty {}: {error}", directory.display());
+                }
+            }
         }
-        let policy = topic.configs.get("cleanup.policy");
-        let reason = if topic.is_compacted || policy.is_some_and(|it| it.contains("compact")) {
-            "compacted, without a snapshot"
-        } else {
-            "not tiered"
+        created
+    }
+
+    async fn create(
+        &self,
+        directories: &[PathBuf],
+        contents: &Contents,
+    ) -> Result<(), RestoreError> {
+        let config = self.temporary_config()?;
+        let properties = MetaProperties {
+            cluster_id: self.cluster_id.clone(),
+            node_id: config.node.id,
+            directory_id: None,
         };
-        let _ = writeln!(notes, "restored without records: {name} ({reason})");
+        SystemDisk.create_dir_all(&config.log_dirs.absolute_metadata().join(QUORUM_DIRECTORY))?;
+        for directory in directories {
+            SystemDisk.create_dir_all(directory)?;
+            write_meta_properties(&SystemDisk, directory, &properties)?;
+        }
+        logs::download(&self.tier, contents, config.log_dirs.absolute()).await?;
+        let records = records::metadata_records(contents, config.node.id);
+        let broker = spawn_with_metadata(config, Environment::system(), records).await?;
+        let committed = commit_offsets(&broker, contents).await;
+        broker.stop().await?;
+        committed?;
+        let metadata = self.config.log_dirs.absolute_metadata();
+        if let Some(controller) = &self.controller {
+            controller.take_metadata(&metadata, &self.cluster_id)?;
+        }
+        let handed = self.controller.as_ref().map(|it| &it.directory);
+        for directory in handed.into_iter().chain([&metadata]) {
+            if !self.users.is_empty() {
+                bootstrap_users::write(&SystemDisk, directory, self.users.clone())?;
+            }
+        }
+        if self.config.is_tier_read_only() {
+            return Ok(());
+        }
+        let newest: Option<ClusterBackup> =
+            backup::read(&self.tier, BackupKind::Cluster, &mut Vec::new()).await?;
+        if newest.is_some_and(|newest| newest.time_ms != contents.backup.time_ms) {
+            return Err(RestoreError::StillRunning(self.tier.location()));
+        }
+        Ok(self.tier.take_ownership().await?)
     }
-    for id in &contents.unknown_topics {
-        let _ = writeln!(
-            notes,
-            "not restored: the objects of topic id {id}, which is not a tiered or compacted topic in the backup"
-        );
-    }
-    if backup.scram_credentials > 0 {
-        let count = backup.scram_credentials;
-        let _ = writeln!(
-            notes,
-            "not restored: {count} SCRAM credentials; create those of the brokers and of an administrator with --add-scram"
-        );
-    }
-    if backup.delegation_tokens > 0 {
-        let count = backup.delegation_tokens;
-        let _ = writeln!(notes, "not restored: {count} delegation tokens");
-    }
-    for setting in &backup.omitted_settings {
-        let _ = writeln!(
-            notes,
-            "not restored: the dynamic setting {}",
-            shown(setting)
-        );
-    }
-    if backup.replication_factors.contains_key(TRANSACTION_STATE) {
-        notes.push_str("not restored: transactional ids; restart their producers\n");
-    }
-    notes
-}
 
-fn add_rows(table: &mut Table, topic: &TopicContents, now: Timestamp) {
-    for index in 0..topic.partition_count() {
-        let manifest = topic.manifests.get(&index);
-        let snapshot = topic.snapshots.get(&index);
-        let size = manifest.map(Manifest::size_bytes);
-        let offsets = topic.offsets(index);
-        let newest = manifest.and_then(Manifest::last_segment);
-        table.row([
-            topic.topic.name.clone(),
-            index.to_string(),
-            offsets.start.to_string(),
-            offsets.end.to_string(),
-            bytes(size.or(snapshot.map(Snapshot::size_bytes)).unwrap_or(0)),
-            newest.map_or_else(|| NOTHING.to_owned(), |it| age(it.retention_timestamp, now)),
-            snapshot.map_or_else(|| NOTHING.to_owned(), |it| age(it.time, now)),
-        ]);
+    fn temporary_config(&self) -> Result<ServerConfig, ConfigError> {
+        let explicit = self.config.values.explicit();
+        let mut pairs: Vec<(&str, &str)> = explicit
+            .iter()
+            .filter(|(key, _)| INHERITED_KEYS.iter().any(|prefix| key.starts_with(prefix)))
+            .map(|(key, value)| (key.as_str(), value.as_str()))
+            .collect();
+        pairs.push(("milena.tier.read.only", "true"));
+        // Retention must not run, because the records may have outlived it.
+        pairs.push(("log.initial.task.delay.ms", "2000000000"));
+        pairs.push(("log.retention.check.interval.ms", "2000000000"));
+        ServerConfig::embedded(&pairs)
     }
 }
 
-fn age(then: Timestamp, now: Timestamp) -> String {
-    match now.0.saturating_sub(then.0).max(0) / 1000 {
-        seconds @ ..120 => format!("{seconds} s ago"),
-        seconds @ ..7200 => format!("{} min ago", seconds / 60),
-        seconds @ ..172_800 => format!("{} h ago", seconds / 3600),
-        seconds => format!("{} days ago", seconds / 86_400),
+/// Commits the group offsets, and sets the pending factor of the internal topics that this creates.
+async fn commit_offsets(broker: &BrokerHandle, contents: &Contents) -> Result<(), RestoreError> {
+    let admin = broker.client(&[])?.admin()?;
+    let check = |group: &str, results: Result<Each<TopicPartition, ()>, ClientError>| {
+        results
+            .and_then(|results| results.into_values().collect::<Result<(), _>>())
+            .map_err(|source| RestoreError::Offsets {
+                group: group.to_owned(),
+                source,
+            })
+    };
+    for (group, offsets) in records::group_offsets(contents, |group| &group.offsets) {
+        check(
+            group,
+            admin.alter_consumer_group_offsets(group, offsets).await,
+        )?;
     }
+    for (group, offsets) in records::group_offsets(contents, |group| &group.start_offsets) {
+        let offsets = offsets
+            .into_iter()
+            .map(|(partition, start)| (partition, start.offset));
+        check(
+            group,
+            admin
+                .alter_share_group_offsets(group, offsets.collect())
+                .await,
+        )?;
+    }
+    for (name, factor) in &contents.backup.replication_factors {
+        if is_internal(name) && *factor > 1 && broker.image().topic(name).is_some() {
+            let factor = factor.to_string();
+            let pending = [(PENDING_FACTOR, Some(factor.as_str()))];
+            broker.alter_topic(name, &pending).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the entries of a directory, except the `lost+found` of a new file system.
+fn entries(directory: &Path) -> Result<Vec<(PathBuf, bool)>, StorageError> {
+    let entries = match SystemDisk.list(directory) {
+        Err(error) if error.is_not_found() => Vec::new(),
+        entries => entries?,
+    };
+    Ok(entries
+        .into_iter()
+        .filter(|entry| entry.name != "lost+found")
+        .map(|entry| (directory.join(entry.name), entry.is_directory))
+        .collect())
+}
+
+/// Empties a directory but keeps it, because it may be a mount point.
+fn clear(directory: &Path) -> Result<(), RestoreError> {
+    for (path, is_directory) in entries(directory)? {
+        if is_directory {
+            fs::remove_dir_all(path)?;
+        } else {
+            fs::remove_file(path)?;
+        }
+    }
+    Ok(())
 }

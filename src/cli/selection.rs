@@ -2,7 +2,7 @@
 
 use regex::bytes::RegexBuilder;
 
-use crate::config::nearest;
+use milena_config::nearest;
 
 /// Returns the name that equals `text` or, failing that, all names that match it as a regular
 /// expression. A comma in the pattern means "or".

@@ -16,11 +16,11 @@ use super::service::ServiceManager;
 use super::signals::{HANGUP, StopSignals};
 use super::sources::SourceArguments;
 use super::{ServeArguments, daemon, fail, host, values_set};
-use crate::broker::connection_limits::connections_beside_logs;
-use crate::broker::{Broker, BrokerHandle, Environment};
-use crate::config::console::ConsoleConfig;
-use crate::config::memory::is_lowered;
-use crate::config::{Notice, ServerConfig};
+use milena_config::console::ConsoleConfig;
+use milena_config::memory::is_lowered;
+use milena_config::{Notice, ServerConfig};
+use milena_server::broker::connection_limits::connections_beside_logs;
+use milena_server::broker::{Broker, BrokerHandle, Environment};
 use milena_telemetry::log_levels::LogLevels;
 use milena_telemetry::log_setup;
 

@@ -20,11 +20,11 @@ use clap::{Args, ValueEnum};
 use super::table::Table;
 use super::terminal::{HEADER, styled};
 use super::{fail, java_options, profiles, warn};
-use crate::config::properties;
 use milena_client::{Admin, Client, ClientError, keys};
+use milena_config::properties;
 use milena_security::sasl::Mechanism;
+use milena_settings::properties::encoding;
 use milena_wire::model::shown;
-use milena_wire::properties::encoding;
 
 /// How long to wait for the first broker. This is enough for one that has just been started.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

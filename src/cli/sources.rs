@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use super::{container, host, java_options};
-use crate::config::properties::parse;
-use crate::config::variables::{defaults, unread, variables};
-use crate::config::{ProcessSettings, ServerConfig, Sources, StaticValues};
+use milena_config::properties::parse;
+use milena_config::variables::{defaults, unread, variables};
+use milena_config::{ProcessSettings, ServerConfig, Sources, StaticValues};
 
 /// The options that select a broker's configuration.
 #[derive(Debug, Args)]

@@ -12,10 +12,10 @@ use clap::Args;
 
 use super::sources::SourceArguments;
 use super::storage::FAILED;
-use crate::backup::{self, ClusterBackup, GroupBackup, PartitionBackup, TopicBackup};
-use crate::config::ServerConfig;
 use crate::restore::{Bucket, RestoreError};
+use milena_config::ServerConfig;
 use milena_metadata::EffectiveConfig;
+use milena_server::backup::{self, ClusterBackup, GroupBackup, PartitionBackup, TopicBackup};
 use milena_tier::{BackupKind, Depth, PartitionTier, StoredSnapshots, Tier, TierError};
 use milena_wire::model::{TopicId, shown};
 

@@ -3,9 +3,9 @@
 //! `settings` logs the warnings, and `cli` prints them. A key is known if any of Kafka's clients
 //! has it, because one file usually configures producers, consumers and admin clients.
 
+use milena_settings::properties::suggest::nearest;
+use milena_settings::properties::{HIDDEN_KEY, is_safe_to_show, list_entries};
 use milena_wire::model::shown;
-use milena_wire::properties::suggest::nearest;
-use milena_wire::properties::{HIDDEN_KEY, is_safe_to_show, list_entries};
 
 /// Returns whether Kafka's clients have this key.
 pub(super) fn is_known(key: &str) -> bool {

@@ -13,7 +13,7 @@ use super::ClientError;
 use super::keys;
 use milena_net::issuer_tls_settings;
 use milena_security::sasl::{ClientLogin, Jaas, Mechanism};
-use milena_wire::properties::providers::{ProviderError, Providers};
+use milena_settings::properties::providers::{ProviderError, Providers};
 
 /// Client properties as strings. A later value overrides an earlier one.
 #[derive(Clone, Default)]

@@ -34,7 +34,8 @@ impl fmt::Display for Address {
 
 impl Address {
     /// Parses `host:port`, with brackets around an IPv6 address.
-    pub(crate) fn read(text: &str) -> Option<Address> {
+    #[doc(hidden)]
+    pub fn read(text: &str) -> Option<Address> {
         let (_, address) = named_address(&format!("NODE://{}", text.trim()))?;
         Some(address)
     }

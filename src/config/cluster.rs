@@ -18,11 +18,14 @@ const SERVERS: &str = "controller.quorum.bootstrap.servers";
 
 /// `process.roles`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Roles {
+#[doc(hidden)]
+pub struct Roles {
     /// The node stores partitions and serves clients.
-    pub(crate) broker: bool,
+    #[doc(hidden)]
+    pub broker: bool,
     /// The node may vote in the metadata quorum.
-    pub(crate) controller: bool,
+    #[doc(hidden)]
+    pub controller: bool,
 }
 
 impl Roles {
@@ -38,18 +41,24 @@ impl Roles {
 
 /// The settings with which a node finds its quorum.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct QuorumNodes {
+#[doc(hidden)]
+pub struct QuorumNodes {
     /// This node's roles.
-    pub(crate) roles: Roles,
+    #[doc(hidden)]
+    pub roles: Roles,
     /// `controller.quorum.voters`.
-    pub(crate) voters: BTreeMap<BrokerId, Address>,
+    #[doc(hidden)]
+    pub voters: BTreeMap<BrokerId, Address>,
     /// `controller.quorum.bootstrap.servers`.
-    pub(crate) servers: Vec<Address>,
+    #[doc(hidden)]
+    pub servers: Vec<Address>,
     /// Whether this node becomes a voter as soon as it can, because it is a listed voter or
     /// auto-join is enabled.
-    pub(crate) votes: bool,
+    #[doc(hidden)]
+    pub votes: bool,
     /// The address at which other nodes reach its controller listener, if it has one.
-    pub(crate) address: Option<Address>,
+    #[doc(hidden)]
+    pub address: Option<Address>,
 }
 
 impl QuorumNodes {
@@ -72,12 +81,14 @@ impl QuorumNodes {
     }
 
     /// Whether this is a single node that no other node can ever join.
-    pub(crate) fn is_alone(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_alone(&self) -> bool {
         self.roles.broker && self.address.is_none() && self.names_only_itself()
     }
 
     /// Whether the configuration names no other node.
-    pub(crate) fn names_only_itself(&self) -> bool {
+    #[doc(hidden)]
+    pub fn names_only_itself(&self) -> bool {
         let is_itself = |server: &Address| match &self.address {
             Some(own) => is_own(own, server),
             // Without a controller listener, a loopback bootstrap server is taken to mean this
@@ -96,17 +107,20 @@ fn is_own(own: &Address, other: &Address) -> bool {
 
 impl ServerConfig {
     /// Whether the node has the broker role; otherwise it is only a controller.
-    pub(crate) fn is_broker(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_broker(&self) -> bool {
         self.roles().broker
     }
 
     /// Returns `process.roles`.
-    pub(crate) fn roles(&self) -> Roles {
+    #[doc(hidden)]
+    pub fn roles(&self) -> Roles {
         Roles::of(&self.values)
     }
 
     /// Returns the quorum settings.
-    pub(crate) fn quorum_nodes(&self) -> Result<QuorumNodes, ConfigError> {
+    #[doc(hidden)]
+    pub fn quorum_nodes(&self) -> Result<QuorumNodes, ConfigError> {
         QuorumNodes::read(&self.values, &self.listeners)
     }
 }

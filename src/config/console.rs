@@ -23,7 +23,8 @@ pub(super) const TLS_NAME: &str = "console";
 
 /// How browsers reach the console.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Https {
+#[doc(hidden)]
+pub enum Https {
     Off,
     On,
     /// A proxy terminates TLS.
@@ -32,17 +33,24 @@ pub(crate) enum Https {
 
 /// The settings of an enabled console.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ConsoleConfig {
-    pub(crate) address: Address,
-    pub(crate) is_read_only: bool,
-    pub(crate) requires_login: bool,
-    pub(crate) https: Https,
-    pub(crate) host_names: Vec<String>,
+#[doc(hidden)]
+pub struct ConsoleConfig {
+    #[doc(hidden)]
+    pub address: Address,
+    #[doc(hidden)]
+    pub is_read_only: bool,
+    #[doc(hidden)]
+    pub requires_login: bool,
+    #[doc(hidden)]
+    pub https: Https,
+    #[doc(hidden)]
+    pub host_names: Vec<String>,
 }
 
 impl ConsoleConfig {
     /// Returns the URL of a console that is bound to `address`.
-    pub(crate) fn url(&self, address: SocketAddr) -> String {
+    #[doc(hidden)]
+    pub fn url(&self, address: SocketAddr) -> String {
         match self.https {
             Https::On => format!("https://{address}"),
             Https::Off | Https::Proxy => format!("http://{address}"),
@@ -52,7 +60,8 @@ impl ConsoleConfig {
 
 impl ServerConfig {
     /// Returns the console's settings, or `None` if this node serves no console.
-    pub(crate) fn console(&self) -> Option<ConsoleConfig> {
+    #[doc(hidden)]
+    pub fn console(&self) -> Option<ConsoleConfig> {
         // Loading the configuration has reported any error.
         let console = read(&self.values, &self.listeners).ok().flatten();
         console.filter(|_| self.is_broker())
@@ -60,7 +69,8 @@ impl ServerConfig {
 
     /// Returns the console's TLS settings. Browsers are asked for a certificate only by the
     /// prefixed key.
-    pub(crate) fn console_tls_settings(&self) -> Result<TlsSettings, TlsError> {
+    #[doc(hidden)]
+    pub fn console_tls_settings(&self) -> Result<TlsSettings, TlsError> {
         TlsSettings::read(|key| match key {
             "ssl.principal.mapping.rules" => None,
             "ssl.client.auth" => {
@@ -128,7 +138,7 @@ fn is_loopback(host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Sources;
+    use crate::Sources;
 
     const SASL: &str =
         "listeners=SASL_PLAINTEXT://:9092\nsecurity.inter.broker.protocol=SASL_PLAINTEXT

@@ -7,7 +7,7 @@
 use super::notice::Notice;
 use super::values::{Place, StaticValue, StaticValues};
 use milena_security::sasl::Mechanism;
-use milena_wire::model::config_key::ConfigKey;
+use milena_settings::config_key::ConfigKey;
 
 const PREFIX: &str = "listener.name.";
 /// The connection limits that a listener can have.
@@ -80,23 +80,21 @@ impl StaticValues {
     }
 
     /// Returns a listener's effective value: the prefixed one, or else the unprefixed one.
-    pub(crate) fn text_for(&self, listener: &str, key: &str) -> Option<String> {
+    #[doc(hidden)]
+    pub fn text_for(&self, listener: &str, key: &str) -> Option<String> {
         self.own_text(listener, key).or_else(|| self.text(key))
     }
 
     /// Returns the value set with this listener's prefix, without a fallback.
-    pub(crate) fn own_text(&self, listener: &str, key: &str) -> Option<String> {
+    #[doc(hidden)]
+    pub fn own_text(&self, listener: &str, key: &str) -> Option<String> {
         let name = format!("{PREFIX}{}.{key}", listener.to_ascii_lowercase());
         self.of_listeners.get(&name).map(|own| own.text.clone())
     }
 
     /// Returns the value set with the prefix of this listener and mechanism, without a fallback.
-    pub(crate) fn text_for_mechanism(
-        &self,
-        listener: &str,
-        mechanism: &str,
-        key: &str,
-    ) -> Option<String> {
+    #[doc(hidden)]
+    pub fn text_for_mechanism(&self, listener: &str, mechanism: &str, key: &str) -> Option<String> {
         let name = format!("{PREFIX}{listener}.{mechanism}").to_ascii_lowercase();
         self.of_listeners
             .get(&format!("{name}.{key}"))
@@ -107,7 +105,7 @@ impl StaticValues {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::ServerConfig;
+    use crate::ServerConfig;
 
     #[test]
     fn keys_of_unknown_listeners_cause_warnings() {

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use super::error::ConfigError;
 use super::listeners::has_tls_listener;
 use super::values::{Place, StaticValues};
-use milena_api::dispatch::ELEMENT_BYTES;
 use milena_platform::memory::{self, MemoryLimit};
+use milena_wire::protocol::ELEMENT_BYTES;
 
 const KEY: &str = "milena.memory.bytes";
 const MIB: u64 = 1 << 20;
@@ -48,7 +48,8 @@ const RECORD: &str = "max.decompressed.message.bytes";
 
 /// The memory that a broker may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct MemoryBudget {
+#[doc(hidden)]
+pub struct MemoryBudget {
     bytes: u64,
     source: &'static str,
 }
@@ -119,23 +120,27 @@ impl MemoryBudget {
     }
 
     /// The most that one operation may buffer, such as a record that the cleaner decompresses.
-    pub(crate) fn buffer_bytes(self) -> usize {
+    #[doc(hidden)]
+    pub fn buffer_bytes(self) -> usize {
         self.part(8, u64::MAX)
     }
 
     /// The maximum number of array elements in a request. The upper bound fits 100,000 partitions
     /// even if each is of another topic.
-    pub(crate) fn request_elements(self) -> usize {
+    #[doc(hidden)]
+    pub fn request_elements(self) -> usize {
         self.part(8 * ELEMENT_BYTES as u64, 250_000)
     }
 
     /// The maximum number of partitions in all fetch sessions, and in all share sessions.
-    pub(crate) fn session_partitions(self) -> usize {
+    #[doc(hidden)]
+    pub fn session_partitions(self) -> usize {
         self.part(32 * 256, 1_000_000)
     }
 
     /// The memory for the indexes of remote segments.
-    pub(crate) fn tier_index_bytes(self) -> u64 {
+    #[doc(hidden)]
+    pub fn tier_index_bytes(self) -> u64 {
         (self.bytes / 64).min(32 * MIB)
     }
 }
@@ -147,7 +152,8 @@ impl fmt::Display for MemoryBudget {
 }
 
 /// Whether the budget has lowered the default of a key.
-pub(crate) fn is_lowered(values: &StaticValues, name: &str) -> bool {
+#[doc(hidden)]
+pub fn is_lowered(values: &StaticValues, name: &str) -> bool {
     values
         .get_set(name)
         .is_some_and(|value| value.place == Place::Derived(KEY))
@@ -158,7 +164,7 @@ mod tests {
     use expect_test::expect;
 
     use super::*;
-    use crate::config::ServerConfig;
+    use crate::ServerConfig;
 
     fn lowered(pairs: &[(&str, &str)]) -> String {
         let values = ServerConfig::of(pairs).unwrap().values;

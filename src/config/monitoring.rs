@@ -88,7 +88,7 @@ pub(super) fn monitoring(values: &StaticValues) -> Result<MonitoringConfig, Conf
 
 #[cfg(test)]
 mod tests {
-    use crate::config::{ServerConfig, Sources};
+    use crate::{ServerConfig, Sources};
 
     fn listener(config: &ServerConfig) -> Option<String> {
         config.monitoring.http.as_ref().map(ToString::to_string)

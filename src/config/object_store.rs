@@ -11,20 +11,23 @@ const ENABLE: &str = "remote.log.storage.system.enable";
 
 impl ServerConfig {
     /// Returns the object store, or `None` if tiered storage is disabled.
-    pub(crate) fn object_store(&self) -> Option<StoreConfig> {
+    #[doc(hidden)]
+    pub fn object_store(&self) -> Option<StoreConfig> {
         // An invalid setting was rejected when the configuration was loaded.
         read(&self.values).ok().flatten()
     }
 
     /// Returns `milena.tier.read.only`.
-    pub(crate) fn is_tier_read_only(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_tier_read_only(&self) -> bool {
         self.values
             .boolean("milena.tier.read.only")
             .unwrap_or(false)
     }
 
     /// Returns `milena.tier.threads`.
-    pub(crate) fn tier_threads(&self) -> usize {
+    #[doc(hidden)]
+    pub fn tier_threads(&self) -> usize {
         self.values.number("milena.tier.threads").unwrap_or(1)
     }
 }

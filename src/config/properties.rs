@@ -1,8 +1,8 @@
 //! Reads `.properties` files as `java.util.Properties` does, and reports errors as [`ConfigError`].
 
 use super::error::ConfigError;
-use milena_wire::properties::parser;
-pub use milena_wire::properties::parser::Property;
+use milena_settings::properties::parser;
+pub use milena_settings::properties::parser::Property;
 
 /// Parses the bytes of a file: UTF-8, UTF-16 with a byte-order mark, or ISO 8859-1, which Java assumes.
 ///

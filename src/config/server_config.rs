@@ -245,18 +245,21 @@ impl ServerConfig {
     }
 
     /// Returns `milena.log.cache.bytes`, or `None` if the kernel decides what stays cached.
-    pub(crate) fn log_cache_bytes(&self) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn log_cache_bytes(&self) -> Option<u64> {
         // The key's type and range were checked when the configuration was read.
         self.values.limit("milena.log.cache.bytes").ok().flatten()
     }
 
     /// Returns the memory that the broker may use.
-    pub(crate) fn memory(&self) -> MemoryBudget {
+    #[doc(hidden)]
+    pub fn memory(&self) -> MemoryBudget {
         self.values.memory
     }
 
     /// As [`ServerConfig::load`], with everything that the environment of a process adds.
-    pub(crate) fn load_for_process(
+    #[doc(hidden)]
+    pub fn load_for_process(
         sources: Sources<'_>,
         process: &ProcessSettings<'_>,
     ) -> Result<ServerConfig, ConfigError> {

@@ -14,10 +14,10 @@ use super::variables::Variable;
 use super::{keys, properties};
 use milena_metadata::config_check::check_value;
 use milena_security::sasl::JaasFile;
-use milena_wire::model::ProviderReference;
-use milena_wire::model::config_key::{Allowed, ConfigKey, ConfigType};
-use milena_wire::properties::is_safe_to_show;
-use milena_wire::properties::providers::{CONFIG_PROVIDERS, Providers};
+use milena_settings::ProviderReference;
+use milena_settings::config_key::{Allowed, ConfigKey, ConfigType};
+use milena_settings::properties::is_safe_to_show;
+use milena_settings::properties::providers::{CONFIG_PROVIDERS, Providers};
 
 /// The unparsed inputs of a configuration.
 #[derive(Debug, Clone, Copy, Default)]
@@ -32,13 +32,17 @@ pub struct Sources<'a> {
 
 /// The settings that a broker takes from the environment of its process.
 #[derive(Default)]
-pub(crate) struct ProcessSettings<'a> {
+#[doc(hidden)]
+pub struct ProcessSettings<'a> {
     /// Variables that take precedence over the file.
-    pub(crate) variables: &'a [Variable],
+    #[doc(hidden)]
+    pub variables: &'a [Variable],
     /// The defaults of a container image, which have the lowest precedence.
-    pub(crate) defaults: &'a [Variable],
+    #[doc(hidden)]
+    pub defaults: &'a [Variable],
     /// The JAAS file that `KAFKA_OPTS` names, or the reason why it cannot be loaded.
-    pub(crate) jaas_file: Option<Result<JaasFile, String>>,
+    #[doc(hidden)]
+    pub jaas_file: Option<Result<JaasFile, String>>,
 }
 
 /// One key and value of a source, before validation.

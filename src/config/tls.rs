@@ -23,7 +23,8 @@ impl ServerConfig {
     ///
     /// # Errors
     /// If a setting is invalid.
-    pub(crate) fn tls_settings(
+    #[doc(hidden)]
+    pub fn tls_settings(
         &self,
         listener: &str,
         changed: Option<&ConfigValues>,
@@ -32,7 +33,8 @@ impl ServerConfig {
     }
 
     /// Returns the security protocol of the inter-broker listener.
-    pub(crate) fn inter_broker_protocol(&self) -> SecurityProtocol {
+    #[doc(hidden)]
+    pub fn inter_broker_protocol(&self) -> SecurityProtocol {
         self.listeners
             .open
             .iter()
@@ -42,7 +44,8 @@ impl ServerConfig {
 
     /// Returns the listener name and protocol for connections to controllers: as in Kafka, the
     /// first of `controller.listener.names`.
-    pub(crate) fn controller_listener_protocol(&self) -> (String, SecurityProtocol) {
+    #[doc(hidden)]
+    pub fn controller_listener_protocol(&self) -> (String, SecurityProtocol) {
         controller_listener_protocol(&self.values, &self.listeners)
     }
 }
@@ -104,7 +107,7 @@ pub(super) fn validate(values: &StaticValues, listeners: &Listeners) -> Result<(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::ServerConfig;
+    use crate::ServerConfig;
 
     #[test]
     fn sasl_listener_uses_only_its_prefixed_client_auth() {

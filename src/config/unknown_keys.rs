@@ -5,9 +5,9 @@
 //! characters in its name.
 
 use super::{keys, removed_keys};
-use milena_wire::model::config_key::ConfigTable;
+use milena_settings::config_key::ConfigTable;
+use milena_settings::properties::{HIDDEN_KEY, suggest};
 use milena_wire::model::is_hidden;
-use milena_wire::properties::{HIDDEN_KEY, suggest};
 
 /// Returns the warning about `name`, which `table` does not have. Unless `may_show` is set, the warning contains the
 /// name only if it is a known key or close to one.

@@ -11,7 +11,7 @@ use super::memory::MemoryBudget;
 use milena_metadata::FileValues;
 use milena_metadata::config_layers::in_units;
 use milena_security::redaction::redact_url;
-use milena_wire::model::config_key::{ConfigKey, ConfigTable, ConfigType};
+use milena_settings::config_key::{ConfigKey, ConfigTable, ConfigType};
 
 /// The source of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -34,8 +34,8 @@ pub fn variables(environment: impl IntoIterator<Item = (String, String)>) -> Vec
 }
 
 /// Returns the defaults of a container image: `MILENA_DEFAULT_LOG_DIRS` is the default of `log.dirs`.
-#[cfg(feature = "cli")]
-pub(crate) fn defaults(environment: impl IntoIterator<Item = (String, String)>) -> Vec<Variable> {
+#[doc(hidden)]
+pub fn defaults(environment: impl IntoIterator<Item = (String, String)>) -> Vec<Variable> {
     environment
         .into_iter()
         .filter_map(|(name, value)| {

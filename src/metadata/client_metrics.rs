@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use regex::{Regex, RegexBuilder};
 
 use crate::image::ConfigValues;
-use milena_wire::model::{java_regex, shown};
-use milena_wire::properties::list_entries;
+use milena_patterns::java_regex;
+use milena_settings::properties::list_entries;
+use milena_wire::model::shown;
 
 /// The push interval of a subscription without `interval.ms`, and of a client that matches none.
 pub const INTERVAL_MS_DEFAULT: u32 = 300_000;

@@ -9,10 +9,10 @@ use super::config_layers::{ConfigLayers, ConfigTables};
 use super::effective_config::entries;
 use super::image::ConfigValues;
 use milena_security::redaction::{KEY_INSTEAD_OF_PATH, is_key_material};
-use milena_wire::model::ShareOffsetReset;
-use milena_wire::model::config_key::{
+use milena_settings::config_key::{
     Allowed, ConfigKey, ConfigTable, ConfigType, InvalidConfigValue,
 };
+use milena_wire::model::ShareOffsetReset;
 
 /// The maximum length of a value in bytes: the most that DescribeConfigs versions with two-byte
 /// lengths can encode. Kafka has no limit of its own, but its tools cannot display a longer value.

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use super::image::{ConfigValues, Image};
 use super::records::ResourceKind;
+use milena_settings::config_key::{ConfigKey, ConfigTable};
 use milena_wire::model::BrokerId;
-use milena_wire::model::config_key::{ConfigKey, ConfigTable};
 
 /// The source of a value (`DescribeConfigsResponse.ConfigSource`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -10,7 +10,7 @@ use super::config_check::check_value;
 use super::config_layers::{ConfigLayers, ConfigTables};
 use super::effective_config::entries;
 use super::image::ConfigValues;
-use milena_wire::model::config_key::{InvalidConfigValue, UpdateMode};
+use milena_settings::config_key::{InvalidConfigValue, UpdateMode};
 
 /// Counts that may at most be halved or doubled in one change, as in Kafka's `DynamicThreadPool`.
 const THREAD_COUNTS: [&str; 4] = [

@@ -11,8 +11,8 @@ use std::time::Duration;
 use super::config_layers::{ConfigLayers, ConfigTables};
 use super::image::Image;
 use super::records::ResourceKind;
+use milena_settings::config_key::{ConfigKey, ConfigType};
 use milena_wire::model::BrokerId;
-use milena_wire::model::config_key::{ConfigKey, ConfigType};
 
 /// The effective configuration of a topic, group or broker, read by key name.
 ///
@@ -133,8 +133,8 @@ pub(super) fn entries(text: &str) -> impl Iterator<Item = &str> {
 mod tests {
     use super::*;
     use crate::{ConfigResource, MetadataRecord, TopicSettings};
-    use milena_wire::keys::{broker_table, group_table, topic_table};
-    use milena_wire::model::config_key::ConfigTable;
+    use milena_settings::config_key::ConfigTable;
+    use milena_settings::keys::{broker_table, group_table, topic_table};
 
     /// Returns a copy of the table in which every integer key has the default 7.
     fn with_sevens(table: &ConfigTable) -> ConfigTable {

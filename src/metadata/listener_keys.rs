@@ -2,7 +2,7 @@
 //! `listener.name.NAME.MECHANISM.KEY`.
 
 use super::config_layers::ConfigTables;
-use milena_wire::model::config_key::ConfigKey;
+use milena_settings::config_key::ConfigKey;
 
 pub const LISTENER_PREFIX: &str = "listener.name.";
 

@@ -11,7 +11,7 @@ use std::str::Chars;
 use regex::{Captures, Regex};
 
 use super::Principal;
-use milena_wire::model::java_regex;
+use milena_patterns::java_regex;
 
 /// An ordered list of mapping rules.
 #[derive(Debug, Clone)]

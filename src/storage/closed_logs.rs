@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::StorageError;
 use super::disk::Disk;
-use super::quorum_log::codec::{self, digest};
 use super::recovery::ClosedLog;
+use milena_wire::codec::{self, digest};
 use milena_wire::model::TopicPartition;
 
 /// The name of the file inside a log directory.

@@ -11,7 +11,6 @@
 //! - `catching-up`, an empty marker
 //! - `reserve`, disk space held back for writes on a full disk
 
-pub mod codec;
 #[cfg(any(test, feature = "test-support"))]
 #[doc(hidden)]
 pub mod crashing_disk;
@@ -36,6 +35,8 @@ use segment::{FrameLocation, Segment, Segments};
 
 use super::StorageError;
 use super::disk::{Disk, OpenMode};
+#[doc(inline)]
+pub use milena_wire::codec;
 
 /// The quorum's log, open for writing.
 #[derive(Debug)]

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::StorageError;
 use crate::disk::Disk;
-use crate::quorum_log::codec::{self, digest};
 use crate::segment::SegmentInfo;
 use crate::time_index::TimeEntry;
+use milena_wire::codec::{self, digest};
 use milena_wire::model::{Offset, Timestamp};
 
 /// The name of the file inside a partition directory. Kafka ignores it.

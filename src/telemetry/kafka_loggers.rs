@@ -103,14 +103,14 @@ mod tests {
     fn every_module_that_is_named_exists() {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         for (name, module) in KAFKA_LOGGERS {
-            let Some(path) = module.strip_prefix("milena::") else {
-                continue;
-            };
-            let path = source.join(path.replace("::", "/"));
-            assert!(
-                path.is_dir() || path.with_extension("rs").is_file(),
-                "{name}: {module}"
-            );
+            let exists = crate::log_levels::RENAMED
+                .iter()
+                .filter_map(|(path, logger)| {
+                    Some(format!("{path}{}", module.strip_prefix(logger)?))
+                })
+                .map(|path| source.join(path.replace("milena_", "").replace("::", "/")))
+                .any(|path| path.is_dir() || path.with_extension("rs").is_file());
+            assert!(exists, "{name}: {module}");
         }
     }
 

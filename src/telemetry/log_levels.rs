@@ -28,24 +28,36 @@ const MODULES: &[&str] = &[
     "openraft",
 ];
 
-/// The parts of the broker that have a module beside `broker`, and log below `milena::broker`.
-const BROKER_PARTS: &[&str] = &["cluster", "embedding", "import", "monitoring"];
+/// The modules whose logger has another name than their path. Users configure these names, so they
+/// do not change when code moves. The first matching prefix applies.
+pub(crate) const RENAMED: &[(&str, &str)] = &[
+    ("milena_cli::import", "milena::broker::import"),
+    ("milena_cli::restore", "milena::restore"),
+    ("milena_quorum::cluster", "milena::broker::cluster"),
+    (
+        "milena_quorum::metadata::topic_changes",
+        "milena::actors::quorum::topic_changes",
+    ),
+    (
+        "milena_quorum::raft::request_handler",
+        "milena::actors::quorum::peer_server",
+    ),
+    ("milena_quorum::raft", "milena::actors::quorum"),
+    ("milena_quorum", "milena::actors::quorum"),
+    ("milena_server::embedding", "milena::broker::embedding"),
+    ("milena_server::monitoring", "milena::broker::monitoring"),
+    ("milena_server", "milena"),
+    ("milena_wire", "milena"),
+    ("milena_", "milena::"),
+];
 
 /// Converts a log target, which starts with the name of a crate, to the logger name that users see
 /// and configure: `milena_net::tls` becomes `milena::net::tls`.
 pub(crate) fn logger_name(target: &str) -> Cow<'_, str> {
-    if let Some(path) = target.strip_prefix("milena::")
-        && BROKER_PARTS.iter().any(|part| path.starts_with(part))
-    {
-        return Cow::Owned(format!("milena::broker::{path}"));
-    }
-    let path = target
-        .strip_prefix("milena_wire::")
-        .or_else(|| target.strip_prefix("milena_"));
-    match path {
-        Some(path) => Cow::Owned(format!("milena::{path}")),
-        None => Cow::Borrowed(target),
-    }
+    RENAMED
+        .iter()
+        .find_map(|(module, logger)| Some(format!("{logger}{}", target.strip_prefix(module)?)))
+        .map_or(Cow::Borrowed(target), Cow::Owned)
 }
 
 /// The levels of all loggers. Shared by all threads, and read without a lock.
@@ -208,7 +220,10 @@ mod tests {
         assert_eq!(levels.level("milena_wire::record"), LevelFilter::Off);
         assert_eq!(levels.level("openraft"), LevelFilter::Warn);
         levels.set("milena::broker", LevelFilter::Trace);
-        assert_eq!(levels.level("milena::cluster::node"), LevelFilter::Trace);
+        assert_eq!(
+            levels.level("milena_quorum::cluster::node"),
+            LevelFilter::Trace
+        );
     }
 
     #[test]

@@ -19,7 +19,7 @@ use super::log_levels::{LogLevels, logger_name};
 use milena_wire::model::shown;
 
 /// The only target whose messages may span several lines, to list the effective configuration.
-const COMMAND: &str = "milena::cli";
+const COMMAND: &str = "milena_cli";
 /// The maximum characters per line, which is more than any of our own messages has.
 const LINE_CHARS_MAX: usize = 10_000;
 
@@ -141,7 +141,7 @@ mod tests {
             "refused x\\n2026-01-01T00:00:00.000Z ERROR all is lost\\u{1b}[1m"
         );
         assert_eq!(
-            message("milena::cli::serve", "in effect:\n\ta = 1\nb = 2\r"),
+            message("milena_cli::serve", "in effect:\n\ta = 1\nb = 2\r"),
             "in effect:\n\ta = 1\n\tb = 2\\r"
         );
     }

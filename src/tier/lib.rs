@@ -47,8 +47,10 @@ pub use segment::{ChunkInfo, SegmentInfo, SegmentMetadata};
 pub use snapshots::{Snapshot, SnapshotPart, StoredSnapshots};
 pub use store::{
     CloudConfig, CloudStore, DirectoryStore, InvalidStore, LIST_KEYS_MAX, ObjectInfo, ObjectStore,
-    SeededStore, Spawn, StoreConfig, StoreFaults, StoreFuture, Variables,
+    Spawn, StoreConfig, StoreFuture, Variables,
 };
+#[cfg(any(test, feature = "test-support"))]
+pub use store::{SeededStore, StoreFaults};
 pub use tier::{Random, Tier};
 pub use upload::{SegmentSource, Throttle, Unthrottled, Upload, UploadedSegment};
 pub use verify::{Depth, Verified};

@@ -6,6 +6,7 @@ mod config;
 mod directory;
 mod http;
 mod proxy;
+#[cfg(any(test, feature = "test-support"))]
 mod seeded;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ pub use cloud::{CloudStore, Spawn};
 pub use cloud_client::Variables;
 pub use config::{CloudConfig, InvalidStore, StoreConfig};
 pub use directory::DirectoryStore;
+#[cfg(any(test, feature = "test-support"))]
 pub use seeded::{SeededStore, StoreFaults};
 
 /// The maximum number of objects that [`ObjectStore::list`] returns.

@@ -14,7 +14,7 @@ use crate::keys::{self, PartitionKeys};
 use crate::part_window::PartWindow;
 use crate::store::{Listing, ignores_start_key};
 use crate::writers::Access;
-use crate::{Blocking, ObjectStore, PartitionTier, SeededStore, SegmentInfo, TierError};
+use crate::{Blocking, ObjectStore, PartitionTier, SegmentInfo, TierError};
 
 /// The number of manifest pages that are cached, about 18 KiB each.
 const CACHED_PAGES_MAX: usize = 128;
@@ -77,8 +77,9 @@ impl Tier {
     }
 
     /// Returns a tier over a new in-memory store, for tests.
+    #[cfg(any(test, feature = "test-support"))]
     pub fn in_memory() -> Tier {
-        Tier::for_test(Arc::new(SeededStore::new(0)), "test-cluster")
+        Tier::for_test(Arc::new(crate::SeededStore::new(0)), "test-cluster")
     }
 
     /// Returns a tier that runs jobs inline and counts instead of drawing random numbers.

@@ -1,7 +1,6 @@
 //! Basic value types used by all other modules: ids, offsets, epochs, timestamps, topic names and
 //! error codes.
 
-pub mod config_key;
 #[doc(hidden)]
 pub mod election;
 mod error_code;
@@ -9,13 +8,10 @@ mod explanation;
 #[doc(hidden)]
 pub mod health;
 mod ids;
-#[doc(hidden)]
-pub mod java_regex;
 mod log_ids;
 mod offset_reset;
 #[doc(hidden)]
 pub mod operations;
-mod provider_reference;
 mod recent;
 mod remote_log;
 #[doc(hidden)]
@@ -23,7 +19,6 @@ pub mod share;
 mod shown;
 mod time;
 mod topic_name;
-pub mod topic_pattern;
 
 pub use error_code::ErrorCode;
 #[doc(hidden)]
@@ -36,8 +31,6 @@ pub use ids::{
 pub use log_ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 #[doc(hidden)]
 pub use offset_reset::{InvalidOffsetReset, ShareOffsetReset, parse_iso_duration};
-#[doc(hidden)]
-pub use provider_reference::ProviderReference;
 pub use recent::{RECENT_MAX, Recent, RecentCount};
 #[doc(hidden)]
 pub use remote_log::{CopiedSegment, ManifestId, RemoteLog, RemoteLogChange};

@@ -42,7 +42,7 @@ pub use outbound::{
 };
 pub use reader::{ARRAY_ELEMENTS_MAX, STRING_BYTES_MAX, TAGGED_FIELDS_MAX};
 #[doc(hidden)]
-pub use request_size::count_elements;
+pub use request_size::{ELEMENT_BYTES, count_elements};
 pub use response::{FileRange, RangeSource, Response, Segment};
 
 use bytes::Bytes;

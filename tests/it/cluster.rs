@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, UNIX_EPOCH};
 
-use milena_wire::random::SplitMix64;
+use milena_random::SplitMix64;
 use rustix::process::Signal;
 
 use self::client::{Client, Target};

@@ -8,33 +8,24 @@ use std::path::{Path, PathBuf};
 /// import. Cargo enforces the layers between crates.
 const LAYERS: &[(&str, &[&str])] = &[
     ("src/wire/model", &[]),
-    ("src/wire/keys", &["model"]),
-    ("src/wire/properties", &["model"]),
     ("src/wire/record", &["model"]),
     ("src/wire/protocol", &["model", "record", "message"]),
     ("src/wire/assignment", &["model", "protocol"]),
-    ("src/config", &[]),
-    ("src/backup", &[]),
-    ("src/monitoring", &["config"]),
-    ("src/cluster", &["config", "monitoring"]),
-    ("src/embedding", &["config"]),
-    (
-        "src/broker",
-        &["backup", "cluster", "config", "embedding", "monitoring"],
-    ),
-    ("src/import", &["broker", "config"]),
-    ("src/restore", &["backup", "broker", "config"]),
-    ("src/testing", &["broker", "config"]),
-    ("src/simulation", &["broker", "config"]),
-    (
-        "src/cli",
-        &["backup", "broker", "config", "import", "restore", "testing"],
-    ),
+    ("src/quorum/raft", &["messages"]),
+    ("src/quorum/metadata", &["messages"]),
+    ("src/server/backup", &[]),
+    ("src/server/monitoring", &[]),
+    ("src/server/embedding", &[]),
+    ("src/server/broker", &["backup", "embedding", "monitoring"]),
+    ("src/server/testing", &["broker"]),
+    ("src/server/simulation", &["broker"]),
 ];
 
 /// Code that performs no I/O and starts no thread.
 const PURE: &[&str] = &[
     "src/wire",
+    "src/patterns",
+    "src/settings",
     "src/replication",
     "src/security",
     "src/metadata",
@@ -42,7 +33,7 @@ const PURE: &[&str] = &[
     "src/storage",
 ];
 /// The exceptions: the disk abstraction, and the config providers that read secrets from files.
-const MAY_USE_FILES: &[&str] = &["src/storage/disk", "src/wire/properties"];
+const MAY_USE_FILES: &[&str] = &["src/storage/disk", "src/settings/properties"];
 const IMPURE: &[&str] = &["std::fs", "std::net", "std::thread"];
 
 const LINES_MAX: usize = 800;
@@ -95,6 +86,18 @@ fn files_are_short_and_start_with_a_module_comment() {
 }
 
 #[test]
+fn modules_and_unit_tests_have_one_layout() {
+    let misplaced: Vec<PathBuf> = rust_files(Path::new("src"))
+        .into_iter()
+        .filter(|path| path.ends_with("mod.rs") || path.to_string_lossy().ends_with("_tests.rs"))
+        .collect();
+    assert!(
+        misplaced.is_empty(),
+        "use NAME.rs and NAME/tests.rs: {misplaced:?}"
+    );
+}
+
+#[test]
 fn the_architecture_page_names_every_crate_and_dependency() {
     let manifest = fs::read_to_string("Cargo.toml").expect("readable");
     let page = fs::read_to_string("ARCHITECTURE.md").expect("readable");
@@ -121,7 +124,7 @@ fn first_word(text: &str) -> Option<&str> {
 }
 
 fn is_test(path: &Path) -> bool {
-    path.to_string_lossy().ends_with("tests.rs") || path.iter().any(|part| part == "tests")
+    path.ends_with("tests.rs") || path.iter().any(|part| part == "tests")
 }
 
 /// Returns the `file:line` and the code of each line of a module, without comments and tests.

@@ -12,7 +12,7 @@ use milena::protocol::messages as ours;
 use milena::protocol::{
     decode_body, decode_response, encode_request, encode_response, parse_request,
 };
-use milena_wire::random::SplitMix64;
+use milena_random::SplitMix64;
 
 /// The number of mutated bodies per message and version.
 const ROUNDS: usize = 250;

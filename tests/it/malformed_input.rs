@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 
-use milena_wire::random::SplitMix64;
+use milena_random::SplitMix64;
 use tempfile::tempdir;
 
 use crate::binary::{Client, Server, array, request, text, wait_until};

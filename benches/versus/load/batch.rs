@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use milena::model::Timestamp;
 use milena::record::{BatchBuilder, Codec, Scratch, records};
-use milena_wire::random::SplitMix64;
+use milena_random::SplitMix64;
 
 use crate::Failure;
 use crate::args::Args;

@@ -58,7 +58,7 @@ mod tests {
     impl Default for CleanerSettings {
         fn default() -> CleanerSettings {
             let tables = ConfigTables {
-                broker: Arc::new(milena_wire::keys::broker_table()),
+                broker: Arc::new(milena_settings::keys::broker_table()),
                 ..ConfigTables::default()
             };
             CleanerSettings::resolve(&Image::default(), &tables, BrokerId(1))

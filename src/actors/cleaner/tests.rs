@@ -8,8 +8,8 @@ use actix::prelude::*;
 
 use super::settings::CleanerSettings;
 use super::{CleanerActor, StopCleaning};
+use crate::control_plane::MetadataChanged;
 use crate::partition::host::tests::fixture::{DIRECTORY, Fixture, outcome, topic, topic_id};
-use crate::quorum::metadata::MetadataChanged;
 use crate::runtime::unfinished::unfinished;
 use milena_metadata::{ConfigResource, Delta, Image, MetadataRecord, ResourceKind};
 use milena_storage::checkpoint::{CLEANER_CHECKPOINT, read_offsets};

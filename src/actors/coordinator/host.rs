@@ -19,9 +19,9 @@ use std::time::Duration;
 use actix::prelude::*;
 
 use super::router::ShardRouter;
+use crate::control_plane::MetadataChanged;
 use crate::partition::host::{PartitionRouter, Share};
 use crate::partition::messages::PartitionKey;
-use crate::quorum::metadata::MetadataChanged;
 use crate::runtime::probe::{self, Point};
 use crate::runtime::unfinished::{Finished, Unfinished, unfinished};
 use milena_metadata::{Delta, Image};

@@ -134,9 +134,9 @@ mod tests {
 
         let key = "group.consumer.assignment.interval.ms";
         let tables = ConfigTables {
-            topic: Arc::new(milena_wire::keys::topic_table()),
-            broker: Arc::new(milena_wire::keys::broker_table()),
-            group: Arc::new(milena_wire::keys::group_table()),
+            topic: Arc::new(milena_settings::keys::topic_table()),
+            broker: Arc::new(milena_settings::keys::broker_table()),
+            group: Arc::new(milena_settings::keys::group_table()),
             ..ConfigTables::default()
         };
         let topics: SettingsSource = {
@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn empty_static_configuration_yields_the_defaults() {
         let tables = ConfigTables {
-            broker: Arc::new(milena_wire::keys::broker_table()),
+            broker: Arc::new(milena_settings::keys::broker_table()),
             ..ConfigTables::default()
         };
         let members_max = i32::MAX.unsigned_abs() as usize;

@@ -12,8 +12,8 @@ use actix::prelude::*;
 
 use super::assignment::LogDirs;
 use super::reporter::{SetController, StopReporting};
-use crate::quorum::controller::ControllerRequest;
-use crate::quorum::metadata::MetadataChanged;
+use crate::control_plane::ControllerRequest;
+use crate::control_plane::MetadataChanged;
 use crate::runtime::panic_watch::PanicWatch;
 use milena_metadata::controller::{LogEndReport, ReportedReplica, Request};
 use milena_metadata::{Image, PartitionImage};

@@ -17,9 +17,9 @@ use actix::prelude::*;
 use tokio::sync::oneshot;
 
 use super::assignment::{LogDirs, ReplicasPlaced};
+use crate::control_plane::ControllerRequest;
+use crate::control_plane::MetadataChanged;
 use crate::log::device::DirectoryFailed;
-use crate::quorum::controller::ControllerRequest;
-use crate::quorum::metadata::MetadataChanged;
 use crate::runtime::panic_watch::PanicWatch;
 use crate::runtime::probe::{self, Point};
 use milena_metadata::Image;
@@ -176,10 +176,7 @@ impl LogDirReporter {
     fn handle_response(
         &mut self,
         report: Report,
-        response: Result<
-            Result<Reply, crate::quorum::controller::ControllerUnavailable>,
-            MailboxError,
-        >,
+        response: Result<Result<Reply, crate::control_plane::ControllerUnavailable>, MailboxError>,
         ctx: &mut Context<Self>,
     ) {
         match response {

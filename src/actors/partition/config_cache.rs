@@ -98,7 +98,7 @@ mod tests {
         let resolved: Arc<std::sync::Mutex<Vec<String>>> = Arc::default();
         let recorded = Arc::clone(&resolved);
         let tables = ConfigTables {
-            topic: Arc::new(milena_wire::keys::topic_table()),
+            topic: Arc::new(milena_settings::keys::topic_table()),
             ..ConfigTables::default()
         };
         let settings: SettingsSource = Arc::new(move |image, topic| {

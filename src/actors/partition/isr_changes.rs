@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use super::PartitionActor;
 use super::messages::PartitionKey;
-use crate::quorum::controller::ControllerRequest;
+use crate::control_plane::ControllerRequest;
 use crate::runtime::probe::{self, Point};
 use milena_metadata::controller::{IsrChange, Reply, Request};
 use milena_metadata::{Image, Refusal};

@@ -269,8 +269,8 @@ impl DiskThreads {
     }
 
     /// Returns a pool without threads, whose jobs stay queued until the test runs them.
-    #[cfg(test)]
-    pub(crate) fn manual() -> (DiskThreads, ManualJobs) {
+    #[cfg(any(test, feature = "test-support"))]
+    pub fn manual() -> (DiskThreads, ManualJobs) {
         let (jobs, queue) = unbounded();
         let threads = DiskThreads {
             jobs: Jobs::Threads(jobs),
@@ -351,13 +351,13 @@ fn run_job(job: Job) {
 }
 
 /// The job queue of a pool from [`DiskThreads::manual`].
-#[cfg(test)]
-pub(crate) struct ManualJobs(Receiver<Option<Job>>);
+#[cfg(any(test, feature = "test-support"))]
+pub struct ManualJobs(Receiver<Option<Job>>);
 
-#[cfg(test)]
+#[cfg(any(test, feature = "test-support"))]
 impl ManualJobs {
     /// Runs all queued jobs and returns their number.
-    pub(crate) fn work_off(&self) -> usize {
+    pub fn work_off(&self) -> usize {
         self.0.try_iter().flatten().map(run_job).count()
     }
 }

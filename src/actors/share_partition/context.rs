@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use actix::WeakRecipient;
 
+use crate::control_plane::ControllerRequest;
 use crate::coordinator::peers::{Call, PeerSettings, Peers};
 use crate::partition::host::PartitionRouter;
 use crate::partition::messages::PartitionKey;
-use crate::quorum::controller::ControllerRequest;
 use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::OnPanic;
 use crate::share_state::ShareStateClient;

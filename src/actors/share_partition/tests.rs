@@ -8,10 +8,10 @@ use tokio::sync::mpsc;
 
 use super::messages::*;
 use super::{ShareHost, ShareParts, ShareRouter};
+use crate::control_plane::MetadataChanged;
 use crate::coordinator::peers::PeerSettings;
 use crate::partition::host::tests::fixture::{EPOCH, Fixture, NODE, topic, topic_id};
 use crate::partition::messages::PartitionKey;
-use crate::quorum::metadata::MetadataChanged;
 use crate::runtime::gather::gather;
 use crate::runtime::unfinished::unfinished;
 use crate::share_state::ShareStateClient;
@@ -19,9 +19,9 @@ use milena_coordination::share_partition::{Acknowledgements, AcquireMode, Acquir
 use milena_metadata::controller::SHARE_VERSION;
 use milena_metadata::{ConfigResource, ConfigTables, Delta, Image, MetadataRecord, ResourceKind};
 use milena_net::SystemNetwork;
+use milena_settings::keys;
 use milena_storage::disk::MemoryDisk;
 use milena_telemetry::share_metrics::ShareMetrics;
-use milena_wire::keys;
 use milena_wire::model::share::SharePartitionKey;
 use milena_wire::model::{BrokerId, LeaderEpoch, Offset};
 use milena_wire::record::{ProduceRules, TimestampType, TopicCompression};

@@ -3,8 +3,8 @@
 use crate::cluster_view::ClusterView;
 use crate::gateway::Gateway;
 use crate::request_context::{OPERATIONS_OMITTED, RequestContext, Resource, authorized_operations};
-use milena_actors::quorum::QuorumDescription;
 use milena_metadata::{BrokerImage, Endpoint};
+use milena_quorum::raft::QuorumDescription;
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode};
 use milena_wire::protocol::messages::describe_cluster_response::DescribeClusterBroker;

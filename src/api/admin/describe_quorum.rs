@@ -5,7 +5,7 @@
 
 use crate::gateway::Gateway;
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
-use milena_actors::quorum::{QuorumDescription, QuorumReplica};
+use milena_quorum::raft::{QuorumDescription, QuorumReplica};
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode, Timestamp};
 use milena_wire::protocol::messages::describe_quorum_request;

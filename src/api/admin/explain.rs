@@ -20,7 +20,6 @@ use crate::groups::common::failure;
 use crate::handler::Row;
 use crate::request_context::{Operation, RequestContext, Resource, authorize, authorize_quietly};
 use crate::transactions::common::failure as failure_of_transaction;
-use milena_actors::quorum::metadata::GetPartitionChanges;
 use milena_coordination::messages::{Reply as GroupReply, Request as GroupRequest};
 use milena_coordination::transaction::messages::{
     Reply as TransactionReply, Request as TransactionRequest,
@@ -28,6 +27,7 @@ use milena_coordination::transaction::messages::{
 use milena_metadata::health::Staleness;
 use milena_metadata::{ConfigLayers, PartitionChanges, TopicSettings, partition_status};
 use milena_net::{LocalBoxFuture, Reply};
+use milena_quorum::metadata::GetPartitionChanges;
 use milena_wire::model::{ErrorCode, Explained, Explanation, TopicId, TopicPartition};
 use milena_wire::protocol::explanation::{VERSIONS, read_request, write_response};
 use milena_wire::protocol::{ProtocolError, RequestHead, Response, Segment, api_key};

@@ -6,7 +6,7 @@
 use crate::errors::ApiError;
 use crate::gateway::{Gateway, QuorumClient};
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
-use milena_actors::quorum::{ChangeMember, MemberError};
+use milena_quorum::raft::{ChangeMember, MemberError};
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode};
 use milena_wire::protocol::messages::{

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use crate::gateway::{LogDirReplica, LogDirReport};
 use crate::tests::fixture::Fixture;
-use milena_actors::quorum::{QuorumDescription, QuorumReplica};
 use milena_metadata::controller::{GROUP_VERSION, METADATA_VERSION, RECORDS_VERSION};
+use milena_quorum::raft::{QuorumDescription, QuorumReplica};
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode};
 use milena_wire::protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;

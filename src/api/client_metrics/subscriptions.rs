@@ -11,8 +11,8 @@ use arc_swap::ArcSwap;
 use super::series::Identity;
 use milena_metadata::client_metrics::{ClientProperty, INTERVAL_MS_DEFAULT, Subscription};
 use milena_metadata::{ConfigResource, ConfigValues, Image, ResourceKind};
+use milena_random::SplitMix64;
 use milena_wire::model::shown;
-use milena_wire::random::SplitMix64;
 
 /// The entry of `metrics` that requests all metrics.
 const ALL_METRICS: &str = "*";

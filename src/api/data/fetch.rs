@@ -18,7 +18,6 @@ use std::time::Duration;
 use self::limits::{apply_response_limit, bytes_awaited, is_due};
 use self::reader::{FetchReader, PartitionRead};
 use super::partition_queries::Target;
-use crate::dispatch::ELEMENT_BYTES;
 use crate::errors::session_code;
 use crate::fetch_session::{FetchContext, FetchParams, PartitionKey, SessionRequest};
 use crate::gateway::Gateway;
@@ -30,6 +29,7 @@ use milena_actors::partition::session_watch::SessionWatch;
 use milena_net::LocalBoxFuture;
 use milena_net::Reply;
 use milena_wire::model::{BrokerId, ErrorCode, Moment};
+use milena_wire::protocol::ELEMENT_BYTES;
 use milena_wire::protocol::RequestHead;
 use milena_wire::protocol::fetch::FetchRequest;
 

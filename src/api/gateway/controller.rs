@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 
-use milena_actors::quorum::controller::{ControllerRequest as Ask, ControllerUnavailable};
+use milena_actors::control_plane::{ControllerRequest as Ask, ControllerUnavailable};
 use milena_metadata::controller::{Reply, Request};
 use milena_net::LocalBoxFuture;
 

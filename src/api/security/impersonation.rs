@@ -11,9 +11,9 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::node_request::{NODE_REQUEST, Refused, read_node_response};
 use crate::request_context::{Connection, Operation, RequestContext, Resource, authorize};
 use milena_net::{Transport, round_trip};
+use milena_quorum::node_request::{NODE_REQUEST, Refused, read_node_response};
 use milena_security::Principal;
 use milena_wire::model::ErrorCode;
 use milena_wire::protocol::encode_request_head;

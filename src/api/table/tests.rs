@@ -9,11 +9,11 @@ use crate::dispatch::Dispatcher;
 use crate::request_context::Connection;
 use crate::tests::fixture::Fixture;
 use milena_net::{NodeIdentity, Peer, Reply, Service};
+use milena_random::SplitMix64;
 use milena_wire::message;
 use milena_wire::model::{BrokerId, Uuid};
 use milena_wire::protocol::messages::ListGroupsRequest;
 use milena_wire::protocol::{api_key, encode_request, supported_versions};
-use milena_wire::random::SplitMix64;
 
 /// The versions in Kafka's schemas that a stock 4.4 broker does not serve: they are not stable yet.
 const UNSTABLE: &[(i16, i16)] = &[(api_key::INIT_PRODUCER_ID, 6)];

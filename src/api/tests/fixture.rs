@@ -22,10 +22,9 @@ use crate::gateway::{
 };
 use crate::request_context::Connection;
 use crate::throttling::ClientQuotas;
+use milena_actors::control_plane::ControllerUnavailable;
 use milena_actors::mover::{NotMoved, RequestedDirectory};
 use milena_actors::partition::host::PartitionRouter;
-use milena_actors::quorum::controller::ControllerUnavailable;
-use milena_actors::quorum::{ChangeMember, MemberError, QuorumDescription};
 use milena_actors::runtime::clock::Clock;
 use milena_coordination::group::share::messages::{ShareReply, ShareRequest};
 use milena_coordination::messages as group;
@@ -36,8 +35,9 @@ use milena_metadata::controller::{
 };
 use milena_metadata::{ConfigTables, Endpoint, Image, TopicSettings};
 use milena_net::LocalBoxFuture;
+use milena_quorum::raft::{ChangeMember, MemberError, QuorumDescription};
 use milena_security::{Principal, StandardAuthorizer};
-use milena_wire::keys;
+use milena_settings::keys;
 use milena_wire::message;
 use milena_wire::model::{BrokerId, Timestamp, Uuid};
 use milena_wire::protocol::messages::create_topics_request::{

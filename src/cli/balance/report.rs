@@ -1,8 +1,8 @@
 //! Formats the plan and the status of a rebalance as text.
 
-use crate::cli::session::Session;
-use crate::cli::table::{NOTHING, Table};
-use crate::cli::warn;
+use crate::session::Session;
+use crate::table::{NOTHING, Table};
+use crate::warn;
 use milena_wire::model::operations::{
     BrokerStatus, Goal, OperationsStatus, Rebalance, RebalancePlan, RebalanceState,
 };

@@ -6,9 +6,9 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::report;
-use crate::cli::session::{Done, Failure, Session};
-use crate::cli::signals::StopSignals;
-use crate::cli::terminal::Progress;
+use crate::session::{Done, Failure, Session};
+use crate::signals::StopSignals;
+use crate::terminal::Progress;
 use milena_wire::model::ShortDuration;
 use milena_wire::model::operations::{Goal, OperationsStatus, Rebalance, RebalanceState};
 

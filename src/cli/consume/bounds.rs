@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chrono::Utc;
 
-use crate::cli::groups::reset::date_time;
+use crate::groups::reset::date_time;
 use milena_client::{ClientError, Consumer};
 use milena_wire::model::{Offset, Timestamp, TopicPartition};
 use milena_wire::record::ConsumerRecord;

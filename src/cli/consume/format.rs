@@ -20,7 +20,7 @@ type Internal = (InternalTopic, &'static [i16]);
 
 /// The output format for records.
 #[derive(Debug, Clone)]
-pub(in crate::cli) struct Formatter {
+pub(crate) struct Formatter {
     prints: Prints,
     internal: Option<Internal>,
     /// The format string, which replaces the `print.*` properties.
@@ -139,7 +139,7 @@ impl Formatter {
     }
 
     /// Writes a record that has a delivery count if it is from a share group.
-    pub(in crate::cli) fn write_delivery(
+    pub(crate) fn write_delivery(
         &self,
         record: &ConsumerRecord,
         delivery_count: Option<i16>,

@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 
 use serde_json::json;
 
-use crate::cli::session::{Done, Session};
-use crate::cli::table::{NOTHING, Table};
+use crate::session::{Done, Session};
+use crate::table::{NOTHING, Table};
 use milena_client::ClientError;
 use milena_wire::model::election::{Candidate, ElectionPlan, ElectionPlans, ReplicaState};
 use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
@@ -38,7 +38,7 @@ pub(super) async fn note(session: &Session, selection: Selection<'_>) {
         Ok(plans) if plans.partitions.is_empty() => {}
         Ok(plans) => session.note(describe(&plans).trim_end()),
         Err(error) if unsupported.contains(&error.code()) => {}
-        Err(error) => crate::cli::warn(&format!("cannot show the candidates: {error}")),
+        Err(error) => crate::warn(&format!("cannot show the candidates: {error}")),
     }
 }
 

@@ -12,10 +12,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
-use crate::broker::EmbeddedCluster;
-use crate::testing::{self, Faults, RequestFailure};
 use milena_net::LocalBoxFuture;
 use milena_net::http::{self, Body, Request, Response, Site, StatusCode, header};
+use milena_server::broker::EmbeddedCluster;
+use milena_server::testing::{self, Faults, RequestFailure};
 use milena_wire::model::ErrorCode;
 
 const ROUTES: &str = "GET /, GET /leader, POST /topics, POST /nodes/ID/{kill,stop,start,isolate,reconnect}, POST /delay, POST /fail and POST /reset";

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::json;
 
 use super::{GroupCommand, Kind, partitions, streams};
-use crate::cli::session::Done;
-use crate::cli::table::Table;
+use crate::session::Done;
+use crate::table::Table;
 use milena_client::ClientError;
 use milena_wire::model::TopicPartition;
 

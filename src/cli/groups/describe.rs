@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::lag::GroupLag;
 use super::{Group, GroupCommand, Kind, streams, words};
-use crate::cli::session::{Done, Failure};
+use crate::session::{Done, Failure};
 use milena_client::lag::Position;
 use milena_client::{IsolationLevel, MemberDescription, OffsetSpec};
 use milena_wire::model::{Explained, LeaderEpoch, TopicPartition, shell_operand, shown};

@@ -8,8 +8,8 @@ use chrono::Utc;
 use serde_json::{Value, json};
 
 use super::kind::{Kind, Positions, only};
-use crate::cli::session::Session;
-use crate::cli::table::NOTHING;
+use crate::session::Session;
+use crate::table::NOTHING;
 use milena_client::lag::{Backlog, Estimate, LogBounds, NextRecord, OpenTransaction, Position};
 use milena_client::{Admin, ClientError};
 use milena_wire::model::{ErrorCode, Offset, Timestamp, TopicPartition};
@@ -28,7 +28,7 @@ struct PartitionLag {
 
 /// The current lag of a group.
 #[derive(Default)]
-pub(in crate::cli) struct GroupLag {
+pub(crate) struct GroupLag {
     partitions: BTreeMap<TopicPartition, PartitionLag>,
     transactions: Vec<OpenTransaction>,
     has_ages: bool,
@@ -81,7 +81,7 @@ impl GroupLag {
     }
 
     /// Measures the lag of a group of any type.
-    pub(in crate::cli) async fn of_group(
+    pub(crate) async fn of_group(
         admin: &Admin,
         id: &str,
         has_hidden_topics: bool,
@@ -104,7 +104,7 @@ impl GroupLag {
     }
 
     /// Describes the total, or returns `None` if the group has no partitions.
-    pub(in crate::cli) fn summary(&self) -> Option<String> {
+    pub(crate) fn summary(&self) -> Option<String> {
         let (records, age_ms) = self.total()?;
         let text = records.describe(|count| plural(count, "record"));
         Some(match age_ms.value() {
@@ -126,7 +126,7 @@ impl GroupLag {
     }
 
     /// Returns a sentence for each condition that the numbers do not show.
-    pub(in crate::cli) fn notes(&self) -> Vec<String> {
+    pub(crate) fn notes(&self) -> Vec<String> {
         let uncommitted = self.select(|lag| match lag.backlog {
             Backlog::AtMost(records) => Some(records),
             _ => None,
@@ -225,7 +225,7 @@ impl GroupLag {
     }
 
     /// Returns the totals, or null if the group has no partitions.
-    pub(in crate::cli) fn to_json(&self) -> Value {
+    pub(crate) fn to_json(&self) -> Value {
         let Some((records, age_ms)) = self.total() else {
             return Value::Null;
         };

@@ -4,8 +4,8 @@ use clap::Args;
 use serde_json::json;
 
 use super::{GroupCommand, Kind, words};
-use crate::cli::session::{Done, Failure};
-use crate::cli::table::Table;
+use crate::session::{Done, Failure};
+use crate::table::Table;
 use milena_client::{ClientError, GroupFilter, GroupListing};
 use milena_wire::model::{ErrorCode, shown};
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use milena_settings::properties::encoding;
 use milena_wire::model::{Offset, TopicPartition};
-use milena_wire::properties::encoding;
 
 /// A line that cannot be read.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

@@ -9,8 +9,8 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::{Group, GroupCommand, Kind, offsets_csv, partitions, streams};
-use crate::cli::session::{Done, Failure, Session, read_file};
-use crate::cli::table::Table;
+use crate::session::{Done, Failure, Session, read_file};
+use crate::table::Table;
 use milena_client::offset_reset::{Offsets, ResetError, ResetPlan, ResetTarget};
 use milena_client::{OffsetAndMetadata, OffsetSpec};
 use milena_wire::model::parse_iso_duration;
@@ -267,7 +267,7 @@ fn report(session: &Session, plan: Result<ResetPlan, ResetError>) -> Result<Offs
     Ok(plan.offsets)
 }
 
-pub(in crate::cli) fn date_time(text: &str) -> Result<Timestamp, String> {
+pub(crate) fn date_time(text: &str) -> Result<Timestamp, String> {
     let in_utc = format!("{text}Z");
     let found = DateTime::parse_from_rfc3339(text)
         .or_else(|_| DateTime::parse_from_rfc3339(&in_utc))

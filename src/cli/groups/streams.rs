@@ -7,8 +7,8 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::{Group, GroupCommand};
-use crate::cli::session::{Failure, Session};
-use crate::cli::table::{NOTHING, Table};
+use crate::session::{Failure, Session};
+use crate::table::{NOTHING, Table};
 use milena_client::{StreamsGroupDescription, TaskAssignment};
 use milena_wire::model::ErrorCode;
 

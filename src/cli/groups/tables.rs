@@ -4,7 +4,7 @@
 use super::describe::{Row, assigned};
 use super::lag::GroupLag;
 use super::{Group, GroupCommand, Kind, streams};
-use crate::cli::table::{NOTHING, Table};
+use crate::table::{NOTHING, Table};
 
 type Columns = &'static [(&'static str, usize)];
 

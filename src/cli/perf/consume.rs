@@ -11,14 +11,14 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::{megabytes, real};
-use crate::cli::session::{self, Done, Failure, Session, SessionArguments};
-use crate::cli::terminal::Progress;
+use crate::session::{self, Done, Failure, Session, SessionArguments};
+use crate::terminal::Progress;
 use milena_client::{Consumer, ConsumerRebalanceListener};
 use milena_wire::model::TopicPartition;
 
 /// The arguments of `milena perf consume`.
 #[derive(Debug, Args)]
-pub(in crate::cli) struct PerfConsumeArguments {
+pub(crate) struct PerfConsumeArguments {
     /// Topic to consume
     #[arg(long, value_name = "NAME", required_unless_present = "include")]
     topic: Option<String>,

@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep_until};
 use super::real;
 use super::records::{Records, RecordsArguments};
 use super::stats::Stats;
-use crate::cli::session::{self, Done, Failure, Session, SessionArguments, properties_of};
-use crate::cli::signals::StopSignals;
-use crate::cli::terminal::Progress;
+use crate::session::{self, Done, Failure, Session, SessionArguments, properties_of};
+use crate::signals::StopSignals;
+use crate::terminal::Progress;
 use milena_client::{ClientError, Producer, ProducerRecord};
 
 /// The default for `--transaction-duration-ms`.
@@ -26,7 +26,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 /// The arguments of `milena perf produce`.
 #[derive(Debug, Args)]
 #[command(mut_arg("command_property", |argument| argument.num_args(1..)))]
-pub(in crate::cli) struct PerfProduceArguments {
+pub(crate) struct PerfProduceArguments {
     /// Topic to produce to
     #[arg(long, value_name = "NAME")]
     topic: String,

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use regex::bytes::Regex;
 
-use crate::cli::session::read_file;
-use milena_wire::random::SplitMix64;
+use crate::session::read_file;
+use milena_random::SplitMix64;
 
 /// The size of the pool of random letters from which values are sliced. It exceeds a batch, so that
 /// values do not compress unrealistically well.

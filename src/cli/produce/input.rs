@@ -57,7 +57,7 @@ pub(super) fn read_ahead(request_bytes_max: usize, expansion: usize) -> mpsc::Re
         );
         loop {
             if is_terminal {
-                crate::cli::print(">");
+                crate::print(">");
             }
             let mut lines = Vec::new();
             let result = input.read_batch(&mut lines);

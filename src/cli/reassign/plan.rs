@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::cli::partition_files::{self, Entry};
+use crate::partition_files::{self, Entry};
 use milena_metadata::balance::{self, Broker, Partition, Role, Scope};
 use milena_wire::model::{BrokerId, TopicPartition};
 

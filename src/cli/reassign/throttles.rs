@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Replicas;
-use crate::cli::session::{Done, Session};
+use crate::session::{Done, Session};
 use milena_client::{AlterConfigOp, ConfigResource, ConfigResourceType};
 use milena_wire::model::{BrokerId, TopicPartition};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::cli::session::{Failure, Session};
+use crate::session::{Failure, Session};
 use milena_client::{ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource, GroupFilter};
 use milena_wire::model::BrokerId;
 

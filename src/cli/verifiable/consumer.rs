@@ -9,8 +9,8 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::print_event;
-use crate::cli::session::{self, Done, Failure, SessionArguments};
-use crate::cli::signals::StopSignals;
+use crate::session::{self, Done, Failure, SessionArguments};
+use crate::signals::StopSignals;
 use milena_client::{Consumer, ConsumerRebalanceListener, OffsetAndMetadata};
 use milena_wire::model::{Offset, TopicPartition};
 use milena_wire::record::ConsumerRecord;
@@ -20,7 +20,7 @@ const POLL: Duration = Duration::from_secs(60);
 
 /// The arguments of `milena verifiable-consumer`.
 #[derive(Debug, Args)]
-pub(in crate::cli) struct VerifiableConsumerArguments {
+pub(crate) struct VerifiableConsumerArguments {
     /// Topic to consume
     #[arg(long, value_name = "NAME")]
     topic: String,
@@ -82,7 +82,7 @@ impl ConsumerRebalanceListener for EventListener {
 }
 
 /// Runs `milena verifiable-consumer`.
-pub(in crate::cli) fn run(arguments: &VerifiableConsumerArguments) -> ExitCode {
+pub(crate) fn run(arguments: &VerifiableConsumerArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         let consumer = session.client.consumer(&arguments.settings())?;
         let result = read(arguments, &consumer).await;

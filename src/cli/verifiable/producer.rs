@@ -11,15 +11,15 @@ use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
 use super::print_event;
-use crate::cli::session::{self, Done, Failure, Session, SessionArguments};
-use crate::cli::signals::StopSignals;
+use crate::session::{self, Done, Failure, Session, SessionArguments};
+use crate::signals::StopSignals;
 use milena_client::Producer;
 use milena_wire::model::Timestamp;
 use milena_wire::record::ProducerRecord;
 
 /// The arguments of `milena verifiable-producer`.
 #[derive(Debug, Args)]
-pub(in crate::cli) struct VerifiableProducerArguments {
+pub(crate) struct VerifiableProducerArguments {
     /// Topic to produce to
     #[arg(long, value_name = "NAME")]
     topic: String,
@@ -46,7 +46,7 @@ pub(in crate::cli) struct VerifiableProducerArguments {
 }
 
 /// Runs `milena verifiable-producer`.
-pub(in crate::cli) fn run(arguments: &VerifiableProducerArguments) -> ExitCode {
+pub(crate) fn run(arguments: &VerifiableProducerArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         send(session, arguments).await
     })

@@ -27,7 +27,7 @@ use super::poll_timer::PollTimer;
 use super::settings::ConsumerSettings;
 use crate::ClientError;
 use crate::cluster::{Cluster, FoundOffsets, OffsetSpec, Topics, list_offsets};
-use milena_wire::model::topic_pattern::TopicPattern;
+use milena_patterns::topic_pattern::TopicPattern;
 use milena_wire::model::{BrokerId, Offset, Timestamp, TopicPartition};
 
 /// The maximum number of errors queued for the application. Further errors are only logged.

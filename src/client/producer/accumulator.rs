@@ -20,7 +20,7 @@ use super::partitioner::{Partitioning, of_key};
 use super::settings::ProducerSettings;
 use super::topic::{Partition, Topic};
 use crate::ClientError;
-use milena_wire::random::SplitMix64;
+use milena_random::SplitMix64;
 use milena_wire::record::BatchBuilder;
 
 /// An event for the actor.

@@ -3,7 +3,7 @@
 use expect_test::expect;
 
 use super::*;
-use crate::config::ServerConfig;
+use crate::ServerConfig;
 use milena_security::{Principal, ScramMechanism};
 
 const LISTENERS: (&str, &str) = (

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use expect_test::{Expect, expect};
 
 use super::*;
-use crate::config::variables::variables;
-use crate::config::{Address, Listener, SecurityProtocol};
+use crate::variables::variables;
+use crate::{Address, Listener, SecurityProtocol};
 use milena_metadata::config_check::check_value;
 use milena_security::Principal;
 

@@ -2,11 +2,11 @@
 
 use super::batches::rank;
 use super::*;
+use milena_random::SplitMix64;
 use milena_wire::model::Uuid;
 use milena_wire::model::share::DeliveryState::{self, Acknowledged, Archived, Available};
 use milena_wire::model::share::StateBatch;
 use milena_wire::protocol::share_group_state::{decode, encode};
-use milena_wire::random::SplitMix64;
 
 const NOW: Timestamp = Timestamp(1_000);
 

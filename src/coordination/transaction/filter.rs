@@ -44,7 +44,7 @@ impl Filter {
         }
         // Without the translation, `\w`, `\d` and `(?i)` need Unicode tables that are not compiled
         // in.
-        let translated = milena_wire::model::java_regex::translate(text);
+        let translated = milena_patterns::java_regex::translate(text);
         let whole = format!("^(?:{})$", translated.as_deref().unwrap_or(text));
         let mut builder = RegexBuilder::new(&whole);
         builder.size_limit(PATTERN_BYTES_MAX);

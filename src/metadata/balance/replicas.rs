@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::layout::Layout;
 use super::{DISK_FULL_PERCENT, DISK_TARGET_PERCENT, Role};
-use milena_wire::random::SplitMix64;
+use milena_random::SplitMix64;
 
 /// How many replicas are compared for one move. The limit keeps planning linear in the moves.
 const SAMPLE: usize = 64;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use milena_wire::random::SplitMix64;
+use milena_random::SplitMix64;
 
 const GIB: u64 = 1 << 30;
 

@@ -1,6 +1,6 @@
 use super::*;
 use crate::image::Image;
-use milena_wire::keys::{broker_table, group_table, topic_table};
+use milena_settings::keys::{broker_table, group_table, topic_table};
 use milena_wire::model::BrokerId;
 
 fn validate(name: &str, value: &str) -> String {

@@ -1,6 +1,6 @@
 use super::*;
 use crate::{ConfigResource, MetadataRecord, TopicSettings};
-use milena_wire::keys::{broker_table, topic_table};
+use milena_settings::keys::{broker_table, topic_table};
 
 fn values(pairs: &[(&str, &str)]) -> ConfigValues {
     pairs

@@ -22,8 +22,9 @@ use crate::min_isr::{self, MIN_ISR};
 use crate::records::{ConfigResource, MetadataRecord, ResourceKind};
 use crate::refusal::Refusal;
 use crate::topic_settings::is_tiered;
-use milena_wire::model::config_key::{ConfigKey, ConfigType, UpdateMode};
-use milena_wire::model::{BrokerId, ProviderReference, shown, validate_topic_name};
+use milena_settings::ProviderReference;
+use milena_settings::config_key::{ConfigKey, ConfigType, UpdateMode};
+use milena_wire::model::{BrokerId, shown, validate_topic_name};
 
 impl Planner<'_, '_> {
     pub(super) fn alter_configs(

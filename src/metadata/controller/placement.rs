@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use super::Random;
 use crate::image::{BrokerImage, Image};
+use milena_random::SplitMix64;
 use milena_wire::model::BrokerId;
-use milena_wire::random::SplitMix64;
 
 /// Places `partitions` partitions of `replicas` replicas each on the brokers of the image.
 /// The error is the message for the client.

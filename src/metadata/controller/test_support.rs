@@ -1,6 +1,6 @@
 //! A controller and requests for the tests of this crate and of the controller actor.
 
-use milena_wire::keys::{broker_table, client_metrics_table, group_table, topic_table};
+use milena_settings::keys::{broker_table, client_metrics_table, group_table, topic_table};
 use milena_wire::model::{BrokerId, Uuid};
 
 use super::{BrokerRegistration, Controller, ControllerConfig, NewTopic, Request};

@@ -9,8 +9,8 @@ use crate::offset_index;
 use crate::recovery::ActiveSegmentState;
 use crate::segment::{SegmentInfo, fits_relative};
 use crate::time_index::{self, TimeEntry};
+use milena_random::SplitMix64;
 use milena_wire::model::{Offset, Timestamp};
-use milena_wire::random::SplitMix64;
 use milena_wire::record::BatchHeader;
 
 /// The segment that receives appends.

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::crashing_disk::CrashingDisk;
 use super::*;
 use crate::disk::MemoryDisk;
-use milena_wire::random::SplitMix64;
+use milena_random::SplitMix64;
 
 const DIRECTORY: &str = "/meta/quorum";
 const SEGMENT_BYTES: u64 = 200;

@@ -11,8 +11,8 @@ use super::partition::TestLog;
 use crate::disk::Disk;
 use crate::disk::seeded::SeededDisk;
 use crate::{Log, LogConfig, LogReader, ReadError, RecoveryInput};
+use milena_random::SplitMix64;
 use milena_wire::model::{LeaderEpoch, Offset, ProducerId, Timestamp};
-use milena_wire::random::SplitMix64;
 use milena_wire::record::{BatchHeader, batches, verify_crc};
 
 /// Returns an error with the formatted message unless the condition holds.

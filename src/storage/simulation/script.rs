@@ -4,7 +4,7 @@
 
 use crate::disk::Call;
 use crate::disk::seeded::Fault;
-use milena_wire::random::SplitMix64;
+use milena_random::SplitMix64;
 
 /// The seed, settings and steps of one run.
 #[derive(Debug, Clone, PartialEq)]

@@ -18,8 +18,8 @@ use crate::log_dir::{
     CleanShutdown, current_directory_name, take_clean_shutdown, write_clean_shutdown,
 };
 use crate::{Checkpoints, Log, LogConfig, RecoveryInput, StorageError};
+use milena_random::SplitMix64;
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
-use milena_wire::random::SplitMix64;
 
 /// A bug injected on purpose, to test that the checks detect it.
 #[derive(Debug, Clone, Copy, PartialEq)]

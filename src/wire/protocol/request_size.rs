@@ -15,6 +15,10 @@ use super::error::ProtocolError;
 use super::frame::flexibility;
 use super::reader::Reader;
 
+/// The memory that one array element of a request is assumed to take in the decoded request, the
+/// handler and the response together.
+pub const ELEMENT_BYTES: usize = 512;
+
 /// Returns the number of array elements and tagged fields in a request body, or 0 if the request is
 /// not one of Kafka's that a broker serves. Arrays of single bytes do not count.
 ///

@@ -15,7 +15,7 @@ use milena::protocol::messages::{
     MetadataResponse, Request, Uuid,
 };
 use milena::protocol::{decode_response, encode_request};
-use milena_wire::random::SplitMix64;
+use milena_random::SplitMix64;
 
 use super::nodes::NODES;
 use super::relay::Node;

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use actix::prelude::*;
 
+use crate::control_plane::MetadataChanged;
 use crate::groups::context::{CoordinatorSettings, GroupQuota};
 use crate::groups::host::GroupHost;
 use crate::groups::messages::{GroupCall, ListGroups};
 use crate::groups::router::GroupRouter;
 use crate::partition::host::Share;
 use crate::partition::host::tests::fixture::{EPOCH, Fixture, NODE, topic};
-use crate::quorum::metadata::MetadataChanged;
 use crate::runtime::gather::{Gathered, gather};
 use crate::runtime::unfinished::{Finished, unfinished};
 use milena_coordination::config::GroupConfig;
@@ -92,7 +92,7 @@ impl GroupFixture {
         let quota = GroupQuota::new(overrides.groups_max);
         let metrics = Metrics::default();
         let tables = ConfigTables {
-            topic: Arc::new(milena_wire::keys::topic_table()),
+            topic: Arc::new(milena_settings::keys::topic_table()),
             ..ConfigTables::default()
         };
         let config = Arc::new(GroupConfig {

@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use super::*;
+use crate::control_plane::ControllerUnavailable;
 use crate::partition::host::tests::fixture::{Fixture, NODE, topic_id};
-use crate::quorum::controller::ControllerUnavailable;
 use milena_storage::disk::MemoryDisk;
 use milena_wire::model::Uuid;
 

@@ -13,12 +13,12 @@ use std::sync::Arc;
 use actix::prelude::*;
 
 use super::PartitionHost;
+use crate::control_plane::MetadataChanged;
 use crate::log_dir::LogDir;
 use crate::partition::lookup::find;
 use crate::partition::messages::PartitionKey;
 use crate::partition::opener::{HostedPartition, Opened, PartitionOpener};
 use crate::partition::replica_gauges::ReplicaState;
-use crate::quorum::metadata::MetadataChanged;
 use crate::runtime::unfinished::Unfinished;
 use milena_metadata::{Delta, Image, PartitionImage, ResourceKind, TopicImage};
 use milena_wire::model::{DirectoryId, TopicPartition, Uuid};

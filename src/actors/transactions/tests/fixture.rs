@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use actix::{Actor, Addr};
 
+use crate::control_plane::MetadataChanged;
 use crate::coordinator::host::Resign;
 use crate::coordinator::peers::PeerSettings;
 use crate::coordinator::quota::EntryQuota;
 use crate::partition::host::Share;
 use crate::partition::host::tests::fixture::{Fixture, NODE, outcome, topic};
-use crate::quorum::metadata::MetadataChanged;
 use crate::runtime::gather::{Gathered, gather};
 use crate::runtime::unfinished::unfinished;
 use crate::transactions::context::TransactionSettings;
@@ -94,7 +94,7 @@ impl TransactionFixture {
 
     async fn over(partitions: Fixture, records: &[MetadataRecord]) -> TransactionFixture {
         let tables = ConfigTables {
-            topic: Arc::new(milena_wire::keys::topic_table()),
+            topic: Arc::new(milena_settings::keys::topic_table()),
             ..ConfigTables::default()
         };
         let quota = EntryQuota::new(IDS_MAX);

@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::tests::fixture::Fixture;
-use milena_actors::quorum::controller::ControllerUnavailable;
+use milena_actors::control_plane::ControllerUnavailable;
 use milena_wire::protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use milena_wire::protocol::messages::create_topics_request::CreatableTopicConfig;
 use milena_wire::protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};

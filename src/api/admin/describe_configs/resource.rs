@@ -11,7 +11,7 @@ use milena_metadata::listener_keys::LISTENER_PREFIX;
 use milena_metadata::{
     ConfigLayers, ConfigSource, ConfigSynonym, ConfigValues, Image, ResourceKind,
 };
-use milena_wire::model::config_key::{ConfigKey, ConfigTable, ConfigType, UpdateMode};
+use milena_settings::config_key::{ConfigKey, ConfigTable, ConfigType, UpdateMode};
 use milena_wire::model::{ErrorCode, validate_topic_name};
 
 /// `ConfigSource.DYNAMIC_BROKER_LOGGER_CONFIG` on the wire.

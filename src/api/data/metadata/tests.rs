@@ -4,7 +4,7 @@ use expect_test::expect;
 
 use super::*;
 use crate::tests::fixture::Fixture;
-use milena_actors::quorum::controller::ControllerUnavailable;
+use milena_actors::control_plane::ControllerUnavailable;
 use milena_wire::protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
 fn named(names: &[&str]) -> MetadataRequest {

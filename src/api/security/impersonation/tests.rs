@@ -180,7 +180,7 @@ async fn a_broker_that_does_not_know_the_request_is_recognized() {
     let (ours, mut theirs) = tokio::io::duplex(4096);
     let old_broker = async {
         theirs.read_u32().await.unwrap();
-        let Reply::Respond(response) = crate::node_request::unsupported(0) else {
+        let Reply::Respond(response) = milena_quorum::node_request::unsupported(0) else {
             panic!("it responds");
         };
         let response = response.read_to_bytes().unwrap();

@@ -22,6 +22,8 @@ use crate::request_context::Connection;
 use crate::tests::fixture::Fixture;
 use milena::simulation::Simulation;
 use milena::simulation::network::SimulatedHost;
+use milena_actors::control_plane::MetadataChanged;
+use milena_actors::control_plane::{ControllerRequest, ControllerUnavailable};
 use milena_actors::fetcher::{CatchUpParts, FetcherParts, ReplicaFetchers};
 use milena_actors::log::device::{DeviceParts, LogDirLimits};
 use milena_actors::log_dir::LogDir;
@@ -33,8 +35,6 @@ use milena_actors::partition::isr_changes::send_isr_changes;
 use milena_actors::partition::opener::PartitionOpener;
 use milena_actors::partition::settings::{BrokerRules, SettingsSource};
 use milena_actors::partition::throttles::Throttles;
-use milena_actors::quorum::controller::{ControllerRequest, ControllerUnavailable};
-use milena_actors::quorum::metadata::MetadataChanged;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::disk_threads::ThreadSource;
 use milena_actors::runtime::placement::Placement;
@@ -46,6 +46,7 @@ use milena_net::{
     ConnectionContext, ConnectionLimits, ConnectionQuota, Credits, Network, QuotaLimits, Shutdown,
     WaitingBytes, serve,
 };
+use milena_random::SplitMix64;
 use milena_replication::fetcher::FetchLimits;
 use milena_storage::OpenFiles;
 use milena_storage::disk::Disk;
@@ -53,7 +54,6 @@ use milena_storage::disk::seeded::SeededDisk;
 use milena_storage::log_dir::truncated::TruncatedRetention;
 use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::{BrokerId, Timestamp, Uuid};
-use milena_wire::random::SplitMix64;
 
 pub(super) const PORT: u16 = 9092;
 /// `milena.replica.catch.up.rate`: about 25 records a second.
@@ -450,7 +450,7 @@ fn warnings() -> Arc<RateLimitedWarnings> {
 
 fn settings(broker: BrokerId) -> SettingsSource {
     let tables = ConfigTables {
-        topic: Arc::new(milena_wire::keys::topic_table()),
+        topic: Arc::new(milena_settings::keys::topic_table()),
         ..ConfigTables::default()
     };
     Arc::new(move |image, topic| TopicSettings::resolve(image, &tables, broker, topic))

@@ -20,7 +20,7 @@ use crate::consumer::listener::{AnyListener, Change};
 use crate::consumer::partitions::{Start, Ticket};
 use crate::consumer::progress::{Position, Progress};
 use crate::consumer::settings::GroupProtocol;
-use milena_wire::model::topic_pattern::TopicPattern;
+use milena_patterns::topic_pattern::TopicPattern;
 use milena_wire::model::{TopicPartition, Uuid, is_internal};
 
 impl ConsumerActor {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use super::*;
 use crate::producer::batch::{Fields, OpenBatch};
 use crate::producer::delivery::Outcome;
+use milena_random::SplitMix64;
 use milena_wire::model::{ErrorCode, Offset, Timestamp};
-use milena_wire::random::SplitMix64;
 use milena_wire::record::{BatchBuilder, BatchHeader, verify_crc};
 
 const PRODUCER: Identity = Identity {

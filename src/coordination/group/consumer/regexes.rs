@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::state::ResolvedRegexes;
 use crate::messages::GroupError;
 use crate::topics::Topics;
-use milena_wire::model::topic_pattern::TopicPattern;
+use milena_patterns::topic_pattern::TopicPattern;
 use milena_wire::model::{Timestamp, is_internal, shown};
 use milena_wire::protocol::consumer_offsets::RegularExpressionValue;
 

@@ -6,8 +6,8 @@ use std::iter::once;
 
 use super::CONFIG;
 use crate::share_partition::*;
+use milena_random::SplitMix64;
 use milena_wire::protocol::share_fetch::AcquiredRange;
-use milena_wire::random::SplitMix64;
 
 const MEMBERS: [&str; 3] = ["a", "b", "c"];
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use milena_wire::random::SplitMix64;
+use milena_random::SplitMix64;
 
 const RUNS: u64 = 2_000;
 const STEPS: usize = 60;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::controller::tests::{Cluster, topic};
-use milena_wire::random::SplitMix64;
+use milena_random::SplitMix64;
 
 fn create(name: &str) -> Request {
     Request::CreateTopics {

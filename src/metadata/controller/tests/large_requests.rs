@@ -1,5 +1,5 @@
 use super::*;
-use milena_wire::model::config_key::{ConfigKey, ConfigTable};
+use milena_settings::config_key::{ConfigKey, ConfigTable};
 
 fn reassignment(partitions: i32) -> Request {
     let to_two = |partition| Reassignment {
@@ -22,7 +22,7 @@ fn cluster() -> Cluster {
 fn a_reassignment_does_not_parse_the_throttle_lists_for_each_partition() {
     let mut cluster = cluster();
     // Reading a key that is not in the table panics.
-    let table = milena_wire::keys::topic_table();
+    let table = milena_settings::keys::topic_table();
     let keys: Vec<ConfigKey> = table
         .iter()
         .filter(|key| !key.name.contains("throttled"))

@@ -3,7 +3,7 @@
 //! Applying the pending changes to the durable bytes yields the visible bytes, unless a flush
 //! failed or was skipped.
 
-use milena_wire::random::SplitMix64;
+use milena_random::SplitMix64;
 
 /// The size of a sector, which a device writes atomically.
 const SECTOR: usize = 512;

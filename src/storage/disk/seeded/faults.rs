@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::super::Call;
 use crate::StorageError;
-use milena_wire::random::SplitMix64;
+use milena_random::SplitMix64;
 
 /// A rule that fails matching calls with EIO.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use std::path::{Component, Path};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::content::Content;
-use milena_wire::random::SplitMix64;
+use milena_random::SplitMix64;
 
 /// A file's content, shared by its directory entry and its open handles.
 pub(super) type Inode = Arc<Mutex<Content>>;

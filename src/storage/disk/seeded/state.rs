@@ -9,7 +9,7 @@ use super::faults::{Faults, Outcome};
 use super::names::{Inode, Namespace, Node, lock};
 use crate::StorageError;
 use crate::disk::{Call, DiskFile, OpenMode};
-use milena_wire::random::SplitMix64;
+use milena_random::SplitMix64;
 
 #[derive(Debug)]
 pub(super) struct State {

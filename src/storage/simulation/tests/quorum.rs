@@ -10,7 +10,7 @@ use crate::disk::seeded::{self, SeededDisk};
 use crate::disk::{Call, Disk};
 use crate::quorum_log::QuorumLog;
 use crate::simulation::model::Fault;
-use milena_wire::random::SplitMix64;
+use milena_random::SplitMix64;
 
 /// The number of seeds that `cargo test` runs by default.
 const SEEDS: u64 = 200;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::model::Uuid;
 use crate::protocol::messages::StrBytes;
-use crate::random::SplitMix64;
+use milena_random::SplitMix64;
 
 /// A seeded source of field values.
 pub(crate) struct Sample(SplitMix64);

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use crate::model::Timestamp;
-use crate::random::SplitMix64;
+use milena_random::SplitMix64;
 
 use crate::record::batch_header::{compute_crc, seal};
 use crate::record::*;

@@ -13,6 +13,7 @@ use bytes::BytesMut;
 use super::super::*;
 use crate::cleaner::settings::CleanerSettings;
 use crate::cleaner::{CleanerActor, CleanerParts};
+use crate::control_plane::MetadataChanged;
 use crate::log::device::{DeviceParts, LogDirLimits};
 use crate::log_dir::assignment::LogDirs;
 use crate::log_dir::setup::{ConfiguredDirectories, OpenedDirectory, open_directories};
@@ -25,7 +26,6 @@ use crate::partition::messages::{
 };
 use crate::partition::settings::{BrokerRules, SettingsSource};
 use crate::partition::txn_verification::Verify;
-use crate::quorum::metadata::MetadataChanged;
 use crate::runtime::clock::Clock;
 use crate::runtime::disk_threads::{DiskThreads, ManualJobs, ThreadSource};
 use crate::runtime::gather::{Gathered, gather};
@@ -155,7 +155,7 @@ pub(crate) fn numbered(sequence: i32, timestamp: Timestamp) -> ValidBatch {
 /// Returns a settings source that counts its calls in `read`.
 fn settings(read: Arc<AtomicUsize>) -> SettingsSource {
     let tables = ConfigTables {
-        topic: Arc::new(milena_wire::keys::topic_table()),
+        topic: Arc::new(milena_settings::keys::topic_table()),
         ..ConfigTables::default()
     };
     Arc::new(move |image, topic| {
@@ -294,7 +294,7 @@ impl Fixture {
     /// Starts a cleaner for this directory, whose jobs run inline.
     pub(crate) fn start_cleaner(&self, settings: CleanerSettings) -> Addr<CleanerActor> {
         let tables = ConfigTables {
-            broker: Arc::new(milena_wire::keys::broker_table()),
+            broker: Arc::new(milena_settings::keys::broker_table()),
             ..ConfigTables::default()
         };
         let parts = CleanerParts {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::{Thread, config, describe, harness, send};
 use crate::group::tests::harness::Harness;
 use crate::messages::GroupError;
+use milena_random::SplitMix64;
 use milena_wire::protocol::consumer_offsets::streams::{Role, Task};
-use milena_wire::random::SplitMix64;
 
 const PARTITIONS: i32 = 4;
 

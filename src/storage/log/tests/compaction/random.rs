@@ -8,7 +8,7 @@ use super::*;
 use crate::disk::seeded::SeededDisk;
 use crate::disk::{OpenMode, SystemDisk};
 use crate::producer_state::{ProducerEntry, ProducerStates};
-use milena_wire::random::SplitMix64;
+use milena_random::SplitMix64;
 
 const RETENTION_MS: i64 = 5_000;
 

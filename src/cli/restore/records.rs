@@ -1,0 +1,129 @@
+//! Translates the contents of an object store into the metadata and group offsets of a new cluster.
+
+use std::collections::BTreeMap;
+
+use super::{Contents, TopicContents};
+use milena_actors::tiering::remote_log_of;
+use milena_client::OffsetAndMetadata;
+use milena_metadata::controller::PENDING_FACTOR;
+use milena_metadata::{ConfigResource, MetadataRecord, ResourceKind};
+use milena_server::backup::{GroupBackup, OffsetBackup};
+use milena_wire::model::{BrokerId, Offset, TopicPartition, UNASSIGNED_DIRECTORY, is_internal};
+
+/// The leader epochs and producer ids that are skipped, because the old cluster may have used them
+/// after its last backup.
+const LEADER_EPOCH_MARGIN: i32 = 1000;
+const PRODUCER_ID_MARGIN: i64 = 1_000_000_000;
+
+/// Returns the first records of a cluster in which `node` holds every partition.
+pub(super) fn metadata_records(contents: &Contents, node: BrokerId) -> Vec<MetadataRecord> {
+    let backup = &contents.backup;
+    let mut records = vec![MetadataRecord::ProducerIds {
+        next: backup.next_producer_id.saturating_add(PRODUCER_ID_MARGIN),
+    }];
+    records.extend(configs(ResourceKind::Broker, "", &backup.broker_defaults));
+    for topic in &contents.topics {
+        add_topic(topic, node, &mut records);
+    }
+    // The internal topics do not exist yet.
+    for (name, factor) in backup.replication_factors.iter().filter(|it| *it.1 > 1) {
+        if !is_internal(name) {
+            let pending = BTreeMap::from([(PENDING_FACTOR.to_owned(), factor.to_string())]);
+            records.extend(configs(ResourceKind::Topic, name, &pending));
+        }
+    }
+    for (group, values) in &backup.group_configs {
+        records.extend(configs(ResourceKind::Group, group, values));
+    }
+    for (name, values) in &backup.client_metrics {
+        records.extend(configs(ResourceKind::ClientMetrics, name, values));
+    }
+    let acls = backup.acls.iter().cloned();
+    records.extend(acls.map(|acl| MetadataRecord::Acl { acl }));
+    for (entity, values) in &backup.quotas {
+        for (key, value) in values {
+            records.push(MetadataRecord::ClientQuota {
+                entity: entity.clone(),
+                key: key.clone(),
+                value: Some(*value),
+            });
+        }
+    }
+    records
+}
+
+fn add_topic(contents: &TopicContents, node: BrokerId, records: &mut Vec<MetadataRecord>) {
+    let topic = &contents.topic;
+    records.push(MetadataRecord::Topic {
+        name: topic.name.clone(),
+        id: topic.id,
+    });
+    records.extend(configs(ResourceKind::Topic, &topic.name, &topic.configs));
+    for partition in 0..contents.partition_count() {
+        let old_epoch = contents.leader_epoch(partition);
+        records.push(MetadataRecord::Partition {
+            topic_id: topic.id,
+            partition,
+            replicas: vec![node],
+            directories: vec![UNASSIGNED_DIRECTORY],
+            isr: vec![node],
+            leader: node,
+            leader_epoch: old_epoch.saturating_add(LEADER_EPOCH_MARGIN),
+            partition_epoch: 0,
+        });
+        if let Some(manifest) = contents.manifests.get(&partition) {
+            let mut log = remote_log_of(manifest);
+            log.log_start = contents.offsets(partition).start;
+            records.push(MetadataRecord::RemoteLog {
+                topic_id: topic.id,
+                partition,
+                log,
+            });
+        }
+    }
+}
+
+fn configs(
+    kind: ResourceKind,
+    name: &str,
+    values: &BTreeMap<String, String>,
+) -> impl Iterator<Item = MetadataRecord> {
+    let name = name.to_owned();
+    let resource = ConfigResource { kind, name };
+    values
+        .iter()
+        .map(move |(key, value)| MetadataRecord::Config {
+            resource: resource.clone(),
+            key: key.clone(),
+            value: Some(value.clone()),
+        })
+}
+
+/// Returns the offsets that `select` picks from each group. An offset beyond the end of a restored
+/// partition is lowered to that end, so that the group skips no new records.
+pub(super) fn group_offsets(
+    contents: &Contents,
+    select: fn(&GroupBackup) -> &[OffsetBackup],
+) -> BTreeMap<&str, BTreeMap<TopicPartition, OffsetAndMetadata>> {
+    let topics: BTreeMap<&str, &TopicContents> = contents
+        .topics
+        .iter()
+        .map(|topic| (topic.topic.name.as_str(), topic))
+        .collect();
+    let mut groups: BTreeMap<&str, BTreeMap<_, _>> = BTreeMap::new();
+    for group in &contents.groups {
+        for committed in select(group) {
+            let index = committed.partition;
+            if let Some(topic) = topics.get(committed.topic.as_str())
+                && index < topic.partition_count()
+            {
+                let offset = Offset(committed.offset).min(topic.offsets(index).end);
+                groups.entry(&group.group).or_default().insert(
+                    TopicPartition::new(committed.topic.as_str(), index),
+                    OffsetAndMetadata::new(offset, committed.metadata.as_str()),
+                );
+            }
+        }
+    }
+    groups
+}

@@ -1,0 +1,111 @@
+//! The simulated network between voters, with seeded delays, message loss and partitions.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix::Addr;
+
+use crate::raft::{
+    HandlePeerRequest, PeerResponseFuture, PeerUnreachable, Peers, QuorumActor, voter_id,
+};
+use milena_random::SplitMix64;
+use milena_wire::model::BrokerId;
+
+/// The maximum one-way delay.
+const DELAY_MS_MAX: u64 = 3;
+
+#[derive(Debug)]
+struct State {
+    random: SplitMix64,
+    nodes: BTreeMap<u64, Addr<QuorumActor>>,
+    cut_off: BTreeSet<u64>,
+    /// The percentage of messages that are lost.
+    lost: u64,
+}
+
+/// A handle to the network. Clones share it.
+#[derive(Debug, Clone)]
+pub(super) struct Network(Rc<RefCell<State>>);
+
+impl Network {
+    pub(super) fn new(seed: u64) -> Network {
+        Network(Rc::new(RefCell::new(State {
+            random: SplitMix64::new(seed),
+            nodes: BTreeMap::new(),
+            cut_off: BTreeSet::new(),
+            lost: 0,
+        })))
+    }
+
+    /// Returns the transport of one node.
+    pub(super) fn of(&self, node: u64) -> Rc<dyn Peers> {
+        let network = self.clone();
+        Rc::new(Transport { network, node })
+    }
+
+    pub(super) fn join(&self, node: u64, quorum: Addr<QuorumActor>) {
+        self.0.borrow_mut().nodes.insert(node, quorum);
+    }
+
+    pub(super) fn leave(&self, node: u64) {
+        self.0.borrow_mut().nodes.remove(&node);
+    }
+
+    /// Drops all messages from and to this node.
+    pub(super) fn cut_off(&self, node: i32) {
+        let node = voter_id(BrokerId(node));
+        self.0.borrow_mut().cut_off.insert(node);
+    }
+
+    /// Ends all partitions.
+    pub(super) fn heal(&self) {
+        self.0.borrow_mut().cut_off.clear();
+    }
+
+    pub(super) fn lose(&self, percent: u64) {
+        self.0.borrow_mut().lost = percent;
+    }
+
+    /// Completes when a message has arrived, and never if it is lost.
+    async fn transmit(&self, from: u64, to: u64) {
+        let (delay, is_lost) = {
+            let State { random, lost, .. } = &mut *self.0.borrow_mut();
+            (1 + random.below(DELAY_MS_MAX), random.percent(*lost))
+        };
+        tokio::time::sleep(Duration::from_millis(delay)).await;
+        let is_cut = |node| self.0.borrow().cut_off.contains(&node);
+        if is_lost || is_cut(from) || is_cut(to) {
+            std::future::pending().await
+        }
+    }
+}
+
+/// The transport of one node.
+#[derive(Debug)]
+struct Transport {
+    network: Network,
+    node: u64,
+}
+
+impl Peers for Transport {
+    fn send_request(&self, peer: u64, _address: &str, request: Vec<u8>) -> PeerResponseFuture {
+        let network = self.network.clone();
+        let node = self.node;
+        Box::pin(async move {
+            network.transmit(node, peer).await;
+            let target = network.0.borrow().nodes.get(&peer).cloned();
+            let refused = || PeerUnreachable {
+                peer,
+                reason: "it is down".to_owned(),
+            };
+            let response = target
+                .ok_or_else(refused)?
+                .send(HandlePeerRequest(request))
+                .await;
+            network.transmit(peer, node).await;
+            response.map_err(|_| refused())?
+        })
+    }
+}

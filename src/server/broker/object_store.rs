@@ -1,0 +1,212 @@
+//! Opens the object store of the remote tier, and owns the threads that serve it.
+//!
+//! Opening does not contact the store, so a broker starts and serves local data while the store is
+//! unavailable.
+
+use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+
+use super::data_threads::DataThreads;
+use super::running::Running;
+use super::tier_guard::TierGuard;
+use super::{Environment, World};
+use crate::backup::snapshot_writer::SnapshotWriter;
+use crate::backup::writer::BackupWriter;
+use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::disk_threads::DiskThreads;
+use milena_actors::runtime::placement::Placement;
+use milena_actors::tiering::{Surveys, Tiering};
+use milena_config::ServerConfig;
+use milena_metadata::EffectiveConfig;
+use milena_tier::{
+    Blocking, CloudStore, DirectoryStore, ObjectStore, Spawn, StoreConfig, Tier, TierError,
+};
+
+/// The remote tier and its threads. Without tiered storage it has neither.
+#[derive(Default)]
+pub struct TierRuntime {
+    tier: Option<Tier>,
+    pub(super) surveys: Arc<Surveys>,
+    /// The write side, once it has been created.
+    pub(super) tiering: OnceLock<Weak<Tiering>>,
+    blocking_threads: Option<DiskThreads>,
+    request_threads: Mutex<Option<DataThreads>>,
+}
+
+impl TierRuntime {
+    /// Opens the configured store for a broker, and creates it if it is a directory. Changes are
+    /// refused until the [`TierGuard`] allows them.
+    pub(super) fn start(
+        config: &ServerConfig,
+        environment: &Environment,
+        world: &World,
+        cluster_id: &str,
+    ) -> io::Result<TierRuntime> {
+        let is_read_only = config.is_tier_read_only();
+        if let Some(StoreConfig::Directory(root)) = config.object_store()
+            && !is_read_only
+            && world.object_store.is_none()
+            && let Err(error) = environment.disk.create_dir_all(&root)
+        {
+            log::error!("tiered storage is unavailable: {error}; correct milena.tier.directory");
+        }
+        let runtime = TierRuntime::open(config, environment, world, cluster_id)?;
+        match &runtime.tier {
+            Some(tier) if is_read_only => tier.refuse_changes(TierError::ReadOnly),
+            Some(tier) => tier.refuse_changes(TierError::CheckingWriters),
+            None => {}
+        }
+        Ok(runtime)
+    }
+
+    /// Opens the configured store without changing it. Requires an actix `System`.
+    pub fn open(
+        config: &ServerConfig,
+        environment: &Environment,
+        world: &World,
+        cluster_id: &str,
+    ) -> io::Result<TierRuntime> {
+        let Some(store_config) = config.object_store() else {
+            return Ok(TierRuntime::default());
+        };
+        let count = config.tier_threads();
+        let threads = world.threads.start_low_priority("tier", 2 * count)?;
+        let blocking = blocking(threads.clone());
+        let mut request_threads = None;
+        let store: Arc<dyn ObjectStore> = match (&world.object_store, store_config) {
+            (Some(store), _) => Arc::clone(store),
+            (None, StoreConfig::Directory(root)) => {
+                let disk = Arc::clone(&environment.disk);
+                Arc::new(DirectoryStore::new(disk, root, blocking.clone()))
+            }
+            (None, StoreConfig::Cloud(cloud)) => {
+                let spawn = round_robin(request_threads.insert(world.data_threads(Some(count))));
+                let network = Arc::clone(&world.outside);
+                let variables = |name: &str| std::env::var(name).ok();
+                let store = CloudStore::new(&cloud, network, &variables, spawn);
+                Arc::new(store.map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?)
+            }
+        };
+        let random = Arc::clone(&environment.random);
+        Ok(TierRuntime {
+            tier: Some(Tier::new(store, cluster_id.to_owned(), blocking, random)),
+            surveys: Arc::default(),
+            tiering: OnceLock::new(),
+            blocking_threads: Some(threads),
+            request_threads: Mutex::new(request_threads),
+        })
+    }
+
+    /// Returns the tier, or `None` if tiered storage is disabled.
+    pub fn get(&self) -> Option<Tier> {
+        self.tier.clone()
+    }
+
+    /// Stops the threads. Pending and later requests fail.
+    pub async fn end(&self) {
+        let request_threads = self
+            .request_threads
+            .lock()
+            .ok()
+            .and_then(|mut it| it.take());
+        if let Some(mut threads) = request_threads {
+            threads.end().await;
+        }
+        if let Some(threads) = &self.blocking_threads {
+            threads.end().await;
+        }
+    }
+}
+
+/// Spawns the tasks that guard the store, and write backups and snapshots. They run until the broker stops.
+pub(super) fn start_tasks(
+    running: &Running,
+    config: &ServerConfig,
+    environment: &Environment,
+    clock: Clock,
+) {
+    let Some(tier) = running.disks.tier.get().filter(|_| running.is_broker) else {
+        return;
+    };
+    if tier.is_read_only() {
+        log::warn!(
+            "{} is read-only for this broker, so it uploads no segments and writes no backups",
+            tier.location()
+        );
+        return;
+    }
+    let guard = TierGuard::new(tier.clone(), running, config, environment);
+    actix_rt::spawn(guard.run(running.shutdown.clone()));
+    let tables = config.tables();
+    let file = EffectiveConfig::of_file(&tables);
+    let interval = file.millis("milena.tier.backup.interval.ms");
+    let snapshot_interval = file.millis("milena.tier.snapshot.interval.ms");
+    if let Some(tiering) = running.disks.tier.tiering.get().and_then(Weak::upgrade)
+        && !interval.is_zero()
+        && !snapshot_interval.is_zero()
+    {
+        let writer = SnapshotWriter {
+            tier: tier.clone(),
+            tiering,
+            broker: config.node.id,
+            image: Arc::clone(&running.image),
+            tables: tables.clone(),
+            router: running.router.clone(),
+            clock,
+            metrics: environment.metrics.tier.clone(),
+            interval: snapshot_interval,
+            delete_delay: file.millis("milena.tier.delete.delay.ms"),
+        };
+        spawn_until_shutdown(running, writer.run());
+    }
+    let writer = BackupWriter {
+        tier,
+        cluster_id: running.disks.cluster_id.clone(),
+        broker: config.node.id,
+        image: Arc::clone(&running.image),
+        tables,
+        groups: running.groups.clone(),
+        clock,
+        metrics: environment.metrics.tier.clone(),
+        interval: Some(interval).filter(|interval| !interval.is_zero()),
+    };
+    spawn_until_shutdown(running, writer.run());
+}
+
+fn spawn_until_shutdown(running: &Running, task: impl Future<Output = ()> + 'static) {
+    let shutdown = running.shutdown.clone();
+    actix_rt::spawn(async move {
+        tokio::select! {
+            biased;
+            () = shutdown.begun() => {}
+            () = task => {}
+        }
+    });
+}
+
+fn blocking(threads: DiskThreads) -> Blocking {
+    Blocking::new(move |job| {
+        let threads = threads.clone();
+        Box::pin(async move {
+            // A job that did not run is reported through its own channel.
+            let _ = threads.run(job).await;
+        })
+    })
+}
+
+/// Spreads requests over the threads, which yield the CPU to those that serve clients.
+fn round_robin(threads: &DataThreads) -> Spawn {
+    let placements = threads.list();
+    for placement in placements
+        .iter()
+        .filter(|it| matches!(it, Placement::On(_)))
+    {
+        placement.run(milena_platform::process::lower_thread_priority);
+    }
+    let next = AtomicUsize::new(0);
+    Arc::new(move |task| {
+        let index = next.fetch_add(1, Ordering::Relaxed) % placements.len();
+        placements[index].run(move || drop(actix_rt::spawn(task)));
+    })
+}

@@ -1,0 +1,265 @@
+//! The steps of a broker's startup: creating the partition hosts, registering, and waiting to be
+//! unfenced.
+//!
+//! Called by `Broker::start` in this order. Invariant: dropping the result of a step stops what the
+//! step started.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::prelude::*;
+use arc_swap::ArcSwap;
+use tokio::sync::watch;
+
+use super::disks::Disks;
+use super::running::Running;
+use super::{Environment, Fatal, listeners, tiering};
+use crate::monitoring::{Health, Stage};
+use milena_actors::partition::host::{PartitionHost, PartitionRouter, Share};
+use milena_actors::partition::isr_changes::IsrChanges;
+use milena_actors::partition::leader_lease::LeaderLease;
+use milena_actors::partition::opener::PartitionOpener;
+use milena_actors::partition::settings::{BrokerRules, BrokerRulesSource, SettingsSource};
+use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::placement::Placement;
+use milena_actors::runtime::probe::{self, Point};
+use milena_config::ServerConfig;
+use milena_metadata::controller::BrokerRegistration;
+use milena_metadata::{BrokerImage, ConfigTables, EffectiveConfig, Image, TopicSettings};
+use milena_net::listener::Listener;
+use milena_quorum::metadata::{AwaitPublished, BrokerStarted, MetadataActor};
+use milena_wire::model::{BrokerId, Uuid};
+
+/// The interval between log lines during a slow startup.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Returns the context with which partitions are opened.
+pub(super) fn opening(
+    config: &ServerConfig,
+    environment: &Environment,
+    disks: &Disks,
+    clock: Clock,
+    tables: &ConfigTables,
+    isr_changes: IsrChanges,
+) -> PartitionOpener {
+    let of_broker = broker_rules(tables.clone(), config.node.id);
+    let node = config.node.id;
+    let latest_image = Arc::default();
+    let tiering = tiering::create((node, tables), environment, disks, clock, &latest_image);
+    let tables = tables.clone();
+    let settings: SettingsSource =
+        Arc::new(move |image, topic| TopicSettings::resolve(image, &tables, node, topic));
+    let metrics = environment.metrics.clone();
+    PartitionOpener {
+        broker: node,
+        clock,
+        dirs: Arc::clone(&disks.log_dirs),
+        settings,
+        latest_image,
+        tiering,
+        of_broker,
+        isr_changes,
+        verifier: None,
+        throttles: Arc::default(),
+        metrics: metrics.clone(),
+        on_panic: Arc::new(move |_| metrics.actor_panicked("partition")),
+        random: Arc::clone(&environment.random),
+    }
+}
+
+fn broker_rules(tables: ConfigTables, node: BrokerId) -> BrokerRulesSource {
+    Arc::new(move |image| {
+        let config = EffectiveConfig::of_broker(image, &tables, node);
+        BrokerRules {
+            producer_id_expiration_ms: config.read("producer.id.expiration.ms"),
+            transaction_timeout_max_ms: config.read("transaction.max.timeout.ms"),
+            replica_lag_time_max: config.millis("replica.lag.time.max.ms"),
+        }
+    })
+}
+
+/// Starts one partition host per data thread.
+pub(super) fn start_hosts(threads: &[Placement], opening: &PartitionOpener) -> PartitionRouter {
+    let count = threads.len();
+    let hosts = threads.iter().enumerate().map(|(index, place)| {
+        let opening = opening.clone();
+        let share = Share { index, count };
+        place.start(move |_| PartitionHost::new(opening, share))
+    });
+    PartitionRouter::new(hosts.collect(), Arc::clone(&opening.latest_image))
+}
+
+/// The lease under which the broker leads. A follower has a third of the session timeout for its
+/// next fetch, beyond the time for which the last one may have waited.
+pub(super) fn leader_lease(tables: &ConfigTables, opening: &PartitionOpener) -> LeaderLease {
+    let file = EffectiveConfig::of_file(tables);
+    let fetch_timeout =
+        file.millis("replica.fetch.wait.max.ms") + file.millis("broker.session.timeout.ms") / 3;
+    LeaderLease::new(opening.broker, opening.clock, fetch_timeout)
+}
+
+/// Builds the registration request of this incarnation.
+pub(super) fn registration(
+    config: &ServerConfig,
+    incarnation: Uuid,
+    disks: &Disks,
+    bound: &[Listener],
+) -> BrokerRegistration {
+    let endpoints = listeners::endpoints(&config.listeners.open, bound, config.node.id);
+    BrokerRegistration {
+        broker: config.node.id,
+        incarnation,
+        endpoints,
+        rack: config.node.rack.clone(),
+        directories: disks.online(),
+        unclean: disks.unclean,
+        last_epoch: disks.last_epoch,
+        fenced: false,
+    }
+}
+
+/// The broker epoch of a controller-only node.
+const NO_EPOCH: i64 = -1;
+
+/// Registers the broker and waits until the registration is published, which implies that its
+/// partitions are open. In a cluster, also waits until it is unfenced. A fatal error aborts the
+/// wait.
+pub(super) async fn enter(
+    running: &Running,
+    metadata: &Addr<MetadataActor>,
+    mut fatal: watch::Receiver<Option<Fatal>>,
+) -> Result<i64, String> {
+    let registration = running.registration.clone();
+    let health = &running.monitoring.health;
+    running
+        .quorum
+        .withdraw_while(running.disks.watchdog.stalled.clone());
+    let entered = async {
+        if !running.is_broker {
+            running.quorum.wait_for_leader().await?;
+            metadata.do_send(BrokerStarted);
+            return Ok(NO_EPOCH);
+        }
+        let broker = registration.broker;
+        let registered = running.quorum.register(registration);
+        let epoch = run_step(health, "a controller registers it", registered).await?;
+        probe::reach(Point::BrokerRegistered);
+        let is_expected = |known: &BrokerImage| known.broker_epoch == epoch;
+        let opened = wait_for_registration(&running.image, metadata, broker, is_expected);
+        run_step(health, "its partitions are open", opened).await?;
+        metadata.do_send(BrokerStarted);
+        if let Some(heartbeats) = &running.quorum.heartbeats {
+            running.quorum.wait_for_vote().await;
+            let lease = Arc::clone(running.router.lease());
+            heartbeats.begin(Arc::clone(&running.image), broker, epoch, lease);
+            let unfenced =
+                wait_for_registration(&running.image, metadata, broker, |known| !known.fenced);
+            run_step(health, "the controller unfences it", unfenced).await?;
+        }
+        Ok(epoch)
+    };
+    tokio::select! {
+        biased;
+        entered = entered => entered,
+        Ok(fatal) = fatal.wait_for(Option::is_some) => {
+            Err(fatal.clone().map_or_else(String::new, |Fatal(reason)| reason))
+        }
+    }
+}
+
+/// Runs one startup step, and periodically logs the condition that it waits for.
+async fn run_step<T>(health: &Health, until: &'static str, step: impl Future<Output = T>) -> T {
+    health.enter(Stage::Until(until));
+    let mut step = std::pin::pin!(step);
+    loop {
+        match tokio::time::timeout(LOG_INTERVAL, &mut step).await {
+            Ok(done) => return done,
+            Err(_) => log::info!("the broker is starting and waits until {until}"),
+        }
+    }
+}
+
+/// Waits until the broker's published registration satisfies the predicate. There is no timeout:
+/// listeners that opened earlier would advertise partitions that are not open.
+async fn wait_for_registration(
+    image: &ArcSwap<Image>,
+    metadata: &Addr<MetadataActor>,
+    broker: BrokerId,
+    is_expected: impl Fn(&BrokerImage) -> bool,
+) -> Result<(), String> {
+    loop {
+        let seen = image.load_full();
+        let known = seen.brokers.get(&broker);
+        if known.is_some_and(|known| is_expected(known)) {
+            return Ok(());
+        }
+        metadata
+            .send(AwaitPublished(seen.version.saturating_add(1)))
+            .await
+            .map_err(|_| "the metadata actor has stopped".to_owned())?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use milena_actors::control_plane::MetadataChanged;
+    use milena_actors::runtime::panic_watch::PanicWatch;
+    use milena_metadata::MetadataRecord;
+    use milena_quorum::messages::Committed;
+
+    /// A listener that takes two minutes to open its partitions.
+    struct SlowHost;
+
+    impl Actor for SlowHost {
+        type Context = Context<Self>;
+    }
+
+    impl Handler<MetadataChanged> for SlowHost {
+        type Result = ResponseFuture<()>;
+
+        fn handle(&mut self, changed: MetadataChanged, _: &mut Context<Self>) -> Self::Result {
+            Box::pin(async move {
+                tokio::time::sleep(Duration::from_secs(120)).await;
+                drop(changed.unfinished);
+            })
+        }
+    }
+
+    #[actix::test]
+    async fn startup_waits_for_partitions_to_open_without_a_timeout() {
+        tokio::time::pause();
+        let image: Arc<ArcSwap<Image>> = Arc::default();
+        let stages = vec![vec![SlowHost.start().recipient()]];
+        let watch = PanicWatch::new("metadata", Arc::new(|_| {}));
+        let metadata = MetadataActor::new(Arc::clone(&image), stages, watch).start();
+        // An existing topic, followed by the registration.
+        let commit = |index, records: Vec<MetadataRecord>| {
+            let records = records.into();
+            metadata.do_send(Committed { index, records });
+        };
+        let topic = MetadataRecord::Topic {
+            name: "t".to_owned(),
+            id: Uuid([1; 16]),
+        };
+        commit(1, vec![topic]);
+        commit(
+            2,
+            vec![MetadataRecord::RegisterBroker {
+                id: BrokerId(1),
+                broker_epoch: 7,
+                incarnation: Uuid([2; 16]),
+                endpoints: Vec::new(),
+                rack: None,
+                directories: Vec::new(),
+            }],
+        );
+        let begun = tokio::time::Instant::now();
+        let is_expected = |known: &BrokerImage| known.broker_epoch == 7;
+        wait_for_registration(&image, &metadata, BrokerId(1), is_expected)
+            .await
+            .unwrap();
+        assert_eq!(image.load().version, 2);
+        assert_eq!(begun.elapsed().as_secs(), 120);
+    }
+}

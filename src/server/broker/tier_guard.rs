@@ -1,0 +1,124 @@
+//! The task that decides whether this broker may change the object store.
+//!
+//! It claims a store only if nothing shows that the cluster has used one: an unmounted directory
+//! looks like a new store. Afterwards it watches for copies of the cluster.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use tokio::time::{sleep, timeout};
+
+use super::Environment;
+use super::running::Running;
+use milena_config::ServerConfig;
+use milena_metadata::{EffectiveConfig, Image};
+use milena_net::Shutdown;
+use milena_storage::disk::Disk;
+use milena_storage::log_dir::USED_STORE_FILE;
+use milena_tier::{Tier, TierError, WriterWatch};
+
+const USED_STORE_BYTES_MAX: usize = 64 << 10;
+const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(5);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The dependencies of the task.
+pub(super) struct TierGuard {
+    tier: Tier,
+    watch: WriterWatch,
+    image: Arc<ArcSwap<Image>>,
+    disk: Arc<dyn Disk>,
+    used_store_path: PathBuf,
+    /// `milena.tier.claim`.
+    is_claim_forced: bool,
+}
+
+impl TierGuard {
+    pub(super) fn new(
+        tier: Tier,
+        running: &Running,
+        config: &ServerConfig,
+        environment: &Environment,
+    ) -> TierGuard {
+        let tables = config.tables();
+        let file = EffectiveConfig::of_file(&tables);
+        let interval = file.millis("remote.log.manager.task.interval.ms");
+        let incarnation = running.registration.incarnation;
+        TierGuard {
+            watch: WriterWatch::new(tier.clone(), config.node.id, incarnation, interval),
+            tier,
+            image: Arc::clone(&running.image),
+            disk: Arc::clone(&environment.disk),
+            used_store_path: config.log_dirs.absolute_metadata().join(USED_STORE_FILE),
+            is_claim_forced: file.read("milena.tier.claim"),
+        }
+    }
+
+    /// Runs until the broker stops.
+    pub(super) async fn run(mut self, shutdown: Shutdown) {
+        tokio::select! {
+            biased;
+            () = shutdown.begun() => {}
+            () = self.guard() => {}
+        }
+        // Otherwise the next process waits until the announcement has expired.
+        let _ = timeout(LEAVE_TIMEOUT, self.watch.leave()).await;
+    }
+
+    async fn guard(&mut self) {
+        let retry_interval = self.watch.interval().min(RETRY_INTERVAL_MAX);
+        // Uploads and backups report this error.
+        while let Err(error) = self.claim().await {
+            self.tier.refuse_changes(error);
+            sleep(retry_interval).await;
+        }
+        let image = &self.image;
+        let registered = |id| Some(image.load().brokers.get(&id)?.incarnation);
+        let mut has_rival = false;
+        loop {
+            let result = self.watch.poll(&registered).await;
+            match &result {
+                Err(error @ TierError::OtherWriter { .. }) if !has_rival => {
+                    log::error!("{error}");
+                    has_rival = true;
+                }
+                Ok(()) if has_rival => {
+                    log::info!(
+                        "no copy of this cluster uses {} any more",
+                        self.tier.location()
+                    );
+                    has_rival = false;
+                }
+                _ => {}
+            }
+            sleep(result.map_or(retry_interval, |()| self.watch.interval())).await;
+        }
+    }
+
+    /// Checks the owner marker, or writes it into a new store, and remembers the store.
+    async fn claim(&self) -> Result<(), TierError> {
+        let location = self.tier.location();
+        let (disk, path) = (Arc::clone(&self.disk), self.used_store_path.clone());
+        let read = move || disk.read_file(&path, USED_STORE_BYTES_MAX);
+        let used = self.tier.blocking().run(read).await?;
+        let is_known = used.is_ok_and(|used| used == location.as_bytes());
+        let is_new = !is_known && !has_manifests(&self.image.load());
+        self.tier
+            .check_marker(is_new || self.is_claim_forced)
+            .await?;
+        if !is_known {
+            let (disk, path) = (Arc::clone(&self.disk), self.used_store_path.clone());
+            let write = move || disk.write_file_atomically(&path, location.as_bytes());
+            if let Err(error) = self.tier.blocking().run(write).await? {
+                log::warn!("cannot record which object store this node uses: {error}");
+            }
+        }
+        Ok(())
+    }
+}
+
+fn has_manifests(image: &Image) -> bool {
+    let mut partitions = image.topics.values().flat_map(|topic| &topic.partitions);
+    partitions.any(|it| it.remote().is_some_and(|remote| remote.manifest.is_some()))
+}

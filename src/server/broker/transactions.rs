@@ -1,0 +1,128 @@
+//! Starts the transaction coordinator's hosts and the verifier with their settings from the
+//! broker's configuration.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::prelude::*;
+use arc_swap::ArcSwap;
+
+use super::Environment;
+use super::world::World;
+use milena_actors::control_plane::MetadataChanged;
+use milena_actors::coordinator::quota::EntryQuota;
+use milena_actors::groups::context::CoordinatorSettings;
+use milena_actors::partition::host::{PartitionRouter, Share};
+use milena_actors::partition::txn_verification::Verify;
+use milena_actors::runtime::placement::Placement;
+use milena_actors::transactions::context::TransactionSettings;
+use milena_actors::transactions::host::TransactionHost;
+use milena_actors::transactions::markers::MarkerParts;
+use milena_actors::transactions::router::TransactionRouter;
+use milena_actors::transactions::verifier::{Verifier, VerifierParts};
+use milena_config::ServerConfig;
+use milena_metadata::{EffectiveConfig, Image};
+use milena_telemetry::warnings::RateLimitedWarnings;
+
+/// Starts the actor that verifies this broker's partitions with transaction coordinators. `router`
+/// finds the local coordinators.
+pub(super) fn start_verifier(
+    config: &ServerConfig,
+    environment: &Environment,
+    world: &World,
+    cluster_id: &str,
+    latest_image: &Arc<ArcSwap<Image>>,
+    router: &TransactionRouter,
+) -> Recipient<Verify> {
+    let tables = config.tables();
+    let file = EffectiveConfig::of_file(&tables);
+    let verifies = {
+        let tables = tables.clone();
+        let image = Arc::clone(latest_image);
+        let node = config.node.id;
+        move || {
+            EffectiveConfig::of_broker(&image.load(), &tables, node)
+                .read("transaction.partition.verification.enable")
+        }
+    };
+    let parts = VerifierParts {
+        broker: config.node.id,
+        image: Arc::clone(latest_image),
+        router: router.clone(),
+        clock: world.clock,
+        peers: world.peers(
+            config,
+            environment,
+            cluster_id,
+            file.millis("request.timeout.ms"),
+        ),
+        verifies: Arc::new(verifies),
+        retry: (
+            file.millis("add.partitions.to.txn.retry.backoff.ms"),
+            file.millis("add.partitions.to.txn.retry.backoff.max.ms"),
+        ),
+    };
+    Verifier::new(parts).start().recipient()
+}
+
+/// Starts one transaction host per arbiter, with the same incarnation as the group coordinator.
+/// Returns their metadata listeners in share order.
+pub(super) fn start_hosts(
+    config: &ServerConfig,
+    environment: &Environment,
+    world: &World,
+    cluster_id: &str,
+    groups: &CoordinatorSettings,
+    (partitions, router): (&PartitionRouter, &TransactionRouter),
+    threads: &[Placement],
+) -> Vec<Recipient<MetadataChanged>> {
+    let settings = settings(config, environment, groups);
+    let markers = MarkerParts {
+        broker: config.node.id,
+        partitions: partitions.clone(),
+        clock: world.clock,
+        peers: world.peers(config, environment, cluster_id, settings.commit_timeout),
+        warnings: Arc::new(RateLimitedWarnings::new(
+            "milena::transactions",
+            Duration::from_secs(10),
+        )),
+    };
+    let count = threads.len();
+    threads
+        .iter()
+        .enumerate()
+        .map(|(index, place)| {
+            let share = Share { index, count };
+            let settings = settings.clone();
+            let markers = markers.clone();
+            let router = router.clone();
+            place
+                .start(move |_| TransactionHost::new(share, settings, markers, router))
+                .recipient()
+        })
+        .collect()
+}
+
+fn settings(
+    config: &ServerConfig,
+    environment: &Environment,
+    groups: &CoordinatorSettings,
+) -> TransactionSettings {
+    let tables = config.tables();
+    let file = EffectiveConfig::of_file(&tables);
+    let metrics = environment.metrics.clone();
+    TransactionSettings {
+        broker: groups.broker,
+        incarnation: groups.incarnation,
+        topics: Arc::clone(&groups.topics),
+        load_bytes: file.read("transaction.state.log.load.buffer.size"),
+        time_out_interval: file
+            .millis("transaction.abort.timed.out.transaction.cleanup.interval.ms"),
+        expiry_interval: file.millis("transaction.remove.expired.transaction.cleanup.interval.ms"),
+        expiration: file.millis("transactional.id.expiration.ms"),
+        commit_timeout: file.millis("request.timeout.ms"),
+        decompressed_bytes_max: groups.decompressed_bytes_max,
+        quota: EntryQuota::new(file.read("milena.transactional.ids.max")),
+        on_panic: Arc::new(move |_| metrics.actor_panicked("transactions")),
+    }
+}

@@ -1,0 +1,100 @@
+//! Records the leader epochs with which a node's data came from Kafka or from an earlier release.
+//! The share coordinator needs them to detect truncations below the states of that time.
+//!
+//! Invariant: the epochs are recorded once, before the node joins its quorum, so they precede every
+//! election in which it takes part. A missing epoch can cause a redelivery, but never a skip.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use milena_coordination::share_state::truncation::UpgradeEpochs;
+use milena_metadata::{Image, MetadataRecord};
+use milena_quorum::raft::recovery::{RecoveryError, SurvivingLog};
+use milena_storage::StorageError;
+use milena_storage::disk::Disk;
+use milena_storage::log_dir::UPGRADE_EPOCHS_FILE;
+use milena_wire::model::{LeaderEpoch, SHARE_GROUP_STATE, TopicId, shown_path};
+
+const FILE_BYTES_MAX: usize = 64 << 20;
+
+type Epochs = BTreeMap<TopicId, Vec<LeaderEpoch>>;
+
+/// Returns the epochs in a metadata directory. The first start records them, from the metadata log
+/// or from the records of an import.
+pub(super) fn load(
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+    imported: &[MetadataRecord],
+) -> UpgradeEpochs {
+    let path = directory.join(UPGRADE_EPOCHS_FILE);
+    let epochs = match read(disk.as_ref(), &path) {
+        Ok(epochs) => epochs,
+        Err(error) if error.is_not_found() => {
+            // The start of the quorum reports an unreadable metadata log.
+            let Ok(epochs) = current_epochs(disk, directory, imported) else {
+                return UpgradeEpochs::default();
+            };
+            if let Err(error) = disk.write_file_atomically(&path, encode(&epochs).as_bytes()) {
+                log::warn!(
+                    "cannot write {}: {error}; the next start tries again",
+                    shown_path(&path)
+                );
+            }
+            epochs
+        }
+        Err(error) => {
+            log::warn!(
+                "{error}; share groups of an earlier release may receive records again; empty the file to silence this warning"
+            );
+            Epochs::new()
+        }
+    };
+    UpgradeEpochs(Arc::new(epochs))
+}
+
+fn current_epochs(
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+    imported: &[MetadataRecord],
+) -> Result<Epochs, RecoveryError> {
+    let log = SurvivingLog::read(disk, directory)?;
+    let image = log.map_or_else(|| Image::of_records(imported), |log| log.image);
+    if image.topic(SHARE_GROUP_STATE).is_none() {
+        return Ok(Epochs::new());
+    }
+    Ok(image
+        .topics
+        .values()
+        .map(|topic| {
+            let epochs = topic.partitions.iter().map(|it| it.leader_epoch);
+            (topic.id, epochs.collect())
+        })
+        .collect())
+}
+
+/// Returns one line per topic: its id, and the epoch of each partition.
+fn encode(epochs: &Epochs) -> String {
+    epochs
+        .iter()
+        .map(|(id, epochs)| {
+            let epochs: Vec<String> = epochs.iter().map(|epoch| epoch.0.to_string()).collect();
+            format!("{id} {}\n", epochs.join(" "))
+        })
+        .collect()
+}
+
+fn read(disk: &dyn Disk, path: &Path) -> Result<Epochs, StorageError> {
+    String::from_utf8_lossy(&disk.read_file(path, FILE_BYTES_MAX)?)
+        .lines()
+        .map(decode_line)
+        .collect::<Option<_>>()
+        .ok_or_else(|| StorageError::corrupt(path, "a line is not a topic id with leader epochs"))
+}
+
+fn decode_line(line: &str) -> Option<(TopicId, Vec<LeaderEpoch>)> {
+    let mut words = line.split_whitespace();
+    let id = words.next()?.parse().ok()?;
+    let epochs = words.map(|word| word.parse().ok().map(LeaderEpoch));
+    Some((id, epochs.collect::<Option<_>>()?))
+}

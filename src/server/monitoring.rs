@@ -1,0 +1,235 @@
+//! Serves a broker's metrics and health checks over HTTP (`milena.http.listener`), and
+//! detects hanging disks.
+//!
+//! The endpoint opens first and closes last, so that a slow start or stop can be observed.
+//! Invariants: the broker runs even if the port cannot be bound. A scrape runs on its own thread
+//! and reads shared gauges; it sends no messages to partitions or groups.
+
+mod burrow;
+mod cluster_families;
+mod disk_watchdog;
+mod end_offsets;
+mod health;
+mod health_routes;
+mod kafka_families;
+mod lag;
+mod partition_families;
+mod peers;
+mod port;
+mod rates;
+mod reports;
+mod routes;
+mod scrape;
+mod status;
+mod status_requests;
+mod voter_check;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use actix::{Recipient, WeakRecipient};
+use arc_swap::ArcSwap;
+use tokio::runtime::RuntimeMetrics;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+pub(crate) use self::disk_watchdog::DiskWatchdog;
+pub(crate) use self::end_offsets::EndOffsetsOfNode;
+pub(crate) use self::health::{Health, Stage};
+use self::lag::{LagMonitor, LagParts};
+pub(crate) use self::peers::Peers;
+pub(crate) use self::port::HttpPort;
+pub(crate) use self::reports::{ClusterReports, Query, Report, Reporter};
+use self::routes::BrokerSite;
+use milena_actors::control_plane::ControllerRequest;
+use milena_actors::groups::router::GroupRouter;
+use milena_actors::log_dir::assignment::LogDirs;
+use milena_actors::log_dir::stalled::StalledDirectories;
+use milena_actors::partition::leader_lease::LeaderLease;
+use milena_actors::runtime::clock::Clock;
+use milena_api::client_metrics::ClientMetrics;
+use milena_api::sasl::TokenKeys;
+use milena_config::ServerConfig;
+use milena_metadata::{ConfigTables, Image};
+use milena_net::http::{self, ServerOptions};
+use milena_net::{Network, Shutdown};
+use milena_quorum::raft::QuorumStatus;
+use milena_telemetry::metrics::Metrics;
+use milena_tier::reader::TierReader;
+use milena_wire::model::{BrokerId, ClusterId, Uuid};
+
+/// The parts of an assembled broker that metrics and health checks read.
+pub(crate) struct BrokerView {
+    pub(crate) broker: BrokerId,
+    pub(crate) cluster_id: ClusterId,
+    /// False on a controller-only node.
+    pub(crate) is_broker: bool,
+    /// The incarnation id with which the broker registers.
+    pub(crate) incarnation: Uuid,
+    pub(crate) image: Arc<ArcSwap<Image>>,
+    pub(crate) log_dirs: Arc<LogDirs>,
+    pub(crate) tier_reader: Option<TierReader>,
+    pub(crate) tables: ConfigTables,
+    pub(crate) client_metrics: Arc<ClientMetrics>,
+    pub(crate) lease: Arc<LeaderLease>,
+    pub(crate) stalled: StalledDirectories,
+    /// The local quorum actor.
+    pub(crate) quorum: Recipient<QuorumStatus>,
+    /// Forwards to the leader of the quorum.
+    pub(crate) leader_quorum: Recipient<QuorumStatus>,
+    /// Forwards to the active controller.
+    pub(crate) controller: WeakRecipient<ControllerRequest>,
+    pub(crate) clock: Clock,
+    /// The OAUTHBEARER keys of each listener that accepts tokens.
+    pub(crate) token_keys: OnceLock<BTreeMap<String, Arc<TokenKeys>>>,
+    pub(crate) peers: Peers,
+    /// The runtime statistics of each data thread, once it runs.
+    pub(crate) data_threads: Vec<Arc<OnceLock<RuntimeMetrics>>>,
+}
+
+/// The HTTP endpoint and the lag monitor of one node.
+pub(crate) struct Monitoring {
+    pub(crate) health: Arc<Health>,
+    /// The bound address of the endpoint, once it is open.
+    pub(crate) address: Arc<OnceLock<SocketAddr>>,
+    pub(crate) reporter: Reporter,
+    shutdown: Shutdown,
+    server_task: Option<JoinHandle<()>>,
+    /// Measures the lag of groups, and collects the status of other brokers.
+    watch_task: Option<JoinHandle<()>>,
+    /// Held until that task starts.
+    collections: Option<mpsc::Receiver<status::Collect>>,
+}
+
+impl Monitoring {
+    /// Starts the endpoint, if one is configured.
+    pub(crate) fn open(
+        config: &ServerConfig,
+        metrics: &Metrics,
+        clock: Clock,
+        network: &Arc<dyn Network>,
+        has_threads: bool,
+    ) -> Monitoring {
+        let health = Arc::<Health>::default();
+        let (collector, collections) = mpsc::channel(status::COLLECTIONS_MAX);
+        let mut monitoring = Monitoring {
+            reporter: Reporter::new(Arc::clone(&health), metrics.clone(), collector, has_threads),
+            health,
+            address: Arc::default(),
+            shutdown: Shutdown::new(),
+            server_task: None,
+            watch_task: None,
+            collections: Some(collections),
+        };
+        if let Some(address) = &config.monitoring.http {
+            let reporter = monitoring.reporter.clone();
+            let site = BrokerSite::new(reporter, clock, config.monitoring.partitions_max);
+            let port = HttpPort {
+                network: Arc::clone(network),
+                address: address.clone(),
+                bound: Arc::clone(&monitoring.address),
+                purpose: "metrics and health checks",
+                key: "milena.http.listener",
+            };
+            let server = serve(port, site, monitoring.shutdown.clone());
+            monitoring.server_task = Some(actix_rt::spawn(server));
+        }
+        monitoring
+    }
+
+    /// Starts reporting on the assembled broker, and measuring the lag of its `groups`. Without an
+    /// HTTP endpoint, the measurement starts with the first report.
+    pub(crate) fn watch(
+        &mut self,
+        config: &ServerConfig,
+        view: BrokerView,
+        groups: GroupRouter,
+        clock: Clock,
+    ) {
+        let view = Arc::new(view);
+        self.reporter.view.store(Some(Arc::clone(&view)));
+        let parts = LagParts {
+            groups,
+            clock,
+            interval: Duration::from_millis(config.monitoring.lag_interval_ms),
+            partitions_max: config.monitoring.partitions_max,
+        };
+        let reporter = self.reporter.clone();
+        let wanted = Arc::clone(&self.reporter.lag_wanted);
+        if self.server_task.is_some() {
+            wanted.notify_one();
+        }
+        let measure = async move {
+            wanted.notified().await;
+            LagMonitor::new(view, reporter, parts).run().await;
+        };
+        let shutdown = self.shutdown.clone();
+        let reporter = self.reporter.clone();
+        let collections = self.collections.take();
+        let collect = async move {
+            if let Some(collections) = collections {
+                status::run_collector(reporter, collections).await;
+            }
+        };
+        self.watch_task = Some(actix_rt::spawn(async move {
+            tokio::select! {
+                biased;
+                () = shutdown.begun() => {}
+                _ = async { tokio::join!(measure, collect) } => {}
+            }
+        }));
+    }
+
+    /// Makes readiness depend on these OAUTHBEARER keys.
+    pub(crate) fn require_token_keys(&self, keys: &BTreeMap<String, Arc<TokenKeys>>) {
+        if let Some(view) = &*self.reporter.view.load() {
+            let _ = view.token_keys.set(keys.clone());
+        }
+    }
+
+    /// Closes the port and releases the references to the broker.
+    pub(crate) async fn close(&mut self) {
+        self.shutdown.begin();
+        for task in [self.server_task.take(), self.watch_task.take()]
+            .into_iter()
+            .flatten()
+        {
+            // A task that panicked has released its references too.
+            let _ = task.await;
+        }
+        self.reporter.view.store(None);
+    }
+}
+
+impl Drop for Monitoring {
+    /// Stops the tasks after a failed start too.
+    fn drop(&mut self) {
+        self.shutdown.begin();
+        self.reporter.view.store(None);
+    }
+}
+
+async fn serve(port: HttpPort, site: BrokerSite, shutdown: Shutdown) {
+    if let Some(listener) = port.or_retry(port.bind(), &shutdown).await {
+        log::info!(
+            "metrics are served at http://{}/metrics",
+            listener.address()
+        );
+        http::serve(listener, Rc::new(site), ServerOptions::default(), shutdown).await;
+    }
+}
+
+/// Starts a thread that yields the CPU to the threads that serve clients. The threads that it
+/// starts inherit its priority.
+pub(crate) fn spawn_low_priority(
+    name: &str,
+    work: impl FnOnce() + Send + 'static,
+) -> std::io::Result<std::thread::JoinHandle<()>> {
+    std::thread::Builder::new().name(name.to_owned()).spawn(|| {
+        milena_platform::process::lower_thread_priority();
+        work();
+    })
+}

@@ -1,0 +1,278 @@
+//! Collects the facts of a health check: the state of the quorum, and the status of each broker.
+//!
+//! `metadata::health` draws the conclusions. Invariant: every step has a timeout, so a check ends
+//! although nodes or disks hang.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::reports::{ClusterReports, Query, Reporter};
+use super::{BrokerView, voter_check};
+use milena_actors::log_dir::LogDir;
+use milena_metadata::health::{
+    BrokerStatus, DirectoryState, DirectoryStatus, Facts, QuorumFacts, ReplicaStatus, VoterFacts,
+    assess,
+};
+use milena_metadata::{EffectiveConfig, Image, min_isr};
+use milena_quorum::raft::{QuorumDescription, QuorumReplica, QuorumStatus};
+use milena_storage::log_dir::truncated;
+use milena_wire::model::health::ClusterHealth;
+use milena_wire::model::{BrokerId, TopicPartition};
+
+/// The timeout for the response of the quorum's leader.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a node may take to apply the entries that the leader has reported as committed.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
+const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The timeout for the status of a broker. It leaves `milena why` time to respond within the two
+/// seconds that released clients wait.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// The timeout for the free space of all directories.
+const SPACE_TIMEOUT: Duration = Duration::from_millis(300);
+/// A follower counts as silent if its next fetch is this much overdue.
+const FETCH_DELAY_MAX: Duration = Duration::from_secs(1);
+/// A disk with less free space counts as full even if no write has been attempted.
+const FREE_BYTES_MIN: u64 = 64 << 10;
+/// The maximum number of collections that run, and that wait.
+pub(super) const COLLECTIONS_MAX: usize = 16;
+
+/// The status of each broker that has responded.
+pub(super) type Statuses = BTreeMap<BrokerId, BrokerStatus>;
+
+/// A request to collect the status of some brokers.
+pub(super) struct Collect {
+    brokers: Vec<BrokerId>,
+    partition: Option<(String, i32)>,
+    reply: oneshot::Sender<Statuses>,
+}
+
+/// Serves the collections of all threads over one connection per broker.
+pub(super) async fn run_collector(reporter: Reporter, mut requests: mpsc::Receiver<Collect>) {
+    let reports = Rc::new(ClusterReports::new(reporter));
+    let mut running = JoinSet::new();
+    loop {
+        tokio::select! {
+            biased;
+            Some(_) = running.join_next() => {}
+            request = requests.recv(), if running.len() < COLLECTIONS_MAX => {
+                let Some(request) = request else {
+                    return;
+                };
+                running.spawn_local(collect(Rc::clone(&reports), request));
+            }
+        }
+    }
+}
+
+async fn collect(reports: Rc<ClusterReports>, request: Collect) {
+    let query = Query::Status(request.partition);
+    let responses = reports.collect_from(&request.brokers, &query, STATUS_TIMEOUT);
+    let statuses = responses
+        .await
+        .into_iter()
+        .filter_map(|(id, report)| Some((id, report?.status)));
+    // The caller may have timed out.
+    let _ = request.reply.send(statuses.collect());
+}
+
+impl Reporter {
+    /// Returns the health of the cluster, or `None` if this node is not running or is overloaded.
+    pub(crate) async fn cluster_health(&self) -> Option<ClusterHealth> {
+        let view = self.view.load_full()?;
+        let brokers = view.image.load().brokers.keys().copied().collect();
+        let (statuses, stalled) = tokio::join!(
+            self.statuses(brokers, None),
+            voter_check::stalled_voters(&view)
+        );
+        self.assess(view, statuses?, stalled).await
+    }
+
+    /// Returns why this node's metadata may be outdated, if it may.
+    pub(crate) async fn staleness(&self) -> Option<String> {
+        let view = self.view.load_full()?;
+        let (quorum, image) = view.current_metadata().await;
+        Some(quorum.staleness(&image)?.describe(view.broker))
+    }
+
+    /// Returns the health of the cluster given these statuses and stalled voters. The metadata is
+    /// read last, so that it is at least as new as they are.
+    pub(super) async fn assess(
+        &self,
+        view: Arc<BrokerView>,
+        statuses: Statuses,
+        stalled: BTreeSet<BrokerId>,
+    ) -> Option<ClusterHealth> {
+        let (mut quorum, image) = view.current_metadata().await;
+        for (_, voter) in quorum
+            .voters
+            .iter_mut()
+            .filter(|(id, _)| stalled.contains(id))
+        {
+            voter.silence = None;
+        }
+        let node = view.broker;
+        let tables = view.tables.clone();
+        self.run_aside(move || {
+            assess(&Facts {
+                node,
+                image: &image,
+                tables: &tables,
+                quorum: &quorum,
+                brokers: &statuses,
+                min_isr: &|topic| min_isr::of_topic(&image, &tables, node, topic),
+            })
+        })
+        .await
+    }
+
+    /// Queries these brokers, and returns `None` if too many collections are in progress.
+    pub(super) async fn statuses(
+        &self,
+        brokers: Vec<BrokerId>,
+        partition: Option<(String, i32)>,
+    ) -> Option<Statuses> {
+        let (reply, statuses) = oneshot::channel();
+        let request = Collect {
+            brokers,
+            partition,
+            reply,
+        };
+        self.collector.try_send(request).ok()?;
+        timeout(2 * STATUS_TIMEOUT, statuses).await.ok()?.ok()
+    }
+
+    /// Returns this broker's status, with its replica of `partition`.
+    pub(super) async fn own_status(
+        &self,
+        view: &BrokerView,
+        partition: Option<(String, i32)>,
+    ) -> BrokerStatus {
+        let replica = partition.and_then(|(topic, index)| {
+            let (dir, log) = view.log_dirs.open_log(&TopicPartition::new(topic, index))?;
+            Some(ReplicaStatus {
+                directory: dir.device.path().display().to_string(),
+                log_end_offset: log.reader.log_end_offset(),
+            })
+        });
+        let fetch_wait = EffectiveConfig::of_file(&view.tables).millis("replica.fetch.wait.max.ms");
+        let fetch_timeout = fetch_wait + FETCH_DELAY_MAX;
+        BrokerStatus {
+            silent_followers: view
+                .lease
+                .silent_followers(&view.image.load(), fetch_timeout),
+            problem: self.health.ready(Some(view)).err(),
+            directories: view.directories().await,
+            replica,
+        }
+    }
+}
+
+impl BrokerView {
+    /// Returns the quorum as its leader describes it, or `None` if no leader responds that a
+    /// majority of the voters confirms.
+    pub(super) async fn confirmed_quorum(&self) -> Option<QuorumDescription> {
+        let request = timeout(QUORUM_TIMEOUT, self.leader_quorum.send(QuorumStatus));
+        let quorum = request.await.ok()?.ok()?;
+        quorum.leader.is_some().then_some(quorum)
+    }
+
+    /// Returns this node's own view of the quorum. It can name a leader that is dead.
+    pub(super) async fn local_quorum(&self) -> Option<QuorumDescription> {
+        let request = timeout(QUORUM_TIMEOUT, self.quorum.send(QuorumStatus));
+        request.await.ok()?.ok()
+    }
+
+    /// Returns the state of the quorum, and an image that has all committed entries unless it is
+    /// stale.
+    pub(super) async fn current_metadata(&self) -> (QuorumFacts, Arc<Image>) {
+        let (confirmed, local) = tokio::join!(self.confirmed_quorum(), self.local_quorum());
+        let quorum = quorum_facts(&confirmed.unwrap_or_else(|| QuorumDescription {
+            leader: None,
+            ..local.unwrap_or_default()
+        }));
+        let applied = async {
+            while quorum.leader.is_some() && self.image.load().version < quorum.committed {
+                sleep(APPLY_POLL_INTERVAL).await;
+            }
+        };
+        // After a timeout, the image counts as stale.
+        let _ = timeout(APPLY_TIMEOUT, applied).await;
+        (quorum, self.image.load_full())
+    }
+
+    async fn directories(&self) -> Vec<DirectoryStatus> {
+        let without_space = |path: &std::path::Path, state| DirectoryStatus {
+            path: path.display().to_string(),
+            state,
+            ..DirectoryStatus::default()
+        };
+        let stalled = self.stalled.all();
+        let mut directories: Vec<DirectoryStatus> = stalled
+            .iter()
+            .map(|path| without_space(path, DirectoryState::Stalled))
+            .collect();
+        let deadline = Instant::now() + SPACE_TIMEOUT;
+        for dir in self.log_dirs.all() {
+            let path = dir.device.path();
+            if dir.device.is_offline() {
+                directories.push(without_space(path, DirectoryState::Failed));
+            } else if !stalled.contains(path) {
+                directories.push(self.online_directory(dir, deadline).await);
+            }
+        }
+        let unusable = self.log_dirs.unusable().iter();
+        directories.extend(unusable.map(|path| without_space(path, DirectoryState::Failed)));
+        directories
+    }
+
+    async fn online_directory(&self, dir: &LogDir, deadline: Instant) -> DirectoryStatus {
+        let device = Arc::clone(&dir.device);
+        let space = dir.device.run(move || device.disk().space(device.path()));
+        let device = Arc::clone(&dir.device);
+        let truncated = dir
+            .device
+            .run(move || truncated::list(device.disk().as_ref(), device.path()));
+        let (space, truncated) =
+            tokio::join!(timeout_at(deadline, space), timeout_at(deadline, truncated));
+        let space = space.ok().and_then(Result::ok);
+        let truncated = truncated.ok().and_then(Result::ok).unwrap_or_default();
+        let (total_bytes, free_bytes) = space.map_or((0, 0), |space| (space.total, space.free));
+        let is_full = dir.device.rejects_writes(self.clock.now())
+            || total_bytes > 0 && free_bytes < FREE_BYTES_MIN;
+        DirectoryStatus {
+            path: dir.device.path().display().to_string(),
+            state: if is_full {
+                DirectoryState::Full
+            } else {
+                DirectoryState::Online
+            },
+            total_bytes,
+            free_bytes,
+            committed_truncations: truncated.iter().filter(|it| it.is_committed).count(),
+        }
+    }
+}
+
+fn quorum_facts(quorum: &QuorumDescription) -> QuorumFacts {
+    let voter = |voter: &QuorumReplica| {
+        let silent_ms = quorum.silent_ms.get(&voter.id).copied();
+        let silent_ms = (quorum.leader == Some(voter.id)).then_some(0).or(silent_ms);
+        let log_end = voter.log_end_offset.unwrap_or(0);
+        let facts = VoterFacts {
+            silence: silent_ms.map(Duration::from_millis),
+            lag: quorum.high_watermark.saturating_sub(log_end),
+        };
+        (voter.id, facts)
+    };
+    QuorumFacts {
+        leader: quorum.leader,
+        committed: quorum.high_watermark.saturating_sub(1),
+        voters: quorum.voters.iter().map(voter).collect(),
+    }
+}

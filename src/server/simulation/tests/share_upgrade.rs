@@ -1,0 +1,170 @@
+//! Upgrades a cluster whose share state has no log epochs, as earlier releases wrote it.
+
+use super::client::{Client, Topic};
+use super::init_logging;
+use super::scenario::{BROKERS, Scenario, VOTERS, host, node_config};
+use super::share_requests::{self as requests, Member, retry};
+use crate::simulation::{Node, Simulation};
+use milena_config::ServerConfig;
+use milena_storage::log_dir::UPGRADE_EPOCHS_FILE;
+use milena_wire::model::SHARE_GROUP_STATE;
+
+/// The broker with the only replica of the topic.
+const LEADER: i32 = 1;
+/// The broker with the only replica of `__share_group_state`.
+const COORDINATOR: i32 = 3;
+
+fn config(id: i32) -> ServerConfig {
+    let settings = [
+        ("controller.quorum.voters", VOTERS),
+        ("default.replication.factor", "1"),
+        ("min.insync.replicas", "1"),
+        ("unclean.leader.election.enable", "true"),
+        ("offsets.topic.num.partitions", "1"),
+        ("share.coordinator.state.topic.num.partitions", "1"),
+        ("share.coordinator.state.topic.replication.factor", "1"),
+        ("share.coordinator.state.topic.min.isr", "1"),
+    ];
+    node_config(&host(id), id, &settings)
+}
+
+fn client(scenario: &Scenario) -> Client {
+    Client::new(&scenario.simulation, "client", 3)
+}
+
+fn topic(scenario: &Scenario, name: &'static str) -> Topic {
+    let id = scenario.broker(1).image().topic(name).unwrap().id;
+    Topic { name, id }
+}
+
+/// Starts a cluster with a topic, and a group that has started to read it.
+async fn start(simulation: &Simulation) -> (Scenario, Topic) {
+    init_logging(simulation);
+    let mut scenario = Scenario::new(simulation, "broker");
+    scenario.start(config).await;
+    scenario
+        .broker(1)
+        .create_topic("jobs", 1, &[])
+        .await
+        .unwrap();
+    scenario.pass_seconds(1).await;
+    let jobs = topic(&scenario, "jobs");
+    assert!(drain(&scenario, jobs).await.is_empty());
+    let state = topic(&scenario, SHARE_GROUP_STATE);
+    requests::reassign(&client(&scenario), jobs, 0, vec![LEADER]).await;
+    requests::reassign(&client(&scenario), state, 0, vec![COORDINATOR]).await;
+    scenario.pass_seconds(10).await;
+    (scenario, jobs)
+}
+
+/// Appends one batch.
+async fn produce(scenario: &Scenario, topic: Topic, values: &[u64]) {
+    let client = client(scenario);
+    let records: Vec<_> = values.iter().map(|value| (None, *value)).collect();
+    retry("produce", async || {
+        let now = scenario.simulation.now();
+        let result = client.produce(topic, 0, &records, now, None).await;
+        matches!(result, Ok((0, _))).then_some(())
+    })
+    .await;
+}
+
+/// Accepts the available records, and returns their values.
+async fn drain(scenario: &Scenario, topic: Topic) -> Vec<u64> {
+    let id = format!("member-{:?}", scenario.simulation.now());
+    let mut member = Member::join(client(scenario), id, topic, 1).await;
+    let mut values = Vec::new();
+    loop {
+        let acquired = member.acquire(0).await;
+        if acquired.is_empty() {
+            member.leave().await;
+            return values;
+        }
+        assert!(member.accept(0, acquired.keys().copied()).await);
+        values.extend(acquired.values());
+    }
+}
+
+/// Changes the batches in the only segment of a topic, and corrects their checksums.
+fn rewrite_log(node: &Node, topic: &str, change: impl FnOnce(&mut Vec<Vec<u8>>)) {
+    let segment = format!("{topic}-0/{:020}.log", 0);
+    let (path, mut bytes) = node
+        .files()
+        .into_iter()
+        .find(|(path, _)| path.ends_with(&segment))
+        .unwrap();
+    let mut batches = Vec::new();
+    while !bytes.is_empty() {
+        let length = u32::from_be_bytes(bytes[8..12].try_into().unwrap());
+        batches.push(bytes.drain(..12 + length as usize).collect());
+    }
+    change(&mut batches);
+    for batch in &mut batches {
+        let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, &batch[21..]);
+        batch[17..21].copy_from_slice(&(crc as u32).to_be_bytes());
+    }
+    node.write_file(&path, &batches.concat());
+}
+
+/// Kills the cluster, and removes what an earlier release would not have written.
+async fn kill_as_earlier_release(scenario: &mut Scenario) {
+    for id in BROKERS {
+        let node = scenario.node(id);
+        node.kill().await;
+        let file = node
+            .files()
+            .into_keys()
+            .find(|path| path.ends_with(UPGRADE_EPOCHS_FILE));
+        node.disk().remove_file(&file.unwrap()).unwrap();
+    }
+    rewrite_log(scenario.node(COORDINATOR), SHARE_GROUP_STATE, |batches| {
+        for batch in batches {
+            // A record ends with the tag, the length and the value of its log epoch, and with its
+            // header count. An unknown tag is skipped.
+            let tag = batch.len() - 7;
+            assert_eq!(batch[tag..tag + 2], [100, 4]);
+            batch[tag] = 99;
+        }
+    });
+}
+
+#[test]
+fn records_that_replace_truncated_ones_before_the_coordinator_returns_are_delivered() {
+    Simulation::run(1, async |simulation| {
+        let (mut scenario, jobs) = start(&simulation).await;
+        produce(&scenario, jobs, &[1, 2]).await;
+        produce(&scenario, jobs, &[3, 4]).await;
+        assert_eq!(drain(&scenario, jobs).await, [1, 2, 3, 4]);
+        kill_as_earlier_release(&mut scenario).await;
+        rewrite_log(scenario.node(LEADER), jobs.name, |batches| {
+            batches.truncate(1)
+        });
+
+        let _leader = scenario.node(LEADER).launch(config(LEADER)).await;
+        let _voter = scenario.node(2).start(config(2)).await.unwrap();
+        scenario.pass_seconds(30).await;
+        produce(&scenario, jobs, &[5, 6, 7]).await;
+        scenario.start(config).await;
+        scenario.pass_seconds(10).await;
+        assert_eq!(drain(&scenario, jobs).await, [5, 6, 7]);
+    });
+}
+
+#[test]
+fn an_upgrade_keeps_a_reset_beyond_the_leader_epoch_of_the_last_fetch() {
+    Simulation::run(1, async |simulation| {
+        let (mut scenario, jobs) = start(&simulation).await;
+        scenario.stop().await;
+        scenario.start(config).await;
+        produce(&scenario, jobs, &[1, 2, 3]).await;
+        requests::reset_offsets(&client(&scenario), jobs, &[2]).await;
+        kill_as_earlier_release(&mut scenario).await;
+
+        // The first start records the epochs, but finds no quorum.
+        let _alone = scenario.node(COORDINATOR).launch(config(COORDINATOR)).await;
+        scenario.pass_seconds(5).await;
+        scenario.start(config).await;
+        scenario.pass_seconds(10).await;
+        assert_eq!(drain(&scenario, jobs).await, [3]);
+    });
+}

@@ -1,0 +1,158 @@
+//! Milena-specific keys, all prefixed with `milena.`. Read by `config::server_config`.
+//!
+//! Invariant: every data path limit without a Kafka equivalent is configured here.
+
+use super::entry::{int, list, long, string};
+use crate::config_key::ConfigKey;
+
+const MILENA_SPECIFIC: &str = "Specific to Milena.";
+
+pub(super) const KEYS: &[ConfigKey] = &[
+    int("milena.data.threads", "0")
+        .between(0, 1024)
+        .doc("The number of event loops that serve connections and own partitions. 0 starts one for every two cores. Increase it if these threads are saturated while cores are idle.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.memory.bytes", "0")
+        .at_least(0)
+        .doc("The memory that this broker may use, in bytes, from which the defaults of its pools and limits are derived. 0 is the limit of the process's cgroup, or else the machine's memory. Set it if the broker shares that memory with other brokers or programs. The minimum is 64 MiB.")
+        .deviates(MILENA_SPECIFIC),
+    int("milena.disk.threads.per.log.dir", "4")
+        .between(1, 256)
+        .doc("The number of threads per log directory for blocking I/O: flushes, recovery and deletion. As many read older records for clients, and one more is reserved for followers. Increase it for devices that serve many operations in parallel.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.disk.stall.timeout.ms", "20000")
+        .at_least(0)
+        .doc("How long a probe write to a log or metadata directory may hang, in milliseconds. After that the node gives up its leaderships and reports that it is not ready, until the write completes. 0 disables the probes.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.replica.catch.up.rate", "67108864")
+        .at_least(0)
+        .cluster_wide()
+        .doc("The rate, in bytes per second, at which a broker works off the backlog of its out-of-sync replicas while records are being produced. New records are replicated in addition to it. It does not apply to partitions that are below `min.insync.replicas` or have a follower throttle. 0 disables the limit.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.unclean.recovery.wait.ms", "60000")
+        .at_least(0)
+        .cluster_wide()
+        .doc("How long the controller waits for replicas that are down before it elects the most complete of the others, in milliseconds. It applies when the last ISR member has returned from a power loss or a disk failure, and to an automatic unclean election that would choose an empty replica. Raise it if your machines take longer to return after a power loss.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.truncated.retention.ms", "604800000")
+        .at_least(0)
+        .doc("How long a log directory keeps the records that its replicas have truncated to match a new leader, in milliseconds. 0 deletes them at once.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.truncated.retention.bytes", "-1")
+        .at_least(-1)
+        .doc("The size up to which a log directory keeps truncated records, in bytes. -1 is a tenth of its file system. Records that were not known to be committed are deleted first, and committed ones not within a day.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.unflushed.bytes.max", "1073741824")
+        .at_least(1_048_576)
+        .doc("The number of written but unflushed bytes per log directory up to which appends go directly to the page cache. Above it, appends are queued on the directory's disk threads. At half of it, the directory's file system is flushed. The default is lower if `milena.memory.bytes` is small.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.log.cache.bytes", "-1")
+        .at_least(-1)
+        .doc("The number of most recently appended bytes per log that stay in the page cache, at least 16 MiB. After each flush, older appends are dropped from the cache, so that their memory is reused. That pauses for 30 seconds whenever a consumer or follower has read older records, and does not apply to compacted or tiered topics. -1 leaves the cache to the kernel.")
+        .deviates(MILENA_SPECIFIC),
+    int("milena.sendfile.bytes.min", "262144")
+        .at_least(0)
+        .doc("The minimum size, in bytes, of a log range that is sent with sendfile(2), without a copy through the broker's memory. Smaller ranges are read into the response, up to 1 MiB in total, which is then sent in one write.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.decompressed.bytes.max", "268435456")
+        .at_least(1_048_576)
+        .doc("The maximum decompressed size of a produced batch, in bytes; larger batches are rejected. Decompression is streamed, so this limits CPU time rather than memory.")
+        .deviates(MILENA_SPECIFIC),
+    int("milena.frame.stall.ms", "30000")
+        .at_least(1)
+        .doc("How long a client may take to send the rest of a request after its first bytes, in milliseconds, plus one second for every KiB received. After that the connection is closed. The same timeout applies to waiting for request memory and to the TLS handshake.")
+        .deviates(MILENA_SPECIFIC),
+    int("milena.authentication.timeout.ms", "30000")
+        .at_least(1)
+        .doc("How long a client may take from connecting to completing authentication, in milliseconds, on listeners that require authentication.")
+        .deviates(MILENA_SPECIFIC),
+    int("milena.write.stall.ms", "60000")
+        .at_least(1)
+        .doc("How long a peer may leave pending responses unread, in milliseconds. The connection is closed if no byte can be written for this long.")
+        .deviates(MILENA_SPECIFIC),
+    int("milena.open.files.max", "4096")
+        .at_least(64)
+        .doc("The maximum number of segment files that are open at once. Beyond it, the least recently used file is closed. Unless it is set, it is a quarter of the process's limit on open files, and never more than half.")
+        .deviates(MILENA_SPECIFIC),
+    int("milena.requests.per.connection.max", "64")
+        .between(1, 65_536)
+        .doc("The maximum number of in-flight requests per connection. At the limit, the broker stops reading from the socket until it has sent a response.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.request.bytes.per.connection.max", "33554432")
+        .at_least(1)
+        .doc("The maximum total size, in bytes, of the in-flight requests of one connection. At the limit, the broker stops reading from the socket. A single larger request is still accepted.")
+        .deviates(MILENA_SPECIFIC),
+    int("milena.groups.max", "100000")
+        .at_least(1)
+        .doc("The maximum number of groups that this broker coordinates. Further groups are rejected, so that a client that generates group ids cannot exhaust the broker's memory.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.group.state.bytes.max", "2147483648")
+        .at_least(1)
+        .doc("The memory for the members, assignments and offsets of all groups that this broker coordinates, in bytes. A group may grow only to what stays free afterwards, and the last quarter is only for existing groups of up to a sixteenth and for the rebalances of admitted members. A request that would exceed that fails with POLICY_VIOLATION. The default is lower if `milena.memory.bytes` is small.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.producer.state.bytes.max", "2147483648")
+        .at_least(1)
+        .doc("The memory for the state of idempotent and transactional producers, in bytes. Each producer takes 200 bytes in every replica that it has written to. Above three quarters of the limit, producers that have been idle for at least 5 minutes expire early. At the limit, a producer's first write to a partition fails with the retriable NOT_ENOUGH_REPLICAS. The default is lower if `milena.memory.bytes` is small.")
+        .deviates(MILENA_SPECIFIC),
+    int("milena.broker.partitions.max", "500000")
+        .at_least(1)
+        .doc("The maximum number of partition replicas on one broker. The controller refuses topics and partitions beyond its own value with POLICY_VIOLATION; reassignments and the internal topics are exempt. The default is lower if `milena.memory.bytes` is small.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.settings.bytes.max", "2147483648")
+        .at_least(1)
+        .doc("The memory for the cluster's dynamic configuration, ACLs, SCRAM credentials, quotas and delegation tokens, in bytes. An ACL takes about 2.5 KB. The controller refuses additions beyond its own value with POLICY_VIOLATION. The default is lower if `milena.memory.bytes` is small.")
+        .deviates(MILENA_SPECIFIC),
+    int("milena.transactional.ids.max", "1000000")
+        .at_least(1)
+        .doc("The maximum number of transactional ids that this broker coordinates; further ids are rejected. An id counts once more for every 512 bytes of its name and its open transaction. Unused ids expire after `transactional.id.expiration.ms`.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.share.state.prune.interval.ms", "60000")
+        .at_least(1)
+        .doc("How often the share coordinator snapshots idle share-partitions and deletes obsolete records from `__share_group_state`, in milliseconds.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.scrub.max.bytes.per.second", "8388608")
+        .at_least(0)
+        .doc("The read rate of the scrubber per log directory, in bytes per second. The scrubber verifies the checksums of closed segments to detect corruption while another replica still has the data, and does not fill the page cache. The default verifies 1 TB in a day and a half and uses a few percent of a hard disk's bandwidth. 0 disables scrubbing.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.scrub.interval.ms", "604800000")
+        .at_least(1)
+        .doc("The time between the starts of two scrub passes over all closed segments, in milliseconds. If a pass takes longer, the next one starts immediately. The default of one week follows file systems that scrub, and leaves the disk idle most of the time; keep it below the retention time.")
+        .deviates(MILENA_SPECIFIC),
+    int("milena.shutdown.timeout.ms", "30000")
+        .at_least(1)
+        .doc("How long a shutdown waits for in-flight requests before it closes their connections, in milliseconds.")
+        .deviates(MILENA_SPECIFIC),
+    string("milena.http.listener", "127.0.0.1:9404")
+        .doc("The `host:port` of the HTTP endpoint for metrics (`/metrics`), health checks (`/health/live`, `/health/ready`) and Burrow's lag routes (`/v3/kafka`); empty disables it. The endpoint has no authentication. By default its port is that of the first listener plus 312. If the port cannot be bound, the broker logs that, keeps running and retries. An embedded broker opens the endpoint only if this key is set.")
+        .deviates(MILENA_SPECIFIC),
+    string("milena.console", "on")
+        .one_of(&["on", "read-only", "off"])
+        .doc("Whether the web console is served, and whether it can change anything.")
+        .deviates(MILENA_SPECIFIC),
+    string("milena.console.listener", "127.0.0.1:9555")
+        .doc("The `host:port` of the web console; empty disables it. By default its port is that of the first listener plus 463. If a listener uses SASL, the console requires a login; otherwise everybody who can reach it acts as `User:ANONYMOUS`. If the port cannot be bound, the broker logs that, keeps running and retries. An embedded broker serves the console only if this key is set.")
+        .deviates(MILENA_SPECIFIC),
+    list("milena.console.hosts", "")
+        .doc("The host names under which the web console may be opened, in addition to `localhost` and IP addresses. Other names are rejected, which prevents DNS rebinding.")
+        .deviates(MILENA_SPECIFIC),
+    string("milena.console.https", "off")
+        .one_of(&["off", "on", "proxy"])
+        .doc("How browsers reach the web console: `off` is plain HTTP, `on` is TLS with the `ssl.*` keys (`listener.name.console.ssl.*` takes precedence), and `proxy` is plain HTTP behind a proxy that terminates TLS. A console that requires a login accepts `off` only on a loopback address.")
+        .deviates(MILENA_SPECIFIC),
+    int("milena.lag.interval.ms", "10000")
+        .at_least(10)
+        .doc("How often consumer group lag is sampled for the metrics and the web console, in milliseconds. Whether a group is reported as stopped or stalled is decided from the last ten commits that were observed.")
+        .deviates(MILENA_SPECIFIC),
+    int("milena.metrics.client.series.max", "50000")
+        .at_least(0)
+        .doc("The maximum number of series that the broker keeps of the metrics that clients push (KIP-714). `milena_client_series_dropped_total` counts the omitted ones.")
+        .deviates(MILENA_SPECIFIC),
+    int("milena.metrics.partitions.max", "20000")
+        .at_least(0)
+        .doc("The maximum number of partitions, of topics, and of committed group offsets that get metric series of their own. `milena_metrics_left_out` counts the omitted ones. Lower it to reduce the cardinality of a scrape. The default is lower if `milena.memory.bytes` is small.")
+        .deviates(MILENA_SPECIFIC),
+    int("milena.slow.request.ms", "10000")
+        .at_least(0)
+        .doc("Requests that take longer than this many milliseconds are logged, at most a few per second. Requests that wait by design, such as Fetch, are not logged. 0 disables the slow request log.")
+        .deviates(MILENA_SPECIFIC),
+];
