@@ -4,5 +4,7 @@
 #![allow(deprecated, clippy::unwrap_used)]
 
 #[rustfmt::skip]
+mod api_41ceba59;
+#[rustfmt::skip]
 mod api_71b5cd2;
 mod program_71b5cd2;

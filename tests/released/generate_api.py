@@ -24,6 +24,7 @@ PUBLIC_PATHS = [
     (r"^std::(str|sync::atomic|os::fd)::[a-z_:]+::([A-Z])", r"std::\1::\2"),
     (r"^serde_core::", "serde::"),
     (r"^tokio::io::[a-z_:]+::([A-Z])", r"tokio::io::\1"),
+    (r"^kafka_wire::generated::\w+::(\w+::[A-Z])", r"::kafka_wire::\1"),
     (r"^(bytes|futures_core|regex|clap_builder|serde_json|kafka_wire|kafka_wire_core)::[a-z_0-9:]+::([A-Z])", r"\1::\2"),
     (r"^clap_builder::", "clap::"),
     (r"^std::(boxed|clone|cmp|convert|default|marker|option|result|string|vec)::(?!Ordering|PhantomData|Infallible)", ""),
@@ -233,9 +234,14 @@ def field_checks(printer: Printer, path: str, item: Json, generics: Json) -> Ite
     numbers = shape["fields"] if isinstance(shape, dict) else shape
     hidden = None in numbers or isinstance(shape, dict) and shape["has_stripped_fields"]
     fields = [printer.item(number) for number in numbers if number is not None]
-    types = [printer.type(field["inner"]["struct_field"]) for field in fields]
+    types = []
+    for field in fields:
+        try:
+            types.append(printer.type(field["inner"]["struct_field"]))
+        except KeyError:
+            types.append("_")  # A type of a hidden module.
     params, where = printer.generics(generics)
-    if is_exhaustive(item) and not hidden:
+    if is_exhaustive(item) and not hidden and "_" not in types:
         values = ", ".join(f"{field['name']}: a{number}" for number, field in enumerate(fields))
         yield f"fn check{angled(params)}({parameters(types)}) -> {printer.self_type}{where} {{ {path} {{ {values} }} }}"
         return
