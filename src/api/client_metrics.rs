@@ -22,6 +22,7 @@ use crate::gateway::Gateway;
 use crate::request_context::RequestContext;
 use milena_actors::runtime::clock::Clock;
 use milena_metadata::{ConfigTables, EffectiveConfig};
+use milena_settings::key;
 use milena_telemetry::exposition::{Exposition, Kind};
 use milena_wire::message;
 use milena_wire::model::{ErrorCode, LOST_DIRECTORY, Uuid, shown};
@@ -50,10 +51,10 @@ impl ClientMetrics {
     /// Reads the limits from the configuration file in `tables`.
     pub fn new(tables: &ConfigTables, clock: Clock) -> ClientMetrics {
         let file = EffectiveConfig::of_file(tables);
-        let series_max = file.read("milena.metrics.client.series.max");
+        let series_max = file.read(key!("milena.metrics.client.series.max"));
         ClientMetrics {
             clock,
-            bytes_max: file.read("telemetry.max.bytes"),
+            bytes_max: file.read(key!("telemetry.max.bytes")),
             subscriptions: Subscriptions::default(),
             instances: Mutex::new(Instances::new(series_max)),
         }

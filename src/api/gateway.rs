@@ -27,6 +27,7 @@ use super::quotas::ClientQuotas;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image};
 use milena_quorum::metadata::GetPartitionChanges;
 use milena_security::TokenSecret;
+use milena_settings::key;
 use milena_telemetry::outcome_metrics::OutcomeMetrics;
 use milena_telemetry::record_metrics::RecordMetrics;
 use milena_telemetry::request_metrics::RequestTimes;
@@ -116,11 +117,11 @@ pub struct TokenRules {
 impl TokenRules {
     /// Returns `None` if no secret key is configured.
     fn read(file: &EffectiveConfig<'_>) -> Option<TokenRules> {
-        let key: String = file.get("delegation.token.secret.key")?;
+        let key: String = file.get(key!("delegation.token.secret.key"))?;
         (!key.is_empty()).then(|| TokenRules {
             secret: TokenSecret::new(&key),
-            lifetime_ms: file.read("delegation.token.max.lifetime.ms"),
-            expiry_ms: file.read("delegation.token.expiry.time.ms"),
+            lifetime_ms: file.read(key!("delegation.token.max.lifetime.ms")),
+            expiry_ms: file.read(key!("delegation.token.expiry.time.ms")),
         })
     }
 }
@@ -163,17 +164,17 @@ impl StaticConfig {
             cluster_id,
             broker_id,
             tokens: TokenRules::read(&file),
-            creates_topics: file.read("auto.create.topics.enable"),
-            partitions_of_new_topics: file.read("num.partitions"),
-            deletes_topics: file.read("delete.topic.enable"),
+            creates_topics: file.read(key!("auto.create.topics.enable")),
+            partitions_of_new_topics: file.read(key!("num.partitions")),
+            deletes_topics: file.read(key!("delete.topic.enable")),
             selects_by_rack: file
-                .get::<String>("replica.selector.class")
+                .get::<String>(key!("replica.selector.class"))
                 .is_some_and(|class| !class.is_empty()),
-            partitions_per_response_max: file.read("max.request.partition.size.limit"),
-            consumer_assignors: file.list("group.consumer.assignors"),
-            rebalance_protocols: file.list("group.coordinator.rebalance.protocols"),
-            transaction_timeout_ms_max: file.read("transaction.max.timeout.ms"),
-            has_two_phase_commit: file.read("transaction.two.phase.commit.enable"),
+            partitions_per_response_max: file.read(key!("max.request.partition.size.limit")),
+            consumer_assignors: file.list(key!("group.consumer.assignors")),
+            rebalance_protocols: file.list(key!("group.coordinator.rebalance.protocols")),
+            transaction_timeout_ms_max: file.read(key!("transaction.max.timeout.ms")),
+            has_two_phase_commit: file.read(key!("transaction.two.phase.commit.enable")),
             tables: Arc::new(tables),
         }
     }

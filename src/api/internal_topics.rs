@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::gateway::{ControllerClient, Gateway};
 use milena_metadata::controller::{NewTopic, Reply, Request};
 use milena_metadata::{ConfigTables, EffectiveConfig, Image, Refusal, internal_topics};
+use milena_settings::key;
 use milena_wire::model::{SHARE_GROUP_STATE, TRANSACTION_STATE};
 
 /// How long a request waits for the topic to be created.
@@ -82,9 +83,9 @@ fn offsets(file: &EffectiveConfig<'_>) -> Layout {
     let configs = vec![
         config("cleanup.policy", "compact"),
         config("compression.type", "producer"),
-        config("segment.bytes", text("offsets.topic.segment.bytes")),
+        config("segment.bytes", text(key!("offsets.topic.segment.bytes"))),
     ];
-    (file.read("offsets.topic.num.partitions"), configs)
+    (file.read(key!("offsets.topic.num.partitions")), configs)
 }
 
 /// Defines the transaction topic as in `TransactionStateManager.transactionStateTopicConfigs`.
@@ -94,23 +95,34 @@ fn transactions(file: &EffectiveConfig<'_>) -> Layout {
         config("cleanup.policy", "compact"),
         config("compression.type", "uncompressed"),
         config("unclean.leader.election.enable", "false"),
-        config("segment.bytes", text("transaction.state.log.segment.bytes")),
+        config(
+            "segment.bytes",
+            text(key!("transaction.state.log.segment.bytes")),
+        ),
     ];
-    (file.read("transaction.state.log.num.partitions"), configs)
+    (
+        file.read(key!("transaction.state.log.num.partitions")),
+        configs,
+    )
 }
 
 /// Defines the share state topic as in `ShareCoordinatorService.shareGroupStateTopicConfigs`. It has
 /// no retention, because the coordinator deletes obsolete records itself.
 fn share_state(file: &EffectiveConfig<'_>) -> Layout {
-    let key = |name| format!("share.coordinator.state.topic.{name}");
     let configs = vec![
         config("cleanup.policy", "delete"),
         config("compression.type", "producer"),
         config("retention.ms", "-1"),
-        config("segment.bytes", file.read::<String>(&key("segment.bytes"))),
+        config(
+            "segment.bytes",
+            file.read::<String>(key!("share.coordinator.state.topic.segment.bytes")),
+        ),
         // Kafka leaves these two to the broker's defaults, which could discard live state.
         config("retention.bytes", "-1"),
         config("unclean.leader.election.enable", "false"),
     ];
-    (file.read(&key("num.partitions")), configs)
+    (
+        file.read(key!("share.coordinator.state.topic.num.partitions")),
+        configs,
+    )
 }

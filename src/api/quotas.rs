@@ -18,6 +18,7 @@ use milena_actors::runtime::clock::Clock;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image};
 use milena_net::Admission;
 use milena_security::{QuotaKey, QuotaShare, TokenBucket};
+use milena_settings::key;
 use milena_telemetry::quota_metrics::QuotaMetrics;
 use milena_wire::model::Moment;
 
@@ -43,12 +44,12 @@ impl QuotaWindows {
         let file = EffectiveConfig::of_file(tables);
         let sample = |key| Duration::from_secs(file.read(key));
         let samples = |key| file.read::<u32>(key);
-        let one = sample("quota.window.size.seconds");
+        let one = sample(key!("quota.window.size.seconds"));
         QuotaWindows {
             sample: one,
-            all: one.saturating_mul(samples("quota.window.num").saturating_sub(1).max(1)),
-            changes: sample("controller.quota.window.size.seconds")
-                .saturating_mul(samples("controller.quota.window.num")),
+            all: one.saturating_mul(samples(key!("quota.window.num")).saturating_sub(1).max(1)),
+            changes: sample(key!("controller.quota.window.size.seconds"))
+                .saturating_mul(samples(key!("controller.quota.window.num"))),
         }
     }
 }

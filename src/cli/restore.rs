@@ -34,6 +34,7 @@ use milena_server::broker::object_store::TierRuntime;
 use milena_server::broker::{
     BrokerHandle, Environment, StartError, StopError, TopicError, World, spawn_with_metadata,
 };
+use milena_settings::key;
 use milena_storage::disk::{Disk as _, SystemDisk};
 use milena_storage::log_dir::{MetaProperties, QUORUM_DIRECTORY, write_meta_properties};
 use milena_storage::{AppendError, StorageError};
@@ -190,7 +191,8 @@ impl Bucket {
             return Duration::ZERO;
         }
         let tables = self.config.tables();
-        let interval = EffectiveConfig::of_file(&tables).millis("milena.tier.backup.interval.ms");
+        let interval =
+            EffectiveConfig::of_file(&tables).millis(key!("milena.tier.backup.interval.ms"));
         let now = Clock::system().wall();
         let age_ms = u64::try_from(now.0.saturating_sub(contents.backup.time_ms)).unwrap_or(0);
         let period = interval.saturating_mul(2);

@@ -16,6 +16,7 @@ use crate::restore::{Bucket, RestoreError};
 use milena_config::ServerConfig;
 use milena_metadata::EffectiveConfig;
 use milena_server::backup::{self, ClusterBackup, GroupBackup, PartitionBackup, TopicBackup};
+use milena_settings::key;
 use milena_tier::{BackupKind, Depth, PartitionTier, StoredSnapshots, Tier, TierError};
 use milena_wire::model::{TopicId, shown};
 
@@ -101,7 +102,7 @@ fn verify_bucket(sources: &SourceArguments, depth: Depth) -> ExitCode {
 }
 
 async fn verify(config: ServerConfig, depth: Depth) -> Result<Tally, RestoreError> {
-    let interval = EffectiveConfig::of_file(&config.tables()).millis(SNAPSHOT_INTERVAL);
+    let interval = EffectiveConfig::of_file(&config.tables()).millis(key!(SNAPSHOT_INTERVAL));
     let bucket = Bucket::open(config)?;
     let tier = &bucket.tier;
     let location = tier.location();

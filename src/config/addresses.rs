@@ -10,6 +10,7 @@ use std::net::IpAddr;
 use super::error::ConfigError;
 use super::values::StaticValues;
 use milena_metadata::dynamic_limits::parse_overrides;
+use milena_settings::keys::KeyName;
 use milena_wire::model::BrokerId;
 
 /// A host and a port.
@@ -56,7 +57,7 @@ impl Address {
 /// Parses the value of `key` as a list of `NAME://host:port`.
 pub(super) fn named_addresses(
     values: &StaticValues,
-    key: &str,
+    key: KeyName,
 ) -> Result<Vec<(String, Address)>, ConfigError> {
     let mut found: Vec<(String, Address)> = Vec::new();
     for entry in values.list(key) {

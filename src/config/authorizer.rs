@@ -8,6 +8,7 @@ use super::listeners::{Listeners, SecurityProtocol};
 use super::notice::Notice;
 use super::values::StaticValues;
 use milena_security::{Principal, StandardAuthorizer};
+use milena_settings::key;
 
 const CLASS: &str = "authorizer.class.name";
 const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -20,7 +21,7 @@ pub(super) fn authorizer(
     listeners: &Listeners,
     notices: &mut Vec<Notice>,
 ) -> Result<Option<StandardAuthorizer>, ConfigError> {
-    match values.text(CLASS).unwrap_or_default().as_str() {
+    match values.text(&key!(CLASS)).unwrap_or_default().as_str() {
         STANDARD => {}
         "" => {
             let useless = [SUPER_USERS, WITHOUT_ACL]
@@ -39,7 +40,7 @@ pub(super) fn authorizer(
             )));
         }
     }
-    let text = values.text(SUPER_USERS).unwrap_or_default();
+    let text = values.text(&key!(SUPER_USERS)).unwrap_or_default();
     let users = text
         .split(';')
         .map(str::trim)
@@ -60,6 +61,6 @@ pub(super) fn authorizer(
     }
     Ok(Some(StandardAuthorizer {
         super_users,
-        allows_without_acl: values.boolean(WITHOUT_ACL)?,
+        allows_without_acl: values.boolean(key!(WITHOUT_ACL))?,
     }))
 }

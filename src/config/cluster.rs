@@ -11,6 +11,7 @@ use super::error::ConfigError;
 use super::listeners::Listeners;
 use super::server_config::ServerConfig;
 use super::values::{Place, StaticValues};
+use milena_settings::key;
 use milena_wire::model::BrokerId;
 
 const VOTERS: &str = "controller.quorum.voters";
@@ -30,7 +31,7 @@ pub struct Roles {
 
 impl Roles {
     pub(super) fn of(values: &StaticValues) -> Roles {
-        let roles = values.list("process.roles");
+        let roles = values.list(key!("process.roles"));
         let has = |role: &str| roles.iter().any(|given| given == role);
         Roles {
             broker: has("broker"),
@@ -63,10 +64,10 @@ pub struct QuorumNodes {
 
 impl QuorumNodes {
     fn read(values: &StaticValues, listeners: &Listeners) -> Result<QuorumNodes, ConfigError> {
-        let own = BrokerId(values.number("node.id")?);
+        let own = BrokerId(values.number(key!("node.id"))?);
         let voters = voters(values)?;
         let roles = Roles::of(values);
-        let joins = values.boolean("controller.quorum.auto.join.enable")?;
+        let joins = values.boolean(key!("controller.quorum.auto.join.enable"))?;
         let listener = listeners.controller.first().filter(|_| roles.controller);
         Ok(QuorumNodes {
             roles,
@@ -133,7 +134,7 @@ fn reject(message: String) -> Result<(), ConfigError> {
 pub(super) fn validate(values: &StaticValues) -> Result<(), ConfigError> {
     let roles = Roles::of(values);
     let voters = voters(values)?;
-    let own = BrokerId(values.number("node.id")?);
+    let own = BrokerId(values.number(key!("node.id"))?);
     if !roles.broker && !roles.controller {
         return reject(
             "process.roles is empty; remove it, or set process.roles=broker,controller".to_owned(),
@@ -169,7 +170,7 @@ pub(super) fn validate_listeners(
     if !nodes.roles.controller || nodes.address.is_some() {
         return Ok(());
     }
-    let own = BrokerId(values.number("node.id")?);
+    let own = BrokerId(values.number(key!("node.id"))?);
     if let Some(address) = nodes.voters.get(&own).filter(|_| nodes.voters.len() > 1) {
         return reject(format!(
             "{VOTERS} lists this node at {address}, but it has no controller listener; add CONTROLLER://{address} to listeners"
@@ -187,7 +188,7 @@ pub(super) fn validate_listeners(
 /// Parses `controller.quorum.voters`.
 fn voters(values: &StaticValues) -> Result<BTreeMap<BrokerId, Address>, ConfigError> {
     let mut voters = BTreeMap::new();
-    for voter in values.list(VOTERS) {
+    for voter in values.list(key!(VOTERS)) {
         let (id, address) = voter_address(&voter).ok_or_else(|| {
             ConfigError::combination(format!(
                 "{VOTERS} contains {voter}, which is not id@host:port; correct or remove it"
@@ -205,7 +206,7 @@ fn voters(values: &StaticValues) -> Result<BTreeMap<BrokerId, Address>, ConfigEr
 /// Parses `controller.quorum.bootstrap.servers`.
 fn servers(values: &StaticValues) -> Result<Vec<Address>, ConfigError> {
     values
-        .list(SERVERS)
+        .list(key!(SERVERS))
         .into_iter()
         .map(|server| {
             Address::read(&server).ok_or_else(|| {

@@ -13,6 +13,7 @@ use super::monitoring::read_address;
 use super::server_config::ServerConfig;
 use super::values::{Place, StaticValues};
 use milena_net::tls::{TlsError, TlsSettings};
+use milena_settings::key;
 
 pub(super) const LISTENER: &str = "milena.console.listener";
 /// The default port minus the port of the first listener: 9555 for 9092. Its difference from the
@@ -101,7 +102,7 @@ pub(super) fn read(
     };
     if !requires_login && open.iter().any(requires_certificate) {
         let is_explicit = values
-            .get_set(LISTENER)
+            .get_set(&key!(LISTENER))
             .is_some_and(|value| !matches!(value.place, Place::Derived(_)));
         if !is_explicit {
             return Ok(None);
@@ -127,7 +128,7 @@ pub(super) fn read(
         is_read_only: mode == "read-only",
         requires_login,
         https,
-        host_names: values.list("milena.console.hosts"),
+        host_names: values.list(key!("milena.console.hosts")),
     }))
 }
 

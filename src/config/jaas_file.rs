@@ -8,6 +8,7 @@ use super::listeners::{Listeners, SecurityProtocol, protocol};
 use super::notice::Notice;
 use super::values::{Place, StaticValues};
 use milena_security::sasl::{Jaas, JaasFile, Mechanism};
+use milena_settings::key;
 
 const JAAS: &str = "sasl.jaas.config";
 const SERVER_SECTION: &str = "KafkaServer";
@@ -59,7 +60,10 @@ pub(super) fn apply(
 fn sasl_listeners(values: &StaticValues, listeners: &Listeners) -> Vec<(String, bool)> {
     let open = listeners.open.iter().map(|one| (one.name.clone(), false));
     let own = listeners.controller.iter().map(|one| one.name.clone());
-    let named = values.list("controller.listener.names").into_iter().next();
+    let named = values
+        .list(key!("controller.listener.names"))
+        .into_iter()
+        .next();
     let remote = named.unwrap_or_else(|| "CONTROLLER".to_owned());
     let controllers = own.chain([remote]).map(|name| (name, true));
     open.chain(controllers)
@@ -72,7 +76,7 @@ fn sasl_listeners(values: &StaticValues, listeners: &Listeners) -> Vec<(String, 
 /// Returns the mechanisms that a listener enables, and the one with which this node logs in to controllers.
 fn mechanisms(values: &StaticValues, listener: &str, is_controller: bool) -> Vec<Mechanism> {
     let enabled = values.text_for(listener, "sasl.enabled.mechanisms");
-    let outgoing = values.text("sasl.mechanism.controller.protocol");
+    let outgoing = values.text(&key!("sasl.mechanism.controller.protocol"));
     let lists = enabled
         .iter()
         .chain(outgoing.iter().filter(|_| is_controller));
@@ -87,11 +91,13 @@ fn mechanisms(values: &StaticValues, listener: &str, is_controller: bool) -> Vec
 /// Kafka authorizes each request on a controller listener, so client passwords in the shared section are harmless
 /// there. Milena treats every user of a controller listener as a node.
 fn remove_client_users(jaas: &mut Jaas, values: &StaticValues) -> bool {
-    let authorizer = values.text("authorizer.class.name").unwrap_or_default();
+    let authorizer = values
+        .text(&key!("authorizer.class.name"))
+        .unwrap_or_default();
     if authorizer.is_empty() {
         return false;
     }
-    let super_users = values.text("super.users").unwrap_or_default();
+    let super_users = values.text(&key!("super.users")).unwrap_or_default();
     let own_name = jaas.option("username").map(str::to_owned);
     let is_node = |user: &str| {
         let mut principals = super_users.split(';').map(str::trim);

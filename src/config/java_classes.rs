@@ -7,16 +7,18 @@ use std::sync::Arc;
 
 use super::notice::Notice;
 use super::values::StaticValues;
+use milena_settings::key;
+use milena_settings::keys::KeyName;
 
 const ASSIGNORS: &str = "group.consumer.assignors";
 const ASSIGNOR_PACKAGE: &str = "org.apache.kafka.coordinator.group.assignor.";
 
 /// Keys whose classes have no effect. Their defaults cause no warning.
-const IGNORED: &[&str] = &[
-    "metric.reporters",
-    "kafka.metrics.reporters",
-    "group.share.assignors",
-    "remote.log.metadata.manager.class.name",
+const IGNORED: &[KeyName] = &[
+    key!("metric.reporters"),
+    key!("kafka.metrics.reporters"),
+    key!("group.share.assignors"),
+    key!("remote.log.metadata.manager.class.name"),
 ];
 
 /// Returns a warning for each ignored class, and reduces `group.consumer.assignors` to the assignors that exist.
@@ -31,17 +33,20 @@ pub(super) fn ignore(values: &mut StaticValues) -> Vec<Notice> {
             ))
         }));
     };
-    for key in IGNORED.iter().filter_map(|name| table.get(name)) {
-        for class in values.list(key.name) {
+    for (name, key) in IGNORED
+        .iter()
+        .filter_map(|name| Some((*name, table.get(name)?)))
+    {
+        for class in values.list(name) {
             if key.default != Some(&class) {
                 warn(values, key.name, &class);
             }
         }
     }
-    if let (Some(key), Some(set)) = (table.get(ASSIGNORS), values.get_set(ASSIGNORS)) {
+    if let (Some(key), Some(set)) = (table.get(ASSIGNORS), values.get_set(&key!(ASSIGNORS))) {
         let place = set.place.clone();
         let mut assignors = Vec::new();
-        for name in values.list(ASSIGNORS) {
+        for name in values.list(key!(ASSIGNORS)) {
             match name.strip_prefix(ASSIGNOR_PACKAGE).unwrap_or(&name) {
                 "uniform" | "UniformAssignor" => assignors.push("uniform"),
                 "range" | "RangeAssignor" => assignors.push("range"),

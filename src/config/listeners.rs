@@ -11,6 +11,7 @@ use super::addresses::{Address, named_addresses};
 use super::cluster::Roles;
 use super::error::ConfigError;
 use super::values::StaticValues;
+use milena_settings::key;
 
 /// The encryption and authentication of a listener (Kafka's `SecurityProtocol`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -114,7 +115,7 @@ pub(super) fn listeners(
     host_name: &str,
     may_be_none: bool,
 ) -> Result<Listeners, ConfigError> {
-    let binds = named_addresses(values, "listeners")?;
+    let binds = named_addresses(values, key!("listeners"))?;
     reject_shared_ports(values, &binds)?;
     let advertised = advertised(values, &binds)?;
     let controllers = controller_names(values, &binds)?;
@@ -212,7 +213,7 @@ fn advertised(
     binds: &[(String, Address)],
 ) -> Result<Vec<(String, Address)>, ConfigError> {
     const KEY: &str = "advertised.listeners";
-    let advertised = named_addresses(values, KEY)?;
+    let advertised = named_addresses(values, key!(KEY))?;
     for (name, address) in &advertised {
         if !address.host.is_empty() && address.is_wildcard() {
             return Err(wildcard_error(KEY, name, address));
@@ -283,7 +284,7 @@ fn controller_names(
 ) -> Result<Vec<String>, ConfigError> {
     const DEFAULT_NAME: &str = "CONTROLLER";
     let mut names: Vec<String> = values
-        .list("controller.listener.names")
+        .list(key!("controller.listener.names"))
         .iter()
         .map(|name| name.to_ascii_uppercase())
         .collect();
@@ -307,7 +308,7 @@ fn controller_names(
 
 /// Whether a listener uses TLS. Invalid listeners are ignored here, and reported by [`listeners`].
 pub(super) fn has_tls_listener(values: &StaticValues) -> bool {
-    let binds = named_addresses(values, "listeners").unwrap_or_default();
+    let binds = named_addresses(values, key!("listeners")).unwrap_or_default();
     binds
         .iter()
         .any(|(name, _)| protocol(values, name, false).is_ok_and(SecurityProtocol::is_tls))
@@ -321,7 +322,7 @@ pub(super) fn protocol(
     controller: bool,
 ) -> Result<SecurityProtocol, ConfigError> {
     const MAP: &str = "listener.security.protocol.map";
-    for entry in values.list(MAP) {
+    for entry in values.list(key!(MAP)) {
         let found = entry.split_once(':').and_then(|(name, protocol)| {
             Some((name.trim(), SecurityProtocol::of(protocol.trim())?))
         });
@@ -334,7 +335,7 @@ pub(super) fn protocol(
             return Ok(protocol);
         }
     }
-    if controller && values.get_set(MAP).is_none() {
+    if controller && values.get_set(&key!(MAP)).is_none() {
         return Ok(SecurityProtocol::Plaintext);
     }
     Err(ConfigError::combination(format!(
@@ -353,8 +354,8 @@ fn inter_broker(
 ) -> Result<String, ConfigError> {
     const NAME: &str = "inter.broker.listener.name";
     const PROTOCOL: &str = "security.inter.broker.protocol";
-    let protocol = values.text(PROTOCOL).unwrap_or_default();
-    let Some(name) = values.text(NAME) else {
+    let protocol = values.text(&key!(PROTOCOL)).unwrap_or_default();
+    let Some(name) = values.text(&key!(NAME)) else {
         let is_advertised = |listener: &&Listener| {
             advertised.is_empty() || advertised.iter().any(|(name, _)| *name == listener.name)
         };
@@ -368,7 +369,7 @@ fn inter_broker(
             ))
         });
     };
-    if values.get_set(PROTOCOL).is_some() {
+    if values.get_set(&key!(PROTOCOL)).is_some() {
         return Err(ConfigError::combination(format!(
             "{NAME}={name} and {PROTOCOL}={protocol} are both set; remove one of them"
         )));

@@ -10,6 +10,8 @@ use super::error::ConfigError;
 use super::listeners::has_tls_listener;
 use super::values::{Place, StaticValues};
 use milena_platform::memory::{self, MemoryLimit};
+use milena_settings::key;
+use milena_settings::keys::KeyName;
 use milena_wire::protocol::ELEMENT_BYTES;
 
 const KEY: &str = "milena.memory.bytes";
@@ -19,27 +21,30 @@ const BYTES_MIN: u64 = 64 * MIB;
 
 /// A key whose default is at most the budget divided by a number. For a count, that number is the
 /// inverse of the pool's share, times the bytes of one item.
-const SHARES: &[(&str, u64)] = &[
-    ("queued.max.request.bytes", 8),
-    ("socket.request.max.bytes", 16),
-    ("milena.group.state.bytes.max", 8),
-    ("milena.producer.state.bytes.max", 8),
-    ("log.cleaner.dedupe.buffer.size", 16),
-    (UNFLUSHED, 16),
-    ("fetch.max.bytes", 16),
-    ("replica.fetch.response.max.bytes", 64),
-    (RECORD, 16),
-    ("offsets.load.buffer.size", 128),
-    ("transaction.state.log.load.buffer.size", 128),
-    ("share.coordinator.load.buffer.size", 128),
-    ("max.connections", 4 * 8192),
-    ("milena.broker.partitions.max", 4 * 8192),
-    ("milena.settings.bytes.max", 8),
-    ("milena.transactional.ids.max", 16 * 512),
-    ("milena.metrics.client.series.max", 64 * 512),
-    ("milena.metrics.partitions.max", 16 * 4096),
-    ("remote.log.manager.copier.thread.pool.size", 8 * 24 * MIB),
-    ("remote.log.reader.threads", 8 * 8 * MIB),
+const SHARES: &[(KeyName, u64)] = &[
+    (key!("queued.max.request.bytes"), 8),
+    (key!("socket.request.max.bytes"), 16),
+    (key!("milena.group.state.bytes.max"), 8),
+    (key!("milena.producer.state.bytes.max"), 8),
+    (key!("log.cleaner.dedupe.buffer.size"), 16),
+    (key!(UNFLUSHED), 16),
+    (key!("fetch.max.bytes"), 16),
+    (key!("replica.fetch.response.max.bytes"), 64),
+    (key!(RECORD), 16),
+    (key!("offsets.load.buffer.size"), 128),
+    (key!("transaction.state.log.load.buffer.size"), 128),
+    (key!("share.coordinator.load.buffer.size"), 128),
+    (key!("max.connections"), 4 * 8192),
+    (key!("milena.broker.partitions.max"), 4 * 8192),
+    (key!("milena.settings.bytes.max"), 8),
+    (key!("milena.transactional.ids.max"), 16 * 512),
+    (key!("milena.metrics.client.series.max"), 64 * 512),
+    (key!("milena.metrics.partitions.max"), 16 * 4096),
+    (
+        key!("remote.log.manager.copier.thread.pool.size"),
+        8 * 24 * MIB,
+    ),
+    (key!("remote.log.reader.threads"), 8 * 8 * MIB),
 ];
 /// A busy TLS connection uses about this many times the memory of a plaintext one.
 const TLS_WEIGHT: u64 = 8;
@@ -64,7 +69,7 @@ impl MemoryBudget {
 
     /// Returns the configured budget, or else the system's.
     pub(super) fn of(values: &StaticValues) -> Result<MemoryBudget, ConfigError> {
-        let (bytes, source) = match values.number(KEY)? {
+        let (bytes, source) = match values.number(key!(KEY))? {
             0 => match memory::limit() {
                 Some(MemoryLimit::Cgroup(bytes)) => (bytes, "the cgroup's limit"),
                 Some(MemoryLimit::Machine(bytes)) => (bytes, "the machine's memory"),
@@ -87,8 +92,8 @@ impl MemoryBudget {
     pub(super) fn lower_defaults(self, values: &mut StaticValues) -> Result<(), ConfigError> {
         let table = Arc::clone(values.table());
         for &(name, divisor) in SHARES {
-            let share = self.share_of(name, divisor, values)?;
-            if let (None, Some(key)) = (values.get_set(name), table.get(name))
+            let share = self.share_of(&name, divisor, values)?;
+            if let (None, Some(key)) = (values.get_set(&name), table.get(&name))
                 && share < values.number(name)?
             {
                 values.set(key, share.to_string(), Place::Derived(KEY));
@@ -101,16 +106,16 @@ impl MemoryBudget {
     fn share_of(self, name: &str, divisor: u64, values: &StaticValues) -> Result<u64, ConfigError> {
         let share = (self.bytes / divisor).max(1);
         Ok(match name {
-            UNFLUSHED => (share / values.list("log.dirs").len().max(1) as u64).max(MIB),
+            UNFLUSHED => (share / values.list(key!("log.dirs")).len().max(1) as u64).max(MIB),
             "log.cleaner.dedupe.buffer.size" => {
-                share.max(2 * MIB * values.number::<u64>("log.cleaner.threads")?)
+                share.max(2 * MIB * values.number::<u64>(key!("log.cleaner.threads"))?)
             }
             "socket.request.max.bytes" => {
-                share.max(values.number::<u64>("message.max.bytes")? + MIB)
+                share.max(values.number::<u64>(key!("message.max.bytes"))? + MIB)
             }
             "max.connections" if has_tls_listener(values) => share / TLS_WEIGHT,
             // No record is larger than its batch.
-            RECORD if share >= values.number("milena.decompressed.bytes.max")? => u64::MAX,
+            RECORD if share >= values.number(key!("milena.decompressed.bytes.max"))? => u64::MAX,
             _ => share,
         })
     }

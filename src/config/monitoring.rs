@@ -11,6 +11,7 @@ use super::console;
 use super::error::ConfigError;
 use super::listeners::Listeners;
 use super::values::{Place, StaticValues};
+use milena_settings::key;
 
 const HTTP: &str = "milena.http.listener";
 /// The default HTTP port minus the port of the first listener: 9404 for 9092.
@@ -77,11 +78,11 @@ pub(super) fn read_address(
 /// Reads the monitoring keys.
 pub(super) fn monitoring(values: &StaticValues) -> Result<MonitoringConfig, ConfigError> {
     let http = read_address(values, HTTP)?;
-    let slow: u64 = values.number("milena.slow.request.ms")?;
+    let slow: u64 = values.number(key!("milena.slow.request.ms"))?;
     Ok(MonitoringConfig {
         http,
-        partitions_max: values.number("milena.metrics.partitions.max")?,
-        lag_interval_ms: values.number("milena.lag.interval.ms")?,
+        partitions_max: values.number(key!("milena.metrics.partitions.max"))?,
+        lag_interval_ms: values.number(key!("milena.lag.interval.ms"))?,
         slow_request_ms: Some(slow).filter(|slow| *slow > 0),
     })
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use super::error::ConfigError;
 use super::server_config::{LogDirsConfig, ServerConfig};
 use super::values::StaticValues;
+use milena_settings::key;
 use milena_tier::StoreConfig;
 
 const ENABLE: &str = "remote.log.storage.system.enable";
@@ -21,19 +22,19 @@ impl ServerConfig {
     #[doc(hidden)]
     pub fn is_tier_read_only(&self) -> bool {
         self.values
-            .boolean("milena.tier.read.only")
+            .boolean(key!("milena.tier.read.only"))
             .unwrap_or(false)
     }
 
     /// Returns `milena.tier.threads`.
     #[doc(hidden)]
     pub fn tier_threads(&self) -> usize {
-        self.values.number("milena.tier.threads").unwrap_or(1)
+        self.values.number(key!("milena.tier.threads")).unwrap_or(1)
     }
 }
 
 fn read(values: &StaticValues) -> Result<Option<StoreConfig>, ConfigError> {
-    if !values.boolean(ENABLE)? {
+    if !values.boolean(key!(ENABLE))? {
         return Ok(None);
     }
     StoreConfig::read(&|key| values.text(key))

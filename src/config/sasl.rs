@@ -16,6 +16,7 @@ use super::values::StaticValues;
 use milena_net::tls::TlsSettings;
 use milena_security::redaction::redact_url;
 use milena_security::sasl::{BearerRules, ClientLogin, Jaas, Mechanism, PlainUsers, Rules};
+use milena_settings::key;
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const JAAS: &str = "sasl.jaas.config";
@@ -116,7 +117,7 @@ pub(super) fn sasl(
 /// `controller.listener.names`.
 fn controller_name(values: &StaticValues) -> String {
     values
-        .list("controller.listener.names")
+        .list(key!("controller.listener.names"))
         .first()
         .map_or_else(|| "CONTROLLER".to_owned(), |name| name.to_ascii_uppercase())
 }
@@ -163,7 +164,7 @@ fn rules(values: &StaticValues, listener: &str, is_controller: bool) -> Result<R
         receive_bytes_max: number(values.text_for(listener, "sasl.server.max.receive.size"))
             .and_then(|bytes| usize::try_from(bytes).ok())
             .unwrap_or_default(),
-        failure_delay_ms: values.number("connection.failed.authentication.delay.ms")?,
+        failure_delay_ms: values.number(key!("connection.failed.authentication.delay.ms"))?,
         ..Rules::default()
     };
     for name in names.filter(|name| !name.is_empty()) {

@@ -26,6 +26,7 @@ use super::{cluster, jaas_file, java_classes, keys, tls};
 use milena_metadata::ConfigTables;
 use milena_metadata::config_check::{CORDONED_LOG_DIRS, check_cordoned};
 use milena_security::StandardAuthorizer;
+use milena_settings::key;
 use milena_wire::model::BrokerId;
 
 /// The identity of this node.
@@ -248,7 +249,10 @@ impl ServerConfig {
     #[doc(hidden)]
     pub fn log_cache_bytes(&self) -> Option<u64> {
         // The key's type and range were checked when the configuration was read.
-        self.values.limit("milena.log.cache.bytes").ok().flatten()
+        self.values
+            .limit(key!("milena.log.cache.bytes"))
+            .ok()
+            .flatten()
     }
 
     /// Returns the memory that the broker may use.
@@ -297,7 +301,7 @@ impl ServerConfig {
         }
         let console = console::read(&values, &listeners)?;
         notices.extend(validation::startup_notices(&listeners, &values));
-        let controllers = values.list("controller.listener.names");
+        let controllers = values.list(key!("controller.listener.names"));
         let names: Vec<&str> = listeners
             .open
             .iter()
@@ -315,8 +319,10 @@ impl ServerConfig {
         super::object_store::validate(&values, &log_dirs)?;
         Ok(ServerConfig {
             node: NodeConfig {
-                id: BrokerId(values.number("node.id")?),
-                rack: values.text("broker.rack").filter(|rack| !rack.is_empty()),
+                id: BrokerId(values.number(key!("node.id"))?),
+                rack: values
+                    .text(&key!("broker.rack"))
+                    .filter(|rack| !rack.is_empty()),
             },
             listeners,
             sasl,
@@ -380,13 +386,13 @@ impl ServerConfig {
 
 fn default_to_no_listeners(values: &mut StaticValues) {
     let table = Arc::clone(values.table());
-    if let (Some(key), None) = (table.get("listeners"), values.get_set("listeners")) {
+    if let (Some(key), None) = (table.get("listeners"), values.get_set(&key!("listeners"))) {
         values.set(key, String::new(), Place::Override);
     }
 }
 
 fn log_dirs(values: &StaticValues) -> Result<LogDirsConfig, ConfigError> {
-    let names = values.list("log.dirs");
+    let names = values.list(key!("log.dirs"));
     let Some(first) = names.first() else {
         return Err(ConfigError::combination(
             "log.dirs= names no directory; name at least one, for example ./milena-data",
@@ -401,14 +407,14 @@ fn log_dirs(values: &StaticValues) -> Result<LogDirsConfig, ConfigError> {
         }
     }
     let metadata = values
-        .text("metadata.log.dir")
+        .text(&key!("metadata.log.dir"))
         .filter(|name| !name.is_empty())
         .unwrap_or_else(|| first.clone());
     let log_dirs = LogDirsConfig {
         directories,
         metadata: PathBuf::from(metadata),
     };
-    let cordoned = values.text(CORDONED_LOG_DIRS).unwrap_or_default();
+    let cordoned = values.text(&key!(CORDONED_LOG_DIRS)).unwrap_or_default();
     check_cordoned(&cordoned, &log_dirs.names())
         .map_err(|error| ConfigError::combination(error.0))?;
     Ok(log_dirs)
@@ -416,40 +422,40 @@ fn log_dirs(values: &StaticValues) -> Result<LogDirsConfig, ConfigError> {
 
 fn sockets(values: &StaticValues) -> Result<SocketConfig, ConfigError> {
     Ok(SocketConfig {
-        send_buffer_bytes: values.limit("socket.send.buffer.bytes")?,
-        receive_buffer_bytes: values.limit("socket.receive.buffer.bytes")?,
-        backlog: values.number("socket.listen.backlog.size")?,
+        send_buffer_bytes: values.limit(key!("socket.send.buffer.bytes"))?,
+        receive_buffer_bytes: values.limit(key!("socket.receive.buffer.bytes"))?,
+        backlog: values.number(key!("socket.listen.backlog.size"))?,
     })
 }
 
 fn limits(values: &StaticValues) -> Result<LimitsConfig, ConfigError> {
     let overrides = values
-        .text("max.connections.per.ip.overrides")
+        .text(&key!("max.connections.per.ip.overrides"))
         .unwrap_or_default();
     let overrides = overrides_per_ip(&overrides)?
         .into_iter()
         .map(|(address, count)| (address, usize::try_from(count).unwrap_or(usize::MAX)))
         .collect();
     Ok(LimitsConfig {
-        connections_max: values.number("max.connections")?,
-        connections_per_ip_max: values.number("max.connections.per.ip")?,
+        connections_max: values.number(key!("max.connections"))?,
+        connections_per_ip_max: values.number(key!("max.connections.per.ip"))?,
         connections_per_ip_overrides: overrides,
-        connection_idle_ms_max: values.limit("connections.max.idle.ms")?,
-        request_bytes_max: values.number("socket.request.max.bytes")?,
+        connection_idle_ms_max: values.limit(key!("connections.max.idle.ms"))?,
+        request_bytes_max: values.number(key!("socket.request.max.bytes"))?,
         queued_request_bytes_max: values
-            .limit("queued.max.request.bytes")?
+            .limit(key!("queued.max.request.bytes"))?
             .filter(|bytes| *bytes > 0),
-        requests_per_connection_max: values.number("milena.requests.per.connection.max")?,
+        requests_per_connection_max: values.number(key!("milena.requests.per.connection.max"))?,
         request_bytes_per_connection_max: values
-            .number("milena.request.bytes.per.connection.max")?,
-        frame_stall_ms_max: values.number("milena.frame.stall.ms")?,
-        authentication_ms_max: values.number("milena.authentication.timeout.ms")?,
-        write_stall_ms_max: values.number("milena.write.stall.ms")?,
-        decompressed_bytes_max: values.number("milena.decompressed.bytes.max")?,
+            .number(key!("milena.request.bytes.per.connection.max"))?,
+        frame_stall_ms_max: values.number(key!("milena.frame.stall.ms"))?,
+        authentication_ms_max: values.number(key!("milena.authentication.timeout.ms"))?,
+        write_stall_ms_max: values.number(key!("milena.write.stall.ms"))?,
+        decompressed_bytes_max: values.number(key!("milena.decompressed.bytes.max"))?,
         open_files_max: open_files_max(values)?,
-        fetch_bytes_max: values.number("fetch.max.bytes")?,
-        fetch_sessions_max: values.number("max.incremental.fetch.session.cache.slots")?,
-        described_partitions_max: values.number("max.request.partition.size.limit")?,
+        fetch_bytes_max: values.number(key!("fetch.max.bytes"))?,
+        fetch_sessions_max: values.number(key!("max.incremental.fetch.session.cache.slots"))?,
+        described_partitions_max: values.number(key!("max.request.partition.size.limit"))?,
     })
 }
 
@@ -459,56 +465,57 @@ fn open_files_max(values: &StaticValues) -> Result<usize, ConfigError> {
     /// The kernel's memory for an open file is about 1 KiB, and they may take a 64th of the budget.
     const BUFFER_BYTES_PER_FILE: usize = 8 * 1024;
     let limit = milena_platform::process::open_files_limit();
-    match limit.filter(|_| values.get_set(KEY).is_none()) {
+    match limit.filter(|_| values.get_set(&key!(KEY)).is_none()) {
         Some(files) => Ok(usize::try_from(files / 4)
             .unwrap_or(usize::MAX)
             .min(values.memory.buffer_bytes() / BUFFER_BYTES_PER_FILE)
             .max(16)),
-        None => values.number(KEY),
+        None => values.number(key!(KEY)),
     }
 }
 
 fn engine(values: &StaticValues) -> Result<EngineConfig, ConfigError> {
-    let data_threads: usize = values.number("milena.data.threads")?;
+    let data_threads: usize = values.number(key!("milena.data.threads"))?;
     Ok(EngineConfig {
         data_threads: Some(data_threads).filter(|threads| *threads > 0),
-        recovery_threads_per_log_dir: values.number("num.recovery.threads.per.data.dir")?,
-        disk_threads_per_log_dir: values.number("milena.disk.threads.per.log.dir")?,
-        unflushed_bytes_max: values.number("milena.unflushed.bytes.max")?,
-        sendfile_bytes_min: values.number("milena.sendfile.bytes.min")?,
-        scrub_bytes_per_second: values.number("milena.scrub.max.bytes.per.second")?,
-        scrub_interval_ms: values.number("milena.scrub.interval.ms")?,
-        shutdown_timeout_ms: values.number("milena.shutdown.timeout.ms")?,
+        recovery_threads_per_log_dir: values.number(key!("num.recovery.threads.per.data.dir"))?,
+        disk_threads_per_log_dir: values.number(key!("milena.disk.threads.per.log.dir"))?,
+        unflushed_bytes_max: values.number(key!("milena.unflushed.bytes.max"))?,
+        sendfile_bytes_min: values.number(key!("milena.sendfile.bytes.min"))?,
+        scrub_bytes_per_second: values.number(key!("milena.scrub.max.bytes.per.second"))?,
+        scrub_interval_ms: values.number(key!("milena.scrub.interval.ms"))?,
+        shutdown_timeout_ms: values.number(key!("milena.shutdown.timeout.ms"))?,
     })
 }
 
 fn upkeep(values: &StaticValues) -> Result<LogMaintenanceConfig, ConfigError> {
-    let for_retention: u64 = values.number("log.retention.check.interval.ms")?;
-    let for_producers: u64 = values.number("producer.id.expiration.check.interval.ms")?;
+    let for_retention: u64 = values.number(key!("log.retention.check.interval.ms"))?;
+    let for_producers: u64 = values.number(key!("producer.id.expiration.check.interval.ms"))?;
     Ok(LogMaintenanceConfig {
         retention_check_interval_ms: for_retention.min(for_producers),
-        first_retention_check_ms: values.number("log.initial.task.delay.ms")?,
-        recovery_point_interval_ms: values.number("log.flush.offset.checkpoint.interval.ms")?,
+        first_retention_check_ms: values.number(key!("log.initial.task.delay.ms"))?,
+        recovery_point_interval_ms: values
+            .number(key!("log.flush.offset.checkpoint.interval.ms"))?,
         log_start_offset_interval_ms: values
-            .number("log.flush.start.offset.checkpoint.interval.ms")?,
+            .number(key!("log.flush.start.offset.checkpoint.interval.ms"))?,
         high_watermark_interval_ms: values
-            .number("replica.high.watermark.checkpoint.interval.ms")?,
+            .number(key!("replica.high.watermark.checkpoint.interval.ms"))?,
     })
 }
 
 fn topics(values: &StaticValues) -> Result<TopicsConfig, ConfigError> {
     Ok(TopicsConfig {
-        auto_create: values.boolean("auto.create.topics.enable")?,
-        can_delete: values.boolean("delete.topic.enable")?,
-        partitions: values.number("num.partitions")?,
-        replication_factor: values.number("default.replication.factor")?,
+        auto_create: values.boolean(key!("auto.create.topics.enable"))?,
+        can_delete: values.boolean(key!("delete.topic.enable"))?,
+        partitions: values.number(key!("num.partitions"))?,
+        replication_factor: values.number(key!("default.replication.factor"))?,
     })
 }
 
 fn quorum(values: &StaticValues) -> Result<QuorumConfig, ConfigError> {
-    let interval: u64 = values.number("metadata.log.max.snapshot.interval.ms")?;
+    let interval: u64 = values.number(key!("metadata.log.max.snapshot.interval.ms"))?;
     Ok(QuorumConfig {
-        snapshot_bytes: values.number("metadata.log.max.record.bytes.between.snapshots")?,
+        snapshot_bytes: values.number(key!("metadata.log.max.record.bytes.between.snapshots"))?,
         snapshot_interval_ms: Some(interval).filter(|interval| *interval > 0),
     })
 }

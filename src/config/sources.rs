@@ -16,6 +16,7 @@ use milena_metadata::config_check::check_value;
 use milena_security::sasl::JaasFile;
 use milena_settings::ProviderReference;
 use milena_settings::config_key::{Allowed, ConfigKey, ConfigType};
+use milena_settings::key;
 use milena_settings::properties::is_safe_to_show;
 use milena_settings::properties::providers::{CONFIG_PROVIDERS, Providers};
 
@@ -111,7 +112,7 @@ pub(super) fn read(
     let default_listener = process.defaults.iter().find(|one| one.key == LISTENERS);
     let default_name = default_listener.and_then(|one| Some(one.value.split_once("://")?.0));
     // The default listener keeps its port, so that `-p 19092:9092` works with an advertised port of 19092.
-    let needs_listeners = named_addresses(&reader.values, ADVERTISED)
+    let needs_listeners = named_addresses(&reader.values, key!(ADVERTISED))
         .unwrap_or_default()
         .iter()
         .any(|(name, _)| Some(name.as_str()) != default_name);
@@ -162,7 +163,7 @@ impl Reader {
             return false;
         };
         let port = Address::read(address).map(|address| address.port);
-        let listeners = named_addresses(&self.values, LISTENERS).unwrap_or_default();
+        let listeners = named_addresses(&self.values, key!(LISTENERS)).unwrap_or_default();
         listeners.iter().any(|(listener, bound)| {
             bound.is_wildcard() && listener == name && Some(bound.port) == port
         })
@@ -264,11 +265,14 @@ impl Reader {
     /// container images do. The container's port mapping then controls access.
     fn bind_advertised_ports(&mut self) {
         let table = Arc::clone(self.values.table());
-        let (Some(key), None) = (table.get("listeners"), self.values.get_set("listeners")) else {
+        let (Some(key), None) = (
+            table.get("listeners"),
+            self.values.get_set(&key!("listeners")),
+        ) else {
             return;
         };
         // An invalid address is reported when the listeners are validated.
-        let Ok(advertised) = named_addresses(&self.values, ADVERTISED) else {
+        let Ok(advertised) = named_addresses(&self.values, key!(ADVERTISED)) else {
             return;
         };
         let everywhere =

@@ -10,6 +10,7 @@ use super::server_config::ServerConfig;
 use super::values::StaticValues;
 use milena_metadata::ConfigValues;
 use milena_net::tls::{TlsError, TlsSettings};
+use milena_settings::key;
 
 impl SecurityProtocol {
     /// Whether the protocol uses TLS.
@@ -58,7 +59,7 @@ fn controller_listener_protocol(
         return (own.name.clone(), own.protocol);
     }
     let name = values
-        .list("controller.listener.names")
+        .list(key!("controller.listener.names"))
         .first()
         .map_or_else(|| "CONTROLLER".to_owned(), |name| name.to_ascii_uppercase());
     let protocol = protocol(values, &name, true).unwrap_or(SecurityProtocol::Plaintext);

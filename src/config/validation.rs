@@ -14,6 +14,8 @@ use super::memory;
 use super::notice::Notice;
 use super::values::{Place, StaticValues};
 use milena_metadata::config_check::check_log_defaults;
+use milena_settings::key;
+use milena_settings::keys::KeyName;
 
 /// Gives `node.id` and its alias `broker.id` the same value.
 pub(super) fn resolve_node_id(values: &mut StaticValues) -> Result<(), ConfigError> {
@@ -27,7 +29,7 @@ pub(super) fn resolve_node_id(values: &mut StaticValues) -> Result<(), ConfigErr
             "node.id={node} and broker.id={broker} must be equal; remove broker.id"
         )));
     }
-    let id: i64 = values.number("node.id")?;
+    let id: i64 = values.number(key!("node.id"))?;
     if id < 0 {
         return Err(ConfigError::combination(format!(
             "broker.id={id} is negative; set node.id to 0 or more"
@@ -46,10 +48,10 @@ pub(super) fn resolve_node_id(values: &mut StaticValues) -> Result<(), ConfigErr
 pub(super) fn derive_request_memory(values: &mut StaticValues) -> Result<(), ConfigError> {
     const LARGEST: &str = "socket.request.max.bytes";
     const ALL: &str = "queued.max.request.bytes";
-    let largest: i64 = values.number(LARGEST)?;
-    let all: i64 = values.number(ALL)?;
+    let largest: i64 = values.number(key!(LARGEST))?;
+    let all: i64 = values.number(key!(ALL))?;
     let table = Arc::clone(values.table());
-    let is_default = values.get_set(ALL).is_none() || memory::is_lowered(values, ALL);
+    let is_default = values.get_set(&key!(ALL)).is_none() || memory::is_lowered(values, ALL);
     if let Some(key) = table.get(ALL).filter(|_| is_default)
         && largest > all
     {
@@ -59,122 +61,131 @@ pub(super) fn derive_request_memory(values: &mut StaticValues) -> Result<(), Con
 }
 
 /// Pairs of keys in which the first value must not exceed the second.
-const ORDERED: &[(&str, &str)] = &[
-    ("socket.request.max.bytes", "queued.max.request.bytes"),
-    ("replica.fetch.wait.max.ms", "replica.socket.timeout.ms"),
-    ("replica.fetch.wait.max.ms", "replica.lag.time.max.ms"),
+const ORDERED: &[(KeyName, KeyName)] = &[
     (
-        "group.min.session.timeout.ms",
-        "group.max.session.timeout.ms",
+        key!("socket.request.max.bytes"),
+        key!("queued.max.request.bytes"),
     ),
     (
-        "group.consumer.min.session.timeout.ms",
-        "group.consumer.session.timeout.ms",
+        key!("replica.fetch.wait.max.ms"),
+        key!("replica.socket.timeout.ms"),
     ),
     (
-        "group.consumer.session.timeout.ms",
-        "group.consumer.max.session.timeout.ms",
+        key!("replica.fetch.wait.max.ms"),
+        key!("replica.lag.time.max.ms"),
     ),
     (
-        "group.consumer.min.heartbeat.interval.ms",
-        "group.consumer.heartbeat.interval.ms",
+        key!("group.min.session.timeout.ms"),
+        key!("group.max.session.timeout.ms"),
     ),
     (
-        "group.consumer.heartbeat.interval.ms",
-        "group.consumer.max.heartbeat.interval.ms",
+        key!("group.consumer.min.session.timeout.ms"),
+        key!("group.consumer.session.timeout.ms"),
     ),
     (
-        "group.consumer.min.assignment.interval.ms",
-        "group.consumer.assignment.interval.ms",
+        key!("group.consumer.session.timeout.ms"),
+        key!("group.consumer.max.session.timeout.ms"),
     ),
     (
-        "group.consumer.assignment.interval.ms",
-        "group.consumer.max.assignment.interval.ms",
+        key!("group.consumer.min.heartbeat.interval.ms"),
+        key!("group.consumer.heartbeat.interval.ms"),
     ),
     (
-        "group.share.min.session.timeout.ms",
-        "group.share.session.timeout.ms",
+        key!("group.consumer.heartbeat.interval.ms"),
+        key!("group.consumer.max.heartbeat.interval.ms"),
     ),
     (
-        "group.share.session.timeout.ms",
-        "group.share.max.session.timeout.ms",
+        key!("group.consumer.min.assignment.interval.ms"),
+        key!("group.consumer.assignment.interval.ms"),
     ),
     (
-        "group.share.min.heartbeat.interval.ms",
-        "group.share.heartbeat.interval.ms",
+        key!("group.consumer.assignment.interval.ms"),
+        key!("group.consumer.max.assignment.interval.ms"),
     ),
     (
-        "group.share.heartbeat.interval.ms",
-        "group.share.max.heartbeat.interval.ms",
+        key!("group.share.min.session.timeout.ms"),
+        key!("group.share.session.timeout.ms"),
     ),
     (
-        "group.share.min.assignment.interval.ms",
-        "group.share.assignment.interval.ms",
+        key!("group.share.session.timeout.ms"),
+        key!("group.share.max.session.timeout.ms"),
     ),
     (
-        "group.share.assignment.interval.ms",
-        "group.share.max.assignment.interval.ms",
+        key!("group.share.min.heartbeat.interval.ms"),
+        key!("group.share.heartbeat.interval.ms"),
     ),
     (
-        "group.share.min.delivery.count.limit",
-        "group.share.delivery.count.limit",
+        key!("group.share.heartbeat.interval.ms"),
+        key!("group.share.max.heartbeat.interval.ms"),
     ),
     (
-        "group.share.delivery.count.limit",
-        "group.share.max.delivery.count.limit",
+        key!("group.share.min.assignment.interval.ms"),
+        key!("group.share.assignment.interval.ms"),
     ),
     (
-        "group.share.min.record.lock.duration.ms",
-        "group.share.record.lock.duration.ms",
+        key!("group.share.assignment.interval.ms"),
+        key!("group.share.max.assignment.interval.ms"),
     ),
     (
-        "group.share.record.lock.duration.ms",
-        "group.share.max.record.lock.duration.ms",
+        key!("group.share.min.delivery.count.limit"),
+        key!("group.share.delivery.count.limit"),
     ),
     (
-        "group.share.min.partition.max.record.locks",
-        "group.share.partition.max.record.locks",
+        key!("group.share.delivery.count.limit"),
+        key!("group.share.max.delivery.count.limit"),
     ),
     (
-        "group.share.partition.max.record.locks",
-        "group.share.max.partition.max.record.locks",
+        key!("group.share.min.record.lock.duration.ms"),
+        key!("group.share.record.lock.duration.ms"),
     ),
     (
-        "group.streams.min.session.timeout.ms",
-        "group.streams.session.timeout.ms",
+        key!("group.share.record.lock.duration.ms"),
+        key!("group.share.max.record.lock.duration.ms"),
     ),
     (
-        "group.streams.session.timeout.ms",
-        "group.streams.max.session.timeout.ms",
+        key!("group.share.min.partition.max.record.locks"),
+        key!("group.share.partition.max.record.locks"),
     ),
     (
-        "group.streams.min.heartbeat.interval.ms",
-        "group.streams.heartbeat.interval.ms",
+        key!("group.share.partition.max.record.locks"),
+        key!("group.share.max.partition.max.record.locks"),
     ),
     (
-        "group.streams.heartbeat.interval.ms",
-        "group.streams.max.heartbeat.interval.ms",
+        key!("group.streams.min.session.timeout.ms"),
+        key!("group.streams.session.timeout.ms"),
     ),
     (
-        "group.streams.min.assignment.interval.ms",
-        "group.streams.assignment.interval.ms",
+        key!("group.streams.session.timeout.ms"),
+        key!("group.streams.max.session.timeout.ms"),
     ),
     (
-        "group.streams.assignment.interval.ms",
-        "group.streams.max.assignment.interval.ms",
+        key!("group.streams.min.heartbeat.interval.ms"),
+        key!("group.streams.heartbeat.interval.ms"),
     ),
     (
-        "group.streams.num.standby.replicas",
-        "group.streams.max.standby.replicas",
+        key!("group.streams.heartbeat.interval.ms"),
+        key!("group.streams.max.heartbeat.interval.ms"),
+    ),
+    (
+        key!("group.streams.min.assignment.interval.ms"),
+        key!("group.streams.assignment.interval.ms"),
+    ),
+    (
+        key!("group.streams.assignment.interval.ms"),
+        key!("group.streams.max.assignment.interval.ms"),
+    ),
+    (
+        key!("group.streams.num.standby.replicas"),
+        key!("group.streams.max.standby.replicas"),
     ),
 ];
 
 /// Rejects values that conflict with each other.
 pub(super) fn reject_conflicts(values: &StaticValues) -> Result<(), ConfigError> {
-    for (less, more) in ORDERED {
+    for &(less, more) in ORDERED {
         let low: i64 = values.number(less)?;
         let high: i64 = values.number(more)?;
-        let is_none = high < 0 || (high == 0 && *more == "queued.max.request.bytes");
+        let is_none = high < 0 || (high == 0 && more == key!("queued.max.request.bytes"));
         if !is_none && low > high {
             return Err(ConfigError::combination(format!(
                 "{less}={low} is above {more}={high}; lower the first or raise the second"
@@ -183,17 +194,17 @@ pub(super) fn reject_conflicts(values: &StaticValues) -> Result<(), ConfigError>
     }
     check_log_defaults(|name| values.number(name).ok())
         .map_err(|error| ConfigError::combination(error.0))?;
-    let idle: i64 = values.number("connections.max.idle.ms")?;
-    let delay: i64 = values.number("connection.failed.authentication.delay.ms")?;
+    let idle: i64 = values.number(key!("connections.max.idle.ms"))?;
+    let delay: i64 = values.number(key!("connection.failed.authentication.delay.ms"))?;
     if idle >= 0 && delay >= idle {
         return Err(ConfigError::combination(format!(
             "connection.failed.authentication.delay.ms={delay} is not below connections.max.idle.ms={idle}; lower the first or raise the second"
         )));
     }
     let overrides = values
-        .text("max.connections.per.ip.overrides")
+        .text(&key!("max.connections.per.ip.overrides"))
         .unwrap_or_default();
-    if values.number::<i64>("max.connections.per.ip")? == 0 && overrides.is_empty() {
+    if values.number::<i64>(key!("max.connections.per.ip"))? == 0 && overrides.is_empty() {
         return Err(ConfigError::combination(
             "max.connections.per.ip=0 rejects all connections; raise it, or list addresses in max.connections.per.ip.overrides",
         ));
@@ -204,7 +215,7 @@ pub(super) fn reject_conflicts(values: &StaticValues) -> Result<(), ConfigError>
 /// Returns the startup notices for a valid configuration.
 pub(super) fn startup_notices(listeners: &Listeners, values: &StaticValues) -> Vec<Notice> {
     let mut notices = Vec::new();
-    let is_explicit = values.get_set("advertised.listeners").is_some();
+    let is_explicit = values.get_set(&key!("advertised.listeners")).is_some();
     for listener in &listeners.open {
         if !listener.is_advertised() {
             notices.push(Notice::Warned(format!(
@@ -227,17 +238,17 @@ pub(super) fn startup_notices(listeners: &Listeners, values: &StaticValues) -> V
 /// Returns a warning for each replication factor that a single node cannot satisfy.
 fn factors_above_one_node(values: &StaticValues) -> Vec<Notice> {
     [
-        "default.replication.factor",
-        "offsets.topic.replication.factor",
-        "transaction.state.log.replication.factor",
-        "share.coordinator.state.topic.replication.factor",
+        key!("default.replication.factor"),
+        key!("offsets.topic.replication.factor"),
+        key!("transaction.state.log.replication.factor"),
+        key!("share.coordinator.state.topic.replication.factor"),
     ]
     .into_iter()
-    .filter(|name| values.number::<i64>(name).is_ok_and(|factor| factor > 1))
+    .filter(|name| values.number::<i64>(*name).is_ok_and(|factor| factor > 1))
     .map(|name| {
         Notice::Warned(format!(
             "{} cannot be satisfied by a single broker, so topics that use it cannot be created; set it to 1",
-            values.named(name)
+values.named(&name)
         ))
     })
     .collect()

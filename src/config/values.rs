@@ -12,6 +12,7 @@ use milena_metadata::FileValues;
 use milena_metadata::config_layers::in_units;
 use milena_security::redaction::redact_url;
 use milena_settings::config_key::{ConfigKey, ConfigTable, ConfigType};
+use milena_settings::keys::KeyName;
 
 /// The source of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -145,8 +146,8 @@ impl StaticValues {
     }
 
     /// Returns the entries of a list, trimmed and without empty ones.
-    pub(super) fn list(&self, name: &str) -> Vec<String> {
-        let text = self.text(name).unwrap_or_default();
+    pub(super) fn list(&self, name: KeyName) -> Vec<String> {
+        let text = self.text(&name).unwrap_or_default();
         text.split(',')
             .map(str::trim)
             .filter(|entry| !entry.is_empty())
@@ -155,17 +156,17 @@ impl StaticValues {
     }
 
     /// Parses an integer value.
-    pub(super) fn number<T: TryFrom<i64>>(&self, name: &str) -> Result<T, ConfigError> {
-        let text = self.text(name).unwrap_or_default();
+    pub(super) fn number<T: TryFrom<i64>>(&self, name: KeyName) -> Result<T, ConfigError> {
+        let text = self.text(&name).unwrap_or_default();
         text.trim()
             .parse::<i64>()
             .ok()
             .and_then(|number| T::try_from(number).ok())
-            .ok_or_else(|| self.invalid(name, &text, "an integer in the valid range"))
+            .ok_or_else(|| self.invalid(&name, &text, "an integer in the valid range"))
     }
 
     /// Parses an integer limit, where a negative value means no limit.
-    pub(super) fn limit<T: TryFrom<i64>>(&self, name: &str) -> Result<Option<T>, ConfigError> {
+    pub(super) fn limit<T: TryFrom<i64>>(&self, name: KeyName) -> Result<Option<T>, ConfigError> {
         match self.number::<i64>(name)? {
             number if number < 0 => Ok(None),
             _ => self.number(name).map(Some),
@@ -173,12 +174,12 @@ impl StaticValues {
     }
 
     /// Parses a boolean value.
-    pub(super) fn boolean(&self, name: &str) -> Result<bool, ConfigError> {
-        let text = self.text(name).unwrap_or_default();
+    pub(super) fn boolean(&self, name: KeyName) -> Result<bool, ConfigError> {
+        let text = self.text(&name).unwrap_or_default();
         match text.trim().to_ascii_lowercase().as_str() {
             "true" => Ok(true),
             "false" => Ok(false),
-            _ => Err(self.invalid(name, &text, "true or false")),
+            _ => Err(self.invalid(&name, &text, "true or false")),
         }
     }
 

@@ -12,6 +12,8 @@ use milena_security::redaction::{KEY_INSTEAD_OF_PATH, is_key_material};
 use milena_settings::config_key::{
     Allowed, ConfigKey, ConfigTable, ConfigType, InvalidConfigValue,
 };
+use milena_settings::key;
+use milena_settings::keys::KeyName;
 use milena_wire::model::ShareOffsetReset;
 
 /// The maximum length of a value in bytes: the most that DescribeConfigs versions with two-byte
@@ -207,16 +209,18 @@ const DEDUPE_BYTES_MIN: i64 = 1 << 20;
 
 /// Validates the constraints between a broker's log keys (Kafka's `KafkaConfig.validateValues` and
 /// `LogConfig.validateValues`). `number` returns the effective value of a key.
-pub fn check_log_defaults(number: impl Fn(&str) -> Option<i64>) -> Result<(), InvalidConfigValue> {
+pub fn check_log_defaults(
+    number: impl Fn(KeyName) -> Option<i64>,
+) -> Result<(), InvalidConfigValue> {
     let reject = |reason: String| Err(InvalidConfigValue(reason));
-    if number("log.retention.ms") == Some(0) {
+    if number(key!("log.retention.ms")) == Some(0) {
         return reject(
             "log.retention.ms=0 would keep nothing; set -1 for unlimited retention, or at least 1"
                 .to_owned(),
         );
     }
-    let min = "log.cleaner.min.compaction.lag.ms";
-    let max = "log.cleaner.max.compaction.lag.ms";
+    let min = key!("log.cleaner.min.compaction.lag.ms");
+    let max = key!("log.cleaner.max.compaction.lag.ms");
     if let (Some(least), Some(most)) = (number(min), number(max))
         && least > most
     {
@@ -224,8 +228,8 @@ pub fn check_log_defaults(number: impl Fn(&str) -> Option<i64>) -> Result<(), In
             "{min}={least} is above {max}={most}; lower the first or raise the second"
         ));
     }
-    let threads = "log.cleaner.threads";
-    let buffer = "log.cleaner.dedupe.buffer.size";
+    let threads = key!("log.cleaner.threads");
+    let buffer = key!("log.cleaner.dedupe.buffer.size");
     match (number(threads), number(buffer)) {
         (Some(..1), _) => reject(format!(
             "{threads} must be at least 1; log.cleaner.enable=false switches compaction off"
@@ -249,7 +253,7 @@ pub fn check_broker(
         let key = tables.broker.get(name)?;
         layers.broker_value(key).value?.trim().parse::<i64>().ok()
     };
-    check_log_defaults(|name| number(after, name))?;
+    check_log_defaults(|name| number(after, &name))?;
     let threads = "log.cleaner.threads";
     let (Some(old), Some(new)) = (number(before, threads), number(after, threads)) else {
         return Ok(());

@@ -12,11 +12,12 @@ use super::config_layers::{ConfigLayers, ConfigTables};
 use super::image::Image;
 use super::records::ResourceKind;
 use milena_settings::config_key::{ConfigKey, ConfigType};
+use milena_settings::keys::KeyName;
 use milena_wire::model::BrokerId;
 
 /// The effective configuration of a topic, group or broker, read by key name.
 ///
-/// Names come from Milena's code, not from clients, and must be in the resource's key table.
+/// A name must be in the key table of that kind of resource.
 pub struct EffectiveConfig<'a> {
     kind: ResourceKind,
     layers: ConfigLayers<'a>,
@@ -75,13 +76,13 @@ impl<'a> EffectiveConfig<'a> {
     }
 
     /// The value of a key that is never null.
-    pub fn read<T: FromStr>(&self, name: &str) -> T {
+    pub fn read<T: FromStr>(&self, name: KeyName) -> T {
         self.get(name)
             .expect("the keys that are read are in the tables, with defaults of their types")
     }
 
     /// The value of a nullable key.
-    pub fn get<T: FromStr>(&self, name: &str) -> Option<T> {
+    pub fn get<T: FromStr>(&self, name: KeyName) -> Option<T> {
         let (key, value) = self.value(name)?;
         let parse = |text: &str| match key.config_type {
             ConfigType::Boolean => text.trim().to_ascii_lowercase().parse().ok(),
@@ -92,32 +93,32 @@ impl<'a> EffectiveConfig<'a> {
     }
 
     /// A number whose negative values mean "no limit".
-    pub fn limit(&self, name: &str) -> Option<i64> {
+    pub fn limit(&self, name: KeyName) -> Option<i64> {
         Some(self.read(name)).filter(|limit| *limit >= 0)
     }
 
     /// A duration in milliseconds; negative values become zero.
-    pub fn millis(&self, name: &str) -> Duration {
+    pub fn millis(&self, name: KeyName) -> Duration {
         Duration::from_millis(self.read::<i64>(name).try_into().unwrap_or(0))
     }
 
     /// The entries of a list.
-    pub fn list(&self, name: &str) -> Vec<String> {
+    pub fn list(&self, name: KeyName) -> Vec<String> {
         let text: String = self.read(name);
         entries(&text).map(str::to_owned).collect()
     }
 
-    fn value(&self, name: &str) -> Option<(&'static ConfigKey, Option<String>)> {
+    fn value(&self, name: KeyName) -> Option<(&'static ConfigKey, Option<String>)> {
         let table = match self.kind {
             ResourceKind::Broker => {
-                let key = self.tables.broker_key(name)?;
+                let key = self.tables.broker_key(&name)?;
                 return Some((key, self.layers.broker_value(key).value));
             }
             ResourceKind::Topic => &self.tables.topic,
             ResourceKind::Group => &self.tables.group,
             ResourceKind::ClientMetrics => &self.tables.client_metrics,
         };
-        let key = table.get(name)?;
+        let key = table.get(&name)?;
         Some((key, self.layers.topic_value(key).value))
     }
 }
@@ -134,6 +135,7 @@ mod tests {
     use super::*;
     use crate::{ConfigResource, MetadataRecord, TopicSettings};
     use milena_settings::config_key::ConfigTable;
+    use milena_settings::key;
     use milena_settings::keys::{broker_table, group_table, topic_table};
 
     /// Returns a copy of the table in which every integer key has the default 7.
@@ -183,10 +185,13 @@ mod tests {
         let timeout = "consumer.session.timeout.ms";
         let image = image_with(ResourceKind::Group, &[(timeout, "long")]);
         let group = EffectiveConfig::of_group(&image, &tables, BrokerId(1), "a");
-        assert_eq!(group.millis(timeout), Duration::from_millis(7));
+        assert_eq!(
+            group.millis(key!("consumer.session.timeout.ms")),
+            Duration::from_millis(7)
+        );
         let file = EffectiveConfig::of_file(&tables);
-        assert_eq!(file.read::<u64>("log.dir.failure.timeout.ms"), 7);
-        assert_eq!(file.read::<usize>("milena.groups.max"), 7);
+        assert_eq!(file.read::<u64>(key!("log.dir.failure.timeout.ms")), 7);
+        assert_eq!(file.read::<usize>(key!("milena.groups.max")), 7);
     }
 
     #[test]
@@ -202,7 +207,13 @@ mod tests {
             ..ConfigTables::default()
         };
         let group = EffectiveConfig::of_group(&image, &tables, BrokerId(1), "a");
-        assert_eq!(group.read::<i32>("consumer.session.timeout.ms"), 50_000);
-        assert_eq!(group.read::<i32>("consumer.heartbeat.interval.ms"), 9_000);
+        assert_eq!(
+            group.read::<i32>(key!("consumer.session.timeout.ms")),
+            50_000
+        );
+        assert_eq!(
+            group.read::<i32>(key!("consumer.heartbeat.interval.ms")),
+            9_000
+        );
     }
 }

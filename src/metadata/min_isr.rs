@@ -8,6 +8,7 @@ use super::config_layers::{ConfigLayers, ConfigTables};
 use super::effective_config::EffectiveConfig;
 use super::image::Image;
 use super::records::ResourceKind;
+use milena_settings::key;
 use milena_wire::model::BrokerId;
 
 pub const MIN_ISR: &str = "min.insync.replicas";
@@ -21,7 +22,7 @@ pub fn dynamic_value(image: &Image, broker: &str) -> Option<i32> {
 /// Returns the value that applies to a topic on `broker`.
 pub fn of_topic(image: &Image, tables: &ConfigTables, broker: BrokerId, topic: &str) -> usize {
     let layers = ConfigLayers::of_topic(image, tables, broker, topic);
-    EffectiveConfig::of_topic(&layers, tables).read(MIN_ISR)
+    EffectiveConfig::of_topic(&layers, tables).read(key!(MIN_ISR))
 }
 
 /// Returns the value in this node's configuration file.

@@ -11,6 +11,7 @@ use super::config_layers::{ConfigLayers, ConfigTables};
 use super::effective_config::{EffectiveConfig, entries};
 use super::image::Image;
 use super::records::ResourceKind;
+use milena_settings::key;
 use milena_wire::model::BrokerId;
 
 /// The codec in which a topic stores batches (`compression.type`).
@@ -117,48 +118,51 @@ impl TopicSettings {
     /// Resolves the settings from a topic's layers.
     pub fn from_layers(layers: &ConfigLayers<'_>, tables: &ConfigTables) -> TopicSettings {
         let config = EffectiveConfig::of_topic(layers, tables);
-        let policies = config.list("cleanup.policy");
+        let policies = config.list(key!("cleanup.policy"));
         TopicSettings {
             deletes: policies.iter().any(|policy| policy == "delete"),
             compacts: policies.iter().any(|policy| policy == "compact"),
-            compression_type: config.read("compression.type"),
-            compression_gzip_level: config.read("compression.gzip.level"),
-            compression_lz4_level: config.read("compression.lz4.level"),
-            compression_zstd_level: config.read("compression.zstd.level"),
-            delete_retention_ms: config.read("delete.retention.ms"),
-            errors_deadletterqueue_group_enable: config.read("errors.deadletterqueue.group.enable"),
-            file_delete_delay_ms: config.read("file.delete.delay.ms"),
-            flush_messages: config.read("flush.messages"),
-            flush_ms: config.read("flush.ms"),
-            follower_throttled_replicas: config.read("follower.replication.throttled.replicas"),
-            leader_throttled_replicas: config.read("leader.replication.throttled.replicas"),
-            index_interval_bytes: config.read("index.interval.bytes"),
-            local_retention_bytes: config.read("local.retention.bytes"),
-            local_retention_ms: config.read("local.retention.ms"),
-            max_compaction_lag_ms: config.read("max.compaction.lag.ms"),
-            max_decompressed_message_bytes: config.read("max.decompressed.message.bytes"),
-            max_message_bytes: config.read("max.message.bytes"),
-            message_timestamp_after_max_ms: config.read("message.timestamp.after.max.ms"),
-            message_timestamp_before_max_ms: config.read("message.timestamp.before.max.ms"),
-            log_append_time: config.read::<String>("message.timestamp.type") == "LogAppendTime",
-            min_cleanable_dirty_ratio: config.read("min.cleanable.dirty.ratio"),
-            min_compaction_lag_ms: config.read("min.compaction.lag.ms"),
-            min_insync_replicas: config.read("min.insync.replicas"),
-            preallocate: config.read("preallocate"),
-            remote_copy_lag_bytes: config.read("remote.copy.lag.bytes"),
-            remote_copy_lag_ms: config.read("remote.copy.lag.ms"),
-            remote_log_copy_disable: config.read("remote.log.copy.disable"),
-            remote_log_delete_on_disable: config.read("remote.log.delete.on.disable"),
-            remote_storage_enable: config.read("remote.storage.enable"),
-            retention_bytes: config.limit("retention.bytes"),
-            retention_ms: config.limit("retention.ms"),
+            compression_type: config.read(key!("compression.type")),
+            compression_gzip_level: config.read(key!("compression.gzip.level")),
+            compression_lz4_level: config.read(key!("compression.lz4.level")),
+            compression_zstd_level: config.read(key!("compression.zstd.level")),
+            delete_retention_ms: config.read(key!("delete.retention.ms")),
+            errors_deadletterqueue_group_enable: config
+                .read(key!("errors.deadletterqueue.group.enable")),
+            file_delete_delay_ms: config.read(key!("file.delete.delay.ms")),
+            flush_messages: config.read(key!("flush.messages")),
+            flush_ms: config.read(key!("flush.ms")),
+            follower_throttled_replicas: config
+                .read(key!("follower.replication.throttled.replicas")),
+            leader_throttled_replicas: config.read(key!("leader.replication.throttled.replicas")),
+            index_interval_bytes: config.read(key!("index.interval.bytes")),
+            local_retention_bytes: config.read(key!("local.retention.bytes")),
+            local_retention_ms: config.read(key!("local.retention.ms")),
+            max_compaction_lag_ms: config.read(key!("max.compaction.lag.ms")),
+            max_decompressed_message_bytes: config.read(key!("max.decompressed.message.bytes")),
+            max_message_bytes: config.read(key!("max.message.bytes")),
+            message_timestamp_after_max_ms: config.read(key!("message.timestamp.after.max.ms")),
+            message_timestamp_before_max_ms: config.read(key!("message.timestamp.before.max.ms")),
+            log_append_time: config.read::<String>(key!("message.timestamp.type"))
+                == "LogAppendTime",
+            min_cleanable_dirty_ratio: config.read(key!("min.cleanable.dirty.ratio")),
+            min_compaction_lag_ms: config.read(key!("min.compaction.lag.ms")),
+            min_insync_replicas: config.read(key!("min.insync.replicas")),
+            preallocate: config.read(key!("preallocate")),
+            remote_copy_lag_bytes: config.read(key!("remote.copy.lag.bytes")),
+            remote_copy_lag_ms: config.read(key!("remote.copy.lag.ms")),
+            remote_log_copy_disable: config.read(key!("remote.log.copy.disable")),
+            remote_log_delete_on_disable: config.read(key!("remote.log.delete.on.disable")),
+            remote_storage_enable: config.read(key!("remote.storage.enable")),
+            retention_bytes: config.limit(key!("retention.bytes")),
+            retention_ms: config.limit(key!("retention.ms")),
             segment_bytes: config
-                .get("internal.segment.bytes")
-                .unwrap_or_else(|| config.read("segment.bytes")),
-            segment_index_bytes: config.read("segment.index.bytes"),
-            segment_jitter_ms: config.read("segment.jitter.ms"),
-            segment_ms: config.read("segment.ms"),
-            unclean_leader_election_enable: config.read("unclean.leader.election.enable"),
+                .get(key!("internal.segment.bytes"))
+                .unwrap_or_else(|| config.read(key!("segment.bytes"))),
+            segment_index_bytes: config.read(key!("segment.index.bytes")),
+            segment_jitter_ms: config.read(key!("segment.jitter.ms")),
+            segment_ms: config.read(key!("segment.ms")),
+            unclean_leader_election_enable: config.read(key!("unclean.leader.election.enable")),
         }
     }
 }
@@ -168,7 +172,7 @@ impl TopicSettings {
 pub fn is_tiered(image: &Image, topic: &str) -> bool {
     image
         .config(ResourceKind::Topic, topic)
-        .and_then(|values| values.get("remote.storage.enable"))
+        .and_then(|values| values.get(&*key!("remote.storage.enable")))
         .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 

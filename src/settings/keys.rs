@@ -13,6 +13,7 @@ mod group_coordinator;
 mod listeners;
 mod log;
 mod metrics;
+mod name;
 mod object_store;
 mod quorum;
 mod quotas;
@@ -26,6 +27,8 @@ mod share_groups;
 mod topic;
 mod transactions;
 
+#[doc(hidden)]
+pub use self::name::KeyName;
 use crate::config_key::{ConfigKey, ConfigTable};
 
 /// A section of `config/reference.md`: its title and its keys.

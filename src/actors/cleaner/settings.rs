@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_metadata::{ConfigTables, EffectiveConfig, Image};
+use milena_settings::key;
 use milena_wire::model::BrokerId;
 
 /// Resolves the cleaner's settings under an image.
@@ -35,12 +36,12 @@ impl CleanerSettings {
     pub fn resolve(image: &Image, tables: &ConfigTables, broker: BrokerId) -> CleanerSettings {
         let config = EffectiveConfig::of_broker(image, tables, broker);
         CleanerSettings {
-            enabled: config.read("log.cleaner.enable"),
-            threads: config.read::<usize>("log.cleaner.threads").max(1),
-            dedupe_bytes: config.read("log.cleaner.dedupe.buffer.size"),
-            load_factor: config.read("log.cleaner.io.buffer.load.factor"),
-            bytes_per_second_max: config.read("log.cleaner.io.max.bytes.per.second"),
-            backoff: config.millis("log.cleaner.backoff.ms"),
+            enabled: config.read(key!("log.cleaner.enable")),
+            threads: config.read::<usize>(key!("log.cleaner.threads")).max(1),
+            dedupe_bytes: config.read(key!("log.cleaner.dedupe.buffer.size")),
+            load_factor: config.read(key!("log.cleaner.io.buffer.load.factor")),
+            bytes_per_second_max: config.read(key!("log.cleaner.io.max.bytes.per.second")),
+            backoff: config.millis(key!("log.cleaner.backoff.ms")),
         }
     }
 

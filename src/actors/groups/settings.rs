@@ -10,6 +10,7 @@ use crate::partition::settings::SettingsSource;
 use milena_coordination::config::{GroupConfig, StreamsConfig};
 use milena_coordination::group::share::ShareConfig;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image, ResourceKind};
+use milena_settings::key;
 use milena_wire::model::{BrokerId, CONSUMER_OFFSETS};
 
 /// Returns a resolver for group configurations. Groups without overrides share one instance.
@@ -36,19 +37,19 @@ pub fn group_settings(
                     usize::try_from(bytes_max).unwrap_or_default();
             }
             let interval = EffectiveConfig::of_broker(image, &tables, broker)
-                .millis("group.consumer.assignment.interval.ms");
+                .millis(key!("group.consumer.assignment.interval.ms"));
             if config.consumer_assignment_interval != interval {
                 Arc::make_mut(&mut config).consumer_assignment_interval = interval;
             }
             let interval = EffectiveConfig::of_broker(image, &tables, broker)
-                .millis("group.share.assignment.interval.ms");
+                .millis(key!("group.share.assignment.interval.ms"));
             if config.share.assignment_interval != interval {
                 Arc::make_mut(&mut config).share.assignment_interval = interval;
             }
             let streams = streams_config(
                 &tables,
                 &EffectiveConfig::of_broker(image, &tables, broker),
-                "group.streams",
+                ResourceKind::Broker,
             );
             if config.streams != streams {
                 Arc::make_mut(&mut config).streams = streams;
@@ -61,36 +62,43 @@ pub fn group_settings(
         }
         let own = EffectiveConfig::of_group(image, &tables, broker, group);
         Arc::new(GroupConfig {
-            consumer_session_timeout: own.millis("consumer.session.timeout.ms"),
-            consumer_heartbeat_interval: own.millis("consumer.heartbeat.interval.ms"),
-            consumer_assignment_interval: own.millis("consumer.assignment.interval.ms"),
+            consumer_session_timeout: own.millis(key!("consumer.session.timeout.ms")),
+            consumer_heartbeat_interval: own.millis(key!("consumer.heartbeat.interval.ms")),
+            consumer_assignment_interval: own.millis(key!("consumer.assignment.interval.ms")),
             share: ShareConfig {
-                session_timeout: own.millis("share.session.timeout.ms"),
-                heartbeat_interval: own.millis("share.heartbeat.interval.ms"),
-                assignment_interval: own.millis("share.assignment.interval.ms"),
+                session_timeout: own.millis(key!("share.session.timeout.ms")),
+                heartbeat_interval: own.millis(key!("share.heartbeat.interval.ms")),
+                assignment_interval: own.millis(key!("share.assignment.interval.ms")),
                 members_max: known.1.share.members_max,
             },
-            streams: streams_config(&tables, &own, "streams"),
+            streams: streams_config(&tables, &own, ResourceKind::Group),
             ..GroupConfig::clone(&known.1)
         })
     })
 }
 
-/// Reads the settings of streams groups from the keys that start with `prefix`.
+/// Reads the settings of streams groups from the keys of a group or of a broker.
 fn streams_config(
     tables: &ConfigTables,
     values: &EffectiveConfig<'_>,
-    prefix: &str,
+    kind: ResourceKind,
 ) -> StreamsConfig {
-    let key = |name: &str| format!("{prefix}.{name}");
-    let tags = values.list(&key("rack.aware.assignment.tags"));
+    macro_rules! streams_key {
+        ($name:literal) => {
+            match kind {
+                ResourceKind::Group => key!(concat!("streams.", $name)),
+                _ => key!(concat!("group.streams.", $name)),
+            }
+        };
+    }
+    let tags = values.list(streams_key!("rack.aware.assignment.tags"));
     StreamsConfig {
-        session_timeout: values.millis(&key("session.timeout.ms")),
-        heartbeat_interval: values.millis(&key("heartbeat.interval.ms")),
-        members_max: EffectiveConfig::of_file(tables).read("group.streams.max.size"),
-        assignment_interval: values.millis(&key("assignment.interval.ms")),
-        initial_rebalance_delay: values.millis(&key("initial.rebalance.delay.ms")),
-        standby_replicas: values.read(&key("num.standby.replicas")),
+        session_timeout: values.millis(streams_key!("session.timeout.ms")),
+        heartbeat_interval: values.millis(streams_key!("heartbeat.interval.ms")),
+        members_max: EffectiveConfig::of_file(tables).read(key!("group.streams.max.size")),
+        assignment_interval: values.millis(streams_key!("assignment.interval.ms")),
+        initial_rebalance_delay: values.millis(streams_key!("initial.rebalance.delay.ms")),
+        standby_replicas: values.read(streams_key!("num.standby.replicas")),
         rack_aware_tags: tags.into_iter().map(Arc::from).collect(),
     }
 }
@@ -98,26 +106,26 @@ fn streams_config(
 /// Returns the configuration of groups without overrides.
 fn default_group_config(tables: &ConfigTables) -> GroupConfig {
     let file = EffectiveConfig::of_file(tables);
-    let assignors = file.list("group.consumer.assignors");
-    let retention_minutes: u64 = file.read("offsets.retention.minutes");
+    let assignors = file.list(key!("group.consumer.assignors"));
+    let retention_minutes: u64 = file.read(key!("offsets.retention.minutes"));
     GroupConfig {
-        session_timeout_min: file.millis("group.min.session.timeout.ms"),
-        session_timeout_max: file.millis("group.max.session.timeout.ms"),
-        initial_rebalance_delay: file.millis("group.initial.rebalance.delay.ms"),
-        members_max: file.read("group.max.size"),
-        consumer_session_timeout: file.millis("group.consumer.session.timeout.ms"),
-        consumer_heartbeat_interval: file.millis("group.consumer.heartbeat.interval.ms"),
-        consumer_members_max: file.read("group.consumer.max.size"),
+        session_timeout_min: file.millis(key!("group.min.session.timeout.ms")),
+        session_timeout_max: file.millis(key!("group.max.session.timeout.ms")),
+        initial_rebalance_delay: file.millis(key!("group.initial.rebalance.delay.ms")),
+        members_max: file.read(key!("group.max.size")),
+        consumer_session_timeout: file.millis(key!("group.consumer.session.timeout.ms")),
+        consumer_heartbeat_interval: file.millis(key!("group.consumer.heartbeat.interval.ms")),
+        consumer_members_max: file.read(key!("group.consumer.max.size")),
         consumer_assignors: assignors.into_iter().map(Arc::from).collect(),
-        consumer_assignment_interval: file.millis("group.consumer.assignment.interval.ms"),
-        consumer_migration_policy: file.read("group.consumer.migration.policy"),
+        consumer_assignment_interval: file.millis(key!("group.consumer.assignment.interval.ms")),
+        consumer_migration_policy: file.read(key!("group.consumer.migration.policy")),
         share: ShareConfig {
-            session_timeout: file.millis("group.share.session.timeout.ms"),
-            heartbeat_interval: file.millis("group.share.heartbeat.interval.ms"),
-            assignment_interval: file.millis("group.share.assignment.interval.ms"),
-            members_max: file.read("group.share.max.size"),
+            session_timeout: file.millis(key!("group.share.session.timeout.ms")),
+            heartbeat_interval: file.millis(key!("group.share.heartbeat.interval.ms")),
+            assignment_interval: file.millis(key!("group.share.assignment.interval.ms")),
+            members_max: file.read(key!("group.share.max.size")),
         },
-        offset_metadata_bytes_max: file.read("offset.metadata.max.bytes"),
+        offset_metadata_bytes_max: file.read(key!("offset.metadata.max.bytes")),
         offsets_retention: Duration::from_secs(retention_minutes.saturating_mul(60)),
         // The remaining fields have no key here.
         ..GroupConfig::default()

@@ -17,6 +17,7 @@ use crate::share_state::ShareStateClient;
 use milena_coordination::share_partition::DeliveryConfig;
 use milena_metadata::controller::share_level;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image, TopicSettings};
+use milena_settings::key;
 use milena_telemetry::share_metrics::ShareMetrics;
 use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::share::SharePartitionKey;
@@ -82,18 +83,19 @@ impl ShareContext {
     pub(super) fn settings(&self, group: &str) -> GroupSettings {
         let image = self.image();
         let config = self.group_config(&image, group);
-        let dead_letter_topic: String = config.read("errors.deadletterqueue.topic.name");
+        let dead_letter_topic: String = config.read(key!("errors.deadletterqueue.topic.name"));
         GroupSettings {
             delivery: DeliveryConfig {
-                lock_duration: config.millis("share.record.lock.duration.ms"),
-                delivery_count_limit: config.read("share.delivery.count.limit"),
-                record_locks_max: config.read("share.partition.max.record.locks"),
-                allows_renewal: config.read("share.renew.acknowledge.enable"),
+                lock_duration: config.millis(key!("share.record.lock.duration.ms")),
+                delivery_count_limit: config.read(key!("share.delivery.count.limit")),
+                record_locks_max: config.read(key!("share.partition.max.record.locks")),
+                allows_renewal: config.read(key!("share.renew.acknowledge.enable")),
                 has_dead_letter_topic: !dead_letter_topic.is_empty()
                     && share_level(&image) >= DEAD_LETTERS_LEVEL,
             },
-            offset_reset: config.read("share.auto.offset.reset"),
-            committed_only: config.read::<String>("share.isolation.level") == "read_committed",
+            offset_reset: config.read(key!("share.auto.offset.reset")),
+            committed_only: config.read::<String>(key!("share.isolation.level"))
+                == "read_committed",
         }
     }
 

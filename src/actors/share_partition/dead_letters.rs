@@ -21,6 +21,7 @@ use milena_coordination::share_partition::{DeadLetterCause, DeadLetters};
 use milena_metadata::controller::{NewTopic, Reply, Request};
 use milena_metadata::{EffectiveConfig, Refusal, TopicSettings};
 use milena_replication::Acks;
+use milena_settings::key;
 use milena_storage::ReadError;
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode, Offset, shown};
@@ -98,8 +99,8 @@ pub(super) async fn write(context: &ShareContext, identity: &Identity, letters: 
     while !letters.is_empty() {
         let image = context.image();
         let config = context.group_config(&image, &identity.key.group);
-        let topic: String = config.read("errors.deadletterqueue.topic.name");
-        let copies = config.read("errors.deadletterqueue.copy.record.enable");
+        let topic: String = config.read(key!("errors.deadletterqueue.topic.name"));
+        let copies = config.read(key!("errors.deadletterqueue.copy.record.enable"));
         match write_batch(context, identity, &topic, copies, &letters).await {
             Ok(written) => {
                 metrics.dead_letters.inc_by(written as u64);
@@ -169,7 +170,7 @@ async fn destination(
     let parts = &context.parts;
     let image = context.image();
     let config = EffectiveConfig::of_broker(&image, &parts.tables, parts.broker);
-    let prefix: String = config.read("errors.deadletterqueue.topic.name.prefix");
+    let prefix: String = config.read(key!("errors.deadletterqueue.topic.name.prefix"));
     if name.is_empty() {
         return Err(LetterError::NotConfigured);
     }
@@ -177,7 +178,7 @@ async fn destination(
         return Err(LetterError::InvalidName);
     }
     if image.topic(name).is_none() {
-        if !config.read::<bool>("errors.deadletterqueue.auto.create.topics.enable") {
+        if !config.read::<bool>(key!("errors.deadletterqueue.auto.create.topics.enable")) {
             return Err(LetterError::Missing);
         }
         create_topic(context, name).await?;

@@ -18,6 +18,7 @@ use milena_actors::partition::messages::PartitionKey;
 use milena_coordination::share_partition::sessions::SessionKey;
 use milena_metadata::controller::share_level;
 use milena_metadata::{EffectiveConfig, Image};
+use milena_settings::key;
 use milena_wire::model::ErrorCode;
 use milena_wire::protocol::messages::StrBytes;
 use milena_wire::protocol::{CurrentLeader, TopicKey};
@@ -86,5 +87,5 @@ fn lock_timeout_ms(gateway: &Gateway, group: &str) -> i32 {
     let image = gateway.image.load();
     let config = &gateway.config;
     EffectiveConfig::of_group(&image, &config.tables, config.broker_id, group)
-        .read("share.record.lock.duration.ms")
+        .read(key!("share.record.lock.duration.ms"))
 }

@@ -15,6 +15,7 @@ use milena_actors::runtime::clock::Clock;
 use milena_config::ServerConfig;
 use milena_server::broker::Environment;
 use milena_server::broker::bootstrap_users::BootstrapUser;
+use milena_settings::key;
 use milena_tier::{Manifest, Snapshot};
 use milena_wire::model::{BrokerId, TRANSACTION_STATE, Timestamp, shown};
 
@@ -169,7 +170,7 @@ fn omissions(contents: &Contents) -> String {
         if topic.is_tiered || !snapshots.is_empty() {
             continue;
         }
-        let policy = topic.configs.get("cleanup.policy");
+        let policy = topic.configs.get(&*key!("cleanup.policy"));
         let reason = if topic.is_compacted || policy.is_some_and(|it| it.contains("compact")) {
             "compacted, without a snapshot"
         } else {

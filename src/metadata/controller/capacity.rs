@@ -13,6 +13,8 @@ use crate::image::{ConfigValues, Image};
 use crate::records::{ConfigResource, MetadataRecord, ResourceKind};
 use crate::refusal::Refusal;
 use milena_security::{Acl, AclPattern, DelegationToken, QuotaEntity, QuotaName, ScramCredential};
+use milena_settings::key;
+use milena_settings::keys::KeyName;
 use milena_wire::model::{BrokerId, is_internal};
 
 const PARTITIONS_MAX: &str = "milena.broker.partitions.max";
@@ -218,7 +220,7 @@ impl Planner<'_, '_> {
 
     /// Checks that the brokers have room for the replicas of new partitions.
     pub(super) fn require_room_for_partitions(&self, placed: &[Replicas]) -> Result<(), Refusal> {
-        let max = self.limit(PARTITIONS_MAX);
+        let max = self.limit(key!(PARTITIONS_MAX));
         let mut added = Usage::default();
         placed.iter().for_each(|it| added.add_replicas(it));
         for (broker, added) in added.replicas {
@@ -252,7 +254,7 @@ impl Planner<'_, '_> {
     }
 
     fn require_bytes(&self, bytes: usize) -> Result<(), Refusal> {
-        let max = self.limit(SETTINGS_BYTES_MAX);
+        let max = self.limit(key!(SETTINGS_BYTES_MAX));
         if bytes == 0 || IMAGES * (self.controller.usage.settings_bytes + bytes) <= max {
             return Ok(());
         }
@@ -262,7 +264,7 @@ impl Planner<'_, '_> {
         )))
     }
 
-    fn limit(&self, key: &str) -> usize {
+    fn limit(&self, key: KeyName) -> usize {
         EffectiveConfig::of_file(&self.config().tables).read(key)
     }
 }

@@ -9,6 +9,7 @@ use crate::config_layers::ConfigLayers;
 use crate::effective_config::EffectiveConfig;
 use crate::image::{Image, PartitionImage, TopicImage};
 use crate::records::{ConfigResource, ResourceKind};
+use milena_settings::key;
 use milena_wire::model::{BrokerId, TopicId};
 
 impl Planner<'_, '_> {
@@ -88,8 +89,8 @@ impl Planner<'_, '_> {
         let layers: ConfigLayers<'_> = self.topic_layers(&topic.name);
         let settings = EffectiveConfig::of_topic(&layers, &self.config().tables);
         ElectionRules {
-            unclean: settings.read("unclean.leader.election.enable"),
-            min_isr: settings.read("min.insync.replicas"),
+            unclean: settings.read(key!("unclean.leader.election.enable")),
+            min_isr: settings.read(key!("min.insync.replicas")),
         }
     }
 

@@ -16,6 +16,7 @@ use crate::image::{ConfigValues, PartitionImage, TopicImage};
 use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
 use crate::topic_settings::{TopicSettings, is_tiered};
+use milena_settings::key;
 use milena_wire::model::{BrokerId, Offset, RemoteLogChange, TopicId, is_internal};
 
 /// The level of [`RECORDS_VERSION`] that the records of this module require.
@@ -56,7 +57,7 @@ impl Planner<'_, '_> {
     pub(super) fn may_have_snapshots(&self, topic: &TopicImage) -> bool {
         let tables = &self.config().tables;
         let file = EffectiveConfig::of_file(tables);
-        file.get("remote.log.storage.system.enable") == Some(true)
+        file.get(key!("remote.log.storage.system.enable")) == Some(true)
             && records_level(self.image()) >= LEVEL
             && TopicSettings::from_layers(&self.topic_layers(&topic.name), tables).compacts
     }
@@ -230,7 +231,7 @@ impl Planner<'_, '_> {
         }
         // A controller without the broker role needs this key too, as in Kafka.
         let file = EffectiveConfig::of_file(tables);
-        if !was_tiered && file.get("remote.log.storage.system.enable") != Some(true) {
+        if !was_tiered && file.get(key!("remote.log.storage.system.enable")) != Some(true) {
             return invalid(
                 "Tiered Storage functionality is disabled in the broker. Set \
                  remote.log.storage.system.enable=true on every node.",

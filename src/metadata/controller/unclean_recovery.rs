@@ -18,6 +18,7 @@ use crate::effective_config::EffectiveConfig;
 use crate::image::{Image, PartitionImage, TopicImage};
 use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
+use milena_settings::key;
 use milena_wire::model::election::{Candidate, ElectionPlan, ElectionPlans, ReplicaState};
 use milena_wire::model::{BrokerId, LeaderEpoch};
 
@@ -157,7 +158,7 @@ impl Planner<'_, '_> {
     fn replica_timeout(&self) -> Duration {
         let config = self.config();
         EffectiveConfig::of_broker(self.image(), &config.tables, config.node)
-            .millis("milena.unclean.recovery.wait.ms")
+            .millis(key!("milena.unclean.recovery.wait.ms"))
     }
 
     /// Holds the unclean election that an operator has requested.

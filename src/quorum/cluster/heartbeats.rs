@@ -26,6 +26,7 @@ use milena_config::ServerConfig;
 use milena_metadata::controller::{Heartbeat, Reply, Request};
 use milena_metadata::{EffectiveConfig, Image, Refusal};
 use milena_net::LocalBoxFuture;
+use milena_settings::key;
 use milena_wire::model::BrokerId;
 
 /// The lower bound of the heartbeat interval.
@@ -60,9 +61,9 @@ impl SessionTimes {
     pub fn new(config: &ServerConfig) -> SessionTimes {
         let tables = config.tables();
         let file = EffectiveConfig::of_file(&tables);
-        let timeout = file.millis("broker.session.timeout.ms");
-        let interval = file.millis("broker.heartbeat.interval.ms");
-        let registration = file.millis("initial.broker.registration.timeout.ms");
+        let timeout = file.millis(key!("broker.session.timeout.ms"));
+        let interval = file.millis(key!("broker.heartbeat.interval.ms"));
+        let registration = file.millis(key!("initial.broker.registration.timeout.ms"));
         SessionTimes {
             timeout,
             interval: interval.min(timeout / 3).max(INTERVAL_MIN),

@@ -16,6 +16,7 @@ use milena_metadata::dynamic_limits::parse_overrides;
 use milena_metadata::listener_keys::LISTENER_PREFIX;
 use milena_metadata::{ConfigLayers, ConfigTables, EffectiveConfig, Image, ResourceKind};
 use milena_net::{ConnectionQuota, ListenerLimits, QuotaLimits, STANDBY_CONNECTIONS_MAX};
+use milena_settings::key;
 use milena_wire::model::BrokerId;
 
 /// File descriptors that are neither connections nor segments: listeners, runtimes, locks,
@@ -77,9 +78,11 @@ impl ConnectionLimitUpdater {
     fn apply(&self, image: &Image) {
         let config = EffectiveConfig::of_broker(image, &self.tables, self.broker);
         self.quota.set_limits(self.quota_limits(&config));
-        let samples = config.read::<u32>("quota.window.num").saturating_sub(1);
-        let sample = Duration::from_secs(config.read("quota.window.size.seconds"));
-        let total_rate: u32 = config.read(CREATION_RATE);
+        let samples = config
+            .read::<u32>(key!("quota.window.num"))
+            .saturating_sub(1);
+        let sample = Duration::from_secs(config.read(key!("quota.window.size.seconds")));
+        let total_rate: u32 = config.read(key!(CREATION_RATE));
         self.quota.set_listener_limits(ListenerLimits {
             connections: self.by_listener(image, MAX_CONNECTIONS),
             rates: self.by_listener(image, CREATION_RATE),
@@ -126,15 +129,15 @@ impl ConnectionLimitUpdater {
 }
 
 fn read_limits(config: &EffectiveConfig<'_>) -> QuotaLimits {
-    let overrides: String = config.read("max.connections.per.ip.overrides");
+    let overrides: String = config.read(key!("max.connections.per.ip.overrides"));
     // Metadata imported from Kafka may contain host names.
     let overrides = parse_overrides(&overrides).unwrap_or_else(|error| {
         log::warn!("ignoring the connection limits of single addresses: {error}");
         Vec::new()
     });
     QuotaLimits {
-        total: config.read(MAX_CONNECTIONS),
-        per_address: config.read("max.connections.per.ip"),
+        total: config.read(key!(MAX_CONNECTIONS)),
+        per_address: config.read(key!("max.connections.per.ip")),
         overrides: overrides
             .into_iter()
             .map(|(address, count)| (address, count as usize))

@@ -27,6 +27,7 @@ use milena_net::listener::{Accepted, Listener};
 use milena_net::tls::TlsAcceptor;
 use milena_net::{ConnectionContext, ConnectionLimits, Shutdown};
 use milena_quorum::cluster::{QuorumNode, SharedNode, background_tasks, bootstrap};
+use milena_settings::key;
 use milena_storage::quorum_log::QuorumLog;
 use milena_wire::model::{ClusterId, Uuid};
 
@@ -81,7 +82,7 @@ impl Cluster {
         let network = world.to_controllers(config, environment);
         let random = Arc::clone(&environment.random);
         let timeout = EffectiveConfig::of_file(&config.tables())
-            .millis("initial.broker.registration.timeout.ms");
+            .millis(key!("initial.broker.registration.timeout.ms"));
         let node = Arc::new(QuorumNode::new(
             config.node.id,
             nodes,

@@ -23,6 +23,7 @@ use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
 use milena_config::ServerConfig;
 use milena_metadata::config_check::CORDONED_LOG_DIRS;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image};
+use milena_settings::key;
 use milena_wire::model::BrokerId;
 
 /// The value of `cordoned.log.dirs` that selects all directories.
@@ -62,7 +63,8 @@ impl DirectoryServices {
         .start();
         dirs.report_to(reporter.clone().recipient(), &reporter.clone().recipient());
         let log_ends = LogEndReporter::new(node, Arc::clone(&dirs), watch("log ends")).start();
-        let threads = EffectiveConfig::of_file(&tables).get("num.replica.alter.log.dirs.threads");
+        let threads =
+            EffectiveConfig::of_file(&tables).get(key!("num.replica.alter.log.dirs.threads"));
         let mover = Mover::new(MoverParts {
             threads: threads.unwrap_or(dirs.all().len()),
             dirs,
@@ -112,14 +114,14 @@ fn failures(
 ) -> Failures {
     Failures {
         metadata: config.log_dirs.absolute_metadata(),
-        timeout: EffectiveConfig::of_file(tables).millis("log.dir.failure.timeout.ms"),
+        timeout: EffectiveConfig::of_file(tables).millis(key!("log.dir.failure.timeout.ms")),
         end: Box::new(move |reason| fatal::report(&fatal_tx, reason)),
     }
 }
 
 fn cordoned(tables: ConfigTables, node: BrokerId, all: Vec<PathBuf>) -> CordonedSource {
     Arc::new(move |image| {
-        let listed = EffectiveConfig::of_broker(image, &tables, node).list(CORDONED_LOG_DIRS);
+        let listed = EffectiveConfig::of_broker(image, &tables, node).list(key!(CORDONED_LOG_DIRS));
         if listed == [ALL] {
             return all.clone();
         }
@@ -129,10 +131,10 @@ fn cordoned(tables: ConfigTables, node: BrokerId, all: Vec<PathBuf>) -> Cordoned
 }
 
 fn rate(tables: ConfigTables, node: BrokerId, image: Arc<ArcSwap<Image>>) -> RateSource {
-    Arc::new(
-        move || match EffectiveConfig::of_broker(&image.load(), &tables, node).read(RATE) {
+    Arc::new(move || {
+        match EffectiveConfig::of_broker(&image.load(), &tables, node).read(key!(RATE)) {
             i64::MAX => u64::MAX,
             rate => u64::try_from(rate).unwrap_or(0),
-        },
-    )
+        }
+    })
 }

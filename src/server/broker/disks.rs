@@ -25,6 +25,7 @@ use milena_actors::mover::UnfinishedCopy;
 use milena_config::ServerConfig;
 use milena_metadata::EffectiveConfig;
 use milena_metadata::Image;
+use milena_settings::key;
 use milena_storage::ProducerMemory;
 use milena_storage::disk::{Disk, DiskFile};
 use milena_storage::log_dir::truncated::TruncatedRetention;
@@ -313,7 +314,8 @@ struct SharedLimits {
 impl SharedLimits {
     fn new(config: &ServerConfig) -> SharedLimits {
         let tables = config.tables();
-        let bytes: u64 = EffectiveConfig::of_file(&tables).read("milena.producer.state.bytes.max");
+        let bytes: u64 =
+            EffectiveConfig::of_file(&tables).read(key!("milena.producer.state.bytes.max"));
         SharedLimits {
             open_files: Arc::new(OpenFiles::new(config.limits.open_files_max)),
             producer_memory: Arc::new(ProducerMemory::new(bytes)),
@@ -409,7 +411,7 @@ fn truncated_retention(config: &ServerConfig) -> TruncatedRetention {
     let tables = config.tables();
     let file = EffectiveConfig::of_file(&tables);
     TruncatedRetention {
-        ms: file.read("milena.truncated.retention.ms"),
-        bytes: u64::try_from(file.read::<i64>("milena.truncated.retention.bytes")).ok(),
+        ms: file.read(key!("milena.truncated.retention.ms")),
+        bytes: u64::try_from(file.read::<i64>(key!("milena.truncated.retention.bytes"))).ok(),
     }
 }

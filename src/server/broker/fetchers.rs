@@ -18,6 +18,7 @@ use milena_actors::runtime::placement::Placement;
 use milena_config::ServerConfig;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image, min_isr};
 use milena_replication::fetcher::FetchLimits;
+use milena_settings::key;
 use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::BrokerId;
 
@@ -41,14 +42,14 @@ pub(super) fn start(
         network: world.to_brokers(config, environment),
         random: Arc::clone(&environment.random),
         limits: FetchLimits {
-            partition_bytes_max: file.read("replica.fetch.max.bytes"),
-            bytes_max: file.read("replica.fetch.response.max.bytes"),
-            bytes_min: file.read("replica.fetch.min.bytes"),
-            wait_max: file.millis("replica.fetch.wait.max.ms"),
-            backoff: file.millis("replica.fetch.backoff.ms"),
+            partition_bytes_max: file.read(key!("replica.fetch.max.bytes")),
+            bytes_max: file.read(key!("replica.fetch.response.max.bytes")),
+            bytes_min: file.read(key!("replica.fetch.min.bytes")),
+            wait_max: file.millis(key!("replica.fetch.wait.max.ms")),
+            backoff: file.millis(key!("replica.fetch.backoff.ms")),
         },
         fetchers_per_leader: fetcher_count(tables, config.node.id),
-        timeout: file.millis("replica.socket.timeout.ms"),
+        timeout: file.millis(key!("replica.socket.timeout.ms")),
         listener: config.listeners.inter_broker.as_str().into(),
         places,
         warnings: Arc::new(RateLimitedWarnings::new(
@@ -81,7 +82,7 @@ pub(super) fn start(
 fn fetcher_count(tables: &ConfigTables, node: BrokerId) -> FetcherCount {
     let tables = tables.clone();
     Arc::new(move |image| {
-        EffectiveConfig::of_broker(image, &tables, node).read("num.replica.fetchers")
+        EffectiveConfig::of_broker(image, &tables, node).read(key!("num.replica.fetchers"))
     })
 }
 
@@ -91,7 +92,8 @@ fn catch_up(tables: &ConfigTables, node: BrokerId) -> CatchUpParts {
     CatchUpParts {
         shared: Arc::default(),
         rate: Arc::new(move |image| {
-            EffectiveConfig::of_broker(image, &for_rate, node).read("milena.replica.catch.up.rate")
+            EffectiveConfig::of_broker(image, &for_rate, node)
+                .read(key!("milena.replica.catch.up.rate"))
         }),
         min_isr: Arc::new(move |image, topic| min_isr::of_topic(image, &tables, node, topic)),
     }
@@ -103,8 +105,8 @@ fn rates(tables: &ConfigTables, node: BrokerId) -> Rates {
     Arc::new(move |image| {
         let config = EffectiveConfig::of_broker(image, &tables, node);
         let keys = [
-            "leader.replication.throttled.rate",
-            "follower.replication.throttled.rate",
+            key!("leader.replication.throttled.rate"),
+            key!("follower.replication.throttled.rate"),
         ];
         keys.map(|key| match config.read(key) {
             i64::MAX => u64::MAX,

@@ -16,6 +16,7 @@ use milena_actors::runtime::placement::Placement;
 use milena_actors::share_state::ShareStateClient;
 use milena_config::ServerConfig;
 use milena_metadata::{ConfigTables, EffectiveConfig};
+use milena_settings::key;
 use milena_wire::model::Uuid;
 use milena_wire::record::Codec;
 
@@ -57,20 +58,20 @@ pub(super) fn settings(
 ) -> CoordinatorSettings {
     let file = EffectiveConfig::of_file(tables);
     let metrics = environment.metrics.clone();
-    let codec: usize = file.read("offsets.topic.compression.codec");
+    let codec: usize = file.read(key!("offsets.topic.compression.codec"));
     CoordinatorSettings {
         broker: config.node.id,
         incarnation,
         groups: group_settings(tables.clone(), config.node.id, Arc::clone(topics)),
         topics: Arc::clone(topics),
         codec: Codec::ALL.get(codec).copied().unwrap_or_default(),
-        commit_timeout: file.millis("offsets.commit.timeout.ms"),
-        load_bytes: file.read("offsets.load.buffer.size"),
-        expiry_interval: file.millis("offsets.retention.check.interval.ms"),
+        commit_timeout: file.millis(key!("offsets.commit.timeout.ms")),
+        load_bytes: file.read(key!("offsets.load.buffer.size")),
+        expiry_interval: file.millis(key!("offsets.retention.check.interval.ms")),
         decompressed_bytes_max: usize::try_from(config.limits.decompressed_bytes_max)
             .unwrap_or(usize::MAX),
-        quota: GroupQuota::new(file.read("milena.groups.max")),
-        memory: GroupMemory::new(file.read("milena.group.state.bytes.max")),
+        quota: GroupQuota::new(file.read(key!("milena.groups.max"))),
+        memory: GroupMemory::new(file.read(key!("milena.group.state.bytes.max"))),
         verifier: None,
         share_state: ShareStateClient::default(),
         on_panic: Arc::new(move |_| metrics.actor_panicked("group")),

@@ -9,6 +9,7 @@ use milena_actors::groups::memory::GroupMemory;
 use milena_config::ServerConfig;
 use milena_metadata::EffectiveConfig;
 use milena_net::ConnectionContext;
+use milena_settings::key;
 use milena_telemetry::memory_metrics::MemoryMetrics;
 
 /// The pools that the components have created.
@@ -46,21 +47,21 @@ pub(super) fn report(config: &ServerConfig, pools: &Pools<'_>, metrics: &MemoryM
         Box::new(move || waiting.bytes() as u64),
     );
     let groups = pools.groups.clone();
-    let limit = file.read("milena.group.state.bytes.max");
+    let limit = file.read(key!("milena.group.state.bytes.max"));
     add(
         "groups",
         Some(limit),
         Box::new(move || groups.held() as u64),
     );
     let producers = Arc::clone(&pools.disks.producer_memory);
-    let limit = file.read("milena.producer.state.bytes.max");
+    let limit = file.read(key!("milena.producer.state.bytes.max"));
     add(
         "producers",
         Some(limit),
         Box::new(move || producers.held_bytes()),
     );
     let maps = pools.cleaner.clone();
-    let limit = file.read("log.cleaner.dedupe.buffer.size");
+    let limit = file.read(key!("log.cleaner.dedupe.buffer.size"));
     add(
         "cleaner",
         Some(limit),

@@ -19,6 +19,7 @@ use milena_actors::runtime::placement::Placement;
 use milena_actors::tiering::{Surveys, Tiering};
 use milena_config::ServerConfig;
 use milena_metadata::EffectiveConfig;
+use milena_settings::key;
 use milena_tier::{
     Blocking, CloudStore, DirectoryStore, ObjectStore, Spawn, StoreConfig, Tier, TierError,
 };
@@ -140,8 +141,8 @@ pub(super) fn start_tasks(
     actix_rt::spawn(guard.run(running.shutdown.clone()));
     let tables = config.tables();
     let file = EffectiveConfig::of_file(&tables);
-    let interval = file.millis("milena.tier.backup.interval.ms");
-    let snapshot_interval = file.millis("milena.tier.snapshot.interval.ms");
+    let interval = file.millis(key!("milena.tier.backup.interval.ms"));
+    let snapshot_interval = file.millis(key!("milena.tier.snapshot.interval.ms"));
     if let Some(tiering) = running.disks.tier.tiering.get().and_then(Weak::upgrade)
         && !interval.is_zero()
         && !snapshot_interval.is_zero()
@@ -156,7 +157,7 @@ pub(super) fn start_tasks(
             clock,
             metrics: environment.metrics.tier.clone(),
             interval: snapshot_interval,
-            delete_delay: file.millis("milena.tier.delete.delay.ms"),
+            delete_delay: file.millis(key!("milena.tier.delete.delay.ms")),
         };
         spawn_until_shutdown(running, writer.run());
     }

@@ -38,6 +38,7 @@ use milena_quorum::raft::{
     ChangeMember, NoPeers, Peers, QuorumActor, QuorumConfig, QuorumDescription, QuorumFailed,
     QuorumParts, QuorumStatus, Shutdown, Subscribe,
 };
+use milena_settings::key;
 use milena_storage::log_dir::QUORUM_DIRECTORY;
 use milena_storage::quorum_log::QuorumLog;
 use milena_wire::model::BrokerId;
@@ -434,10 +435,10 @@ fn voters(config: &ServerConfig, cluster: Option<&Cluster>) -> BTreeMap<BrokerId
 fn balancing_leaders(controller: ControllerActor, config: &ServerConfig) -> ControllerActor {
     let tables = config.tables();
     let file = EffectiveConfig::of_file(&tables);
-    if !file.read::<bool>("auto.leader.rebalance.enable") {
+    if !file.read::<bool>(key!("auto.leader.rebalance.enable")) {
         return controller;
     }
-    let interval = Duration::from_secs(file.read("leader.imbalance.check.interval.seconds"));
+    let interval = Duration::from_secs(file.read(key!("leader.imbalance.check.interval.seconds")));
     controller.every(interval, || Request::BalanceLeaders)
 }
 

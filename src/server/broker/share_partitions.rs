@@ -20,6 +20,7 @@ use milena_api::data_path::produce_rules;
 use milena_api::gateway::ShareDelivery;
 use milena_config::ServerConfig;
 use milena_metadata::EffectiveConfig;
+use milena_settings::key;
 
 /// The share-partition hosts of all arbiters.
 pub(super) struct ShareHosts {
@@ -54,7 +55,7 @@ impl ShareHosts {
                 config,
                 environment,
                 &disks.cluster_id,
-                file.millis("request.timeout.ms"),
+                file.millis(key!("request.timeout.ms")),
             ),
             produce_rules: Arc::new(move |settings| {
                 produce_rules(settings, limits.decompressed_bytes_max, true, clock.wall())
@@ -67,7 +68,7 @@ impl ShareHosts {
             place.start(move |_| ShareHost::new(parts))
         };
         let hosts: Vec<Addr<ShareHost>> = threads.iter().map(start).collect();
-        let sessions_max = file.read("group.share.max.share.sessions");
+        let sessions_max = file.read(key!("group.share.max.share.sessions"));
         let session_limits = (sessions_max, config.memory().session_partitions());
         ShareHosts {
             listeners: hosts.iter().cloned().map(Addr::recipient).collect(),

@@ -24,6 +24,7 @@ use milena_api::internal_topics;
 use milena_config::ServerConfig;
 use milena_coordination::share_state::truncation::UpgradeEpochs;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image};
+use milena_settings::key;
 use milena_wire::model::SHARE_GROUP_STATE;
 use milena_wire::record::Codec;
 
@@ -75,7 +76,7 @@ pub(super) fn start_client(
 ) -> (ShareStateAccess, TopicCreator) {
     let tables = config.tables();
     let write_timeout =
-        EffectiveConfig::of_file(&tables).millis("share.coordinator.write.timeout.ms");
+        EffectiveConfig::of_file(&tables).millis(key!("share.coordinator.write.timeout.ms"));
     let timeout = write_timeout + RESPONSE_MARGIN;
     let (create_topic, requests) = mpsc::channel(1);
     let parts = ClientParts {
@@ -140,7 +141,7 @@ fn settings(
     let tables = config.tables();
     let file = EffectiveConfig::of_file(&tables);
     let metrics = groups.metrics.clone();
-    let codec: usize = file.read("share.coordinator.state.topic.compression.codec");
+    let codec: usize = file.read(key!("share.coordinator.state.topic.compression.codec"));
     ShareStateSettings {
         broker: groups.broker,
         incarnation: groups.incarnation,
@@ -148,11 +149,13 @@ fn settings(
         upgrade_epochs,
         topics: Arc::clone(&groups.topics),
         codec: Codec::ALL.get(codec).copied().unwrap_or_default(),
-        load_bytes: file.read("share.coordinator.load.buffer.size"),
+        load_bytes: file.read(key!("share.coordinator.load.buffer.size")),
         decompressed_bytes_max: groups.decompressed_bytes_max,
-        updates_per_snapshot: file.read("share.coordinator.snapshot.update.records.per.snapshot"),
-        write_timeout: file.millis("share.coordinator.write.timeout.ms"),
-        prune_interval: file.millis("milena.share.state.prune.interval.ms"),
+        updates_per_snapshot: file.read(key!(
+            "share.coordinator.snapshot.update.records.per.snapshot"
+        )),
+        write_timeout: file.millis(key!("share.coordinator.write.timeout.ms")),
+        prune_interval: file.millis(key!("milena.share.state.prune.interval.ms")),
         metrics: metrics.share_state.clone(),
         on_panic: Arc::new(move |_| metrics.actor_panicked("share_state")),
     }

@@ -28,6 +28,7 @@ use milena_metadata::controller::BrokerRegistration;
 use milena_metadata::{BrokerImage, ConfigTables, EffectiveConfig, Image, TopicSettings};
 use milena_net::listener::Listener;
 use milena_quorum::metadata::{AwaitPublished, BrokerStarted, MetadataActor};
+use milena_settings::key;
 use milena_wire::model::{BrokerId, Uuid};
 
 /// The interval between log lines during a slow startup.
@@ -71,9 +72,9 @@ fn broker_rules(tables: ConfigTables, node: BrokerId) -> BrokerRulesSource {
     Arc::new(move |image| {
         let config = EffectiveConfig::of_broker(image, &tables, node);
         BrokerRules {
-            producer_id_expiration_ms: config.read("producer.id.expiration.ms"),
-            transaction_timeout_max_ms: config.read("transaction.max.timeout.ms"),
-            replica_lag_time_max: config.millis("replica.lag.time.max.ms"),
+            producer_id_expiration_ms: config.read(key!("producer.id.expiration.ms")),
+            transaction_timeout_max_ms: config.read(key!("transaction.max.timeout.ms")),
+            replica_lag_time_max: config.millis(key!("replica.lag.time.max.ms")),
         }
     })
 }
@@ -93,8 +94,8 @@ pub(super) fn start_hosts(threads: &[Placement], opening: &PartitionOpener) -> P
 /// next fetch, beyond the time for which the last one may have waited.
 pub(super) fn leader_lease(tables: &ConfigTables, opening: &PartitionOpener) -> LeaderLease {
     let file = EffectiveConfig::of_file(tables);
-    let fetch_timeout =
-        file.millis("replica.fetch.wait.max.ms") + file.millis("broker.session.timeout.ms") / 3;
+    let fetch_timeout = file.millis(key!("replica.fetch.wait.max.ms"))
+        + file.millis(key!("broker.session.timeout.ms")) / 3;
     LeaderLease::new(opening.broker, opening.clock, fetch_timeout)
 }
 

@@ -15,6 +15,7 @@ use super::running::Running;
 use milena_config::ServerConfig;
 use milena_metadata::{EffectiveConfig, Image};
 use milena_net::Shutdown;
+use milena_settings::key;
 use milena_storage::disk::Disk;
 use milena_storage::log_dir::USED_STORE_FILE;
 use milena_tier::{Tier, TierError, WriterWatch};
@@ -43,7 +44,7 @@ impl TierGuard {
     ) -> TierGuard {
         let tables = config.tables();
         let file = EffectiveConfig::of_file(&tables);
-        let interval = file.millis("remote.log.manager.task.interval.ms");
+        let interval = file.millis(key!("remote.log.manager.task.interval.ms"));
         let incarnation = running.registration.incarnation;
         TierGuard {
             watch: WriterWatch::new(tier.clone(), config.node.id, incarnation, interval),
@@ -51,7 +52,7 @@ impl TierGuard {
             image: Arc::clone(&running.image),
             disk: Arc::clone(&environment.disk),
             used_store_path: config.log_dirs.absolute_metadata().join(USED_STORE_FILE),
-            is_claim_forced: file.read("milena.tier.claim"),
+            is_claim_forced: file.read(key!("milena.tier.claim")),
         }
     }
 

@@ -9,6 +9,7 @@ use super::Environment;
 use super::disks::Disks;
 use milena_config::ServerConfig;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image};
+use milena_settings::key;
 use milena_tier::reader::{CacheSettings, LimitsSource, ReadLimits, TierReader};
 use milena_wire::model::BrokerId;
 
@@ -25,7 +26,7 @@ pub(super) fn start(
     let tier = disks.tier.get()?;
     let tables = config.tables();
     let file = EffectiveConfig::of_file(&tables);
-    let directory = match file.get::<PathBuf>("milena.tier.cache.dir") {
+    let directory = match file.get::<PathBuf>(key!("milena.tier.cache.dir")) {
         Some(directory) if !directory.as_os_str().is_empty() => {
             if let Err(error) = environment.disk.create_dir_all(&directory) {
                 log::error!("milena.tier.cache.dir is unusable: {error}");
@@ -34,13 +35,13 @@ pub(super) fn start(
         }
         _ => disks.log_dirs.all().first()?.device.path().to_owned(),
     };
-    let bytes = file.limit("milena.tier.cache.bytes");
+    let bytes = file.limit(key!("milena.tier.cache.bytes"));
     let settings = CacheSettings {
         directory,
         index_bytes: config.memory().tier_index_bytes(),
         bytes: bytes.map_or(CACHE_BYTES_DEFAULT, i64::cast_unsigned),
-        read_ahead_bytes: file.read("milena.tier.read.ahead.bytes"),
-        pending_max: file.read("remote.log.reader.max.pending.tasks"),
+        read_ahead_bytes: file.read(key!("milena.tier.read.ahead.bytes")),
+        pending_max: file.read(key!("remote.log.reader.max.pending.tasks")),
     };
     let (reader, downloader) = TierReader::new(
         tier,
@@ -58,10 +59,10 @@ fn limits(tables: ConfigTables, node: BrokerId, image: Arc<ArcSwap<Image>>) -> L
         let image = image.load();
         let config = EffectiveConfig::of_broker(&image, &tables, node);
         ReadLimits {
-            concurrency: config.read("remote.log.reader.threads"),
-            bytes_per_second: config.read("remote.log.manager.fetch.max.bytes.per.second"),
-            fetch_wait: config.millis("remote.fetch.max.wait.ms"),
-            list_offsets_timeout: config.millis("remote.list.offsets.request.timeout.ms"),
+            concurrency: config.read(key!("remote.log.reader.threads")),
+            bytes_per_second: config.read(key!("remote.log.manager.fetch.max.bytes.per.second")),
+            fetch_wait: config.millis(key!("remote.fetch.max.wait.ms")),
+            list_offsets_timeout: config.millis(key!("remote.list.offsets.request.timeout.ms")),
         }
     })
 }

@@ -12,6 +12,7 @@ use milena_actors::partition::opener::PartitionOpener;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::tiering::{Tiering, TieringParts, delete_topics};
 use milena_metadata::{ConfigTables, EffectiveConfig, Image};
+use milena_settings::key;
 use milena_wire::model::BrokerId;
 
 /// Returns the resources that the broker's tiered partitions share.
@@ -28,7 +29,7 @@ pub(super) fn create(
     let copy_rate = move || {
         let image = image.load();
         let config = EffectiveConfig::of_broker(&image, &dynamic, node);
-        match config.read("remote.log.manager.copy.max.bytes.per.second") {
+        match config.read(key!("remote.log.manager.copy.max.bytes.per.second")) {
             i64::MAX => u64::MAX,
             rate => rate.unsigned_abs(),
         }
@@ -36,13 +37,13 @@ pub(super) fn create(
     let tiering = Arc::new(Tiering::new(TieringParts {
         tier: disks.tier.get(),
         clock,
-        interval: file.millis("remote.log.manager.task.interval.ms"),
+        interval: file.millis(key!("remote.log.manager.task.interval.ms")),
         retention_delay: file
-            .millis("log.initial.task.delay.ms")
-            .min(file.millis("log.retention.check.interval.ms")),
-        delete_delay: file.millis("milena.tier.delete.delay.ms"),
+            .millis(key!("log.initial.task.delay.ms"))
+            .min(file.millis(key!("log.retention.check.interval.ms"))),
+        delete_delay: file.millis(key!("milena.tier.delete.delay.ms")),
         surveys: Arc::clone(&disks.tier.surveys),
-        copiers: file.read("remote.log.manager.copier.thread.pool.size"),
+        copiers: file.read(key!("remote.log.manager.copier.thread.pool.size")),
         copy_rate: Arc::new(copy_rate),
         metrics: environment.metrics.tier.clone(),
     }));

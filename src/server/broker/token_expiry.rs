@@ -12,13 +12,14 @@ use milena_actors::runtime::clock::Clock;
 use milena_config::ServerConfig;
 use milena_metadata::EffectiveConfig;
 use milena_metadata::controller::Request;
+use milena_settings::key;
 
 /// Spawns the periodic check, which runs until the broker stops.
 pub(super) fn begin(running: &Running, config: &ServerConfig, clock: Clock) {
     let tables = config.tables();
     let file = EffectiveConfig::of_file(&tables);
-    let interval: Duration = file.millis("delegation.token.expiry.check.interval.ms");
-    let secret: Option<String> = file.get("delegation.token.secret.key");
+    let interval: Duration = file.millis(key!("delegation.token.expiry.check.interval.ms"));
+    let secret: Option<String> = file.get(key!("delegation.token.secret.key"));
     if secret.is_none_or(|secret| secret.is_empty()) || !running.is_broker {
         return;
     }

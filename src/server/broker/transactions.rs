@@ -22,6 +22,7 @@ use milena_actors::transactions::router::TransactionRouter;
 use milena_actors::transactions::verifier::{Verifier, VerifierParts};
 use milena_config::ServerConfig;
 use milena_metadata::{EffectiveConfig, Image};
+use milena_settings::key;
 use milena_telemetry::warnings::RateLimitedWarnings;
 
 /// Starts the actor that verifies this broker's partitions with transaction coordinators. `router`
@@ -42,7 +43,7 @@ pub(super) fn start_verifier(
         let node = config.node.id;
         move || {
             EffectiveConfig::of_broker(&image.load(), &tables, node)
-                .read("transaction.partition.verification.enable")
+                .read(key!("transaction.partition.verification.enable"))
         }
     };
     let parts = VerifierParts {
@@ -54,12 +55,12 @@ pub(super) fn start_verifier(
             config,
             environment,
             cluster_id,
-            file.millis("request.timeout.ms"),
+            file.millis(key!("request.timeout.ms")),
         ),
         verifies: Arc::new(verifies),
         retry: (
-            file.millis("add.partitions.to.txn.retry.backoff.ms"),
-            file.millis("add.partitions.to.txn.retry.backoff.max.ms"),
+            file.millis(key!("add.partitions.to.txn.retry.backoff.ms")),
+            file.millis(key!("add.partitions.to.txn.retry.backoff.max.ms")),
         ),
     };
     Verifier::new(parts).start().recipient()
@@ -115,14 +116,17 @@ fn settings(
         broker: groups.broker,
         incarnation: groups.incarnation,
         topics: Arc::clone(&groups.topics),
-        load_bytes: file.read("transaction.state.log.load.buffer.size"),
-        time_out_interval: file
-            .millis("transaction.abort.timed.out.transaction.cleanup.interval.ms"),
-        expiry_interval: file.millis("transaction.remove.expired.transaction.cleanup.interval.ms"),
-        expiration: file.millis("transactional.id.expiration.ms"),
-        commit_timeout: file.millis("request.timeout.ms"),
+        load_bytes: file.read(key!("transaction.state.log.load.buffer.size")),
+        time_out_interval: file.millis(key!(
+            "transaction.abort.timed.out.transaction.cleanup.interval.ms"
+        )),
+        expiry_interval: file.millis(key!(
+            "transaction.remove.expired.transaction.cleanup.interval.ms"
+        )),
+        expiration: file.millis(key!("transactional.id.expiration.ms")),
+        commit_timeout: file.millis(key!("request.timeout.ms")),
         decompressed_bytes_max: groups.decompressed_bytes_max,
-        quota: EntryQuota::new(file.read("milena.transactional.ids.max")),
+        quota: EntryQuota::new(file.read(key!("milena.transactional.ids.max"))),
         on_panic: Arc::new(move |_| metrics.actor_panicked("transactions")),
     }
 }

@@ -20,6 +20,7 @@ use milena_metadata::{
     ConfigLayers, ConfigResource, ConfigSource, EffectiveConfig, Image, Refusal, ResourceKind,
     TopicImage,
 };
+use milena_settings::key;
 use milena_wire::model::{Offset, TopicId, is_internal};
 
 /// Why a topic was not created.
@@ -352,7 +353,7 @@ impl BrokerHandle {
     /// Fails if the topic does not exist, `delete.topic.enable` is false, or the outcome is
     /// unknown.
     pub async fn delete_topic(&self, name: &str) -> Result<(), TopicError> {
-        if !EffectiveConfig::of_file(&self.tables).read::<bool>("delete.topic.enable") {
+        if !EffectiveConfig::of_file(&self.tables).read::<bool>(key!("delete.topic.enable")) {
             let why = "delete.topic.enable is false in the broker's configuration";
             return Err(TopicError::Refused {
                 topic: name.to_owned(),

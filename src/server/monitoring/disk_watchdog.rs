@@ -21,6 +21,7 @@ use milena_actors::log_dir::stalled::StalledDirectories;
 use milena_actors::runtime::disk_threads::{DiskThreads, ThreadSource};
 use milena_config::ServerConfig;
 use milena_metadata::EffectiveConfig;
+use milena_settings::key;
 use milena_storage::disk::{Disk, DiskFile};
 
 /// The number of probes per stall timeout.
@@ -42,7 +43,7 @@ impl DiskWatchdog {
         log_dirs: &[Arc<LogDir>],
     ) -> io::Result<DiskWatchdog> {
         let limit =
-            EffectiveConfig::of_file(&config.tables()).millis("milena.disk.stall.timeout.ms");
+            EffectiveConfig::of_file(&config.tables()).millis(key!("milena.disk.stall.timeout.ms"));
         let mut watchdog = DiskWatchdog {
             stalled: StalledDirectories::new(config.log_dirs.absolute_metadata()),
             probes: Vec::new(),

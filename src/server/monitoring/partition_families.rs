@@ -7,6 +7,7 @@ use super::BrokerView;
 use super::cluster_families::is_led_by_preferred;
 use milena_actors::log_dir::open_logs::OpenLog;
 use milena_metadata::{ConfigLayers, EffectiveConfig, Image, PartitionImage, TopicImage};
+use milena_settings::key;
 use milena_telemetry::exposition::{Exposition, Kind, labels};
 use milena_wire::model::TopicPartition;
 
@@ -56,7 +57,7 @@ impl<'a> Topic<'a> {
             let tables = &view.tables;
             let layers = ConfigLayers::of_topic(image, tables, view.broker, name);
             let config = EffectiveConfig::of_topic(&layers, tables);
-            (&**topic, config.read("min.insync.replicas"))
+            (&**topic, config.read(key!("min.insync.replicas")))
         });
         let name = Arc::clone(name);
         Topic { name, found }

@@ -21,6 +21,7 @@ use milena_metadata::health::{
 };
 use milena_metadata::{EffectiveConfig, Image, min_isr};
 use milena_quorum::raft::{QuorumDescription, QuorumReplica, QuorumStatus};
+use milena_settings::key;
 use milena_storage::log_dir::truncated;
 use milena_wire::model::health::ClusterHealth;
 use milena_wire::model::{BrokerId, TopicPartition};
@@ -160,7 +161,8 @@ impl Reporter {
                 log_end_offset: log.reader.log_end_offset(),
             })
         });
-        let fetch_wait = EffectiveConfig::of_file(&view.tables).millis("replica.fetch.wait.max.ms");
+        let fetch_wait =
+            EffectiveConfig::of_file(&view.tables).millis(key!("replica.fetch.wait.max.ms"));
         let fetch_timeout = fetch_wait + FETCH_DELAY_MAX;
         BrokerStatus {
             silent_followers: view

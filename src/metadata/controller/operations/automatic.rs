@@ -12,6 +12,7 @@ use crate::balance::DISK_FULL_PERCENT;
 use crate::controller::Planner;
 use crate::effective_config::EffectiveConfig;
 use crate::image::Image;
+use milena_settings::key;
 use milena_wire::model::BrokerId;
 use milena_wire::model::operations::Goal;
 
@@ -61,10 +62,10 @@ impl Planner<'_, '_> {
         }
         let config = self.config();
         let settings = EffectiveConfig::of_broker(self.image(), &config.tables, config.node);
-        if !settings.read::<bool>("milena.balance.enable") {
+        if !settings.read::<bool>(key!("milena.balance.enable")) {
             return;
         }
-        let rate: u64 = settings.read("milena.balance.max.bytes.per.second");
+        let rate: u64 = settings.read(key!("milena.balance.max.bytes.per.second"));
         let Some(goal) = self.due_goal() else {
             return;
         };
