@@ -7,7 +7,6 @@ use crate::args::Args;
 use crate::batch;
 use crate::fetch::{self, FetchFrame, FetchLimits};
 use crate::gate::{self, now_ns};
-use crate::produce::{self, Load};
 use crate::stats;
 use crate::wire::Connection;
 
@@ -83,25 +82,4 @@ fn read(
         })?;
     }
     Ok(totals)
-}
-
-/// `topic= records=` and the batch shape: produces and consumes concurrently.
-pub(crate) fn pair(args: &Args) -> Result<(), Failure> {
-    let (address, topic) = (args.address()?, args.text("topic")?.to_owned());
-    let records = args.number("records", 100_000u64)?;
-    let mut load = Load::of(args)?;
-    let first = produce::send_first(address, &mut load)?;
-    let mut connection = Connection::open(address, BUFFER_BYTES)?;
-    let mut frame = FetchFrame::new(&topic, &[0], FetchLimits::DEFAULT);
-    read(&mut connection, &mut frame, 1)?;
-    gate::mark(args.gated(), "begin")?;
-    let begun = now_ns();
-    let producing = std::thread::spawn(move || produce::run_beside(address, load, records));
-    let totals = read(&mut connection, &mut frame, i64::try_from(records + first)?)?;
-    let taken_ns = now_ns() - begun;
-    let produced = producing.join().map_err(|_| "the producer panicked")??;
-    gate::mark(args.gated(), "end")?;
-    let mut told = totals.told(taken_ns);
-    told["produce"] = produced;
-    gate::result(&told)
 }

@@ -60,7 +60,6 @@ const COMMANDS: &[(&str, Command)] = &[
     ("produce", produce::run),
     ("keyed", keyed::run),
     ("consume", consume::run),
-    ("pair", consume::pair),
     ("latency", latency::run),
     ("ack", latency::acknowledged),
     ("failover", failover::run),

@@ -133,16 +133,6 @@ pub(crate) fn warm_up(connection: &mut Connection, frame: &mut [u8]) -> Result<(
     Err(format!("the first batch was refused with error {refused}").into())
 }
 
-/// The producing half of a pair.
-pub(crate) fn run_beside(
-    address: SocketAddr,
-    mut load: Load,
-    records: u64,
-) -> Result<Value, Failure> {
-    let mut connection = Connection::open(address, 1 << 16)?;
-    load.send(&mut connection, records)
-}
-
 /// Sends one batch and returns its record count.
 pub(crate) fn send_first(address: SocketAddr, load: &mut Load) -> Result<u64, Failure> {
     let mut connection = Connection::open(address, 1 << 16)?;
