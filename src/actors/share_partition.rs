@@ -7,7 +7,6 @@
 mod actor;
 mod context;
 mod dead_letters;
-mod fetches;
 mod host;
 mod loader;
 mod log_reads;

@@ -14,6 +14,7 @@
 
 mod acknowledge;
 mod acquire;
+pub mod scheduler;
 pub mod sessions;
 #[cfg(test)]
 mod tests;

@@ -5,53 +5,46 @@
 //! starts a new one. Invariant: an acknowledgement that may have been stored is never answered with
 //! an error; its reply slot is dropped instead.
 
+mod fetches;
+
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-use actix::WeakAddr;
+use actix::WeakRecipient;
 use actix::prelude::*;
 
+use self::fetches::Fetches;
 use super::context::{GroupSettings, Identity, RETRY_BACKOFF, ShareContext};
 use super::dead_letters;
-use super::fetches::Fetches;
-use super::host::{ActorStopped, ShareHost};
 use super::loader::{self, fencing_code};
-use super::messages::{Acknowledge, ShareFailure, ShareRequest, UndoDelivery};
+use super::messages::{Acknowledge, ActorStopped, ShareFailure, ShareRequest, UndoDelivery};
 use crate::runtime::deadline_timer::{DeadlineTimer, Timeout};
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
+use milena_coordination::share_partition::scheduler::Scheduler;
 use milena_coordination::share_partition::{
-    AcknowledgeError, Checkpoint, RecordCounts, SharePartition, WriteNumber,
+    AcknowledgeError, RecordCounts, SharePartition, WriteNumber,
 };
 use milena_telemetry::share_metrics::ShareMetrics;
-use milena_wire::model::share::{ShareStateError, StateSummary};
+use milena_wire::model::share::ShareStateError;
 use milena_wire::model::{ErrorCode, LeaderEpoch, Offset};
 
 /// An actor stops after a whole interval without requests, locks or unsaved changes.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
-/// The maximum number of dead letters between two writes of the state.
-const DEAD_LETTERS_MAX: i64 = 500;
 
 /// Serves the requests for one share-partition.
 pub(super) struct SharePartitionActor {
-    pub(super) identity: Rc<Identity>,
-    pub(super) settings: GroupSettings,
-    pub(super) context: Rc<ShareContext>,
+    identity: Rc<Identity>,
+    settings: GroupSettings,
+    context: Rc<ShareContext>,
     /// `None` while the state is being loaded.
-    pub(super) partition: Option<SharePartition>,
-    pub(super) fetches: Fetches,
-    host: WeakAddr<ShareHost>,
+    partition: Option<SharePartition>,
+    fetches: Fetches,
+    host: WeakRecipient<ActorStopped>,
     /// The acknowledgements that wait for a write, in order.
     unconfirmed: VecDeque<(WriteNumber, Slot<Result<(), ShareFailure>>)>,
-    /// Whether the next write waits for the backoff after a failure.
-    is_backing_off: bool,
-    /// Whether a session has added the partition since the latest verification began.
-    needs_verification: bool,
-    is_verifying: bool,
-    is_writing_dead_letters: bool,
-    /// Whether a request has arrived in the current idle interval.
-    is_used: bool,
+    scheduler: Scheduler,
     timer: DeadlineTimer,
     _watch: PanicWatch,
 }
@@ -61,7 +54,7 @@ impl SharePartitionActor {
         identity: Identity,
         settings: GroupSettings,
         context: Rc<ShareContext>,
-        host: WeakAddr<ShareHost>,
+        host: WeakRecipient<ActorStopped>,
     ) -> SharePartitionActor {
         context.parts.metrics.partitions.inc();
         let name = format!("share-partition {identity}");
@@ -74,25 +67,18 @@ impl SharePartitionActor {
             fetches: Fetches::default(),
             host,
             unconfirmed: VecDeque::new(),
-            is_backing_off: false,
-            needs_verification: false,
-            is_verifying: false,
-            is_writing_dead_letters: false,
-            is_used: true,
+            scheduler: Scheduler::default(),
             timer: DeadlineTimer::default(),
         }
     }
 
     /// Returns the offset at which the next delivery starts, if records may be delivered now.
-    pub(super) fn next_offset(&self) -> Option<Offset> {
-        if self.needs_verification || self.is_verifying {
-            return None;
-        }
-        self.partition.as_ref()?.next_offset()
+    fn next_offset(&self) -> Option<Offset> {
+        self.scheduler.next_offset(self.partition.as_ref()?)
     }
 
     /// Starts whatever work the latest event has made possible.
-    pub(super) fn advance(&mut self, ctx: &mut Context<Self>) {
+    fn advance(&mut self, ctx: &mut Context<Self>) {
         if ctx.state() != ActorState::Running {
             return;
         }
@@ -121,8 +107,8 @@ impl SharePartitionActor {
     }
 
     fn write_state(&mut self, ctx: &mut Context<Self>) {
-        let partition = self.partition.as_mut().filter(|_| !self.is_backing_off);
-        let Some(write) = partition.and_then(SharePartition::next_write) else {
+        let partition = self.partition.as_mut();
+        let Some(write) = partition.and_then(|it| self.scheduler.next_write(it)) else {
             return;
         };
         let client = &self.context.parts.state;
@@ -162,13 +148,12 @@ impl SharePartitionActor {
             self.identity
         ));
         if let Some(partition) = &mut self.partition {
-            partition.handle_write_result(false);
+            self.scheduler.handle_write_failed(partition);
         }
         // The retry may still store these acknowledgements.
         self.unconfirmed.clear();
-        self.is_backing_off = true;
         ctx.run_later(RETRY_BACKOFF, |actor, ctx| {
-            actor.is_backing_off = false;
+            actor.scheduler.handle_backoff_ended();
             actor.advance(ctx);
         });
     }
@@ -186,14 +171,10 @@ impl SharePartitionActor {
 
     /// Compares the state with the coordinator's, after a session has added the partition.
     fn verify_state(&mut self, ctx: &mut Context<Self>) {
-        let checkpoint = self.partition.as_ref().and_then(SharePartition::checkpoint);
-        let (true, false, Some(checkpoint)) =
-            (self.needs_verification, self.is_verifying, checkpoint)
-        else {
+        let partition = self.partition.as_ref();
+        if !partition.is_some_and(|it| self.scheduler.start_verification(it)) {
             return;
-        };
-        self.needs_verification = false;
-        self.is_verifying = true;
+        }
         let client = &self.context.parts.state;
         let summary = client.read_summary(self.identity.key.clone());
         let summary = async move {
@@ -204,40 +185,20 @@ impl SharePartitionActor {
             result
         };
         ctx.spawn(summary.into_actor(self).map(move |result, actor, ctx| {
-            actor.is_verifying = false;
-            match result {
-                Ok(summary) if actor.matches(&summary, checkpoint) => {}
-                Ok(_) => actor.stop_fenced(ErrorCode::FencedStateEpoch, ctx),
-                Err(_) => actor.needs_verification = true,
+            match (result, &actor.partition) {
+                (Ok(summary), Some(partition)) if actor.scheduler.verify(partition, &summary) => {}
+                (Ok(_), _) => actor.stop_fenced(ErrorCode::FencedStateEpoch, ctx),
+                (Err(_), _) => actor.scheduler.handle_verification_failed(),
             }
             actor.advance(ctx);
         }));
     }
 
-    /// Whether the coordinator still has the state that this actor loaded. A power loss can
-    /// take progress from it without changing its epoch, so the progress is compared as well.
-    fn matches(&self, summary: &StateSummary, confirmed: Checkpoint) -> bool {
-        let (Some(partition), Some(start_offset)) = (&self.partition, summary.start_offset) else {
-            return false;
-        };
-        let stored = Checkpoint {
-            start_offset,
-            delivery_complete_count: summary.delivery_complete_count,
-        };
-        summary.state_epoch == partition.state_epoch()
-            && stored >= confirmed
-            && start_offset <= partition.start_offset()
-    }
-
     fn write_dead_letters(&mut self, ctx: &mut Context<Self>) {
-        let (Some(partition), false) = (&self.partition, self.is_writing_dead_letters) else {
+        let partition = self.partition.as_ref();
+        let Some(letters) = partition.and_then(|it| self.scheduler.next_dead_letters(it)) else {
             return;
         };
-        let letters = partition.next_dead_letters(DEAD_LETTERS_MAX);
-        if letters.is_empty() {
-            return;
-        }
-        self.is_writing_dead_letters = true;
         let context = Rc::clone(&self.context);
         let identity = Rc::clone(&self.identity);
         let writing = async move {
@@ -245,18 +206,20 @@ impl SharePartitionActor {
             letters
         };
         ctx.spawn(writing.into_actor(self).map(|letters, actor, ctx| {
-            actor.is_writing_dead_letters = false;
             if let Some(partition) = &mut actor.partition {
-                partition.handle_dead_letters_done(&letters);
+                actor
+                    .scheduler
+                    .handle_dead_letters_done(partition, &letters);
             }
             actor.advance(ctx);
         }));
     }
 
     fn stop_if_idle(&mut self, ctx: &mut Context<Self>) {
-        let is_used = std::mem::take(&mut self.is_used)
-            || self.fetches.queue.iter().any(|it| it.reply.is_wanted());
-        if !is_used && self.partition.as_ref().is_none_or(SharePartition::is_idle) {
+        if self.fetches.queue.iter().any(|it| it.reply.is_wanted()) {
+            self.scheduler.handle_request();
+        }
+        if self.scheduler.end_idle_interval(self.partition.as_ref()) {
             ctx.stop();
         }
     }
@@ -340,9 +303,9 @@ impl Handler<ShareRequest> for SharePartitionActor {
     type Result = ();
 
     fn handle(&mut self, request: ShareRequest, ctx: &mut Context<Self>) {
-        self.is_used = true;
+        self.scheduler.handle_request();
         match request {
-            ShareRequest::Attach => self.needs_verification = true,
+            ShareRequest::Attach => self.scheduler.handle_attach(),
             ShareRequest::Probe(slot) => {
                 let read = self
                     .next_offset()

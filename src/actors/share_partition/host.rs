@@ -13,7 +13,7 @@ use actix::prelude::*;
 
 use super::actor::{NextEpoch, Reconfigure, Retire, SharePartitionActor};
 use super::context::{GroupSettings, Identity, ShareContext, ShareParts};
-use super::messages::{ShareFailure, ShareRequest};
+use super::messages::{ActorStopped, ShareFailure, ShareRequest};
 use crate::control_plane::MetadataChanged;
 use crate::partition::host::Share;
 use crate::partition::lookup::find;
@@ -72,7 +72,7 @@ impl ShareHost {
         let leader_epoch = identity.leader_epoch.get();
         let settings = self.context.settings(&key.group);
         let context = Rc::clone(&self.context);
-        let host = ctx.address().downgrade();
+        let host = ctx.address().downgrade().recipient();
         let actor = SharePartitionActor::new(identity, settings, context, host).start();
         let hosted = Hosted {
             actor: actor.clone(),
@@ -158,15 +158,6 @@ impl Handler<ToSharePartitions> for ShareHost {
             self.route(key, request, ctx);
         }
     }
-}
-
-/// A share-partition's actor has stopped.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub(super) struct ActorStopped {
-    pub(super) key: SharePartitionKey,
-    /// The requests that its successor should handle.
-    pub(super) pending: Vec<ShareRequest>,
 }
 
 impl Handler<ActorStopped> for ShareHost {

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use super::context::{Identity, RETRY_BACKOFF, ShareContext};
 use super::messages::ShareFailure;
-use crate::partition::cold_read::LoadError;
+use crate::partition::cold_read::{LoadError, PlannedRead};
 use crate::partition::delayed_fetch::DelayedFetch;
-use crate::partition::messages::{PlannedRead, Read, ReadFailure};
+use crate::partition::messages::{Read, ReadFailure};
 use crate::runtime::gather::gather;
 use milena_net::LocalBoxFuture;
 use milena_replication::FetchRefusal;

@@ -11,7 +11,17 @@ use milena_coordination::share_partition::{AcknowledgeError, Acknowledgements, A
 use milena_storage::ReadPlan;
 use milena_telemetry::topic_metrics::TopicCounters;
 use milena_tier::TierError;
+use milena_wire::model::share::SharePartitionKey;
 use milena_wire::protocol::share_fetch::AcquiredRange;
+
+/// A share-partition's actor has stopped.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct ActorStopped {
+    pub(super) key: SharePartitionKey,
+    /// The requests that its successor should handle.
+    pub(super) pending: Vec<ShareRequest>,
+}
 
 /// A request to one share-partition.
 #[derive(Message)]

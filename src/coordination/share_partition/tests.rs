@@ -354,3 +354,32 @@ fn a_rejected_record_is_archived_after_its_dead_letter() {
     fixture.partition.handle_dead_letters_done(&letters);
     assert_eq!(fixture.store().unwrap().start_offset, Some(Offset(2)));
 }
+
+#[test]
+fn delivery_waits_for_a_verification_that_began_after_the_last_attach() {
+    let partition = Fixture::loaded(CONFIG, Some(5), &[]).partition;
+    let summary = |start| milena_wire::model::share::StateSummary {
+        is_missing: false,
+        state_epoch: 1,
+        leader_epoch: LeaderEpoch(3),
+        start_offset: Some(Offset(start)),
+        delivery_complete_count: 0,
+    };
+    let mut scheduler = scheduler::Scheduler::default();
+    scheduler.handle_attach();
+    assert!(scheduler.start_verification(&partition));
+    scheduler.handle_attach();
+    assert!(!scheduler.start_verification(&partition));
+    assert!(scheduler.verify(&partition, &summary(5)));
+    assert_eq!(scheduler.next_offset(&partition), None);
+
+    assert!(scheduler.start_verification(&partition));
+    scheduler.handle_verification_failed();
+    assert!(scheduler.start_verification(&partition));
+    assert!(scheduler.verify(&partition, &summary(5)));
+    assert_eq!(scheduler.next_offset(&partition), Some(Offset(5)));
+
+    scheduler.handle_attach();
+    assert!(scheduler.start_verification(&partition));
+    assert!(!scheduler.verify(&partition, &summary(4)));
+}

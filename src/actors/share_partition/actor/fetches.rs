@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 
-use super::actor::SharePartitionActor;
-use super::log_reads::{self, Batches, Found, LogRead};
-use super::messages::{Delivery, Fetch, ShareFailure};
+use super::SharePartitionActor;
+use crate::share_partition::log_reads::{self, Batches, Found, LogRead};
+use crate::share_partition::messages::{Delivery, Fetch, ShareFailure};
 use milena_coordination::share_partition::LogBatch;
 use milena_net::LocalBoxFuture;
 use milena_storage::{ReadPlan, StorageError};
