@@ -8,6 +8,7 @@
 //! Invariant: a response reflects only committed records.
 
 mod client;
+mod context;
 mod dispatcher;
 mod epoch_ends;
 pub mod host;

@@ -3,8 +3,9 @@
 //! It is the first request on nearly every connection.
 
 use super::gateway::{Gateway, StaticConfig};
-use super::request_context::{ClientSoftware, RequestContext};
+use super::request_context::RequestContext;
 use super::table;
+use crate::connection::ClientSoftware;
 use milena_metadata::Image;
 use milena_metadata::controller::FEATURES;
 use milena_wire::message;

@@ -15,11 +15,12 @@ use tokio::sync::watch;
 
 use super::admin::{describe_cluster, describe_quorum, raft_voters};
 use super::authorization::Authorization;
-use super::gateway::{Gateway, QuorumClient};
+use super::gateway::Gateway;
 use super::request_context::{
-    Connection, Operation, Principal, RequestContext, Resource, authorize, authorize_quietly,
+    Operation, Principal, RequestContext, Resource, authorize, authorize_quietly,
 };
 use super::{api_versions, dispatch, handler, table};
+use crate::connection::Connection;
 use milena_actors::runtime::clock::Clock;
 use milena_metadata::Image;
 use milena_net::{LocalBoxFuture, Peer, Reply, Service};

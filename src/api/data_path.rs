@@ -14,8 +14,8 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 use super::cold_read_limits::ColdReadLimits;
-use super::descriptions::DescriptionTurns;
 use super::fetch_session::FetchSessions;
+use crate::description_turns::DescriptionTurns;
 use milena_actors::partition::host::PartitionRouter;
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::alarm::Alarm;

@@ -4,7 +4,6 @@
 //! response exists, so the dispatcher lets only a few requests of each type run. Invariant: a
 //! request that waits for its turn holds only its frame.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,23 +19,6 @@ use milena_net::{LocalBoxFuture, Reply};
 use milena_wire::protocol::messages::{MetadataRequest, OffsetFetchRequest, model_uuid};
 use milena_wire::protocol::{RequestHead, api_key};
 
-/// The requests whose handlers yield while they hold a large part of the state.
-const DESCRIPTIONS: &[i16] = &[
-    api_key::METADATA,
-    api_key::OFFSET_FETCH,
-    api_key::DESCRIBE_GROUPS,
-    api_key::LIST_GROUPS,
-    api_key::DESCRIBE_CONFIGS,
-    api_key::DESCRIBE_LOG_DIRS,
-    api_key::DESCRIBE_PRODUCERS,
-    api_key::DESCRIBE_TRANSACTIONS,
-    api_key::LIST_TRANSACTIONS,
-    api_key::CONSUMER_GROUP_DESCRIBE,
-    api_key::SHARE_GROUP_DESCRIBE,
-    api_key::STREAMS_GROUP_DESCRIBE,
-    api_key::DESCRIBE_SHARE_GROUP_OFFSETS,
-];
-const CONCURRENT_MAX: usize = 2;
 /// A request gives up its turn after this long, so that one stuck coordinator or disk does not
 /// hide the others from an operator.
 const TURN_MAX: Duration = Duration::from_secs(1);
@@ -44,17 +26,6 @@ const TURN_MAX: Duration = Duration::from_secs(1);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// A Metadata request for up to this many partitions needs no turn.
 const SMALL_METADATA_PARTITIONS_MAX: usize = 256;
-
-/// The turns of each request type. Clones share them.
-#[derive(Debug, Clone)]
-pub struct DescriptionTurns(BTreeMap<i16, Arc<Semaphore>>);
-
-impl Default for DescriptionTurns {
-    fn default() -> DescriptionTurns {
-        let turns = |key: &i16| (*key, Arc::new(Semaphore::new(CONCURRENT_MAX)));
-        DescriptionTurns(DESCRIPTIONS.iter().map(turns).collect())
-    }
-}
 
 /// Calls the handler of a request: immediately, or in its turn if it is a large description.
 pub(super) fn serve(

@@ -10,6 +10,7 @@ mod groups;
 mod listeners;
 mod log_dirs;
 mod loggers;
+pub mod reports;
 mod share_state;
 mod transactions;
 
@@ -19,10 +20,10 @@ use std::sync::Arc;
 use actix::Recipient;
 use arc_swap::ArcSwap;
 
+use self::reports::ReportSource;
 use super::authorization::Authorization;
 use super::client_metrics::ClientMetrics;
 use super::data_path::DataPath;
-use super::node_report::ReportSource;
 use super::quotas::ClientQuotas;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image};
 use milena_quorum::metadata::GetPartitionChanges;

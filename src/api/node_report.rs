@@ -5,37 +5,14 @@
 //! UNSUPPORTED_VERSION. Both bodies are opaque here. Invariant: the report is not filtered by ACLs,
 //! so the request needs ClusterAction on the cluster.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
-
 use crate::gateway::Gateway;
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
-use milena_metadata::health::BrokerStatus;
 use milena_net::connector::NODE_REPORT;
 use milena_net::{LocalBoxFuture, Reply};
 use milena_quorum::node_request::respond;
 pub use milena_quorum::node_request::{Refused, read_node_response};
-use milena_wire::model::health::StatusRequest;
-use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::model::ErrorCode;
 use milena_wire::protocol::RequestHead;
-
-/// The source of this broker's reports.
-pub trait ReportSource: Send + Sync {
-    /// Returns the encoded report for an encoded query.
-    fn report(&self, query: Bytes) -> LocalBoxFuture<'static, Result<Vec<u8>, Refused>>;
-
-    /// Returns the encoded response to a client's status request.
-    fn status(&self, request: StatusRequest) -> LocalBoxFuture<'static, Result<Vec<u8>, Refused>>;
-
-    /// Queries these brokers about their replica of a partition, and returns the status of those
-    /// that respond. Returns `None` if they could not be queried.
-    fn replicas(
-        &self,
-        brokers: Vec<BrokerId>,
-        partition: (String, i32),
-    ) -> LocalBoxFuture<'_, Option<BTreeMap<BrokerId, BrokerStatus>>>;
-}
 
 /// Whether this frame, without its size, is a report request.
 pub(crate) fn is_request(frame: &[u8]) -> bool {
@@ -92,7 +69,7 @@ mod tests {
             let Reply::Respond(response) = dispatcher.call(frame.slice(4..)).await else {
                 panic!("the connection was closed");
             };
-            let body = Bytes::from(response.read_to_bytes().unwrap()).slice(8..);
+            let body = bytes::Bytes::from(response.read_to_bytes().unwrap()).slice(8..);
             assert_eq!(read_node_response(body).unwrap_err().code, code);
         }
     }

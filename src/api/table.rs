@@ -76,8 +76,8 @@ macro_rules! served_requests {
             ListTransactionsRequest             0..=2  transactions::list_transactions::handle;
             ConsumerGroupHeartbeatRequest       0..=1  groups::consumer_group_heartbeat::handle;
             ConsumerGroupDescribeRequest        0..=1  groups::consumer_group_describe::handle;
-            GetTelemetrySubscriptionsRequest    0..=0  client_metrics::get_subscriptions;
-            PushTelemetryRequest                0..=0  client_metrics::push;
+            GetTelemetrySubscriptionsRequest    0..=0  client_metrics::handlers::get_subscriptions;
+            PushTelemetryRequest                0..=0  client_metrics::handlers::push;
             ListConfigResourcesRequest          0..=1  admin::list_config_resources::handle;
             DescribeTopicPartitionsRequest      0..=0  admin::describe_topic_partitions::handle;
             ShareGroupHeartbeatRequest          1..=1  groups::share::heartbeat::handle;

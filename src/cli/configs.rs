@@ -10,8 +10,9 @@ use serde_json::{Value, json};
 
 use super::quotas::{self, Named, QuotaArguments, QuotaKind};
 use super::selection::missing;
-use super::session::{self, Done, Failure, Session, SessionArguments, read_file};
+use super::session::{self, Done, Failure, Session, SessionArguments};
 use super::users;
+use crate::client_properties::read_file;
 use milena_client::{
     AlterConfigOp, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource, GroupFilter,
 };

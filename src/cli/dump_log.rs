@@ -8,8 +8,10 @@ use std::sync::Arc;
 
 use clap::Args;
 
-use super::session::{Format, read_file};
+use super::session::Format;
 use super::{dump_records, fail, print};
+use crate::client_properties::read_file;
+use crate::dump_records::BATCH_BYTES_MAX;
 use milena_client::internal_records::{Decoded, Fields, InternalTopic};
 use milena_storage::disk::{Disk, SystemDisk};
 use milena_storage::producer_state::decode_snapshot;
@@ -21,8 +23,6 @@ use milena_wire::record::{
     Scratch, TimestampType, batches, next_sequence, records, verify_crc,
 };
 
-/// The maximum decompressed size of one batch.
-pub(super) const BATCH_BYTES_MAX: usize = 1 << 30;
 /// The maximum number of characters printed for a key or value.
 const CHARS_MAX: usize = 1 << 20;
 

@@ -6,13 +6,15 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use super::dump_log::BATCH_BYTES_MAX;
-use super::session::read_file;
+use crate::client_properties::read_file;
 use milena_client::record_json::to_json;
 use milena_storage::log_dir::PartitionDirectory;
 use milena_storage::log_dir::truncated::Truncated;
 use milena_wire::model::{Offset, TopicPartition};
 use milena_wire::record::{ConsumerRecords, batches};
+
+/// The maximum decompressed size of one batch.
+pub(super) const BATCH_BYTES_MAX: usize = 1 << 30;
 
 /// Prints the records of a segment, or of all segments in a directory.
 pub(super) fn print_json(path: &Path) -> Result<(), String> {

@@ -8,6 +8,7 @@ mod api_versions;
 mod balance;
 mod brokers;
 mod client_metrics;
+mod client_properties;
 mod cluster;
 mod configs;
 mod consume;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::session::{self, Done, Session, SessionArguments};
 use super::strays::StrayArguments;
-use super::table::{NOTHING, Table};
+use super::table::{NOTHING, Table, bytes};
 use milena_client::LogDirDescription;
 use milena_wire::model::BrokerId;
 
@@ -155,20 +155,6 @@ impl LogDirsArguments {
             }
         }
         table
-    }
-}
-
-/// Formats a size in the largest binary unit that fits.
-pub(super) fn bytes(count: u64) -> String {
-    let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
-    let unit = units.iter().find(|(bits, _)| count >> bits > 0);
-    match unit {
-        // One decimal place.
-        Some((bits, name)) => {
-            let tenths = (u128::from(count) * 10) >> bits;
-            format!("{}.{} {name}", tenths / 10, tenths % 10)
-        }
-        None => format!("{count} B"),
     }
 }
 

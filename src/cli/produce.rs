@@ -15,8 +15,9 @@ use std::sync::mpsc;
 use clap::{Args, ValueEnum};
 
 use self::lines::LineReader;
-use super::session::{self, Done, Failure, Session, SessionArguments, properties_of};
+use super::session::{self, Done, Failure, Session, SessionArguments};
 use super::signals::StopSignals;
+use crate::client_properties::properties_of;
 use milena_client::record_json::JsonRecord;
 use milena_client::{Admin, ClientError, Destination, Producer};
 use milena_wire::record::ProducerRecord;

@@ -14,9 +14,9 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 
 use super::selection::missing;
-use super::session::{last_value, properties_of, warn_about_ignored};
 use super::table::{NOTHING, Table};
 use super::{fail, print, warn};
+use crate::client_properties::{last_value, properties_of, warn_about_ignored};
 
 type Settings = Vec<(String, String)>;
 

@@ -20,8 +20,8 @@ use clap::{Args, ValueEnum};
 use super::table::Table;
 use super::terminal::{HEADER, styled};
 use super::{fail, java_options, profiles, warn};
-use milena_client::{Admin, Client, ClientError, keys};
-use milena_config::properties;
+use crate::client_properties::{last_value, properties_of, read_file, warn_about_ignored};
+use milena_client::{Admin, Client, ClientError};
 use milena_security::sasl::Mechanism;
 use milena_settings::properties::encoding;
 use milena_wire::model::shown;
@@ -168,54 +168,12 @@ fn status(error: &ClientError) -> u8 {
     }
 }
 
-/// Reads a file named on the command line.
-pub(super) fn read_file(path: &Path) -> Result<Vec<u8>, String> {
-    let unreadable = |error| format!("cannot read {}: {error}", path.display());
-    std::fs::read(path).map_err(unreadable)
-}
-
 /// Reads a JSON file, in any encoding that a properties file may have.
 pub(super) fn read_json(path: &Path) -> Result<serde_json::Value, String> {
     let name = path.display();
     let bytes = read_file(path)?;
     let text = encoding::decode(&bytes).map_err(|(line, why)| format!("{name}:{line}: {why}"))?;
     serde_json::from_str(&text).map_err(|error| format!("{name}: invalid JSON: {error}"))
-}
-
-/// Returns the properties from `file`, followed by the `key=value` pairs from the command line.
-pub(super) fn properties_of(
-    file: Option<&Path>,
-    given: &[String],
-) -> Result<Vec<(String, String)>, String> {
-    let mut all = Vec::new();
-    if let Some(path) = file {
-        let name = path.display().to_string();
-        let found = properties::parse(&name, &read_file(path)?);
-        let found = found.map_err(|error| error.to_string())?;
-        all.extend(found.into_iter().map(|item| (item.name, item.value)));
-    }
-    for text in given {
-        // The error does not quote the text, which may be part of a password.
-        let pair = text.split_once('=');
-        let (key, value) = pair.ok_or("a property on the command line is not key=value")?;
-        all.push((key.trim().to_owned(), value.to_owned()));
-    }
-    Ok(all)
-}
-
-/// Prints a warning for each client setting that is misspelt or names a Java class.
-pub(super) fn warn_about_ignored(settings: &[(String, String)]) {
-    for (key, value) in settings {
-        if let Some(warning) = keys::warning(key, value) {
-            warn(&warning);
-        }
-    }
-}
-
-pub(super) fn last_value<'a>(settings: &'a [(String, String)], key: &str) -> Option<&'a str> {
-    let last = settings.iter().rfind(|(name, _)| name == key);
-    last.map(|(_, value)| value.trim())
-        .filter(|value| !value.is_empty())
 }
 
 /// Takes the login from the JAAS file of `KAFKA_OPTS`, if the settings use SASL and have no

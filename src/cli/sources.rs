@@ -85,7 +85,8 @@ impl SourceArguments {
     /// anything.
     pub(super) fn written_value(&self, keys: &[&str], working_directory: &Path) -> Option<String> {
         let file = self.path().map(|path| working_directory.join(path));
-        let settings = super::session::properties_of(file.as_deref(), &self.overrides).ok()?;
+        let settings =
+            super::client_properties::properties_of(file.as_deref(), &self.overrides).ok()?;
         let last = settings
             .into_iter()
             .rfind(|(key, _)| keys.contains(&&**key));

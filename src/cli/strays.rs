@@ -8,9 +8,8 @@ use chrono::{DateTime, SecondsFormat};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::log_dirs::bytes;
 use super::session::{Done, Failure, Session};
-use super::table::{NOTHING, Table};
+use super::table::{NOTHING, Table, bytes};
 use super::terminal;
 use milena_client::ClientError;
 use milena_wire::model::BrokerId;

@@ -154,6 +154,20 @@ fn truncate(text: &str, width: usize) -> String {
     beginning.chain(['…']).collect()
 }
 
+/// Formats a size in the largest binary unit that fits.
+pub(super) fn bytes(count: u64) -> String {
+    let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
+    let unit = units.iter().find(|(bits, _)| count >> bits > 0);
+    match unit {
+        // One decimal place.
+        Some((bits, name)) => {
+            let tenths = (u128::from(count) * 10) >> bits;
+            format!("{}.{} {name}", tenths / 10, tenths % 10)
+        }
+        None => format!("{count} B"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,13 +7,14 @@
 use serde_json::{Value, json};
 
 use super::streams_records::of_streams_group;
+use crate::record_fields::{target_epoch, unless, with};
 use milena_security::sasl::encode_base64;
 use milena_wire::protocol::consumer_offsets::share::{
     ShareRecord, StatePartitionsValue, StateTopics,
 };
 use milena_wire::protocol::consumer_offsets::{
     Assignment, ClassicGroupValue, CurrentMemberValue, Decoder, GroupRecord, MemberState,
-    MemberValue, OffsetValue, Record, TargetEpochValue,
+    MemberValue, OffsetValue, Record,
 };
 use milena_wire::protocol::consumer_protocol::{MemberAssignment, NamedPartitions, Subscription};
 use milena_wire::protocol::transaction_state::{self, TransactionState, TransactionValue};
@@ -184,26 +185,6 @@ fn state_partitions(value: &StatePartitionsValue) -> Value {
         "initializedTopics": topics(&value.initialized),
         "deletingTopics": deleting.collect::<Value>(),
     })
-}
-
-pub(crate) fn target_epoch(value: TargetEpochValue) -> Value {
-    let computed = ("assignmentTimestamp", unless(0, value.computed.0));
-    with(json!({ "assignmentEpoch": value.epoch }), [computed])
-}
-
-/// Adds the fields that are `Some` to a JSON object.
-pub(crate) fn with<const N: usize>(mut object: Value, fields: [(&str, Option<Value>); N]) -> Value {
-    for (name, value) in fields {
-        if let Some(value) = value {
-            object[name] = value;
-        }
-    }
-    object
-}
-
-fn unless(default: i64, value: impl Into<i64>) -> Option<Value> {
-    let value = value.into();
-    (value != default).then(|| value.into())
 }
 
 fn offset(value: &OffsetValue) -> Value {

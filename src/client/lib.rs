@@ -28,6 +28,7 @@ pub mod lag;
 #[doc(hidden)]
 pub mod offset_reset;
 mod producer;
+mod record_fields;
 #[doc(hidden)]
 pub mod record_json;
 pub(crate) mod settings;

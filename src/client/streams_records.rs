@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::internal_records::{target_epoch, with};
+use crate::record_fields::{target_epoch, with};
 use milena_wire::protocol::consumer_offsets::MemberState;
 use milena_wire::protocol::consumer_offsets::streams::{
     CurrentValue, Entry, GroupValue, InternalTopic, MemberValue, Pairs, Role, StreamsRecord,

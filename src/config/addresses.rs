@@ -107,3 +107,23 @@ fn named_address(text: &str) -> Option<(String, Address)> {
 pub(super) fn overrides_per_ip(text: &str) -> Result<Vec<(IpAddr, u32)>, ConfigError> {
     parse_overrides(text).map_err(|error| ConfigError::combination(error.0))
 }
+
+/// Reads the address of an HTTP server. Embedded and test brokers have one only if it is set
+/// explicitly.
+pub(super) fn read_address(
+    values: &StaticValues,
+    name: &str,
+) -> Result<Option<Address>, ConfigError> {
+    let text = values
+        .text(name)
+        .filter(|_| values.has_default_http_ports || values.get_set(name).is_some())
+        .unwrap_or_default();
+    match text.trim() {
+        "" => Ok(None),
+        text => Address::read(text).map(Some).ok_or_else(|| {
+            ConfigError::combination(format!(
+                "{name}={text} is not host:port with a port up to 65535, for example 127.0.0.1:9404; correct it"
+            ))
+        }),
+    }
+}

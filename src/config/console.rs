@@ -6,10 +6,9 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use super::addresses::Address;
+use super::addresses::{Address, read_address};
 use super::error::ConfigError;
 use super::listeners::{Listener, Listeners, SecurityProtocol};
-use super::monitoring::read_address;
 use super::server_config::ServerConfig;
 use super::values::{Place, StaticValues};
 use milena_net::tls::{TlsError, TlsSettings};

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::addresses::Address;
+use super::addresses::{Address, read_address};
 use super::console;
 use super::error::ConfigError;
 use super::listeners::Listeners;
@@ -52,26 +52,6 @@ fn derive_port(values: &mut StaticValues, listeners: &Listeners, name: &str, dis
         .map_or_else(String::new, |port| format!("127.0.0.1:{port}"));
     if key.default != Some(&address) {
         values.set(key, address, Place::Derived("listeners"));
-    }
-}
-
-/// Reads the address of an HTTP server. Embedded and test brokers have one only if it is set
-/// explicitly.
-pub(super) fn read_address(
-    values: &StaticValues,
-    name: &str,
-) -> Result<Option<Address>, ConfigError> {
-    let text = values
-        .text(name)
-        .filter(|_| values.has_default_http_ports || values.get_set(name).is_some())
-        .unwrap_or_default();
-    match text.trim() {
-        "" => Ok(None),
-        text => Address::read(text).map(Some).ok_or_else(|| {
-            ConfigError::combination(format!(
-                "{name}={text} is not host:port with a port up to 65535, for example 127.0.0.1:9404; correct it"
-            ))
-        }),
     }
 }
 

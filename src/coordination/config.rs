@@ -4,8 +4,6 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::group::share::ShareConfig;
-
 /// The `group.*` and `offsets.*` settings of one group, including its overrides
 /// (`kafka-configs --entity-type groups`). The group actor updates them with `Group::set_config`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -144,6 +142,31 @@ impl Default for StreamsConfig {
             initial_rebalance_delay: Duration::from_millis(3_000),
             standby_replicas: 0,
             rack_aware_tags: Vec::new(),
+        }
+    }
+}
+
+/// The settings of share groups.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ShareConfig {
+    /// `group.share.session.timeout.ms`, or the group's `share.session.timeout.ms`.
+    pub session_timeout: Duration,
+    /// `group.share.heartbeat.interval.ms`, or the group's `share.heartbeat.interval.ms`.
+    pub heartbeat_interval: Duration,
+    /// `group.share.assignment.interval.ms`, or the group's `share.assignment.interval.ms`.
+    pub assignment_interval: Duration,
+    /// `group.share.max.size`.
+    pub members_max: usize,
+}
+
+impl Default for ShareConfig {
+    /// Kafka's defaults.
+    fn default() -> ShareConfig {
+        ShareConfig {
+            session_timeout: Duration::from_secs(45),
+            heartbeat_interval: Duration::from_secs(5),
+            assignment_interval: Duration::from_secs(1),
+            members_max: 200,
         }
     }
 }

@@ -10,6 +10,7 @@ mod decisions;
 mod epochs;
 mod footprint;
 mod history;
+mod interface;
 mod kind;
 mod membership;
 mod migration;
@@ -26,6 +27,7 @@ mod topic_cache;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use self::interface::Membership;
 use milena_wire::model::{Moment, Offset, ProducerId, Recent, Timestamp};
 use milena_wire::protocol::consumer_offsets::{GroupRecord, Record};
 
@@ -33,7 +35,7 @@ use classic::ClassicGroup;
 use consumer::ConsumerGroup;
 use decisions::{Decision, MemberLabel};
 use footprint::Footprint;
-use kind::{Kind, Kinds, Membership};
+use kind::{Kind, Kinds};
 use migration::Migration;
 use offsets::CommittedOffsets;
 use removals::Removals;

@@ -11,6 +11,7 @@
 pub mod config;
 pub mod group;
 pub mod lag;
+pub mod member;
 pub mod messages;
 pub mod share_partition;
 pub mod share_state;

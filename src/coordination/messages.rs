@@ -9,19 +9,11 @@ use super::group::share::messages::{ShareReply, ShareRequest};
 use super::group::streams::messages as streams;
 use super::topic_access::TopicAccess;
 use super::transaction::messages::TransactionError;
+pub use crate::member::{Client, ConsumerHeartbeatReply};
 use milena_wire::model::{
     Explanation, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, Uuid,
 };
 use milena_wire::protocol::consumer_offsets::Assignment;
-
-/// The client that sent a request, as DescribeGroups reports it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Client {
-    /// `client.id`; empty if it has none.
-    pub id: Arc<str>,
-    /// The client's address with a leading slash, as Kafka formats it.
-    pub host: Arc<str>,
-}
 
 /// A request to one group.
 #[derive(Debug, Clone, PartialEq)]
@@ -280,16 +272,6 @@ pub struct Synced {
     pub protocol: Option<Arc<str>>,
     /// The assignment that the leader computed for this member.
     pub assignment: Bytes,
-}
-
-/// A successful ConsumerGroupHeartbeat or ShareGroupHeartbeat response.
-#[derive(Debug, Clone, PartialEq)]
-pub struct ConsumerHeartbeatReply {
-    pub member_id: Arc<str>,
-    pub member_epoch: i32,
-    pub heartbeat_interval_ms: i32,
-    /// `None` if the member already has its current assignment.
-    pub assignment: Option<Assignment>,
 }
 
 /// A committed offset; offset -1 when there is none.

@@ -33,6 +33,7 @@ mod topics;
 mod unclean_elections;
 mod unclean_recovery;
 
+pub use self::features::{FeatureUpdate, UpgradeType};
 pub use candidates::{LogEndReport, ReportedReplica};
 pub use features::{
     FEATURES, GROUP_VERSION, METADATA_VERSION, METADATA_VERSION_MAX, METADATA_VERSION_MIN,
@@ -45,9 +46,9 @@ pub use operations::{
 pub use pipeline::{ControllerUnavailable, Leadership, Pipeline, ProposeError, Step};
 pub use requests::{
     Assignments, BrokerRegistration, ConfigOperation, CreatedTopic, CreatedTopicConfig,
-    DeletedTopic, Election, Elections, FeatureUpdate, Heartbeat, IsrChange, NewPartitions,
-    NewTopic, Operation, PartitionState, Plan, ProducerIdBlock, QuotaChange, Reassignment,
-    RemoteLogUpdate, Reply, Request, ScramChange, TopicRef, UpgradeType,
+    DeletedTopic, Election, Elections, Heartbeat, IsrChange, NewPartitions, NewTopic, Operation,
+    PartitionState, Plan, ProducerIdBlock, QuotaChange, Reassignment, RemoteLogUpdate, Reply,
+    Request, ScramChange, TopicRef,
 };
 pub use security::ACLS_PER_REQUEST_MAX;
 pub use sessions::{HeartbeatOutcome, Sessions};

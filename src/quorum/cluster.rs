@@ -9,6 +9,7 @@ pub mod bootstrap;
 mod connectors;
 mod controller_channel;
 mod controller_messages;
+mod feature_reports;
 mod feature_support;
 mod heartbeats;
 mod node;

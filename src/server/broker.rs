@@ -87,6 +87,7 @@ mod share_state;
 mod startup;
 mod tier_guard;
 mod tier_reader;
+mod tier_tasks;
 mod tiering;
 mod tls;
 mod token_expiry;
@@ -465,7 +466,7 @@ impl Running {
         let world = World { network, ..world };
         token_expiry::begin(&self, config, world.clock);
         load_reports::begin(&self);
-        object_store::start_tasks(&self, config, environment, world.clock);
+        tier_tasks::start_tasks(&self, config, environment, world.clock);
         self.monitoring.health.enter(Stage::Serving);
         let mut started = self.with_handle(config, world, settings, &acceptors, fatal);
         // The users of controller listeners cannot log in to the console.

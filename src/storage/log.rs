@@ -27,6 +27,7 @@ mod inspection;
 mod log_copy;
 mod producers;
 mod reader;
+mod recency;
 mod repair;
 mod retention;
 mod roll;

@@ -17,6 +17,7 @@ mod codec;
 mod error;
 mod garbage;
 mod keys;
+mod locks;
 mod manifest;
 mod manifest_writer;
 mod owner;

@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::TierError;
-use crate::tier::lock;
+use crate::locks::lock;
 
 const WIDTH_INITIAL: usize = 4;
 const WIDTH_MAX: usize = 256;

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use tokio::sync::{Semaphore, mpsc, watch};
 
+use crate::locks::lock;
 use milena_storage::ReadPlan;
 use milena_storage::disk::Disk;
 use milena_telemetry::tier_metrics::{PartitionTierMetrics, TierMetrics, TierOperation};
@@ -32,7 +33,6 @@ use milena_wire::protocol::fetch::AbortedTransaction;
 use self::cache::{Cache, Miss, Purpose};
 use self::chunk::ChunkFiles;
 pub use self::downloader::Downloader;
-use crate::tier::lock;
 use crate::{Manifest, ManifestRef, Tier, TierError};
 
 /// The number of timestamp searches that run at the same time.

@@ -132,10 +132,3 @@ pub(crate) fn warm_up(connection: &mut Connection, frame: &mut [u8]) -> Result<(
     }
     Err(format!("the first batch was refused with error {refused}").into())
 }
-
-/// Sends one batch and returns its record count.
-pub(crate) fn send_first(address: SocketAddr, load: &mut Load) -> Result<u64, Failure> {
-    let mut connection = Connection::open(address, 1 << 16)?;
-    warm_up(&mut connection, &mut load.ring[0].frame)?;
-    Ok(load.ring[0].records)
-}

@@ -7,8 +7,8 @@ use arc_swap::ArcSwap;
 
 use super::context::GroupSettingsSource;
 use crate::partition::settings::SettingsSource;
+use milena_coordination::config::ShareConfig;
 use milena_coordination::config::{GroupConfig, StreamsConfig};
-use milena_coordination::group::share::ShareConfig;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image, ResourceKind};
 use milena_settings::key;
 use milena_wire::model::{BrokerId, CONSUMER_OFFSETS};

@@ -3,11 +3,50 @@
 //! The partition returns it in place of a plan, so that one cold partition delays neither the
 //! arbiter nor the other partitions of a fetch.
 
-use super::messages::PlannedRead;
+use std::sync::Arc;
+
+use super::throttles::Throttles;
 use crate::runtime::disk_threads::{DiskThreads, JobFailure};
 use milena_storage::{DeferredRead, LogReader, ReadError, ReadPlan};
-use milena_wire::model::Offset;
+use milena_telemetry::topic_metrics::TopicCounters;
+use milena_tier::reader::TieredRead;
+use milena_wire::model::{BrokerId, LeaderEpoch, Offset};
 use milena_wire::protocol::fetch::AbortedTransaction;
+
+/// A planned read, with the partition's offsets.
+#[derive(Debug)]
+pub struct PlannedRead {
+    /// The file ranges for the caller to read. Empty if there are no records yet.
+    pub plan: ReadPlan,
+    /// Set if the offset is only in the remote tier. The plan is then empty, and the caller passes
+    /// this to the tier reader.
+    pub tiered: Option<Box<TieredRead>>,
+    /// Set if the records may not be in the page cache. The plan is then empty, apart from an
+    /// estimate of its available bytes, and the caller loads this.
+    pub cold: Option<Box<ColdRead>>,
+    /// Whether the reader is a follower outside the ISR.
+    pub is_catching_up: bool,
+    /// The threads of the log's directory.
+    pub threads: DiskThreads,
+    /// The topic's counters, for the bytes that the caller sends.
+    pub counters: Arc<TopicCounters>,
+    /// Set if the leader throttle limits the reader, with the bytes that it was charged. The caller
+    /// corrects them to the bytes that it sends.
+    pub throttled: Option<(Arc<Throttles>, usize)>,
+    /// The aborted transactions in the range, for `read_committed` consumers.
+    pub aborted: Vec<AbortedTransaction>,
+    pub high_watermark: Offset,
+    pub last_stable_offset: Offset,
+    pub log_start_offset: Offset,
+    /// The preferred read replica. If it is set, the plan is empty.
+    pub nearest: Option<BrokerId>,
+    /// Whether the session can skip this partition until it is notified.
+    pub is_watched: bool,
+    /// Whether this is a new leader whose high watermark may still be stale.
+    pub has_stale_high_watermark: bool,
+    /// If the reader's log diverges: the last epoch that both may share, and its end offset.
+    pub diverging: Option<(LeaderEpoch, Offset)>,
+}
 
 /// A read whose records may not be in the page cache.
 #[derive(Debug)]

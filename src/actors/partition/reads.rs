@@ -10,9 +10,9 @@ use std::sync::Arc;
 use actix::prelude::*;
 
 use super::PartitionActor;
-use super::cold_read::{ColdRead, aborted_in};
+use super::cold_read::{ColdRead, PlannedRead, aborted_in};
 use super::lookup::tiered_log;
-use super::messages::{FetchingReplica, PlannedRead, Read, ReadFailure, ReadReply};
+use super::messages::{FetchingReplica, Read, ReadFailure, ReadReply};
 use super::session_watch::WatchedBy;
 use milena_metadata::BrokerImage;
 use milena_replication::{FetchRefusal, FollowerFetch, Reader, diverging_epoch};

@@ -9,7 +9,8 @@ use std::task::{Context, Poll};
 use actix::Addr;
 use tokio::sync::oneshot;
 
-use super::dispatcher::{CallResult, ClientParts, Dispatcher, Submit};
+use super::dispatcher::{ClientParts, Dispatcher, Submit};
+use super::remote::CallResult;
 use crate::partition::host::Share;
 use crate::runtime::placement::Placement;
 use milena_coordination::share_state::ShareStates;

@@ -13,13 +13,13 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, oneshot};
 
-use super::remote::{self, RemoteCall};
+use super::remote::{self, CallResult, RemoteCall};
 use super::shard::{StateCall, StateResult};
 use super::{ShareStateRouter, exists, state_partition};
 use crate::coordinator::peers::{PeerSettings, Peers};
 use crate::runtime::clock::Clock;
 use crate::runtime::gather::Slot;
-use milena_coordination::share_state::messages::{Request, Response, StateError};
+use milena_coordination::share_state::messages::{Request, StateError};
 use milena_metadata::Image;
 use milena_telemetry::share_state_metrics::ShareStateMetrics;
 use milena_wire::model::share::{SharePartitionKey, ShareStateError};
@@ -31,9 +31,6 @@ const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(250);
 /// The maximum number of pending requests for one share-partition.
 const CALLS_PER_KEY_MAX: usize = 1_000;
-
-/// The outcome of a request, or of one attempt.
-pub(super) type CallResult = Result<Response, ShareStateError>;
 
 /// The dependencies of a `ShareStateClient`.
 #[derive(Clone)]

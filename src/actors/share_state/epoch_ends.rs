@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::shard::ShardContext;
+use super::context::ShardContext;
 use crate::partition::lookup::find;
 use crate::partition::messages::PartitionKey;
 use milena_coordination::share_state::truncation::LogCheck;

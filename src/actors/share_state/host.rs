@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::ShareStateRouter;
-use super::shard::{PartitionsChanged, ShardContext, ShareStateShard, TopicsDeleted};
+use super::context::ShardContext;
+use super::shard::{PartitionsChanged, ShareStateShard, TopicsDeleted};
 use crate::coordinator::host::{Coordinator, ShardArgs, ShardHost};
 use crate::coordinator::log_replay::ReplayLimits;
 use crate::coordinator::peers::{PeerSettings, Peers};

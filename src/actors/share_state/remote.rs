@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
-use super::dispatcher::CallResult;
 use crate::runtime::gather::Slot;
 use milena_coordination::share_state::messages::{Request, Response};
 use milena_net::connector::{CallError, Connector};
@@ -29,6 +28,9 @@ use milena_wire::protocol::messages::{
 use milena_wire::protocol::share_group_state::{
     UNKNOWN_COUNT, extension, read_extension, start_offset,
 };
+
+/// The outcome of a request, or of one attempt.
+pub(super) type CallResult = Result<Response, ShareStateError>;
 
 /// The maximum number of calls per round. It keeps a round within the connector's limits.
 const CALLS_MAX: usize = 500;

@@ -15,29 +15,23 @@ use std::time::Duration;
 
 use actix::prelude::*;
 
+use super::context::ShardContext;
 use super::epoch_ends::{Query, find_ends};
 use super::exists;
 use crate::coordinator::append_queue::{AppendQueue, NextAppend};
 use crate::coordinator::host::{Resign, ShardArgs};
 use crate::coordinator::log_replay::{LogRecord, Replay, ReplayLimits};
-use crate::coordinator::peers::{Call, Peers};
 use crate::coordinator::shard_log::{Loaded, Shard, ShardLog, ShardState};
-use crate::coordinator::shard_metadata::ShardMetadata;
-use crate::partition::host::PartitionRouter;
 use crate::partition::lookup::find;
 use crate::partition::messages::{DeleteRecords, HighWatermarkMoved};
-use crate::runtime::clock::Clock;
 use crate::runtime::gather::Slot;
-use crate::runtime::panic_watch::{OnPanic, PanicWatch};
+use crate::runtime::panic_watch::PanicWatch;
 use milena_coordination::share_state::ShareStates;
 use milena_coordination::share_state::messages::{Request, Response, StateError};
-use milena_coordination::share_state::truncation::{LogCheck, UpgradeEpochs};
-use milena_telemetry::share_state_metrics::ShareStateMetrics;
+use milena_coordination::share_state::truncation::LogCheck;
 use milena_wire::model::share::SharePartitionKey;
-use milena_wire::model::{BrokerId, Moment, Offset, SHARE_GROUP_STATE, Uuid, shown};
-use milena_wire::protocol::messages::OffsetForLeaderEpochRequest;
+use milena_wire::model::{BrokerId, Moment, Offset, SHARE_GROUP_STATE, shown};
 use milena_wire::protocol::share_group_state::{Record, decode, encode};
-use milena_wire::record::Codec;
 
 /// How often a shard with pending requests checks their deadlines.
 const DEADLINE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -66,24 +60,6 @@ pub(super) struct TopicsDeleted;
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct PartitionsChanged;
-
-/// Shared by the shards of one arbiter. See `ShareStateSettings`.
-pub struct ShardContext {
-    pub(super) broker: BrokerId,
-    pub(super) incarnation: Uuid,
-    pub(super) clock: Clock,
-    pub(super) leaders: Peers<Call<OffsetForLeaderEpochRequest>>,
-    pub(super) partitions: PartitionRouter,
-    pub(super) metadata: ShardMetadata,
-    pub(super) codec: Codec,
-    pub(super) replay_limits: ReplayLimits,
-    pub(super) updates_per_snapshot: u32,
-    pub(super) upgrade_epochs: UpgradeEpochs,
-    pub(super) write_timeout: Duration,
-    pub(super) prune_interval: Duration,
-    pub(super) metrics: ShareStateMetrics,
-    pub(super) on_panic: OnPanic,
-}
 
 impl Replay for ShareStates {
     /// An undecodable record fails the load, because it may contain acknowledgements.

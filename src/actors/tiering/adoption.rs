@@ -10,23 +10,12 @@
 
 use std::ops::Range;
 
-use super::replica::Replica;
+use super::replica::{Phase, Replica};
 use super::{TieringError, manifest_ref, remote_log_of};
 use milena_tier::{Manifest, ManifestChange, ObjectId, unless_lost};
 use milena_wire::model::{
     BrokerId, CopiedSegment, LeaderEpoch, Offset, RemoteLog, RemoteLogChange,
 };
-
-/// The state of the leadership in which a survey runs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Phase {
-    /// Clients wait for the survey, so it rebuilds nothing.
-    Starting,
-    /// The replica does not lead until the survey has succeeded.
-    Blocked,
-    /// The replica accepts writes, so the tier must not extend beyond its log.
-    Leading,
-}
 
 /// The manifest that replaces the committed one.
 struct Source {

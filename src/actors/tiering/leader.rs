@@ -12,8 +12,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::adoption::Phase;
-use super::replica::Replica;
+use super::replica::{Phase, Replica};
 use super::{TieringError, manifest_id, manifest_ref};
 use crate::log::gauges::PartitionGauges;
 use milena_metadata::Refusal;

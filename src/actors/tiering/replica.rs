@@ -12,7 +12,6 @@ use std::time::Duration;
 use actix::prelude::*;
 use tokio::sync::{oneshot, watch};
 
-use super::adoption::Phase;
 use super::{Tiering, TieringError, manifest_id, manifest_ref};
 use crate::log::LogActor;
 use crate::log::messages::{FollowerReply, ReadPosition};
@@ -28,6 +27,17 @@ use milena_storage::producer_state::ProducerStates;
 use milena_telemetry::tier_metrics::{PartitionTierMetrics, TierCount, TierOperation};
 use milena_tier::{Manifest, PartitionTier, TierError};
 use milena_wire::model::{BrokerId, LeaderEpoch, RemoteLog, RemoteLogChange, TopicPartition};
+
+/// The state of the leadership in which a survey runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// Clients wait for the survey, so it rebuilds nothing.
+    Starting,
+    /// The replica does not lead until the survey has succeeded.
+    Blocked,
+    /// The replica accepts writes, so the tier must not extend beyond its log.
+    Leading,
+}
 
 /// The backoff after the first failure. It doubles up to the task interval.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);

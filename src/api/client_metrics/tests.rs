@@ -1,21 +1,25 @@
 //! Tests of subscriptions, pushes and their limits.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use expect_test::expect;
 use proptest::prelude::*;
 
-use super::instances::INSTANCES_MAX;
-use super::series::POINTS_PER_PUSH_MAX;
+use super::instances::{INSTANCES_MAX, Sender};
+use super::series::{Identity, POINTS_PER_PUSH_MAX, Push};
 use super::*;
 use crate::tests::fixture::Fixture;
 use milena_telemetry::exposition::Format;
-use milena_wire::model::Moment;
+use milena_wire::message;
+use milena_wire::model::{Moment, Uuid};
 use milena_wire::protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use milena_wire::protocol::messages::{
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, PushTelemetryRequest,
+    PushTelemetryResponse, model_uuid, wire_uuid,
 };
 
 const INSTANCE: Uuid = Uuid([7; 16]);

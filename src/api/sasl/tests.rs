@@ -5,8 +5,8 @@ use std::cell::RefCell;
 use proptest::prelude::*;
 
 use super::*;
+use crate::connection::Connection;
 use crate::dispatch::Dispatcher;
-use crate::request_context::Connection;
 use crate::tests::fixture::Fixture;
 use milena_security::ScramMechanism;
 use milena_security::sasl::{ClientExchange, ClientLogin, Jaas, Mechanism, PlainUsers, Rules};

@@ -11,7 +11,8 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::request_context::{Connection, Operation, RequestContext, Resource, authorize};
+use crate::connection::Connection;
+use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_net::{Transport, round_trip};
 use milena_quorum::node_request::{NODE_REQUEST, Refused, read_node_response};
 use milena_security::Principal;

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::*;
+use crate::connection::Connection;
 use crate::dispatch::Dispatcher;
-use crate::request_context::Connection;
 use crate::tests::fixture::Fixture;
 use milena_net::{NodeIdentity, Peer, Reply, Service};
 use milena_random::SplitMix64;

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use log::Level;
 
 use crate::authorization::Authorization;
+use crate::connection::Connection;
 use crate::data_path::{DataLimits, DataPath};
 use crate::dispatch::dispatch;
 use crate::fetch_session::FetchSessions;
@@ -20,7 +21,6 @@ use crate::gateway::{
     ControllerClient, CoordinatorRequest, Gateway, GroupClient, LogDirClient, LogDirReport,
     Loggers, NoListenerSettings, QuorumClient, StaticConfig, TransactionClient,
 };
-use crate::request_context::Connection;
 use crate::throttling::ClientQuotas;
 use milena_actors::control_plane::ControllerUnavailable;
 use milena_actors::mover::{NotMoved, RequestedDirectory};

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::super::dispatch::{Dispatcher, dispatch};
 use super::*;
-use crate::request_context::Connection;
+use crate::connection::Connection;
 use crate::tests::fixture::Fixture;
 use milena_metadata::Image;
 use milena_metadata::controller::{QuotaChange, Request};

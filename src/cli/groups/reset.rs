@@ -9,7 +9,8 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::{Group, GroupCommand, Kind, offsets_csv, partitions, streams};
-use crate::session::{Done, Failure, Session, read_file};
+use crate::client_properties::read_file;
+use crate::session::{Done, Failure, Session};
 use crate::table::Table;
 use milena_client::offset_reset::{Offsets, ResetError, ResetPlan, ResetTarget};
 use milena_client::{OffsetAndMetadata, OffsetSpec};

@@ -12,7 +12,8 @@ use tokio::time::{Instant, sleep_until};
 use super::real;
 use super::records::{Records, RecordsArguments};
 use super::stats::Stats;
-use crate::session::{self, Done, Failure, Session, SessionArguments, properties_of};
+use crate::client_properties::properties_of;
+use crate::session::{self, Done, Failure, Session, SessionArguments};
 use crate::signals::StopSignals;
 use crate::terminal::Progress;
 use milena_client::{ClientError, Producer, ProducerRecord};
@@ -86,7 +87,7 @@ impl PerfProduceArguments {
     /// the commit interval.
     async fn producer(&self, session: &Session) -> Result<(Producer, Option<Duration>), Failure> {
         let props = properties_of(None, &self.props)?;
-        session::warn_about_ignored(&props);
+        crate::client_properties::warn_about_ignored(&props);
         let mut props: Vec<(&str, &str)> = props.iter().map(|(k, v)| (&**k, &**v)).collect();
         props.extend(
             self.transactional_id

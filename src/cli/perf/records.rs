@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use regex::bytes::Regex;
 
-use crate::session::read_file;
+use crate::client_properties::read_file;
 use milena_random::SplitMix64;
 
 /// The size of the pool of random letters from which values are sliced. It exceeds a batch, so that

@@ -7,10 +7,9 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-use crate::log_dirs::bytes;
 use crate::restore::{Bucket, Contents, Controller, RestoreError, TopicContents};
 use crate::sources::SourceArguments;
-use crate::table::{NOTHING, Table};
+use crate::table::{NOTHING, Table, bytes};
 use milena_actors::runtime::clock::Clock;
 use milena_config::ServerConfig;
 use milena_server::broker::Environment;

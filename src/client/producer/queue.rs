@@ -13,28 +13,13 @@ use tokio::time::Instant;
 
 use super::batch::{Batch, Completion};
 use super::delivery::Written;
-use super::verdict::{AttemptResult, Verdict, classify};
+use super::verdict::{AttemptResult, SendPolicy, Verdict, classify};
 use crate::ClientError;
 use milena_wire::model::{ProducerEpoch, ProducerId};
 use milena_wire::record::{next_sequence, with_producer_fields};
 
 /// The number of batches that a broker retains per producer and partition for deduplication.
 const RETAINED_BATCHES: usize = 5;
-
-/// The retry and idempotence settings shared by all partitions.
-#[derive(Debug, Clone)]
-pub(super) struct SendPolicy {
-    /// The maximum number of retries per batch.
-    pub(super) retries: u32,
-    /// The backoff before the first retry.
-    pub(super) backoff: Duration,
-    /// The maximum backoff.
-    pub(super) backoff_max: Duration,
-    /// Whether batches carry sequence numbers.
-    pub(super) is_idempotent: bool,
-    /// Whether batches are transactional, in which case only the coordinator may bump the epoch.
-    pub(super) is_transactional: bool,
-}
 
 /// A producer id and epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -14,10 +14,10 @@ use tokio::time::Instant;
 
 use super::accumulator::Event;
 use super::batch::Batch;
-use super::queue::{Finished, Identity, Queue, SendPolicy};
+use super::queue::{Finished, Identity, Queue};
 use super::topic::Partition;
 use super::transactions::Protocol;
-use super::verdict::AttemptResult;
+use super::verdict::{AttemptResult, SendPolicy};
 use crate::ClientError;
 use milena_wire::model::BrokerId;
 

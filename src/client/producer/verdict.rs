@@ -2,11 +2,27 @@
 //!
 //! An error claims that a batch was not stored only if the broker rejected it or it was never sent.
 
+use std::time::Duration;
+
 use super::delivery::Written;
-use super::queue::SendPolicy;
 use crate::ClientError;
 use crate::error::is_retriable;
 use milena_wire::model::{ErrorCode, Offset, Timestamp};
+
+/// The retry and idempotence settings shared by all partitions.
+#[derive(Debug, Clone)]
+pub(super) struct SendPolicy {
+    /// The maximum number of retries per batch.
+    pub(super) retries: u32,
+    /// The backoff before the first retry.
+    pub(super) backoff: Duration,
+    /// The maximum backoff.
+    pub(super) backoff_max: Duration,
+    /// Whether batches carry sequence numbers.
+    pub(super) is_idempotent: bool,
+    /// Whether batches are transactional, in which case only the coordinator may bump the epoch.
+    pub(super) is_transactional: bool,
+}
 
 /// The result of one attempt to send a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,25 +1,22 @@
 //! The list of groups, and a group's members and lag.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::html;
 
+use super::group_parts::{is_share, lag_history, members, tabbed, url};
 use super::lag::{self, Sample};
-use super::share_groups::{self, is_share};
+use super::share_groups;
 use super::streams_groups;
 use crate::context::Context;
 use crate::error::{PageError, Result, single};
+use crate::format;
 use crate::layout::Page;
-use crate::params::link;
 use crate::widgets::{self, name, stat, table};
-use crate::{chart, format};
 use milena_client::lag::{Lag, Position};
 use milena_client::{ConsumerGroupDescription, GroupFilter, MemberDescription};
-use milena_security::acl::{AclOperation, ResourceType};
 use milena_wire::model::{Offset, TopicPartition};
-
-pub(super) const SHOWN_MEMBERS_MAX: usize = 500;
 
 pub(crate) async fn list(cx: &Context) -> Result<Page> {
     let (mut groups, notices) =
@@ -48,27 +45,6 @@ pub(crate) async fn list(cx: &Context) -> Result<Page> {
     Ok(Page::new("Groups", body)
         .subtitle(html! { (format::plural(groups.len(), "group")) })
         .live())
-}
-
-/// Returns a link to a page of the group in the `group` parameter.
-pub(super) fn url(cx: &Context, path: &str) -> String {
-    link(path, &[("group", cx.params.get("group"))])
-}
-
-/// Creates a page with the heading and tabs of a group.
-pub(super) fn tabbed(cx: &Context, body: Markup) -> Page {
-    let id = cx.params.get("group");
-    let actions = html! {
-        @if cx.offers(AclOperation::Read, ResourceType::Group, id) { a.button href=(url(cx, "/group/reset")) { "Reset offsets" } }
-        @if cx.offers(AclOperation::Delete, ResourceType::Group, id) { a.button.destructive href=(url(cx, "/group/delete")) { "Delete group" } }
-    };
-    Page::new(id, body)
-        .actions(actions)
-        .tabs(vec![
-            ("Overview", url(cx, "/group")),
-            ("Why", url(cx, "/group/why")),
-        ])
-        .live()
 }
 
 pub(super) async fn describe(cx: &Context) -> Result<ConsumerGroupDescription> {
@@ -171,51 +147,6 @@ async fn consumer_detail(cx: &Context, group: &ConsumerGroupDescription) -> Resu
         (streams)
     };
     Ok(tabbed(cx, body).subtitle(html! { "Coordinated by broker " (group.coordinator.id) }))
-}
-
-/// The history is a sum over all topics, so it is shown only if the caller may describe them all.
-pub(super) fn lag_history(cx: &Context, group: &str) -> Markup {
-    let activity = cx.state.activity.borrow();
-    let is_visible = activity
-        .groups
-        .get(group)
-        .is_some_and(|lags| lags.iter().all(|lag| cx.sees_topic(&lag.topic)));
-    html! { @if let Some(series) = activity.group_lag.get(group).filter(|_| is_visible) { (chart::lag(Some(series), cx.now())) } }
-}
-
-pub(super) fn members(group: &ConsumerGroupDescription) -> Markup {
-    if group.members.is_empty() {
-        let text = if is_share(group) {
-            "The offsets are kept until the group is deleted."
-        } else {
-            "The committed offsets are kept until they expire or the group is deleted."
-        };
-        return widgets::empty("No active members", &html! { (text) });
-    }
-    let rows = html! { @for member in group.members.iter().take(SHOWN_MEMBERS_MAX) { tr {
-        td.wrap { (name(&member.client_id)) }
-        td.wrap { code { (name(&member.member_id)) } @if let Some(id) = &member.group_instance_id { br; "Instance " (name(id)) } }
-        td { (name(member.host.trim_start_matches('/'))) }
-        td.wrap { (assignment(&member.assignment)) }
-    } } };
-    html! {
-        (table(&["Client", "Member ID", "Host", "Assignment"], &rows))
-        @if group.members.len() > SHOWN_MEMBERS_MAX { p.notice.plain { "Only the first " (SHOWN_MEMBERS_MAX) " members are shown." } }
-    }
-}
-
-pub(super) fn assignment(partitions: &BTreeSet<TopicPartition>) -> Markup {
-    let mut topics: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for partition in partitions {
-        topics
-            .entry(&partition.topic)
-            .or_default()
-            .push(partition.partition.to_string());
-    }
-    html! {
-        @if topics.is_empty() { "–" }
-        @for (topic, indexes) in topics { div { (widgets::topic_link(topic)) " [" (name(indexes.join(", "))) "]" } }
-    }
 }
 
 pub(crate) fn delete_form(cx: &Context) -> Result<Page> {

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
 
-use super::groups::{self, url};
-use super::share_groups::is_share;
+use super::group_parts::{is_share, url};
+use super::groups;
 use crate::context::Context;
 use crate::error::{PageError, Result, all_applied};
 use crate::format;

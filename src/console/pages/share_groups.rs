@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use maud::html;
 
-use super::groups::{lag_history, members, tabbed};
+use super::group_parts::{lag_history, members, tabbed};
 use super::lag::{self, Sample};
 use crate::context::Context;
 use crate::error::{Result, single};
@@ -14,10 +14,6 @@ use crate::widgets::{self, stat};
 use milena_client::lag::{Lag, Position};
 use milena_client::{ConsumerGroupDescription, SharePartitionOffsetInfo};
 use milena_wire::model::TopicPartition;
-
-pub(super) fn is_share(group: &ConsumerGroupDescription) -> bool {
-    group.group_type == "Share"
-}
 
 pub(super) async fn offsets(
     cx: &Context,

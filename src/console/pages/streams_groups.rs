@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 
-use super::groups::SHOWN_MEMBERS_MAX;
+use super::group_parts::SHOWN_MEMBERS_MAX;
 use crate::context::Context;
 use crate::error::{Result, single};
 use crate::widgets::{self, name, table};

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use super::lag::Sample;
-use super::{groups, topics};
+use super::{group_parts, topics};
 use crate::context::Context;
 use crate::error::{Result, single};
 use crate::format;
@@ -37,10 +37,8 @@ pub(crate) async fn group(cx: &Context) -> Result<Page> {
     let timeline = timeline(cx, Explained::Group(id.to_owned())).await?;
     let sample = Sample::load(cx, id).await;
     let body = html! { (sample.summary()) (sample.notices()) (timeline) };
-    Ok(
-        groups::tabbed(cx, body)
-            .subtitle(html! { "Why the group rebalanced or rejected a commit" }),
-    )
+    Ok(group_parts::tabbed(cx, body)
+        .subtitle(html! { "Why the group rebalanced or rejected a commit" }))
 }
 
 pub(crate) async fn partition(cx: &Context) -> Result<Page> {
@@ -78,7 +76,7 @@ pub(crate) async fn transaction(cx: &Context) -> Result<Page> {
             (stat("Partitions", transaction.partitions.len(), "in the transaction"))
         }
         @if !transaction.partitions.is_empty() {
-            (widgets::card("Partitions", &html! { div.padded { (groups::assignment(&transaction.partitions)) } }))
+            (widgets::card("Partitions", &html! { div.padded { (group_parts::assignment(&transaction.partitions)) } }))
         }
         (timeline.unwrap_or_else(|error| widgets::error_notice(&error)))
     };

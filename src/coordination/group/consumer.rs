@@ -34,6 +34,7 @@ use std::time::Duration;
 
 pub use self::plan::{Downgrade, Protocols};
 pub use self::upgrade::CannotUpgrade;
+use crate::member::ConsumerHeartbeatReply;
 
 use self::heartbeat::{LEAVING, LEAVING_STATIC, Outcome};
 use self::permissions::Permissions;
@@ -41,7 +42,7 @@ use self::plan::{Context, Plan};
 use self::sessions::Deadline;
 use self::state::{Member, State, regex_of};
 use super::super::config::GroupConfig;
-use super::super::messages::{ConsumerHeartbeat, ConsumerHeartbeatReply, GroupError, Reply};
+use super::super::messages::{ConsumerHeartbeat, GroupError, Reply};
 use super::super::topics::Topics;
 use super::super::{Now, Step, Ticket};
 use super::decisions::Decision;

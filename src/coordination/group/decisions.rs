@@ -8,7 +8,8 @@ use std::fmt::{self, Display};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::messages::{Client, GroupError};
+use crate::member::Client;
+use crate::messages::GroupError;
 use milena_wire::model::{ErrorCode, ShortDuration, shown, truncate_utf8};
 
 /// Longer client-supplied strings are truncated.

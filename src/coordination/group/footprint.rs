@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Group;
-use super::kind::Membership;
+use super::interface::Membership;
 use super::share::messages::ShareRequest;
 use crate::GroupStep;
 use crate::messages::Request;

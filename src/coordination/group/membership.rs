@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use super::interface::Membership;
 use crate::messages::{
     ConsumerHeartbeat, GroupError, Identity, Join, JoinError, LeavingMember, Reply, Sync,
 };
@@ -14,7 +15,7 @@ use super::Group;
 use super::classic::ClassicGroup;
 use super::consumer::ConsumerGroup;
 use super::epochs::JOINING;
-use super::kind::{Kind, Membership};
+use super::kind::Kind;
 
 /// The maximum number of protocols per member. Clients send only a few, and each is compared with
 /// those of every other member.

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use super::interface::Membership;
 use crate::messages::{CommitOffsets, FetchOffsets, FetchedOffset, GroupError, Reply};
 use crate::{Now, Step, Ticket};
 use milena_wire::model::Timestamp;
@@ -10,7 +11,6 @@ use milena_wire::model::Timestamp;
 use super::Group;
 use super::classic::ClassicGroup;
 use super::decisions::RequestKind;
-use super::kind::Membership;
 use super::offsets::{CommittedOffsets, Expiry, Planned};
 
 /// The first versions of OffsetCommit and TxnOffsetCommit that return GROUP_ID_NOT_FOUND for an

@@ -20,7 +20,6 @@ mod state_work;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 use self::admin::AdminRequest;
 use self::plan::Plan;
@@ -28,7 +27,7 @@ use self::state::State;
 use self::state_work::StateWork;
 use super::decisions::Decision;
 use super::history::CurrentStatus;
-use super::kind::Membership;
+use super::interface::Membership;
 use super::sessions::{MemberDeadline, Sessions};
 use crate::config::GroupConfig;
 use crate::messages::{CommitOffsets, GroupError, Summary};
@@ -40,31 +39,6 @@ use milena_wire::protocol::consumer_offsets::GroupRecord;
 use milena_wire::protocol::consumer_offsets::share::{ShareRecord, StateTopics};
 
 type ShareStep = Step<ShareRecord>;
-
-/// The settings of share groups.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ShareConfig {
-    /// `group.share.session.timeout.ms`, or the group's `share.session.timeout.ms`.
-    pub session_timeout: Duration,
-    /// `group.share.heartbeat.interval.ms`, or the group's `share.heartbeat.interval.ms`.
-    pub heartbeat_interval: Duration,
-    /// `group.share.assignment.interval.ms`, or the group's `share.assignment.interval.ms`.
-    pub assignment_interval: Duration,
-    /// `group.share.max.size`.
-    pub members_max: usize,
-}
-
-impl Default for ShareConfig {
-    /// Kafka's defaults.
-    fn default() -> ShareConfig {
-        ShareConfig {
-            session_timeout: Duration::from_secs(45),
-            heartbeat_interval: Duration::from_secs(5),
-            assignment_interval: Duration::from_secs(1),
-            members_max: 200,
-        }
-    }
-}
 
 /// The timers of a share group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,6 +9,7 @@
 //! Invariant: the hard state (`state`) changes only in `StreamsGroup::replay`.
 
 mod assignor;
+mod dispatch;
 mod endpoints;
 mod heartbeat;
 mod membership;
@@ -25,17 +26,16 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 pub use self::topology::{SUBTOPOLOGIES_MAX, TASKS_MAX, TOPIC_REFERENCES_MAX};
+use crate::member::Client;
 
 use self::messages::{Description, Heartbeat, MemberDescription, TaskOffsets};
 use self::plan::{Plan, Resolution};
 use self::state::State;
-use super::Group;
 use super::decisions::{Decision, MemberLabel};
 use super::epochs::JOINING;
-use super::kind::Kind;
 use super::sessions::{MemberDeadline, Sessions};
 use crate::config::StreamsConfig;
-use crate::messages::{Client, GroupError, Reply};
+use crate::messages::Reply;
 use crate::topics::Topics;
 use crate::{GroupStep, Now, Step, Ticket};
 use milena_wire::model::Moment;
@@ -219,43 +219,4 @@ fn label(id: &Arc<str>, value: &MemberValue) -> MemberLabel {
         host: Arc::clone(&value.client_host),
     };
     MemberLabel::new(id, &client)
-}
-
-impl Group {
-    /// Handles StreamsGroupHeartbeat. A join converts an empty classic group, which keeps its
-    /// offsets.
-    pub(super) fn streams_heartbeat(
-        &mut self,
-        now: Now,
-        request: &Heartbeat,
-        ticket: Ticket,
-        topics: &dyn Topics,
-    ) -> GroupStep {
-        let joins = request.member_epoch == JOINING;
-        let is_accepted = match self.kinds.kind() {
-            Some(Kind::Streams(_)) => true,
-            Some(Kind::Classic(classic)) => joins && classic.is_empty(),
-            Some(_) => false,
-            None => joins,
-        };
-        if !is_accepted {
-            let error = self.not_found("streams group");
-            return Step::reply(ticket, Reply::StreamsHeartbeat(Err(error)));
-        }
-        let streams = self
-            .kinds
-            .switch_to(|| StreamsGroup::new(Arc::clone(&self.id)));
-        let step = streams.handle_heartbeat(now, &self.config.streams, request, ticket, topics);
-        let label = || MemberLabel::new(&request.member_id, &request.client);
-        self.record_rejected_join(now, label, &step);
-        self.kinds.with_replaced_deleted(step)
-    }
-
-    /// Handles StreamsGroupDescribe.
-    pub(super) fn describe_streams(&self, topics: &dyn Topics) -> Result<Description, GroupError> {
-        match self.kinds.get::<StreamsGroup>() {
-            Some(streams) => Ok(streams.describe(topics)),
-            None => Err(self.not_found("streams group")),
-        }
-    }
 }

@@ -8,8 +8,9 @@
 //! `group.version` enables the consumer group protocol. `transaction.version` advertises which
 //! transaction protocol clients may use; the coordinator accepts both.
 
-use super::requests::{FeatureUpdate, UpgradeType};
-use super::{Planner, remote_logs, security};
+use serde::{Deserialize, Serialize};
+
+use super::Planner;
 use crate::image::Image;
 use crate::operations_image::OperationsImage;
 use crate::records::MetadataRecord;
@@ -17,6 +18,34 @@ use crate::refusal::Refusal;
 use milena_wire::model::operations;
 
 pub const METADATA_VERSION: &str = "metadata.version";
+
+/// The direction in which a feature's level may change (KIP-778).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UpgradeType {
+    Upgrade,
+    /// A downgrade that loses no metadata.
+    SafeDowngrade,
+    /// A downgrade that may lose metadata.
+    UnsafeDowngrade,
+    /// An unknown value in the request.
+    Unknown,
+}
+
+/// The requested level of one feature.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeatureUpdate {
+    pub feature: String,
+    /// The level; 0 removes the feature.
+    pub level: i16,
+    pub upgrade_type: UpgradeType,
+}
+
+/// The level of [`RECORDS_VERSION`] that ACLs, credentials, quotas and tokens require.
+pub(super) const SECURITY_LEVEL: i16 = 2;
+
+/// The level of [`RECORDS_VERSION`] that remote logs require.
+pub(super) const REMOTE_LOGS_LEVEL: i16 = 3;
+
 /// The lowest level accepted (Kafka's 3.3-IV3).
 pub const METADATA_VERSION_MIN: i16 = 7;
 /// The highest level, at which a new cluster starts (Kafka's 4.4-IV2).
@@ -195,11 +224,11 @@ impl Planner<'_, '_> {
                 "The cluster has records of a rebalance or of maintenance mode, which nodes at that level cannot read."
                     .to_owned(),
             ),
-            _ if *name == RECORDS_VERSION && *level < remote_logs::LEVEL.min(current) && self.uses_tiering() => invalid(
+            _ if *name == RECORDS_VERSION && *level < REMOTE_LOGS_LEVEL.min(current) && self.uses_tiering() => invalid(
                 "The cluster has topics that use or have used tiered storage, which nodes at that level cannot read."
                     .to_owned(),
             ),
-            _ if *name == RECORDS_VERSION && *level < security::LEVEL.min(current) && self.has_security_records() => invalid(
+            _ if *name == RECORDS_VERSION && *level < SECURITY_LEVEL.min(current) && self.has_security_records() => invalid(
                 "The cluster has ACLs, credentials, quotas or delegation tokens, which nodes at that level cannot read."
                     .to_owned(),
             ),

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::Planner;
-use super::features::{RECORDS_VERSION, records_level};
+use super::features::{RECORDS_VERSION, REMOTE_LOGS_LEVEL, records_level};
 use super::partition_changes::can_lead;
 use super::requests::RemoteLogUpdate;
 use crate::effective_config::EffectiveConfig;
@@ -18,9 +18,6 @@ use crate::refusal::Refusal;
 use crate::topic_settings::{TopicSettings, is_tiered};
 use milena_settings::key;
 use milena_wire::model::{BrokerId, Offset, RemoteLogChange, TopicId, is_internal};
-
-/// The level of [`RECORDS_VERSION`] that the records of this module require.
-pub(super) const LEVEL: i16 = 3;
 
 /// The value of a local retention key that follows the total retention.
 const SAME_AS_TOTAL: i64 = -2;
@@ -58,7 +55,7 @@ impl Planner<'_, '_> {
         let tables = &self.config().tables;
         let file = EffectiveConfig::of_file(tables);
         file.get(key!("remote.log.storage.system.enable")) == Some(true)
-            && records_level(self.image()) >= LEVEL
+            && records_level(self.image()) >= REMOTE_LOGS_LEVEL
             && TopicSettings::from_layers(&self.topic_layers(&topic.name), tables).compacts
     }
 
@@ -253,12 +250,12 @@ impl Planner<'_, '_> {
 
     /// Checks that every node can read the records of this module.
     fn require_tiering_records(&self) -> Result<(), Refusal> {
-        if records_level(self.image()) >= LEVEL {
+        if records_level(self.image()) >= REMOTE_LOGS_LEVEL {
             return Ok(());
         }
         Err(Refusal::InvalidConfig(format!(
-            "Tiered storage needs {RECORDS_VERSION} {LEVEL}. When every node runs this release or a \
-             later one, run: milena features upgrade --feature {RECORDS_VERSION}={LEVEL}"
+            "Tiered storage needs {RECORDS_VERSION} {REMOTE_LOGS_LEVEL}. When every node runs this release or a \
+             later one, run: milena features upgrade --feature {RECORDS_VERSION}={REMOTE_LOGS_LEVEL}"
         )))
     }
 }

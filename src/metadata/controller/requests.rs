@@ -10,6 +10,7 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use super::candidates::LogEndReport;
+use super::features::FeatureUpdate;
 use super::operations::{LoadReport, LoadSummary};
 use crate::config_layers::ConfigSource;
 use crate::records::{ConfigResource, EndpointRecord, MetadataRecord};
@@ -313,27 +314,6 @@ pub struct Heartbeat {
     pub published: u64,
     /// Requests a controlled shutdown, which moves the broker's leaderships to other brokers.
     pub wants_to_stop: bool,
-}
-
-/// The direction in which a feature's level may change (KIP-778).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum UpgradeType {
-    Upgrade,
-    /// A downgrade that loses no metadata.
-    SafeDowngrade,
-    /// A downgrade that may lose metadata.
-    UnsafeDowngrade,
-    /// An unknown value in the request.
-    Unknown,
-}
-
-/// The requested level of one feature.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FeatureUpdate {
-    pub feature: String,
-    /// The level; 0 removes the feature.
-    pub level: i16,
-    pub upgrade_type: UpgradeType,
 }
 
 /// A requested ISR change for one partition.

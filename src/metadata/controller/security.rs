@@ -3,15 +3,12 @@
 use std::collections::{BTreeSet, HashSet};
 
 use super::Planner;
-use super::features::{RECORDS_VERSION, records_level};
+use super::features::{RECORDS_VERSION, SECURITY_LEVEL, records_level};
 use super::requests::{QuotaChange, ScramChange};
 use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
 use crate::security_image::SecurityImage;
 use milena_security::{Acl, AclFilter, DelegationToken};
-
-/// The level of [`RECORDS_VERSION`] that the records of this module require.
-pub(super) const LEVEL: i16 = 2;
 
 /// How many ACLs one request creates or deletes at most (Kafka's `MAX_RECORDS_PER_USER_OP`).
 pub const ACLS_PER_REQUEST_MAX: usize = 10_000;
@@ -22,16 +19,16 @@ const ACL_COMPARISONS_MAX: usize = 10_000_000;
 impl Planner<'_, '_> {
     /// Checks that every node can read security records.
     fn require_security_records(&self) -> Result<(), Refusal> {
-        if records_level(self.image()) >= LEVEL {
+        if records_level(self.image()) >= SECURITY_LEVEL {
             return Ok(());
         }
         Err(Refusal::UnsupportedVersion(format!(
-            "{RECORDS_VERSION} is below {LEVEL}. When every node runs this release or a later one, raise it: \
-             kafka-features upgrade --feature {RECORDS_VERSION}={LEVEL}"
+            "{RECORDS_VERSION} is below {SECURITY_LEVEL}. When every node runs this release or a later one, raise it: \
+             kafka-features upgrade --feature {RECORDS_VERSION}={SECURITY_LEVEL}"
         )))
     }
 
-    /// Whether the image has security records, which nodes below [`LEVEL`] cannot read.
+    /// Whether the image has security records, which nodes below [`SECURITY_LEVEL`] cannot read.
     pub(super) fn has_security_records(&self) -> bool {
         self.image().security != SecurityImage::default()
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use actix::Addr;
 
 use super::connectors::Connectors;
-use super::feature_support::FeatureReports;
+use super::feature_reports::FeatureReports;
 use super::observer_requests::ObserverRequests;
 use super::rejections::Rejections;
 use crate::controller::ControllerActor;

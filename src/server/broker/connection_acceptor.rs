@@ -30,9 +30,10 @@ use milena_actors::transactions::router::TransactionRouter;
 use milena_api::authorization::Authorization;
 use milena_api::client_metrics::ClientMetrics;
 use milena_api::cold_read_limits::ColdReadLimits;
+use milena_api::connection::{Connection, IN_PROCESS};
 use milena_api::controller_listener::GatewaySource;
 use milena_api::data_path::{DataLimits, DataPath};
-use milena_api::descriptions::DescriptionTurns;
+use milena_api::description_turns::DescriptionTurns;
 use milena_api::dispatch::Dispatcher;
 use milena_api::faults::{ConnectionFaults, NodeFaults};
 use milena_api::fetch_session::FetchSessions;
@@ -40,7 +41,6 @@ use milena_api::gateway::{
     Controller, Directories, Gateway, Groups, Levels, QuorumState, ShareDelivery, ShareStateAccess,
     StaticConfig, Transactions,
 };
-use milena_api::request_context::{Connection, IN_PROCESS};
 use milena_api::sasl::{Authenticated, Authenticator, ClusterUsers, TokenKeys};
 use milena_api::table::request_times;
 use milena_api::throttling::ClientQuotas;

@@ -14,7 +14,7 @@ use super::StartError;
 use super::connection_acceptor::{self, ConnectionAcceptor};
 use super::tls::Tls;
 use crate::embedding::{AddListenerError, ListenerAddresses, in_process_host};
-use milena_api::request_context::IN_PROCESS;
+use milena_api::connection::IN_PROCESS;
 use milena_config::{Listener as ListenerConfig, ServerConfig};
 use milena_metadata::Endpoint;
 use milena_net::listener::{ListenOptions, Listener};

@@ -8,18 +8,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use super::data_threads::DataThreads;
-use super::running::Running;
-use super::tier_guard::TierGuard;
 use super::{Environment, World};
-use crate::backup::snapshot_writer::SnapshotWriter;
-use crate::backup::writer::BackupWriter;
-use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::disk_threads::DiskThreads;
 use milena_actors::runtime::placement::Placement;
 use milena_actors::tiering::{Surveys, Tiering};
 use milena_config::ServerConfig;
-use milena_metadata::EffectiveConfig;
-use milena_settings::key;
 use milena_tier::{
     Blocking, CloudStore, DirectoryStore, ObjectStore, Spawn, StoreConfig, Tier, TierError,
 };
@@ -118,72 +111,6 @@ impl TierRuntime {
             threads.end().await;
         }
     }
-}
-
-/// Spawns the tasks that guard the store, and write backups and snapshots. They run until the broker stops.
-pub(super) fn start_tasks(
-    running: &Running,
-    config: &ServerConfig,
-    environment: &Environment,
-    clock: Clock,
-) {
-    let Some(tier) = running.disks.tier.get().filter(|_| running.is_broker) else {
-        return;
-    };
-    if tier.is_read_only() {
-        log::warn!(
-            "{} is read-only for this broker, so it uploads no segments and writes no backups",
-            tier.location()
-        );
-        return;
-    }
-    let guard = TierGuard::new(tier.clone(), running, config, environment);
-    actix_rt::spawn(guard.run(running.shutdown.clone()));
-    let tables = config.tables();
-    let file = EffectiveConfig::of_file(&tables);
-    let interval = file.millis(key!("milena.tier.backup.interval.ms"));
-    let snapshot_interval = file.millis(key!("milena.tier.snapshot.interval.ms"));
-    if let Some(tiering) = running.disks.tier.tiering.get().and_then(Weak::upgrade)
-        && !interval.is_zero()
-        && !snapshot_interval.is_zero()
-    {
-        let writer = SnapshotWriter {
-            tier: tier.clone(),
-            tiering,
-            broker: config.node.id,
-            image: Arc::clone(&running.image),
-            tables: tables.clone(),
-            router: running.router.clone(),
-            clock,
-            metrics: environment.metrics.tier.clone(),
-            interval: snapshot_interval,
-            delete_delay: file.millis(key!("milena.tier.delete.delay.ms")),
-        };
-        spawn_until_shutdown(running, writer.run());
-    }
-    let writer = BackupWriter {
-        tier,
-        cluster_id: running.disks.cluster_id.clone(),
-        broker: config.node.id,
-        image: Arc::clone(&running.image),
-        tables,
-        groups: running.groups.clone(),
-        clock,
-        metrics: environment.metrics.tier.clone(),
-        interval: Some(interval).filter(|interval| !interval.is_zero()),
-    };
-    spawn_until_shutdown(running, writer.run());
-}
-
-fn spawn_until_shutdown(running: &Running, task: impl Future<Output = ()> + 'static) {
-    let shutdown = running.shutdown.clone();
-    actix_rt::spawn(async move {
-        tokio::select! {
-            biased;
-            () = shutdown.begun() => {}
-            () = task => {}
-        }
-    });
 }
 
 fn blocking(threads: DiskThreads) -> Blocking {

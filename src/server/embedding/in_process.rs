@@ -15,8 +15,8 @@ use arc_swap::ArcSwap;
 use tokio::io::DuplexStream;
 
 use super::errors::ConnectError;
+use milena_api::connection::IN_PROCESS;
 use milena_api::impersonation::{ImpersonationError, impersonate};
-use milena_api::request_context::IN_PROCESS;
 use milena_client::{Client, ClientError};
 use milena_metadata::{Endpoint, Image};
 use milena_net::listener::{ListenOptions, Listener};

@@ -32,6 +32,7 @@
 
 mod delivery;
 mod flow;
+mod ids;
 mod state;
 mod stream;
 #[cfg(test)]
@@ -46,7 +47,8 @@ use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
-use self::state::{HostId, State};
+use self::ids::HostId;
+use self::state::State;
 pub use self::stream::SimulatedStream;
 use milena_net::listener::{ListenOptions, Listener};
 use milena_net::{Connecting, NetError, Network, Transport};

@@ -8,54 +8,16 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use super::recency::{LogPosition, WARM_BYTES};
 use crate::disk::{Disk, OpenMode};
 use crate::segment::names::{FileKind, FileName};
-use milena_wire::model::{Offset, Timestamp};
+use milena_wire::model::Timestamp;
 
 use super::Log;
-use super::reader::WARM_BYTES;
 use super::view::View;
 
 /// Trims end at a multiple of this size, which keeps them rare and splits no large page.
 const STEP_BYTES: u64 = 4 << 20;
-/// How long a log is not trimmed after a read behind its cached part.
-const PAUSE_MS: i64 = 30_000;
-
-/// A segment's base offset, and a position in that segment.
-type LogPosition = (Offset, u64);
-
-/// The trimming state of a log.
-#[derive(Debug, Default)]
-pub(super) struct CacheWindow {
-    /// The start of the part that stays cached, as of the last flush.
-    start: Option<LogPosition>,
-    /// The end of the last trim. It is behind `start` during a pause.
-    trimmed: Option<LogPosition>,
-    has_lagging_read: bool,
-    paused_at: Option<Timestamp>,
-}
-
-impl CacheWindow {
-    /// Records the start of a read.
-    pub(super) fn note_read(&mut self, position: LogPosition) {
-        self.has_lagging_read |= self.start.is_some_and(|start| position < start);
-    }
-
-    /// Moves the window to `start`. Returns the first segment to trim, unless nothing is due.
-    fn advance(&mut self, start: LogPosition, now: Timestamp) -> Option<Offset> {
-        self.start = Some(start);
-        let trimmed = *self.trimmed.get_or_insert((start.0, 0));
-        if std::mem::take(&mut self.has_lagging_read) {
-            self.paused_at = Some(now);
-        }
-        let is_paused = |at: Timestamp| (0..PAUSE_MS).contains(&now.0.saturating_sub(at.0));
-        if trimmed == start || self.paused_at.is_some_and(is_paused) {
-            return None;
-        }
-        self.trimmed = Some(start);
-        Some(trimmed.0)
-    }
-}
 
 /// Segment files, each with the length of the prefix to drop from the page cache.
 #[derive(Debug)]

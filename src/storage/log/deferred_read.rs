@@ -6,55 +6,12 @@
 
 use milena_wire::model::{Offset, Timestamp};
 
-use super::reader::{LogReader, ReadError, WARM_BYTES, bytes_in_tail, empty_plan};
+use super::reader::{LogReader, ReadError, bytes_in_tail, empty_plan};
 use crate::read_plan::ReadPlan;
 
-/// How long appended records count as cached, in milliseconds.
-const FRESH_MS: i64 = 250;
 /// The largest older range at the end of a log for which the kernel is asked. It spares consumers
 /// that poll rarely a detour for each of their partitions.
 const PROBED_BYTES_MAX: u64 = 128 << 10;
-
-/// The start of the last two periods of appends to the active segment. A period covers half of
-/// [`FRESH_MS`] or of [`WARM_BYTES`].
-#[derive(Debug, Default)]
-pub(super) struct FreshRecords([Option<Period>; 2]);
-
-#[derive(Debug, Clone, Copy)]
-struct Period {
-    offset: Offset,
-    position: u64,
-    begun: Timestamp,
-}
-
-impl Period {
-    fn age_ms(&self, now: Timestamp) -> i64 {
-        now.0.saturating_sub(self.begun.0).saturating_abs()
-    }
-}
-
-impl FreshRecords {
-    /// Records the append of a batch.
-    pub(super) fn note(&mut self, offset: Offset, position: u64, now: Timestamp) {
-        let [_, latest] = self.0;
-        let is_current = |period: Period| {
-            period.age_ms(now) < FRESH_MS / 2 && position < period.position + WARM_BYTES / 2
-        };
-        if !latest.is_some_and(is_current) {
-            let period = Period {
-                offset,
-                position,
-                begun: now,
-            };
-            self.0 = [latest, Some(period)];
-        }
-    }
-
-    fn contain(&self, offset: Offset, now: Timestamp) -> bool {
-        let mut periods = self.0.iter().flatten();
-        periods.any(|period| offset >= period.offset && period.age_ms(now) <= FRESH_MS)
-    }
-}
 
 /// A read that may have to wait for the device.
 #[derive(Debug, Clone)]

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use super::recency::WARM_BYTES;
 use crate::StorageError;
 use crate::disk::DiskFile;
 use crate::offset_index::OffsetEntry;
@@ -21,8 +22,6 @@ use super::damaged_ranges::IntactRange;
 use super::shared::SharedLog;
 use super::view::{RecentBatch, View};
 
-/// The number of bytes at the end of the active segment assumed to be in the page cache.
-pub(super) const WARM_BYTES: u64 = 16 << 20;
 /// The number of planning attempts when segments disappear between lookup and open.
 const ATTEMPTS: usize = 3;
 

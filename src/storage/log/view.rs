@@ -6,15 +6,14 @@
 
 use std::collections::VecDeque;
 
+use super::recency::{CacheWindow, FreshRecords};
 use crate::leader_epochs::LeaderEpochs;
 use crate::offset_index::OffsetEntry;
 use crate::segment::list::SegmentList;
 use crate::time_index::TimeEntry;
 use milena_wire::model::Offset;
 
-use super::cache_trim::CacheWindow;
 use super::damaged_ranges::Damages;
-use super::deferred_read::FreshRecords;
 
 /// The number of latest batches whose positions are cached.
 const RECENT_BATCHES: usize = 64;

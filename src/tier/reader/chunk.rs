@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::locks::lock;
 use milena_storage::disk::{Disk, DiskFile, MemoryDisk, OpenMode};
 use milena_storage::log_dir::TIER_CACHE_FILE;
 use milena_storage::{ReadPlan, StorageError};
@@ -16,7 +17,6 @@ use milena_wire::model::Offset;
 use milena_wire::record::batches;
 
 use super::CacheSettings;
-use crate::tier::lock;
 
 /// A byte of memory counts as this many bytes of the cache, which bounds the memory use.
 const MEMORY_WEIGHT: u64 = 16;

@@ -10,6 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+use crate::locks::lock;
 use milena_storage::rate_limiter::RateLimiter;
 use milena_telemetry::tier_metrics::{TierCount, TierOperation};
 use milena_wire::model::Moment;
@@ -17,7 +18,6 @@ use milena_wire::model::Moment;
 use super::Shared;
 use super::cache::{Job, Loaded, Task};
 use super::chunk::ChunkFiles;
-use crate::tier::lock;
 use crate::{Tier, TierError};
 
 /// The longest sleep before the rate limit is read again.

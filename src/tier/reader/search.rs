@@ -5,13 +5,13 @@
 
 use std::ops::Range;
 
+use crate::locks::lock;
 use milena_storage::TimestampedOffset;
 use milena_telemetry::tier_metrics::{PartitionTierMetrics, TierCount, TierOperation};
 use milena_wire::model::{Offset, Timestamp};
 use milena_wire::record::{RecordFault, Scratch, batches, records};
 
 use super::{TierReader, TieredLog};
-use crate::tier::lock;
 use crate::{Manifest, Tier, TierError};
 
 /// A safety limit for corrupt data. The real decompression limit was enforced on append.

@@ -25,12 +25,12 @@ use object_store::client::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, timeout};
 
+use crate::locks::lock;
 use milena_net::tls::{TlsNetwork, TlsSettings};
 use milena_net::{Network, Transport};
 
 use super::config::CloudConfig;
 use super::proxy::ProxyNetwork;
-use crate::tier::lock;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an idle connection is reused. Amazon S3 closes one after about 20 seconds.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::{LIST_KEYS_MAX, ObjectInfo, ObjectStore, StoreFuture};
 use crate::TierError;
 use crate::keys::WRITERS;
-use crate::tier::lock;
+use crate::locks::lock;
 
 const LOCATION: &str = "memory://tier";
 /// The number of requests that can wait to be repeated.

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream};
 
+use crate::locks::lock;
 use milena_net::listener::{ListenOptions, Listener};
 use milena_net::{Connecting, NetError, Network, Transport};
 use milena_storage::disk::{Disk as _, MemoryDisk};
 use milena_wire::model::Uuid;
 
 use super::*;
-use crate::tier::lock;
 use crate::{Blocking, Tier};
 
 async fn list_all(store: &dyn ObjectStore, prefix: &str) -> Vec<String> {

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::log::lifecycle::ApplyRetention;
+use crate::partition::cold_read::PlannedRead;
 use crate::partition::delayed_fetch::DelayedFetch;
 use crate::partition::host::tests::fixture::*;
-use crate::partition::messages::{Marker, PlannedRead, Read, WriteMarker};
+use crate::partition::messages::{Marker, Read, WriteMarker};
 use crate::runtime::gather::gather;
 use milena_storage::disk::MemoryDisk;
 use milena_wire::model::{Offset, ProducerEpoch, ProducerId};

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use log::Level;
 
 use super::*;
-use crate::request_context::Connection;
+use crate::connection::Connection;
 use crate::tests::fixture::Fixture;
 use milena_metadata::controller::{ConfigOperation, Operation, Request};
 use milena_metadata::{ConfigResource, ResourceKind};

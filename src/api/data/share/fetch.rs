@@ -180,7 +180,7 @@ fn update_session(
     let forgotten: BTreeSet<PartitionKey> = forgotten.collect();
     let shares = &gateway.shares;
     match request.share_session_epoch {
-        INITIAL_EPOCH => shares.open(&context.connection, session, &requested),
+        INITIAL_EPOCH => shares.open(&context.connection.share_sessions, session, &requested),
         FINAL_EPOCH => Ok(SessionPartitions {
             all: shares.with_sessions(|all| all.close(session))?,
             added: Vec::new(),

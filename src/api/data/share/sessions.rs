@@ -4,11 +4,11 @@
 //! is held only for a lookup. Invariant: the records of a member are released when its session
 //! ends, including when the connection that opened it closes.
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::request_context::Connection;
 use milena_actors::partition::messages::PartitionKey;
 use milena_actors::share_partition::ShareRouter;
 use milena_actors::share_partition::messages::ShareRequest;
@@ -47,14 +47,14 @@ impl ShareDelivery {
         result
     }
 
-    /// Opens a session that ends with `connection`.
+    /// Opens a session that ends with the connection that has `owner`.
     pub(super) fn open(
         &self,
-        connection: &Connection,
+        owner: &OnceCell<SessionOwner>,
         key: &SessionKey,
         partitions: &BTreeSet<PartitionKey>,
     ) -> Result<SessionPartitions, ShareSessionError> {
-        let owner = connection.share_sessions.get_or_init(|| SessionOwner {
+        let owner = owner.get_or_init(|| SessionOwner {
             id: self.with_sessions(ShareSessions::new_connection_id),
             delivery: self.clone(),
         });

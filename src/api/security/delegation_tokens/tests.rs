@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::*;
-use crate::request_context::Connection;
+use crate::connection::Connection;
 use crate::sasl::ClusterUsers;
 use crate::tests::fixture::Fixture;
 use milena_security::ScramMechanism;

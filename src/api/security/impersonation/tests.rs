@@ -6,8 +6,8 @@ use std::rc::Rc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
+use crate::connection::IN_PROCESS;
 use crate::dispatch::Dispatcher;
-use crate::request_context::IN_PROCESS;
 use crate::tests::fixture::Fixture;
 use milena_metadata::controller::Request as ControllerRequest;
 use milena_net::{Reply, Service};

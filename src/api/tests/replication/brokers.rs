@@ -14,11 +14,11 @@ use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, LocalSet};
 
+use crate::connection::Connection;
 use crate::data_path::{DataLimits, DataPath};
 use crate::dispatch::Dispatcher;
 use crate::fetch_session::FetchSessions;
 use crate::gateway::{Gateway, StaticConfig};
-use crate::request_context::Connection;
 use crate::tests::fixture::Fixture;
 use milena::simulation::Simulation;
 use milena::simulation::network::SimulatedHost;

@@ -12,13 +12,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::MemberOfGroup;
-use super::classic::by_topic;
 use crate::consumer::settings::Strategy;
 use milena_wire::assignment::{Assignor, SubscribedTopic, Subscriber, Subscriptions};
 use milena_wire::model::{TopicId, TopicPartition, Uuid};
 use milena_wire::protocol::ProtocolError;
 use milena_wire::protocol::consumer_offsets::Assignment;
-use milena_wire::protocol::consumer_protocol::{MemberAssignment, VERSION_MAX};
+use milena_wire::protocol::consumer_protocol::{MemberAssignment, NamedPartitions, VERSION_MAX};
 
 /// Computes the encoded assignment of each member.
 pub(super) fn assign(
@@ -182,6 +181,20 @@ fn by_assignor(
         }
     }
     shares
+}
+
+/// Groups partitions by topic, as the consumer protocol encodes them.
+pub(super) fn by_topic<'a>(
+    partitions: impl IntoIterator<Item = &'a TopicPartition>,
+) -> NamedPartitions {
+    let mut topics: BTreeMap<Arc<str>, Vec<i32>> = BTreeMap::new();
+    for TopicPartition { topic, partition } in partitions {
+        topics
+            .entry(Arc::clone(topic))
+            .or_default()
+            .push(*partition);
+    }
+    topics.into_iter().collect()
 }
 
 #[cfg(test)]

@@ -12,16 +12,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::assignors::assign;
+use super::assignors::{assign, by_topic};
 use super::{
     GroupRequest, GroupResponse, Joined, LeaderView, Member, Step, Subscribed, is_coordinator_error,
 };
 use crate::consumer::settings::{GroupSettings, Strategy};
 use crate::{ClientError, ConsumerGroupMetadata};
 use milena_wire::model::{ErrorCode, TopicPartition};
-use milena_wire::protocol::consumer_protocol::{
-    self, MemberAssignment, NamedPartitions, Subscription,
-};
+use milena_wire::protocol::consumer_protocol::{self, MemberAssignment, Subscription};
 
 /// The generation of a consumer that is not in the group.
 const NONE: i32 = -1;
@@ -368,20 +366,6 @@ impl Member for ClassicMember {
     fn metadata(&self) -> &ConsumerGroupMetadata {
         &self.metadata
     }
-}
-
-/// Groups partitions by topic, as the consumer protocol encodes them.
-pub(super) fn by_topic<'a>(
-    partitions: impl IntoIterator<Item = &'a TopicPartition>,
-) -> NamedPartitions {
-    let mut topics: BTreeMap<Arc<str>, Vec<i32>> = BTreeMap::new();
-    for TopicPartition { topic, partition } in partitions {
-        topics
-            .entry(Arc::clone(topic))
-            .or_default()
-            .push(*partition);
-    }
-    topics.into_iter().collect()
 }
 
 /// Decodes the assignment of a SyncGroup response.

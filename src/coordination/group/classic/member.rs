@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::Ticket;
 use crate::group::footprint::classic_member_bytes;
-use crate::messages::Client;
+use crate::member::Client;
 
 /// A member of a classic group.
 #[derive(Debug, Clone)]

@@ -11,7 +11,8 @@ use super::join::own_protocols;
 use super::member::Member;
 use super::{ClassicGroup, Plan, State, subscription};
 use crate::config::GroupConfig;
-use crate::messages::{Client, GroupError};
+use crate::member::Client;
+use crate::messages::GroupError;
 use crate::{Now, Step};
 use milena_wire::protocol::consumer_offsets::{ClassicGroupValue, ClassicMemberValue};
 

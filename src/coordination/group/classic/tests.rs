@@ -15,9 +15,10 @@ use bytes::Bytes;
 
 use super::{ClassicGroup, Deadline, State};
 use crate::config::GroupConfig;
+use crate::member::Client;
 use crate::messages::{
-    Client, CommitOffsets, GroupError, Identity, Join, JoinError, Joined, LeavingMember, Reply,
-    Sync, Synced,
+    CommitOffsets, GroupError, Identity, Join, JoinError, Joined, LeavingMember, Reply, Sync,
+    Synced,
 };
 use crate::{Now, Step, Ticket};
 use milena_wire::model::{Moment, Timestamp, Uuid};

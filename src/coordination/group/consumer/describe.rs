@@ -8,9 +8,10 @@ use super::state::Member;
 use super::target::preferred_assignor;
 use crate::config::GroupConfig;
 use crate::group::epochs::{Committer, check_commit_epoch};
+use crate::member::Client;
 use crate::messages::{
-    Client, CommitOffset, CommitOffsets, ConsumerDescription, ConsumerMemberDescription,
-    GroupError, Summary,
+    CommitOffset, CommitOffsets, ConsumerDescription, ConsumerMemberDescription, GroupError,
+    Summary,
 };
 use milena_wire::protocol::consumer_offsets::{Assignment, Record};
 

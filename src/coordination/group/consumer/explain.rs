@@ -10,7 +10,7 @@ use crate::config::GroupConfig;
 use crate::group::decisions::{Decision, MemberLabel, MemberList, TimeoutKind};
 use crate::group::history::CurrentStatus;
 use crate::group::sessions::milliseconds;
-use crate::messages::Client;
+use crate::member::Client;
 use milena_wire::protocol::consumer_offsets::{MemberState, MemberValue};
 
 impl ConsumerGroup {

@@ -10,7 +10,8 @@ use super::state::{Member, regex_of};
 use crate::group::decisions::Decision;
 use crate::group::epochs::check_member_epoch;
 pub(super) use crate::group::epochs::{JOINING, LEAVING, LEAVING_STATIC};
-use crate::messages::{ConsumerHeartbeat, ConsumerHeartbeatReply, GroupError};
+use crate::member::ConsumerHeartbeatReply;
+use crate::messages::{ConsumerHeartbeat, GroupError};
 use milena_wire::model::TopicId;
 use milena_wire::protocol::consumer_offsets::{Assignment, MemberState, MemberValue, Record};
 

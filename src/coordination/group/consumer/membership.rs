@@ -7,7 +7,7 @@ use super::ConsumerGroup;
 use crate::config::GroupConfig;
 use crate::group::decisions::Decision;
 use crate::group::history::CurrentStatus;
-use crate::group::kind::Membership;
+use crate::group::interface::Membership;
 use crate::messages::{CommitOffsets, GroupError, Summary};
 use crate::topics::Topics;
 use crate::{GroupStep, Now};

@@ -12,7 +12,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::messages::Client;
+use crate::member::Client;
 use crate::topics::TopicMetadata;
 use milena_wire::model::{Timestamp, TopicId, Uuid};
 use milena_wire::protocol::consumer_offsets::Assignment;

@@ -6,7 +6,7 @@ use super::ShareGroup;
 use super::messages::{ShareDescription, ShareMemberDescription};
 use crate::group::decisions::{MemberLabel, MemberList, counted};
 use crate::group::history::CurrentStatus;
-use crate::messages::Client;
+use crate::member::Client;
 use milena_wire::protocol::consumer_offsets::share::ShareMemberValue;
 
 const STATE_ADVICE: &str =

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::messages::{Client, ConsumerHeartbeatReply};
+use crate::member::{Client, ConsumerHeartbeatReply};
 use milena_wire::model::{ErrorCode, Offset, TopicId};
 use milena_wire::protocol::consumer_offsets::Assignment;
 

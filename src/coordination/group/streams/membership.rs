@@ -11,7 +11,7 @@ use crate::group::decisions::{Decision, MemberList, TimeoutKind};
 use crate::group::epochs::{Committer, LEAVING_STATIC, check_commit_epoch};
 use crate::group::footprint::ENTRY_BYTES;
 use crate::group::history::CurrentStatus;
-use crate::group::kind::Membership;
+use crate::group::interface::Membership;
 use crate::messages::{CommitOffsets, GroupError, Summary};
 use crate::topics::Topics;
 use crate::{GroupStep, Now, Step};

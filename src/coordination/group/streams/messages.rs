@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::messages::Client;
+use crate::member::Client;
 use milena_wire::protocol::consumer_offsets::streams::{
     Endpoint, InternalTopic, MemberValue, Pairs, Tasks, Topology,
 };

@@ -11,7 +11,8 @@ use std::time::Duration;
 use super::messages::{Description, Heartbeat, HeartbeatReply};
 use crate::config::{GroupConfig, StreamsConfig};
 use crate::group::tests::harness::Harness;
-use crate::messages::{Client, GroupError, Reply, Request};
+use crate::member::Client;
+use crate::messages::{GroupError, Reply, Request};
 use milena_wire::protocol::consumer_offsets::streams::{
     InternalTopic, Role, Subtopology, Tasks, Topology,
 };

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use super::harness::{GROUP, Harness, commit_by};
 use crate::config::GroupConfig;
+use crate::member::Client;
 use crate::messages::{
-    Client, ConsumerHeartbeat, FetchOffsets, GroupError, Identity, Join, Reply, Request, Sync,
+    ConsumerHeartbeat, FetchOffsets, GroupError, Identity, Join, Reply, Request, Sync,
 };
 use milena_wire::model::Uuid;
 use milena_wire::protocol::consumer_offsets::{Assignment, Record};

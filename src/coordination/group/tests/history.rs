@@ -8,9 +8,8 @@ use expect_test::{Expect, expect};
 use super::harness::{Harness, commit_by};
 use crate::Ticket;
 use crate::config::GroupConfig;
-use crate::messages::{
-    Client, ConsumerHeartbeat, Identity, Join, LeavingMember, Reply, Request, Sync,
-};
+use crate::member::Client;
+use crate::messages::{ConsumerHeartbeat, Identity, Join, LeavingMember, Reply, Request, Sync};
 use milena_wire::model::{Timestamp, Uuid};
 use milena_wire::protocol::consumer_offsets::Assignment;
 use milena_wire::protocol::consumer_protocol::Subscription;

@@ -7,9 +7,10 @@ use bytes::Bytes;
 
 use super::harness::{Harness, commit_by};
 use crate::config::{GroupConfig, MigrationPolicy};
+use crate::member::{Client, ConsumerHeartbeatReply};
 use crate::messages::{
-    Client, ConsumerHeartbeat, ConsumerHeartbeatReply, GroupError, Identity, Join, JoinError,
-    Joined, LeavingMember, Reply, Request, Sync, Synced,
+    ConsumerHeartbeat, GroupError, Identity, Join, JoinError, Joined, LeavingMember, Reply,
+    Request, Sync, Synced,
 };
 
 use milena_wire::model::Uuid;

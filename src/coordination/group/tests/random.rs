@@ -12,9 +12,10 @@ use proptest::prelude::*;
 use super::harness::{Harness, commit_by};
 use crate::Ticket;
 use crate::config::GroupConfig;
+use crate::member::Client;
 use crate::messages::{
-    Client, ConsumerHeartbeat, FetchOffsets, GroupError, Identity, Join, LeavingMember, Reply,
-    Request, Sync,
+    ConsumerHeartbeat, FetchOffsets, GroupError, Identity, Join, LeavingMember, Reply, Request,
+    Sync,
 };
 use milena_wire::model::Uuid;
 use milena_wire::protocol::consumer_offsets::{Assignment, GroupRecord, Record};

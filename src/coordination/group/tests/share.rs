@@ -7,13 +7,13 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::harness::{GROUP, Harness};
-use crate::config::GroupConfig;
-use crate::group::share::ShareConfig;
+use crate::config::{GroupConfig, ShareConfig};
 use crate::group::share::messages::{
     ShareDescription, ShareHeartbeat, ShareReply, ShareRequest, ShareStateOutcome, ShareStateWork,
     StartOffset,
 };
-use crate::messages::{Client, ConsumerHeartbeatReply, GroupError, Reply, Request};
+use crate::member::{Client, ConsumerHeartbeatReply};
+use crate::messages::{GroupError, Reply, Request};
 use crate::work::{Outcome, Work};
 use milena_wire::model::{ErrorCode, Offset, Timestamp, TopicId, Uuid};
 use milena_wire::protocol::consumer_offsets::{Assignment, ClassicGroupValue, GroupRecord, Record};

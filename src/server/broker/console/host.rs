@@ -8,7 +8,7 @@ use crate::embedding::{Identity, InProcess};
 use crate::monitoring::{ClusterReports, Query, Report, Reporter};
 use milena_actors::runtime::clock::Clock;
 use milena_api::authorization::{Authorization, DenialLogging};
-use milena_api::request_context::IN_PROCESS;
+use milena_api::connection::IN_PROCESS;
 use milena_client::{Client, ClientError};
 use milena_console::{
     Caller, GroupLag, Host, LocalFuture, Login, NodeReport, TopicActivity, TopicLag, TopicSummary,

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use super::NetworkInner;
-use super::state::FlowId;
+use super::ids::FlowId;
 
 /// The arrival times of the in-flight packets that readers are blocked on.
 #[derive(Default)]

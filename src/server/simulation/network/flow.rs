@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes};
 use tokio::io::ReadBuf;
 use tokio::time::Instant;
 
-use super::state::LinkId;
+use super::ids::LinkId;
 
 /// The maximum number of unread bytes in a flow. Beyond it the writer blocks.
 const WINDOW_BYTES: usize = 256 * 1024;

@@ -18,17 +18,13 @@ use tokio::time::Instant;
 
 use super::delivery::Deliveries;
 use super::flow::{Content, End, Flow, Progress};
+use super::ids::{FlowId, HostId, LinkId};
 use milena_net::Stream;
 use milena_random::SplitMix64;
 
 /// The start of the ephemeral port range.
 const EPHEMERAL_PORTS_START: u16 = 49_152;
 
-pub(super) type HostId = u16;
-/// The ids of a connection's two flows differ only in the lowest bit.
-pub(super) type FlowId = u64;
-/// A directed link: `(from, to)`.
-pub(super) type LinkId = (HostId, HostId);
 /// The accept queue of a port. Closed when the listener is dropped.
 type Port = mpsc::Sender<Box<dyn Stream>>;
 

@@ -12,7 +12,7 @@ use tokio::time::{Instant, Sleep};
 
 use super::SimulatedNetwork;
 use super::flow::{End, Progress};
-use super::state::FlowId;
+use super::ids::FlowId;
 use milena_net::Stream;
 
 /// One end of a simulated connection. Behaves like a socket; dropping it closes the connection.

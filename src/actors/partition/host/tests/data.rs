@@ -7,8 +7,8 @@ use arc_swap::ArcSwap;
 
 use super::fixture::*;
 use crate::log::lifecycle::ApplyRetention;
+use crate::partition::cold_read::PlannedRead;
 use crate::partition::delayed_fetch::DelayedFetch;
-use crate::partition::messages::PlannedRead;
 use milena_replication::Acks;
 use milena_storage::disk::MemoryDisk;
 use milena_wire::model::Offset;

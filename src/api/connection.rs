@@ -1,0 +1,227 @@
+//! The state of a client connection. The acceptor creates one for each socket. Invariant: a
+//! connection always has a principal, which is anonymous until the client authenticates.
+
+use std::cell::{Cell, OnceCell, Ref, RefCell};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tokio::sync::Notify;
+
+use crate::data::share::sessions::SessionOwner;
+use crate::quotas::Throttle;
+use milena_net::WaitingBytes;
+use milena_security::sasl::Login;
+use milena_security::{Action, Principal};
+use milena_wire::model::Moment;
+use milena_wire::protocol::messages::StrBytes;
+
+/// The client's software name and version, from ApiVersions v3+ (KIP-511).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClientSoftware {
+    /// For example `apache-kafka-java`.
+    pub name: StrBytes,
+    /// For example `4.3.1`.
+    pub version: StrBytes,
+}
+
+/// The listener name and the client host of in-process clients. It cannot clash with a configured
+/// listener, because those names are upper case.
+pub const IN_PROCESS: &str = "in-process";
+
+/// The node that sends requests on behalf of one of its in-process clients.
+#[derive(Debug)]
+pub(super) struct Impersonator {
+    pub(super) principal: Principal,
+    pub(super) host: Arc<str>,
+}
+
+/// The state that persists across the requests of one connection.
+#[derive(Debug)]
+pub struct Connection {
+    /// The name of the accepting listener. Responses contain the endpoints of this listener.
+    pub listener: Arc<str>,
+    /// The client's address, without the port.
+    pub client_host: Arc<str>,
+    /// `client_host` with a leading slash, as Kafka shows the hosts of group members.
+    pub shown_host: Arc<str>,
+    /// The client's port, if it is connected through a socket.
+    pub client_port: Option<u16>,
+    /// Whether a controller listener accepted the connection.
+    pub(super) is_to_controller: bool,
+    principal: RefCell<Principal>,
+    impersonator: Option<Impersonator>,
+    by_token: Cell<bool>,
+    software: RefCell<Option<ClientSoftware>>,
+    client_id: RefCell<String>,
+    follows: Cell<bool>,
+    /// When a follower's fetches began to omit all partitions in which it is catching up.
+    pub(super) catch_up_skipped_since: Cell<Option<Moment>>,
+    is_node: Cell<bool>,
+    /// Whether the request in flight may wait for long.
+    pub(super) is_waiting: Cell<bool>,
+    /// Whether producer state has been full during a Produce request on this connection.
+    pub(super) has_seen_producers_full: Cell<bool>,
+    another: Notify,
+    pub(super) throttle: Throttle,
+    /// Set once the connection has opened a share session.
+    pub(super) share_sessions: OnceCell<SessionOwner>,
+}
+
+impl Connection {
+    /// Creates an unauthenticated connection.
+    pub fn anonymous(listener: impl Into<Arc<str>>, client_host: impl Into<Arc<str>>) -> Self {
+        let client_host = client_host.into();
+        Connection {
+            listener: listener.into(),
+            shown_host: format!("/{client_host}").into(),
+            client_host,
+            client_port: None,
+            is_to_controller: false,
+            principal: RefCell::new(Principal::anonymous()),
+            impersonator: None,
+            by_token: Cell::new(false),
+            software: RefCell::new(None),
+            client_id: RefCell::default(),
+            follows: Cell::new(false),
+            catch_up_skipped_since: Cell::default(),
+            is_node: Cell::new(false),
+            is_waiting: Cell::new(false),
+            has_seen_producers_full: Cell::new(false),
+            another: Notify::new(),
+            throttle: Throttle::default(),
+            share_sessions: OnceCell::new(),
+        }
+    }
+
+    /// Creates an unauthenticated connection from a socket on a broker listener.
+    pub fn accepted(listener: impl Into<Arc<str>>, peer: SocketAddr) -> Connection {
+        Connection {
+            client_port: Some(peer.port()),
+            ..Connection::anonymous(listener, peer.ip().to_string())
+        }
+    }
+
+    /// Creates an unauthenticated connection from a socket on a controller listener.
+    pub fn accepted_by_controller(peer: SocketAddr) -> Connection {
+        Connection {
+            is_to_controller: true,
+            ..Connection::accepted("CONTROLLER", peer)
+        }
+    }
+
+    /// The connection of an in-process client of another node, relayed over that node's connection.
+    /// It has the same listener and host as on the client's own broker.
+    pub(super) fn impersonated(principal: Principal, host: &str, node: &Connection) -> Connection {
+        Connection {
+            principal: RefCell::new(principal),
+            impersonator: Some(Impersonator {
+                principal: node.principal().clone(),
+                host: Arc::clone(&node.client_host),
+            }),
+            by_token: node.by_token.clone(),
+            ..Connection::anonymous(IN_PROCESS, host)
+        }
+    }
+
+    /// The node that relays this connection, if any.
+    pub(super) fn impersonator(&self) -> Option<&Impersonator> {
+        self.impersonator.as_ref()
+    }
+
+    /// Whether `allows` holds for the principal, and also for the impersonator if there is one.
+    pub(super) fn is_allowed(
+        &self,
+        action: &Action<'_>,
+        allows: impl Fn(&Action<'_>) -> bool,
+    ) -> bool {
+        allows(action)
+            && self.impersonator().is_none_or(|node| {
+                allows(&Action {
+                    principal: &node.principal,
+                    host: &node.host,
+                    ..*action
+                })
+            })
+    }
+
+    pub fn principal(&self) -> Ref<'_, Principal> {
+        self.principal.borrow()
+    }
+
+    /// Sets the principal, and discards the quotas cached for the previous one.
+    pub fn authenticate(&self, principal: Principal) {
+        *self.principal.borrow_mut() = principal;
+        self.throttle.forget();
+    }
+
+    /// Records a successful SASL authentication.
+    pub fn log_in(&self, login: &Login) {
+        self.by_token.set(login.by_token);
+        self.authenticate(login.principal.clone());
+    }
+
+    /// Whether the client authenticated with a delegation token.
+    pub fn is_by_token(&self) -> bool {
+        self.by_token.get()
+    }
+
+    /// Signals that another request is blocked behind those in flight.
+    pub(super) fn on_request_blocked(&self) {
+        self.another.notify_waiters();
+    }
+
+    /// Waits until another request is blocked behind those in flight.
+    pub(super) async fn request_blocked(&self) {
+        self.another.notified().await;
+    }
+
+    /// Records the client id, for log messages.
+    pub(super) fn note_client(&self, id: &str) {
+        if *self.client_id.borrow() != id {
+            *self.client_id.borrow_mut() = id.to_owned();
+        }
+    }
+
+    /// The client id of the latest request.
+    pub(super) fn client_id(&self) -> String {
+        self.client_id.borrow().clone()
+    }
+
+    /// Records whether the latest Fetch came from a follower.
+    pub(super) fn note_follower(&self, follows: bool) {
+        self.follows.set(follows);
+    }
+
+    /// Whether the latest Fetch came from a follower.
+    pub(super) fn follows(&self) -> bool {
+        self.follows.get()
+    }
+
+    /// Records that the peer has proven to be another broker.
+    pub(super) fn note_node(&self) {
+        self.is_node.set(true);
+    }
+
+    /// Whether the peer has proven to be another broker.
+    pub(super) fn is_node(&self) -> bool {
+        self.is_node.get()
+    }
+
+    /// Moves the memory of a request of `bytes` to that of the waiting requests. Returns `false` if
+    /// there is no room for it.
+    pub(super) fn begin_waiting(&self, waiting: &WaitingBytes, bytes: usize) -> bool {
+        let has_room = self.is_node() || waiting.allows_waiting(bytes);
+        self.is_waiting.set(self.is_waiting.get() || has_room);
+        has_room
+    }
+
+    /// The client's software, once it has sent ApiVersions v3+.
+    pub fn software(&self) -> Option<ClientSoftware> {
+        self.software.borrow().clone()
+    }
+
+    /// Records the client's software.
+    pub fn set_software(&self, software: ClientSoftware) {
+        *self.software.borrow_mut() = Some(software);
+    }
+}
