@@ -24,7 +24,7 @@ use actix::prelude::*;
 pub use self::parts::{CatchUpParts, FetcherCount, FetcherParts};
 pub use self::repairer::{Repairer, RepairerParts};
 use self::replica_fetcher::{Address, Change, Follow, Leader, ReplicaFetcher, Stop};
-use super::partition::host::Share;
+use super::partition::host::HostIndex;
 use super::partition::lookup::find;
 use super::partition::messages::PartitionKey;
 use super::runtime::panic_watch::PanicWatch;
@@ -191,7 +191,7 @@ impl ReplicaFetchers {
     }
 
     fn fetcher_of(&self, leader: BrokerId, key: &PartitionKey) -> FetcherId {
-        (leader, Share::owner(key, self.fetchers_per_leader))
+        (leader, HostIndex::owner(key, self.fetchers_per_leader))
     }
 
     fn start(

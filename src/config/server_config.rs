@@ -330,7 +330,7 @@ impl ServerConfig {
             sockets: sockets(&values)?,
             limits: limits(&values)?,
             engine: engine(&values)?,
-            upkeep: upkeep(&values)?,
+            upkeep: log_maintenance(&values)?,
             topics: topics(&values)?,
             quorum: quorum(&values)?,
             monitoring: monitoring(&values)?,
@@ -488,7 +488,7 @@ fn engine(values: &StaticValues) -> Result<EngineConfig, ConfigError> {
     })
 }
 
-fn upkeep(values: &StaticValues) -> Result<LogMaintenanceConfig, ConfigError> {
+fn log_maintenance(values: &StaticValues) -> Result<LogMaintenanceConfig, ConfigError> {
     let for_retention: u64 = values.number(key!("log.retention.check.interval.ms"))?;
     let for_producers: u64 = values.number(key!("producer.id.expiration.check.interval.ms"))?;
     Ok(LogMaintenanceConfig {

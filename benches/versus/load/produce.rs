@@ -1,7 +1,6 @@
 //! One producer with a few requests in flight, each with one batch, as librdkafka and the Java client send them.
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 

@@ -20,7 +20,7 @@ use actix::prelude::*;
 
 use super::router::ShardRouter;
 use crate::control_plane::MetadataChanged;
-use crate::partition::host::{PartitionRouter, Share};
+use crate::partition::host::{HostIndex, PartitionRouter};
 use crate::partition::messages::PartitionKey;
 use crate::runtime::probe::{self, Point};
 use crate::runtime::unfinished::{Finished, Unfinished, unfinished};
@@ -87,7 +87,7 @@ pub(crate) trait Coordinator: Sized + 'static {
 /// Owns the shards of one coordinator on one arbiter.
 #[expect(private_bounds, reason = "other crates name only its aliases")]
 pub struct ShardHost<C: Coordinator> {
-    share: Share,
+    host_index: HostIndex,
     coordinator: Rc<C>,
     image: Arc<Image>,
     router: ShardRouter<C::Shard>,
@@ -100,9 +100,13 @@ pub struct ShardHost<C: Coordinator> {
 #[expect(private_bounds, reason = "other crates name only its aliases")]
 impl<C: Coordinator> ShardHost<C> {
     /// Creates a host without shards. Shards are registered in `router` when they start.
-    pub(crate) fn of(coordinator: C, share: Share, router: ShardRouter<C::Shard>) -> ShardHost<C> {
+    pub(crate) fn of(
+        coordinator: C,
+        host_index: HostIndex,
+        router: ShardRouter<C::Shard>,
+    ) -> ShardHost<C> {
         ShardHost {
-            share,
+            host_index,
             coordinator: Rc::new(coordinator),
             image: Arc::default(),
             router,
@@ -131,7 +135,7 @@ impl<C: Coordinator> ShardHost<C> {
                 };
                 (index, led)
             })
-            .filter(|(_, led)| self.share.has(&led.key))
+            .filter(|(_, led)| self.host_index.has(&led.key))
             .collect()
     }
 

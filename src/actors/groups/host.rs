@@ -8,7 +8,7 @@ use super::messages::TopicsChanged;
 use super::router::GroupRouter;
 use super::shard::{ConfigsChanged, GroupShardActor};
 use crate::coordinator::host::{Coordinator, ShardArgs, ShardHost};
-use crate::partition::host::{PartitionRouter, Share};
+use crate::partition::host::{HostIndex, PartitionRouter};
 use crate::runtime::clock::Clock;
 use milena_metadata::{Delta, Image, ResourceKind};
 use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, Uuid};
@@ -19,7 +19,7 @@ pub type GroupHost = ShardHost<GroupContext>;
 impl GroupHost {
     /// Creates a host without shards. Its shards are registered in `router`.
     pub fn new(
-        share: Share,
+        host_index: HostIndex,
         clock: Clock,
         partitions: PartitionRouter,
         settings: CoordinatorSettings,
@@ -27,7 +27,7 @@ impl GroupHost {
     ) -> GroupHost {
         ShardHost::of(
             GroupContext::new(clock, partitions, settings),
-            share,
+            host_index,
             router,
         )
     }

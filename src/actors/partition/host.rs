@@ -41,7 +41,7 @@ pub struct PartitionHost {
     /// The number of deletion batches in progress.
     deletions: usize,
     opener: PartitionOpener,
-    share: Share,
+    host_index: HostIndex,
     /// The newest image that this host has received.
     image: Arc<Image>,
     /// Set during a clean shutdown. Logs that finish opening are then closed immediately.
@@ -58,13 +58,13 @@ struct Closing {
 
 /// The partitions of one host: those whose key hashes to `index` modulo `count`.
 #[derive(Debug, Clone, Copy)]
-pub struct Share {
+pub struct HostIndex {
     pub index: usize,
     /// The number of hosts.
     pub count: usize,
 }
 
-impl Share {
+impl HostIndex {
     /// Returns the index of the host that owns a partition.
     pub fn owner(key: &PartitionKey, count: usize) -> usize {
         let (topic, partition) = key;
@@ -76,13 +76,13 @@ impl Share {
     }
 
     pub(crate) fn has(&self, key: &PartitionKey) -> bool {
-        Share::owner(key, self.count) == self.index
+        HostIndex::owner(key, self.count) == self.index
     }
 }
 
 impl PartitionHost {
     /// Creates a host without partitions.
-    pub fn new(opener: PartitionOpener, share: Share) -> PartitionHost {
+    pub fn new(opener: PartitionOpener, host_index: HostIndex) -> PartitionHost {
         PartitionHost {
             partitions: HashMap::new(),
             pending: HashMap::new(),
@@ -90,7 +90,7 @@ impl PartitionHost {
             gauges: HostGauges::new(&opener.metrics),
             replicas: ReplicaGauges::new(&opener.metrics.replication),
             opener,
-            share,
+            host_index,
             image: Arc::default(),
             closing: None,
         }
@@ -173,7 +173,7 @@ pub struct PartitionRouter {
 }
 
 impl PartitionRouter {
-    /// Creates a router over `hosts`, ordered by share index, and the newest image that they have
+    /// Creates a router over `hosts`, ordered by host index, and the newest image that they have
     /// received.
     pub fn new(
         hosts: Vec<Addr<PartitionHost>>,
@@ -244,7 +244,7 @@ impl PartitionRouter {
         }
         let mut parts: Vec<Vec<(PartitionKey, M)>> = (0..count).map(|_| Vec::new()).collect();
         for (key, request) in requests {
-            if let Some(part) = parts.get_mut(Share::owner(&key, count)) {
+            if let Some(part) = parts.get_mut(HostIndex::owner(&key, count)) {
                 part.push((key, request));
             }
         }
@@ -270,7 +270,7 @@ impl PartitionRouter {
     /// Returns a future that completes when the partition is no longer being opened.
     pub fn opened(&self, key: PartitionKey) -> impl Future<Output = ()> + use<> {
         let (until, opened) = unfinished();
-        if let Some(host) = self.hosts.get(Share::owner(&key, self.hosts.len())) {
+        if let Some(host) = self.hosts.get(HostIndex::owner(&key, self.hosts.len())) {
             host.do_send(AwaitOpen { key, until });
         }
         opened.wait()

@@ -15,7 +15,7 @@ use super::actor::{NextEpoch, Reconfigure, Retire, SharePartitionActor};
 use super::context::{GroupSettings, Identity, ShareContext, ShareParts};
 use super::messages::{ActorStopped, ShareFailure, ShareRequest};
 use crate::control_plane::MetadataChanged;
-use crate::partition::host::Share;
+use crate::partition::host::HostIndex;
 use crate::partition::lookup::find;
 use crate::partition::messages::PartitionKey;
 use milena_metadata::controller::share_level;
@@ -196,7 +196,7 @@ impl ShareRouter {
     ) {
         let mut parts: Vec<Vec<_>> = self.hosts.iter().map(|_| Vec::new()).collect();
         for (key, request) in requests {
-            if let Some(part) = parts.get_mut(Share::owner(&key, self.hosts.len())) {
+            if let Some(part) = parts.get_mut(HostIndex::owner(&key, self.hosts.len())) {
                 part.push((key, request));
             }
         }

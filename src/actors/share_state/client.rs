@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use super::dispatcher::{ClientParts, Dispatcher, Submit};
 use super::remote::CallResult;
-use crate::partition::host::Share;
+use crate::partition::host::HostIndex;
 use crate::runtime::placement::Placement;
 use milena_coordination::share_state::ShareStates;
 use milena_coordination::share_state::messages::{Request, Response};
@@ -139,7 +139,7 @@ impl ShareStateClient {
         match &self.0 {
             Backend::Cluster(dispatchers) => {
                 // The arbiter of the partition, so that its leader's writes stay on one thread.
-                let owner = Share::owner(&(key.topic_id, key.partition), dispatchers.len());
+                let owner = HostIndex::owner(&(key.topic_id, key.partition), dispatchers.len());
                 if let Some(dispatcher) = dispatchers.get(owner) {
                     dispatcher.do_send(Submit {
                         key,

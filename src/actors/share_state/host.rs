@@ -11,7 +11,7 @@ use crate::coordinator::host::{Coordinator, ShardArgs, ShardHost};
 use crate::coordinator::log_replay::ReplayLimits;
 use crate::coordinator::peers::{PeerSettings, Peers};
 use crate::coordinator::shard_metadata::ShardMetadata;
-use crate::partition::host::{PartitionRouter, Share};
+use crate::partition::host::{HostIndex, PartitionRouter};
 use crate::partition::settings::SettingsSource;
 use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::OnPanic;
@@ -54,7 +54,7 @@ pub type ShareStateHost = ShardHost<ShardContext>;
 impl ShareStateHost {
     /// Creates a host without shards. Its shards are registered in `router`.
     pub fn new(
-        share: Share,
+        host_index: HostIndex,
         clock: Clock,
         partitions: PartitionRouter,
         settings: ShareStateSettings,
@@ -80,7 +80,7 @@ impl ShareStateHost {
             metrics: settings.metrics,
             on_panic: settings.on_panic,
         };
-        ShardHost::of(context, share, router)
+        ShardHost::of(context, host_index, router)
     }
 }
 

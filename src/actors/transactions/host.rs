@@ -8,7 +8,7 @@ use super::markers::MarkerParts;
 use super::router::TransactionRouter;
 use super::shard::TransactionShardActor;
 use crate::coordinator::host::{Coordinator, ShardArgs, ShardHost};
-use crate::partition::host::{PartitionRouter, Share};
+use crate::partition::host::{HostIndex, PartitionRouter};
 use milena_metadata::Image;
 use milena_wire::model::{BrokerId, TRANSACTION_STATE, Uuid};
 
@@ -18,12 +18,16 @@ pub type TransactionHost = ShardHost<TransactionContext>;
 impl TransactionHost {
     /// Creates a host without shards. Its shards are registered in `router`.
     pub fn new(
-        share: Share,
+        host_index: HostIndex,
         settings: TransactionSettings,
         markers: MarkerParts,
         router: TransactionRouter,
     ) -> TransactionHost {
-        ShardHost::of(TransactionContext::new(settings, markers), share, router)
+        ShardHost::of(
+            TransactionContext::new(settings, markers),
+            host_index,
+            router,
+        )
     }
 }
 

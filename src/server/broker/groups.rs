@@ -9,7 +9,7 @@ use milena_actors::groups::host::GroupHost;
 use milena_actors::groups::memory::GroupMemory;
 use milena_actors::groups::router::GroupRouter;
 use milena_actors::groups::settings::group_settings;
-use milena_actors::partition::host::{PartitionRouter, Share};
+use milena_actors::partition::host::{HostIndex, PartitionRouter};
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::placement::Placement;
@@ -20,7 +20,7 @@ use milena_settings::key;
 use milena_wire::model::Uuid;
 use milena_wire::record::Codec;
 
-/// The group hosts of all arbiters, in share order, and the router to their shards.
+/// The group hosts of all arbiters, by host index, and the router to their shards.
 pub(super) struct GroupHosts {
     pub(super) listeners: Vec<actix::Recipient<MetadataChanged>>,
     pub(super) router: GroupRouter,
@@ -35,11 +35,12 @@ pub(super) fn start_hosts(
     let router = GroupRouter::default();
     let count = threads.len();
     let hosts = threads.iter().enumerate().map(|(index, place)| {
-        let share = Share { index, count };
+        let host_index = HostIndex { index, count };
         let partitions = partitions.clone();
         let settings = settings.clone();
         let router = router.clone();
-        let host = place.start(move |_| GroupHost::new(share, clock, partitions, settings, router));
+        let host =
+            place.start(move |_| GroupHost::new(host_index, clock, partitions, settings, router));
         host.recipient()
     });
     GroupHosts {

@@ -15,7 +15,7 @@ use milena_actors::control_plane::ControllerRequest;
 use milena_actors::control_plane::MetadataChanged;
 use milena_actors::coordinator::peers::PeerSettings;
 use milena_actors::groups::context::CoordinatorSettings;
-use milena_actors::partition::host::{PartitionRouter, Share};
+use milena_actors::partition::host::{HostIndex, PartitionRouter};
 use milena_actors::runtime::placement::Placement;
 use milena_actors::share_state::host::{ShareStateHost, ShareStateSettings};
 use milena_actors::share_state::{ClientParts, ShareStateClient, ShareStateRouter};
@@ -121,12 +121,14 @@ pub(super) fn start_hosts(
         .iter()
         .enumerate()
         .map(|(index, place)| {
-            let share = Share { index, count };
+            let host_index = HostIndex { index, count };
             let settings = settings.clone();
             let partitions = partitions.clone();
             let router = router.clone();
             place
-                .start(move |_| ShareStateHost::new(share, clock, partitions, settings, router))
+                .start(move |_| {
+                    ShareStateHost::new(host_index, clock, partitions, settings, router)
+                })
                 .recipient()
         })
         .collect()

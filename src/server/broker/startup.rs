@@ -15,7 +15,7 @@ use super::disks::Disks;
 use super::running::Running;
 use super::{Environment, Fatal, listeners, tiering};
 use crate::monitoring::{Health, Stage};
-use milena_actors::partition::host::{PartitionHost, PartitionRouter, Share};
+use milena_actors::partition::host::{HostIndex, PartitionHost, PartitionRouter};
 use milena_actors::partition::isr_changes::IsrChanges;
 use milena_actors::partition::leader_lease::LeaderLease;
 use milena_actors::partition::opener::PartitionOpener;
@@ -84,8 +84,8 @@ pub(super) fn start_hosts(threads: &[Placement], opening: &PartitionOpener) -> P
     let count = threads.len();
     let hosts = threads.iter().enumerate().map(|(index, place)| {
         let opening = opening.clone();
-        let share = Share { index, count };
-        place.start(move |_| PartitionHost::new(opening, share))
+        let host_index = HostIndex { index, count };
+        place.start(move |_| PartitionHost::new(opening, host_index))
     });
     PartitionRouter::new(hosts.collect(), Arc::clone(&opening.latest_image))
 }

@@ -12,7 +12,7 @@ use super::world::World;
 use milena_actors::control_plane::MetadataChanged;
 use milena_actors::coordinator::quota::EntryQuota;
 use milena_actors::groups::context::CoordinatorSettings;
-use milena_actors::partition::host::{PartitionRouter, Share};
+use milena_actors::partition::host::{HostIndex, PartitionRouter};
 use milena_actors::partition::txn_verification::Verify;
 use milena_actors::runtime::placement::Placement;
 use milena_actors::transactions::context::TransactionSettings;
@@ -67,7 +67,7 @@ pub(super) fn start_verifier(
 }
 
 /// Starts one transaction host per arbiter, with the same incarnation as the group coordinator.
-/// Returns their metadata listeners in share order.
+/// Returns their metadata listeners by host index.
 pub(super) fn start_hosts(
     config: &ServerConfig,
     environment: &Environment,
@@ -93,12 +93,12 @@ pub(super) fn start_hosts(
         .iter()
         .enumerate()
         .map(|(index, place)| {
-            let share = Share { index, count };
+            let host_index = HostIndex { index, count };
             let settings = settings.clone();
             let markers = markers.clone();
             let router = router.clone();
             place
-                .start(move |_| TransactionHost::new(share, settings, markers, router))
+                .start(move |_| TransactionHost::new(host_index, settings, markers, router))
                 .recipient()
         })
         .collect()

@@ -10,7 +10,7 @@ use crate::groups::context::{CoordinatorSettings, GroupQuota};
 use crate::groups::host::GroupHost;
 use crate::groups::messages::{GroupCall, ListGroups};
 use crate::groups::router::GroupRouter;
-use crate::partition::host::Share;
+use crate::partition::host::HostIndex;
 use crate::partition::host::tests::fixture::{EPOCH, Fixture, NODE, topic};
 use crate::runtime::gather::{Gathered, gather};
 use crate::runtime::unfinished::{Finished, unfinished};
@@ -120,8 +120,14 @@ impl GroupFixture {
         };
         let router = GroupRouter::default();
         let partitions = fixture.router.clone();
-        let share = Share { index: 0, count: 1 };
-        let host = GroupHost::new(share, fixture.clock, partitions, settings, router.clone());
+        let host_index = HostIndex { index: 0, count: 1 };
+        let host = GroupHost::new(
+            host_index,
+            fixture.clock,
+            partitions,
+            settings,
+            router.clone(),
+        );
         let mut groups = GroupFixture {
             partitions: fixture,
             router,

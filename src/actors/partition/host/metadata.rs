@@ -108,7 +108,7 @@ impl PartitionHost {
         let moved = moved.map(|moved| named(&moved.topic, moved.partition, moved.may_be_unclean()));
         deleted
             .chain(moved)
-            .filter(|(key, ..)| self.share.has(key))
+            .filter(|(key, ..)| self.host_index.has(key))
             .collect()
     }
 
@@ -121,14 +121,14 @@ impl PartitionHost {
             .map(|changed| (changed.topic.id, changed.partition));
         let mut keys: Vec<_> = created
             .chain(changed)
-            .filter(|key| self.share.has(key))
+            .filter(|key| self.host_index.has(key))
             .collect();
         for resource in &delta.configs_changed {
             match resource.kind {
                 ResourceKind::Topic => {
                     let topic = image.topic(&resource.name);
                     let partitions = topic.into_iter().flat_map(|topic| keys_of(topic));
-                    keys.extend(partitions.filter(|key| self.share.has(key)));
+                    keys.extend(partitions.filter(|key| self.host_index.has(key)));
                 }
                 // A broker setting can be the default for every topic.
                 ResourceKind::Broker => {

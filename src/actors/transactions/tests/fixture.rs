@@ -10,7 +10,7 @@ use crate::control_plane::MetadataChanged;
 use crate::coordinator::host::Resign;
 use crate::coordinator::peers::PeerSettings;
 use crate::coordinator::quota::EntryQuota;
-use crate::partition::host::Share;
+use crate::partition::host::HostIndex;
 use crate::partition::host::tests::fixture::{Fixture, NODE, outcome, topic};
 use crate::runtime::gather::{Gathered, gather};
 use crate::runtime::unfinished::unfinished;
@@ -127,8 +127,8 @@ impl TransactionFixture {
             warnings: Arc::new(RateLimitedWarnings::new("test", Duration::from_secs(1))),
         };
         let router = TransactionRouter::default();
-        let share = Share { index: 0, count: 1 };
-        let host = TransactionHost::new(share, settings, markers, router.clone());
+        let host_index = HostIndex { index: 0, count: 1 };
+        let host = TransactionHost::new(host_index, settings, markers, router.clone());
         let mut fixture = TransactionFixture {
             partitions,
             quota,

@@ -30,7 +30,7 @@ use milena_actors::log_dir::LogDir;
 use milena_actors::log_dir::assignment::LogDirs;
 use milena_actors::log_dir::setup::{ConfiguredDirectories, open_directories};
 use milena_actors::log_dir::startup::LastRun;
-use milena_actors::partition::host::{PartitionHost, PartitionRouter, Share};
+use milena_actors::partition::host::{HostIndex, PartitionHost, PartitionRouter};
 use milena_actors::partition::isr_changes::send_isr_changes;
 use milena_actors::partition::opener::PartitionOpener;
 use milena_actors::partition::settings::{BrokerRules, SettingsSource};
@@ -253,7 +253,7 @@ impl BrokerProcess {
         started: oneshot::Sender<(PartitionRouter, Addr<ReplicaFetchers>)>,
     ) {
         let (opening, _lock) = self.opening();
-        let host = PartitionHost::new(opening.clone(), Share { index: 0, count: 1 }).start();
+        let host = PartitionHost::new(opening.clone(), HostIndex { index: 0, count: 1 }).start();
         let router = PartitionRouter::new(vec![host.clone()], Arc::clone(&opening.latest_image));
         let fetchers = ReplicaFetchers::new(self.fetcher_parts(&router)).start();
         let published: Arc<ArcSwap<Image>> = Arc::default();

@@ -25,22 +25,22 @@ pub(super) fn assign(
     members: &[MemberOfGroup],
     partitions: &BTreeMap<Arc<str>, i32>,
 ) -> Result<Vec<(String, Bytes)>, ProtocolError> {
-    let shares = match strategy {
+    let assignments = match strategy {
         Strategy::RoundRobin => round_robin(members, partitions),
         Strategy::Range => by_assignor(Assignor::Range, members, partitions),
         Strategy::CooperativeSticky => {
-            let mut shares = by_assignor(Assignor::Uniform, members, partitions);
-            exclude_owned_by_others(members, &mut shares);
-            shares
+            let mut assignments = by_assignor(Assignor::Uniform, members, partitions);
+            exclude_owned_by_others(members, &mut assignments);
+            assignments
         }
     };
     members
         .iter()
-        .zip(&shares)
-        .map(|(member, share)| {
+        .zip(&assignments)
+        .map(|(member, assigned)| {
             let assignment = MemberAssignment {
                 version: VERSION_MAX,
-                partitions: by_topic(share),
+                partitions: by_topic(assigned),
                 user_data: None,
             };
             Ok((member.member_id.clone(), assignment.encode()?))
@@ -48,11 +48,11 @@ pub(super) fn assign(
         .collect()
 }
 
-type Share = BTreeSet<TopicPartition>;
+type Assigned = BTreeSet<TopicPartition>;
 
 /// Returns the partitions that each member owns. Claims from an older generation are ignored,
 /// because those partitions may have been reassigned since.
-fn owned(members: &[MemberOfGroup]) -> Vec<Share> {
+fn owned(members: &[MemberOfGroup]) -> Vec<Assigned> {
     let newest = members
         .iter()
         .map(|member| member.subscription.generation)
@@ -75,10 +75,10 @@ fn owned(members: &[MemberOfGroup]) -> Vec<Share> {
         .collect()
 }
 
-fn exclude_owned_by_others(members: &[MemberOfGroup], shares: &mut [Share]) {
+fn exclude_owned_by_others(members: &[MemberOfGroup], assignments: &mut [Assigned]) {
     let owned = owned(members);
-    for (index, share) in shares.iter_mut().enumerate() {
-        share.retain(|partition| {
+    for (index, assigned) in assignments.iter_mut().enumerate() {
+        assigned.retain(|partition| {
             let mut others = owned.iter().enumerate();
             !others.any(|(other, has)| other != index && has.contains(partition))
         });
@@ -86,7 +86,7 @@ fn exclude_owned_by_others(members: &[MemberOfGroup], shares: &mut [Share]) {
 }
 
 /// Assigns partitions round-robin.
-fn round_robin(members: &[MemberOfGroup], partitions: &BTreeMap<Arc<str>, i32>) -> Vec<Share> {
+fn round_robin(members: &[MemberOfGroup], partitions: &BTreeMap<Arc<str>, i32>) -> Vec<Assigned> {
     let mut order: Vec<usize> = (0..members.len()).collect();
     order.sort_by_key(|index| {
         let MemberOfGroup {
@@ -97,7 +97,7 @@ fn round_robin(members: &[MemberOfGroup], partitions: &BTreeMap<Arc<str>, i32>) 
         let name = instance_id.as_ref().unwrap_or(member_id);
         (instance_id.is_none(), name)
     });
-    let mut shares = vec![Share::new(); members.len()];
+    let mut assignments = vec![Assigned::new(); members.len()];
     let mut turn = 0;
     for (topic, count) in partitions {
         let wants = |index: &usize| members[*index].subscription.topics.contains(topic);
@@ -109,11 +109,11 @@ fn round_robin(members: &[MemberOfGroup], partitions: &BTreeMap<Arc<str>, i32>) 
                 turn += 1;
             }
             let partition = TopicPartition::new(Arc::clone(topic), partition);
-            shares[order[turn % order.len()]].insert(partition);
+            assignments[order[turn % order.len()]].insert(partition);
             turn += 1;
         }
     }
-    shares
+    assignments
 }
 
 /// Runs one of the coordinator's assignors. They identify topics by id, so each topic's index
@@ -122,7 +122,7 @@ fn by_assignor(
     assignor: Assignor,
     members: &[MemberOfGroup],
     partitions: &BTreeMap<Arc<str>, i32>,
-) -> Vec<Share> {
+) -> Vec<Assigned> {
     let id = |index: usize| Uuid((index as u128).to_be_bytes());
     let names: Vec<&Arc<str>> = partitions.keys().collect();
     let topics = partitions
@@ -170,17 +170,17 @@ fn by_assignor(
         let index = usize::try_from(u128::from_be_bytes(id.0)).unwrap_or(usize::MAX);
         names.get(index).copied()
     };
-    let mut shares = vec![Share::new(); members.len()];
+    let mut assignments = vec![Assigned::new(); members.len()];
     for (index, assignment) in order.iter().zip(assignor.assign(&subscriptions)) {
         for (id, partitions) in &assignment {
             let Some(topic) = name(id) else { continue };
             let partitions = partitions
                 .iter()
                 .map(|number| TopicPartition::new(Arc::clone(topic), *number));
-            shares[*index].extend(partitions);
+            assignments[*index].extend(partitions);
         }
     }
-    shares
+    assignments
 }
 
 /// Groups partitions by topic, as the consumer protocol encodes them.

@@ -260,7 +260,7 @@ impl Fixture {
             metrics: metrics.clone(),
             random,
         };
-        let host = PartitionHost::new(opener, Share { index: 0, count: 1 }).start();
+        let host = PartitionHost::new(opener, HostIndex { index: 0, count: 1 }).start();
         Fixture {
             disk,
             dir,
