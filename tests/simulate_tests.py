@@ -45,7 +45,7 @@ def run_seeds(directory: Path, seeds: int) -> Any:
         def has_time(self) -> bool:
             return bool(self.next_seed < seeds)
 
-    campaign = Counted({"milena": binary}, [CLUSTER], 0, 0, 3)
+    campaign = Counted({CLUSTER.crate: binary}, [CLUSTER], 0, 0, 3)
     campaign.run(1)
     return campaign
 
