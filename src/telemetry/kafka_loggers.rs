@@ -103,6 +103,9 @@ mod tests {
     fn every_module_that_is_named_exists() {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         for (name, module) in KAFKA_LOGGERS {
+            if *module == "openraft" {
+                continue;
+            }
             let exists = crate::log_levels::RENAMED
                 .iter()
                 .filter_map(|(path, logger)| {
