@@ -3,7 +3,7 @@
 //! Requests are planned against `planned`, an image that includes the uncommitted records of
 //! earlier requests, while `committed` follows the log. Many changes can therefore share one write,
 //! and two requests never create the same topic. [`Pipeline`] orders the plans into the log;
-//! `actors::quorum::controller` is the actor that drives it.
+//! `quorum::controller` is the actor that drives it.
 //!
 //! Invariants: `planned` is `committed` plus the records of all uncommitted plans. Losing
 //! leadership resets it to `committed`.

@@ -1,7 +1,7 @@
 //! The difference between two metadata images, so that each component handles only the changes that
 //! affect it.
 //!
-//! `actors::quorum::metadata` computes one delta per published image. Invariant: applying the delta
+//! `quorum::metadata` computes one delta per published image. Invariant: applying the delta
 //! to the state of the older image yields the state of the newer one.
 
 use std::collections::{BTreeSet, HashSet};

@@ -1,6 +1,6 @@
 //! An immutable, cheaply cloned view of the cluster metadata at one index of the metadata log.
 //!
-//! Readers hold an `Arc<Image>`, and `actors::quorum::metadata` replays records into the next one.
+//! Readers hold an `Arc<Image>`, and `quorum::metadata` replays records into the next one.
 //! Invariant: an image is exactly the result of replaying the records up to `version`.
 
 use std::collections::BTreeMap;

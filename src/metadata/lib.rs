@@ -1,7 +1,7 @@
 //! Cluster metadata: the log records, the image built from them, and the controller state machine.
 //!
-//! `actors::quorum::controller` drives the state machine, `actors::quorum` replicates the records,
-//! and `actors::quorum::metadata` replays them into an [`Image`] that it publishes to all readers.
+//! `quorum::controller` drives the state machine, `quorum::raft` replicates the records,
+//! and `quorum::metadata` replays them into an [`Image`] that it publishes to all readers.
 //! Invariant: this crate uses no actors, files or clocks.
 
 pub mod balance;

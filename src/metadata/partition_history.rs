@@ -1,7 +1,7 @@
 //! The recent leader and ISR changes of all partitions, with their causes, for
 //! `milena why partition`.
 //!
-//! Each broker keeps its own history: `actors::quorum::metadata` passes in each record before
+//! Each broker keeps its own history: `quorum::metadata` passes in each record before
 //! replaying it. A change is attributed to a broker event in the same log entry, and otherwise to
 //! the partition's leader. Invariant: at most `CHANGES_MAX` changes are kept across all
 //! partitions.

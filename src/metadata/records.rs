@@ -1,6 +1,6 @@
 //! The records of the metadata log. Each one is a single change of the cluster metadata.
 //!
-//! The schema is Milena's own, not Kafka's. `actors/quorum/stored_records.rs` defines the encoding
+//! The schema is Milena's own, not Kafka's. `quorum/raft/stored_records.rs` defines the encoding
 //! and describes how to add a record or a field. The types nested in a record are serialized as
 //! they are, so changing one requires a new version of every record that contains it.
 

@@ -1,6 +1,6 @@
 //! Durable Raft storage for the metadata quorum: log entries, the vote and snapshots.
 //!
-//! `actors::quorum` drives it from one thread. Payloads are opaque bytes here. A write is durable
+//! `quorum::raft` drives it from one thread. Payloads are opaque bytes here. A write is durable
 //! when its method returns, and a log that can no longer guarantee that is poisoned and rejects
 //! further writes.
 //!

@@ -1,4 +1,4 @@
-//! The types of group, the interface that they share, and changes from one type to another.
+//! The types of group, and changes from one type to another.
 //!
 //! A group has one current type. The state of a previous type is kept until its tombstones are
 //! replayed, so that each record is applied to the state of its own type in whatever order

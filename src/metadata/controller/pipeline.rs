@@ -2,7 +2,7 @@
 //!
 //! A request is planned immediately, on top of all earlier plans, and its records join the next
 //! proposal. Only one proposal is in flight at a time, so the requests that arrive meanwhile share
-//! the next flush. `actors::quorum::controller` executes the [`Step`]s and reports their outcome.
+//! the next flush. `quorum::controller` executes the [`Step`]s and reports their outcome.
 //! Invariant: no reply is based on uncommitted state.
 
 use std::collections::VecDeque;

@@ -5,7 +5,7 @@
 //! once all others have reported that they know none, and the others adopt it. Each founder then
 //! initializes the metadata log, provided that all agree on the set of founders and none has more
 //! than the first entry. Any other node, including one that lost its log, replicates the log from
-//! the leader (see `actors/quorum`).
+//! the leader (see `quorum/raft`).
 //!
 //! Invariant: a node that cannot reach the others waits and logs which ones are missing; it never
 //! guesses.

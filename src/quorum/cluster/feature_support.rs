@@ -2,7 +2,8 @@
 //!
 //! Each node reports its highest levels to every new leader of the quorum, which keeps them in
 //! memory and checks UpdateFeatures against them. Invariant: a node without a report, because it is
-//! stopped or too old to send one, counts as supporting only [`UNREPORTED`].
+//! stopped or too old to send one, counts as supporting only the levels that
+//! `feature_reports` assumes.
 
 use std::time::Duration;
 

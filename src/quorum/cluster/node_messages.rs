@@ -19,7 +19,7 @@ use milena_wire::model::{BrokerId, ClusterId, Uuid};
 pub(super) enum RequestKind {
     /// Returns the node's [`Introduction`].
     Introduce,
-    /// A Raft request (`actors::quorum`).
+    /// A Raft request (`quorum::raft`).
     Raft,
     /// A controller request (`controller_messages`).
     Controller,

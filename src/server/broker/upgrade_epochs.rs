@@ -2,7 +2,7 @@
 //! The share coordinator needs them to detect truncations below the states of that time.
 //!
 //! Invariant: the epochs are recorded once, before the node joins its quorum, so they precede every
-//! election in which it takes part. A missing epoch can cause a redelivery, but never a skip.
+//! election after its upgrade. A missing epoch can cause a redelivery, but never a skip.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -45,7 +45,7 @@ pub(super) fn load(
         }
         Err(error) => {
             log::warn!(
-                "{error}; share groups of an earlier release may receive records again; empty the file to silence this warning"
+                "{error}; share groups of an earlier release may receive records again; empty the file to silence this warning, but do not delete it"
             );
             Epochs::new()
         }
