@@ -11,14 +11,14 @@ mod accumulator;
 mod actor;
 mod batch;
 mod delivery;
-mod metadata;
-mod parked;
+mod outcome;
 mod partitioner;
 mod queue;
 mod responses;
 mod sender;
 pub(crate) mod settings;
 mod topic;
+mod transactional_api;
 mod transactions;
 mod verdict;
 
@@ -28,7 +28,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use actix::prelude::*;
 use tokio::sync::oneshot;
 
-pub use self::delivery::{Delivery, RecordMetadata};
+pub use self::delivery::Delivery;
+pub use self::outcome::RecordMetadata;
 pub use self::partitioner::Partitioner;
 pub use self::transactions::PreparedTxnState;
 

@@ -7,7 +7,6 @@
 
 mod deliveries;
 mod member;
-mod session;
 mod settings;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

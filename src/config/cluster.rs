@@ -1,6 +1,6 @@
-//! Reads and validates the node's roles and the voters of the metadata quorum.
+//! Reads and validates the voters of the metadata quorum.
 //!
-//! Called by `server_config`, and at startup through [`ServerConfig::quorum_nodes`]. Invariant: a
+//! Called by `server_config`, and at startup through `ServerConfig::quorum_nodes`. Invariant: a
 //! node that passes validation can either join a cluster or run as a single node.
 
 use std::collections::BTreeMap;
@@ -9,36 +9,13 @@ use std::sync::Arc;
 use super::addresses::{Address, voter_address};
 use super::error::ConfigError;
 use super::listeners::Listeners;
-use super::server_config::ServerConfig;
+use super::roles::Roles;
 use super::values::{Place, StaticValues};
 use milena_settings::key;
 use milena_wire::model::BrokerId;
 
 const VOTERS: &str = "controller.quorum.voters";
 const SERVERS: &str = "controller.quorum.bootstrap.servers";
-
-/// `process.roles`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
-pub struct Roles {
-    /// The node stores partitions and serves clients.
-    #[doc(hidden)]
-    pub broker: bool,
-    /// The node may vote in the metadata quorum.
-    #[doc(hidden)]
-    pub controller: bool,
-}
-
-impl Roles {
-    pub(super) fn of(values: &StaticValues) -> Roles {
-        let roles = values.list(key!("process.roles"));
-        let has = |role: &str| roles.iter().any(|given| given == role);
-        Roles {
-            broker: has("broker"),
-            controller: has("controller"),
-        }
-    }
-}
 
 /// The settings with which a node finds its quorum.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,7 +40,10 @@ pub struct QuorumNodes {
 }
 
 impl QuorumNodes {
-    fn read(values: &StaticValues, listeners: &Listeners) -> Result<QuorumNodes, ConfigError> {
+    pub(super) fn read(
+        values: &StaticValues,
+        listeners: &Listeners,
+    ) -> Result<QuorumNodes, ConfigError> {
         let own = BrokerId(values.number(key!("node.id"))?);
         let voters = voters(values)?;
         let roles = Roles::of(values);
@@ -104,26 +84,6 @@ impl QuorumNodes {
 /// A loopback address with the same port is this node, whatever its advertised host.
 fn is_own(own: &Address, other: &Address) -> bool {
     own.port == other.port && (other.is_loopback() || own.host.eq_ignore_ascii_case(&other.host))
-}
-
-impl ServerConfig {
-    /// Whether the node has the broker role; otherwise it is only a controller.
-    #[doc(hidden)]
-    pub fn is_broker(&self) -> bool {
-        self.roles().broker
-    }
-
-    /// Returns `process.roles`.
-    #[doc(hidden)]
-    pub fn roles(&self) -> Roles {
-        Roles::of(&self.values)
-    }
-
-    /// Returns the quorum settings.
-    #[doc(hidden)]
-    pub fn quorum_nodes(&self) -> Result<QuorumNodes, ConfigError> {
-        QuorumNodes::read(&self.values, &self.listeners)
-    }
 }
 
 fn reject(message: String) -> Result<(), ConfigError> {

@@ -9,9 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use super::addresses::{Address, read_address};
 use super::error::ConfigError;
 use super::listeners::{Listener, Listeners, SecurityProtocol};
-use super::server_config::ServerConfig;
 use super::values::{Place, StaticValues};
-use milena_net::tls::{TlsError, TlsSettings};
 use milena_settings::key;
 
 pub(super) const LISTENER: &str = "milena.console.listener";
@@ -55,30 +53,6 @@ impl ConsoleConfig {
             Https::On => format!("https://{address}"),
             Https::Off | Https::Proxy => format!("http://{address}"),
         }
-    }
-}
-
-impl ServerConfig {
-    /// Returns the console's settings, or `None` if this node serves no console.
-    #[doc(hidden)]
-    pub fn console(&self) -> Option<ConsoleConfig> {
-        // Loading the configuration has reported any error.
-        let console = read(&self.values, &self.listeners).ok().flatten();
-        console.filter(|_| self.is_broker())
-    }
-
-    /// Returns the console's TLS settings. Browsers are asked for a certificate only by the
-    /// prefixed key.
-    #[doc(hidden)]
-    pub fn console_tls_settings(&self) -> Result<TlsSettings, TlsError> {
-        TlsSettings::read(|key| match key {
-            "ssl.principal.mapping.rules" => None,
-            "ssl.client.auth" => {
-                let own = self.values.own_text(TLS_NAME, key);
-                Some(own.unwrap_or_else(|| "none".to_owned()))
-            }
-            _ => self.values.text_for(TLS_NAME, key),
-        })
     }
 }
 
@@ -138,6 +112,7 @@ fn is_loopback(host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ServerConfig;
     use crate::Sources;
 
     const SASL: &str =

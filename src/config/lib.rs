@@ -16,14 +16,17 @@ mod jaas_file;
 mod java_classes;
 mod listener_values;
 mod listeners;
+mod log_dirs;
 #[doc(hidden)]
 pub mod memory;
+mod memory_budget;
 mod monitoring;
 mod notice;
 mod object_store;
 pub mod properties;
 pub mod reference;
 mod removed_keys;
+mod roles;
 mod sasl;
 mod server_config;
 mod sources;
@@ -38,6 +41,7 @@ pub use addresses::Address;
 pub use cluster::QuorumNodes;
 pub use error::ConfigError;
 pub use listeners::{Listener, Listeners, SecurityProtocol};
+pub use log_dirs::LogDirsConfig;
 #[doc(inline)]
 pub use milena_settings::keys;
 pub use milena_settings::properties::suggest::nearest;
@@ -45,8 +49,8 @@ pub use monitoring::MonitoringConfig;
 pub use notice::Notice;
 pub use sasl::{JwksSource, SaslConfig};
 pub use server_config::{
-    EngineConfig, LimitsConfig, LogDirsConfig, LogMaintenanceConfig, NodeConfig, QuorumConfig,
-    ServerConfig, SocketConfig, TopicsConfig,
+    EngineConfig, LimitsConfig, LogMaintenanceConfig, NodeConfig, QuorumConfig, ServerConfig,
+    SocketConfig, TopicsConfig,
 };
 #[doc(hidden)]
 pub use sources::ProcessSettings;

@@ -8,8 +8,8 @@ use std::fmt;
 use std::net::IpAddr;
 
 use super::addresses::{Address, named_addresses};
-use super::cluster::Roles;
 use super::error::ConfigError;
+use super::roles::Roles;
 use super::values::StaticValues;
 use milena_settings::key;
 

@@ -1,21 +1,20 @@
-//! The memory budget, and the defaults that follow from it.
+//! Determines the memory budget, and lowers the defaults of keys to fit it.
 //!
 //! The budget is `milena.memory.bytes`, or else what the system allows. Invariant: it only ever
 //! lowers a default, and never changes a value that was set.
 
-use std::fmt;
 use std::sync::Arc;
 
 use super::error::ConfigError;
 use super::listeners::has_tls_listener;
+use super::memory_budget::MIB;
+pub use super::memory_budget::MemoryBudget;
 use super::values::{Place, StaticValues};
 use milena_platform::memory::{self, MemoryLimit};
 use milena_settings::key;
 use milena_settings::keys::KeyName;
-use milena_wire::protocol::ELEMENT_BYTES;
 
 const KEY: &str = "milena.memory.bytes";
-const MIB: u64 = 1 << 20;
 /// The smallest budget. Below it, a batch of the default maximum size would not fit the limits.
 const BYTES_MIN: u64 = 64 * MIB;
 
@@ -51,22 +50,7 @@ const TLS_WEIGHT: u64 = 8;
 const UNFLUSHED: &str = "milena.unflushed.bytes.max";
 const RECORD: &str = "max.decompressed.message.bytes";
 
-/// The memory that a broker may use.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
-pub struct MemoryBudget {
-    bytes: u64,
-    source: &'static str,
-}
-
 impl MemoryBudget {
-    /// The budget if the system's limit is unknown. It lowers no default, except that of TLS
-    /// connections.
-    pub(super) const UNKNOWN: MemoryBudget = MemoryBudget {
-        bytes: 16 << 30,
-        source: "assumed, because the system's limit is unknown",
-    };
-
     /// Returns the configured budget, or else the system's.
     pub(super) fn of(values: &StaticValues) -> Result<MemoryBudget, ConfigError> {
         let (bytes, source) = match values.number(key!(KEY))? {
@@ -118,41 +102,6 @@ impl MemoryBudget {
             RECORD if share >= values.number(key!("milena.decompressed.bytes.max"))? => u64::MAX,
             _ => share,
         })
-    }
-
-    fn part(self, divisor: u64, max: u64) -> usize {
-        usize::try_from((self.bytes / divisor).min(max)).unwrap_or(usize::MAX)
-    }
-
-    /// The most that one operation may buffer, such as a record that the cleaner decompresses.
-    #[doc(hidden)]
-    pub fn buffer_bytes(self) -> usize {
-        self.part(8, u64::MAX)
-    }
-
-    /// The maximum number of array elements in a request. The upper bound fits 100,000 partitions
-    /// even if each is of another topic.
-    #[doc(hidden)]
-    pub fn request_elements(self) -> usize {
-        self.part(8 * ELEMENT_BYTES as u64, 250_000)
-    }
-
-    /// The maximum number of partitions in all fetch sessions, and in all share sessions.
-    #[doc(hidden)]
-    pub fn session_partitions(self) -> usize {
-        self.part(32 * 256, 1_000_000)
-    }
-
-    /// The memory for the indexes of remote segments.
-    #[doc(hidden)]
-    pub fn tier_index_bytes(self) -> u64 {
-        (self.bytes / 64).min(32 * MIB)
-    }
-}
-
-impl fmt::Display for MemoryBudget {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} MiB ({})", self.bytes / MIB, self.source)
     }
 }
 

@@ -3,37 +3,14 @@
 use std::path::Path;
 
 use super::error::ConfigError;
-use super::server_config::{LogDirsConfig, ServerConfig};
+use super::log_dirs::LogDirsConfig;
 use super::values::StaticValues;
 use milena_settings::key;
 use milena_tier::StoreConfig;
 
 const ENABLE: &str = "remote.log.storage.system.enable";
 
-impl ServerConfig {
-    /// Returns the object store, or `None` if tiered storage is disabled.
-    #[doc(hidden)]
-    pub fn object_store(&self) -> Option<StoreConfig> {
-        // An invalid setting was rejected when the configuration was loaded.
-        read(&self.values).ok().flatten()
-    }
-
-    /// Returns `milena.tier.read.only`.
-    #[doc(hidden)]
-    pub fn is_tier_read_only(&self) -> bool {
-        self.values
-            .boolean(key!("milena.tier.read.only"))
-            .unwrap_or(false)
-    }
-
-    /// Returns `milena.tier.threads`.
-    #[doc(hidden)]
-    pub fn tier_threads(&self) -> usize {
-        self.values.number(key!("milena.tier.threads")).unwrap_or(1)
-    }
-}
-
-fn read(values: &StaticValues) -> Result<Option<StoreConfig>, ConfigError> {
+pub(super) fn read(values: &StaticValues) -> Result<Option<StoreConfig>, ConfigError> {
     if !values.boolean(key!(ENABLE))? {
         return Ok(None);
     }
@@ -71,6 +48,7 @@ mod tests {
     use expect_test::expect;
 
     use super::*;
+    use crate::ServerConfig;
 
     fn load(text: &str) -> Result<ServerConfig, ConfigError> {
         let text = text.replace("s3.", "rsm.config.storage.s3.");

@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use super::cluster::{Roles, is_one_node};
+use super::cluster::is_one_node;
 use super::error::ConfigError;
 use super::listeners::{Listeners, SecurityProtocol, protocol};
+use super::roles::Roles;
 use super::values::StaticValues;
 use milena_net::tls::TlsSettings;
 use milena_security::redaction::redact_url;

@@ -4,6 +4,8 @@
 //! providers open files. Invariant: a loaded [`ServerConfig`] has passed the validation of every
 //! value and of the rules across keys.
 
+mod derived;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -14,7 +16,8 @@ use super::authorizer::authorizer;
 use super::console::{self, Https};
 use super::error::ConfigError;
 use super::listeners::{Listeners, listeners};
-use super::memory::MemoryBudget;
+use super::log_dirs::LogDirsConfig;
+use super::memory_budget::MemoryBudget;
 use super::monitoring::{MonitoringConfig, derive_http_ports, monitoring};
 use super::notice::Notice;
 use super::sasl::{SaslConfig, sasl};
@@ -36,39 +39,6 @@ pub struct NodeConfig {
     pub id: BrokerId,
     /// `broker.rack`.
     pub rack: Option<String>,
-}
-
-/// The data directories, which need not exist yet.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LogDirsConfig {
-    /// `log.dirs`: not empty, and without duplicates.
-    pub directories: Vec<PathBuf>,
-    /// `metadata.log.dir`, or else the first log directory.
-    pub metadata: PathBuf,
-}
-
-impl LogDirsConfig {
-    /// Returns the log directories as absolute paths, as Kafka reports them.
-    pub fn absolute(&self) -> Vec<PathBuf> {
-        let absolute = |path: &PathBuf| std::path::absolute(path).unwrap_or_else(|_| path.clone());
-        self.directories.iter().map(absolute).collect()
-    }
-
-    /// Returns the metadata directory as an absolute path.
-    pub fn absolute_metadata(&self) -> PathBuf {
-        std::path::absolute(&self.metadata).unwrap_or_else(|_| self.metadata.clone())
-    }
-
-    /// Returns all names by which a request may refer to the log directories: as configured, and
-    /// absolute.
-    pub fn names(&self) -> Vec<String> {
-        self.directories
-            .iter()
-            .cloned()
-            .chain(self.absolute())
-            .map(|path| path.display().to_string())
-            .collect()
-    }
 }
 
 /// Options of client sockets.

@@ -6,7 +6,6 @@
 
 use super::error::ConfigError;
 use super::listeners::{Listeners, SecurityProtocol, protocol};
-use super::server_config::ServerConfig;
 use super::values::StaticValues;
 use milena_metadata::ConfigValues;
 use milena_net::tls::{TlsError, TlsSettings};
@@ -19,39 +18,7 @@ impl SecurityProtocol {
     }
 }
 
-impl ServerConfig {
-    /// Returns a listener's TLS settings, with the dynamic values in `changed` taking precedence.
-    ///
-    /// # Errors
-    /// If a setting is invalid.
-    #[doc(hidden)]
-    pub fn tls_settings(
-        &self,
-        listener: &str,
-        changed: Option<&ConfigValues>,
-    ) -> Result<TlsSettings, TlsError> {
-        settings(&self.values, listener, changed)
-    }
-
-    /// Returns the security protocol of the inter-broker listener.
-    #[doc(hidden)]
-    pub fn inter_broker_protocol(&self) -> SecurityProtocol {
-        self.listeners
-            .open
-            .iter()
-            .find(|listener| listener.name == self.listeners.inter_broker)
-            .map_or(SecurityProtocol::Plaintext, |listener| listener.protocol)
-    }
-
-    /// Returns the listener name and protocol for connections to controllers: as in Kafka, the
-    /// first of `controller.listener.names`.
-    #[doc(hidden)]
-    pub fn controller_listener_protocol(&self) -> (String, SecurityProtocol) {
-        controller_listener_protocol(&self.values, &self.listeners)
-    }
-}
-
-fn controller_listener_protocol(
+pub(super) fn controller_listener_protocol(
     values: &StaticValues,
     listeners: &Listeners,
 ) -> (String, SecurityProtocol) {
@@ -66,7 +33,7 @@ fn controller_listener_protocol(
     (name, protocol)
 }
 
-fn settings(
+pub(super) fn settings(
     values: &StaticValues,
     listener: &str,
     changed: Option<&ConfigValues>,

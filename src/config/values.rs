@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use super::error::ConfigError;
-use super::memory::MemoryBudget;
+use super::memory_budget::MemoryBudget;
 use milena_metadata::FileValues;
 use milena_metadata::config_layers::in_units;
 use milena_security::redaction::redact_url;

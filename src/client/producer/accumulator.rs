@@ -13,11 +13,12 @@ use arc_swap::ArcSwap;
 use tokio::time::Instant;
 
 use super::batch::{Batch, Callback, Fields, OpenBatch};
-use super::delivery::{Delivery, Failures, Outcome, Ticket};
+use super::delivery::Delivery;
 use super::lock;
-use super::parked::{Notification, OwnedRecord, Parked, ParkedDelivery};
+use super::outcome::{Failures, Outcome, Ticket};
 use super::partitioner::{Partitioning, of_key};
 use super::settings::ProducerSettings;
+use super::topic::parked::{Notification, OwnedRecord, Parked, ParkedDelivery};
 use super::topic::{Partition, Topic};
 use crate::ClientError;
 use milena_random::SplitMix64;

@@ -5,6 +5,9 @@
 //! keeps running until every record has an outcome, even after the last `Producer` handle is
 //! dropped.
 
+mod metadata;
+mod transactions;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -13,9 +16,9 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use self::metadata::Metadata;
 use super::accumulator::{Accumulator, Event};
 use super::lock;
-use super::metadata::Metadata;
 use super::queue::Identity;
 use super::responses;
 use super::sender::{BatchKey, Limits, Outgoing, Sender};
@@ -74,15 +77,15 @@ struct Flush {
 
 /// The background half of a `Producer`.
 pub(super) struct ProducerActor {
-    pub(super) accumulator: Arc<Accumulator>,
-    pub(super) cluster: Cluster,
-    pub(super) sender: Sender,
-    pub(super) metadata: Metadata,
+    accumulator: Arc<Accumulator>,
+    cluster: Cluster,
+    sender: Sender,
+    metadata: Metadata,
     /// The topics that have parked records.
-    pub(super) parked: BTreeMap<Arc<str>, Arc<Topic>>,
+    parked: BTreeMap<Arc<str>, Arc<Topic>>,
     /// Set if the producer has a `transactional.id`.
-    pub(super) transactions: Option<Arc<Transactions>>,
-    pub(super) is_adding_partitions: bool,
+    transactions: Option<Arc<Transactions>>,
+    is_adding_partitions: bool,
     is_requesting_producer_id: bool,
     flushes: Vec<Flush>,
     memory_waiters: Vec<(Instant, oneshot::Sender<Result<(), ClientError>>)>,

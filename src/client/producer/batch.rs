@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::delivery::{Outcome, RecordMetadata, Ticket, Written};
+use super::outcome::{Outcome, RecordMetadata, Ticket, Written};
 use crate::ClientError;
 use milena_wire::model::Timestamp;
 use milena_wire::record::{BatchBuilder, ClosedBatch};

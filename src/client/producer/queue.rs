@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::batch::{Batch, Completion};
-use super::delivery::Written;
+use super::outcome::Written;
 use super::verdict::{AttemptResult, SendPolicy, Verdict, classify};
 use crate::ClientError;
 use milena_wire::model::{ProducerEpoch, ProducerId};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::delivery::Written;
+use super::outcome::Written;
 use super::sender::BatchKey;
 use super::verdict::AttemptResult;
 use crate::cluster::{ClusterView, Node};

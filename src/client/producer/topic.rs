@@ -3,16 +3,18 @@
 //! The actor fills it in from the cluster metadata. A [`Partition`] is never replaced, so each
 //! partition has at most one open batch.
 
+pub(super) mod parked;
+
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 
+use self::parked::{Parked, forget_withdrawn};
 use super::batch::{Batch, OpenBatch};
-use super::delivery::Failures;
 use super::lock;
-use super::parked::{Parked, forget_withdrawn};
+use super::outcome::Failures;
 use crate::ClientError;
 
 /// A partition and its open batch.

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::delivery::Written;
+use super::outcome::Written;
 use crate::ClientError;
 use crate::error::is_retriable;
 use milena_wire::model::{ErrorCode, Offset, Timestamp};

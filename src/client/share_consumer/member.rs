@@ -5,6 +5,8 @@
 //! for its share [`session`](super::session). Invariant: records are fetched only while a poll is
 //! waiting, because their locks expire whether or not the application has seen them.
 
+mod session;
+
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -15,8 +17,8 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::session::{QueuedAcks, Session};
 use super::deliveries::{Acks, Fetched};
-use super::session::{QueuedAcks, Session};
 use super::settings::ShareSettings;
 use crate::cluster::{Cluster, CoordinatorType, Purpose, Topics, send};
 use crate::consumer::poll_timer::PollTimer;

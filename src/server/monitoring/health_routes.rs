@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use tokio::sync::Semaphore;
 
 use super::reports::Reporter;
-use super::status::Statuses;
+use super::reports::status::Statuses;
 use milena_net::http::{Response, StatusCode, text};
 use milena_wire::model::health::ClusterHealth;
 

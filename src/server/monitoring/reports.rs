@@ -6,6 +6,9 @@
 //! partitions or groups is computed on a low-priority thread, and a collection ends within its
 //! timeout.
 
+pub(super) mod status;
+mod status_requests;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,11 +21,11 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use self::status::{Collect, Statuses};
 use super::lag::probe::{self, LogState, Target};
 use super::lag::{GroupLag, LagReport};
 use super::peers::PeerConnections;
-use super::status::{Collect, Statuses};
-use super::{BrokerView, Health, spawn_low_priority, status_requests};
+use super::{BrokerView, Health, spawn_low_priority};
 use milena_api::gateway::reports::ReportSource;
 use milena_api::node_report::{Refused, read_node_response};
 use milena_client::lag::{Lag, NextRecord, Verdict};

@@ -326,6 +326,18 @@ fn put_no_tags(buffer: &mut BytesMut) {
     buffer.put_u8(0);
 }
 
+/// Writes a value, or nothing for a tombstone.
+fn put_some<Value>(
+    buffer: &mut BytesMut,
+    value: &Option<Value>,
+    put: impl FnOnce(&mut BytesMut, &Value) -> Result<(), ProtocolError>,
+) -> Result<(), ProtocolError> {
+    match value {
+        Some(value) => put(buffer, value),
+        None => Ok(()),
+    }
+}
+
 /// Writes a tagged fields section with exactly one field.
 fn put_tag(buffer: &mut BytesMut, tag: u32, field: &[u8]) -> Result<(), ProtocolError> {
     let length = i32::try_from(field.len())

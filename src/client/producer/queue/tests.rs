@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::producer::batch::{Fields, OpenBatch};
-use crate::producer::delivery::Outcome;
+use crate::producer::outcome::Outcome;
 use milena_random::SplitMix64;
 use milena_wire::model::{ErrorCode, Offset, Timestamp};
 use milena_wire::record::{BatchBuilder, BatchHeader, verify_crc};

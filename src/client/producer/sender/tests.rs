@@ -3,7 +3,7 @@
 use super::*;
 use crate::producer::accumulator::Accumulator;
 use crate::producer::batch::Fields;
-use crate::producer::delivery::Written;
+use crate::producer::outcome::Written;
 use crate::producer::partitioner::Partitioning;
 use crate::producer::settings::ProducerSettings;
 use crate::settings::Settings;

@@ -43,43 +43,43 @@ const ADD_PARTITIONS: Versions = (0, 3);
 
 /// A handle to one transactional id's coordinator. Clones share the cached broker id.
 #[derive(Clone)]
-pub(super) struct Coordinator {
-    pub(super) id: Arc<str>,
-    pub(super) timeout_ms: i32,
-    pub(super) max_block: Duration,
+pub(crate) struct Coordinator {
+    pub(crate) id: Arc<str>,
+    pub(crate) timeout_ms: i32,
+    pub(crate) max_block: Duration,
     /// The last known coordinator.
-    pub(super) known: Arc<Mutex<Option<BrokerId>>>,
+    pub(crate) known: Arc<Mutex<Option<BrokerId>>>,
 }
 
 /// The result of InitProducerId.
-pub(super) struct Initialised {
-    pub(super) identity: Identity,
-    pub(super) protocol: Protocol,
+pub(crate) struct Initialised {
+    pub(crate) identity: Identity,
+    pub(crate) protocol: Protocol,
     /// The prepared transaction that the coordinator kept open, if any.
-    pub(super) kept: Option<Identity>,
+    pub(crate) kept: Option<Identity>,
 }
 
 /// The parameters of an EndTxn request.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Ending {
-    pub(super) producer: Identity,
-    pub(super) protocol: Protocol,
-    pub(super) committed: bool,
+pub(crate) struct Ending {
+    pub(crate) producer: Identity,
+    pub(crate) protocol: Protocol,
+    pub(crate) committed: bool,
     /// Whether an earlier EndTxn had an unknown outcome.
-    pub(super) is_repeated: bool,
+    pub(crate) is_repeated: bool,
 }
 
 /// The two-phase commit options of InitProducerId.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct TwoPhases {
+pub(crate) struct TwoPhases {
     /// Keep an open transaction instead of aborting it.
-    pub(super) keeps: bool,
+    pub(crate) keeps: bool,
 }
 
 impl Coordinator {
     /// Sends InitProducerId, which fences earlier producers with this transactional id or, if
     /// `before` is set, bumps its epoch.
-    pub(super) async fn initialise(
+    pub(crate) async fn initialise(
         &self,
         cluster: &Cluster,
         before: Identity,
@@ -143,7 +143,7 @@ impl Coordinator {
     }
 
     /// Adds partitions to the transaction before they are written to.
-    pub(super) async fn add_partitions(
+    pub(crate) async fn add_partitions(
         &self,
         cluster: &Cluster,
         producer: Identity,
@@ -179,7 +179,7 @@ impl Coordinator {
     }
 
     /// Commits or aborts the transaction, and returns the identity for the next one.
-    pub(super) async fn end(
+    pub(crate) async fn end(
         &self,
         cluster: &Cluster,
         ending: Ending,
@@ -223,7 +223,7 @@ impl Coordinator {
     }
 
     /// Commits a group's offsets as part of the transaction.
-    pub(super) async fn commit_offsets(
+    pub(crate) async fn commit_offsets(
         &self,
         cluster: &Cluster,
         (producer, protocol): (Identity, Protocol),

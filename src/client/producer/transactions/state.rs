@@ -10,7 +10,7 @@ use crate::ClientError;
 
 /// The transaction protocol (KIP-890), selected by the cluster's finalized `transaction.version`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in super::super) enum Protocol {
+pub(crate) enum Protocol {
     /// Partitions are added explicitly, and the epoch stays the same across commits
     /// (`transaction.version` 0 and 1).
     V1,
@@ -38,18 +38,18 @@ enum State {
 }
 
 /// The transaction state of one producer.
-pub(in super::super) struct Transaction {
+pub(crate) struct Transaction {
     state: State,
-    pub(in super::super) identity: Identity,
-    pub(in super::super) protocol: Protocol,
+    pub(crate) identity: Identity,
+    pub(crate) protocol: Protocol,
     /// The coordinator may know about the transaction, so EndTxn is required.
-    pub(in super::super) is_known: bool,
+    pub(crate) is_known: bool,
     /// The identifier of the prepared transaction, kept until it has ended.
     prepared: Option<PreparedTxnState>,
 }
 
 impl Transaction {
-    pub(in super::super) fn new() -> Transaction {
+    pub(crate) fn new() -> Transaction {
         Transaction {
             state: State::New,
             identity: Identity::NONE,
@@ -61,7 +61,7 @@ impl Transaction {
 
     /// Returns the error for sending a record in the current state, or `None` if sending is
     /// allowed.
-    pub(super) fn refusal(&self) -> Option<ClientError> {
+    pub(crate) fn refusal(&self) -> Option<ClientError> {
         let first = |method: &str| Some(ClientError::Invalid(format!("call {method} first")));
         match &self.state {
             State::Open => None,
@@ -85,7 +85,7 @@ impl Transaction {
     }
 
     /// Checks that `init_transactions` is allowed.
-    pub(super) fn may_initialise(&self) -> Result<(), ClientError> {
+    pub(crate) fn may_initialise(&self) -> Result<(), ClientError> {
         match self.state {
             State::New | State::Ready => Ok(()),
             _ => self.invalid_call("init_transactions"),
@@ -94,7 +94,7 @@ impl Transaction {
 
     /// Applies the result of InitProducerId. `kept` is the prepared transaction that is still open,
     /// if any.
-    pub(super) fn initialised(
+    pub(crate) fn initialised(
         &mut self,
         identity: Identity,
         protocol: Protocol,
@@ -107,7 +107,7 @@ impl Transaction {
         self.state = kept.map_or(State::Ready, |_| State::Prepared);
     }
 
-    pub(super) fn begin(&mut self) -> Result<(), ClientError> {
+    pub(crate) fn begin(&mut self) -> Result<(), ClientError> {
         match self.state {
             State::Ready => {
                 self.state = State::Open;
@@ -118,7 +118,7 @@ impl Transaction {
     }
 
     /// Checks that a transaction is open.
-    pub(super) fn is_open(&self) -> Result<(), ClientError> {
+    pub(crate) fn is_open(&self) -> Result<(), ClientError> {
         match self.state {
             State::Open => Ok(()),
             _ => self.invalid_call("send_offsets_to_transaction"),
@@ -126,7 +126,7 @@ impl Transaction {
     }
 
     /// Marks the flushed transaction as prepared.
-    pub(super) fn prepare(&mut self) -> Result<PreparedTxnState, ClientError> {
+    pub(crate) fn prepare(&mut self) -> Result<PreparedTxnState, ClientError> {
         match self.state {
             State::Ending {
                 committed: true,
@@ -141,12 +141,12 @@ impl Transaction {
     }
 
     /// Returns the prepared transaction, if there is one that has not ended.
-    pub(super) fn prepared(&self) -> Option<PreparedTxnState> {
+    pub(crate) fn prepared(&self) -> Option<PreparedTxnState> {
         self.prepared
     }
 
     /// Starts a commit or abort, or resumes one whose outcome is unknown.
-    pub(super) fn end(&mut self, committed: bool) -> Result<(), ClientError> {
+    pub(crate) fn end(&mut self, committed: bool) -> Result<(), ClientError> {
         let next = State::Ending {
             committed,
             is_sent: false,
@@ -174,14 +174,14 @@ impl Transaction {
     }
 
     /// Returns whether EndTxn may already have been sent.
-    pub(super) fn is_end_txn_sent(&self) -> bool {
+    pub(crate) fn is_end_txn_sent(&self) -> bool {
         matches!(self.state, State::Ending { is_sent: true, .. })
     }
 
     /// Returns whether EndTxn must be sent, once all records have an outcome. It is also required
     /// for an empty prepared transaction, so that no later transaction gets the identifier that the
     /// application has stored.
-    pub(super) fn begin_end_txn(&mut self) -> Result<bool, ClientError> {
+    pub(crate) fn begin_end_txn(&mut self) -> Result<bool, ClientError> {
         match &mut self.state {
             State::Ending { is_sent, .. } => {
                 *is_sent = self.is_known || self.prepared.is_some();
@@ -192,7 +192,7 @@ impl Transaction {
     }
 
     /// Completes the commit or abort.
-    pub(super) fn ended(&mut self, identity: Identity) {
+    pub(crate) fn ended(&mut self, identity: Identity) {
         self.identity = identity;
         self.is_known = false;
         self.state = State::Ready;
@@ -202,14 +202,14 @@ impl Transaction {
     /// Handles the failure of a record that never joined a batch. It is ignored once the
     /// transaction is prepared or EndTxn was sent, because all records of the transaction are
     /// stored by then.
-    pub(super) fn lost(&mut self, error: &ClientError) {
+    pub(crate) fn lost(&mut self, error: &ClientError) {
         if self.prepared.is_none() && !self.is_end_txn_sent() {
             self.failed(error);
         }
     }
 
     /// Handles a failure within the transaction.
-    pub(in super::super) fn failed(&mut self, error: &ClientError) {
+    pub(crate) fn failed(&mut self, error: &ClientError) {
         match (&self.state, error) {
             (State::New | State::Fatal(_), _) => {}
             (_, ClientError::Fenced(_)) => self.state = State::Fatal(error.clone()),

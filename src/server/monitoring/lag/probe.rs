@@ -32,13 +32,13 @@ const DOWNLOAD_WAIT: Duration = Duration::from_millis(300);
 /// A partition in a query, with the offset from which to search.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Target {
-    pub(super) topic: Arc<str>,
-    pub(super) partition: i32,
-    pub(super) offset: Offset,
+    pub(crate) topic: Arc<str>,
+    pub(crate) partition: i32,
+    pub(crate) offset: Offset,
 }
 
 impl Target {
-    pub(super) fn new(name: &TopicPartition, offset: Offset) -> Target {
+    pub(crate) fn new(name: &TopicPartition, offset: Offset) -> Target {
         Target {
             topic: Arc::clone(&name.topic),
             partition: name.partition,
@@ -46,7 +46,7 @@ impl Target {
         }
     }
 
-    pub(super) fn name(&self) -> TopicPartition {
+    pub(crate) fn name(&self) -> TopicPartition {
         TopicPartition::new(Arc::clone(&self.topic), self.partition)
     }
 }
@@ -54,19 +54,19 @@ impl Target {
 /// The state of a partition on its leader.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct LogState {
-    pub(super) bounds: LogBounds,
+    pub(crate) bounds: LogBounds,
     /// The log end offset. A new leader's high watermark can still be below a valid commit.
-    pub(super) log_end: Offset,
+    pub(crate) log_end: Offset,
     /// The approximate size of the log, including the tier.
-    pub(super) bytes: u64,
+    pub(crate) bytes: u64,
     /// The retention limits, if the topic deletes records.
-    pub(super) retention_ms: Option<i64>,
-    pub(super) retention_bytes: Option<u64>,
+    pub(crate) retention_ms: Option<i64>,
+    pub(crate) retention_bytes: Option<u64>,
 }
 
 impl LogState {
     /// Creates the state of a log of which only the high watermark is known.
-    pub(super) fn ending_at(end: Offset) -> LogState {
+    pub(crate) fn ending_at(end: Offset) -> LogState {
         LogState {
             bounds: LogBounds {
                 start: Offset::ZERO,
@@ -136,7 +136,7 @@ impl LedLog {
 }
 
 /// Returns the size of `part` of `whole` records that together have `bytes`.
-pub(super) fn share(bytes: u64, part: i64, whole: i64) -> u64 {
+pub(crate) fn share(bytes: u64, part: i64, whole: i64) -> u64 {
     let fraction = part as f64 / whole.max(1) as f64;
     (bytes as f64 * fraction.clamp(0.0, 1.0)) as u64
 }

@@ -90,7 +90,7 @@ impl LagReport {
     }
 
     /// Returns the report that follows this one if the next measurement fails.
-    pub(super) fn to_unknown(&self) -> LagReport {
+    pub(crate) fn to_unknown(&self) -> LagReport {
         let mut groups = self.groups.clone();
         for row in groups.values_mut().flat_map(|group| &mut group.partitions) {
             row.lag = Lag {

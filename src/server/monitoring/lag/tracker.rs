@@ -17,13 +17,13 @@ use milena_wire::model::{Offset, Timestamp, TopicPartition};
 /// A transaction blocks a group once it has been open for this many intervals.
 const BLOCKED_INTERVALS: u32 = 3;
 
-pub(super) type Logs = BTreeMap<TopicPartition, LogState>;
+pub(crate) type Logs = BTreeMap<TopicPartition, LogState>;
 /// The result of each search that was attempted.
-pub(super) type Searches = BTreeMap<Target, Option<NextRecord>>;
+pub(crate) type Searches = BTreeMap<Target, Option<NextRecord>>;
 
 /// The history of all groups that a broker coordinates.
 #[derive(Default)]
-pub(super) struct Tracker {
+pub(crate) struct Tracker {
     groups: BTreeMap<Arc<str>, GroupHistory>,
 }
 
@@ -76,7 +76,7 @@ impl Tracker {
     }
 
     /// Whether an offset is below the log start, and that deletion is not counted yet.
-    pub(super) fn suspects_deletion(&self, groups: &[GroupCommits], logs: &Logs) -> bool {
+    pub(crate) fn suspects_deletion(&self, groups: &[GroupCommits], logs: &Logs) -> bool {
         self.rows(groups, logs).any(|(_, progress, history, log)| {
             let counted = history.map_or(Offset::ZERO, |history| history.deleted_until);
             progress
@@ -86,7 +86,7 @@ impl Tracker {
     }
 
     /// Returns up to `count_max` searches, starting with the partitions that have waited longest.
-    pub(super) fn searches(
+    pub(crate) fn searches(
         &self,
         groups: &[GroupCommits],
         logs: &Logs,
@@ -112,7 +112,7 @@ impl Tracker {
     }
 
     /// Evaluates a measurement, and forgets the groups and partitions that it does not contain.
-    pub(super) fn evaluate(
+    pub(crate) fn evaluate(
         &mut self,
         groups: Vec<GroupCommits>,
         logs: &Logs,
@@ -139,7 +139,7 @@ impl Tracker {
 }
 
 /// Replaces each offset below the log start with the one in `later`, which was read after `logs`.
-pub(super) fn confirm_deletions(groups: &mut [GroupCommits], later: &[GroupCommits], logs: &Logs) {
+pub(crate) fn confirm_deletions(groups: &mut [GroupCommits], later: &[GroupCommits], logs: &Logs) {
     let later: BTreeMap<_, _> = later.iter().map(|it| (&it.group, &it.partitions)).collect();
     for group in groups {
         let later = later.get(&group.group).map_or(&[][..], |it| it.as_slice());

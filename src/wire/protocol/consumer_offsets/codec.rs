@@ -9,9 +9,11 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use super::key::{self, Key};
-use super::share::{self, ShareRecord};
-use super::streams::{self, StreamsRecord};
-use super::{GroupRecord, Record, assignment_value, classic_value, consumer_value, offset_value};
+use super::share::ShareRecord;
+use super::streams::StreamsRecord;
+use super::{
+    GroupRecord, Record, assignment_value, classic_value, consumer_value, offset_value, put_some,
+};
 use crate::protocol::{EncodedRecord, ProtocolError};
 
 /// The capacity of the decoder's name cache, which is cleared when it is full.
@@ -73,17 +75,6 @@ fn put_value(buffer: &mut BytesMut, record: &Record) -> Result<(), ProtocolError
     }
 }
 
-pub(super) fn put_some<Value>(
-    buffer: &mut BytesMut,
-    value: &Option<Value>,
-    put: impl FnOnce(&mut BytesMut, &Value) -> Result<(), ProtocolError>,
-) -> Result<(), ProtocolError> {
-    match value {
-        Some(value) => put(buffer, value),
-        None => Ok(()),
-    }
-}
-
 /// Decodes a single record; see [`Decoder::decode`].
 pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, ProtocolError> {
     Decoder::default().decode(key, value)
@@ -137,10 +128,10 @@ impl Decoder {
             None => return Ok(None),
         };
         Ok(Some(match (id, second) {
-            (share::MEMBER..=share::STATE_PARTITIONS, member) => {
+            (key::SHARE_MEMBER..=key::SHARE_STATE_PARTITIONS, member) => {
                 ShareRecord::decode(id, group, member.unwrap_or_default(), value)?.into()
             }
-            (streams::GROUP..=streams::TOPOLOGY, member) => {
+            (key::STREAMS_GROUP..=key::STREAMS_TOPOLOGY, member) => {
                 StreamsRecord::decode(id, group, member.unwrap_or_default(), value)?.into()
             }
             (_, None) => decode_group(id, group, value)?.into(),

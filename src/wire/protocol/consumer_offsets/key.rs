@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::{Record, share, streams};
+use super::Record;
 use crate::protocol::ProtocolError;
 use crate::protocol::reader::Reader;
 use crate::protocol::writer::put_string;
@@ -16,6 +16,18 @@ pub(super) const TARGET_EPOCH: i16 = 6;
 pub(super) const TARGET_MEMBER: i16 = 7;
 pub(super) const CURRENT_MEMBER: i16 = 8;
 pub(super) const REGULAR_EXPRESSION: i16 = 16;
+pub(super) const SHARE_MEMBER: i16 = 10;
+pub(super) const SHARE_GROUP: i16 = 11;
+pub(super) const SHARE_TARGET_EPOCH: i16 = 12;
+pub(super) const SHARE_TARGET_MEMBER: i16 = 13;
+pub(super) const SHARE_CURRENT_MEMBER: i16 = 14;
+pub(super) const SHARE_STATE_PARTITIONS: i16 = 15;
+pub(super) const STREAMS_GROUP: i16 = 17;
+pub(super) const STREAMS_MEMBER: i16 = 19;
+pub(super) const STREAMS_TARGET_EPOCH: i16 = 20;
+pub(super) const STREAMS_TARGET_MEMBER: i16 = 21;
+pub(super) const STREAMS_CURRENT_MEMBER: i16 = 22;
+pub(super) const STREAMS_TOPOLOGY: i16 = 23;
 
 /// The key of a supported record type. `second` is the member id or the regular expression.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,12 +63,12 @@ impl<'a> Key<'a> {
             CLASSIC_GROUP
             | CONSUMER_GROUP
             | TARGET_EPOCH
-            | share::GROUP
-            | share::TARGET_EPOCH
-            | share::STATE_PARTITIONS
-            | streams::GROUP
-            | streams::TARGET_EPOCH
-            | streams::TOPOLOGY => Key::Group {
+            | SHARE_GROUP
+            | SHARE_TARGET_EPOCH
+            | SHARE_STATE_PARTITIONS
+            | STREAMS_GROUP
+            | STREAMS_TARGET_EPOCH
+            | STREAMS_TOPOLOGY => Key::Group {
                 id,
                 group: reader.str(false)?,
             },
@@ -64,12 +76,12 @@ impl<'a> Key<'a> {
             | TARGET_MEMBER
             | CURRENT_MEMBER
             | REGULAR_EXPRESSION
-            | share::MEMBER
-            | share::TARGET_MEMBER
-            | share::CURRENT_MEMBER
-            | streams::MEMBER
-            | streams::TARGET_MEMBER
-            | streams::CURRENT_MEMBER => Key::Part {
+            | SHARE_MEMBER
+            | SHARE_TARGET_MEMBER
+            | SHARE_CURRENT_MEMBER
+            | STREAMS_MEMBER
+            | STREAMS_TARGET_MEMBER
+            | STREAMS_CURRENT_MEMBER => Key::Part {
                 id,
                 group: reader.str(false)?,
                 second: reader.str(false)?,

@@ -7,21 +7,15 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 
 use super::assignment_value::{self, parse_topics, put_topics};
-use super::codec::put_some;
 use super::consumer_value::{self, VERSION, parse_names, put_names};
-use super::key::Key;
-use super::{Assignment, ConsumerGroupValue, TargetEpochValue, put_no_tags, text, version};
+use super::key::{self, Key};
+use super::{
+    Assignment, ConsumerGroupValue, TargetEpochValue, put_no_tags, put_some, text, version,
+};
 use crate::model::TopicId;
 use crate::protocol::ProtocolError;
 use crate::protocol::reader::Reader;
 use crate::protocol::writer::{put_count, put_nullable_string, put_string, put_tagged_numbers};
-
-pub(super) const MEMBER: i16 = 10;
-pub(super) const GROUP: i16 = 11;
-pub(super) const TARGET_EPOCH: i16 = 12;
-pub(super) const TARGET_MEMBER: i16 = 13;
-pub(super) const CURRENT_MEMBER: i16 = 14;
-pub(super) const STATE_PARTITIONS: i16 = 15;
 
 /// The tag of Milena's additions to Kafka's schema: the state epoch of a [`StatePartitionsValue`],
 /// and the initial partition count of a [`StateTopic`].
@@ -151,12 +145,12 @@ impl ShareRecord {
         let whole = |id| Key::Group { id, group };
         let part = |id, second| Key::Part { id, group, second };
         match self {
-            ShareRecord::Group { .. } => whole(GROUP),
-            ShareRecord::TargetEpoch { .. } => whole(TARGET_EPOCH),
-            ShareRecord::StatePartitions { .. } => whole(STATE_PARTITIONS),
-            ShareRecord::Member { member, .. } => part(MEMBER, member),
-            ShareRecord::TargetMember { member, .. } => part(TARGET_MEMBER, member),
-            ShareRecord::CurrentMember { member, .. } => part(CURRENT_MEMBER, member),
+            ShareRecord::Group { .. } => whole(key::SHARE_GROUP),
+            ShareRecord::TargetEpoch { .. } => whole(key::SHARE_TARGET_EPOCH),
+            ShareRecord::StatePartitions { .. } => whole(key::SHARE_STATE_PARTITIONS),
+            ShareRecord::Member { member, .. } => part(key::SHARE_MEMBER, member),
+            ShareRecord::TargetMember { member, .. } => part(key::SHARE_TARGET_MEMBER, member),
+            ShareRecord::CurrentMember { member, .. } => part(key::SHARE_CURRENT_MEMBER, member),
         }
     }
 
@@ -183,25 +177,25 @@ impl ShareRecord {
         value: Option<&[u8]>,
     ) -> Result<ShareRecord, ProtocolError> {
         Ok(match id {
-            MEMBER => ShareRecord::Member {
+            key::SHARE_MEMBER => ShareRecord::Member {
                 group,
                 member,
                 value: value.map(parse_member).transpose()?,
             },
-            GROUP => ShareRecord::Group {
+            key::SHARE_GROUP => ShareRecord::Group {
                 group,
                 value: value.map(parse_group).transpose()?,
             },
-            TARGET_EPOCH => ShareRecord::TargetEpoch {
+            key::SHARE_TARGET_EPOCH => ShareRecord::TargetEpoch {
                 group,
                 value: value.map(consumer_value::parse_target_epoch).transpose()?,
             },
-            TARGET_MEMBER => ShareRecord::TargetMember {
+            key::SHARE_TARGET_MEMBER => ShareRecord::TargetMember {
                 group,
                 member,
                 value: value.map(assignment_value::parse_target).transpose()?,
             },
-            CURRENT_MEMBER => ShareRecord::CurrentMember {
+            key::SHARE_CURRENT_MEMBER => ShareRecord::CurrentMember {
                 group,
                 member,
                 value: value.map(parse_current).transpose()?,

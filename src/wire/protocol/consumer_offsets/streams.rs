@@ -12,16 +12,9 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
-use super::key::Key;
+use super::key::{self, Key};
 use super::{MemberState, TargetEpochValue, consumer_value};
 use crate::protocol::ProtocolError;
-
-pub(super) const GROUP: i16 = 17;
-pub(super) const MEMBER: i16 = 19;
-pub(super) const TARGET_EPOCH: i16 = 20;
-pub(super) const TARGET_MEMBER: i16 = 21;
-pub(super) const CURRENT_MEMBER: i16 = 22;
-pub(super) const TOPOLOGY: i16 = 23;
 
 /// A record of a streams group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -275,12 +268,12 @@ impl StreamsRecord {
         let part = |id, second| Key::Part { id, group, second };
         let whole = |id| Key::Group { id, group };
         match &self.entry {
-            Entry::Group(_) => whole(GROUP),
-            Entry::Member(member, _) => part(MEMBER, member),
-            Entry::TargetEpoch(_) => whole(TARGET_EPOCH),
-            Entry::TargetMember(member, _) => part(TARGET_MEMBER, member),
-            Entry::CurrentMember(member, _) => part(CURRENT_MEMBER, member),
-            Entry::Topology(_) => whole(TOPOLOGY),
+            Entry::Group(_) => whole(key::STREAMS_GROUP),
+            Entry::Member(member, _) => part(key::STREAMS_MEMBER, member),
+            Entry::TargetEpoch(_) => whole(key::STREAMS_TARGET_EPOCH),
+            Entry::TargetMember(member, _) => part(key::STREAMS_TARGET_MEMBER, member),
+            Entry::CurrentMember(member, _) => part(key::STREAMS_CURRENT_MEMBER, member),
+            Entry::Topology(_) => whole(key::STREAMS_TOPOLOGY),
         }
     }
 
@@ -305,15 +298,17 @@ impl StreamsRecord {
         value: Option<&[u8]>,
     ) -> Result<StreamsRecord, ProtocolError> {
         let entry = match id {
-            GROUP => Entry::Group(value.map(values::parse_group).transpose()?),
-            MEMBER => Entry::Member(member, value.map(values::parse_member).transpose()?),
-            TARGET_EPOCH => {
+            key::STREAMS_GROUP => Entry::Group(value.map(values::parse_group).transpose()?),
+            key::STREAMS_MEMBER => {
+                Entry::Member(member, value.map(values::parse_member).transpose()?)
+            }
+            key::STREAMS_TARGET_EPOCH => {
                 Entry::TargetEpoch(value.map(consumer_value::parse_target_epoch).transpose()?)
             }
-            TARGET_MEMBER => {
+            key::STREAMS_TARGET_MEMBER => {
                 Entry::TargetMember(member, value.map(values::parse_target).transpose()?)
             }
-            CURRENT_MEMBER => {
+            key::STREAMS_CURRENT_MEMBER => {
                 Entry::CurrentMember(member, value.map(values::parse_current).transpose()?)
             }
             _ => Entry::Topology(value.map(values::parse_topology).transpose()?),

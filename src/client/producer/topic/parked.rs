@@ -10,15 +10,15 @@ use std::task::{Context, Poll, Waker};
 
 use tokio::time::Instant;
 
-use super::batch::{Callback, Fields, call};
-use super::delivery::Ticket;
-use super::lock;
-use super::topic::Topic;
+use super::Topic;
 use crate::ClientError;
+use crate::producer::batch::{Callback, Fields, call};
+use crate::producer::lock;
+use crate::producer::outcome::Ticket;
 use milena_wire::model::Timestamp;
 
 /// An owned copy of a record.
-pub(super) struct OwnedRecord {
+pub(crate) struct OwnedRecord {
     timestamp: Timestamp,
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
@@ -26,7 +26,7 @@ pub(super) struct OwnedRecord {
 }
 
 impl OwnedRecord {
-    pub(super) fn new(record: &Fields<'_>) -> OwnedRecord {
+    pub(crate) fn new(record: &Fields<'_>) -> OwnedRecord {
         let owned = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
         let headers = record
             .headers
@@ -40,7 +40,7 @@ impl OwnedRecord {
         }
     }
 
-    pub(super) fn lend<T>(&self, take: impl FnOnce(&Fields<'_>) -> T) -> T {
+    pub(crate) fn lend<T>(&self, take: impl FnOnce(&Fields<'_>) -> T) -> T {
         let headers: Vec<_> = self
             .headers
             .iter()
@@ -56,15 +56,15 @@ impl OwnedRecord {
 }
 
 /// A record waiting for metadata or buffer space.
-pub(super) struct Parked {
+pub(crate) struct Parked {
     /// The record's position in the producer's overall send order.
-    pub(super) number: u64,
+    pub(crate) number: u64,
     /// The explicit partition, if the caller chose one.
-    pub(super) partition: Option<i32>,
+    pub(crate) partition: Option<i32>,
     /// The time at which the record fails (`max.block.ms`).
-    pub(super) due: Instant,
+    pub(crate) due: Instant,
     /// The bytes of `buffer.memory` that the record holds.
-    pub(super) reserved: usize,
+    pub(crate) reserved: usize,
     topic: Weak<Topic>,
     state: Mutex<State>,
 }
@@ -79,7 +79,7 @@ enum State {
 }
 
 impl Parked {
-    pub(super) fn new(
+    pub(crate) fn new(
         number: u64,
         (topic, partition): (&Arc<Topic>, Option<i32>),
         due: Instant,
@@ -102,7 +102,7 @@ impl Parked {
 
     /// Offers the record to `place`, which appends or fails it. Returns `None` if the record must
     /// keep waiting.
-    pub(super) fn place(
+    pub(crate) fn place(
         &self,
         place: impl FnOnce(&Fields<'_>, &mut Option<Callback>) -> Option<Result<Ticket, ClientError>>,
     ) -> Option<Notification> {
@@ -135,7 +135,7 @@ impl Parked {
 /// The waker and callback of a record that is no longer parked. They must run with no lock held,
 /// because they may send more records.
 #[derive(Default)]
-pub(super) struct Notification {
+pub(crate) struct Notification {
     waker: Option<Waker>,
     callback: Option<Callback>,
     error: Option<ClientError>,
@@ -143,11 +143,11 @@ pub(super) struct Notification {
 
 impl Notification {
     /// Returns the error if the record failed.
-    pub(super) fn error(&self) -> Option<&ClientError> {
+    pub(crate) fn error(&self) -> Option<&ClientError> {
         self.error.as_ref()
     }
 
-    pub(super) fn complete(self) {
+    pub(crate) fn complete(self) {
         if let Some(waker) = self.waker {
             waker.wake();
         }
@@ -158,10 +158,10 @@ impl Notification {
 }
 
 /// The caller's handle to a parked record. Dropping it cancels a record that has no reservation.
-pub(super) struct ParkedDelivery(pub(super) Arc<Parked>);
+pub(crate) struct ParkedDelivery(pub(crate) Arc<Parked>);
 
 impl ParkedDelivery {
-    pub(super) fn poll(&self, cx: &mut Context<'_>) -> Poll<Result<Ticket, ClientError>> {
+    pub(crate) fn poll(&self, cx: &mut Context<'_>) -> Poll<Result<Ticket, ClientError>> {
         match &mut *lock(&self.0.state) {
             State::Waiting { waker, .. } => {
                 *waker = Some(cx.waker().clone());
@@ -188,7 +188,7 @@ impl Drop for ParkedDelivery {
 
 /// Removes cancelled records from the back of the queue, so that it does not grow if the
 /// application drops every future.
-pub(super) fn forget_withdrawn(parked: &mut std::collections::VecDeque<Arc<Parked>>) {
+pub(crate) fn forget_withdrawn(parked: &mut std::collections::VecDeque<Arc<Parked>>) {
     while parked.back().is_some_and(|last| last.is_withdrawn()) {
         parked.pop_back();
     }

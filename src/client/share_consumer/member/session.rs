@@ -12,10 +12,10 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use super::deliveries::{Acks, Fetched, Source};
-use super::member::{Member, PartitionId};
+use super::{Member, PartitionId};
 use crate::ClientError;
 use crate::cluster::{Purpose, send};
+use crate::share_consumer::deliveries::{Acks, Fetched, Source};
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode, TopicId, TopicPartition};
 use milena_wire::protocol::messages::{
@@ -30,7 +30,7 @@ const CLOSING: i32 = -1;
 type AckResult = Result<(), ClientError>;
 
 /// The acknowledgements for one partition, and the commit that waits for their result.
-pub(super) struct QueuedAcks {
+pub(crate) struct QueuedAcks {
     pub(super) acks: Acks,
     pub(super) reply: Option<oneshot::Sender<AckResult>>,
 }

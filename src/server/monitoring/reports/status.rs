@@ -12,8 +12,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::reports::{ClusterReports, Query, Reporter};
-use super::{BrokerView, voter_check};
+use super::{ClusterReports, Query, Reporter};
+use crate::monitoring::{BrokerView, voter_check};
 use milena_actors::log_dir::LogDir;
 use milena_metadata::health::{
     BrokerStatus, DirectoryState, DirectoryStatus, Facts, QuorumFacts, ReplicaStatus, VoterFacts,
@@ -41,20 +41,23 @@ const FETCH_DELAY_MAX: Duration = Duration::from_secs(1);
 /// A disk with less free space counts as full even if no write has been attempted.
 const FREE_BYTES_MIN: u64 = 64 << 10;
 /// The maximum number of collections that run, and that wait.
-pub(super) const COLLECTIONS_MAX: usize = 16;
+pub(in crate::monitoring) const COLLECTIONS_MAX: usize = 16;
 
 /// The status of each broker that has responded.
-pub(super) type Statuses = BTreeMap<BrokerId, BrokerStatus>;
+pub(in crate::monitoring) type Statuses = BTreeMap<BrokerId, BrokerStatus>;
 
 /// A request to collect the status of some brokers.
-pub(super) struct Collect {
+pub(in crate::monitoring) struct Collect {
     brokers: Vec<BrokerId>,
     partition: Option<(String, i32)>,
     reply: oneshot::Sender<Statuses>,
 }
 
 /// Serves the collections of all threads over one connection per broker.
-pub(super) async fn run_collector(reporter: Reporter, mut requests: mpsc::Receiver<Collect>) {
+pub(in crate::monitoring) async fn run_collector(
+    reporter: Reporter,
+    mut requests: mpsc::Receiver<Collect>,
+) {
     let reports = Rc::new(ClusterReports::new(reporter));
     let mut running = JoinSet::new();
     loop {
@@ -103,7 +106,7 @@ impl Reporter {
 
     /// Returns the health of the cluster given these statuses and stalled voters. The metadata is
     /// read last, so that it is at least as new as they are.
-    pub(super) async fn assess(
+    pub(in crate::monitoring) async fn assess(
         &self,
         view: Arc<BrokerView>,
         statuses: Statuses,
@@ -133,7 +136,7 @@ impl Reporter {
     }
 
     /// Queries these brokers, and returns `None` if too many collections are in progress.
-    pub(super) async fn statuses(
+    pub(in crate::monitoring) async fn statuses(
         &self,
         brokers: Vec<BrokerId>,
         partition: Option<(String, i32)>,
@@ -149,7 +152,7 @@ impl Reporter {
     }
 
     /// Returns this broker's status, with its replica of `partition`.
-    pub(super) async fn own_status(
+    pub(in crate::monitoring) async fn own_status(
         &self,
         view: &BrokerView,
         partition: Option<(String, i32)>,
@@ -178,21 +181,21 @@ impl Reporter {
 impl BrokerView {
     /// Returns the quorum as its leader describes it, or `None` if no leader responds that a
     /// majority of the voters confirms.
-    pub(super) async fn confirmed_quorum(&self) -> Option<QuorumDescription> {
+    pub(in crate::monitoring) async fn confirmed_quorum(&self) -> Option<QuorumDescription> {
         let request = timeout(QUORUM_TIMEOUT, self.leader_quorum.send(QuorumStatus));
         let quorum = request.await.ok()?.ok()?;
         quorum.leader.is_some().then_some(quorum)
     }
 
     /// Returns this node's own view of the quorum. It can name a leader that is dead.
-    pub(super) async fn local_quorum(&self) -> Option<QuorumDescription> {
+    pub(in crate::monitoring) async fn local_quorum(&self) -> Option<QuorumDescription> {
         let request = timeout(QUORUM_TIMEOUT, self.quorum.send(QuorumStatus));
         request.await.ok()?.ok()
     }
 
     /// Returns the state of the quorum, and an image that has all committed entries unless it is
     /// stale.
-    pub(super) async fn current_metadata(&self) -> (QuorumFacts, Arc<Image>) {
+    pub(in crate::monitoring) async fn current_metadata(&self) -> (QuorumFacts, Arc<Image>) {
         let (confirmed, local) = tokio::join!(self.confirmed_quorum(), self.local_quorum());
         let quorum = quorum_facts(&confirmed.unwrap_or_else(|| QuorumDescription {
             leader: None,

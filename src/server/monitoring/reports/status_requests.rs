@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use super::BrokerView;
-use super::reports::Reporter;
+use super::Reporter;
+use crate::monitoring::BrokerView;
 use milena_actors::log_dir::stray_removal::RemoveStrayError;
 use milena_api::node_report::Refused;
 use milena_wire::model::health::{StatusRequest, StrayDirectory};

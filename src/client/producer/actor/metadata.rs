@@ -9,7 +9,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 use tokio::time::Instant;
 
-use super::actor::ProducerActor;
+use super::ProducerActor;
 use crate::ClientError;
 use crate::cluster::{TopicView, Topics};
 use milena_wire::model::ErrorCode;

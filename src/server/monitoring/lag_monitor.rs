@@ -1,0 +1,209 @@
+//! Measures the lag of groups every `milena.lag.interval.ms`. Each scrape reports the latest
+//! measurement.
+//!
+//! A broker reports only the groups that it coordinates, so each group appears once in the cluster.
+//! A measurement reads the groups' offsets, then asks the partitions' leaders (`lag::probe`), and
+//! evaluates the result ([`tracker`]). Invariants: at most `milena.metrics.partitions.max` group
+//! partitions are tracked, and a measurement searches at most [`SEARCHES_MAX`] offsets in the logs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+
+use super::BrokerView;
+use super::end_offsets::EndOffsets;
+use super::lag::probe::{LogState, Target};
+use super::lag::tracker::{self, Logs, Tracker};
+use super::lag::{LagReport, SEARCHES_MAX};
+use super::reports::{ClusterReports, Query, Report, Reporter};
+use milena_actors::groups::commits::{Budget, GroupCommits, ReadCommits};
+use milena_actors::groups::router::GroupRouter;
+use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::gather::gather;
+use milena_metadata::Image;
+use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, Offset, TopicPartition};
+
+/// The timeout for reading the committed offsets from the coordinator's shards, and for each query
+/// to a leader.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The maximum number of partitions in a query, which keeps it below the size limit.
+const TARGETS_MAX: usize = 500;
+
+/// The dependencies and settings of the measurement.
+pub(super) struct LagParts {
+    pub(super) groups: GroupRouter,
+    pub(super) clock: Clock,
+    pub(super) interval: Duration,
+    pub(super) partitions_max: usize,
+}
+
+/// The periodic task that measures lag.
+pub(super) struct LagMonitor {
+    view: Arc<BrokerView>,
+    reporter: Reporter,
+    parts: LagParts,
+    leaders: Rc<ClusterReports>,
+    ends: EndOffsets,
+    tracker: Tracker,
+}
+
+/// The responses of the leaders to a query.
+struct Responses<T> {
+    /// The result for each target that a leader has processed.
+    results: BTreeMap<Target, Option<T>>,
+    /// The partitions whose leader runs a release without the query.
+    unsupported: BTreeSet<TopicPartition>,
+}
+
+impl LagMonitor {
+    pub(super) fn new(view: Arc<BrokerView>, reporter: Reporter, parts: LagParts) -> LagMonitor {
+        LagMonitor {
+            leaders: Rc::new(ClusterReports::new(reporter.clone())),
+            ends: EndOffsets::default(),
+            tracker: Tracker::default(),
+            view,
+            reporter,
+            parts,
+        }
+    }
+
+    /// Measures at each interval and publishes the report.
+    pub(super) async fn run(mut self) {
+        loop {
+            let report = match self.measure().await {
+                Some(report) => report,
+                None => self.reporter.lag.load().to_unknown(),
+            };
+            self.reporter.lag.store(Arc::new(report));
+            tokio::time::sleep(self.parts.interval).await;
+        }
+    }
+
+    async fn measure(&mut self) -> Option<LagReport> {
+        let shards = led_shards(&self.view.image.load(), self.view.broker);
+        let mut groups = self.commits().await?;
+        let logs = self.logs(&groups).await;
+        if self.tracker.suspects_deletion(&groups, &logs) {
+            // An application may have committed and then deleted its records since the first read,
+            // as Kafka Streams does in its repartition topics.
+            tracker::confirm_deletions(&mut groups, &self.commits().await?, &logs);
+        }
+        let wanted = self.tracker.searches(&groups, &logs, SEARCHES_MAX);
+        let found = self.query(wanted, Query::NextRecords, |report| report.next_records);
+        let found = found.await.results;
+        let now = self.parts.clock.wall();
+        Some(LagReport {
+            shards,
+            ..self.tracker.evaluate(groups, &logs, &found, now)
+        })
+    }
+
+    /// Returns the progress of the groups that this broker coordinates.
+    async fn commits(&self) -> Option<Vec<GroupCommits>> {
+        let budget = Arc::new(Budget::new(self.parts.partitions_max));
+        let shards = self.parts.groups.shards();
+        let (slots, replies) = gather(shards.len());
+        for (shard, slot) in shards.iter().zip(slots) {
+            let budget = Arc::clone(&budget);
+            shard.do_send(ReadCommits { budget, slot });
+        }
+        let replies = tokio::time::timeout(TIMEOUT, replies.all()).await.ok()?;
+        let mut groups: Vec<_> = replies.into_iter().flatten().flatten().collect();
+        budget.settle(&mut groups);
+        Some(groups)
+    }
+
+    /// Returns the state of the groups' partitions, without those whose leader does not respond.
+    async fn logs(&self, groups: &[GroupCommits]) -> Logs {
+        let partitions = groups.iter().flat_map(|group| &group.partitions);
+        let names: BTreeSet<&TopicPartition> = partitions.map(|(name, _)| name).collect();
+        let targets = names.into_iter().map(|it| Target::new(it, Offset::NONE));
+        let responses = self.query(targets.collect(), Query::Logs, |report| report.logs);
+        let Responses {
+            results,
+            unsupported,
+        } = responses.await;
+        let image = self.view.image.load_full();
+        let ends = self.ends.find(&self.view, &image, unsupported).await;
+        let of_older_releases = ends
+            .into_iter()
+            .map(|(name, end)| (name, LogState::ending_at(end)));
+        results
+            .into_iter()
+            .filter_map(|(target, state)| Some((target.name(), state?)))
+            .chain(of_older_releases)
+            .collect()
+    }
+
+    /// Sends each target to the leader of its partition. The leaders are queried concurrently.
+    async fn query<T: 'static>(
+        &self,
+        targets: Vec<Target>,
+        query: fn(Vec<Target>) -> Query,
+        results: fn(Report) -> Vec<Option<T>>,
+    ) -> Responses<T> {
+        let mut pending = JoinSet::new();
+        for (leader, targets) in by_leader(&self.view.image.load(), targets) {
+            let leaders = Rc::clone(&self.leaders);
+            pending.spawn_local(async move {
+                let mut responses = Responses::new();
+                for chunk in targets.chunks(TARGETS_MAX) {
+                    let query = query(chunk.to_vec());
+                    let mut reports = leaders.collect_from(&[leader], &query, TIMEOUT).await;
+                    let Some(report) = reports.remove(&leader).flatten() else {
+                        break;
+                    };
+                    if report.is_unsupported {
+                        responses.unsupported = targets.iter().map(Target::name).collect();
+                        break;
+                    }
+                    let results = chunk.iter().cloned().zip(results(report));
+                    responses.results.extend(results);
+                }
+                responses
+            });
+        }
+        let mut all = Responses::new();
+        while let Some(finished) = pending.join_next().await {
+            if let Ok(responses) = finished {
+                all.results.extend(responses.results);
+                all.unsupported.extend(responses.unsupported);
+            }
+        }
+        all
+    }
+}
+
+impl<T> Responses<T> {
+    fn new() -> Responses<T> {
+        Responses {
+            results: BTreeMap::new(),
+            unsupported: BTreeSet::new(),
+        }
+    }
+}
+
+fn by_leader(image: &Image, targets: Vec<Target>) -> BTreeMap<BrokerId, Vec<Target>> {
+    let mut by_leader: BTreeMap<BrokerId, Vec<Target>> = BTreeMap::new();
+    for target in targets {
+        let topic = image.topic(&target.topic);
+        if let Some(partition) = topic.and_then(|topic| topic.partition(target.partition)) {
+            by_leader.entry(partition.leader).or_default().push(target);
+        }
+    }
+    by_leader
+}
+
+/// Returns the partitions of `__consumer_offsets` that `broker` leads.
+fn led_shards(image: &Image, broker: BrokerId) -> Vec<usize> {
+    let topic = image.topic(CONSUMER_OFFSETS);
+    let partitions = topic.iter().flat_map(|topic| &topic.partitions);
+    partitions
+        .enumerate()
+        .filter(|(_, partition)| partition.leader == broker)
+        .map(|(index, _)| index)
+        .collect()
+}
