@@ -104,6 +104,7 @@ impl Group {
         ticket: Ticket,
         topics: &dyn Topics,
     ) -> GroupStep {
+        self.debug_assert_invariants();
         let step = match request {
             Request::Join(join) => {
                 let id = join.member_id.clone();
@@ -161,6 +162,14 @@ impl Group {
             None => Step::none(),
         };
         self.finish_step(now, step)
+    }
+
+    fn debug_assert_invariants(&self) {
+        if cfg!(debug_assertions)
+            && let Some(kind) = self.kinds.current()
+        {
+            kind.assert_invariants();
+        }
     }
 
     fn finish_step(&mut self, now: Now, step: GroupStep) -> GroupStep {

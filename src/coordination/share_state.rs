@@ -107,6 +107,8 @@ impl ShareStates {
         topic_exists: impl Fn(&TopicId) -> bool,
         now: Timestamp,
     ) -> Vec<Record> {
+        let deleted = self.entries.values().filter(|entry| entry.state.is_deleted);
+        debug_assert_eq!(self.deleted, deleted.count());
         let is_expired = |state: &Snapshot| {
             state.is_deleted && now.0.saturating_sub(state.created.0) >= DELETED_RETENTION_MS
         };

@@ -99,6 +99,18 @@ impl Transaction {
                 Decision::Reply(Reply::Describe(Description::of(known)))
             }
         };
+        if let Decision::Store(next, _) | Decision::StoreAndRetry(next) = &decision {
+            debug_assert!(
+                next.producer_id != known.producer_id
+                    || next.producer_epoch >= known.producer_epoch,
+                "the epoch of {known:?} would move back in {next:?}"
+            );
+            debug_assert!(
+                next.state != TransactionState::PrepareCommit
+                    || known.state == TransactionState::Ongoing,
+                "only an open transaction commits, not {known:?}"
+            );
+        }
         let stores = matches!(decision, Decision::Store(..) | Decision::StoreAndRetry(_));
         assert!(
             !(stores && is_completing(known)),

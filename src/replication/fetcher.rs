@@ -61,7 +61,7 @@ struct PartitionState {
 }
 
 /// Indexes the partitions by state, so that no step scans all of them.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 struct Queues {
     busy: BTreeSet<(Moment, PartitionKey)>,
     delayed: BTreeSet<(Moment, PartitionKey)>,
@@ -313,12 +313,21 @@ impl Fetcher {
             }
             self.queues.enter(key, followed);
         }
+        debug_assert!(self.queues_match_states(), "{self:?}");
         self.in_flight = Some(InFlight { is_woken: false });
         Some(Fetch {
             session: self.session,
             partitions,
             forgotten,
         })
+    }
+
+    fn queues_match_states(&self) -> bool {
+        let mut expected = Queues::default();
+        for (key, followed) in &self.followed {
+            expected.enter(*key, followed);
+        }
+        self.queues == expected
     }
 
     /// Whether the leader should be prompted to complete the fetch in flight, because more

@@ -39,7 +39,9 @@ impl Purgatory {
             Need::Deleted(offset) => self.deleted.push((offset, ticket)),
         }
         self.deadlines.insert((deadline, ticket), need);
-        self.by_ticket.insert(ticket, deadline);
+        let earlier = self.by_ticket.insert(ticket, deadline);
+        debug_assert!(earlier.is_none(), "{ticket:?} would get two responses");
+        debug_assert_eq!(self.deadlines.len(), self.by_ticket.len());
     }
 
     /// Removes and returns the writes whose condition is met, in order.

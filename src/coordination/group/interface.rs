@@ -18,6 +18,10 @@ pub(super) trait Membership {
     /// Whether nothing is stored and nothing is pending, so that the state can be dropped.
     fn is_gone(&self) -> bool;
 
+    /// Panics if an invariant does not hold between two steps. It scans all members, so only debug
+    /// builds call it.
+    fn assert_invariants(&self);
+
     /// Whether the group has no members and no rebalance in progress.
     fn is_empty(&self) -> bool;
 

@@ -148,6 +148,10 @@ impl Membership for ShareGroup {
         self.state.is_gone() && self.work.is_idle() && self.queue.is_empty()
     }
 
+    fn assert_invariants(&self) {
+        self.state.assert_invariants();
+    }
+
     fn is_empty(&self) -> bool {
         self.state.members.is_empty()
     }

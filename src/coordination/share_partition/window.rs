@@ -200,6 +200,14 @@ impl Window {
             }
             is_equal
         });
+        debug_assert!(self.is_contiguous(), "{self:?}");
+    }
+
+    fn is_contiguous(&self) -> bool {
+        let next_start = |start, span: &Span| {
+            (span.offsets.start == start && start < span.offsets.end).then_some(span.offsets.end)
+        };
+        self.spans.iter().try_fold(self.start, next_start).is_some()
     }
 
     /// Returns the index of the first span that ends after `offset`.

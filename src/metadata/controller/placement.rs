@@ -5,6 +5,7 @@
 //! as possible, and its first replica (the preferred leader) is on a live broker. Invariant: every
 //! assignment has exactly the requested number of distinct brokers.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::Random;
@@ -57,7 +58,10 @@ pub(super) fn place(
         if turn == 0 {
             striping.shuffle();
         }
-        placements.push(striping.place(turn, replicas));
+        let placed = striping.place(turn, replicas);
+        debug_assert_eq!(BTreeSet::from_iter(&placed).len(), replicas, "{placed:?}");
+        debug_assert!(placed.first().is_none_or(|id| !image.brokers[id].fenced));
+        placements.push(placed);
     }
     Ok(placements)
 }
@@ -91,7 +95,7 @@ struct Striping {
 
 impl Striping {
     fn new(image: &Image, rng: SplitMix64) -> Striping {
-        let mut by_name = std::collections::BTreeMap::<Option<&str>, Rack>::new();
+        let mut by_name = BTreeMap::<Option<&str>, Rack>::new();
         let usable = |broker: &&Arc<BrokerImage>| is_usable(image, broker);
         for broker in image.brokers.values().filter(usable) {
             let rack = by_name.entry(broker.rack.as_deref()).or_insert(Rack {

@@ -222,6 +222,29 @@ impl Members {
             .map(|(name, _)| name.clone())
     }
 
+    /// Compares the indexes and counts with a scan of all members.
+    pub(super) fn assert_invariants(&self) {
+        let joining = self.iter().filter(|member| member.join.is_some());
+        assert_eq!(self.joining, joining.count());
+        assert_eq!(self.bytes, self.iter().map(Member::bytes).sum::<usize>());
+        let protocols = self.iter().map(|member| member.protocols.len());
+        assert_eq!(
+            self.supported.values().sum::<usize>(),
+            protocols.sum::<usize>()
+        );
+        for member in self.iter() {
+            let holder = member.instance_id.as_ref().map(|id| self.of_instance(id));
+            assert!(
+                holder.is_none_or(|holder| holder == Some(&member.id)),
+                "{} does not hold its instance id",
+                member.id
+            );
+        }
+        assert_eq!(self.is_empty(), self.leader.is_none());
+        assert!(self.leader().is_none_or(|id| self.contains(id)));
+        assert!(self.is_empty() || self.select_protocol().is_some());
+    }
+
     fn count(&mut self, protocols: &[(Arc<str>, Bytes)]) {
         for (name, _) in protocols {
             *self.supported.entry(name.clone()).or_default() += 1;

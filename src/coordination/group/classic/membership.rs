@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::ClassicGroup;
+use super::{ClassicGroup, Deadline, State};
 use crate::config::GroupConfig;
 use crate::group::decisions::Decision;
 use crate::group::history::CurrentStatus;
@@ -17,6 +17,25 @@ use milena_wire::protocol::consumer_offsets::{GroupRecord, Record};
 impl Membership for ClassicGroup {
     fn is_gone(&self) -> bool {
         !self.is_known()
+    }
+
+    fn assert_invariants(&self) {
+        let members = &self.members;
+        members.assert_invariants();
+        let has_session = |id: &Arc<str>| {
+            let session = Deadline::Session(Arc::clone(id));
+            self.deadlines.get(&session).is_some()
+        };
+        for member in members.iter() {
+            let id = &member.id;
+            assert!(has_session(id) || member.is_waiting(), "{id} never expires");
+            assert!(!self.pending.contains(id), "{id} is also pending");
+            assert!(member.join.is_none() || self.state == State::PreparingRebalance);
+            assert!(member.sync.is_none() || self.state == State::CompletingRebalance);
+        }
+        assert!(self.pending.iter().all(has_session));
+        assert!(self.pending_sync.iter().all(|id| members.contains(id)));
+        assert!(members.is_empty() || self.state != State::Empty);
     }
 
     fn is_empty(&self) -> bool {

@@ -13,8 +13,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{ClassicGroup, Deadline, State};
+use super::{ClassicGroup, State};
 use crate::config::GroupConfig;
+use crate::group::interface::Membership as _;
 use crate::member::Client;
 use crate::messages::{
     CommitOffsets, GroupError, Identity, Join, JoinError, Joined, LeavingMember, Reply, Sync,
@@ -299,7 +300,7 @@ impl Harness {
     /// Checks the invariants.
     fn check(&mut self) {
         self.check_tickets();
-        self.check_members();
+        self.group.assert_invariants();
         self.check_hard_state();
         assert!(self.group.generation >= self.generation);
         self.generation = self.group.generation;
@@ -313,29 +314,6 @@ impl Harness {
             }
         }
         assert_eq!(parked, self.waiting);
-    }
-
-    fn check_members(&self) {
-        let group = &self.group;
-        let members = &group.members;
-        for member in members.iter() {
-            let session = group.deadlines.get(&Deadline::Session(member.id.clone()));
-            assert!(session.is_some() || member.is_waiting(), "{}", member.id);
-            assert!(!group.pending.contains(&member.id));
-            assert!(member.join.is_none() || group.state == State::PreparingRebalance);
-            assert!(member.sync.is_none() || group.state == State::CompletingRebalance);
-        }
-        for member_id in &group.pending {
-            let session = Deadline::Session(member_id.clone());
-            assert!(group.deadlines.get(&session).is_some());
-        }
-        let joining = members.iter().filter(|m| m.join.is_some()).count();
-        assert_eq!(members.joining(), joining);
-        assert_eq!(members.is_empty(), members.leader().is_none());
-        assert!(members.leader().is_none_or(|id| members.contains(id)));
-        assert!(members.is_empty() || !group.is_empty());
-        assert!(members.is_empty() || members.select_protocol().is_some());
-        assert!(group.pending_sync.iter().all(|id| members.contains(id)));
     }
 
     /// Between rebalances, the live state must equal a replay of the log.

@@ -19,6 +19,10 @@ impl Membership for ConsumerGroup {
         ConsumerGroup::is_gone(self)
     }
 
+    fn assert_invariants(&self) {
+        self.state.assert_invariants();
+    }
+
     fn is_empty(&self) -> bool {
         ConsumerGroup::is_empty(self)
     }

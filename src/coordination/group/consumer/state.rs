@@ -176,6 +176,27 @@ impl Default for State {
 }
 
 impl State {
+    /// Checks that each partition has one owner, and that the derived state matches the members.
+    pub(super) fn assert_invariants(&self) {
+        let mut owned = 0;
+        for (id, member) in &self.members {
+            let partitions = member
+                .assigned
+                .iter()
+                .chain(member.pending_revocation.iter());
+            for (topic, partition, _) in partitions {
+                let owner = self.owners.get(&(topic, partition));
+                assert_eq!(owner, Some(id), "the owner of {topic}-{partition}");
+                owned += 1;
+            }
+            assert!(member.epoch <= self.epoch, "{id} is ahead of its group");
+        }
+        assert_eq!(self.owners.len(), owned);
+        let classic = self.members.values().filter(|member| member.is_classic());
+        assert_eq!(self.classic_members, classic.count());
+        assert!(self.target_epoch <= self.epoch);
+    }
+
     /// Applies a record. Offset and classic group records are ignored.
     pub(super) fn replay(&mut self, record: &Record) {
         match record {

@@ -52,6 +52,15 @@ impl State {
         }
     }
 
+    /// Checks that no member is ahead of the target assignment, and that is not ahead of the group.
+    pub(super) fn assert_invariants(&self) {
+        for id in self.members.keys() {
+            let epoch = self.current(id).member_epoch;
+            assert!(epoch <= self.target_epoch(), "{id} is ahead of its target");
+        }
+        assert!(self.target_epoch() <= self.epoch());
+    }
+
     /// Whether the log has no records of the group.
     pub(super) fn is_gone(&self) -> bool {
         self.group.is_none()

@@ -29,6 +29,10 @@ impl Membership for StreamsGroup {
         self.state.is_gone()
     }
 
+    fn assert_invariants(&self) {
+        self.state.assert_invariants();
+    }
+
     fn is_empty(&self) -> bool {
         self.state.members.is_empty()
     }

@@ -3,12 +3,12 @@
 //! Invariant: the keys are independent, so replay gives the same state in whatever order compaction
 //! leaves the records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use milena_wire::model::Timestamp;
 use milena_wire::protocol::consumer_offsets::streams::{
-    CurrentValue, Entry, GroupValue, MemberValue, Pairs, TaskEpochs, Tasks, Topology,
+    CurrentValue, Entry, GroupValue, MemberValue, Pairs, Role, TaskEpochs, Tasks, Topology,
 };
 use milena_wire::protocol::consumer_offsets::{MemberState, TargetEpochValue};
 
@@ -61,6 +61,26 @@ impl State {
             Entry::TargetMember(id, value) => set(&mut self.targets, id, value.as_ref()),
             Entry::CurrentMember(id, value) => set(&mut self.currents, id, value.as_ref()),
         }
+    }
+
+    /// Checks that a task is active on at most one member, and that no member is ahead of its group.
+    pub(super) fn assert_invariants(&self) {
+        let mut active = BTreeSet::new();
+        for id in self.members.keys() {
+            let current = self.current(id);
+            let tasks = current
+                .assigned
+                .keys()
+                .chain(current.pending_revocation.keys());
+            for task in tasks.filter(|task| task.role == Role::Active) {
+                assert!(active.insert(task), "{task:?} is active twice");
+            }
+            assert!(
+                current.epoch <= self.group().epoch,
+                "{id} is ahead of its group"
+            );
+        }
+        assert!(self.target_epoch().epoch <= self.group().epoch);
     }
 
     /// Whether the log has no records of the group.
