@@ -6,6 +6,7 @@
 //! to the same one. A fetcher exists only while it has partitions, so a broker that follows nothing
 //! opens no connection. A fetcher that panics is restarted.
 
+mod error;
 mod lags;
 mod parts;
 mod repairer;

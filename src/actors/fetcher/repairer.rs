@@ -10,6 +10,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::{Bytes, BytesMut};
 
+use super::error::FollowError;
 use super::requests;
 use crate::log::repair::Repair;
 use crate::log_dir::LogDir;
@@ -169,12 +170,10 @@ impl Repairer {
         damage: &Damage,
         broker: BrokerId,
         address: (&str, u16),
-    ) -> Result<Bytes, String> {
+    ) -> Result<Bytes, FollowError> {
         let wanted = damage.end.saturating_sub(damage.position);
         if wanted > REPAIR_BYTES_MAX {
-            return Err(format!(
-                "the range of {wanted} bytes exceeds the limit of {REPAIR_BYTES_MAX}"
-            ));
+            return Err(FollowError::RangeTooLarge(wanted));
         }
         let options = ConnectorOptions {
             client_id: format!("broker-{}-repairer", self.parts.broker),

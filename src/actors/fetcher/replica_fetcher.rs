@@ -13,6 +13,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use bytes::Bytes;
 
+use super::error::FollowError;
 use super::lags::Lags;
 use super::parts::FetcherParts;
 use super::requests;
@@ -66,20 +67,18 @@ pub(super) struct Stop;
 /// The response to a fetch, or an error message.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Fetched(Result<DecodedFetch, String>);
+struct Fetched(Result<DecodedFetch, FollowError>);
 
-/// The result of a task: the log's new position, or an error message.
+/// The result of a task: the log's new position.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Done {
     task: Task,
     /// The size of the records that the task has appended.
     bytes: usize,
-    position: Result<Position, String>,
+    position: Result<Position, FollowError>,
 }
 
-/// The error of a request or task that ended without a result.
-const GONE: &str = "the task ended without a result";
 /// The longest delay before the throttle is checked again, because its rate may have been raised.
 const THROTTLE_RECHECK: Duration = Duration::from_secs(1);
 
@@ -186,7 +185,7 @@ impl ReplicaFetcher {
         let fetcher = ctx.address();
         let timeout = self.parts.limits.wait_max + self.parts.timeout;
         let slot = Slot::calling(move |decoded: Option<_>| {
-            fetcher.do_send(Fetched(decoded.unwrap_or_else(|| Err(GONE.to_owned()))));
+            fetcher.do_send(Fetched(decoded.unwrap_or(Err(FollowError::Dropped))));
         });
         actix_rt::spawn(async move {
             let response = connector.send_encoded(request, timeout).await;
@@ -207,7 +206,7 @@ impl ReplicaFetcher {
         };
         let fetcher = ctx.address();
         let slot = Slot::calling(move |position: Option<_>| {
-            let position = position.unwrap_or_else(|| Err(GONE.to_owned()));
+            let position = position.unwrap_or(Err(FollowError::Dropped));
             fetcher.do_send(Done {
                 task,
                 bytes: 0,
@@ -248,7 +247,11 @@ impl ReplicaFetcher {
     }
 
     /// Logs an error of a partition once, although the partition is retried every second.
-    fn log_error(&mut self, key: PartitionKey, error: String) {
+    fn log_error(&mut self, key: PartitionKey, error: &FollowError) {
+        if error.is_obsolete() {
+            return;
+        }
+        let error = error.to_string();
         if let Some(topic) = self.topics.get(&key)
             && self.logged_errors.get(&key) != Some(&error)
         {
@@ -379,7 +382,7 @@ impl Handler<Done> for ReplicaFetcher {
     ) {
         let now = self.parts.clock.now();
         let position = position
-            .map_err(|error| self.log_error(task.key, error))
+            .inspect_err(|error| self.log_error(task.key, error))
             .ok();
         self.fetcher.handle_done(&task, position, now);
         if let (Step::Append { high_watermark, .. }, Some(position)) = (task.step, position)

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::error::FollowError;
 use crate::partition::messages::{FetchingReplica, PartitionKey};
 use milena_net::connector::{CallError, Connector, EncodedRequest, EncodedResponse};
 use milena_replication::catch_up::CatchUp;
@@ -14,7 +15,7 @@ use milena_wire::protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsTopic,
 };
 use milena_wire::protocol::messages::{FetchRequest, ListOffsetsRequest, wire_uuid};
-use milena_wire::protocol::{ProtocolError, api_key, encode_body};
+use milena_wire::protocol::{api_key, encode_body};
 
 /// The supported Fetch versions. Version 15 is the first with the replica's broker epoch (KIP-903).
 const FETCH_VERSIONS: (i16, i16) = (15, 18);
@@ -122,20 +123,18 @@ pub(super) struct DecodedFetch {
     pub(super) partitions: Vec<(PartitionKey, PartitionResponse, Bytes)>,
 }
 
-/// Decodes a fetch response. Returns an error message if it is malformed or rejects the whole
-/// request.
+/// Decodes a fetch response. Fails if it is malformed or rejects the whole request.
 pub(super) fn decode_fetch(
     response: Result<EncodedResponse, CallError>,
-) -> Result<DecodedFetch, String> {
-    let response = response.map_err(|error| error.to_string())?;
-    let response = FetchResponse::decode(response.body, response.version);
-    let response = response.map_err(|error: ProtocolError| error.to_string())?;
+) -> Result<DecodedFetch, FollowError> {
+    let response = response?;
+    let response = FetchResponse::decode(response.body, response.version)?;
     let end = match response.error_code {
         ErrorCode::None => FetchOutcome::Response(response.session_id),
         ErrorCode::FetchSessionIdNotFound
         | ErrorCode::InvalidFetchSessionEpoch
         | ErrorCode::FetchSessionTopicIdError => FetchOutcome::SessionLost,
-        other => return Err(other.to_string()),
+        other => return Err(FollowError::Rejected(other)),
     };
     let partitions = response
         .partitions
@@ -158,24 +157,24 @@ fn decode_partition(partition: FetchedPartition) -> (PartitionKey, PartitionResp
     (key, response, partition.records)
 }
 
-/// Returns the batches of a single-partition fetch response, or an error message.
-pub(super) fn batches(response: Result<EncodedResponse, CallError>) -> Result<Bytes, String> {
+/// Returns the batches of a single-partition fetch response.
+pub(super) fn batches(response: Result<EncodedResponse, CallError>) -> Result<Bytes, FollowError> {
     let found = decode_fetch(response)?.partitions.pop();
     match found {
         Some((_, response, batches)) if response.error == ErrorCode::None => Ok(batches),
-        Some((_, response, _)) => Err(response.error.to_string()),
-        None => Err("the Fetch response has no partition".to_owned()),
+        Some((_, response, _)) => Err(FollowError::Rejected(response.error)),
+        None => Err(FollowError::NoPartition("Fetch")),
     }
 }
 
-/// Requests the leader's log start and end offsets. Returns an error message on failure.
+/// Requests the leader's log start and end offsets.
 pub(super) async fn bounds(
     leader: &Connector,
     replica: FetchingReplica,
     topic: &str,
     index: i32,
     epoch: LeaderEpoch,
-) -> Result<(Offset, Offset), String> {
+) -> Result<(Offset, Offset), FollowError> {
     let list_offset = async |timestamp| {
         let partition = message!(ListOffsetsPartition {
             partition_index: index,
@@ -189,16 +188,17 @@ pub(super) async fn bounds(
                 partitions: vec![partition],
             })],
         });
-        let response = leader.send(request).await;
-        let response = response.map_err(|error| error.to_string())?;
+        let response = leader.send(request).await?;
         let partition = response
             .topics
             .first()
             .and_then(|topic| topic.partitions.first())
-            .ok_or("the ListOffsets response has no partition")?;
+            .ok_or(FollowError::NoPartition("ListOffsets"))?;
         match ErrorCode::from_code(partition.error_code) {
             Some(ErrorCode::None) => Ok(Offset(partition.offset)),
-            error => Err(error.unwrap_or(ErrorCode::UnknownServerError).to_string()),
+            error => Err(FollowError::Rejected(
+                error.unwrap_or(ErrorCode::UnknownServerError),
+            )),
         }
     };
     // Two requests, because one may not list a partition twice.

@@ -1,7 +1,5 @@
 //! Runs the fetcher tasks that take several steps: reading a log's position, truncating and
 //! realigning. The fetcher sends appends to the partition itself.
-//!
-//! Each task returns the log's new position, or an error message for the log line.
 
 use std::sync::Arc;
 
@@ -9,8 +7,9 @@ use actix::WeakRecipient;
 use actix::dev::ToEnvelope;
 use actix::prelude::*;
 
+use super::error::FollowError;
 use super::requests;
-use crate::log::messages::{FollowerReply, ReadPosition, Truncate};
+use crate::log::messages::{FollowerReply, NotFollowed, ReadPosition, Truncate};
 use crate::partition::PartitionActor;
 use crate::partition::host::PartitionRouter;
 use crate::partition::messages::PartitionRequest;
@@ -31,17 +30,15 @@ pub(super) struct FollowedLog {
 }
 
 impl FollowedLog {
-    /// Runs a task and returns the log's new position, or an error message.
-    pub(super) async fn run(&self, task: &Task) -> Result<Position, String> {
+    /// Runs a task and returns the log's new position.
+    pub(super) async fn run(&self, task: &Task) -> Result<Position, FollowError> {
         match task.step {
             Step::ReadPosition | Step::Append { .. } => {
                 self.router.opened(task.key).await;
                 // A fetcher that follows an outdated epoch must not replace the current one.
                 let epoch = task.epoch;
                 let reply = self.call(task, |slot| ReadPosition { epoch, slot }).await;
-                let position = reply
-                    .ok_or("the partition is offline")?
-                    .map_err(|refusal| refusal.to_string())?;
+                let position = reply.ok_or(FollowError::Offline)??;
                 let fetched_by = FetchedBy(self.fetcher.clone());
                 self.router.send(vec![(task.key, fetched_by)]);
                 Ok(position)
@@ -75,12 +72,12 @@ impl FollowedLog {
             Step::ResumeFromTier => {
                 let epoch = task.epoch;
                 let reply = self.call(task, |slot| ResumeFromTier { epoch, slot }).await;
-                reply.unwrap_or_else(|| Err("the partition is offline".to_owned()))
+                Ok(reply.ok_or(FollowError::Offline)??)
             }
         }
     }
 
-    async fn truncate(&self, task: &Task, to: Truncation) -> Result<Position, String> {
+    async fn truncate(&self, task: &Task, to: Truncation) -> Result<Position, FollowError> {
         let topic = &self.topic;
         let (_, index) = task.key;
         let epoch = task.epoch;
@@ -89,18 +86,20 @@ impl FollowedLog {
     }
 
     /// Returns a view of the partition if it is still in the task's leader epoch.
-    async fn fetch_view(&self, task: &Task) -> Result<View, String> {
+    async fn fetch_view(&self, task: &Task) -> Result<View, FollowError> {
         let fetch_view = |slot| GetView {
             current_epoch: None,
             any_replica: true,
             slot,
         };
-        match self.call(task, fetch_view).await {
-            Some(Ok(view)) if view.leader_epoch == task.epoch => Ok(view),
-            Some(Ok(_)) => Err("the leader epoch has changed".to_owned()),
-            Some(Err(refusal)) => Err(refusal.to_string()),
-            None => Err("the partition is offline".to_owned()),
+        let view = self
+            .call(task, fetch_view)
+            .await
+            .ok_or(FollowError::Offline)??;
+        if view.leader_epoch != task.epoch {
+            return Err(NotFollowed::OtherEpoch.into());
         }
+        Ok(view)
     }
 
     /// Sends a request to the partition. Returns `None` if it is offline or deleted.
@@ -118,10 +117,6 @@ impl FollowedLog {
 }
 
 /// Converts a partition's reply into a task result.
-pub(super) fn task_result(reply: Option<FollowerReply>) -> Result<Position, String> {
-    match reply {
-        Some(Ok(position)) => Ok(position),
-        Some(Err(refusal)) => Err(refusal.to_string()),
-        None => Err("the local log has failed".to_owned()),
-    }
+pub(super) fn task_result(reply: Option<FollowerReply>) -> Result<Position, FollowError> {
+    Ok(reply.ok_or(FollowError::LogFailed)??)
 }

@@ -17,8 +17,8 @@ use super::{PartitionActor, Reassign};
 use crate::log::messages::{MoveLogStart, PendingDelete};
 use crate::log::tiering::{LocalRetention, SetLocalRetention, replica_log};
 use crate::runtime::gather::Slot;
-use crate::tiering::Leader;
 use crate::tiering::replica::Replica;
+use crate::tiering::{Leader, TieringError};
 use milena_replication::fetcher::Position;
 use milena_replication::tiering::{TierSettings, has_moved_to_tier};
 use milena_replication::{Assignment, FetchRefusal, Leadership, PartitionConfig, Role};
@@ -41,7 +41,16 @@ pub struct ResumeFromTier {
     /// The leader epoch in which the partition is followed.
     pub epoch: LeaderEpoch,
     /// Receives the new position, or an error message.
-    pub slot: Slot<Result<Position, String>>,
+    pub(crate) slot: Slot<Result<Position, ResumeError>>,
+}
+
+/// The reason why a follower's log was not restarted at the end of the tier.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ResumeError {
+    #[error("the records are in remote storage, but this broker's metadata does not show that yet")]
+    NotInMetadata,
+    #[error(transparent)]
+    Failed(#[from] TieringError),
 }
 
 impl PartitionRequest for ResumeFromTier {
@@ -350,13 +359,12 @@ impl Handler<ResumeFromTier> for PartitionActor {
         let log_end = self.reader.log_end_offset();
         let is_covered = |remote: RemoteLog| remote.resume_offset() >= log_end;
         let (Some(tiered), true) = (&self.tiered, self.remote().is_some_and(is_covered)) else {
-            let error = "the records are in remote storage, but this broker's metadata does not show that yet";
-            return slot.reply(Err(error.to_owned()));
+            return slot.reply(Err(ResumeError::NotInMetadata));
         };
         let replica = Rc::clone(&tiered.replica);
         let restart = async move {
             let restarted = replica.restart_follower(epoch).await;
-            slot.reply(restarted.map_err(|error| error.to_string()));
+            slot.reply(restarted.map_err(ResumeError::Failed));
         };
         ctx.spawn(restart.into_actor(self));
     }

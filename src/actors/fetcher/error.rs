@@ -1,0 +1,43 @@
+//! The reasons why a request to the leader, or a task of a followed log, fails.
+
+use crate::log::messages::NotFollowed;
+use crate::partition::tiered::ResumeError;
+use milena_net::connector::CallError;
+use milena_replication::FetchRefusal;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::ProtocolError;
+
+/// A failed step of replication. The fetcher retries after every one.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FollowError {
+    #[error(transparent)]
+    Call(#[from] CallError),
+    #[error(transparent)]
+    Malformed(#[from] ProtocolError),
+    /// The other broker responded with an error code.
+    #[error("{0}")]
+    Rejected(ErrorCode),
+    #[error("the {0} response has no partition")]
+    NoPartition(&'static str),
+    #[error(transparent)]
+    Log(#[from] NotFollowed),
+    #[error(transparent)]
+    Refused(#[from] FetchRefusal),
+    #[error("the partition is offline")]
+    Offline,
+    #[error("the local log has failed")]
+    LogFailed,
+    #[error(transparent)]
+    Tier(#[from] ResumeError),
+    #[error("the range of {0} bytes is too large to be repaired in memory")]
+    RangeTooLarge(u64),
+    #[error("the task ended without a result")]
+    Dropped,
+}
+
+impl FollowError {
+    /// Whether a leader change made the step obsolete, which needs no operator.
+    pub(super) fn is_obsolete(&self) -> bool {
+        matches!(self, FollowError::Log(NotFollowed::OtherEpoch))
+    }
+}
