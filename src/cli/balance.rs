@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::session::{self, Done, Session, SessionArguments};
 use super::terminal;
-use milena_wire::model::operations::{Goal, Operation, RebalancePlan};
+use milena_wire::model::operations::{ClusterRebalancePlan, Goal, Operation};
 
 /// The arguments of `milena balance`.
 #[derive(Debug, Args)]
@@ -153,7 +153,7 @@ pub(super) async fn rebalance(session: &Session, goal: Goal, options: &Rebalance
     let plan = response.plan;
     let mut status = response.status;
     // The cluster may have changed while the user was reading.
-    let size = |plan: &RebalancePlan| (plan.moves, plan.copies);
+    let size = |plan: &ClusterRebalancePlan| (plan.moves, plan.copies);
     if !session.is_json() && shown.is_none_or(|shown| size(&shown) != size(&plan)) {
         report::print_plan(session, &goal, &plan, throttle);
     }

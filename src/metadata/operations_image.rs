@@ -10,7 +10,7 @@ use std::sync::Arc;
 use rpds::RedBlackTreeMapSync;
 
 use super::records::{BrokerMode, MetadataRecord, PlannedMove};
-use milena_wire::model::operations::{Goal, Rebalance};
+use milena_wire::model::operations::{ClusterRebalance, Goal};
 use milena_wire::model::{BrokerId, DirectoryId, TopicId};
 
 /// Moves by topic id and partition index.
@@ -23,7 +23,7 @@ pub struct OperationsImage {
     /// The decommissioned brokers, with the log directories that they had.
     pub decommissioned: BTreeMap<BrokerId, Vec<DirectoryId>>,
     /// The running rebalance, or else the last one.
-    pub rebalance: Option<Arc<Rebalance>>,
+    pub rebalance: Option<Arc<ClusterRebalance>>,
     /// The moves that have not started.
     pub pending: Moves,
     /// The moves whose reassignment has started.
@@ -67,7 +67,7 @@ impl OperationsImage {
     }
 
     /// Returns the rebalance, if it is running.
-    pub fn running(&self) -> Option<&Rebalance> {
+    pub fn running(&self) -> Option<&ClusterRebalance> {
         self.rebalance
             .as_deref()
             .filter(|rebalance| rebalance.is_running())
@@ -89,13 +89,14 @@ impl OperationsImage {
                     self.pending = Moves::default();
                     self.started = Moves::default();
                 }
-                self.rebalance = Some(Arc::new(Rebalance::clone(rebalance)));
+                self.rebalance = Some(Arc::new(ClusterRebalance::clone(rebalance)));
             }
             MetadataRecord::PartitionMove {
                 topic_id,
                 partition,
                 planned,
             } => {
+                debug_assert!(planned.is_none() || self.running().is_some());
                 let key = (*topic_id, *partition);
                 self.pending.remove_mut(&key);
                 self.started.remove_mut(&key);
@@ -142,7 +143,7 @@ impl OperationsImage {
             .rebalance
             .iter()
             .map(|rebalance| MetadataRecord::Rebalance {
-                rebalance: Box::new(Rebalance::clone(rebalance)),
+                rebalance: Box::new(ClusterRebalance::clone(rebalance)),
             });
         let moves =
             self.pending

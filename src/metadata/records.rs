@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use milena_security::{
     Acl, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramMechanism,
 };
-use milena_wire::model::operations::Rebalance;
+use milena_wire::model::operations::ClusterRebalance;
 use milena_wire::model::{BrokerId, DirectoryId, RemoteLog, TopicId};
 
 /// The kind of a configurable resource (`ConfigResource.Type`).
@@ -229,7 +229,7 @@ pub enum MetadataRecord {
     /// Sets a broker's mode.
     BrokerMode { id: BrokerId, mode: BrokerMode },
     /// Starts, updates or ends the rebalance. Its end removes the remaining moves.
-    Rebalance { rebalance: Box<Rebalance> },
+    Rebalance { rebalance: Box<ClusterRebalance> },
     /// Adds or updates a move of the running rebalance, or removes it if `planned` is `None`.
     PartitionMove {
         topic_id: TopicId,

@@ -19,7 +19,9 @@ use milena_metadata::operations_status;
 use milena_metadata::waiting_moves::SlowCopies;
 use milena_net::{LocalBoxFuture, Reply};
 use milena_wire::model::ErrorCode;
-use milena_wire::model::operations::{Operation, OperationResponse, RebalancePlan, VERSIONS};
+use milena_wire::model::operations::{
+    ClusterRebalancePlan, Operation, OperationResponse, VERSIONS,
+};
 use milena_wire::protocol::{RequestHead, Response, Segment, api_key};
 
 const REQUEST_BYTES_MAX: usize = 1 << 20;
@@ -92,7 +94,7 @@ async fn handle(
     Ok(response)
 }
 
-async fn submit(gateway: &Gateway, operation: Operation) -> Result<RebalancePlan, ApiError> {
+async fn submit(gateway: &Gateway, operation: Operation) -> Result<ClusterRebalancePlan, ApiError> {
     // Below that level, the controller may run a release that cannot decode the request.
     require_operations(&gateway.image.load()).map_err(|refusal| ApiError::from(&refusal))?;
     let quorum = gateway.quorum.status().await;

@@ -4,7 +4,8 @@ use crate::session::Session;
 use crate::table::{NOTHING, Table};
 use crate::warn;
 use milena_wire::model::operations::{
-    BrokerStatus, Goal, OperationsStatus, Rebalance, RebalancePlan, RebalanceState,
+    BrokerStatus, ClusterRebalance, ClusterRebalancePlan, ClusterRebalanceState, Goal,
+    OperationsStatus,
 };
 use milena_wire::model::{BrokerId, ShortDuration, shown};
 
@@ -29,14 +30,14 @@ fn ids(brokers: &[BrokerId]) -> String {
 }
 
 /// Whether executing the plan would change nothing.
-pub(super) fn is_empty(goal: &Goal, plan: &RebalancePlan) -> bool {
+pub(super) fn is_empty(goal: &Goal, plan: &ClusterRebalancePlan) -> bool {
     plan.moves == 0 && plan.elections == 0 && !matches!(goal, Goal::Decommission { .. })
 }
 
 pub(super) fn print_plan(
     session: &Session,
     goal: &Goal,
-    plan: &RebalancePlan,
+    plan: &ClusterRebalancePlan,
     throttle: Option<u64>,
 ) {
     let change = |before: String, after: String| {
@@ -74,7 +75,7 @@ pub(super) fn print_plan(
     plan.warnings.iter().for_each(|warning| warn(warning));
 }
 
-fn print_moves(session: &Session, plan: &RebalancePlan) {
+fn print_moves(session: &Session, plan: &ClusterRebalancePlan) {
     let mut table = Table::new(&[("PARTITION", 15), ("FROM", 10), ("TO", 10), ("COPIES", 0)]);
     for listed in plan.largest_moves.iter().take(MOVES_SHOWN) {
         table.row([
@@ -91,7 +92,7 @@ fn print_moves(session: &Session, plan: &RebalancePlan) {
     }
 }
 
-fn summary(goal: &Goal, plan: &RebalancePlan, throttle: Option<u64>) -> String {
+fn summary(goal: &Goal, plan: &ClusterRebalancePlan, throttle: Option<u64>) -> String {
     if is_empty(goal, plan) {
         return "Nothing to do.".to_owned();
     }
@@ -159,7 +160,7 @@ fn state(broker: &BrokerStatus) -> String {
     states.join(",")
 }
 
-pub(super) fn progress(rebalance: &Rebalance, bytes_copied: u64) -> String {
+pub(super) fn progress(rebalance: &ClusterRebalance, bytes_copied: u64) -> String {
     format!(
         "{}/{} moves, {} of {}",
         rebalance.moves_done,
@@ -205,7 +206,7 @@ pub(super) fn rebalance(status: &OperationsStatus) -> String {
         text += &format!("Waiting: {obstacle}.\n");
     }
     if let Goal::Decommission { brokers, .. } = &rebalance.goal
-        && rebalance.state == RebalanceState::Completed
+        && rebalance.state == ClusterRebalanceState::Completed
     {
         for broker in brokers
             .iter()

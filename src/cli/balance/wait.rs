@@ -10,7 +10,9 @@ use crate::session::{Done, Failure, Session};
 use crate::signals::StopSignals;
 use crate::terminal::Progress;
 use milena_wire::model::ShortDuration;
-use milena_wire::model::operations::{Goal, OperationsStatus, Rebalance, RebalanceState};
+use milena_wire::model::operations::{
+    ClusterRebalance, ClusterRebalanceState, Goal, OperationsStatus,
+};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval between progress lines when standard error is not a terminal.
@@ -86,8 +88,8 @@ pub(super) fn outcome(id: u64, status: &OperationsStatus) -> Done {
         _ if rebalance.id > id => Err(Failure::undecided(format!(
             "rebalance {id} has ended and another one has replaced it, so its outcome is unknown"
         ))),
-        RebalanceState::Cancelled => Err(Failure::stopped(1)),
-        RebalanceState::Completed if rebalance.moves_skipped > 0 && !is_decommission => {
+        ClusterRebalanceState::Cancelled => Err(Failure::stopped(1)),
+        ClusterRebalanceState::Completed if rebalance.moves_skipped > 0 && !is_decommission => {
             Err("some moves were skipped; run the command again to plan them anew".into())
         }
         _ => Ok(()),
@@ -95,7 +97,7 @@ pub(super) fn outcome(id: u64, status: &OperationsStatus) -> Done {
 }
 
 /// Returns the finished share of a rebalance, up to [`COMPLETE`].
-fn share(rebalance: &Rebalance, bytes_copied: u64) -> u64 {
+fn share(rebalance: &ClusterRebalance, bytes_copied: u64) -> u64 {
     let work =
         |moves: u64, bytes: u64| u128::from(moves) * u128::from(BYTES_PER_MOVE) + u128::from(bytes);
     let done = work(
@@ -135,7 +137,7 @@ impl ProgressDisplay {
         }
     }
 
-    fn show(&mut self, session: &Session, rebalance: &Rebalance, status: &OperationsStatus) {
+    fn show(&mut self, session: &Session, rebalance: &ClusterRebalance, status: &OperationsStatus) {
         let now = Instant::now();
         self.show_obstacle(session, status.obstacle.as_ref(), now);
         self.bytes_copied = self.bytes_copied.max(status.bytes_copied());

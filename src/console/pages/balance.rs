@@ -12,7 +12,8 @@ use crate::params::link;
 use crate::widgets::{self, Tone, badge, field, name, table};
 use milena_security::acl::AclOperation;
 use milena_wire::model::operations::{
-    BrokerStatus, Goal, Operation, OperationsStatus, Rebalance, RebalancePlan, RebalanceState,
+    BrokerStatus, ClusterRebalance, ClusterRebalancePlan, ClusterRebalanceState, Goal, Operation,
+    OperationsStatus,
 };
 use milena_wire::model::{BrokerId, shown};
 
@@ -24,7 +25,10 @@ const MIB: u64 = 1 << 20;
 pub(crate) async fn status(cx: &Context) -> Result<Page> {
     let status = cx.admin()?.describe_operations().await?;
     let may_alter = cx.offers_on_cluster(AclOperation::Alter);
-    let is_running = status.rebalance.as_ref().is_some_and(Rebalance::is_running);
+    let is_running = status
+        .rebalance
+        .as_ref()
+        .is_some_and(ClusterRebalance::is_running);
     let rows = html! {
         @for broker in &status.brokers { (broker_row(broker, may_alter, is_running)) }
         @for id in &status.decommissioned { tr {
@@ -76,11 +80,15 @@ fn broker_row(broker: &BrokerStatus, may_alter: bool, is_running: bool) -> Marku
     } }
 }
 
-fn rebalance_card(rebalance: &Rebalance, status: &OperationsStatus, may_alter: bool) -> Markup {
+fn rebalance_card(
+    rebalance: &ClusterRebalance,
+    status: &OperationsStatus,
+    may_alter: bool,
+) -> Markup {
     let (tone, label) = match rebalance.state {
-        RebalanceState::Running => (Tone::Warn, "Running"),
-        RebalanceState::Completed => (Tone::Good, "Completed"),
-        RebalanceState::Cancelled => (Tone::Plain, "Cancelled"),
+        ClusterRebalanceState::Running => (Tone::Warn, "Running"),
+        ClusterRebalanceState::Completed => (Tone::Good, "Completed"),
+        ClusterRebalanceState::Cancelled => (Tone::Plain, "Cancelled"),
     };
     html! {
         @for waiting in &status.waiting {
@@ -108,7 +116,7 @@ fn rebalance_card(rebalance: &Rebalance, status: &OperationsStatus, may_alter: b
     }
 }
 
-fn plan_cards(plan: &RebalancePlan) -> Markup {
+fn plan_cards(plan: &ClusterRebalancePlan) -> Markup {
     let change = |before: String, after: String| {
         html! { td.number { (before) @if before != after { " → " strong { (after) } } } }
     };

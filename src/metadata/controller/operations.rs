@@ -26,7 +26,7 @@ use super::features::{RECORDS_VERSION, records_level};
 use crate::image::Image;
 use crate::refusal::Refusal;
 use milena_wire::model::BrokerId;
-use milena_wire::model::operations::{LEVEL, Operation, Rebalance, RebalancePlan};
+use milena_wire::model::operations::{ClusterRebalance, ClusterRebalancePlan, LEVEL, Operation};
 
 /// The interval at which the active controller submits `Request::AdvanceOperations` to itself.
 pub const ADVANCE_INTERVAL: Duration = Duration::from_millis(500);
@@ -63,7 +63,7 @@ impl Planner<'_, '_> {
         &mut self,
         operation: Operation,
         voters: &[BrokerId],
-    ) -> Result<RebalancePlan, Refusal> {
+    ) -> Result<ClusterRebalancePlan, Refusal> {
         require_operations(self.image())?;
         match operation {
             Operation::Plan(goal) => return Ok(self.propose(&goal, voters)?.plan),
@@ -80,7 +80,7 @@ impl Planner<'_, '_> {
             Operation::Throttle(throttle) => {
                 validate_throttle(throttle)?;
                 let rebalance = self.running_rebalance()?;
-                self.write_rebalance(Rebalance {
+                self.write_rebalance(ClusterRebalance {
                     throttle,
                     ..rebalance
                 });
@@ -88,7 +88,7 @@ impl Planner<'_, '_> {
             Operation::Maintenance { broker, is_on } => self.set_maintenance(broker, is_on)?,
             Operation::Recommission(broker) => self.recommission(broker)?,
         }
-        Ok(RebalancePlan::default())
+        Ok(ClusterRebalancePlan::default())
     }
 
     /// Advances the running rebalance, or starts an automatic one. `without_vote` are drained
@@ -107,7 +107,7 @@ impl Planner<'_, '_> {
         }
     }
 
-    fn running_rebalance(&self) -> Result<Rebalance, Refusal> {
+    fn running_rebalance(&self) -> Result<ClusterRebalance, Refusal> {
         let running = self.image().operations.running().cloned();
         running.ok_or_else(|| Refusal::InvalidRequest("No rebalance is running.".to_owned()))
     }

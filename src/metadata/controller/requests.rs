@@ -20,7 +20,7 @@ use milena_security::{
     Acl, AclFilter, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramMechanism,
 };
 use milena_wire::model::election::ElectionPlans;
-use milena_wire::model::operations::{self, RebalancePlan};
+use milena_wire::model::operations::{self, ClusterRebalancePlan};
 use milena_wire::model::{BrokerId, DirectoryId, LeaderEpoch, RemoteLogChange, TopicId, Uuid};
 
 /// A request to the controller. With `validate_only`, it is validated but changes nothing.
@@ -370,7 +370,7 @@ pub enum Reply {
     RemoveDelegationTokens(Result<(), Refusal>),
     AlterRemoteLog(Result<(), Refusal>),
     /// The plan is empty unless the operation plans or starts a rebalance.
-    Operate(Result<RebalancePlan, Refusal>),
+    Operate(Result<ClusterRebalancePlan, Refusal>),
     /// The drained brokers whose votes must be removed.
     AdvanceOperations(Vec<BrokerId>),
     DescribeLoad(LoadSummary),

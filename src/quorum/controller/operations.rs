@@ -13,7 +13,7 @@ use milena_metadata::controller::{ADVANCE_INTERVAL, Controller, Reply, Request};
 use milena_metadata::waiting_moves::{Wait, waiting_moves};
 use milena_telemetry::metrics::Metrics;
 use milena_wire::model::BrokerId;
-use milena_wire::model::operations::RebalanceState;
+use milena_wire::model::operations::ClusterRebalanceState;
 
 /// The actor's state for executing rebalances.
 pub(super) struct Operations {
@@ -22,7 +22,7 @@ pub(super) struct Operations {
     metrics: Metrics,
     is_advancing: bool,
     /// The id and state of the rebalance at the previous step.
-    seen: Option<(u64, RebalanceState)>,
+    seen: Option<(u64, ClusterRebalanceState)>,
 }
 
 impl ControllerActor {

@@ -22,7 +22,7 @@ use milena_security::{
     Acl, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramMechanism,
 };
 use milena_wire::codec::{CodecError, decode, encode};
-use milena_wire::model::operations::Rebalance;
+use milena_wire::model::operations::ClusterRebalance;
 use milena_wire::model::{BrokerId, DirectoryId, RemoteLog, TopicId, Uuid};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -209,7 +209,7 @@ kinds! {
         23 RemoteLog { topic_id: TopicId, partition: i32, log: RemoteLog }
         24 RemoteDeletion { topic_id: TopicId, is_pending: bool }
         25 BrokerMode { id: BrokerId, mode: BrokerMode }
-        26 Rebalance { rebalance: Box<Rebalance> }
+        26 Rebalance { rebalance: Box<ClusterRebalance> }
         27 PartitionMove { topic_id: TopicId, partition: i32, planned: Option<PlannedMove> }
     }
 }

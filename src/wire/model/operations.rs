@@ -11,6 +11,12 @@ use serde::{Deserialize, Serialize};
 
 use super::BrokerId;
 
+// The names of earlier releases.
+pub use self::{
+    ClusterRebalance as Rebalance, ClusterRebalancePlan as RebalancePlan,
+    ClusterRebalanceState as RebalanceState,
+};
+
 /// The lowest and the highest version of the request.
 pub const VERSIONS: (i16, i16) = (0, 0);
 /// The level of `milena.metadata.version` that operations require.
@@ -83,18 +89,18 @@ impl fmt::Display for Goal {
 /// The state of a rebalance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum RebalanceState {
+pub enum ClusterRebalanceState {
     Running,
     Completed,
     Cancelled,
 }
 
-impl fmt::Display for RebalanceState {
+impl fmt::Display for ClusterRebalanceState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            RebalanceState::Running => "running",
-            RebalanceState::Completed => "completed",
-            RebalanceState::Cancelled => "cancelled",
+            ClusterRebalanceState::Running => "running",
+            ClusterRebalanceState::Completed => "completed",
+            ClusterRebalanceState::Cancelled => "cancelled",
         })
     }
 }
@@ -102,11 +108,11 @@ impl fmt::Display for RebalanceState {
 /// A set of partition moves that the controller executes. A cluster runs one at a time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Rebalance {
+pub struct ClusterRebalance {
     /// Increases with each rebalance.
     pub id: u64,
     pub goal: Goal,
-    pub state: RebalanceState,
+    pub state: ClusterRebalanceState,
     /// Whether the controller started it by itself.
     pub is_automatic: bool,
     /// The rate at which each broker may copy new replicas, in bytes per second.
@@ -125,13 +131,13 @@ pub struct Rebalance {
     pub balanced_brokers: Vec<BrokerId>,
 }
 
-impl Rebalance {
+impl ClusterRebalance {
     pub fn is_running(&self) -> bool {
-        self.state == RebalanceState::Running
+        self.state == ClusterRebalanceState::Running
     }
 }
 
-impl fmt::Display for Rebalance {
+impl fmt::Display for ClusterRebalance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let automatic = if self.is_automatic { ", automatic" } else { "" };
         write!(f, "rebalance {} ({}{automatic})", self.id, self.goal)
@@ -173,7 +179,7 @@ pub struct ListedMove {
 /// The description of a planned rebalance.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct RebalancePlan {
+pub struct ClusterRebalancePlan {
     /// The id of the rebalance, if it was started.
     pub id: Option<u64>,
     pub brokers: Vec<BrokerChange>,
@@ -214,7 +220,7 @@ pub struct OperationsStatus {
     /// The brokers that may not register again with their old data.
     pub decommissioned: Vec<BrokerId>,
     /// The running rebalance, or else the last one.
-    pub rebalance: Option<Rebalance>,
+    pub rebalance: Option<ClusterRebalance>,
     /// The bytes that the moves in progress have copied so far.
     pub bytes_in_progress: u64,
     /// The reason why the running rebalance cannot finish, if there is one.
@@ -258,7 +264,7 @@ pub struct OperationResponse {
     pub error_code: i16,
     pub error_message: Option<String>,
     /// The plan of [`Operation::Plan`] and [`Operation::Start`].
-    pub plan: RebalancePlan,
+    pub plan: ClusterRebalancePlan,
     /// The status after the operation.
     pub status: OperationsStatus,
 }

@@ -14,7 +14,9 @@ use crate::image::{Image, PartitionImage};
 use crate::internal_topics;
 use crate::min_isr::MIN_ISR;
 use crate::records::{ConfigResource, MetadataRecord, PlannedMove, ResourceKind};
-use milena_wire::model::operations::{Goal, Rebalance, RebalancePlan, RebalanceState};
+use milena_wire::model::operations::{
+    ClusterRebalance, ClusterRebalancePlan, ClusterRebalanceState, Goal,
+};
 use milena_wire::model::{BrokerId, TopicId};
 
 /// The most records that the moves which start in one step may write. Each needs about three.
@@ -78,18 +80,18 @@ impl Planner<'_, '_> {
         proposal: Proposal,
         throttle: Option<u64>,
         is_automatic: bool,
-    ) -> RebalancePlan {
+    ) -> ClusterRebalancePlan {
         let last = self.image().operations.rebalance.as_ref();
         let id = last.map_or(1, |last| last.id + 1);
         let is_covered = |broker: &BrokerId| {
             goal == Goal::Balance || last.is_some_and(|last| last.balanced_brokers.contains(broker))
         };
         let brokers = self.image().brokers.keys().copied();
-        let mut rebalance = Rebalance {
+        let mut rebalance = ClusterRebalance {
             id,
             balanced_brokers: brokers.filter(is_covered).collect(),
             goal,
-            state: RebalanceState::Running,
+            state: ClusterRebalanceState::Running,
             is_automatic,
             throttle,
             moves: 0,
@@ -101,7 +103,7 @@ impl Planner<'_, '_> {
         self.write_rebalance(rebalance.clone());
         self.enqueue(&mut rebalance, proposal.moves);
         self.advance_rebalance(rebalance, &[]);
-        RebalancePlan {
+        ClusterRebalancePlan {
             id: Some(id),
             ..proposal.plan
         }
@@ -110,7 +112,7 @@ impl Planner<'_, '_> {
     /// Takes one step. Returns the drained brokers whose votes must be removed.
     pub(super) fn advance_rebalance(
         &mut self,
-        mut rebalance: Rebalance,
+        mut rebalance: ClusterRebalance,
         without_vote: &[BrokerId],
     ) -> Vec<BrokerId> {
         self.finish_moves(&mut rebalance);
@@ -131,7 +133,7 @@ impl Planner<'_, '_> {
                 Goal::FreeDisks => true,
             };
             if is_finished {
-                rebalance.state = RebalanceState::Completed;
+                rebalance.state = ClusterRebalanceState::Completed;
             }
         }
         self.write_rebalance(rebalance);
@@ -164,23 +166,23 @@ impl Planner<'_, '_> {
     }
 
     /// Ends the rebalance, and reverts its moves in progress.
-    pub(super) fn cancel_rebalance(&mut self, mut rebalance: Rebalance) {
+    pub(super) fn cancel_rebalance(&mut self, mut rebalance: ClusterRebalance) {
         self.finish_moves(&mut rebalance);
         for (key, planned) in &self.image().operations.started.clone() {
             self.revert(*key, planned);
         }
-        rebalance.state = RebalanceState::Cancelled;
+        rebalance.state = ClusterRebalanceState::Cancelled;
         self.write_rebalance(rebalance);
     }
 
-    pub(super) fn write_rebalance(&mut self, rebalance: Rebalance) {
+    pub(super) fn write_rebalance(&mut self, rebalance: ClusterRebalance) {
         if self.image().operations.rebalance.as_deref() != Some(&rebalance) {
             let rebalance = Box::new(rebalance);
             self.write(MetadataRecord::Rebalance { rebalance });
         }
     }
 
-    fn enqueue(&mut self, rebalance: &mut Rebalance, moves: Vec<(Key, PlannedMove)>) {
+    fn enqueue(&mut self, rebalance: &mut ClusterRebalance, moves: Vec<(Key, PlannedMove)>) {
         for (key, planned) in moves {
             rebalance.moves += 1;
             rebalance.bytes = rebalance.bytes.saturating_add(planned.bytes);
@@ -188,7 +190,7 @@ impl Planner<'_, '_> {
         }
     }
 
-    fn finish_moves(&mut self, rebalance: &mut Rebalance) {
+    fn finish_moves(&mut self, rebalance: &mut ClusterRebalance) {
         for (key, planned) in &self.image().operations.started.clone() {
             let is_done = match partition_of(self.image(), *key) {
                 // The topic was deleted.
@@ -211,7 +213,7 @@ impl Planner<'_, '_> {
         }
     }
 
-    fn start_moves(&mut self, rebalance: &mut Rebalance) {
+    fn start_moves(&mut self, rebalance: &mut ClusterRebalance) {
         let operations = self.image().operations.clone();
         let mut incoming = Incoming {
             by_broker: BTreeMap::new(),
@@ -255,7 +257,7 @@ impl Planner<'_, '_> {
     /// and other reassignments have left on the others. Returns the drained brokers that may vote.
     fn advance_decommission(
         &mut self,
-        rebalance: &mut Rebalance,
+        rebalance: &mut ClusterRebalance,
         without_vote: &[BrokerId],
     ) -> Vec<BrokerId> {
         let image = self.image();
@@ -298,7 +300,7 @@ impl Planner<'_, '_> {
 
     fn dequeue(
         &mut self,
-        rebalance: &mut Rebalance,
+        rebalance: &mut ClusterRebalance,
         key: Key,
         planned: &PlannedMove,
         is_done: bool,

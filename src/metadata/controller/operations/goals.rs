@@ -12,7 +12,7 @@ use crate::controller::requested_elections::validate_preferred_election;
 use crate::image::{BrokerImage, PartitionImage, TopicImage};
 use crate::records::PlannedMove;
 use crate::refusal::Refusal;
-use milena_wire::model::operations::{BrokerChange, Goal, ListedMove, Load, RebalancePlan};
+use milena_wire::model::operations::{BrokerChange, ClusterRebalancePlan, Goal, ListedMove, Load};
 use milena_wire::model::{BrokerId, TopicId};
 
 /// The most moves that a plan lists.
@@ -21,7 +21,7 @@ const LISTED_MOVES_MAX: usize = 1000;
 /// The moves for a goal, and their description.
 pub(super) struct Proposal {
     pub(super) moves: Vec<((TopicId, i32), PlannedMove)>,
-    pub(super) plan: RebalancePlan,
+    pub(super) plan: ClusterRebalancePlan,
 }
 
 /// The planner's input. `sources` has the topic and the index of each entry of `partitions`.
@@ -354,10 +354,10 @@ fn broker_changes(input: &Input<'_>, changes: &[(usize, Vec<BrokerId>)]) -> Vec<
 }
 
 fn describe(input: &Input<'_>, changes: Vec<(usize, Vec<BrokerId>)>) -> Proposal {
-    let mut plan = RebalancePlan {
+    let mut plan = ClusterRebalancePlan {
         brokers: broker_changes(input, &changes),
         moves: changes.len() as u64,
-        ..RebalancePlan::default()
+        ..ClusterRebalancePlan::default()
     };
     let mut moves = Vec::with_capacity(changes.len());
     for (index, to) in changes {

@@ -5,7 +5,7 @@ use crate::balance::DiskUsage;
 use crate::image::PartitionImage;
 use crate::operations_status;
 use milena_wire::model::operations::{
-    Goal, Operation as Op, Rebalance, RebalancePlan, RebalanceState,
+    ClusterRebalance, ClusterRebalancePlan, ClusterRebalanceState, Goal, Operation as Op,
 };
 
 const GIB: u64 = 1 << 30;
@@ -33,7 +33,7 @@ fn with_topic(brokers: i32, partitions: i32, replicas: i16) -> Cluster {
 }
 
 impl Cluster {
-    fn operate(&mut self, operation: Op) -> Result<RebalancePlan, String> {
+    fn operate(&mut self, operation: Op) -> Result<ClusterRebalancePlan, String> {
         let voters = ids(&[1]);
         let before = self.log.len();
         let Reply::Operate(result) = self.submit(Request::Operate { operation, voters }) else {
@@ -43,7 +43,7 @@ impl Cluster {
         result.map_err(|refusal| refusal.to_string())
     }
 
-    fn start_goal(&mut self, goal: Goal) -> Result<RebalancePlan, String> {
+    fn start_goal(&mut self, goal: Goal) -> Result<ClusterRebalancePlan, String> {
         let throttle = Some(1000);
         self.operate(Op::Start { goal, throttle })
     }
@@ -75,7 +75,7 @@ impl Cluster {
         self.image().topic("t").unwrap().partitions.clone()
     }
 
-    fn latest(&self) -> Rebalance {
+    fn latest(&self) -> ClusterRebalance {
         self.image()
             .operations
             .rebalance
@@ -254,7 +254,7 @@ fn a_broker_is_unregistered_only_after_its_drain_and_the_removal_of_its_vote() {
         assert_eq!(cluster.advance(Vec::new()), ids(&[2]));
         assert!(cluster.image().brokers.contains_key(&BrokerId(2)));
         cluster.advance(ids(&[2]));
-        assert_eq!(cluster.latest().state, RebalanceState::Completed);
+        assert_eq!(cluster.latest().state, ClusterRebalanceState::Completed);
         assert_eq!(cluster.held_by(2), (0, 0));
         assert!(
             cluster

@@ -4,7 +4,7 @@
 use super::*;
 use milena_metadata::ResourceKind;
 use milena_security::{AclOperation, AclPattern, Permission, QuotaName, ResourceType};
-use milena_wire::model::operations::{Goal, RebalanceState};
+use milena_wire::model::operations::{ClusterRebalanceState, Goal};
 use milena_wire::model::{LeaderEpoch, ManifestId, Offset, Timestamp};
 
 const TOPIC: Uuid = Uuid([1; 16]);
@@ -195,14 +195,14 @@ fn records_of_levels_3_and_4() -> Vec<MetadataRecord> {
     ]
 }
 
-fn rebalance() -> Rebalance {
-    Rebalance {
+fn rebalance() -> ClusterRebalance {
+    ClusterRebalance {
         id: 1,
         goal: Goal::Decommission {
             brokers: vec![BrokerId(2)],
             allow_fewer_racks: true,
         },
-        state: RebalanceState::Cancelled,
+        state: ClusterRebalanceState::Cancelled,
         is_automatic: false,
         throttle: Some(3),
         moves: 4,

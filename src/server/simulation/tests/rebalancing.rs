@@ -15,7 +15,7 @@ use crate::simulation::Simulation;
 use milena_metadata::Image;
 use milena_net::connector::EncodedRequest;
 use milena_wire::model::operations::{
-    Goal, Operation, OperationResponse, RebalanceState, VERSIONS,
+    ClusterRebalanceState, Goal, Operation, OperationResponse, VERSIONS,
 };
 use milena_wire::model::{BrokerId, ErrorCode};
 use milena_wire::protocol::api_key;
@@ -167,7 +167,7 @@ impl Machines {
 
 fn is_completed(image: &Image) -> bool {
     let rebalance = image.operations.rebalance.as_ref();
-    rebalance.is_some_and(|rebalance| rebalance.state == RebalanceState::Completed)
+    rebalance.is_some_and(|rebalance| rebalance.state == ClusterRebalanceState::Completed)
 }
 
 /// Writes 4 MB to each of the three partitions of a topic, and waits until the controller knows
