@@ -18,8 +18,10 @@ pub mod lookup;
 mod machine;
 mod markers;
 pub mod messages;
+mod notifications;
 mod offline;
 pub mod opener;
+pub mod published_bounds;
 mod reads;
 mod replica_gauges;
 mod replica_watch;
@@ -37,14 +39,15 @@ use actix::WeakRecipient;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 
-use self::consumer_watches::{Bounds, ConsumerWatches};
-use self::delayed_fetches::{DelayedFetches, End, Ends};
+use self::consumer_watches::ConsumerWatches;
+use self::delayed_fetches::DelayedFetches;
 use self::follower::PendingReplies;
 use self::isr_changes::{AlterIsr, IsrChanges};
 use self::messages::{
     Append, AppendInfo, AppendReply, DeleteRecords, DeleteRecordsError, GetView,
     HighWatermarkMoved, ListProducers, Listen, PartitionKey, View, WriteError, WriteMarker,
 };
+use self::published_bounds::Publisher;
 use self::replica_watch::ReplicaWatches;
 use self::throttles::Throttles;
 use self::tiered::{TierAssignment, Tiered};
@@ -94,6 +97,8 @@ pub struct PartitionActor {
     next_ticket: u64,
     delayed_fetches: DelayedFetches,
     consumer_watches: ConsumerWatches,
+    /// `Some` once a consumer has reached the end of the log.
+    publisher: Option<Box<Publisher>>,
     /// The fetch sessions of followers that are at the log end.
     watches: ReplicaWatches,
     /// Coordinators that follow the high watermark.
@@ -165,6 +170,7 @@ impl PartitionActor {
             next_ticket: 0,
             delayed_fetches: DelayedFetches::default(),
             consumer_watches: ConsumerWatches::default(),
+            publisher: None,
             watches: ReplicaWatches::default(),
             listeners: Vec::new(),
             marker_coordinator: None,
@@ -203,6 +209,7 @@ impl PartitionActor {
 
     /// Applies the state machine's pending effects, wakes fetches and re-arms the timer.
     fn apply_effects(&mut self, ctx: &mut Context<Self>) {
+        self.publish_bounds();
         let mut effects = std::mem::take(&mut self.effects);
         let mut refused = None;
         for effect in effects.drain(..) {
@@ -241,42 +248,6 @@ impl PartitionActor {
             .fire_by(self.partition.next_timeout(), self.clock, ctx);
     }
 
-    /// Notifies delayed fetches and fetch sessions of the current read bounds.
-    fn wake_fetches(&mut self) {
-        if !self.delayed_fetches.is_empty() {
-            let ends = self.ends();
-            self.delayed_fetches.advance(self.bytes_uncommitted, ends);
-        }
-        if !self.consumer_watches.is_empty() {
-            let bounds = self.consumer_bounds();
-            self.consumer_watches.advance(bounds);
-        }
-        if !self.watches.is_empty() {
-            let log_end = self.partition.log_end_offset();
-            let ends = (self.partition.high_watermark(), log_end);
-            self.watches.advance(self.key, ends);
-        }
-        // Until everything is committed, all these bytes are counted again at each step. A fetch
-        // that is woken too early just waits again.
-        if self.partition.log_end_offset() <= self.partition.high_watermark() {
-            self.bytes_uncommitted = 0;
-        }
-    }
-
-    fn consumer_bounds(&self) -> Bounds {
-        Bounds {
-            high_watermark: self.partition.high_watermark(),
-            last_stable_offset: self.last_stable_offset(),
-        }
-    }
-
-    /// Wakes all delayed fetches and fetch sessions.
-    fn wake_all(&mut self) {
-        self.consumer_watches.wake_all();
-        self.delayed_fetches.wake_all();
-        self.watches.wake_all(self.key);
-    }
-
     /// The last stable offset as reported to readers. It is never below the log start offset,
     /// because retention does not wait for open transactions.
     fn last_stable_offset(&self) -> Offset {
@@ -286,22 +257,6 @@ impl PartitionActor {
             .last_stable_offset()
             .max(log_start)
             .min(high_watermark)
-    }
-
-    fn ends(&self) -> Ends {
-        let log = self.partition.log_end_offset();
-        let committed = self.partition.high_watermark();
-        let offsets = [log, committed, self.partition.last_stable_offset()];
-        let segments = self.reader.segments_of(offsets);
-        let end = |at: usize| End {
-            offset: offsets[at],
-            segment: segments[at],
-        };
-        Ends {
-            log: end(0),
-            committed: end(1),
-            stable: end(2),
-        }
     }
 
     fn complete(&mut self, ticket: Ticket, outcome: WriteOutcome) {
@@ -349,6 +304,7 @@ impl Actor for PartitionActor {
 
     fn stopped(&mut self, _: &mut Context<Self>) {
         // Delayed fetches read again and find that the partition is gone.
+        self.publisher = None;
         self.wake_all();
     }
 }
@@ -425,7 +381,10 @@ impl Handler<FromLog> for PartitionActor {
                 self.watches.wake_all(self.key);
                 self.apply_effects(ctx);
             }
-            FromLog::SegmentsDeleted => self.report_log_start(),
+            FromLog::SegmentsDeleted => {
+                self.report_log_start();
+                self.apply_effects(ctx);
+            }
             FromLog::Moved { reader, threads } => {
                 if let Some(tiered) = &self.tiered {
                     tiered.replica.set_threads(threads.clone());
@@ -501,6 +460,7 @@ impl PartitionActor {
         match self.effects.last() {
             Some(Effect::Respond(completed, WriteOutcome::Done)) if *completed == ticket => {
                 self.effects.pop();
+                self.publish_bounds();
                 slot.reply(Ok(info));
             }
             _ => {

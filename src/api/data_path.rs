@@ -15,6 +15,7 @@ use bytes::BytesMut;
 
 use super::cold_read_limits::ColdReadLimits;
 use super::fetch_session::FetchSessions;
+use super::known_bounds::KnownBounds;
 use crate::description_turns::DescriptionTurns;
 use milena_actors::partition::host::PartitionRouter;
 use milena_actors::partition::settings::SettingsSource;
@@ -97,6 +98,7 @@ pub struct DataPath {
     rules_version: Cell<u64>,
     /// Fetch sessions of this arbiter's connections.
     pub sessions: RefCell<FetchSessions>,
+    pub(crate) bounds: RefCell<KnownBounds>,
     pub producer_ids: ProducerIds,
     random: Box<dyn Fn() -> u32>,
     /// Warnings about FindCoordinator requests for an unsupported coordinator type.
@@ -125,6 +127,7 @@ impl DataPath {
     ) -> DataPath {
         DataPath {
             sessions: RefCell::new(sessions),
+            bounds: RefCell::default(),
             producer_ids: ProducerIds::default(),
             random,
             coordinator_warnings: RateLimitedWarnings::new("milena::api", Duration::from_secs(60)),

@@ -28,6 +28,7 @@ pub mod gateway;
 mod groups;
 mod handler;
 pub mod internal_topics;
+mod known_bounds;
 pub mod node_report;
 mod node_status;
 mod quotas;

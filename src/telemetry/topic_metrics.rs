@@ -27,7 +27,7 @@ pub enum TopicCount {
     ProduceRequests,
     /// `FailedProduceRequestsPerSec`: appends that failed with a storage error.
     FailedProduceRequests,
-    /// `TotalFetchRequestsPerSec`: reads of a partition.
+    /// `TotalFetchRequestsPerSec`: reads of a partition, except of an idle one by a consumer.
     FetchRequests,
     /// `FailedFetchRequestsPerSec`: reads that failed with a storage error.
     FailedFetchRequests,

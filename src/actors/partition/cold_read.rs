@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use super::published_bounds::PublishedBounds;
 use super::throttles::Throttles;
 use crate::runtime::disk_threads::{DiskThreads, JobFailure};
 use milena_storage::{DeferredRead, LogReader, ReadError, ReadPlan};
@@ -42,6 +43,8 @@ pub struct PlannedRead {
     pub nearest: Option<BrokerId>,
     /// Whether the session can skip this partition until it is notified.
     pub is_watched: bool,
+    /// Set if a consumer has found nothing, so that its next fetch need not ask the partition.
+    pub published: Option<PublishedBounds>,
     /// Whether this is a new leader whose high watermark may still be stale.
     pub has_stale_high_watermark: bool,
     /// If the reader's log diverges: the last epoch that both may share, and its end offset.

@@ -50,6 +50,11 @@ impl Handler<Read> for PartitionActor {
                 None => self.watch_for_consumer(planned, read.committed_only, session),
             };
         }
+        if let (None, Ok(planned)) = (read.replica, &mut reply)
+            && planned.plan.available() == 0
+        {
+            planned.published = Some(self.published_bounds());
+        }
         read.slot.reply(reply);
         if read.replica.is_some() {
             // The follower's progress may have advanced the high watermark.
@@ -206,6 +211,7 @@ impl PartitionActor {
             log_start_offset: self.log_start_for(local_start),
             nearest: None,
             is_watched: false,
+            published: None,
             has_stale_high_watermark: self.partition.has_stale_high_watermark(),
             diverging: None,
             threads: self.threads.clone(),

@@ -314,11 +314,14 @@ async fn read_when_due(
 ) -> Vec<PartitionRead> {
     let clock = reader.gateway.data.clock;
     let alarm = &reader.gateway.data.alarm;
+    let is_complete = |found: &[PartitionRead]| {
+        is_due(found, bytes_awaited) || needs_tier(found) || clock.now() >= deadline
+    };
     loop {
         let waiter = DelayedFetch::new(bytes_awaited.max(1));
         // A partition replies and registers the waker in one message, so no append is missed.
         let found = reader.read(context, targets, Some(&waiter)).await;
-        if is_due(&found, bytes_awaited) || needs_tier(&found) || clock.now() >= deadline {
+        if is_complete(&found) {
             return found;
         }
         // The read plans keep files open, so release them before waiting.
@@ -326,7 +329,12 @@ async fn read_when_due(
         tokio::select! {
             biased;
             () = waiter.woken() => {}
-            () = alarm.at(deadline) => return reader.read(context, targets, None).await,
+            () = alarm.at(deadline) => {}
+        }
+        // This read nearly always completes the fetch, so it registers no waiter.
+        let found = reader.read(context, targets, None).await;
+        if is_complete(&found) {
+            return found;
         }
     }
 }

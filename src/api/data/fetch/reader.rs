@@ -1,10 +1,11 @@
-//! Requests read plans from the partitions of a fetch, and collects their results.
+//! Requests read plans from the partitions of a fetch, and collects their results. A partition that a
+//! consumer has read to the end is not asked again until its published bounds change.
 
 use std::sync::Arc;
 
 use crate::cold_read_limits::LoadedBytes;
 use crate::data::leader_hints::new_leader;
-use crate::data::partition_queries::{Target, find_permitted, send};
+use crate::data::partition_queries::{Target, find_permitted, send, target};
 use crate::data_path::find_topic;
 use crate::errors;
 use crate::fetch_session::{FetchContext, FetchParams, PartitionKey};
@@ -13,7 +14,10 @@ use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_actors::partition::cold_read::ColdRead;
 use milena_actors::partition::delayed_fetch::{DelayedFetch, FetchWaker};
 use milena_actors::partition::lookup::find;
-use milena_actors::partition::messages::{FetchingReplica, Read, ReadReply};
+use milena_actors::partition::messages::{
+    FetchingReplica, PartitionKey as ReplicaKey, Read, ReadReply,
+};
+use milena_actors::partition::published_bounds::Position;
 use milena_actors::partition::session_watch::{SessionWatch, WatchedBy};
 use milena_actors::partition::throttles::Throttles;
 use milena_actors::runtime::disk_threads::DiskThreads;
@@ -22,7 +26,7 @@ use milena_metadata::Image;
 use milena_storage::ReadPlan;
 use milena_telemetry::topic_metrics::{TopicCount, TopicCounters};
 use milena_tier::reader::TieredRead;
-use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicId};
+use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use milena_wire::protocol::CurrentLeader;
 use milena_wire::protocol::fetch::{AbortedTransaction, EpochEndOffset};
 
@@ -175,14 +179,18 @@ impl FetchReader<'_> {
             Some(_) => authorize(self.context, Operation::ClusterAction, Resource::Cluster),
             None => true,
         };
-        let target = |(key, _): &(PartitionKey, FetchParams)| {
-            if may {
-                self.target(&image, key)
-            } else {
-                Err(ErrorCode::TopicAuthorizationFailed)
-            }
-        };
-        context.partitions.iter().skip(first).map(target).collect()
+        let partitions = context.partitions.get(first..).unwrap_or_default();
+        let mut targets = Vec::with_capacity(partitions.len());
+        for run in partitions.chunk_by(|a, b| a.0.topic == b.0.topic) {
+            let key = &run[0].0.topic;
+            let topic = match self.replica {
+                Some(_) if may => find_topic(&image, key),
+                Some(_) => Err(ErrorCode::TopicAuthorizationFailed),
+                None => find_permitted(&image, self.context, Operation::Read, key),
+            };
+            targets.extend(run.iter().map(|(key, _)| target(topic, key.partition)));
+        }
+        targets
     }
 
     /// Reads all partitions concurrently. The results are in session order.
@@ -192,47 +200,106 @@ impl FetchReader<'_> {
         targets: &[Target],
         waiter: Option<&DelayedFetch>,
     ) -> Vec<PartitionRead> {
-        let all_params = context.partitions.iter().map(|(_, params)| params);
-        let reads = targets
-            .iter()
-            .zip(all_params)
-            .filter_map(|(target, params)| target.ok().map(|key| (key, (key, params))));
-        let count = targets.iter().flatten().count();
-        let gathered = send(self.gateway, count, reads, |(key, params), slot| {
-            let waker = waiter.map(DelayedFetch::waker);
-            let watch = context.watch.as_ref().map(SessionWatch::partition);
-            Read {
-                nearer: self.nearer(&key),
-                ..self.read_message(params, waker, watch, slot)
-            }
-        });
-        let mut replies = gathered.all().await.into_iter();
-        let image = self.gateway.data.router.newest(&self.gateway.image);
-        targets
-            .iter()
-            .zip(&context.partitions)
-            .map(|(target, (key, _))| match target {
-                Err(error) => PartitionRead {
+        let watch = context.watch.as_ref();
+        // The router decides which partitions an expired lease suspends.
+        let may_skip = self.replica.is_none() && !self.gateway.data.router.lease().is_expired();
+        let mut found = Vec::with_capacity(targets.len());
+        let mut reads = Vec::new();
+        for (target, (_, params)) in targets.iter().zip(&context.partitions) {
+            let result = match *target {
+                Err(error) => Some(PartitionRead {
                     // The error completes a follower's fetch. The follower retries when metadata
                     // has caught up.
                     is_known: self.replica.is_some(),
-                    ..PartitionRead::failed(*error)
-                },
-                Ok(_) => self.found(&image, key, replies.next().flatten()),
+                    ..PartitionRead::failed(error)
+                }),
+                Ok(key) if may_skip => self.read_idle(&key, params, waiter, watch),
+                Ok(_) => None,
+            };
+            if let (None, Ok(key)) = (&result, *target) {
+                reads.push((key, params));
+            }
+            found.push(result);
+        }
+        let mut replies = self.ask_partitions(reads, waiter, watch).await.into_iter();
+        let image = self.gateway.data.router.newest(&self.gateway.image);
+        found
+            .into_iter()
+            .zip(&context.partitions)
+            .map(|(result, (key, _))| {
+                result.unwrap_or_else(|| self.found(&image, key, replies.next().flatten()))
             })
             .collect()
     }
 
-    /// Resolves a partition and authorizes a consumer. Followers are authorized by the caller.
-    fn target(&self, image: &Image, key: &PartitionKey) -> Target {
-        let topic = match self.replica {
-            Some(_) => find_topic(image, &key.topic)?,
-            None => find_permitted(image, self.context, Operation::Read, &key.topic)?,
-        };
-        topic
-            .partition(key.partition)
-            .ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        Ok((topic.id, key.partition))
+    /// Sends each partition a read, and keeps the bounds of those that were at their end.
+    async fn ask_partitions(
+        &self,
+        reads: Vec<(ReplicaKey, &FetchParams)>,
+        waiter: Option<&DelayedFetch>,
+        watch: Option<&SessionWatch>,
+    ) -> Vec<Option<ReadReply>> {
+        if reads.is_empty() {
+            return Vec::new();
+        }
+        let queries = reads.iter().map(|read| (read.0, read));
+        let gathered = send(self.gateway, reads.len(), queries, |(key, params), slot| {
+            let waker = waiter.map(DelayedFetch::waker);
+            let watch = watch.map(SessionWatch::partition);
+            Read {
+                nearer: self.nearer(key),
+                ..self.read_message(params, waker, watch, slot)
+            }
+        });
+        let mut replies = gathered.all().await;
+        for ((key, _), reply) in reads.iter().zip(&mut replies) {
+            if let Some(Ok(read)) = reply
+                && let Some(published) = read.published.take()
+            {
+                self.gateway
+                    .data
+                    .bounds
+                    .borrow_mut()
+                    .insert(*key, published);
+            }
+        }
+        replies
+    }
+
+    /// Answers for a consumer at the end of a log, without a message to the partition.
+    fn read_idle(
+        &self,
+        key: &ReplicaKey,
+        params: &FetchParams,
+        waiter: Option<&DelayedFetch>,
+        watch: Option<&SessionWatch>,
+    ) -> Option<PartitionRead> {
+        if !self.nearer(key).is_empty() {
+            return None;
+        }
+        let known = self.gateway.data.bounds.borrow();
+        let position = self.position(params);
+        let bounds = known.get(key)?.wait_if_idle(&position, waiter, watch)?;
+        Some(PartitionRead {
+            high_watermark: bounds.high_watermark,
+            last_stable_offset: bounds.last_stable_offset,
+            log_start_offset: bounds.log_start_offset,
+            aborted: self.committed_only.then(Vec::new),
+            is_watched: watch.is_some(),
+            ..PartitionRead::failed(ErrorCode::None)
+        })
+    }
+
+    fn position(&self, params: &FetchParams) -> Position {
+        let named = |epoch: LeaderEpoch| (epoch != LeaderEpoch::NONE).then_some(epoch);
+        Position {
+            offset: params.fetch_offset,
+            bytes_max: self.bytes_max_of(params),
+            committed_only: self.committed_only,
+            any_replica: self.any_replica,
+            current_epoch: named(params.current_leader_epoch),
+            last_fetched_epoch: named(params.last_fetched_epoch),
+        }
     }
 
     /// The byte limit for one partition.
@@ -243,7 +310,7 @@ impl FetchReader<'_> {
 
     /// Returns the replicas in the consumer's rack, if the leader is not in it
     /// (`RackAwareReplicaSelector`).
-    fn nearer(&self, key: &(TopicId, i32)) -> Vec<BrokerId> {
+    fn nearer(&self, key: &ReplicaKey) -> Vec<BrokerId> {
         let Some(rack) = self.rack else {
             return Vec::new();
         };
@@ -269,19 +336,19 @@ impl FetchReader<'_> {
         watch: Option<WatchedBy>,
         slot: Slot<ReadReply>,
     ) -> Read {
-        let named = |epoch: LeaderEpoch| (epoch != LeaderEpoch::NONE).then_some(epoch);
+        let position = self.position(params);
         Read {
-            offset: params.fetch_offset,
-            bytes_max: self.bytes_max_of(params),
+            offset: position.offset,
+            bytes_max: position.bytes_max,
             whole_first_batch: true,
-            committed_only: self.committed_only,
-            any_replica: self.any_replica,
+            committed_only: position.committed_only,
+            any_replica: position.any_replica,
             nearer: Vec::new(),
             replica: self.replica,
             replica_log_start: params.log_start_offset,
             watch,
-            current_epoch: named(params.current_leader_epoch),
-            last_fetched_epoch: named(params.last_fetched_epoch),
+            current_epoch: position.current_epoch,
+            last_fetched_epoch: position.last_fetched_epoch,
             waker,
             slot,
         }
