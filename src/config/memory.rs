@@ -47,6 +47,11 @@ const SHARES: &[(KeyName, u64)] = &[
 ];
 /// A busy TLS connection uses about this many times the memory of a plaintext one.
 const TLS_WEIGHT: u64 = 8;
+/// The smallest budget with which the kernel sizes send buffers. It gives a client that does not
+/// read up to 4 MiB, which is in no pool.
+const TUNED_BUFFERS_BYTES_MIN: u64 = 2048 * MIB;
+const SEND_BUFFER_BYTES: u64 = 102_400;
+const SEND_BUFFER: &str = "socket.send.buffer.bytes";
 const UNFLUSHED: &str = "milena.unflushed.bytes.max";
 const RECORD: &str = "max.decompressed.message.bytes";
 
@@ -82,6 +87,11 @@ impl MemoryBudget {
             {
                 values.set(key, share.to_string(), Place::Derived(KEY));
             }
+        }
+        if let (None, Some(key)) = (values.get_set(SEND_BUFFER), table.get(SEND_BUFFER))
+            && self.bytes < TUNED_BUFFERS_BYTES_MIN
+        {
+            values.set(key, SEND_BUFFER_BYTES.to_string(), Place::Derived(KEY));
         }
         Ok(())
     }
@@ -154,6 +164,17 @@ mod tests {
             ("fetch.max.bytes", "99999999"),
             ("log.dirs", "/a,/b"),
         ]));
+    }
+
+    #[test]
+    fn the_kernel_sizes_send_buffers_unless_the_budget_is_small_or_they_are_set() {
+        let buffer = |pairs: &[(&str, &str)]| {
+            let config = ServerConfig::of(pairs).unwrap();
+            config.sockets.send_buffer_bytes
+        };
+        assert_eq!(buffer(&[(KEY, "2147483648")]), None);
+        assert_eq!(buffer(&[(KEY, "2147483647")]), Some(102_400));
+        assert_eq!(buffer(&[(KEY, "134217728"), (SEND_BUFFER, "-1")]), None);
     }
 
     #[test]

@@ -31,9 +31,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
     unset("early.start.listeners", ConfigType::List)
         .doc("In Kafka, the listeners that open before the authorizer is ready.")
         .deviates("Without effect: the order in which listeners open is not configurable."),
-    int("socket.send.buffer.bytes", "102400")
+    int("socket.send.buffer.bytes", "-1")
         .at_least(-1)
-        .doc("The send buffer size (SO_SNDBUF) of accepted sockets, in bytes; -1 uses the operating system's default. Increase it for links with high latency."),
+        .doc("The send buffer size (SO_SNDBUF) of accepted sockets, in bytes; -1 uses the operating system's default.")
+        .deviates("Defaults to -1, so that the kernel adapts the buffer to the link. With a memory budget below 2 GiB it defaults to 102400, as in Kafka."),
     int("socket.receive.buffer.bytes", "-1")
         .at_least(-1)
         .doc("The receive buffer size (SO_RCVBUF) of accepted sockets, in bytes; -1 uses the operating system's default.")
