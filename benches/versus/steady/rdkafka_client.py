@@ -30,7 +30,9 @@ def payloads(options: Options) -> list[bytes]:
     generator = random.Random(1)
     length = int(options["bytes"]) - 8
     if options["text"] == "no":
-        return [generator.randbytes(length) for _ in range(1024)]
+        # Large values repeat, so that they fit into memory.
+        distinct = [generator.randbytes(length) for _ in range(1024 if length < 1 << 16 else 16)]
+        return distinct * (1024 // len(distinct))
     words = [f'"field{number}":"{generator.getrandbits(32):x}",'.encode() for number in range(500)]
     return [b"".join(generator.choices(words, k=length // 10))[:length] for _ in range(1024)]
 

@@ -58,6 +58,16 @@ SCALE = [
                         milena_settings=("milena.data.threads=2",)),
 ]
 
+IDLE = Workload("idle", "200 records/s over 1,000 partitions", rate=200, record_bytes=100, partitions=1000, keys=1_000_000)
+
+# The loads of `counts`. Their rates are so low that each record is a batch of its own.
+COUNTED = [
+    IDLE,
+    dataclasses.replace(IDLE, name="idle-java", client="java"),
+    Workload("replicated", "Three nodes, 100 records/s", nodes=3, rate=100, partitions=24, keys=1_000_000),
+    Workload("large", "Three nodes, 10 records/s of 900 KB", nodes=3, rate=10, record_bytes=900_000),
+]
+
 SEGMENTS = f"segment.bytes={16 << 20}"
 RETENTION = f"retention.bytes={64 << 20}"
 
