@@ -27,21 +27,25 @@
 //! | [`testing`] | a broker or cluster for the tests of a Kafka application | `broker` |
 //! | `simulation` | brokers in simulated time, driven by a seed | `simulation` |
 //! | [`client`] | producer, consumer and admin client for any Kafka cluster | `client` |
-//! | [`storage`] | partition logs in Kafka's file format | `broker` |
-//! | [`model`], [`record`], [`protocol`], [`security`] | Kafka's types, record batches, messages and principals | |
+//! | [`storage`] | the disk of an embedded broker | `broker` |
+//! | [`model`], [`record`], [`security`] | Kafka's types, records, principals and ACLs | |
 //!
-//! These modules stay compatible in later releases. The default feature `cli` adds the command line,
-//! and includes `broker` and `client`.
+//! These modules stay compatible in later releases. So do the released items that an embedding
+//! program rarely needs, which are hidden here: Kafka's messages in `protocol`, and the rest of
+//! `storage` and `security`. The crates `milena-wire`, `milena-storage` and `milena-security`
+//! document them.
+//!
+//! The default feature `cli` adds the command line, and includes `broker` and `client`.
 
 #![warn(missing_docs)]
 
 #[doc(inline)]
-pub use milena_security as security;
-#[doc(inline)]
-pub use milena_wire::{message, protocol, record};
+pub use milena_wire::record;
+#[doc(hidden)]
+pub use milena_wire::{message, protocol};
 
 #[cfg(feature = "cli")]
-#[doc(inline)]
+#[doc(hidden)]
 pub use milena_cli as cli;
 #[cfg(feature = "client")]
 #[doc(inline)]
@@ -51,19 +55,38 @@ pub use milena_client as client;
 pub use milena_server::simulation;
 #[cfg(feature = "broker")]
 #[doc(inline)]
-pub use {
-    milena_config as config, milena_server::broker, milena_server::testing,
-    milena_storage as storage,
-};
+pub use {milena_config as config, milena_server::broker, milena_server::testing};
+
+/// Principals, ACLs, quotas and credentials, and the trait of a custom authorizer.
+pub mod security {
+    #[doc(hidden)]
+    pub use milena_security::*;
+    #[doc(inline)]
+    pub use milena_security::{
+        Acl, AclFilter, AclIndex, AclOperation, AclPattern, Action, Authorizer, DelegationToken,
+        NameFilter, Permission, Principal, QuotaEntity, QuotaKey, QuotaName, QuotaValue,
+        ResourceType, ScramCredential, ScramMechanism, StandardAuthorizer,
+    };
+}
+
+/// The disks on which a broker can store its data.
+#[cfg(feature = "broker")]
+pub mod storage {
+    #[doc(hidden)]
+    pub use milena_storage::*;
+    #[doc(inline)]
+    pub use milena_storage::{StorageError, disk};
+}
 
 /// Basic value types: ids, offsets, epochs, timestamps, topic names and error codes.
 pub mod model {
     #[doc(inline)]
     pub use milena_wire::model::*;
     #[doc(hidden)]
-    pub use {milena_patterns::java_regex, milena_settings::ProviderReference};
-    #[doc(inline)]
-    pub use {milena_patterns::topic_pattern, milena_settings::config_key};
+    pub use {
+        milena_patterns::{java_regex, topic_pattern},
+        milena_settings::{ProviderReference, config_key},
+    };
 }
 
 // Internal layers. Tests and benchmarks use them; they may change in any release.
