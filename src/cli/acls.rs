@@ -222,7 +222,14 @@ impl AclsArguments {
                 ResourceType::TransactionalId if self.producer => {
                     want(resource, &[Write, Describe]);
                 }
-                _ => {}
+                ResourceType::Cluster if self.idempotent => {}
+                kind => {
+                    let kind = kind.name();
+                    return Err(format!(
+                        "the given --producer or --consumer needs no operation on a {kind}; use --operation for it"
+                    )
+                    .into());
+                }
             }
         }
         if self.idempotent {

@@ -158,6 +158,9 @@ impl EntityArguments {
     /// Returns the quota entity, if the arguments select one. As in Kafka's tool, names and
     /// defaults are paired with entity types in command-line order.
     fn quotas(&self, line: impl Iterator<Item = String>) -> Result<Option<Named>, Failure> {
+        if self.entity_name.len() + usize::from(self.entity_default) > self.entity_type.len() {
+            return Err("each --entity-type takes one --entity-name or --entity-default; nothing was changed".into());
+        }
         let mut names = self.entity_name.iter().cloned().map(QuotaName::Named);
         let mut given = line.filter_map(|argument| match argument.split('=').next() {
             Some("--entity-name") => names.next(),

@@ -112,7 +112,21 @@ pub(super) struct FormatterArguments {
 impl FormatterArguments {
     pub(super) fn formatter(&self, session: &Session) -> Result<Formatter, String> {
         let file = self.formatter_config.as_deref();
-        let mut formatter = Formatter::new(&properties_of(file, &self.formatter_property)?)?;
+        let properties = properties_of(file, &self.formatter_property)?;
+        let decodes = self.key_deserializer.is_some() || self.value_deserializer.is_some();
+        if session.is_json() && (decodes || !properties.is_empty()) {
+            return Err(
+                "formatter properties and deserializers do not apply to --output json".to_owned(),
+            );
+        }
+        if self.format.is_some()
+            && let Some((key, _)) = properties.iter().find(|(key, _)| key.starts_with("print."))
+        {
+            return Err(format!(
+                "{key} does not apply with --format, which selects the fields"
+            ));
+        }
+        let mut formatter = Formatter::new(&properties)?;
         for (key, class) in [
             ("key.deserializer", &self.key_deserializer),
             ("value.deserializer", &self.value_deserializer),

@@ -10,7 +10,8 @@ mod lines;
 use std::cell::Cell;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::mpsc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
 
 use clap::{Args, ValueEnum};
 
@@ -141,6 +142,7 @@ pub(super) fn run(arguments: &ProduceArguments) -> ExitCode {
             partitions: Cell::new(1),
             reader,
             failures: mpsc::channel(),
+            has_failed: Arc::default(),
         };
         sender.run(session, producer).await
     })
@@ -155,6 +157,7 @@ struct LineSender<'a> {
     reader: LineReader,
     /// The numbers of the lines that failed, with their errors.
     failures: (Failures, mpsc::Receiver<(u64, ClientError)>),
+    has_failed: Arc<AtomicBool>,
 }
 
 type Failures = mpsc::Sender<(u64, ClientError)>;
@@ -239,6 +242,10 @@ impl LineSender<'_> {
     }
 
     async fn send_json(&self, producer: &Producer, line: &[u8], number: u64) -> Done {
+        // An import that skipped a record could not be resumed without duplicates.
+        if self.has_failed.load(Ordering::Relaxed) {
+            return Err(format!("line {number} and those after it were not sent").into());
+        }
         let parsed = JsonRecord::parse(line).map_err(|error| format!("line {number}: {error}"))?;
         let Some(parsed) = parsed else {
             return Ok(());
@@ -285,8 +292,10 @@ impl LineSender<'_> {
         }
         producer.ready().await?;
         let failures = self.failures.0.clone();
+        let has_failed = Arc::clone(&self.has_failed);
         let report = move |stored: Result<_, ClientError>| {
             if let Err(error) = stored {
+                has_failed.store(true, Ordering::Relaxed);
                 // The receiver is drained after the producer has closed.
                 let _ = failures.send((number, error));
             }

@@ -60,6 +60,9 @@ struct ControllerArguments {
     /// ID of the controller's metadata log directory; ignored by Milena brokers
     #[arg(long, short = 'd', value_name = "ID")]
     controller_directory_id: Option<DirectoryId>,
+    /// Print the change without requesting it
+    #[arg(long)]
+    dry_run: bool,
 }
 
 fn endpoint(text: &str) -> Result<VoterEndpoint, String> {
@@ -86,6 +89,12 @@ pub(super) fn run(arguments: &QuorumArguments) -> ExitCode {
             )
         };
         match &arguments.action {
+            Some(Action::AddController { controller, .. }) if controller.dry_run => {
+                print_dry_run(session, "adding", controller)
+            }
+            Some(Action::RemoveController { controller, .. }) if controller.dry_run => {
+                print_dry_run(session, "removing", controller)
+            }
             Some(Action::AddController {
                 controller,
                 endpoint,
@@ -121,6 +130,12 @@ pub(super) fn run(arguments: &QuorumArguments) -> ExitCode {
             _ => status(session).await,
         }
     })
+}
+
+fn print_dry_run(session: &Session, change: &str, controller: &ControllerArguments) -> Done {
+    let id = controller.controller_id;
+    session.print(&format!("DRY RUN of {change} controller {id}\n"));
+    Ok(())
 }
 
 fn leader(info: &QuorumInfo) -> Option<&QuorumReplica> {

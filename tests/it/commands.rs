@@ -335,6 +335,58 @@ fn a_dry_run_deletes_no_group_and_no_offset() {
 }
 
 #[test]
+fn a_command_that_would_ignore_a_selection_changes_nothing() {
+    let cluster = Cluster::start();
+    cluster.output("topics --create --topic a");
+    cluster.output("topics --create --topic b");
+    std::fs::write(cluster.dir.path().join("offsets.csv"), "a,0,0\n").expect("write");
+    let alter = "configs --alter --add-config";
+    let surplus = "takes one --entity-name or --entity-default";
+    let reset = "groups --reset-offsets --group g --from-file offsets.csv --execute";
+    for (line, expected) in [
+        (
+            format!("{alter} retention.ms=5 --entity-type topics --entity-name a --entity-name b"),
+            surplus,
+        ),
+        (
+            format!(
+                "{alter} log.retention.ms=5 --entity-type brokers --entity-name 1 --entity-default"
+            ),
+            surplus,
+        ),
+        (
+            format!(
+                "{alter} producer_byte_rate=5 --entity-type users --entity-default --entity-name u"
+            ),
+            surplus,
+        ),
+        (format!("{reset} --topic b"), "--topic does not select"),
+        (
+            "acls --add --allow-principal User:u --producer --topic a --group g".to_owned(),
+            "needs no operation on a",
+        ),
+        (
+            "consume --topic a --until-end --output json --value-deserializer Long".to_owned(),
+            "do not apply to --output json",
+        ),
+    ] {
+        let (status, _, errors) = cluster.run(&line);
+        assert_eq!(status, Some(1), "{line}");
+        assert!(errors.contains(expected), "{line}: {errors}");
+    }
+    for entities in ["topics", "brokers", "users"] {
+        let described = cluster.output(&format!("configs --describe --entity-type {entities}"));
+        assert!(!described.contains("=5"), "{described}");
+    }
+    assert_eq!(cluster.output("groups --list"), "");
+    cluster.output(&format!("{reset} --topic a"));
+    assert_eq!(cluster.output("groups --list"), "g\n");
+    // The broker would refuse to remove its only voter.
+    let removed = cluster.output("quorum remove-controller -i 1 --dry-run");
+    assert_eq!(removed, "DRY RUN of removing controller 1\n");
+}
+
+#[test]
 fn offsets_are_listed_and_records_deleted() {
     let cluster = Cluster::start();
     cluster.output("topics --create --topic letters --partitions 3");

@@ -95,6 +95,18 @@ fn a_topic_survives_a_round_trip_through_json() {
 }
 
 #[test]
+fn an_import_stops_at_a_record_that_is_too_large() {
+    let broker = TestBroker::start();
+    broker.topic("letters", 1);
+    let lines = ["a", &"b".repeat(1500), "c"].map(|value| format!("{{\"value\":\"{value}\"}}\n"));
+    let import = "produce --topic letters --input json --command-property max.request.size=1000";
+    let refused = error(&on(&broker, import, lines.concat().as_bytes()));
+    assert!(refused.contains("line 2"), "{refused}");
+    assert!(refused.contains("line 3 and those after it"), "{refused}");
+    assert_eq!(text(&broker, "consume --topic letters --until-end"), "a\n");
+}
+
+#[test]
 fn the_export_of_the_console_can_be_imported() {
     let cluster =
         Cluster::start_with_all(&["log.retention.ms=-1", "milena.console.listener=127.0.0.1:0"]);

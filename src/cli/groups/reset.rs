@@ -151,6 +151,16 @@ impl GroupCommand<'_> {
             let name = path.display();
             let wanted = offsets_csv::parse(&read_file(path)?, id, is_only_group)
                 .map_err(|error| format!("{name}, {error}"))?;
+            if !arguments.topic.is_empty() {
+                let selected = partitions(session, &arguments.topic).await?;
+                if let Some(other) = wanted.keys().find(|tp| !selected.contains(tp)) {
+                    let other = shown(other);
+                    return Err(format!(
+                        "{name} has an offset for {other}, which --topic does not select; nothing was changed"
+                    )
+                    .into());
+                }
+            }
             if wanted.is_empty() {
                 session.note(&format!("note: {name} has no offsets for group {id}"));
             }
