@@ -12,6 +12,7 @@
 //!   epoch. After that, the group's clock ensures it (`group::share::state_work`).
 
 mod batches;
+mod lineage;
 pub mod messages;
 #[cfg(test)]
 mod tests;
@@ -24,9 +25,13 @@ use std::ops::Range;
 use self::batches::combine;
 use self::messages::{Request, Response, StateError};
 use self::truncation::UpgradeEpochs;
-use milena_wire::model::share::{SharePartitionKey, ShareState, StateSummary, StateWrite};
+use milena_wire::model::share::{
+    EpochStarts, SharePartitionKey, ShareState, StateSummary, StateWrite,
+};
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId};
-use milena_wire::protocol::share_group_state::{Change, Progress, Record, Snapshot, UNKNOWN_COUNT};
+use milena_wire::protocol::share_group_state::{
+    Change, Lineage, Progress, Record, Snapshot, UNKNOWN_COUNT,
+};
 
 /// The maximum number of batches of a share-partition. Its snapshot then has 1 MB.
 const BATCHES_MAX: usize = 50_000;
@@ -199,8 +204,9 @@ impl ShareStates {
                 state.progress.log_epoch = log_epoch;
                 Plan::done(self.initialize(entry, state)?)
             }
-            Request::Read(epoch) => {
-                self.read(key, live.ok_or(StateError::ReadUninitialized)?, epoch, now)?
+            Request::Read(epoch, epochs) => {
+                let entry = live.ok_or(StateError::ReadUninitialized)?;
+                self.read(key, entry, epoch, &epochs, now)?
             }
             Request::Write(write) => {
                 let entry = live.ok_or(StateError::WriteUninitialized)?;
@@ -268,33 +274,56 @@ impl ShareStates {
         }
     }
 
+    /// Plans the read of a leader whose log has `epochs`. It first discards the state of the records
+    /// that this log does not have.
     fn read(
         &self,
         key: &SharePartitionKey,
         entry: &Entry,
         epoch: LeaderEpoch,
+        epochs: &EpochStarts,
         now: Timestamp,
     ) -> Result<Plan, StateError> {
         let stored = &entry.state.progress;
         check_leader_epoch(stored, epoch)?;
-        // The update replaces the leader epoch from which this is derived, so it stores the result.
-        let log_epoch = self.upgrade_epochs.log_epoch(key, stored, epoch);
-        let change = (epoch > stored.leader_epoch).then(|| {
-            let update = Progress {
-                leader_epoch: epoch,
-                log_epoch,
-                batches: Vec::new(),
-                ..*stored
-            };
-            self.update_or_snapshot(entry, update, now)
-        });
+        let discarded = truncation::diverged_offsets(stored, epochs);
+        let kept = match &discarded {
+            Some(offsets) => truncation::cut(stored, offsets.start),
+            None => stored.clone(),
+        };
+        let next = Progress {
+            leader_epoch: epoch,
+            // The change replaces the leader epoch from which this is derived, so it stores the result.
+            log_epoch: self.upgrade_epochs.log_epoch(key, stored, epoch),
+            lineage: lineage::of_leader(epochs),
+            ..kept
+        };
         let response = Response::State(ShareState {
             state_epoch: entry.state.state_epoch,
-            start_offset: stored.start_offset,
-            batches: stored.batches.clone(),
-            log_epoch,
+            start_offset: next.start_offset,
+            batches: next.batches.clone(),
+            log_epoch: next.log_epoch,
         });
-        Ok(Plan::new(change, response))
+        let last_epoch = |progress: &Progress| progress.lineage.as_ref().map(|it| it.last_epoch);
+        let is_new_leader = epoch > stored.leader_epoch;
+        let is_other_log = match last_epoch(&next) {
+            None => is_new_leader && stored.lineage.is_some(),
+            epoch => epoch > last_epoch(stored),
+        };
+        let change = if discarded.is_some() || is_other_log {
+            Some(next_snapshot(entry, next, now, now))
+        } else {
+            let update = Progress {
+                batches: Vec::new(),
+                lineage: None,
+                ..next
+            };
+            is_new_leader.then(|| self.update_or_snapshot(entry, update, now))
+        };
+        Ok(Plan {
+            discarded,
+            ..Plan::new(change, response)
+        })
     }
 
     fn write(
@@ -325,6 +354,7 @@ impl ShareStates {
             delivery_complete_count,
             batches: combine(&[], &write.batches, start_offset),
             log_epoch: stored.log_epoch.max(Some(write.leader_epoch)),
+            lineage: None,
             ..*stored
         };
         // A new batch can split a stored one in two.
@@ -400,6 +430,7 @@ fn empty_state(
             delivery_complete_count: start_offset.map_or(UNKNOWN_COUNT, |_| 0),
             batches: Vec::new(),
             log_epoch: None,
+            lineage: None,
         },
     }
 }
@@ -428,6 +459,12 @@ fn check_leader_epoch(stored: &Progress, epoch: LeaderEpoch) -> Result<(), State
 /// Returns the stored state with an update applied.
 fn merged(stored: &Progress, update: &Progress) -> Progress {
     let start_offset = update.start_offset.or(stored.start_offset);
+    // Another leader would have replaced the lineage, unless an earlier release wrote the update.
+    let continued = stored.lineage.clone().zip(update.log_epoch);
+    let lineage = continued.map(|(lineage, epoch)| Lineage {
+        last_epoch: lineage.last_epoch.max(epoch),
+        ..lineage
+    });
     Progress {
         snapshot_epoch: stored.snapshot_epoch,
         leader_epoch: stored.leader_epoch.max(update.leader_epoch),
@@ -435,6 +472,7 @@ fn merged(stored: &Progress, update: &Progress) -> Progress {
         delivery_complete_count: update.delivery_complete_count,
         batches: combine(&stored.batches, &update.batches, start_offset),
         log_epoch: update.log_epoch,
+        lineage,
     }
 }
 

@@ -10,7 +10,7 @@ use crate::partition::lookup::{find, tiered_log};
 use crate::partition::messages::View;
 use milena_storage::StorageError;
 use milena_tier::TierError;
-use milena_wire::model::share::{ShareState, ShareStateError};
+use milena_wire::model::share::{EPOCH_STARTS_MAX, ShareState, ShareStateError};
 use milena_wire::model::{ErrorCode, LeaderEpoch, Offset, ShareOffsetReset, Timestamp};
 
 /// The reason why the initial start offset is not known yet.
@@ -80,8 +80,12 @@ async fn read_state(
 ) -> Result<ShareState, ShareStateError> {
     let client = &context.parts.state;
     let key = &identity.key;
-    let leader_epoch = identity.leader_epoch.get();
-    let state = client.read(key.clone(), leader_epoch).await?;
+    let view = ready_view(context, identity).await;
+    let leader_epoch = view.leader_epoch;
+    let epochs = view.log.epoch_starts(EPOCH_STARTS_MAX);
+    let state = client
+        .read(key.clone(), leader_epoch, epochs.clone())
+        .await?;
     let is_current = state.log_epoch >= Some(leader_epoch);
     let Some(state_end) = state.end_offset().filter(|_| !is_current) else {
         return Ok(state);
@@ -94,15 +98,24 @@ async fn read_state(
     client
         .truncate(key.clone(), state.state_epoch, leader_epoch, log_end)
         .await?;
-    client.read(key.clone(), leader_epoch).await
+    client.read(key.clone(), leader_epoch, epochs).await
+}
+
+/// Waits until the partition's log has switched to the leader's epoch.
+async fn ready_view(context: &ShareContext, identity: &Identity) -> View {
+    loop {
+        if let Ok(view) = view(context, identity).await {
+            return view;
+        }
+        tokio::time::sleep(RETRY_BACKOFF).await;
+    }
 }
 
 /// Returns the offset after the last record that this log has of a leader epoch.
 async fn end_of_epoch(context: &ShareContext, identity: &Identity, epoch: LeaderEpoch) -> Offset {
     loop {
-        if let Ok(view) = view(context, identity).await
-            && let Some((_, end)) = view.log.end_offset_for_epoch(epoch)
-        {
+        let view = ready_view(context, identity).await;
+        if let Some((_, end)) = view.log.end_offset_for_epoch(epoch) {
             return end;
         }
         tokio::time::sleep(RETRY_BACKOFF).await;

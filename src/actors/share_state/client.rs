@@ -16,7 +16,7 @@ use crate::runtime::placement::Placement;
 use milena_coordination::share_state::ShareStates;
 use milena_coordination::share_state::messages::{Request, Response};
 use milena_wire::model::share::{
-    SharePartitionKey, ShareState, ShareStateError, StateSummary, StateWrite,
+    EpochStarts, SharePartitionKey, ShareState, ShareStateError, StateSummary, StateWrite,
 };
 use milena_wire::model::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 use milena_wire::protocol::share_group_state::Record;
@@ -80,12 +80,17 @@ impl ShareStateClient {
         self.send(key, request, done)
     }
 
-    /// Reads the state, and fences leaders of lower epochs. A share-partition that is not
-    /// initialized is rejected with INVALID_REQUEST.
-    pub fn read(&self, key: SharePartitionKey, leader_epoch: LeaderEpoch) -> Reply<ShareState> {
+    /// Reads the state for a log with `epochs`, and fences leaders of lower epochs. A share-partition
+    /// that is not initialized is rejected with INVALID_REQUEST.
+    pub fn read(
+        &self,
+        key: SharePartitionKey,
+        leader_epoch: LeaderEpoch,
+        epochs: EpochStarts,
+    ) -> Reply<ShareState> {
         self.send(
             key,
-            Request::Read(leader_epoch),
+            Request::Read(leader_epoch, epochs),
             |response| match response {
                 Response::State(state) => Some(state),
                 _ => None,

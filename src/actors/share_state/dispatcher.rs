@@ -182,7 +182,7 @@ impl Handler<Attempted> for Dispatcher {
         let Some(mut call) = queue.pop_front() else {
             return;
         };
-        let is_read = matches!(call.request, Request::Read(_) | Request::ReadSummary);
+        let is_read = matches!(call.request, Request::Read(..) | Request::ReadSummary);
         call.may_be_applied |= !is_read && matches!(result, Err(ShareStateError::Unknown(_)));
         if is_retriable {
             let backoff = call.backoff;

@@ -26,7 +26,7 @@ use milena_wire::protocol::messages::{
     write_share_group_state_request as write,
 };
 use milena_wire::protocol::share_group_state::{
-    UNKNOWN_COUNT, extension, read_extension, start_offset,
+    UNKNOWN_COUNT, epochs_extension, extension, read_extension, start_offset,
 };
 
 /// The outcome of a request, or of one attempt.
@@ -134,10 +134,11 @@ impl Round {
                 });
                 self.initialize.push(key, slot, data);
             }
-            Request::Read(leader_epoch) => {
+            Request::Read(leader_epoch, epochs) => {
                 let data = message!(read::PartitionData {
                     partition: partition,
                     leader_epoch: leader_epoch.0,
+                    unknown_tagged_fields: epochs_extension(&epochs),
                 });
                 self.read.push(key, slot, data);
             }

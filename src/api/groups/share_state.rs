@@ -27,7 +27,7 @@ use milena_wire::protocol::messages::{
     write_share_group_state_request, write_share_group_state_response as written,
 };
 use milena_wire::protocol::share_group_state::{
-    UNKNOWN_COUNT, extension, read_extension, start_offset,
+    UNKNOWN_COUNT, extension, read_epochs_extension, read_extension, start_offset,
 };
 
 /// The first version of ReadShareGroupStateSummary with the delivery complete count (KIP-1226).
@@ -147,7 +147,10 @@ pub(crate) async fn read(
         context,
         request,
         read::ReadStateResult,
-        |partition| Ok(Request::Read(LeaderEpoch(partition.leader_epoch))),
+        |partition| Ok(Request::Read(
+            LeaderEpoch(partition.leader_epoch),
+            read_epochs_extension(&partition.unknown_tagged_fields)
+        )),
         read_result
     );
     message!(ReadShareGroupStateResponse { results: results })

@@ -1,6 +1,6 @@
 //! The requests, responses and errors of the share coordinator.
 
-use milena_wire::model::share::{ShareState, StateSummary, StateWrite};
+use milena_wire::model::share::{EpochStarts, ShareState, StateSummary, StateWrite};
 use milena_wire::model::{ErrorCode, LeaderEpoch, Offset};
 
 /// A request for one share-partition.
@@ -13,8 +13,9 @@ pub enum Request {
         /// The partition's leader epoch when the start offset was chosen.
         log_epoch: Option<LeaderEpoch>,
     },
-    /// Returns the state, and fences older leaders.
-    Read(LeaderEpoch),
+    /// Returns the state as far as it applies to a log with these epochs, and fences older leaders.
+    /// Kafka and earlier releases send no epochs.
+    Read(LeaderEpoch, EpochStarts),
     Write(StateWrite),
     /// Discards the state of the offsets from `end` on, whose records the log has lost. It has no
     /// effect once anything was written in this leader epoch, so a delayed copy is harmless.
@@ -35,7 +36,7 @@ impl Request {
     pub(super) fn has_negative_epoch(&self) -> bool {
         match self {
             Request::Initialize { state_epoch, .. } => *state_epoch < 0,
-            Request::Read(leader_epoch) => leader_epoch.0 < 0,
+            Request::Read(leader_epoch, _) => leader_epoch.0 < 0,
             Request::Write(write) => write.state_epoch < 0 || write.leader_epoch.0 < 0,
             Request::Truncate {
                 state_epoch,

@@ -44,7 +44,7 @@ impl Shard {
 
     fn state(&mut self) -> ShareState {
         let epoch = summary(self.states.entries.get(&key(0))).leader_epoch;
-        match self.send(0, Request::Read(epoch)) {
+        match self.send(0, Request::Read(epoch, Vec::new())) {
             Ok(Response::State(state)) => state,
             other => panic!("{other:?}"),
         }
@@ -142,11 +142,16 @@ fn combining_gives_each_offset_its_most_advanced_state() {
 fn a_read_fences_older_leaders_even_after_a_new_initialization() {
     let mut shard = Shard::new(500);
     shard.send(0, initialize(1, None)).unwrap();
-    shard.send(0, Request::Read(LeaderEpoch(4))).unwrap();
+    shard
+        .send(0, Request::Read(LeaderEpoch(4), Vec::new()))
+        .unwrap();
     let fenced = Err(StateError::FencedLeaderEpoch);
     assert_eq!(shard.send(0, write(1, 3, 5, &[])), fenced);
     shard.send(0, initialize(2, None)).unwrap();
-    assert_eq!(shard.send(0, Request::Read(LeaderEpoch(3))), fenced);
+    assert_eq!(
+        shard.send(0, Request::Read(LeaderEpoch(3), Vec::new())),
+        fenced
+    );
     assert_eq!(shard.send(0, write(2, 4, 5, &[])), Ok(Response::Done));
 }
 
@@ -299,7 +304,9 @@ fn a_state_without_a_log_epoch_gets_one_at_its_first_check() {
 #[test]
 fn a_read_by_a_new_leader_keeps_the_epoch_of_an_old_state() {
     let mut shard = upgraded_shard(2);
-    shard.send(0, Request::Read(LeaderEpoch(5))).unwrap();
+    shard
+        .send(0, Request::Read(LeaderEpoch(5), Vec::new()))
+        .unwrap();
     assert_eq!(shard.state().log_epoch, Some(LeaderEpoch(2)));
 }
 
@@ -326,7 +333,7 @@ fn invalid_requests_write_nothing() {
         (1, write(1, 0, 0, &[]), StateError::WriteUninitialized),
         (
             1,
-            Request::Read(LeaderEpoch(0)),
+            Request::Read(LeaderEpoch(0), Vec::new()),
             StateError::ReadUninitialized,
         ),
         (0, write(1, 0, 0, &reversed), StateError::InvalidBatch),
@@ -364,7 +371,7 @@ fn the_pruned_log_restores_the_same_state() {
                 0 => delete((step % 2 == 0).then_some(epoch + 1)),
                 6 => truncate(step, random.below(30) as i64),
                 1..=3 => initialize(epoch, None),
-                4 => Request::Read(LeaderEpoch(step)),
+                4 => Request::Read(LeaderEpoch(step), Vec::new()),
                 5 => {
                     shard.snapshot_idle(shard.end() + -5);
                     continue;

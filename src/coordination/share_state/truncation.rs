@@ -1,15 +1,17 @@
 //! Moves a share-partition back when its log has lost records that the group had reached.
 //!
-//! The partition's leader compares the state with its log before it delivers. The coordinator does
-//! the same after each leader change, so that the lag of an idle group is correct too.
+//! The state is compared with the leader's log before any delivery: by its [`lineage`] if it has
+//! one, and by the end of its log epoch. The coordinator also makes the second check after each
+//! leader change, so that the lag of an idle group is correct too.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::batches::{before, count_finished};
 use super::messages::Request;
-use super::{Entry, Plan, ShareStates, next_snapshot};
-use milena_wire::model::share::SharePartitionKey;
+use super::{Entry, Plan, ShareStates, lineage, next_snapshot};
+use milena_wire::model::share::{EpochStarts, SharePartitionKey};
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId};
 use milena_wire::protocol::share_group_state::Progress;
 
@@ -148,8 +150,15 @@ pub(super) fn cut(stored: &Progress, end: Offset) -> Progress {
         start_offset: stored.start_offset.map(|start| start.min(end)),
         delivery_complete_count: count_finished(&batches),
         batches,
+        lineage: stored.lineage.clone(),
         ..*stored
     }
+}
+
+/// Returns the offsets of the state whose records a log with `epochs` does not have, if any.
+pub(super) fn diverged_offsets(stored: &Progress, epochs: &EpochStarts) -> Option<Range<Offset>> {
+    let start = lineage::divergence(stored.lineage.as_ref()?, epochs)?;
+    Some(start..end_offset(stored)?).filter(|offsets| !offsets.is_empty())
 }
 
 /// Returns the offset after the last record that has a stored state.

@@ -191,6 +191,18 @@ impl LogReader {
         view.epochs.end_offset_for(epoch, view.log_end_offset)
     }
 
+    /// Returns the newest `count` leader epochs with their start offsets, oldest first.
+    #[doc(hidden)]
+    pub fn epoch_starts(&self, count: usize) -> Vec<(LeaderEpoch, Offset)> {
+        let view = self.current().view();
+        let entries = view.epochs.entries();
+        let newest = &entries[entries.len().saturating_sub(count)..];
+        newest
+            .iter()
+            .map(|it| (it.epoch, it.start_offset))
+            .collect()
+    }
+
     /// Returns the leader epoch in which `offset` was written.
     pub fn epoch_for(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.current().view().epochs.epoch_for(offset)

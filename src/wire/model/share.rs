@@ -108,6 +108,13 @@ impl ShareState {
     }
 }
 
+/// The newest leader epochs of a log, each with its start offset, oldest first. Two logs have the
+/// same records up to the end of the last epoch that both have.
+pub type EpochStarts = Vec<(LeaderEpoch, Offset)>;
+
+/// The maximum length of [`EpochStarts`] in a request.
+pub const EPOCH_STARTS_MAX: usize = 256;
+
 /// A change to the stored state of a share-partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateWrite {

@@ -14,9 +14,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_wire_core::{TaggedField, TaggedFields};
 
 use super::reader::Reader;
-use super::writer::{put_count, put_string, put_tagged_numbers};
+use super::writer::{put_count, put_string, put_tagged_numbers, put_varint};
 use super::{EncodedRecord, ProtocolError};
-use crate::model::share::{DeliveryState, SharePartitionKey, StateBatch};
+use crate::model::share::{
+    DeliveryState, EPOCH_STARTS_MAX, EpochStarts, SharePartitionKey, StateBatch,
+};
 use crate::model::{LeaderEpoch, Offset, Timestamp};
 
 const SNAPSHOT_KEY: i16 = 0;
@@ -25,6 +27,9 @@ const VALUE_VERSION: i16 = 0;
 const DELIVERY_COMPLETE_COUNT_TAG: u8 = 0;
 const LOG_EPOCH_TAG: u8 = 100;
 const IS_DELETED_TAG: u8 = 101;
+const LINEAGE_TAG: u8 = 102;
+/// The encoded size of an entry of [`EpochStarts`].
+const EPOCH_START_BYTES: usize = 12;
 /// The tag of the [`extension`] of a request or response.
 const EXTENSION_TAG: u32 = 100;
 /// The encoded size of a [`StateBatch`].
@@ -85,6 +90,17 @@ pub struct Progress {
     pub batches: Vec<StateBatch>,
     /// The leader epoch of the log to which the offsets refer, if it is known.
     pub log_epoch: Option<LeaderEpoch>,
+    /// The log whose records the group has read, if it is known. Only snapshots have it.
+    pub lineage: Option<Lineage>,
+}
+
+/// Identifies the log of one leader.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Lineage {
+    /// The log's epochs when its leader read the state.
+    pub epochs: EpochStarts,
+    /// The last epoch in which that leader is known to have continued the log.
+    pub last_epoch: LeaderEpoch,
 }
 
 /// Converts a start offset from its form in requests and records, where -1 means none.
@@ -115,6 +131,46 @@ pub fn read_extension<T: TryFrom<i64>>(fields: &TaggedFields) -> Option<T> {
     let field = fields.iter().find(|field| field.tag() == EXTENSION_TAG)?;
     let bytes = field.data()[..].try_into().ok()?;
     i64::from_be_bytes(bytes).try_into().ok()
+}
+
+/// Returns the tagged fields for a partition of a ReadShareGroupState request, with the epochs of
+/// the leader's log.
+pub fn epochs_extension(epochs: &EpochStarts) -> TaggedFields {
+    let mut bytes = BytesMut::new();
+    put_epochs(&mut bytes, epochs);
+    let field = TaggedField::new(EXTENSION_TAG, bytes.freeze());
+    TaggedFields::from_sorted(vec![field]).expect("a single tag is sorted")
+}
+
+/// Returns what [`epochs_extension`] has encoded, or no epochs if that is missing or invalid.
+pub fn read_epochs_extension(fields: &TaggedFields) -> EpochStarts {
+    let field = fields.iter().find(|field| field.tag() == EXTENSION_TAG);
+    field
+        .and_then(|field| decode_epochs(&mut Reader::for_record(field.data())).ok())
+        .unwrap_or_default()
+}
+
+fn put_epochs(buffer: &mut BytesMut, epochs: &EpochStarts) {
+    buffer.put_i32(i32::try_from(epochs.len()).unwrap_or(i32::MAX));
+    for (epoch, start) in epochs {
+        buffer.put_i32(epoch.0);
+        buffer.put_i64(start.0);
+    }
+}
+
+fn decode_epochs(reader: &mut Reader<'_>) -> Result<EpochStarts, ProtocolError> {
+    let count = reader.count(false, EPOCH_START_BYTES)?;
+    if count > EPOCH_STARTS_MAX {
+        return Err(reader.malformed(&format!("{count} leader epochs")));
+    }
+    let epochs = (0..count)
+        .map(|_| Ok((LeaderEpoch(reader.i32()?), Offset(reader.i64()?))))
+        .collect::<Result<EpochStarts, ProtocolError>>()?;
+    let ascends = epochs.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1);
+    if !ascends || epochs.first().is_some_and(|first| first.1 < Offset::ZERO) {
+        return Err(reader.malformed("leader epochs that do not ascend from offset 0"));
+    }
+    Ok(epochs)
 }
 
 /// Encodes a record as Kafka 4.4 does.
@@ -169,6 +225,7 @@ fn put_value(
     }
     let count = Some(progress.delivery_complete_count).filter(|count| *count != UNKNOWN_COUNT);
     let is_deleted = snapshot.is_some_and(|snapshot| snapshot.is_deleted);
+    let tag_count_at = buffer.len();
     put_tagged_numbers(
         buffer,
         &[
@@ -177,6 +234,14 @@ fn put_value(
             (IS_DELETED_TAG, is_deleted.then_some(1)),
         ],
     );
+    if let Some(Lineage { epochs, last_epoch }) = &progress.lineage {
+        // The count of so few fields is one byte.
+        buffer[tag_count_at] += 1;
+        buffer.put_u8(LINEAGE_TAG);
+        put_varint(buffer, (8 + epochs.len() * EPOCH_START_BYTES) as u32);
+        buffer.put_i32(last_epoch.0);
+        put_epochs(buffer, epochs);
+    }
     Ok(())
 }
 
@@ -227,6 +292,7 @@ fn decode_value(bytes: &[u8], is_snapshot: bool) -> Result<Change, ProtocolError
             .map(|_| decode_batch(&mut reader))
             .collect::<Result<_, _>>()?,
         log_epoch: None,
+        lineage: None,
     };
     let mut is_deleted = false;
     reader.tagged_fields(|tag, field| {
@@ -234,6 +300,11 @@ fn decode_value(bytes: &[u8], is_snapshot: bool) -> Result<Change, ProtocolError
             Ok(DELIVERY_COMPLETE_COUNT_TAG) => progress.delivery_complete_count = field.i32()?,
             Ok(LOG_EPOCH_TAG) => progress.log_epoch = Some(LeaderEpoch(field.i32()?)),
             Ok(IS_DELETED_TAG) => is_deleted = field.i32()? != 0,
+            Ok(LINEAGE_TAG) => {
+                let last_epoch = LeaderEpoch(field.i32()?);
+                let epochs = decode_epochs(field)?;
+                progress.lineage = Some(Lineage { epochs, last_epoch });
+            }
             _ => {}
         }
         Ok(())
@@ -284,6 +355,7 @@ mod tests {
                 delivery_count: 1,
             }],
             log_epoch: None,
+            lineage: None,
         };
         let update = Progress {
             start_offset: None,
@@ -346,6 +418,21 @@ mod tests {
         let tags = [3, 0, 4, 0, 0, 0, 2, 100, 4, 0, 0, 0, 3, 101, 4, 0, 0, 0, 1];
         let expected = [&kafka[..kafka.len() - 7], &tags].concat();
         assert_eq!(value.as_deref(), Some(&expected[..]));
+        assert_eq!(decode(&key, value.as_deref()).unwrap(), Some(record));
+    }
+
+    #[test]
+    fn epochs_survive_in_records_and_requests_unless_they_are_invalid() {
+        let epochs = Vec::from_iter((0..20).map(|it| (LeaderEpoch(it), Offset(it.into()))));
+        assert_eq!(read_epochs_extension(&epochs_extension(&epochs)), epochs);
+        let reversed = epochs.iter().copied().rev().collect();
+        assert_eq!(read_epochs_extension(&epochs_extension(&reversed)), []);
+        let [mut record, ..] = records();
+        if let Change::Snapshot(snapshot) = &mut record.change {
+            let last_epoch = LeaderEpoch(21);
+            snapshot.progress.lineage = Some(Lineage { epochs, last_epoch });
+        }
+        let EncodedRecord { key, value } = encode(&record).unwrap();
         assert_eq!(decode(&key, value.as_deref()).unwrap(), Some(record));
     }
 

@@ -1,13 +1,15 @@
-//! Upgrades a cluster whose share state has no log epochs, as earlier releases wrote it.
+//! Changes the log below a share group: during an upgrade from a release that stored no log epochs,
+//! and by unclean elections that alternate between two replicas.
 
 use super::client::{Client, Topic};
 use super::init_logging;
 use super::scenario::{BROKERS, Scenario, VOTERS, host, node_config};
 use super::share_requests::{self as requests, Member, retry};
+use crate::broker::BrokerHandle;
 use crate::simulation::{Node, Simulation};
 use milena_config::ServerConfig;
 use milena_storage::log_dir::UPGRADE_EPOCHS_FILE;
-use milena_wire::model::SHARE_GROUP_STATE;
+use milena_wire::model::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
 
 /// The broker with the only replica of the topic.
 const LEADER: i32 = 1;
@@ -119,10 +121,16 @@ async fn kill_as_earlier_release(scenario: &mut Scenario) {
     }
     rewrite_log(scenario.node(COORDINATOR), SHARE_GROUP_STATE, |batches| {
         for batch in batches {
-            // A record ends with the tag, the length and the value of its log epoch, and with its
-            // header count. An unknown tag is skipped.
-            let tag = batch.len() - 7;
-            assert_eq!(batch[tag..tag + 2], [100, 4]);
+            // A record ends with the tag, the length and the value of its log epoch, with its
+            // lineage if it has one, and with its header count. Unknown tags are skipped.
+            let is_last = |tag: usize| tag + 7 == batch.len();
+            let is_log_epoch = |tag: &usize| {
+                batch[*tag..].starts_with(&[100, 4]) && (is_last(*tag) || batch[tag + 6] == 102)
+            };
+            let tag = (0..batch.len() - 6).rfind(is_log_epoch).unwrap();
+            if !is_last(tag) {
+                batch[tag + 6] = 103;
+            }
             batch[tag] = 99;
         }
     });
@@ -166,5 +174,39 @@ fn an_upgrade_keeps_a_reset_beyond_the_leader_epoch_of_the_last_fetch() {
         scenario.start(config).await;
         scenario.pass_seconds(10).await;
         assert_eq!(drain(&scenario, jobs).await, [3]);
+    });
+}
+
+/// Leaves `leader` as the only live replica of the topic, and waits for its unclean election.
+async fn fail_over(scenario: &mut Scenario, from: i32, leader: i32) -> BrokerHandle {
+    scenario.node(from).kill().await;
+    let broker = scenario.node(leader).start(config(leader)).await.unwrap();
+    for _ in 0..100 {
+        scenario.pass_seconds(5).await;
+        if broker.image().topic("jobs").unwrap().partitions[0].leader.0 == leader {
+            return broker;
+        }
+    }
+    panic!("broker {leader} was not elected");
+}
+
+#[test]
+fn records_that_only_a_returning_leader_has_are_delivered() {
+    Simulation::run(1, async |simulation| {
+        let (mut scenario, jobs) = start(&simulation).await;
+        let offsets = topic(&scenario, CONSUMER_OFFSETS);
+        requests::reassign(&client(&scenario), offsets, 0, vec![COORDINATOR]).await;
+        requests::reassign(&client(&scenario), jobs, 0, vec![1, 2]).await;
+        scenario.pass_seconds(10).await;
+        produce(&scenario, jobs, &[1, 2]).await;
+        scenario.node(2).kill().await;
+        scenario.pass_seconds(40).await;
+        produce(&scenario, jobs, &[3, 4]).await;
+        let _leader = fail_over(&mut scenario, 1, 2).await;
+        produce(&scenario, jobs, &[5, 6, 7]).await;
+        let _leader = fail_over(&mut scenario, 2, 1).await;
+        assert_eq!(drain(&scenario, jobs).await, [1, 2, 3, 4]);
+        let _leader = fail_over(&mut scenario, 1, 2).await;
+        assert_eq!(drain(&scenario, jobs).await, [5, 6, 7]);
     });
 }
