@@ -241,6 +241,17 @@ tests:
             exp_annotations: {summary: "Records were deleted before group g had read them"}
   - interval: 1m
     input_series:
+      - series: milena_share_records_deleted_unread_total{job="milena",instance="a"}
+        values: 0x59 30x60
+    alert_rule_test:
+      - {alertname: MilenaShareRecordsDeleted, eval_time: 54m}
+      - alertname: MilenaShareRecordsDeleted
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: "milena", instance: "a"}
+            exp_annotations: {summary: "Records were deleted before a share group had finished them; the log of a names the group"}
+  - interval: 1m
+    input_series:
       - series: milena_tier_backup_timestamp_seconds{job="milena",instance="a"}
         values: 0+60x59 3600x60
     alert_rule_test:

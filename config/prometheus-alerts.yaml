@@ -49,6 +49,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Records were deleted before group {{ $labels.consumer_group }} had read them"
+      - alert: MilenaShareRecordsDeleted
+        expr: increase(milena_share_records_deleted_unread_total[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Records were deleted before a share group had finished them; the log of {{ $labels.instance }} names the group"
       - alert: MilenaUnderReplicatedPartitions
         expr: kafka_server_replicamanager_underreplicatedpartitions > 0
         for: 10m

@@ -69,6 +69,8 @@ pub(crate) struct Activity {
     pub(crate) problems: Vec<(BrokerId, String)>,
     /// Why this node's metadata was outdated at the last sample.
     pub(crate) staleness: Option<String>,
+    /// Whether the last sample had the lag of every group in the cluster.
+    pub(crate) has_all_groups: bool,
     pub(crate) throughput: Series<2>,
     pub(crate) lag: Series<1>,
     pub(crate) topic_throughput: HashMap<String, Series<2>>,
@@ -91,6 +93,8 @@ impl Activity {
         self.unresponsive.clear();
         self.outdated.clear();
         self.problems.clear();
+        let mut received = reports.iter().flat_map(|(_, report)| report).peekable();
+        self.has_all_groups = received.peek().is_some() && received.all(|it| !it.is_lag_partial);
         self.counters
             .retain(|id, _| reports.iter().any(|(broker, _)| broker == id));
         for (broker, report) in reports {
@@ -118,19 +122,28 @@ impl Activity {
 
     /// Extends the histories of lag. An unknown lag adds no point, instead of a zero.
     fn record_lag(&mut self, now: Timestamp) {
-        let mut total = Estimate::default();
         self.group_lag.retain(|_, series| series.is_active(now));
         for (group, topics) in &self.groups {
-            let records = topics.iter().map(|topic| topic.lag.records);
-            let records = records.fold(Estimate::default(), Estimate::plus);
-            if let Some(lag) = records.value() {
+            if let Some(lag) = total_of(topics) {
                 extend(&mut self.group_lag, group, now, [lag as f64]);
             }
-            total = total.plus(records.value().map_or(Estimate::UNKNOWN, Estimate::exact));
         }
-        if let Some(total) = total.value() {
+        if let Some(total) = self.total_lag() {
             self.lag.push(now, [total as f64]);
         }
+    }
+
+    /// Returns the lag of all groups at the last sample, if anything is known about it.
+    pub(crate) fn total_lag(&self) -> Option<i64> {
+        let groups = self.groups.values().map(|topics| total_of(topics));
+        let groups = groups.map(|lag| lag.map_or(Estimate::UNKNOWN, Estimate::exact));
+        let total = groups.fold(Estimate::default(), Estimate::plus);
+        total.value().filter(|_| self.has_all_groups)
+    }
+
+    /// Returns the lag of one group at the last sample, if anything is known about it.
+    pub(crate) fn lag_of(&self, group: &str) -> Option<i64> {
+        total_of(self.groups.get(group)?)
     }
 
     fn add_report(&mut self, broker: BrokerId, report: NodeReport, now: Timestamp) {
@@ -164,6 +177,11 @@ impl Activity {
         self.problems
             .extend(report.problem.map(|problem| (broker, problem)));
     }
+}
+
+fn total_of(topics: &[TopicLag]) -> Option<i64> {
+    let records = topics.iter().map(|topic| topic.lag.records);
+    records.fold(Estimate::default(), Estimate::plus).value()
 }
 
 /// Appends a sample. A history starts at the first value that is not zero.
@@ -215,6 +233,21 @@ mod tests {
         assert_eq!(rate(10, vec![report(1, 1, 9_100), report(2, 1, 100)]), 20.0);
         assert_eq!(rate(20, vec![report(1, 1, 5), (BrokerId(2), None)]), 0.0);
         assert_eq!(rate(30, vec![report(1, 1, 5), report(2, 1, 300)]), 10.0);
+    }
+
+    #[test]
+    fn groups_that_are_not_measured_yet_add_no_lag_of_zero() {
+        let mut activity = Activity::default();
+        assert_eq!(activity.total_lag(), None);
+        for (is_lag_partial, lag, points) in [(true, None, 0), (false, Some(0), 1), (true, None, 1)]
+        {
+            let report = NodeReport {
+                is_lag_partial,
+                ..NodeReport::default()
+            };
+            activity.record(vec![(BrokerId(1), Some(report))], Timestamp(0));
+            assert_eq!((activity.total_lag(), activity.lag.0.len()), (lag, points));
+        }
     }
 
     #[test]

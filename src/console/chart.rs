@@ -17,18 +17,19 @@ pub(crate) fn throughput(series: Option<&Series<2>>, now: Timestamp) -> Markup {
     chart(
         "Throughput",
         ["In", "Out"],
-        series,
+        (series, true),
         now,
         1024.0,
         format::byte_rate,
     )
 }
 
-pub(crate) fn lag(series: Option<&Series<1>>, now: Timestamp) -> Markup {
+/// Draws a history of lag. `latest` is `None` while the lag is unknown.
+pub(crate) fn lag(series: Option<&Series<1>>, latest: Option<i64>, now: Timestamp) -> Markup {
     chart(
         "Consumer lag",
         ["Records"],
-        series,
+        (series, latest.is_some()),
         now,
         1000.0,
         format::compact,
@@ -38,13 +39,16 @@ pub(crate) fn lag(series: Option<&Series<1>>, now: Timestamp) -> Markup {
 fn chart<const N: usize>(
     title: &str,
     names: [&str; N],
-    series: Option<&Series<N>>,
+    (series, is_current): (Option<&Series<N>>, bool),
     now: Timestamp,
     unit_base: f64,
     format: fn(f64) -> String,
 ) -> Markup {
     let points: Vec<_> = series.into_iter().flat_map(|series| &series.0).collect();
-    let end = points.last().map_or(now.0, |(at, _)| at.0);
+    let end = points
+        .last()
+        .filter(|_| is_current)
+        .map_or(now.0, |(at, _)| at.0);
     let age = points.first().map_or(0, |(at, _)| end - at.0);
     let minutes = ((age + 59_999) / 60_000).clamp(1, HISTORY_MS / 60_000);
     let peak = points
@@ -61,17 +65,20 @@ fn chart<const N: usize>(
         })
     };
     let start = points.first().map_or(WIDTH, |(at, _)| x(*at));
+    let stop = points.last().map_or(WIDTH, |(at, _)| x(*at));
     let latest = points.last().map_or([0.0; N], |(_, values)| *values);
     let tooltips: Vec<_> = points
         .iter()
         .step_by(points.len().div_ceil(TOOLTIPS).max(1))
         .collect();
-    let column = (WIDTH - start) / (tooltips.len().max(2) - 1) as f64;
+    let column = (stop - start) / (tooltips.len().max(2) - 1) as f64;
     html! { section.card.chart {
         header {
             h2 { (title) }
             ul.legend { @for (index, name) in names.iter().enumerate() {
-                li class={ "series-" (index) } { (name) " " strong { (format(latest[index].into())) } }
+                li class={ "series-" (index) } { (name) " " strong {
+                    @if is_current { (format(latest[index].into())) } @else { "unknown" }
+                } }
             } }
         }
         div.plot {
@@ -82,7 +89,7 @@ fn chart<const N: usize>(
                 @for index in (0..N).rev() {
                     @let line = line(index);
                     g class={ "series-" (index) } {
-                        polygon points={ (start) ",100 " (line) "600,100" } {}
+                        polygon points={ (start) ",100 " (line) (stop) ",100" } {}
                         polyline points=(line) {}
                     }
                 }

@@ -131,6 +131,8 @@ pub struct NodeReport {
     pub topics: Vec<TopicActivity>,
     /// The lag of the groups that the broker coordinates, one entry per group and topic.
     pub lags: Vec<TopicLag>,
+    /// Whether the cluster may have groups that no broker has measured yet.
+    pub is_lag_partial: bool,
     /// The reason why the broker is not ready, if any.
     pub problem: Option<String>,
     /// Whether the broker runs an older release, which responds but reports no measurements.

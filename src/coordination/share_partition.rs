@@ -183,24 +183,28 @@ impl SharePartition {
     }
 
     /// Archives the available records within `offsets`, which the log no longer has or which must
-    /// not be delivered. The range must not start after the end offset.
-    pub fn skip(&mut self, offsets: Range<Offset>) {
-        self.archive_available(offsets);
+    /// not be delivered. The range must not start after the end offset. Returns their number.
+    pub fn skip(&mut self, offsets: Range<Offset>) -> i64 {
+        let archived = self.archive_available(offsets);
         self.window.compact();
+        archived
     }
 
-    fn archive_available(&mut self, offsets: Range<Offset>) {
+    fn archive_available(&mut self, offsets: Range<Offset>) -> i64 {
         if offsets.is_empty() {
-            return;
+            return 0;
         }
         debug_assert!(offsets.start <= self.window.end());
         self.window.extend_to(offsets.end, Status::NEW);
-        self.window.update(offsets, |_, status| {
+        let mut archived = 0;
+        self.window.update(offsets, |count, status| {
             if status.state == State::Available {
                 status.change_to(State::Archived);
                 self.has_changes = true;
+                archived += count;
             }
         });
+        archived
     }
 
     /// Releases all records of a member whose share session has ended.

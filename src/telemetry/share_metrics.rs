@@ -29,6 +29,8 @@ pub struct ShareMetrics {
     pub expired: Counter,
     /// Records that reached the delivery count limit.
     pub exhausted: Counter,
+    /// Records that were deleted before their group had finished them.
+    pub deleted: Counter,
     /// Records written to dead-letter topics.
     pub dead_letters: Counter,
     /// Records archived without a dead letter, because the topic cannot be used.
@@ -57,6 +59,8 @@ impl ShareMetrics {
         add("locks_expired", "Record locks that expired", &self.expired);
         let help = "Records that reached the delivery count limit";
         add("records_exhausted", help, &self.exhausted);
+        let help = "Records that were deleted before their group had finished them";
+        add("records_deleted_unread", help, &self.deleted);
         let help = "Records written to dead-letter topics";
         add("dead_letters", help, &self.dead_letters);
         let help = "Records archived without a dead letter because the topic cannot be used";

@@ -142,7 +142,7 @@ impl Budget {
     }
 }
 
-/// Reads the committed offsets of a shard's groups. A shard that is loading returns none.
+/// Reads the committed offsets of a shard's groups. A shard that is loading drops the slot.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ReadCommits {
@@ -155,6 +155,9 @@ impl Handler<ReadCommits> for GroupShardActor {
     type Result = ();
 
     fn handle(&mut self, ReadCommits { budget, slot }: ReadCommits, ctx: &mut Context<Self>) {
+        if !self.log.is_serving() {
+            return;
+        }
         let groups = self.group_actors();
         let (slots, commits) = gather(groups.len());
         for (group, slot) in groups.into_iter().zip(slots) {

@@ -47,7 +47,7 @@ pub(super) fn lag_history(cx: &Context, group: &str) -> Markup {
         .groups
         .get(group)
         .is_some_and(|lags| lags.iter().all(|lag| cx.sees_topic(&lag.topic)));
-    html! { @if let Some(series) = activity.group_lag.get(group).filter(|_| is_visible) { (chart::lag(Some(series), cx.now())) } }
+    html! { @if let Some(series) = activity.group_lag.get(group).filter(|_| is_visible) { (chart::lag(Some(series), activity.lag_of(group), cx.now())) } }
 }
 
 pub(super) fn members(group: &ConsumerGroupDescription) -> Markup {

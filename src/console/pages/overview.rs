@@ -37,18 +37,19 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     problems.extend(topics.iter().flat_map(topic_problems));
     problems.extend(group_problems(cx).await);
     problems.sort_by_key(|problem| problem.tone);
+    let activity = cx.state.activity.borrow();
     let health = match problems.first() {
+        None if !activity.has_all_groups => badge(Tone::Plain, "Measuring lag"),
         None => badge(Tone::Good, "Healthy"),
         Some(worst) => badge(worst.tone, format::plural(problems.len(), "problem")),
     };
-    let activity = cx.state.activity.borrow();
     let body = html! {
         @if !problems.is_empty() { (problem_list(&problems)) }
         (stats(cx, &cluster, &topics))
         @if topics.iter().all(|topic| is_internal(&topic.name)) { (first_steps(cx, &cluster)) }
         @if cx.sees_cluster() { div.columns {
             (chart::throughput(Some(&activity.throughput), cx.now()))
-            (chart::lag(Some(&activity.lag), cx.now()))
+            (chart::lag(Some(&activity.lag), activity.total_lag(), cx.now()))
         } }
         (cluster.broker_table(cx))
     };

@@ -15,7 +15,6 @@ use milena_client::lag::{Lag, Verdict};
 use milena_coordination::lag::COMMITS;
 use milena_net::http::{self, Body, Response, StatusCode};
 use milena_net::http_client::percent_decode;
-use milena_wire::model::CONSUMER_OFFSETS;
 
 /// The prefix of all routes.
 pub(super) const PREFIX: &str = "/v3/kafka";
@@ -97,14 +96,6 @@ impl Routes<'_> {
         reports.filter_map(|(_, report)| report).collect()
     }
 
-    /// Whether the reports cover every partition of `__consumer_offsets`.
-    fn covers_all_groups(&self, reports: &[Report]) -> bool {
-        let image = self.view.image.load();
-        let topic = image.topic(CONSUMER_OFFSETS);
-        let measured: BTreeSet<_> = reports.iter().flat_map(|report| &report.shards).collect();
-        measured.len() >= topic.map_or(0, |topic| topic.partitions.len())
-    }
-
     async fn end_offsets(&self, topic: &str) -> Outcome {
         let image = self.view.image.load_full();
         let Some(known) = image.topic(topic) else {
@@ -126,7 +117,7 @@ impl Routes<'_> {
     /// Lists all groups, or those that consume a topic.
     async fn groups(&self, topic: Option<&str>) -> Result<Value, (StatusCode, &'static str)> {
         let reports = self.collect(Query::Lags).await;
-        if !self.covers_all_groups(&reports) {
+        if !Report::cover_all_groups(&reports, &self.view.image.load()) {
             return Err((StatusCode::SERVICE_UNAVAILABLE, INCOMPLETE));
         }
         let groups: BTreeSet<&str> = reports
@@ -141,7 +132,7 @@ impl Routes<'_> {
     /// Evaluates a group. Partitions that are OK are listed only with `lists_all`.
     async fn status(&self, cluster: &str, group: &str, lists_all: bool) -> Outcome {
         let reports = self.collect(Query::Group(group.to_owned())).await;
-        let is_covered = self.covers_all_groups(&reports);
+        let is_covered = Report::cover_all_groups(&reports, &self.view.image.load());
         let found = Report::newest_group(reports);
         let total = found.as_ref().map_or(Lag::default(), |it| it.total());
         let is_unknown = |row: &PartitionLag| row.lag.verdict == Verdict::Unknown;

@@ -83,13 +83,16 @@ impl LagMonitor {
     }
 
     async fn measure(&mut self) -> Option<LagReport> {
-        let shards = led_shards(&self.view.image.load(), self.view.broker);
-        let mut groups = self.commits().await?;
+        let mut shards = led_shards(&self.view.image.load(), self.view.broker);
+        let (mut groups, loaded) = self.commits().await?;
+        if loaded < shards.len() {
+            shards.clear();
+        }
         let logs = self.logs(&groups).await;
         if self.tracker.suspects_deletion(&groups, &logs) {
             // An application may have committed and then deleted its records since the first read,
             // as Kafka Streams does in its repartition topics.
-            tracker::confirm_deletions(&mut groups, &self.commits().await?, &logs);
+            tracker::confirm_deletions(&mut groups, &self.commits().await?.0, &logs);
         }
         let wanted = self.tracker.searches(&groups, &logs, SEARCHES_MAX);
         let found = self.query(wanted, Query::NextRecords, |report| report.next_records);
@@ -101,8 +104,9 @@ impl LagMonitor {
         })
     }
 
-    /// Returns the progress of the groups that this broker coordinates.
-    async fn commits(&self) -> Option<Vec<GroupCommits>> {
+    /// Returns the progress of the groups that this broker coordinates, and the number of shards
+    /// that are loaded.
+    async fn commits(&self) -> Option<(Vec<GroupCommits>, usize)> {
         let budget = Arc::new(Budget::new(self.parts.partitions_max));
         let shards = self.parts.groups.shards();
         let (slots, replies) = gather(shards.len());
@@ -111,9 +115,10 @@ impl LagMonitor {
             shard.do_send(ReadCommits { budget, slot });
         }
         let replies = tokio::time::timeout(TIMEOUT, replies.all()).await.ok()?;
+        let loaded = replies.iter().flatten().count();
         let mut groups: Vec<_> = replies.into_iter().flatten().flatten().collect();
         budget.settle(&mut groups);
-        Some(groups)
+        Some((groups, loaded))
     }
 
     /// Returns the state of the groups' partitions, without those whose leader does not respond.

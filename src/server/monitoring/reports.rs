@@ -10,7 +10,7 @@ pub(super) mod status;
 mod status_requests;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +29,7 @@ use super::{BrokerView, Health, spawn_low_priority};
 use milena_api::gateway::reports::ReportSource;
 use milena_api::node_report::{Refused, read_node_response};
 use milena_client::lag::{Lag, NextRecord, Verdict};
+use milena_metadata::Image;
 use milena_metadata::health::BrokerStatus;
 use milena_net::LocalBoxFuture;
 use milena_net::connector::{Connector, EncodedRequest, NODE_REPORT};
@@ -36,7 +37,7 @@ use milena_telemetry::metrics::Metrics;
 use milena_telemetry::tier_metrics::TierGauge;
 use milena_telemetry::topic_metrics::TopicCount;
 use milena_wire::model::health::StatusRequest;
-use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
+use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, ErrorCode, TopicPartition};
 
 /// The timeout for the report of one broker.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -84,6 +85,16 @@ pub(crate) struct Report {
 }
 
 impl Report {
+    /// Whether the reports have measured every partition of `__consumer_offsets`.
+    pub(crate) fn cover_all_groups<'a>(
+        reports: impl IntoIterator<Item = &'a Report>,
+        image: &Image,
+    ) -> bool {
+        let measured: BTreeSet<_> = reports.into_iter().flat_map(|it| &it.shards).collect();
+        let topic = image.topic(CONSUMER_OFFSETS);
+        measured.len() >= topic.map_or(0, |topic| topic.partitions.len())
+    }
+
     /// Returns the lag in the responses to a [`Query::Group`]. After a coordinator has moved, the
     /// old one may still have its last measurement.
     pub(crate) fn newest_group(reports: impl IntoIterator<Item = Report>) -> Option<GroupLag> {

@@ -109,6 +109,22 @@ impl SharePartitionActor {
         }));
     }
 
+    /// Archives the records below the log start offset, and reports those that were not finished.
+    fn skip_deleted(&mut self, from: Offset, log_start: Offset) {
+        let lost = self.partition.as_mut().map(|it| it.skip(from..log_start));
+        if let Some(lost @ 1..) = lost {
+            self.context
+                .parts
+                .metrics
+                .deleted
+                .inc_by(lost.unsigned_abs());
+            self.context.warnings.warn(format_args!(
+                "{}: {lost} unfinished records before offset {log_start} were deleted, and are not delivered",
+                self.identity
+            ));
+        }
+    }
+
     /// Applies the result of a read to the fetch at the front of the queue.
     fn handle_read(
         &mut self,
@@ -119,9 +135,7 @@ impl SharePartitionActor {
         let result = match found {
             Ok(Found::Batches(batches)) => self.acquire(read.from, batches, ctx),
             Ok(Found::RemovedUpTo(end)) => {
-                if let Some(partition) = &mut self.partition {
-                    partition.skip(read.from..end);
-                }
+                self.skip_deleted(read.from, end);
                 Ok(None)
             }
             Ok(Found::NothingUntil(until)) => return self.stall(read, until, ctx),

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
+
 use super::logins::Logins;
 use crate::broker::connection_acceptor::{AcceptorParts, authenticators};
 use crate::embedding::{Identity, InProcess};
@@ -13,7 +15,7 @@ use milena_client::{Client, ClientError};
 use milena_console::{
     Caller, GroupLag, Host, LocalFuture, Login, NodeReport, TopicActivity, TopicLag, TopicSummary,
 };
-use milena_metadata::TopicImage;
+use milena_metadata::{Image, TopicImage};
 use milena_net::connector::Random;
 use milena_security::acl::{AclOperation, Action, ResourceType};
 use milena_wire::model::health::ClusterHealth;
@@ -33,6 +35,7 @@ pub(super) struct BrokerHost {
     logins: Logins,
     reports: ClusterReports,
     reporter: Reporter,
+    image: Arc<ArcSwap<Image>>,
     clock: Clock,
     random: Random,
 }
@@ -45,6 +48,7 @@ impl BrokerHost {
             authorization: parts.authorization,
             reports: ClusterReports::new(parts.reporter.clone()),
             reporter: parts.reporter,
+            image: parts.image,
             clock: parts.clock,
             random: parts.random,
         }
@@ -144,9 +148,12 @@ impl Host for BrokerHost {
 
     fn reports(&self) -> LocalFuture<'_, Vec<(BrokerId, Option<NodeReport>)>> {
         Box::pin(async move {
-            let reports = self.reports.collect(&Query::Summary).await.into_iter();
+            let reports = self.reports.collect(&Query::Summary).await;
+            let received = reports.iter().filter_map(|(_, report)| report.as_ref());
+            let is_lag_partial = !Report::cover_all_groups(received, &self.image.load());
             reports
-                .map(|(broker, report)| (broker, report.map(node_report)))
+                .into_iter()
+                .map(|(broker, report)| (broker, report.map(|it| node_report(it, is_lag_partial))))
                 .collect()
         })
     }
@@ -173,7 +180,7 @@ fn summary(topic: &TopicImage) -> TopicSummary {
     summary
 }
 
-fn node_report(report: Report) -> NodeReport {
+fn node_report(report: Report, is_lag_partial: bool) -> NodeReport {
     let topics = report.topics.into_iter().map(|topic| TopicActivity {
         topic: topic.topic,
         bytes_in: topic.bytes_in,
@@ -191,6 +198,7 @@ fn node_report(report: Report) -> NodeReport {
     NodeReport {
         topics: topics.collect(),
         lags: lags.collect(),
+        is_lag_partial,
         problem: report.problem,
         is_unsupported: report.is_unsupported,
     }

@@ -79,7 +79,8 @@ impl GroupLag {
 pub(crate) struct LagReport {
     /// The groups that have offsets or subscriptions.
     pub(crate) groups: BTreeMap<Arc<str>, GroupLag>,
-    /// The partitions of `__consumer_offsets` that the broker led when it measured.
+    /// The partitions of `__consumer_offsets` that the broker led when it measured, or none if one
+    /// of them was not loaded.
     pub(crate) shards: Vec<usize>,
 }
 

@@ -41,6 +41,10 @@ struct History {
     bounds: Option<LogBounds>,
     /// The number of intervals for which the last stable offset has not moved.
     stable_intervals: u32,
+    /// Whether the last stable offset was seen to move, so that `stable_intervals` is its age.
+    has_stable_end_moved: bool,
+    /// Whether records were deleted while the group had no offset.
+    may_have_missed: bool,
     search: Option<Search>,
     searched_at: Option<Timestamp>,
     /// An offset and its time, which bound the age of later records while no search is current.
@@ -275,6 +279,7 @@ impl History {
             self.deleted_until = self.deleted_until.min(log.bounds.start);
         }
         let is_held = previous.is_some_and(|previous| previous.blocks(log.bounds.stable_end));
+        self.has_stable_end_moved |= previous.is_some() && !is_held;
         self.stable_intervals = if is_held {
             self.stable_intervals.saturating_add(1)
         } else {
@@ -283,6 +288,9 @@ impl History {
     }
 
     fn evaluate(&mut self, progress: Progress, log: LogState, now: Timestamp) -> Lag {
+        let is_behind_start = |known| self.first_unread(progress, known) < log.bounds.start;
+        self.may_have_missed = progress == Progress::Missing
+            && (self.may_have_missed || self.bounds.is_some_and(is_behind_start));
         self.record_bounds(&log);
         let mut bounds = log.bounds;
         if let Some(offset) = progress.offset().filter(|offset| *offset <= log.log_end) {
@@ -305,6 +313,10 @@ impl History {
         let verdict = match backlog {
             Backlog::Deleted { .. } | Backlog::BeyondEnd => backlog.verdict(),
             _ if is_waiting && self.stable_intervals >= BLOCKED_INTERVALS => Verdict::Blocked,
+            _ if self.may_have_missed => Verdict::Uncommitted,
+            _ if is_waiting && !self.has_stable_end_moved => {
+                backlog.verdict().max(Verdict::Pending)
+            }
             _ if has_read_all => status,
             _ => backlog.verdict().max(status),
         };

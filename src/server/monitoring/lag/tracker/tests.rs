@@ -117,7 +117,8 @@ fn a_group_at_an_open_transaction_is_blocked_and_not_stopped() {
     let mut model = Model::new(&[Some(19)], 50);
     model.markers = vec![19];
     model.logs[0].bounds.stable_end = Offset(20);
-    assert_eq!(model.measure().verdict, Verdict::Ok);
+    // The transaction may have been open for any time before the first measurement.
+    assert_eq!(model.measure().verdict, Verdict::Pending);
     assert_eq!(model.measure_often().verdict, Verdict::Blocked);
     model.append(1);
     assert_eq!(model.measure().verdict, Verdict::Ok);
@@ -129,6 +130,16 @@ fn a_lagging_group_is_not_ok_before_it_has_a_history() {
     let mut model = Model::new(&[Some(10)], 50);
     assert_eq!(model.measure().verdict, Verdict::Pending);
     model.offsets[0] = Some(20);
+    assert_eq!(model.measure().verdict, Verdict::Ok);
+}
+
+#[test]
+fn a_group_without_a_commit_does_not_become_ok_when_its_records_are_deleted() {
+    let mut model = Model::new(&[None], 50);
+    assert_eq!(model.measure().verdict, Verdict::Uncommitted);
+    model.logs[0].bounds.start = Offset(50);
+    assert_eq!(model.measure_often().verdict, Verdict::Uncommitted);
+    model.offsets[0] = Some(50);
     assert_eq!(model.measure().verdict, Verdict::Ok);
 }
 
