@@ -397,8 +397,9 @@ async fn opens(fixture: &str) {
 }
 
 /// One release per storage format, as listed in ARCHITECTURE.md.
-const RELEASES: [&str; 8] = [
+const RELEASES: [&str; 9] = [
     "ec3d493", "9bd3411", "7509321", "be1a398", "8612658", "2498a96", "368baf9e", "63124b84",
+    "da9debe5",
 ];
 
 #[tokio::test]
