@@ -35,6 +35,7 @@ use classic::ClassicGroup;
 use consumer::ConsumerGroup;
 use decisions::{Decision, MemberLabel};
 use footprint::Footprint;
+pub use footprint::Requester;
 use kind::{Kind, Kinds};
 use migration::Migration;
 use offsets::CommittedOffsets;

@@ -26,8 +26,8 @@ use crate::runtime::deadline_timer::{DeadlineTimer, Timeout};
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
 use crate::share_state::ShareStateClient;
-use milena_coordination::group::Group;
 use milena_coordination::group::offsets::CommittedOffsets;
+use milena_coordination::group::{Group, Requester};
 use milena_coordination::messages::{GroupError, Reply, Request, TransactionalProducer};
 use milena_coordination::transaction::messages::TransactionError;
 use milena_coordination::work::Work;
@@ -177,13 +177,17 @@ impl GroupActor {
     }
 
     /// Reserves memory for the group to grow by `bytes`, and logs it if there is none.
-    fn may_grow(&mut self, bytes: usize, is_from_member: bool) -> bool {
+    fn may_grow(&mut self, bytes: usize, requester: Requester) -> bool {
         if bytes == 0 {
             return true;
         }
         let size = self.group.memory_bytes() + bytes;
-        let may_grow =
-            self.memory.try_cover(size) || is_from_member && self.memory.try_cover_members(size);
+        let memory = &mut self.memory;
+        let may_grow = match requester {
+            Requester::Member => memory.try_cover(size) || memory.try_cover_members(size),
+            Requester::NewMember => memory.try_cover_new_member(size),
+            Requester::Other => memory.try_cover(size),
+        };
         if !may_grow {
             self.context.warnings.warn(format_args!(
                 "group {} may not grow to {size} bytes, because the groups on this broker hold {}; delete unused groups, or raise milena.group.state.bytes.max",
@@ -426,8 +430,8 @@ impl Handler<ForwardedRequest> for GroupActor {
         }
         let ticket = Ticket(self.handled);
         self.handled += 1;
-        let is_from_member = self.group.is_from_member(&request);
-        if !self.may_grow(self.group.growth_by_request(&request), is_from_member) {
+        let requester = self.group.requester(&request);
+        if !self.may_grow(self.group.growth_by_request(&request), requester) {
             slot.reply(Reply::Failed(GroupError::OutOfMemory));
             return self.after_step(ctx);
         }
@@ -445,7 +449,7 @@ impl Handler<ForwardedRequest> for GroupActor {
             return self.after_step(ctx);
         }
         self.callers.insert(ticket, slot);
-        if !self.may_grow(self.group.growth_by_step(&step), is_from_member) {
+        if !self.may_grow(self.group.growth_by_step(&step), requester) {
             return self.handle_append_failure(StepError::OutOfMemory, step.replies, ctx);
         }
         self.apply_step(step, ctx);

@@ -29,6 +29,8 @@ pub struct GroupMemory {
 pub(super) struct Reservation {
     pool: GroupMemory,
     bytes: usize,
+    /// The size up to which the group admits new members without further memory.
+    joinable_bytes: usize,
 }
 
 impl GroupMemory {
@@ -48,6 +50,7 @@ impl GroupMemory {
         Reservation {
             pool: self.clone(),
             bytes: 0,
+            joinable_bytes: 0,
         }
     }
 }
@@ -55,6 +58,16 @@ impl GroupMemory {
 impl Reservation {
     /// Reserves memory for a group of `bytes`. Returns `false` if the group may not be that large.
     pub(super) fn try_cover(&mut self, bytes: usize) -> bool {
+        bytes <= self.bytes || self.try_grow(bytes)
+    }
+
+    /// Like [`Self::try_cover`], without the slack that admitted members have reserved. Otherwise
+    /// each rebalance would make room for more members, until a rebalance no longer fits.
+    pub(super) fn try_cover_new_member(&mut self, bytes: usize) -> bool {
+        bytes <= self.joinable_bytes || self.try_grow(bytes)
+    }
+
+    fn try_grow(&mut self, bytes: usize) -> bool {
         let others = self.pool.held() - self.bytes;
         let max = self.pool.max;
         let may_use_reserve = self.bytes > 0 && bytes <= max / SMALL_PART;
@@ -63,8 +76,8 @@ impl Reservation {
         } else {
             max - max / RESERVED_PART
         };
-        let fits = bytes <= self.bytes || others + 2 * with_slack(bytes) <= limit;
-        if fits && bytes > self.bytes {
+        let fits = others + 2 * with_slack(bytes) <= limit;
+        if fits {
             self.resize(with_slack(bytes));
         }
         fits
@@ -77,6 +90,7 @@ impl Reservation {
         let fits = others + with_slack(bytes) <= max - max / (2 * RESERVED_PART);
         if fits {
             self.resize(with_slack(bytes));
+            self.joinable_bytes = bytes;
         }
         fits
     }
@@ -92,6 +106,7 @@ impl Reservation {
         self.pool.held.fetch_add(bytes, Relaxed);
         self.pool.held.fetch_sub(self.bytes, Relaxed);
         self.bytes = bytes;
+        self.joinable_bytes = bytes;
     }
 }
 
@@ -131,6 +146,17 @@ mod tests {
         let mut group = pool.reservation();
         assert!(group.try_cover(3000) && !group.try_cover(3800));
         assert!(group.try_cover_members(7000) && !group.try_cover_members(7100));
+    }
+
+    #[test]
+    fn a_rebalance_makes_no_room_for_more_members() {
+        let pool = GroupMemory::new(10_000);
+        let mut group = pool.reservation();
+        assert!(group.try_cover_new_member(3000) && group.try_cover_members(5000));
+        assert!(group.try_cover(6000) && !group.try_cover_new_member(5100));
+        // A member has left, and another one replaces it.
+        group.settle(4000);
+        assert!(group.try_cover_new_member(5000));
     }
 
     #[test]

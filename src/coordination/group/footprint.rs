@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Group;
+use super::classic::ClassicGroup;
 use super::interface::Membership;
 use super::share::messages::ShareRequest;
 use crate::GroupStep;
-use crate::messages::Request;
+use crate::messages::{Join, Request};
 use milena_wire::protocol::consumer_offsets::share::{ShareRecord, StateTopics};
 use milena_wire::protocol::consumer_offsets::streams::{self, Entry, Pairs, Subtopology};
 use milena_wire::protocol::consumer_offsets::{
@@ -23,6 +24,16 @@ const GROUP_BYTES: usize = 2048;
 pub(super) const RECORD_BYTES: usize = 320;
 /// An entry of a tree, or the allocation of a string.
 pub(super) const ENTRY_BYTES: usize = 72;
+
+/// The sender of a request, which decides how much memory its group may take for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Requester {
+    /// An admitted member that rejoins, syncs or sends a heartbeat.
+    Member,
+    /// A client that asks to become a member.
+    NewMember,
+    Other,
+}
 
 /// The type of a record, and the member id or regular expression in its key.
 type Key = (u8, Option<Arc<str>>);
@@ -54,32 +65,47 @@ impl Group {
         GROUP_BYTES + self.id.len() + self.footprint.bytes + self.offsets.bytes() + unstored
     }
 
-    /// Whether a request is a join, sync or heartbeat of an existing member.
-    pub fn is_from_member(&self, request: &Request) -> bool {
+    pub fn requester(&self, request: &Request) -> Requester {
+        let by_epoch = |member_epoch: i32| match member_epoch {
+            1.. => Requester::Member,
+            0 => Requester::NewMember,
+            _ => Requester::Other,
+        };
         match request {
-            Request::Join(join) => {
-                let current = self.kinds.current();
-                current.is_some_and(|kind| kind.unstored_bytes_of(&join.member_id) > 0)
-            }
+            Request::Join(join) => match self.kinds.current() {
+                Some(kind) if kind.unstored_bytes_of(&join.member_id) > 0 => Requester::Member,
+                _ if self.replaces_static_member(join) => Requester::Member,
+                _ => Requester::NewMember,
+            },
             // These change nothing unless the group knows the member.
-            Request::Sync(_) => true,
-            Request::ConsumerHeartbeat(heartbeat) => heartbeat.member_epoch > 0,
-            Request::Share(ShareRequest::Heartbeat(heartbeat)) => heartbeat.member_epoch > 0,
-            Request::StreamsHeartbeat(heartbeat) => heartbeat.member_epoch > 0,
-            _ => false,
+            Request::Sync(_) => Requester::Member,
+            Request::ConsumerHeartbeat(heartbeat) => by_epoch(heartbeat.member_epoch),
+            Request::Share(ShareRequest::Heartbeat(heartbeat)) => by_epoch(heartbeat.member_epoch),
+            Request::StreamsHeartbeat(heartbeat) => by_epoch(heartbeat.member_epoch),
+            _ => Requester::Other,
         }
     }
 
-    /// Returns how much a request can add to the state that is not stored.
+    fn replaces_static_member(&self, join: &Join) -> bool {
+        let group = self.kinds.get::<ClassicGroup>();
+        let instance = group.zip(join.instance_id.as_deref());
+        instance.is_some_and(|(group, instance_id)| group.has_instance(instance_id))
+    }
+
+    /// Returns how much a request can add to the state that is not stored. For a new classic member
+    /// that includes the result of the rebalance, which must not fail once the member is admitted.
     pub fn growth_by_request(&self, request: &Request) -> usize {
         let current = self.kinds.current();
         let (member, bytes) = match request {
             Request::Join(join) => {
                 let names = [&join.client.id].into_iter().chain(&join.instance_id);
-                (
-                    &join.member_id,
-                    classic_member_bytes(names, &join.protocols),
-                )
+                let mut bytes = classic_member_bytes(names, &join.protocols);
+                if self.requester(request) == Requester::NewMember {
+                    // The rebalance stores each subscription, and an assignment of about its size.
+                    let members = bytes + current.map_or(0, Membership::unstored_bytes);
+                    bytes += (2 * members).saturating_sub(self.footprint.bytes);
+                }
+                (&join.member_id, bytes)
             }
             Request::StreamsHeartbeat(heartbeat) => {
                 let offsets = heartbeat.task_offsets.iter();

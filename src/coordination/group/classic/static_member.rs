@@ -12,6 +12,11 @@ use crate::{Now, Step, Ticket};
 use milena_wire::protocol::consumer_offsets::Record;
 
 impl ClassicGroup {
+    /// Whether a static member has this `group.instance.id`.
+    pub(in crate::group) fn has_instance(&self, instance_id: &str) -> bool {
+        self.members.of_instance(instance_id).is_some()
+    }
+
     /// Replaces member `old` with `new`. If the group is stable and the selected protocol stays the
     /// same, the new id is persisted without a rebalance.
     pub(super) fn replace_static_member(

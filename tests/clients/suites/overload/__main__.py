@@ -49,6 +49,7 @@ SCENARIOS: dict[str, tuple[Scenario, tuple[int, ...]]] = {
     "many-producers": (much_state.many_producers, BOTH),
     "many-groups": (much_state.many_groups, BOTH),
     "growing-group": (much_state.growing_group, (1,)),
+    "rushed-group": (much_state.rushed_group, (1,)),
     "much-metadata": (much_state.much_metadata, BOTH),
     "all-features": (small_memory.all_features, BOTH),
     "compaction": (small_memory.compaction, BOTH),

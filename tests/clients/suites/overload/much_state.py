@@ -124,8 +124,8 @@ def many_groups(cluster: Deployment) -> None:
     load.finish()
 
 
-def growing_group(cluster: Deployment) -> None:
-    """Members join a classic group until one is refused. The admitted ones keep all partitions assigned."""
+def growing_group(cluster: Deployment, step: int = 4) -> None:
+    """Members join a classic group in steps until one is refused. The admitted ones keep all partitions assigned."""
     cluster.start("milena.group.state.bytes.max=400000")
     topics = [str(number).ljust(200, "x") for number in range(40)]
     for future in cluster.admin.create_topics([NewTopic(topic, 30) for topic in topics]).values():
@@ -139,16 +139,22 @@ def growing_group(cluster: Deployment) -> None:
             message = member.poll(0)
             if message and message.error() and message.error().code() == POLICY_VIOLATION:
                 refused.add(number)
-        counts = [len(member.assignment()) for number, member in enumerate(members) if number not in refused]
-        return all(counts) and sum(counts) == 30 * len(topics)
+        # A refused member retries, and may be admitted later.
+        counts = [len(member.assignment()) for member in members]
+        return all(count or number in refused for number, count in enumerate(counts)) and sum(counts) == 30 * len(topics)
     while not refused:
         true(len(members) < 30, "no member was refused")
-        for _ in range(4):
+        for _ in range(step):
             members.append(Consumer(config))
             members[-1].subscribe(topics)
         cluster.wait(f"the group has settled with {len(members)} members", has_settled, 30)
-    true(min(refused) >= len(members) - 4, f"earlier members were refused: {refused}")
-    cluster.note(f"{len(members) - len(refused)} members were admitted")
+    true(min(refused) >= len(members) - step, f"earlier members were refused: {refused}")
+    cluster.note(f"{sum(bool(member.assignment()) for member in members)} members were admitted")
+
+
+def rushed_group(cluster: Deployment) -> None:
+    """More members join at once than the result of their rebalance has room for."""
+    growing_group(cluster, step=20)
 
 
 def much_metadata(cluster: Deployment) -> None:
