@@ -13,6 +13,7 @@ mod delayed_fetches;
 mod follower;
 pub mod host;
 pub mod isr_changes;
+mod leader_epochs;
 pub mod leader_lease;
 pub mod lookup;
 mod machine;

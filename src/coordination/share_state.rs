@@ -202,6 +202,9 @@ impl ShareStates {
             } => {
                 let mut state = empty_state(entry, state_epoch, start_offset, now);
                 state.progress.log_epoch = log_epoch;
+                state.progress.lineage = entry.and_then(|entry| {
+                    truncation::lineage_after_reset(&entry.state.progress, &state.progress)
+                });
                 Plan::done(self.initialize(entry, state)?)
             }
             Request::Read(epoch, epochs) => {
@@ -287,6 +290,10 @@ impl ShareStates {
         let stored = &entry.state.progress;
         check_leader_epoch(stored, epoch)?;
         let discarded = truncation::diverged_offsets(stored, epochs);
+        let read = stored.lineage.as_ref();
+        if discarded.is_some() && read.is_some_and(|read| lineage::needs_tier(read, epochs)) {
+            return Err(StateError::TieredEpochsNeeded);
+        }
         let kept = match &discarded {
             Some(offsets) => truncation::cut(stored, offsets.start),
             None => stored.clone(),
@@ -295,7 +302,7 @@ impl ShareStates {
             leader_epoch: epoch,
             // The change replaces the leader epoch from which this is derived, so it stores the result.
             log_epoch: self.upgrade_epochs.log_epoch(key, stored, epoch),
-            lineage: lineage::of_leader(epochs),
+            lineage: lineage::of_leader(epochs, read.zip(truncation::end_offset(&kept))),
             ..kept
         };
         let response = Response::State(ShareState {

@@ -167,7 +167,7 @@ impl Handler<DirectoryFailed> for PartitionHost {
 #[derive(Clone)]
 pub struct PartitionRouter {
     hosts: Arc<[Addr<PartitionHost>]>,
-    latest_image: Arc<ArcSwap<Image>>,
+    pub(super) latest_image: Arc<ArcSwap<Image>>,
     lease: Arc<LeaderLease>,
     tier_reader: Option<TierReader>,
 }

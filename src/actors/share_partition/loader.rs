@@ -10,7 +10,7 @@ use crate::partition::lookup::{find, tiered_log};
 use crate::partition::messages::View;
 use milena_storage::StorageError;
 use milena_tier::TierError;
-use milena_wire::model::share::{EPOCH_STARTS_MAX, ShareState, ShareStateError};
+use milena_wire::model::share::{ShareState, ShareStateError};
 use milena_wire::model::{ErrorCode, LeaderEpoch, Offset, ShareOffsetReset, Timestamp};
 
 /// The reason why the initial start offset is not known yet.
@@ -21,6 +21,15 @@ enum ResetError {
     #[error(transparent)]
     Log(#[from] StorageError),
     #[error(transparent)]
+    Tier(#[from] TierError),
+}
+
+/// The reason why the state is not loaded yet.
+#[derive(Debug, thiserror::Error)]
+enum LoadError {
+    #[error(transparent)]
+    State(#[from] ShareStateError),
+    #[error("cannot read the leader epochs in tiered storage: {0}")]
     Tier(#[from] TierError),
 }
 
@@ -48,7 +57,9 @@ pub(super) async fn load(
         match read_state(context, identity).await {
             Ok(state) => break state,
             Err(error) => {
-                if let Some(code) = fencing_code(error) {
+                if let LoadError::State(error) = error
+                    && let Some(code) = fencing_code(error)
+                {
                     return Err(code);
                 }
                 context.warnings.warn(format_args!(
@@ -74,31 +85,36 @@ pub(super) async fn load(
 }
 
 /// Reads the stored state. If it covers records that the log has lost, truncates it first.
-async fn read_state(
-    context: &ShareContext,
-    identity: &Identity,
-) -> Result<ShareState, ShareStateError> {
+async fn read_state(context: &ShareContext, identity: &Identity) -> Result<ShareState, LoadError> {
     let client = &context.parts.state;
     let key = &identity.key;
     let view = ready_view(context, identity).await;
     let leader_epoch = view.leader_epoch;
-    let epochs = view.log.epoch_starts(EPOCH_STARTS_MAX);
-    let state = client
-        .read(key.clone(), leader_epoch, epochs.clone())
-        .await?;
+    let mut epochs = view.local_epoch_starts();
+    let state = match client.read(key.clone(), leader_epoch, epochs.clone()).await {
+        Err(error) if error.code() == ErrorCode::OffsetMovedToTieredStorage => {
+            let manifest = context
+                .parts
+                .partitions
+                .manifest(identity.partition(), &view);
+            epochs = view.epoch_starts(manifest).await?;
+            client.read(key.clone(), leader_epoch, epochs.clone()).await
+        }
+        result => result,
+    }?;
     let is_current = state.log_epoch >= Some(leader_epoch);
     let Some(state_end) = state.end_offset().filter(|_| !is_current) else {
         return Ok(state);
     };
     let log_epoch = state.log_epoch.unwrap_or(leader_epoch);
-    let log_end = end_of_epoch(context, identity, log_epoch).await;
+    let log_end = end_of_epoch(context, identity, log_epoch).await?;
     if state_end <= log_end {
         return Ok(state);
     }
     client
         .truncate(key.clone(), state.state_epoch, leader_epoch, log_end)
         .await?;
-    client.read(key.clone(), leader_epoch, epochs).await
+    Ok(client.read(key.clone(), leader_epoch, epochs).await?)
 }
 
 /// Waits until the partition's log has switched to the leader's epoch.
@@ -112,11 +128,19 @@ async fn ready_view(context: &ShareContext, identity: &Identity) -> View {
 }
 
 /// Returns the offset after the last record that this log has of a leader epoch.
-async fn end_of_epoch(context: &ShareContext, identity: &Identity, epoch: LeaderEpoch) -> Offset {
+async fn end_of_epoch(
+    context: &ShareContext,
+    identity: &Identity,
+    epoch: LeaderEpoch,
+) -> Result<Offset, TierError> {
     loop {
         let view = ready_view(context, identity).await;
-        if let Some((_, end)) = view.log.end_offset_for_epoch(epoch) {
-            return end;
+        let manifest = context
+            .parts
+            .partitions
+            .manifest(identity.partition(), &view);
+        if let Some((_, end)) = view.end_of_epoch(epoch, manifest).await? {
+            return Ok(end);
         }
         tokio::time::sleep(RETRY_BACKOFF).await;
     }

@@ -23,9 +23,9 @@ use milena_wire::protocol::messages::offset_for_leader_epoch_request::{
 
 /// The maximum number of partitions in one request.
 const QUERIES_MAX: usize = 500;
-/// How long a round waits for a local partition. One on a stalled disk must not stop the checks of
-/// the others.
-const VIEW_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a round waits for a local partition. A stalled disk or object store must not stop the
+/// checks of the others.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The part of a check that its partition's leader answers. Groups often have it in common.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,13 +75,14 @@ pub(super) async fn find_ends(
 async fn read_locally(context: &ShardContext, queries: Vec<Query>) -> Vec<(Query, Offset)> {
     let mut ends = Vec::new();
     for query in queries {
-        let view = context
-            .partitions
-            .leader_view(query.partition, query.leader_epoch);
-        let Ok(view) = timeout(VIEW_TIMEOUT, view).await else {
-            continue;
+        let partitions = &context.partitions;
+        let lookup = async {
+            let view = partitions.leader_view(query.partition, query.leader_epoch);
+            let view = view.await?;
+            let manifest = partitions.manifest(query.partition, &view);
+            view.end_of_epoch(query.epoch, manifest).await.ok()?
         };
-        let found = view.and_then(|view| view.log.end_offset_for_epoch(query.epoch));
+        let found = timeout(LOOKUP_TIMEOUT, lookup).await.ok().flatten();
         ends.extend(found.map(|(_, end)| (query, end)));
     }
     ends

@@ -8,7 +8,6 @@ use super::partition_queries::{find_named, partition_views, target};
 use super::tiered_lookups::ColdRange;
 use crate::gateway::Gateway;
 use crate::request_context::{Operation, RequestContext, Resource, authorize_quietly};
-use milena_actors::partition::messages::{PartitionKey, View};
 use milena_wire::message;
 use milena_wire::model::{ErrorCode, LeaderEpoch, Offset};
 use milena_wire::protocol::messages::offset_for_leader_epoch_response::{
@@ -45,7 +44,15 @@ pub(crate) async fn handle(
     let lookups = queries.iter().zip(views).zip(partitions);
     let lookups = lookups.map(|(((target, _), view), partition)| async move {
         let epoch = LeaderEpoch(partition.leader_epoch);
-        end_of_epoch(gateway, (*target)?, &view?, epoch, started).await
+        let key = (*target)?;
+        let view = view?;
+        let manifest = async {
+            match ColdRange::of(gateway, key, &view, started) {
+                Some(cold) => Box::pin(cold.manifest()).await.map(Some),
+                None => Ok(None),
+            }
+        };
+        view.end_of_epoch(epoch, manifest).await
     });
     let mut ends = join_all(lookups).await.into_iter();
     let topics = request.topics.iter().map(|topic| {
@@ -72,32 +79,4 @@ pub(crate) async fn handle(
     message!(OffsetForLeaderEpochResponse {
         topics: topics.collect()
     })
-}
-
-/// Returns the largest epoch at or below `epoch` and its end offset. The local log knows only the
-/// epochs from its own start on; older ones are in the manifest of the tier.
-async fn end_of_epoch(
-    gateway: &Gateway,
-    key: PartitionKey,
-    view: &View,
-    epoch: LeaderEpoch,
-    started: Instant,
-) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
-    let local = view.log.end_offset_for_epoch(epoch);
-    let may_end_earlier = local.is_some_and(|(_, end)| end <= view.log.log_start_offset());
-    let Some(remote) = view.remote.filter(|_| may_end_earlier) else {
-        return Ok(local);
-    };
-    // A consumer at the end of an idle partition must not depend on the store.
-    if let Some(last) = remote.last_epoch.filter(|last| *last <= epoch) {
-        return Ok(local.map(|(_, end)| (last, end)));
-    }
-    let Some(cold) = ColdRange::of(gateway, key, view, started) else {
-        return Ok(local);
-    };
-    let manifest = Box::pin(cold.manifest()).await?;
-    let epochs = manifest.leader_epochs();
-    Ok(epochs
-        .end_offset_for(epoch, manifest.end_offset())
-        .or(local))
 }

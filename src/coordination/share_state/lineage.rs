@@ -4,7 +4,7 @@
 //! leader can have other records at the same offsets, in an older epoch. The state therefore keeps
 //! the epochs of the log itself. Invariant: where they are insufficient, the offset is too low.
 
-use milena_wire::model::share::EpochStarts;
+use milena_wire::model::share::{EpochStarts, TIERED_EPOCHS};
 use milena_wire::model::{LeaderEpoch, Offset};
 use milena_wire::protocol::share_group_state::Lineage;
 
@@ -12,11 +12,40 @@ use milena_wire::protocol::share_group_state::Lineage;
 const STORED_EPOCHS_MAX: usize = 16;
 
 /// Returns the lineage of the leader that has sent `epochs`. An earlier release sends none.
-pub(super) fn of_leader(epochs: &EpochStarts) -> Option<Lineage> {
+///
+/// `read` is the previous lineage, with the offset up to which the group has read that log. Its
+/// epochs from before the start of the leader's log are kept, because another replica may still
+/// have their records.
+pub(super) fn of_leader(epochs: &EpochStarts, read: Option<(&Lineage, Offset)>) -> Option<Lineage> {
+    let mut epochs = epochs[usize::from(omits_tier(epochs))..].to_vec();
+    let (first, start) = *epochs.first()?;
+    if let Some((read, read_end)) = read {
+        let (earlier, later) = read
+            .epochs
+            .split_at(read.epochs.partition_point(|it| it.0 < first));
+        // Deletions have raised the start of the first epoch, so the earlier ones can end before it.
+        let bounds = [
+            later.first().map(|(_, start)| *start),
+            (!includes(read, first)).then_some(read_end),
+        ];
+        let end = bounds.into_iter().flatten().fold(start, Offset::min);
+        epochs[0].1 = end;
+        epochs.splice(..0, earlier.iter().copied().filter(|it| it.1 < end));
+    }
+    epochs.drain(..epochs.len().saturating_sub(STORED_EPOCHS_MAX));
     Some(Lineage {
         last_epoch: epochs.last()?.0,
-        epochs: epochs[epochs.len().saturating_sub(STORED_EPOCHS_MAX)..].to_vec(),
+        epochs,
     })
+}
+
+/// Whether only the epochs that the leader has omitted can show where its log differs.
+pub(super) fn needs_tier(read: &Lineage, epochs: &EpochStarts) -> bool {
+    omits_tier(epochs) && !epochs.iter().any(|(epoch, _)| includes(read, *epoch))
+}
+
+fn omits_tier(epochs: &EpochStarts) -> bool {
+    epochs.first().is_some_and(|it| it.0 == TIERED_EPOCHS)
 }
 
 /// Returns the first offset at which the log with `epochs` may differ from the one that was read,
@@ -32,13 +61,8 @@ pub(super) fn divergence(read: &Lineage, epochs: &EpochStarts) -> Option<Offset>
 }
 
 fn includes(read: &Lineage, epoch: LeaderEpoch) -> bool {
-    let (Some(first), Some(last)) = (read.epochs.first(), read.epochs.last()) else {
-        return false;
-    };
-    // Retention has removed the earlier epochs, unless they were omitted for lack of room.
-    let was_deleted = epoch < first.0 && read.epochs.len() < STORED_EPOCHS_MAX;
-    was_deleted
-        || (last.0..=read.last_epoch).contains(&epoch)
+    let last = read.epochs.last();
+    last.is_some_and(|last| (last.0..=read.last_epoch).contains(&epoch))
         || read.epochs.iter().any(|(known, _)| *known == epoch)
 }
 
@@ -57,7 +81,7 @@ mod tests {
     }
 
     fn diverges_at(read: &[(i32, i64)], log: &[(i32, i64)]) -> Option<i64> {
-        let read = of_leader(&starts(read)).unwrap();
+        let read = of_leader(&starts(read), None).unwrap();
         divergence(&read, &starts(log)).map(|offset| offset.0)
     }
 
@@ -69,7 +93,32 @@ mod tests {
         assert_eq!(diverges_at(&read, &[(0, 0), (4, 100)]), Some(100));
         // Retention has deleted more of one log than of the other.
         assert_eq!(diverges_at(&read, &[(4, 150)]), Some(150));
-        assert_eq!(diverges_at(&[(3, 100)], &[(0, 0), (4, 100)]), Some(100));
+    }
+
+    #[test]
+    fn records_from_before_the_start_of_the_log_that_was_read_count_as_unread() {
+        let log = [(0, 0), (2, 50), (4, 130)];
+        assert_eq!(diverges_at(&[(3, 100)], &log), Some(0));
+    }
+
+    #[test]
+    fn the_epochs_of_deleted_records_are_kept_as_far_as_they_were_read() {
+        let before = of_leader(&starts(&[(0, 0)]), None).unwrap();
+        let diverges_at = |read_end, log: &[(i32, i64)]| {
+            let read = of_leader(&starts(&[(3, 100)]), Some((&before, Offset(read_end))));
+            divergence(&read.unwrap(), &starts(log)).unwrap().0
+        };
+        assert_eq!(diverges_at(100, &[(0, 0), (4, 100)]), 100);
+        assert_eq!(diverges_at(100, &[(0, 0), (2, 50), (4, 130)]), 50);
+        assert_eq!(diverges_at(40, &[(0, 0), (4, 130)]), 40);
+    }
+
+    #[test]
+    fn the_tier_is_needed_only_without_a_common_local_epoch() {
+        let read = of_leader(&starts(&[(-1, 0), (3, 100)]), None).unwrap();
+        assert!(!needs_tier(&read, &starts(&[(-1, 0), (3, 120), (4, 150)])));
+        assert!(!needs_tier(&read, &starts(&[(4, 150)])));
+        assert!(needs_tier(&read, &starts(&[(-1, 0), (4, 150)])));
     }
 
     #[test]
@@ -82,7 +131,7 @@ mod tests {
 
     #[test]
     fn the_later_epochs_of_an_unchanged_leader_belong_to_its_log() {
-        let mut read = of_leader(&starts(&[(0, 0), (3, 100)])).unwrap();
+        let mut read = of_leader(&starts(&[(0, 0), (3, 100)]), None).unwrap();
         read.last_epoch = LeaderEpoch(4);
         let log = starts(&[(0, 0), (4, 100), (5, 150)]);
         assert_eq!(divergence(&read, &log), Some(Offset(150)));

@@ -83,6 +83,8 @@ pub enum StateError {
         "The share coordinator rejected the request because the share-group state epoch did not match."
     )]
     FencedStateEpoch,
+    #[error("The read needs the leader epochs of the records in tiered storage.")]
+    TieredEpochsNeeded,
     #[error("This server does not host this topic-partition.")]
     UnknownPartition,
     #[error("The coordinator is loading and hence can't process requests.")]
@@ -109,6 +111,7 @@ impl StateError {
             | StateError::WriteUninitialized => ErrorCode::InvalidRequest,
             StateError::FencedLeaderEpoch => ErrorCode::FencedLeaderEpoch,
             StateError::FencedStateEpoch => ErrorCode::FencedStateEpoch,
+            StateError::TieredEpochsNeeded => ErrorCode::OffsetMovedToTieredStorage,
             StateError::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
             StateError::LoadInProgress => ErrorCode::CoordinatorLoadInProgress,
             StateError::NotAvailable => ErrorCode::CoordinatorNotAvailable,

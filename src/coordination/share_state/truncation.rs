@@ -13,7 +13,7 @@ use super::messages::Request;
 use super::{Entry, Plan, ShareStates, lineage, next_snapshot};
 use milena_wire::model::share::{EpochStarts, SharePartitionKey};
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId};
-use milena_wire::protocol::share_group_state::Progress;
+use milena_wire::protocol::share_group_state::{Lineage, Progress};
 
 /// The leader epoch of each partition of each topic when this node was upgraded or imported.
 #[derive(Debug, Clone, Default)]
@@ -161,8 +161,16 @@ pub(super) fn diverged_offsets(stored: &Progress, epochs: &EpochStarts) -> Optio
     Some(start..end_offset(stored)?).filter(|offsets| !offsets.is_empty())
 }
 
+/// Returns the stored lineage if it describes all records before the start offset of a reset. A reset
+/// that skips the records of a later leader has none, or the next read would undo it.
+pub(super) fn lineage_after_reset(stored: &Progress, reset: &Progress) -> Option<Lineage> {
+    let lineage = stored.lineage.as_ref()?;
+    let was_read = reset.start_offset? <= end_offset(stored)?;
+    (was_read || reset.log_epoch == Some(lineage.last_epoch)).then(|| lineage.clone())
+}
+
 /// Returns the offset after the last record that has a stored state.
-fn end_offset(stored: &Progress) -> Option<Offset> {
+pub(super) fn end_offset(stored: &Progress) -> Option<Offset> {
     let last = stored.batches.last();
     last.map(|batch| Offset(batch.last_offset.0.saturating_add(1)))
         .or(stored.start_offset)

@@ -112,6 +112,10 @@ impl ShareState {
 /// same records up to the end of the last epoch that both have.
 pub type EpochStarts = Vec<(LeaderEpoch, Offset)>;
 
+/// As the first of [`EpochStarts`], stands for the omitted epochs of the records in the remote tier.
+#[doc(hidden)]
+pub const TIERED_EPOCHS: LeaderEpoch = LeaderEpoch::NONE;
+
 /// The maximum length of [`EpochStarts`] in a request.
 pub const EPOCH_STARTS_MAX: usize = 256;
 

@@ -1,14 +1,18 @@
 //! Changes the log below a share group: during an upgrade from a release that stored no log epochs,
 //! and by unclean elections that alternate between two replicas.
 
+use std::sync::Arc;
+
 use super::client::{Client, Topic};
 use super::init_logging;
 use super::scenario::{BROKERS, Scenario, VOTERS, host, node_config};
 use super::share_requests::{self as requests, Member, retry};
+use super::tier_site::{BROKER_SETTINGS, SETTLE, TOPIC_SETTINGS};
 use crate::broker::BrokerHandle;
 use crate::simulation::{Node, Simulation};
 use milena_config::ServerConfig;
 use milena_storage::log_dir::UPGRADE_EPOCHS_FILE;
+use milena_tier::{SeededStore, StoreFaults};
 use milena_wire::model::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
 
 /// The broker with the only replica of the topic.
@@ -27,7 +31,9 @@ fn config(id: i32) -> ServerConfig {
         ("share.coordinator.state.topic.replication.factor", "1"),
         ("share.coordinator.state.topic.min.isr", "1"),
     ];
-    node_config(&host(id), id, &settings)
+    let is_for_tier = |(key, _): &(&str, &str)| settings.iter().all(|it| it.0 != *key);
+    let tier = BROKER_SETTINGS.iter().copied().filter(is_for_tier);
+    node_config(&host(id), id, &Vec::from_iter(tier.chain(settings)))
 }
 
 fn client(scenario: &Scenario) -> Client {
@@ -41,8 +47,15 @@ fn topic(scenario: &Scenario, name: &'static str) -> Topic {
 
 /// Starts a cluster with a topic, and a group that has started to read it.
 async fn start(simulation: &Simulation) -> (Scenario, Topic) {
+    start_with_store(simulation, &SeededStore::new(1)).await
+}
+
+async fn start_with_store(simulation: &Simulation, store: &SeededStore) -> (Scenario, Topic) {
     init_logging(simulation);
     let mut scenario = Scenario::new(simulation, "broker");
+    for id in BROKERS {
+        scenario.node(id).object_store = Some(Arc::new(store.clone()));
+    }
     scenario.start(config).await;
     scenario
         .broker(1)
@@ -190,23 +203,99 @@ async fn fail_over(scenario: &mut Scenario, from: i32, leader: i32) -> BrokerHan
     panic!("broker {leader} was not elected");
 }
 
+/// Returns a cluster in which broker 1 leads with the records 1 to 4. Broker 2 is down, and has 5, 6
+/// and 7 in place of 3 and 4.
+async fn diverged(simulation: &Simulation) -> (Scenario, Topic, BrokerHandle) {
+    let (mut scenario, jobs) = start(simulation).await;
+    let offsets = topic(&scenario, CONSUMER_OFFSETS);
+    requests::reassign(&client(&scenario), offsets, 0, vec![COORDINATOR]).await;
+    requests::reassign(&client(&scenario), jobs, 0, vec![1, 2]).await;
+    scenario.pass_seconds(10).await;
+    produce(&scenario, jobs, &[1, 2]).await;
+    assert_eq!(drain(&scenario, jobs).await, [1, 2]);
+    scenario.node(2).kill().await;
+    scenario.pass_seconds(40).await;
+    produce(&scenario, jobs, &[3, 4]).await;
+    let _leader = fail_over(&mut scenario, 1, 2).await;
+    produce(&scenario, jobs, &[5, 6, 7]).await;
+    let leader = fail_over(&mut scenario, 2, 1).await;
+    (scenario, jobs, leader)
+}
+
+/// Tiers the topic, and waits until its records are only in the store.
+async fn move_to_tier(scenario: &Scenario, leader: &BrokerHandle) {
+    let settings = TOPIC_SETTINGS.map(|(key, value)| (key, Some(value)));
+    leader.alter_topic("jobs", &settings).await.unwrap();
+    scenario.simulation.pass(6 * SETTLE).await;
+    let image = leader.image();
+    let remote = image.topic("jobs").unwrap().partitions[0].remote();
+    assert!(remote.is_some_and(|it| it.has_records()));
+}
+
 #[test]
 fn records_that_only_a_returning_leader_has_are_delivered() {
     Simulation::run(1, async |simulation| {
-        let (mut scenario, jobs) = start(&simulation).await;
-        let offsets = topic(&scenario, CONSUMER_OFFSETS);
-        requests::reassign(&client(&scenario), offsets, 0, vec![COORDINATOR]).await;
-        requests::reassign(&client(&scenario), jobs, 0, vec![1, 2]).await;
-        scenario.pass_seconds(10).await;
-        produce(&scenario, jobs, &[1, 2]).await;
-        scenario.node(2).kill().await;
-        scenario.pass_seconds(40).await;
-        produce(&scenario, jobs, &[3, 4]).await;
-        let _leader = fail_over(&mut scenario, 1, 2).await;
-        produce(&scenario, jobs, &[5, 6, 7]).await;
-        let _leader = fail_over(&mut scenario, 2, 1).await;
-        assert_eq!(drain(&scenario, jobs).await, [1, 2, 3, 4]);
+        let (mut scenario, jobs, _leader) = diverged(&simulation).await;
+        assert_eq!(drain(&scenario, jobs).await, [3, 4]);
         let _leader = fail_over(&mut scenario, 1, 2).await;
         assert_eq!(drain(&scenario, jobs).await, [5, 6, 7]);
+    });
+}
+
+#[test]
+fn the_records_of_a_returning_leader_are_delivered_after_a_reset() {
+    Simulation::run(1, async |simulation| {
+        let (mut scenario, jobs, _leader) = diverged(&simulation).await;
+        assert_eq!(drain(&scenario, jobs).await, [3, 4]);
+        requests::reset_offsets(&client(&scenario), jobs, &[3]).await;
+        let _leader = fail_over(&mut scenario, 1, 2).await;
+        assert_eq!(drain(&scenario, jobs).await, [5, 6, 7]);
+    });
+}
+
+#[test]
+fn the_records_of_a_returning_leader_are_delivered_although_the_other_log_was_deleted() {
+    Simulation::run(1, async |simulation| {
+        let (mut scenario, jobs, leader) = diverged(&simulation).await;
+        for retention in [Some("1"), None] {
+            let settings = [("retention.ms", retention)];
+            leader.alter_topic("jobs", &settings).await.unwrap();
+            scenario.pass_seconds(10).await;
+        }
+        assert!(drain(&scenario, jobs).await.is_empty());
+        let (_, metrics) = scenario.get(1, "/metrics").await;
+        assert!(metrics.contains("\nmilena_share_records_deleted_unread_total 2\n"));
+        let _leader = fail_over(&mut scenario, 1, 2).await;
+        assert_eq!(drain(&scenario, jobs).await, [5, 6, 7]);
+    });
+}
+
+#[test]
+fn the_records_of_a_returning_leader_are_delivered_from_the_tier() {
+    Simulation::run(1, async |simulation| {
+        let (mut scenario, jobs, _leader) = diverged(&simulation).await;
+        assert_eq!(drain(&scenario, jobs).await, [3, 4]);
+        let leader = fail_over(&mut scenario, 1, 2).await;
+        move_to_tier(&scenario, &leader).await;
+        assert_eq!(drain(&scenario, jobs).await, [5, 6, 7]);
+    });
+}
+
+#[test]
+fn a_group_at_the_end_of_the_tier_continues_without_the_store() {
+    Simulation::run(1, async |simulation| {
+        let store = SeededStore::new(1);
+        let (mut scenario, jobs) = start_with_store(&simulation, &store).await;
+        produce(&scenario, jobs, &[1, 2]).await;
+        assert_eq!(drain(&scenario, jobs).await, [1, 2]);
+        move_to_tier(&scenario, scenario.broker(LEADER)).await;
+        scenario.stop().await;
+        scenario.start(config).await;
+        produce(&scenario, jobs, &[3]).await;
+        store.set_faults(StoreFaults {
+            fail_percent: 100,
+            ..StoreFaults::default()
+        });
+        assert_eq!(drain(&scenario, jobs).await, [3]);
     });
 }
