@@ -157,8 +157,16 @@ impl LogActor {
     pub(crate) fn with_log(&mut self, action: impl FnOnce(&mut Log) + Send + 'static) {
         match &mut self.ownership {
             Ownership::Here(log) if self.queue.is_empty() => action(log),
-            _ => self.queue.push_back(Queued::Other(Box::new(action))),
+            _ => self.enqueue(Queued::Other(Box::new(action))),
         }
+    }
+
+    fn enqueue(&mut self, operation: Queued) {
+        // Most logs never queue a second operation, and the default would reserve four.
+        if self.queue.capacity() == 0 {
+            self.queue.reserve_exact(1);
+        }
+        self.queue.push_back(operation);
     }
 
     /// Runs the queued operations, at the end of a turn or when a write is full. Hands the queue to
@@ -183,7 +191,7 @@ impl LogActor {
         action: impl FnOnce(&mut Log) + Send + 'static,
         ctx: &mut Context<Self>,
     ) {
-        self.queue.push_back(Queued::Other(Box::new(action)));
+        self.enqueue(Queued::Other(Box::new(action)));
         self.lend_to_disk_thread(ctx);
     }
 
@@ -525,7 +533,7 @@ impl Handler<AppendToLog> for LogActor {
             return;
         };
         let size = append.append.batch.bytes.len();
-        self.queue.push_back(Queued::Append(append));
+        self.enqueue(Queued::Append(append));
         match self.ownership {
             Ownership::Here(_) if self.device.keeps_up() => self.gather(size, ctx),
             _ => self.lend_to_disk_thread(ctx),

@@ -295,6 +295,12 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         None
     }
 
+    /// Returns the device and inode numbers that the file had at the first call, if it has any.
+    #[doc(hidden)]
+    fn inode(&self) -> Option<(u64, u64)> {
+        None
+    }
+
     /// Returns the file descriptor for sendfile(2), or `None` for an in-memory file.
     fn descriptor(&self) -> Option<BorrowedFd<'_>>;
 

@@ -60,7 +60,7 @@ impl LogActor {
                 self.report_step(stepped, ctx);
             }
             _ => {
-                self.queue.push_back(Queued::Step(step));
+                self.enqueue(Queued::Step(step));
                 if blocks {
                     self.lend_to_disk_thread(ctx);
                 }

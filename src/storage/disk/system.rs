@@ -7,13 +7,13 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::num::NonZeroU64;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use milena_platform::file as platform;
-use rustix::fs::{fstat, stat, statvfs};
+use rustix::fs::{fstat, statvfs};
 use rustix::io::{Errno, pwritev};
 
 use super::recent_writes::RecentWrites;
@@ -143,20 +143,25 @@ impl Disk for SystemDisk {
     }
 
     fn leads_to(&self, path: &Path, open: &dyn DiskFile) -> Result<bool, StorageError> {
-        let named = match stat(path) {
-            Err(Errno::NOENT | Errno::NOTDIR) => return Ok(false),
-            named => with_context("stat", path, named.map_err(Into::into))?,
+        let named = match fs::metadata(path) {
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+                ) =>
+            {
+                return Ok(false);
+            }
+            named => with_context("stat", path, named)?,
         };
-        let Some(descriptor) = open.descriptor() else {
+        let is_same = open.inode() == Some((named.dev(), named.ino()));
+        let Some(descriptor) = open.descriptor().filter(|_| !is_same) else {
             return Ok(true);
         };
-        let written = with_context("stat", path, fstat(descriptor).map_err(Into::into))?;
         // Some network file systems change inode numbers, so a mismatch alone proves nothing. If
         // the open file also has no links left, the file at `path` is a replacement.
-        Ok(
-            (named.st_dev, named.st_ino) == (written.st_dev, written.st_ino)
-                || written.st_nlink > 0,
-        )
+        let written = with_context("stat", path, fstat(descriptor).map_err(Into::into))?;
+        Ok(written.st_nlink > 0)
     }
 
     fn keep_from_others(&self, path: &Path) -> Result<(), StorageError> {
@@ -241,6 +246,7 @@ struct SystemFile {
     file: File,
     path: PathBuf,
     recent_writes: RecentWrites,
+    inode: OnceLock<Option<(u64, u64)>>,
 }
 
 /// Returns the positions to probe to estimate whether a range is in the page cache.
@@ -257,6 +263,7 @@ impl SystemFile {
             file,
             path: path.to_owned(),
             recent_writes: RecentWrites::default(),
+            inode: OnceLock::new(),
         })
     }
 
@@ -314,6 +321,11 @@ impl DiskFile for SystemFile {
         probes(position, length).all(|at| {
             platform::is_cached(&self.file, at).unwrap_or_else(|| self.recent_writes.contain(at))
         })
+    }
+
+    fn inode(&self) -> Option<(u64, u64)> {
+        let read = || self.file.metadata().ok().map(|it| (it.dev(), it.ino()));
+        *self.inode.get_or_init(read)
     }
 
     fn load(&self, position: u64, length: usize) -> bool {
