@@ -23,11 +23,11 @@ import harness  # noqa: E402
 CONNECTIONS = 500
 
 
-def certificate(directory):
+def certificate(directory, key_type=("ec", "-pkeyopt", "ec_paramgen_curve:prime256v1")):
     """Create a key and a self-signed certificate in one file, which clients trust directly."""
     both = directory / "broker.pem"
     key, chain = directory / "key.pem", directory / "certificate.pem"
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2",
+    subprocess.run(["openssl", "req", "-x509", "-newkey", *key_type, "-nodes", "-days", "2",
                     "-subj", "/CN=localhost", "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", str(key), "-out", str(chain)],
                    check=True, capture_output=True)
     both.write_text(key.read_text() + chain.read_text())

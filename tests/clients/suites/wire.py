@@ -180,7 +180,8 @@ class Connection:
         code = answer.take("h")
         answer.skip(answer.unsigned() - 1)
         topic_id = answer.uuid()
-        answer.skip(2)
+        answer.skip(1)
+        answer.unsigned()
         leaderless = code or answer.take("h")
         return None if leaderless else topic_id
 

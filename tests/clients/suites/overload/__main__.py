@@ -119,6 +119,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--binary", help="the broker (default: $MILENA_BIN, or target/release/milena)")
     parser.add_argument("--nodes", type=int, choices=BOTH, help="run only on this number of nodes")
     parser.add_argument("--no-cgroups", action="store_true", help="limit memory with milena.memory.bytes even if a cgroup can be created")
+    parser.add_argument("--override", action="append", default=[], metavar="KEY=VALUE", help="a broker setting; may be repeated")
     parser.add_argument("--list", action="store_true", help="list the scenarios")
     parser.add_argument("scenario", nargs="*", help="the scenarios to run (default: all)")
     options = parser.parse_args()
@@ -137,6 +138,7 @@ def main() -> int:
         for name, (scenario, _) in SCENARIOS.items():
             print(f"{name:18} {(scenario.__doc__ or '').splitlines()[0]}")
         return 0
+    harness.Milena.final_overrides = options.override
     if options.binary:
         os.environ["MILENA_BIN"] = options.binary
     try:
