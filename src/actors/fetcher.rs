@@ -1,10 +1,11 @@
 //! Assigns the partitions that this broker follows to replica fetchers (Kafka's
 //! `ReplicaFetcherManager`).
 //!
-//! It receives each metadata change after the partition hosts. Each leader has up to
-//! `num.replica.fetchers` `ReplicaFetcher`s with one connection each, and a partition always maps
-//! to the same one. A fetcher exists only while it has partitions, so a broker that follows nothing
-//! opens no connection. A fetcher that panics is restarted.
+//! It receives each metadata change after the partition hosts. Each data thread has its own
+//! `ReplicaFetcher`s for each leader, with one connection each: one, or its part of
+//! `num.replica.fetchers`. A partition always maps to the same one, on the partition's own thread. A
+//! fetcher exists only while it has partitions, so a broker that follows nothing opens no
+//! connection. A fetcher that panics is restarted.
 
 mod error;
 mod lags;
@@ -45,7 +46,7 @@ struct RunningFetcher {
 /// The actor that starts, updates and stops a broker's replica fetchers.
 pub struct ReplicaFetchers {
     parts: FetcherParts,
-    /// The number of fetchers per leader that the partitions are distributed over now.
+    /// The `num.replica.fetchers` by which the partitions are distributed now.
     fetchers_per_leader: usize,
     /// This broker's epoch, which its fetch requests carry.
     broker_epoch: Arc<AtomicI64>,
@@ -192,7 +193,26 @@ impl ReplicaFetchers {
     }
 
     fn fetcher_of(&self, leader: BrokerId, key: &PartitionKey) -> FetcherId {
-        (leader, HostIndex::owner(key, self.fetchers_per_leader))
+        let threads = self.threads();
+        let run = (key.0, key.1 / i32::try_from(threads).unwrap_or(i32::MAX));
+        let within_thread = HostIndex::owner(&run, self.fetchers_per_leader.div_ceil(threads));
+        (
+            leader,
+            HostIndex::owner(key, threads) + threads * within_thread,
+        )
+    }
+
+    fn threads(&self) -> usize {
+        self.parts.places.len().max(1)
+    }
+
+    /// Returns the size limit of one fetcher's responses. The fetchers of a leader share the memory
+    /// of `num.replica.fetchers` responses, but each has room for a whole partition.
+    fn response_bytes_max(&self) -> i32 {
+        let limits = &self.parts.limits;
+        let sharing = self.threads().div_ceil(self.fetchers_per_leader.max(1));
+        let part = limits.bytes_max / i32::try_from(sharing).unwrap_or(i32::MAX);
+        part.max(limits.partition_bytes_max).min(limits.bytes_max)
     }
 
     fn start(
@@ -209,12 +229,12 @@ impl ReplicaFetchers {
             index,
             address,
         };
-        let parts = self.parts.clone();
+        let mut parts = self.parts.clone();
+        parts.limits.bytes_max = self.response_bytes_max();
         let epoch = Arc::clone(&self.broker_epoch);
-        let turn = usize::try_from(leader.id.0).unwrap_or(0) + index;
         let place = parts
             .places
-            .get(turn % parts.places.len().max(1))
+            .get(index % self.threads())
             .cloned()
             .unwrap_or(Placement::Here);
         Some(RunningFetcher {

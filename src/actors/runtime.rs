@@ -4,6 +4,7 @@
 pub mod alarm;
 pub mod byte_throttle;
 pub mod clock;
+pub mod compute_threads;
 pub mod connection;
 pub(crate) mod deadline_timer;
 pub mod disk_threads;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use tokio::sync::Notify;
 
+use crate::affinity::Affinity;
 use crate::data::share::sessions::SessionOwner;
 use crate::quotas::Throttle;
 use milena_net::WaitingBytes;
@@ -29,14 +30,15 @@ pub struct ClientSoftware {
 pub const IN_PROCESS: &str = "in-process";
 
 /// The node that sends requests on behalf of one of its in-process clients.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Impersonator {
     pub(super) principal: Principal,
     pub(super) host: Arc<str>,
 }
 
-/// The state that persists across the requests of one connection.
-#[derive(Debug)]
+/// The state that persists across the requests of one connection. It is cloned only to move to
+/// another thread.
+#[derive(Debug, Clone)]
 pub struct Connection {
     /// The name of the accepting listener. Responses contain the endpoints of this listener.
     pub listener: Arc<str>,
@@ -61,10 +63,15 @@ pub struct Connection {
     pub(super) is_waiting: Cell<bool>,
     /// Whether producer state has been full during a Produce request on this connection.
     pub(super) has_seen_producers_full: Cell<bool>,
-    another: Notify,
+    /// Whether a compute thread has the batches of a Produce request, which no other may overtake.
+    pub(super) is_validating: Cell<bool>,
+    pub(super) affinity: RefCell<Affinity>,
+    /// The id of the fetch session that the connection has used last, or 0.
+    pub(super) fetch_session: Cell<i32>,
+    another: Arc<Notify>,
     pub(super) throttle: Throttle,
     /// Set once the connection has opened a share session.
-    pub(super) share_sessions: OnceCell<SessionOwner>,
+    pub(super) share_sessions: OnceCell<Arc<SessionOwner>>,
 }
 
 impl Connection {
@@ -87,7 +94,10 @@ impl Connection {
             is_node: Cell::new(false),
             is_waiting: Cell::new(false),
             has_seen_producers_full: Cell::new(false),
-            another: Notify::new(),
+            is_validating: Cell::new(false),
+            affinity: RefCell::default(),
+            fetch_session: Cell::new(0),
+            another: Arc::default(),
             throttle: Throttle::default(),
             share_sessions: OnceCell::new(),
         }

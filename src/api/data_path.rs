@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
+use super::affinity::ThreadLoads;
 use super::cold_read_limits::ColdReadLimits;
 use super::fetch_session::FetchSessions;
 use super::known_bounds::KnownBounds;
@@ -21,6 +22,7 @@ use milena_actors::partition::host::PartitionRouter;
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::alarm::Alarm;
 use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::compute_threads::ComputeThreads;
 use milena_metadata::{CompressionType, Image, PartitionImage, TopicImage, TopicSettings};
 use milena_net::WaitingBytes;
 use milena_storage::ProducerMemory;
@@ -114,6 +116,10 @@ pub struct DataPath {
     pub cold_reads: ColdReadLimits,
     /// The memory of the producer state of all partitions.
     pub producers: Arc<ProducerMemory>,
+    /// The index of this arbiter among the data threads.
+    pub thread: usize,
+    pub loads: ThreadLoads,
+    pub compute: ComputeThreads,
 }
 
 impl DataPath {
@@ -143,6 +149,9 @@ impl DataPath {
             descriptions: DescriptionTurns::default(),
             cold_reads: ColdReadLimits::default(),
             producers: Arc::default(),
+            thread: 0,
+            loads: ThreadLoads::default(),
+            compute: ComputeThreads::default(),
             scratch: RefCell::default(),
         }
     }

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use super::api_versions;
 use super::descriptions;
 use super::faults::ConnectionFaults;
+use super::fetch_session::MovedSession;
 use super::gateway::Gateway;
 use super::handler::{Row, refused, respond};
 use super::node_report;
@@ -66,6 +67,35 @@ pub struct Dispatcher {
     faults: Option<ConnectionFaults>,
 }
 
+/// The state of a [`Dispatcher`] on its way to another data thread.
+pub struct MovedDispatcher {
+    /// The index of that thread.
+    pub destination: usize,
+    connection: Connection,
+    impersonated: Option<Connection>,
+    claimed: Cell<Option<NodeIdentity>>,
+    faults: Option<ConnectionFaults>,
+    session: Option<MovedSession>,
+}
+
+impl MovedDispatcher {
+    /// Continues with the gateway of the current thread.
+    pub fn resume(self, gateway: Rc<Gateway>) -> Dispatcher {
+        let data = &gateway.data;
+        if let Some(session) = self.session {
+            data.sessions.borrow_mut().adopt(session, data.clock.now());
+        }
+        let impersonated = self.impersonated.map(|it| OnceCell::from(Rc::new(it)));
+        Dispatcher {
+            gateway,
+            connection: Rc::new(self.connection),
+            impersonated: impersonated.unwrap_or_default(),
+            claimed: self.claimed,
+            faults: self.faults,
+        }
+    }
+}
+
 impl Dispatcher {
     pub fn new(gateway: Rc<Gateway>, connection: impl Into<Rc<Connection>>) -> Dispatcher {
         Dispatcher {
@@ -81,6 +111,24 @@ impl Dispatcher {
     pub fn with_faults(mut self, faults: Option<ConnectionFaults>) -> Dispatcher {
         self.faults = faults;
         self
+    }
+
+    /// Separates the connection's state from this thread. No request may be in flight.
+    pub fn suspend(self) -> MovedDispatcher {
+        let data = &self.gateway.data;
+        let destination = self.current().affinity.borrow_mut().destination.take();
+        let session = data
+            .sessions
+            .borrow_mut()
+            .take(self.current().fetch_session.get());
+        MovedDispatcher {
+            destination: destination.unwrap_or(data.thread),
+            connection: Rc::unwrap_or_clone(self.connection),
+            impersonated: self.impersonated.into_inner().map(Rc::unwrap_or_clone),
+            claimed: self.claimed,
+            faults: self.faults,
+            session,
+        }
     }
 
     fn is_isolated(&self) -> bool {
@@ -147,7 +195,12 @@ impl Service for Dispatcher {
             key_of(frame),
             Some(api_key::PRODUCE | api_key::WRITE_SHARE_GROUP_STATE)
         );
-        appends && !self.is_throttled() && !self.is_isolated()
+        let is_validating = self.current().is_validating.get();
+        appends && !is_validating && !self.is_throttled() && !self.is_isolated()
+    }
+
+    fn wants_to_move(&self) -> bool {
+        self.current().affinity.borrow().destination.is_some()
     }
 
     /// A claim is checked again with each request, because the metadata may not have the node's
@@ -251,7 +304,7 @@ fn key_of(frame: &[u8]) -> Option<i16> {
 /// Handles one frame, given without its size prefix.
 ///
 /// A Produce request has sent its batches to the partitions when this returns, before the future is
-/// polled. Pipelined requests of a connection therefore take effect in order.
+/// polled, or else it suspends pipelining until then. Requests therefore take effect in order.
 pub fn dispatch(
     gateway: Rc<Gateway>,
     connection: Rc<Connection>,

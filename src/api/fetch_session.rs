@@ -118,6 +118,10 @@ pub struct FetchSessions {
     evictable_by_all: BTreeSet<EvictionKey>,
 }
 
+/// A session, with its id, whose connection is moving to another arbiter.
+#[derive(Debug)]
+pub(crate) struct MovedSession(i32, Session);
+
 /// The eviction order, as (is follower, size, id). The smallest is evicted first.
 type EvictionKey = (bool, usize, i32);
 
@@ -149,6 +153,20 @@ impl FetchSessions {
     /// The number of cached partitions (`NumIncrementalFetchPartitionsCached`).
     pub fn partitions(&self) -> usize {
         self.partitions
+    }
+
+    /// Removes a session, for [`FetchSessions::adopt`] on another arbiter.
+    pub(crate) fn take(&mut self, id: i32) -> Option<MovedSession> {
+        self.remove(id).map(|session| MovedSession(id, session))
+    }
+
+    /// Adds a session if a new one of its size would be admitted. Otherwise it counts as evicted.
+    pub(crate) fn adopt(&mut self, MovedSession(id, session): MovedSession, now: Moment) {
+        if !self.sessions.contains_key(&id)
+            && self.make_room(session.privileged, session.len(), now)
+        {
+            self.insert(id, session, now);
+        }
     }
 
     /// Applies a request to its session and returns the partitions to read.

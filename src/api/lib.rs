@@ -9,6 +9,7 @@
 //! other modules hold the dispatch path and the state that handlers share.
 
 mod admin;
+pub mod affinity;
 mod api_versions;
 pub mod authorization;
 pub mod client_metrics;

@@ -7,8 +7,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -92,18 +91,18 @@ pub struct Quotas {
 }
 
 /// The throttle state and the cached quotas of one connection.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Throttle {
     pub(super) throttled_until: Cell<Moment>,
     known: RefCell<Option<CachedQuotas>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct CachedQuotas {
     /// The metadata version for which the quotas were resolved.
     version: u64,
     client_id: String,
-    quotas: Option<Rc<Quotas>>,
+    quotas: Option<Arc<Quotas>>,
 }
 
 impl ClientQuotas {
@@ -132,7 +131,7 @@ impl ClientQuotas {
         user: &str,
         client_id: &str,
         clock: Clock,
-    ) -> Option<Rc<Quotas>> {
+    ) -> Option<Arc<Quotas>> {
         if image.security.quotas.is_empty() {
             return None;
         }
@@ -143,7 +142,7 @@ impl ClientQuotas {
         {
             return known.quotas.clone();
         }
-        let quotas = self.find(image, user, client_id, clock.now()).map(Rc::new);
+        let quotas = self.find(image, user, client_id, clock.now()).map(Arc::new);
         *known = Some(CachedQuotas {
             version: image.version,
             client_id: client_id.to_owned(),
@@ -257,27 +256,37 @@ impl Throttle {
 
 /// The thread time that requests have used and that has not been charged yet.
 #[derive(Debug, Default)]
-pub(super) struct Work {
-    pub(super) done: Cell<Duration>,
-    since: Cell<Option<Instant>>,
+pub(super) struct Work(Mutex<WorkTimes>);
+
+#[derive(Debug, Default)]
+struct WorkTimes {
+    done: Duration,
+    since: Option<Instant>,
 }
 
 impl Work {
     pub(super) fn begin(&self) {
-        self.since.set(Some(Instant::now()));
+        self.times().since = Some(Instant::now());
     }
 
     pub(super) fn end(&self) {
-        if let Some(since) = self.since.take() {
-            self.done.set(self.done.get() + since.elapsed());
-        }
+        let since = self.times().since.take();
+        self.add(since.map_or(Duration::ZERO, |since| since.elapsed()));
+    }
+
+    pub(super) fn add(&self, time: Duration) {
+        self.times().done += time;
     }
 
     /// Takes the accumulated time, including that of the running poll.
     pub(super) fn take(&self) -> Duration {
         self.end();
         self.begin();
-        self.done.take()
+        std::mem::take(&mut self.times().done)
+    }
+
+    fn times(&self) -> MutexGuard<'_, WorkTimes> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -24,7 +24,7 @@ pub struct RequestContext {
     /// The authorizer. Without one, everything is allowed.
     pub authorization: Option<Arc<Authorization>>,
     /// The client's quotas, if it has any.
-    pub quotas: Option<Rc<Quotas>>,
+    pub quotas: Option<Arc<Quotas>>,
 }
 
 /// The resource of an authorization check (`ResourcePattern`).

@@ -15,7 +15,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-pub use self::session::{Authenticator, SaslLogin};
+pub use self::session::{Authenticator, MovedLogin, SaslLogin};
 use self::session::{FrameAction, Session};
 pub use self::token_keys::TokenKeys;
 pub use self::users::ControllerUsers;
@@ -40,6 +40,18 @@ impl<S: Service> Authenticated<S> {
     ) -> Authenticated<S> {
         let session = authenticator.map(|login| Session::new(login, Box::new(entered)));
         Authenticated { inner, session }
+    }
+
+    /// Returns the inner service, and the login if the listener has SASL.
+    pub fn suspend(self) -> (S, Option<MovedLogin>) {
+        (self.inner, self.session.map(Session::suspend))
+    }
+
+    /// Continues the login that the connection had on another thread.
+    pub fn resume(&self, login: Option<MovedLogin>) {
+        if let Some((session, login)) = self.session.as_ref().zip(login) {
+            session.resume(login);
+        }
     }
 
     fn is_authenticated(&self) -> bool {
@@ -70,6 +82,10 @@ impl<S: Service> Service for Authenticated<S> {
 
     fn is_waiting(&self) -> bool {
         self.is_authenticated() && self.inner.is_waiting()
+    }
+
+    fn wants_to_move(&self) -> bool {
+        self.inner.wants_to_move()
     }
 
     fn on_request_blocked(&self) {

@@ -6,6 +6,7 @@
 
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -175,7 +176,7 @@ fn begin(
 /// A handler future that measures the time spent polling it.
 struct Timed {
     reply: LocalBoxFuture<'static, Reply>,
-    quotas: Rc<Quotas>,
+    quotas: Arc<Quotas>,
 }
 
 impl Future for Timed {

@@ -15,21 +15,23 @@ mod admission;
 mod close_reason;
 mod deadlines;
 mod requests;
+mod suspended;
 #[cfg(test)]
 mod tests;
 mod wait_state;
 
-use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use futures_util::FutureExt as _;
 use tokio::time::Instant;
 
 use self::admission::NextRequest;
 pub use self::close_reason::CloseReason;
 use self::deadlines::{Deadlines, Timeout};
 use self::requests::{Options, Requests, SlowRequest, Timer};
+pub use self::suspended::{Served, Suspended};
 use super::Service;
 use super::credits::Credits;
 use super::frame::{Cut, FrameReader, is_tls};
@@ -64,7 +66,7 @@ pub struct ConnectionContext {
 }
 
 /// Serves a connection until it closes, then logs and returns the reason. Dropping the future
-/// aborts the connection.
+/// aborts the connection. For a service that can move, use [`Suspended::serve`].
 pub fn serve<S: Service>(
     transport: Transport,
     service: S,
@@ -80,21 +82,11 @@ pub fn serve_in_slot<S: Service>(
     context: ConnectionContext,
     slot: Option<ConnectionSlot>,
 ) -> impl Future<Output = CloseReason> {
-    // Created outside the future, which would otherwise keep room for the arguments too.
-    let mut connection = Connection::new(transport, service, context);
-    connection.slot = slot;
-    async move { serve_until_closed(&mut connection).await }
-}
-
-async fn serve_until_closed<S: Service>(connection: &mut Connection<S>) -> CloseReason {
-    let peer = connection.transport.peer_address();
-    let reason = poll_fn(|cx| connection.poll(cx)).await;
-    reason.log(peer, &connection.warnings);
-    connection.metrics.closed(reason.label());
-    poll_fn(|cx| connection.transport.poll_shutdown(cx))
-        .await
-        .ok();
-    reason
+    let served = Suspended::new(transport, &context, slot).serve(service, context);
+    served.map(|served| match served {
+        Served::Closed(reason) => reason,
+        Served::Suspended(..) => CloseReason::Failed(io::ErrorKind::Unsupported.into()),
+    })
 }
 
 /// The progress of a graceful close.
@@ -133,30 +125,8 @@ struct Connection<S> {
 }
 
 impl<S: Service> Connection<S> {
-    fn new(transport: Transport, service: S, context: ConnectionContext) -> Connection<S> {
-        let now = Instant::now();
-        Connection {
-            transport,
-            service,
-            turn: Turn::new(context.limits.turn, now),
-            reader: FrameReader::new(context.limits.frame_bytes_max, context.credits),
-            deadlines: Deadlines::new(context.limits.clone(), now),
-            limits: context.limits,
-            shutdown: context.shutdown.watch(),
-            next: None,
-            is_node: false,
-            slot: None,
-            requests: Requests::default(),
-            is_held_back: false,
-            writer: Writer::default(),
-            waiting: context.waiting.nothing(),
-            ending: Ending::No,
-            metrics: context.metrics,
-            warnings: context.warnings,
-        }
-    }
-
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
+    /// Ready with the reason to close, or with `None` if the connection can move now.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<CloseReason>> {
         let now = Instant::now();
         if self.turn.poll_resume(cx, now).is_pending() {
             return Poll::Pending;
@@ -179,17 +149,22 @@ impl<S: Service> Connection<S> {
         loop {
             let more = self.begin_requests(cx, now);
             if let Err(error) = self.flush(cx, now) {
-                return Poll::Ready(CloseReason::Failed(error));
+                return Poll::Ready(Some(CloseReason::Failed(error)));
             }
             if let Some(reason) = self.ended() {
-                return Poll::Ready(reason);
+                return Poll::Ready(Some(reason));
+            }
+            if self.can_move() {
+                return Poll::Ready(None);
             }
             // The flush may have unblocked a request that is already buffered.
             if !more && !self.may_begin() {
                 match self.fill(cx, now) {
                     Poll::Ready(Ok(())) => {}
-                    Poll::Ready(Err(error)) => return Poll::Ready(CloseReason::Failed(error)),
-                    Poll::Pending => return self.wait(cx, now),
+                    Poll::Ready(Err(error)) => {
+                        return Poll::Ready(Some(CloseReason::Failed(error)));
+                    }
+                    Poll::Pending => return self.wait(cx, now).map(Some),
                 }
             }
             if self.turn.is_over() {
@@ -198,6 +173,12 @@ impl<S: Service> Connection<S> {
                 return Poll::Pending;
             }
         }
+    }
+
+    fn can_move(&self) -> bool {
+        self.service.wants_to_move()
+            && self.requests.is_empty()
+            && matches!(self.ending, Ending::No)
     }
 
     fn log_slow_request(&self, SlowRequest { api, took }: &SlowRequest) {
@@ -298,8 +279,9 @@ impl<S: Service> Connection<S> {
 
     /// Whether the requests in flight on this connection allow a frame to start.
     fn is_in_turn(&self, frame: &[u8]) -> bool {
-        self.requests.is_empty()
-            || self.service.may_pipeline(frame) && self.requests.has_room(&self.limits)
+        let may_pipeline =
+            || self.service.may_pipeline(frame) && self.requests.has_room(&self.limits);
+        !self.service.wants_to_move() && (self.requests.is_empty() || may_pipeline())
     }
 
     /// Whether the unsent responses are below the limit.

@@ -44,7 +44,7 @@ use milena_telemetry::request_metrics::RequestTimes;
 use milena_wire::protocol::Response;
 
 pub use access_token::issuer_tls_settings;
-pub use connection::{CloseReason, ConnectionContext, serve, serve_in_slot};
+pub use connection::{CloseReason, ConnectionContext, Served, Suspended, serve, serve_in_slot};
 pub use credits::{Charge, Credits};
 pub use error::NetError;
 pub use limits::ConnectionLimits;
@@ -123,6 +123,12 @@ pub trait Service: 'static {
 
     /// Whether the client still has to authenticate, within [`ConnectionLimits::login`].
     fn awaits_login(&self) -> bool {
+        false
+    }
+
+    /// Whether the connection should continue on another thread. No further request starts then,
+    /// and the connection is [suspended](Served::Suspended) once those in flight have completed.
+    fn wants_to_move(&self) -> bool {
         false
     }
 

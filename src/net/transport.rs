@@ -52,6 +52,11 @@ pub trait Stream: AsyncRead + AsyncWrite + Debug + Send + Unpin {
     fn expect_bytes(&mut self, _cx: &mut Context<'_>, _bytes: usize) -> io::Result<()> {
         Ok(())
     }
+
+    /// Registers the underlying socket, if there is one, with the current runtime.
+    fn register_here(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 impl Transport {
@@ -64,6 +69,20 @@ impl Transport {
         stream.set_nonblocking(true)?;
         stream.set_nodelay(true)?;
         Ok(Transport::Tcp(TcpStream::from_std(stream)?))
+    }
+
+    /// Moves a socket from another thread's runtime to the current one. A failure closes it.
+    pub(crate) fn register_here(&mut self) -> io::Result<()> {
+        let closed = Transport::Pipe(tokio::io::duplex(1).0);
+        *self = match std::mem::replace(self, closed) {
+            Transport::Tcp(stream) => Transport::Tcp(TcpStream::from_std(stream.into_std()?)?),
+            Transport::Pipe(pipe) => Transport::Pipe(pipe),
+            Transport::Stream(mut stream) => {
+                stream.register_here()?;
+                Transport::Stream(stream)
+            }
+        };
+        Ok(())
     }
 
     /// The remote address; `None` for a pipe.

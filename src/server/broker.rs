@@ -107,7 +107,6 @@ use milena_actors::cleaner::StopCleaning;
 use milena_actors::partition::opener::PartitionOpener;
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
-use milena_actors::runtime::placement::Placement;
 use milena_api::authorization::Authorization;
 use milena_api::client_metrics::ClientMetrics;
 use milena_api::throttling::ConnectionRateLimiter;
@@ -130,7 +129,7 @@ use broker_thread::BrokerThread;
 #[doc(hidden)]
 pub use broker_thread::spawn_with_metadata;
 pub use builder::{BrokerBuilder, BuildError};
-use connection_acceptor::{AcceptorParts, ConnectionAcceptor};
+use connection_acceptor::ConnectionAcceptor;
 use console::ConsoleServer;
 use controller_listeners::Cluster;
 use directories::DirectoryServices;
@@ -238,7 +237,7 @@ impl Broker {
         let (fatal_tx, fatal) = fatal::channel(disks.watch_gone());
         let fatal_panic = fatal::on_panic(&environment, fatal_tx.clone());
         let core = Arc::downgrade(&fatal_panic);
-        let threads = world.data_threads(config.engine.data_threads);
+        let threads = world.broker_threads(&config, &environment)?;
         let services = DirectoryServices::start(
             &config,
             &environment,
@@ -386,17 +385,6 @@ fn start_metadata(
         .start()
 }
 
-/// Starts one connection acceptor per data thread.
-fn acceptors(threads: &[Placement], parts: &AcceptorParts) -> Arc<[Addr<ConnectionAcceptor>]> {
-    threads
-        .iter()
-        .map(|place| {
-            let parts = parts.clone();
-            place.start(move |_| ConnectionAcceptor::new(parts))
-        })
-        .collect()
-}
-
 impl Running {
     /// Registers the broker, which also opens its partitions. On failure, stops everything that was
     /// started.
@@ -459,7 +447,7 @@ impl Running {
         };
         memory_pools::report(config, &pools, &environment.metrics.memory);
         self.quorum.serve_admin_requests(&parts);
-        let acceptors = acceptors(&self.threads.list(), &parts);
+        let acceptors = connection_acceptor::start_all(&self.threads.list(), &parts);
         let network = Arc::clone(&world.network);
         self.open_listeners(config, network, bound, Arc::clone(&acceptors));
         let network = world.for_own_clients(config, environment);

@@ -22,6 +22,8 @@ pub struct ConnectionMetrics {
     pub open: Gauge,
     /// Connections accepted since the start.
     pub opened: Counter,
+    /// Moves of connections between data threads.
+    pub moved: Counter,
     /// Bytes read from clients.
     pub received_bytes: Counter,
     /// Bytes sent to clients.
@@ -47,6 +49,11 @@ impl ConnectionMetrics {
         to.register("connections", "Connections open", self.open.clone());
         let counters = [
             ("connections_opened", "Connections accepted", &self.opened),
+            (
+                "connections_moved",
+                "Moves of connections between data threads",
+                &self.moved,
+            ),
             ("received_bytes", "Bytes from clients", &self.received_bytes),
             ("sent_bytes", "Bytes to clients", &self.sent_bytes),
         ];

@@ -196,6 +196,22 @@ async fn a_record_in_an_idle_partition_costs_one_read_and_completes_the_fetch() 
 }
 
 #[tokio::test]
+async fn a_session_moves_with_its_connection() {
+    let mut consumer = Consumer::open(JAVA).await;
+    let moved = consumer.metrics.connections.moved.clone();
+    for round in (0..).take_while(|_| moved.get() < 2) {
+        assert!(round < 10_000, "the connection does not move");
+        // Adjacent partitions are on different threads.
+        let partition = round / 200 % 2;
+        consumer.send().await;
+        consumer.write(partition).await;
+        assert_eq!(consumer.receive().await, [(partition, 0, 1)]);
+        // A busy thread takes no clients.
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+#[tokio::test]
 async fn fetches_that_time_out_read_no_partition() {
     for style in STYLES {
         let mut consumer = Consumer::open(style).await;

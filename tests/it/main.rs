@@ -15,6 +15,7 @@ mod compatibility;
 mod console_server;
 mod containers;
 mod corruption;
+mod data_threads;
 mod disks;
 mod docs;
 mod dynamic_config;

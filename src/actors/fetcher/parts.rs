@@ -51,7 +51,7 @@ pub struct FetcherParts {
     pub timeout: Duration,
     /// The name of the inter-broker listener.
     pub listener: Arc<str>,
-    /// The arbiters over which fetchers are spread.
+    /// The arbiters of the partition hosts, by host index.
     pub places: Vec<Placement>,
     /// Rate-limits the warnings about failed fetches and appends.
     pub warnings: Arc<RateLimitedWarnings>,

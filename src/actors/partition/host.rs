@@ -29,6 +29,7 @@ use crate::log::device::DirectoryFailed;
 use crate::runtime::gather::gather;
 use crate::runtime::unfinished::unfinished;
 use milena_metadata::Image;
+use milena_random::SplitMix64;
 use milena_storage::StorageError;
 use milena_tier::reader::TierReader;
 use milena_wire::model::{DirectoryId, LeaderEpoch};
@@ -56,7 +57,7 @@ struct Closing {
     late: Option<mpsc::UnboundedSender<HostedPartition>>,
 }
 
-/// The partitions of one host: those whose key hashes to `index` modulo `count`.
+/// The partitions of one host: those whose [owner](HostIndex::owner) is `index`.
 #[derive(Debug, Clone, Copy)]
 pub struct HostIndex {
     pub index: usize,
@@ -66,13 +67,19 @@ pub struct HostIndex {
 
 impl HostIndex {
     /// Returns the index of the host that owns a partition.
-    pub fn owner(key: &PartitionKey, count: usize) -> usize {
-        let (topic, partition) = key;
-        let spread = topic.0.iter().fold(0usize, |sum, byte| {
-            sum.wrapping_mul(31) + usize::from(*byte)
-        });
-        // Consecutive partitions go to different hosts, so that a single topic uses all of them.
-        spread.wrapping_add(usize::try_from(*partition).unwrap_or(0)) % count.max(1)
+    ///
+    /// Each run of `count` consecutive partitions uses every host. Runs start at unrelated hosts,
+    /// because a broker leads every n-th partition of a topic, and n may divide `count`.
+    pub fn owner((topic, partition): &PartitionKey, count: usize) -> usize {
+        if count <= 1 {
+            return 0;
+        }
+        let count = count as u64;
+        let partition = u64::from(partition.unsigned_abs());
+        let id = u128::from_le_bytes(topic.0);
+        let run = (id ^ (id >> 64)) as u64 ^ (partition / count);
+        let first = SplitMix64::new(run).next_u64() % count;
+        ((first + partition) % count) as usize
     }
 
     pub(crate) fn has(&self, key: &PartitionKey) -> bool {

@@ -1,13 +1,13 @@
 //! The actor that serves one accepted connection.
 //!
-//! The handshake and [`serve_in_slot`] run as a single future inside this actor, so a panic in a request
+//! The handshake and [`Suspended::serve`] run as a single future inside this actor, so a panic in a request
 //! handler closes only this connection.
 
 use actix::prelude::*;
 
 use super::panic_watch::PanicWatch;
 use milena_net::{
-    ConnectionContext, ConnectionSlot, LocalBoxFuture, Service, Transport, serve_in_slot,
+    ConnectionContext, ConnectionSlot, LocalBoxFuture, Served, Service, Suspended, Transport,
 };
 
 /// An accepted connection.
@@ -16,6 +16,8 @@ pub enum Opening {
     Open(Transport),
     /// A handshake must complete first. It yields `None` if it fails.
     ShakingHands(LocalBoxFuture<'static, Option<Transport>>),
+    /// It comes from another thread, with its slot.
+    Moved(Box<Suspended>),
 }
 
 impl From<Transport> for Opening {
@@ -24,11 +26,15 @@ impl From<Transport> for Opening {
     }
 }
 
-/// Runs one connection and stops when it closes.
+/// Sends a connection and the state of its service to another thread.
+type HandOver<S> = Box<dyn FnOnce(Box<Suspended>, S)>;
+
+/// Runs one connection and stops when it closes or moves.
 pub struct ConnectionActor<S: Service> {
     parts: Option<(Opening, S, ConnectionContext)>,
     /// Counts against the connection limits until the connection has closed.
     slot: Option<ConnectionSlot>,
+    hand_over: Option<HandOver<S>>,
     _watch: PanicWatch,
 }
 
@@ -44,8 +50,16 @@ impl<S: Service + Unpin> ConnectionActor<S> {
         ConnectionActor {
             parts: Some((opening.into(), service, context)),
             slot,
+            hand_over: None,
             _watch: watch,
         }
+    }
+
+    /// Sets the function that takes the connection when its service wants to move.
+    #[must_use]
+    pub fn movable(mut self, hand_over: impl FnOnce(Box<Suspended>, S) + 'static) -> Self {
+        self.hand_over = Some(Box::new(hand_over));
+        self
     }
 }
 
@@ -62,14 +76,20 @@ impl<S: Service + Unpin> Actor for ConnectionActor<S> {
             ctx.spawn(dismissal.map(|(), _, ctx| ctx.stop()));
         }
         let served = async move {
-            let transport = match opening {
-                Opening::Open(transport) => Some(transport),
-                Opening::ShakingHands(opening) => opening.await,
+            let connection = match opening {
+                Opening::Open(transport) => Suspended::new(transport, &context, slot),
+                Opening::ShakingHands(opening) => Suspended::new(opening.await?, &context, slot),
+                Opening::Moved(connection) => *connection,
             };
-            if let Some(transport) = transport {
-                serve_in_slot(transport, service, context, slot).await;
-            }
+            Some(connection.serve(service, context).await)
         };
-        ctx.spawn(served.into_actor(self).map(|(), _, ctx| ctx.stop()));
+        ctx.spawn(served.into_actor(self).map(|served, actor, ctx| {
+            if let Some(Served::Suspended(connection, service)) = served
+                && let Some(hand_over) = actor.hand_over.take()
+            {
+                hand_over(connection, service);
+            }
+            ctx.stop();
+        }));
     }
 }

@@ -215,17 +215,21 @@ impl DiskThreads {
     /// Adds a pool of `count` threads for reads, of which clients may occupy all but one. Reads
     /// wait outside the pool's queue, so that an abandoned read costs nothing.
     pub fn with_read_threads(self, pool: &DiskThreads, count: usize) -> DiskThreads {
-        let limited = |jobs: usize| DiskThreads {
-            permits: Arc::new(Semaphore::new(jobs.max(1))),
-            ..pool.clone()
-        };
         let reads = ReadThreads {
-            of_nodes: limited(count),
-            of_clients: limited(count.saturating_sub(1)),
+            of_nodes: pool.limited_to(count),
+            of_clients: pool.limited_to(count.saturating_sub(1)),
         };
         DiskThreads {
             reads: Some(Arc::new(reads)),
             ..self
+        }
+    }
+
+    /// Returns a handle to the same threads, through which at most `jobs` jobs are queued or running.
+    pub(super) fn limited_to(&self, jobs: usize) -> DiskThreads {
+        DiskThreads {
+            permits: Arc::new(Semaphore::new(jobs.max(1))),
+            ..self.clone()
         }
     }
 

@@ -12,6 +12,7 @@ use crate::errors;
 use crate::gateway::Gateway;
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_actors::partition::PartitionActor;
+use milena_actors::partition::host::HostIndex;
 use milena_actors::partition::messages::PartitionRequest;
 use milena_actors::partition::messages::{GetView, PartitionKey, View};
 use milena_actors::runtime::gather::{Gathered, Slot, gather};
@@ -62,6 +63,29 @@ pub(crate) fn target(topic: Result<&Arc<TopicImage>, ErrorCode>, index: i32) -> 
         .partition(index)
         .ok_or(ErrorCode::UnknownTopicOrPartition)?;
     Ok((topic.id, index))
+}
+
+/// Counts messages to these partitions towards the choice of the connection's thread.
+pub(crate) fn count_traffic<A>(
+    gateway: &Gateway,
+    context: &RequestContext,
+    messages: &[(PartitionKey, A)],
+) {
+    let data = &gateway.data;
+    let threads = data.loads.count();
+    if threads > 1 {
+        let connection = &context.connection;
+        let mut affinity = connection.affinity.borrow_mut();
+        for (key, _) in messages {
+            affinity.count(HostIndex::owner(key, threads));
+        }
+        affinity.decide(
+            data.thread,
+            connection.is_node(),
+            &data.loads,
+            data.clock.now(),
+        );
+    }
 }
 
 /// Sends one message to each of `count` partitions. The replies are gathered in the same order.

@@ -2,34 +2,35 @@
 //!
 //! Follows Kafka's `KafkaApis.handleProduceRequest` and `ReplicaManager.appendRecords`. Version 8
 //! adds record errors, 10 the current leader, 11 TRANSACTION_ABORTABLE, 12 implicit
-//! AddPartitionsToTxn (KIP-890) and 13 topic ids. The handler does not yield before the batches are
-//! sent, so the requests of a connection take effect in order. While it waits for the replicas, it
+//! AddPartitionsToTxn (KIP-890) and 13 topic ids. No later request of the connection starts before
+//! the batches are sent, so requests take effect in order. While the handler waits for the replicas, it
 //! keeps no part of the frame, whose memory other requests need.
+
+mod validation;
 
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::validation::{Admission, Validated};
 use super::leader_hints::{endpoints, new_leader};
-use super::partition_queries::{find_permitted, send};
-use crate::data_path::{DataPath, find_led_partition};
+use super::partition_queries::{count_traffic, send};
+use crate::data_path::DataPath;
 use crate::errors;
 use crate::gateway::Gateway;
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_actors::partition::messages::Transaction;
-use milena_actors::partition::messages::{Append, AppendReply, PartitionKey, WriteError};
+use milena_actors::partition::messages::{Append, AppendReply, WriteError};
 use milena_actors::runtime::gather::Gathered;
 use milena_coordination::transaction::messages::TransactionError;
-use milena_metadata::{Image, TopicImage};
+use milena_metadata::Image;
 use milena_net::LocalBoxFuture;
 use milena_net::Reply;
 use milena_replication::Acks;
-use milena_wire::model::{BrokerId, ErrorCode, Moment, shown};
-use milena_wire::protocol::produce::{
-    PartitionData, PartitionResult, ProduceEncoder, ProduceRequest, RecordError,
-};
+use milena_wire::model::{ErrorCode, Moment, shown};
+use milena_wire::protocol::produce::{PartitionResult, ProduceEncoder, ProduceRequest};
 use milena_wire::protocol::{NodeEndpoint, ProtocolError, RequestHead, TopicKey};
-use milena_wire::record::{InvalidBatch, ProduceRules, ValidBatch, validate_produce_within};
+use milena_wire::record::ValidBatch;
 
 /// The first version that adds partitions to the transaction implicitly, and the first with
 /// TRANSACTION_ABORTABLE.
@@ -39,9 +40,6 @@ const FIRST_WITH_ABORTABLE: i16 = 11;
 /// The size up to which a frame stays in memory until the response, because copies would cost more.
 const RELEASED_BYTES_MIN: usize = 2048;
 
-/// Clients that may write to internal topics (Kafka's `AdminUtils.ADMIN_CLIENT_ID`).
-const ADMIN_CLIENT_ID: &str = "__admin_client";
-
 /// A request whose batches have been sent to the partitions.
 struct PendingProduce {
     request: ProduceRequest,
@@ -50,7 +48,7 @@ struct PendingProduce {
     gathered: Gathered<AppendReply>,
 }
 
-/// Validates and sends the batches before returning. The future only awaits the replies.
+/// Validates and sends the batches before returning, unless their validation is slow.
 pub(crate) fn handle(
     gateway: Rc<Gateway>,
     mut context: RequestContext,
@@ -59,48 +57,85 @@ pub(crate) fn handle(
     let correlation_id = head.correlation_id;
     let api_version = head.api_version;
     let is_worth_releasing = head.body.len() > RELEASED_BYTES_MIN;
-    let begun = ProduceRequest::decode(head.body, api_version).map(|mut request| {
-        if is_worth_releasing {
-            request.detach_from_frame();
+    let mut request = match ProduceRequest::decode(head.body, api_version) {
+        Ok(request) => request,
+        Err(error) => {
+            let reason = format!("malformed Produce request: {error}");
+            return Box::pin(std::future::ready(Reply::Close(reason)));
         }
-        begin(&gateway, &context, request, api_version)
-    });
+    };
+    if is_worth_releasing {
+        request.detach_from_frame();
+    }
+    let transaction = transaction_of(&request, &context, api_version);
+    let admission = Admission {
+        gateway: &gateway,
+        context: &context,
+        has_valid_acks: acks(request.acks).is_some(),
+        api_version,
+        in_transaction: transaction
+            .as_ref()
+            .map(Option::is_some)
+            .map_err(|error| *error),
+    };
+    let batches = admission.take_batches(&mut request);
+    let transaction = transaction.ok().flatten();
     context.client_id = None;
-    Box::pin(async move {
-        let begun = match begun {
-            Ok(begun) => begun,
-            Err(error) => return Reply::Close(format!("malformed Produce request: {error}")),
-        };
-        let acks = begun.request.acks;
-        let request = begun.request;
-        let replies = begun.gathered.all().await;
-        let is_full = |reply: &_| matches!(reply, Some(Err(WriteError::ProducerStateFull)));
-        let is_refused = replies.iter().any(is_full);
-        let results = merge_results(&gateway, &request, api_version, begun.rejections, replies);
-        let codes = results.iter().map(|result| result.error_code);
-        gateway.outcomes.count_errors("Produce", codes);
-        if acks == 0 {
-            return complete_without_response(&results);
-        }
-        let leaders = results.iter().filter_map(|result| result.current_leader);
-        let endpoints = endpoints(&gateway, &context.connection.listener, leaders);
-        let reply = encode(
-            &gateway.data,
+    if let Some(validated) = batches.validate_if_quick(&gateway.data) {
+        let begun = append(&gateway, &context, request, transaction.as_ref(), validated);
+        return Box::pin(respond(
+            gateway,
+            context,
             correlation_id,
             api_version,
-            &request,
-            &results,
-            &endpoints,
-            context.throttle_time_ms(gateway.data.clock),
-        )
-        .unwrap_or_else(|error| {
-            Reply::Close(format!("cannot encode the Produce response: {error}"))
-        });
-        if is_refused {
-            return after_refused_producer(&gateway, &context, reply);
-        }
-        reply
+            begun,
+        ));
+    }
+    context.connection.is_validating.set(true);
+    Box::pin(async move {
+        let Ok(validated) = batches.validate_slowly(&gateway.data, &context).await else {
+            return Reply::Close("a compute thread failed to validate its batches".to_owned());
+        };
+        let begun = append(&gateway, &context, request, transaction.as_ref(), validated);
+        context.connection.is_validating.set(false);
+        respond(gateway, context, correlation_id, api_version, begun).await
     })
+}
+
+async fn respond(
+    gateway: Rc<Gateway>,
+    context: RequestContext,
+    correlation_id: i32,
+    api_version: i16,
+    begun: PendingProduce,
+) -> Reply {
+    let acks = begun.request.acks;
+    let request = begun.request;
+    let replies = begun.gathered.all().await;
+    let is_full = |reply: &_| matches!(reply, Some(Err(WriteError::ProducerStateFull)));
+    let is_refused = replies.iter().any(is_full);
+    let results = merge_results(&gateway, &request, api_version, begun.rejections, replies);
+    let codes = results.iter().map(|result| result.error_code);
+    gateway.outcomes.count_errors("Produce", codes);
+    if acks == 0 {
+        return complete_without_response(&results);
+    }
+    let leaders = results.iter().filter_map(|result| result.current_leader);
+    let endpoints = endpoints(&gateway, &context.connection.listener, leaders);
+    let reply = encode(
+        &gateway.data,
+        correlation_id,
+        api_version,
+        &request,
+        &results,
+        &endpoints,
+        context.throttle_time_ms(gateway.data.clock),
+    )
+    .unwrap_or_else(|error| Reply::Close(format!("cannot encode the Produce response: {error}")));
+    if is_refused {
+        return after_refused_producer(&gateway, &context, reply);
+    }
+    reply
 }
 
 /// Whether the batches of a request may add producers to their partitions.
@@ -132,62 +167,29 @@ fn after_refused_producer(gateway: &Gateway, context: &RequestContext, reply: Re
     }
 }
 
-fn begin(
+/// Sends the valid batches to their partitions.
+fn append(
     gateway: &Gateway,
     context: &RequestContext,
-    mut request: ProduceRequest,
-    api_version: i16,
+    request: ProduceRequest,
+    transaction: Option<&Arc<Transaction>>,
+    Validated { valid, rejections }: Validated,
 ) -> PendingProduce {
-    let image = gateway.image.load();
-    let records: Vec<_> = request.take_records().collect();
-    let transaction = transaction_of(&request, context, api_version);
-    let validation = Validation {
-        gateway,
-        image: &image,
-        context,
-        acks: acks(request.acks),
-        api_version,
-        in_transaction: transaction
-            .as_ref()
-            .map(Option::is_some)
-            .map_err(|error| *error),
-        deadline: deadline(&gateway.data, request.timeout_ms),
-    };
-    let mut rejections = Vec::with_capacity(records.len());
-    let mut valid: Vec<(PartitionKey, ValidBatch)> = Vec::with_capacity(records.len());
-    let mut records = records.into_iter();
-    for (key, partitions) in request.topics() {
-        let topic = validation.topic(key);
-        for partition in partitions {
-            let batch = records.next().flatten();
-            let validated = topic
-                .as_ref()
-                .map_err(|error| PartitionResult::failed(partition.index, *error, None))
-                .and_then(|topic| topic.validate(&validation, partition, batch));
-            match validated {
-                Ok(batch) => {
-                    valid.push(batch);
-                    rejections.push(None);
-                }
-                Err(refused) => rejections.push(Some(refused)),
-            }
-        }
-    }
-    let acks = validation.acks.unwrap_or(Acks::Leader);
-    let deadline = validation.deadline;
-    let transaction = transaction.ok().flatten();
+    let acks = acks(request.acks).unwrap_or(Acks::Leader);
+    let deadline = deadline(&gateway.data, request.timeout_ms);
     let may_add_producer = may_add_producers(gateway, context);
     let append = |batch: ValidBatch, slot| Append {
         may_add_producer,
         transaction: transaction
-            .clone()
-            .filter(|_| batch.header.is_transactional()),
+            .filter(|_| batch.header.is_transactional())
+            .cloned(),
         batch,
         acks,
         current_epoch: None,
         deadline,
         slot,
     };
+    count_traffic(gateway, context, &valid);
     let gathered = send(gateway, valid.len(), valid.into_iter(), append);
     PendingProduce {
         request,
@@ -225,92 +227,6 @@ fn acks(acks: i16) -> Option<Acks> {
 
 fn deadline(data: &DataPath, timeout_ms: i32) -> Moment {
     data.clock.now() + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0))
-}
-
-/// The context for validating the batches of one request.
-struct Validation<'a> {
-    gateway: &'a Gateway,
-    image: &'a Image,
-    context: &'a RequestContext,
-    acks: Option<Acks>,
-    api_version: i16,
-    /// Whether the request has a transactional id, or the error from authorizing it.
-    in_transaction: Result<bool, ErrorCode>,
-    deadline: Moment,
-}
-
-/// A topic that the client may write to, and its validation rules.
-struct OpenTopic<'a> {
-    topic: &'a TopicImage,
-    rules: ProduceRules,
-    record_bytes_max: usize,
-}
-
-impl<'a> Validation<'a> {
-    fn topic(&self, key: &TopicKey) -> Result<OpenTopic<'a>, ErrorCode> {
-        self.in_transaction?;
-        let topic = find_permitted(self.image, self.context, Operation::Write, key)?;
-        let admin = self.context.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
-        if topic.is_internal() && !admin {
-            return Err(ErrorCode::InvalidTopicException);
-        }
-        if self.acks.is_none() {
-            return Err(ErrorCode::InvalidRequiredAcks);
-        }
-        let settings = self.gateway.data.settings(self.image, topic);
-        let rules = self.gateway.data.produce_rules(&settings, self.api_version);
-        Ok(OpenTopic {
-            topic,
-            rules,
-            record_bytes_max: settings.record_bytes_max(),
-        })
-    }
-
-    fn broker(&self) -> BrokerId {
-        self.gateway.config.broker_id
-    }
-}
-
-impl OpenTopic<'_> {
-    fn validate(
-        &self,
-        validation: &Validation<'_>,
-        partition: &PartitionData,
-        batch: Option<bytes::Bytes>,
-    ) -> Result<(PartitionKey, ValidBatch), PartitionResult> {
-        let index = partition.index;
-        find_led_partition(self.topic, index, validation.broker()).map_err(|(error, leader)| {
-            PartitionResult {
-                current_leader: leader,
-                ..PartitionResult::failed(index, error, None)
-            }
-        })?;
-        let mut scratch = validation.gateway.data.codec_scratch.borrow_mut();
-        let batch = batch.unwrap_or_default();
-        let limit = self.record_bytes_max;
-        let batch = validate_produce_within(batch, &self.rules, limit, &mut scratch)
-            .map_err(|invalid| refuse(index, &invalid))?;
-        if batch.header.is_transactional() && validation.in_transaction != Ok(true) {
-            let error = ErrorCode::TransactionalIdAuthorizationFailed;
-            return Err(PartitionResult::failed(index, error, None));
-        }
-        Ok(((self.topic.id, index), batch))
-    }
-}
-
-fn refuse(index: i32, invalid: &InvalidBatch) -> PartitionResult {
-    let record_errors = invalid.record_errors().iter().map(|error| RecordError {
-        batch_index: error.index,
-        message: Some(error.message.clone()),
-    });
-    PartitionResult {
-        record_errors: record_errors.collect(),
-        ..PartitionResult::failed(
-            index,
-            errors::batch_code(invalid),
-            Some(invalid.to_string()),
-        )
-    }
 }
 
 /// Merges the partitions' replies with the validation errors, in request order.

@@ -72,6 +72,9 @@ enum State {
     },
 }
 
+/// How far a connection has authenticated, while it moves to another thread.
+pub struct MovedLogin(State);
+
 pub(super) struct Session {
     authenticator: Rc<Authenticator>,
     on_authenticated: Box<dyn Fn(&SaslLogin)>,
@@ -100,6 +103,14 @@ impl Session {
             on_authenticated,
             state: RefCell::new(State::New),
         }
+    }
+
+    pub(super) fn suspend(self) -> MovedLogin {
+        MovedLogin(self.state.into_inner())
+    }
+
+    pub(super) fn resume(&self, login: MovedLogin) {
+        self.state.replace(login.0);
     }
 
     /// Whether the client's requests are served.

@@ -227,10 +227,10 @@ async fn inter_broker_requests_are_neither_charged_nor_throttled() {
         .quotas
         .of(&image, &connection.throttle, "ANONYMOUS", "app", clock)
         .unwrap();
-    quotas.work.done.set(Duration::from_secs(5));
+    quotas.work.add(Duration::from_secs(5));
     let follower = message!(FetchRequest { replica_id: 7 });
     let _: FetchResponse = send(&fixture, "app", 12, follower).await;
-    assert_eq!(quotas.work.done.get(), Duration::ZERO);
+    assert_eq!(quotas.work.take(), Duration::ZERO);
 
     connection
         .throttle

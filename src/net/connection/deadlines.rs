@@ -101,6 +101,11 @@ impl Deadlines {
         }
     }
 
+    /// Drops the timer, which belongs to one thread. The next poll creates another.
+    pub(super) fn drop_timer(&mut self) {
+        self.timer = None;
+    }
+
     /// Resets the idle timeout when a request starts.
     pub(super) fn active(&mut self, now: Instant) {
         self.last_active = now;

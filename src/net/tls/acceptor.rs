@@ -1,9 +1,10 @@
 //! Server-side TLS. Each TLS listener has a [`TlsAcceptor`].
 //!
-//! The handshake runs in the connection's own task under a single deadline, so a slow or silent
+//! A handshake has a single deadline, and occupies no thread while it waits, so a slow or silent
 //! client blocks no other connection.
 
 use std::fmt;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -25,6 +26,9 @@ use crate::transport::Transport;
 use milena_security::Principal;
 use milena_security::certificate::Certificate;
 use milena_security::principal_mapping::PrincipalMapping;
+
+/// A handshake in progress. Its error describes the cause for the log.
+type Handshake = Pin<Box<dyn Future<Output = Result<(Transport, Principal), String>> + Send>>;
 
 /// Performs TLS handshakes for all connections of a listener.
 pub struct TlsAcceptor {
@@ -148,12 +152,23 @@ impl TlsAcceptor {
         transport: Transport,
         context: &ConnectionContext,
     ) -> Option<(Transport, Principal)> {
+        self.accept_with(transport, context, |handshake| handshake)
+            .await
+    }
+
+    /// Like [`accept`](TlsAcceptor::accept). `run` completes the handshake, on any thread.
+    pub async fn accept_with<F: Future<Output = Result<(Transport, Principal), String>>>(
+        &self,
+        transport: Transport,
+        context: &ConnectionContext,
+        run: impl FnOnce(Handshake) -> F,
+    ) -> Option<(Transport, Principal)> {
         let peer = transport.peer_address();
         let deadline = context.limits.frame_stall;
         let reason = tokio::select! {
             biased;
             () = context.shutdown.begun() => return None,
-            done = timeout(deadline, self.handshake(transport)) => match done {
+            done = timeout(deadline, run(self.handshake(transport))) => match done {
                 Ok(Ok(connected)) => return Some(connected),
                 Ok(Err(reason)) => reason,
                 Err(_) => "its TLS handshake took longer than milena.frame.stall.ms".to_owned(),
@@ -167,18 +182,17 @@ impl TlsAcceptor {
         None
     }
 
-    /// Performs the handshake without a deadline. The error describes the cause for the log.
-    pub(crate) async fn handshake(
-        &self,
-        transport: Transport,
-    ) -> Result<(Transport, Principal), String> {
+    /// Returns the handshake, without a deadline.
+    pub(crate) fn handshake(&self, transport: Transport) -> Handshake {
         let current = self.current.load_full();
-        let acceptor = tokio_rustls::TlsAcceptor::from(Arc::clone(&current.config));
-        let accepted = acceptor.accept(ReadAhead::new(transport)).await;
-        let stream = accepted.map_err(|error| reason(&error))?;
-        let principal = current.principal(stream.get_ref().1)?;
-        let stream = TlsStream::new(stream.into(), reason);
-        Ok((Transport::Stream(Box::new(stream)), principal))
+        Box::pin(async move {
+            let acceptor = tokio_rustls::TlsAcceptor::from(Arc::clone(&current.config));
+            let accepted = acceptor.accept(ReadAhead::new(transport)).await;
+            let stream = accepted.map_err(|error| reason(&error))?;
+            let principal = current.principal(stream.get_ref().1)?;
+            let stream = TlsStream::new(stream.into(), reason);
+            Ok((Transport::Stream(Box::new(stream)), principal))
+        })
     }
 }
 

@@ -180,6 +180,10 @@ impl Stream for TlsStream {
             .saturating_add(read_ahead.transport.unread_bytes())
     }
 
+    fn register_here(&mut self) -> io::Result<()> {
+        self.inner.get_mut().0.transport.register_here()
+    }
+
     fn expect_bytes(&mut self, cx: &mut Context<'_>, bytes: usize) -> io::Result<()> {
         let read_ahead = self.inner.get_mut().0;
         let Transport::Tcp(socket) = &read_ahead.transport else {

@@ -2,14 +2,15 @@
 //! connection.
 //!
 //! An acceptor holds what the connections of its arbiter share: the request handlers' gateway, the
-//! connection limits and the memory credits. Invariant: a connection stays on the arbiter of its
-//! acceptor.
+//! connection limits and the memory credits. A connection can [move](milena_api::affinity) to
+//! another acceptor between two requests.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use actix::WeakAddr;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 
@@ -24,9 +25,12 @@ use milena_actors::mover::Mover;
 use milena_actors::partition::host::PartitionRouter;
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::compute_threads::ComputeThreads;
 use milena_actors::runtime::connection::{ConnectionActor, Opening};
 use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
+use milena_actors::runtime::placement::Placement;
 use milena_actors::transactions::router::TransactionRouter;
+use milena_api::affinity::ThreadLoads;
 use milena_api::authorization::Authorization;
 use milena_api::client_metrics::ClientMetrics;
 use milena_api::cold_read_limits::ColdReadLimits;
@@ -34,14 +38,14 @@ use milena_api::connection::{Connection, IN_PROCESS};
 use milena_api::controller_listener::GatewaySource;
 use milena_api::data_path::{DataLimits, DataPath};
 use milena_api::description_turns::DescriptionTurns;
-use milena_api::dispatch::Dispatcher;
+use milena_api::dispatch::{Dispatcher, MovedDispatcher};
 use milena_api::faults::{ConnectionFaults, NodeFaults};
 use milena_api::fetch_session::FetchSessions;
 use milena_api::gateway::{
     Controller, Directories, Gateway, Groups, Levels, QuorumState, ShareDelivery, ShareStateAccess,
     StaticConfig, Transactions,
 };
-use milena_api::sasl::{Authenticated, Authenticator, ClusterUsers, TokenKeys};
+use milena_api::sasl::{Authenticated, Authenticator, ClusterUsers, MovedLogin, TokenKeys};
 use milena_api::table::request_times;
 use milena_api::throttling::ClientQuotas;
 use milena_config::ServerConfig;
@@ -50,7 +54,7 @@ use milena_net::listener::{Accepted, Listener};
 use milena_net::tls::TlsAcceptor;
 use milena_net::{
     ConnectionContext, ConnectionLimits, ConnectionQuota, ConnectionSlot, Credits, QuotaLimits,
-    Shutdown, Transport, WaitingBytes,
+    Shutdown, Suspended, Transport, WaitingBytes,
 };
 use milena_quorum::metadata::GetPartitionChanges;
 use milena_quorum::raft::{ChangeMember, QuorumStatus};
@@ -98,6 +102,8 @@ pub(super) struct AcceptorParts {
     pub(super) descriptions: DescriptionTurns,
     pub(super) producer_memory: Arc<ProducerMemory>,
     pub(super) cold_reads: ColdReadLimits,
+    pub(super) loads: ThreadLoads,
+    pub(super) compute: ComputeThreads,
     pub(super) metrics: Metrics,
     pub(super) on_panic: OnPanic,
     /// The SASL rules of each listener that requires SASL.
@@ -171,8 +177,28 @@ pub(super) fn quota(config: &ServerConfig, metrics: &Metrics) -> ConnectionQuota
     ConnectionQuota::new(limits, metrics.connections.clone())
 }
 
+/// The acceptors of all data threads, by index. It is set before the first connection.
+type Siblings = Arc<OnceLock<Vec<WeakAddr<ConnectionAcceptor>>>>;
+
+/// Starts one connection acceptor per data thread.
+pub(super) fn start_all(
+    threads: &[Placement],
+    parts: &AcceptorParts,
+) -> Arc<[Addr<ConnectionAcceptor>]> {
+    let siblings = Siblings::default();
+    let acceptors = threads.iter().enumerate().map(|(thread, place)| {
+        let parts = parts.clone();
+        let siblings = Arc::clone(&siblings);
+        place.start(move |_| ConnectionAcceptor::new(parts, thread, siblings))
+    });
+    let acceptors: Arc<[_]> = acceptors.collect();
+    siblings.get_or_init(|| acceptors.iter().map(Addr::downgrade).collect());
+    acceptors
+}
+
 /// Starts the connection actors of one arbiter.
 pub(super) struct ConnectionAcceptor {
+    siblings: Siblings,
     gateway: Rc<Gateway>,
     authenticators: BTreeMap<String, Rc<Authenticator>>,
     context: ConnectionContext,
@@ -181,9 +207,9 @@ pub(super) struct ConnectionAcceptor {
 }
 
 impl ConnectionAcceptor {
-    pub(super) fn new(parts: AcceptorParts) -> ConnectionAcceptor {
+    fn new(parts: AcceptorParts, thread: usize, siblings: Siblings) -> ConnectionAcceptor {
         let authenticators = authenticators(&parts);
-        let data = data_path(&parts);
+        let data = data_path(&parts, thread);
         let lease = Arc::clone(parts.router.lease());
         let groups = Groups {
             router: parts.groups,
@@ -232,6 +258,7 @@ impl ConnectionAcceptor {
             data: Rc::new(data),
         };
         ConnectionAcceptor {
+            siblings,
             gateway: Rc::new(gateway),
             authenticators,
             context: parts.context,
@@ -247,12 +274,12 @@ impl GatewaySource for AcceptorParts {
     }
 
     fn gateway(&self) -> Rc<Gateway> {
-        ConnectionAcceptor::new(self.clone()).gateway
+        ConnectionAcceptor::new(self.clone(), 0, Siblings::default()).gateway
     }
 }
 
 /// Creates the state of one arbiter's data handlers.
-fn data_path(parts: &AcceptorParts) -> DataPath {
+fn data_path(parts: &AcceptorParts, thread: usize) -> DataPath {
     let random = Arc::clone(&parts.random);
     let random_u32 = move || {
         let bytes = random();
@@ -274,6 +301,9 @@ fn data_path(parts: &AcceptorParts) -> DataPath {
     data.descriptions = parts.descriptions.clone();
     data.cold_reads = parts.cold_reads.clone();
     data.producers = Arc::clone(&parts.producer_memory);
+    data.thread = thread;
+    data.loads = parts.loads.clone();
+    data.compute = parts.compute.clone();
     data
 }
 
@@ -347,8 +377,10 @@ impl Handler<NewConnection> for ConnectionAcceptor {
             transport,
             Rc::clone(&connection),
             &self.context,
+            &self.gateway.data.compute,
         );
-        self.serve(opening, connection, name, accepted.slot, faults);
+        let dispatcher = Dispatcher::new(Rc::clone(&self.gateway), connection).with_faults(faults);
+        self.serve(opening, dispatcher, None, name, Some(accepted.slot));
     }
 }
 
@@ -359,13 +391,32 @@ impl Handler<InProcessConnection> for ConnectionAcceptor {
         let connection = Connection::anonymous(IN_PROCESS, entered.identity.host);
         connection.authenticate(entered.identity.principal);
         let name = "connection from inside the process".to_owned();
-        self.serve(
-            Transport::Pipe(entered.pipe).into(),
-            Rc::new(connection),
-            name,
-            entered.slot,
-            None,
-        );
+        let opening = Transport::Pipe(entered.pipe).into();
+        let dispatcher = Dispatcher::new(Rc::clone(&self.gateway), connection);
+        self.serve(opening, dispatcher, None, name, Some(entered.slot));
+    }
+}
+
+/// A connection continues on this acceptor's thread.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct MovedConnection {
+    dispatcher: MovedDispatcher,
+    login: Option<MovedLogin>,
+    name: String,
+    connection: Box<Suspended>,
+}
+
+impl Handler<MovedConnection> for ConnectionAcceptor {
+    type Result = ();
+
+    fn handle(&mut self, mut moved: MovedConnection, _: &mut Context<Self>) {
+        if let Err(error) = moved.connection.register_here() {
+            return log::debug!("dropped the {}: {error}", moved.name);
+        }
+        let opening = Opening::Moved(moved.connection);
+        let dispatcher = moved.dispatcher.resume(Rc::clone(&self.gateway));
+        self.serve(opening, dispatcher, moved.login, moved.name, None);
     }
 }
 
@@ -373,20 +424,36 @@ impl ConnectionAcceptor {
     fn serve(
         &self,
         opening: Opening,
-        connection: Rc<Connection>,
+        dispatcher: Dispatcher,
+        login: Option<MovedLogin>,
         name: String,
-        slot: ConnectionSlot,
-        faults: Option<ConnectionFaults>,
+        slot: Option<ConnectionSlot>,
     ) {
+        let connection = Rc::clone(dispatcher.connection());
         let authenticator = self.authenticators.get(&*connection.listener).cloned();
-        let service = Dispatcher::new(Rc::clone(&self.gateway), connection).with_faults(faults);
-        let connection = Rc::clone(service.connection());
-        let service = Authenticated::new(service, authenticator, move |entered| {
+        let service = Authenticated::new(dispatcher, authenticator, move |entered| {
             connection.log_in(&entered.login);
         });
-        let watch = PanicWatch::new(name, Arc::clone(&self.on_panic));
-        let context = self.context.clone();
-        ConnectionActor::new(opening, service, context, Some(slot), watch).start();
+        service.resume(login);
+        let watch = PanicWatch::new(name.clone(), Arc::clone(&self.on_panic));
+        let siblings = Arc::clone(&self.siblings);
+        let hand_over = move |connection, service: Authenticated<Dispatcher>| {
+            let (dispatcher, login) = service.suspend();
+            let dispatcher = dispatcher.suspend();
+            let acceptor = siblings.get().and_then(|it| it.get(dispatcher.destination));
+            // The acceptors stop only after the broker has waited for its connections.
+            if let Some(acceptor) = acceptor.and_then(WeakAddr::upgrade) {
+                acceptor.do_send(MovedConnection {
+                    dispatcher,
+                    login,
+                    name,
+                    connection,
+                });
+            }
+        };
+        ConnectionActor::new(opening, service, self.context.clone(), slot, watch)
+            .movable(hand_over)
+            .start();
     }
 }
 
@@ -397,13 +464,19 @@ pub(super) fn opening(
     transport: Transport,
     connection: Rc<Connection>,
     context: &ConnectionContext,
+    compute: &ComputeThreads,
 ) -> Opening {
     let Some(tls) = tls else {
         return transport.into();
     };
     let context = context.clone();
+    let compute = compute.clone();
     Opening::ShakingHands(Box::pin(async move {
-        let (transport, principal) = tls.accept(transport, &context).await?;
+        let run = |handshake| async {
+            let result = compute.shake_hands(handshake).await;
+            result.unwrap_or_else(|failure| Err(failure.to_string()))
+        };
+        let (transport, principal) = tls.accept_with(transport, &context, run).await?;
         connection.authenticate(principal);
         Some(transport)
     }))

@@ -14,6 +14,7 @@ use super::connection_acceptor::AcceptorParts;
 use super::tls::Tls;
 use super::{Environment, StartError, World, connection_acceptor, jwks, listeners};
 use milena_actors::log_dir::setup::{ConfiguredDirectories, find_cluster};
+use milena_actors::runtime::compute_threads::ComputeThreads;
 use milena_actors::runtime::connection::ConnectionActor;
 use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
 use milena_api::authorization::Authorization;
@@ -272,7 +273,10 @@ fn serve(
         Arc::clone(on_panic),
     );
     let connection = Rc::clone(&service.connection);
-    let opening = connection_acceptor::opening(tls, transport, Rc::clone(&connection), context);
+    // The quorum must not wait for the threads that clients use.
+    let inline = ComputeThreads::default();
+    let opening =
+        connection_acceptor::opening(tls, transport, Rc::clone(&connection), context, &inline);
     let service = Authenticated::new(service, authenticator, move |entered| {
         connection.log_in(&entered.login);
     });

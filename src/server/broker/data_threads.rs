@@ -6,13 +6,18 @@ use actix_rt::Arbiter;
 use tokio::runtime::{Handle, RuntimeMetrics};
 use tokio::sync::oneshot;
 
+use milena_actors::runtime::compute_threads::ComputeThreads;
 use milena_actors::runtime::placement::Placement;
+use milena_api::affinity::{BusyTime, ThreadLoads};
+use milena_wire::model::Moment;
 
 /// The threads that run connections, partitions and logs. Dropping this stops them.
 pub(super) struct DataThreads {
     arbiters: Vec<(Arbiter, oneshot::Receiver<()>)>,
     /// The number of placements on the current thread, used instead of threads in the simulation.
     here: usize,
+    /// The threads to which the arbiters pass slow computations.
+    pub(super) compute: ComputeThreads,
 }
 
 impl DataThreads {
@@ -30,6 +35,7 @@ impl DataThreads {
         DataThreads {
             arbiters: (0..count.max(1)).map(|_| start()).collect(),
             here: 0,
+            compute: ComputeThreads::default(),
         }
     }
 
@@ -38,6 +44,7 @@ impl DataThreads {
         DataThreads {
             arbiters: Vec::new(),
             here: count.max(1),
+            compute: ComputeThreads::default(),
         }
     }
 
@@ -70,6 +77,19 @@ impl DataThreads {
             .collect()
     }
 
+    /// Returns the loads of the threads. Those of a simulation are never busy.
+    pub(super) fn loads(&self, now: Moment) -> ThreadLoads {
+        let mut metrics = self.runtime_metrics();
+        metrics.extend(vec![Arc::default(); self.here]);
+        let busy_times = metrics.into_iter().map(|metrics| -> BusyTime {
+            Box::new(move || {
+                let busy = metrics.get().map(|it| it.worker_total_busy_duration(0));
+                busy.unwrap_or_default()
+            })
+        });
+        ThreadLoads::new(busy_times.collect(), now)
+    }
+
     /// Stops the threads with their actors, and joins them.
     pub(super) async fn end(&mut self) {
         for (arbiter, _) in &self.arbiters {
@@ -81,6 +101,7 @@ impl DataThreads {
             // A thread that panicked has ended too.
             let _ = arbiter.join();
         }
+        self.compute.end().await;
     }
 }
 

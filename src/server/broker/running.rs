@@ -297,6 +297,8 @@ impl Running {
             session_partitions_max: config.memory().session_partitions(),
             random: Arc::clone(&environment.random),
             descriptions: Default::default(),
+            loads: self.threads.loads(clock.now()),
+            compute: self.threads.compute.clone(),
             producer_memory: Arc::clone(&self.disks.producer_memory),
             cold_reads: ColdReadLimits::new(
                 Arc::clone(&self.disks.open_files),

@@ -7,10 +7,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Environment;
 use super::data_threads::DataThreads;
+use super::{Environment, StartError};
 use milena_actors::coordinator::peers::PeerSettings;
 use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::compute_threads::ComputeThreads;
 use milena_actors::runtime::disk_threads::ThreadSource;
 use milena_api::faults::NodeFaults;
 use milena_config::ServerConfig;
@@ -141,6 +142,19 @@ impl World {
             }
             None => network,
         }
+    }
+
+    /// Starts a broker's data threads, and the compute threads that relieve them.
+    pub(super) fn broker_threads(
+        &self,
+        config: &ServerConfig,
+        environment: &Environment,
+    ) -> Result<DataThreads, StartError> {
+        let mut threads = self.data_threads(config.engine.data_threads);
+        let count = threads.list().len();
+        threads.compute = ComputeThreads::start(&self.threads, &*environment.disk, count)
+            .map_err(StartError::Threads)?;
+        Ok(threads)
     }
 
     /// Starts the threads for connections, partitions and groups. The default is one per two cores,

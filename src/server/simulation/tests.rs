@@ -8,6 +8,7 @@ mod config_appends;
 mod convergence;
 mod corruption;
 mod data_loss;
+mod data_threads;
 mod delete_records;
 mod deleted_offsets;
 mod disasters;

@@ -44,7 +44,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates(SEVERAL_NODES),
     int("replica.fetch.response.max.bytes", "10485760")
         .at_least(0)
-        .doc("The maximum number of bytes that a follower requests in one fetch, for all partitions together. A first batch that is larger is still returned.")
+        .doc("The maximum number of bytes that a follower requests in one fetch, for all partitions together. If the data threads outnumber `num.replica.fetchers`, their fetchers divide it, down to `replica.fetch.max.bytes`. A first batch that is larger is still returned.")
         .deviates(SEVERAL_NODES),
     int("replica.fetch.wait.max.ms", "500")
         .doc("How long the leader holds a follower's fetch while fewer than `replica.fetch.min.bytes` are available, in milliseconds. Keep it below `replica.lag.time.max.ms`.")
@@ -59,7 +59,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     int("num.replica.fetchers", "1")
         .at_least(1)
         .cluster_wide()
-        .doc("The number of fetchers, each with its own connection, that replicate from each leader broker. Increase it if followers lag although network and disks have capacity.")
+        .doc("The number of fetchers, each with its own connection, that replicate from each leader broker. It is rounded up to a multiple of `milena.data.threads`, because each data thread fetches for its own partitions. Increase it if followers lag although network and disks have capacity.")
         .deviates(SEVERAL_NODES),
     unset("num.replica.alter.log.dirs.threads", ConfigType::Int)
         .at_least(1)

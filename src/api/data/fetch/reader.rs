@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::cold_read_limits::LoadedBytes;
 use crate::data::leader_hints::new_leader;
-use crate::data::partition_queries::{Target, find_permitted, send, target};
+use crate::data::partition_queries::{Target, count_traffic, find_permitted, send, target};
 use crate::data_path::find_topic;
 use crate::errors;
 use crate::fetch_session::{FetchContext, FetchParams, PartitionKey};
@@ -242,6 +242,7 @@ impl FetchReader<'_> {
         if reads.is_empty() {
             return Vec::new();
         }
+        count_traffic(self.gateway, self.context, &reads);
         let queries = reads.iter().map(|read| (read.0, read));
         let gathered = send(self.gateway, reads.len(), queries, |(key, params), slot| {
             let waker = waiter.map(DelayedFetch::waker);

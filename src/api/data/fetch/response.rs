@@ -77,6 +77,13 @@ pub(super) fn encode(
     if finished.error != ErrorCode::None {
         return refuse(reader.gateway, identity, finished.error);
     }
+    if finished.session_id != 0 {
+        reader
+            .context
+            .connection
+            .fetch_session
+            .set(finished.session_id);
+    }
     let included: Vec<(&TopicKey, i32, &PartitionRead)> = context
         .partitions
         .iter()

@@ -50,13 +50,15 @@ impl ShareDelivery {
     /// Opens a session that ends with the connection that has `owner`.
     pub(super) fn open(
         &self,
-        owner: &OnceCell<SessionOwner>,
+        owner: &OnceCell<Arc<SessionOwner>>,
         key: &SessionKey,
         partitions: &BTreeSet<PartitionKey>,
     ) -> Result<SessionPartitions, ShareSessionError> {
-        let owner = owner.get_or_init(|| SessionOwner {
-            id: self.with_sessions(ShareSessions::new_connection_id),
-            delivery: self.clone(),
+        let owner = owner.get_or_init(|| {
+            Arc::new(SessionOwner {
+                id: self.with_sessions(ShareSessions::new_connection_id),
+                delivery: self.clone(),
+            })
         });
         self.with_sessions(|sessions| sessions.open(key, owner.id, partitions))
     }

@@ -1,0 +1,223 @@
+//! Authorizes and validates the batches of a Produce request.
+//!
+//! Invariant: an arbiter spends at most a few milliseconds on the codecs of one request. A request
+//! that needs more is validated on a compute thread, with the same result.
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use crate::data::partition_queries::find_permitted;
+use crate::data_path::{DataPath, find_led_partition};
+use crate::errors;
+use crate::gateway::Gateway;
+use crate::request_context::{Operation, RequestContext};
+use milena_actors::partition::messages::PartitionKey;
+use milena_actors::runtime::disk_threads::JobFailure;
+use milena_metadata::{Image, TopicImage};
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::TopicKey;
+use milena_wire::protocol::produce::{PartitionResult, ProduceRequest, RecordError};
+use milena_wire::record::{
+    BatchHeader, Codec, InvalidBatch, ProduceRules, Scratch, ValidBatch, validate_produce_within,
+};
+
+/// Clients that may write to internal topics (Kafka's `AdminUtils.ADMIN_CLIENT_ID`).
+const ADMIN_CLIENT_ID: &str = "__admin_client";
+/// The most codec work for one request on an arbiter. The unit is a byte that LZ4 decompresses.
+const QUICK_WORK_MAX: usize = 4 << 20;
+/// Compressed batches are tried on the arbiter if they would fit its limit at this ratio.
+const USUAL_COMPRESSION_RATIO: usize = 8;
+
+/// The facts about a request that decide which of its partitions accept a batch.
+pub(super) struct Admission<'a> {
+    pub(super) gateway: &'a Gateway,
+    pub(super) context: &'a RequestContext,
+    pub(super) has_valid_acks: bool,
+    pub(super) api_version: i16,
+    /// Whether the request has a transactional id, or the error from authorizing it.
+    pub(super) in_transaction: Result<bool, ErrorCode>,
+}
+
+/// For each partition in request order: its batch, or the reason why it accepts none.
+pub(super) struct Batches(Vec<Result<Batch, PartitionResult>>);
+
+struct Batch {
+    key: PartitionKey,
+    bytes: Bytes,
+    rules: ProduceRules,
+    record_bytes_max: usize,
+    in_transaction: bool,
+}
+
+/// The result of a validation.
+pub(super) struct Validated {
+    pub(super) valid: Vec<(PartitionKey, ValidBatch)>,
+    /// For each partition in request order: its error, or `None` if its batch is valid.
+    pub(super) rejections: Vec<Option<PartitionResult>>,
+}
+
+impl Admission<'_> {
+    pub(super) fn take_batches(&self, request: &mut ProduceRequest) -> Batches {
+        let image = self.gateway.image.load();
+        let data = &self.gateway.data;
+        let mut records = Vec::from_iter(request.take_records()).into_iter();
+        let mut batches = Vec::with_capacity(records.len());
+        for (key, partitions) in request.topics() {
+            let topic = self.topic(&image, key).map(|topic| {
+                let settings = data.settings(&image, topic);
+                let rules = data.produce_rules(&settings, self.api_version);
+                (topic, rules, settings.record_bytes_max())
+            });
+            batches.extend(
+                partitions
+                    .iter()
+                    .zip(&mut records)
+                    .map(|(partition, bytes)| {
+                        let failed = |(error, current_leader)| PartitionResult {
+                            current_leader,
+                            ..PartitionResult::failed(partition.index, error, None)
+                        };
+                        let (topic, rules, record_bytes_max) =
+                            topic.clone().map_err(|error| failed((error, None)))?;
+                        find_led_partition(topic, partition.index, self.gateway.config.broker_id)
+                            .map_err(failed)?;
+                        Ok(Batch {
+                            key: (topic.id, partition.index),
+                            bytes: bytes.unwrap_or_default(),
+                            rules,
+                            record_bytes_max,
+                            in_transaction: self.in_transaction == Ok(true),
+                        })
+                    }),
+            );
+        }
+        Batches(batches)
+    }
+
+    fn topic<'a>(&self, image: &'a Image, key: &TopicKey) -> Result<&'a TopicImage, ErrorCode> {
+        self.in_transaction?;
+        let topic = find_permitted(image, self.context, Operation::Write, key)?;
+        let admin = self.context.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
+        if topic.is_internal() && !admin {
+            return Err(ErrorCode::InvalidTopicException);
+        }
+        if !self.has_valid_acks {
+            return Err(ErrorCode::InvalidRequiredAcks);
+        }
+        Ok(topic)
+    }
+}
+
+impl Batches {
+    /// Validates the batches on this thread. Returns `None` if that would take too long.
+    pub(super) fn validate_if_quick(&self, data: &DataPath) -> Option<Validated> {
+        let work = self.0.iter().flatten().map(Batch::usual_work);
+        let work = work.fold(0, usize::saturating_add);
+        if work > QUICK_WORK_MAX {
+            return None;
+        }
+        // Only decompression shows the real ratio, so it stops where the work would be too much.
+        let ratio_max = USUAL_COMPRESSION_RATIO * QUICK_WORK_MAX / work.max(1);
+        let validated = self.validate(ratio_max, &mut data.codec_scratch.borrow_mut());
+        let may_have_stopped = work > 0 && validated.valid.len() < self.0.iter().flatten().count();
+        (!may_have_stopped).then_some(validated)
+    }
+
+    /// Validates the batches on a compute thread, whose time counts towards the client's quota.
+    pub(super) async fn validate_slowly(
+        self,
+        data: &DataPath,
+        context: &RequestContext,
+    ) -> Result<Validated, JobFailure> {
+        let window_bytes_max = data.limits.buffer_bytes_max;
+        let quotas = context.quotas.clone();
+        let job = move || {
+            let begun = Instant::now();
+            let validated = self.validate(
+                usize::MAX,
+                &mut Scratch::with_window_limit(window_bytes_max),
+            );
+            if let Some(quotas) = quotas {
+                quotas.work.add(begun.elapsed());
+            }
+            validated
+        };
+        data.compute.for_batches().run(job).await
+    }
+
+    fn validate(&self, ratio_max: usize, scratch: &mut Scratch) -> Validated {
+        let mut valid = Vec::with_capacity(self.0.len());
+        let rejections = self.0.iter().map(|batch| match batch {
+            Ok(batch) => {
+                let result = batch.validate(ratio_max, scratch);
+                result.map(|it| valid.push((batch.key, it))).err()
+            }
+            Err(rejection) => Some(rejection.clone()),
+        });
+        Validated {
+            rejections: rejections.collect(),
+            valid,
+        }
+    }
+}
+
+impl Batch {
+    /// Estimates the codec work, in the unit of [`QUICK_WORK_MAX`].
+    fn usual_work(&self) -> usize {
+        let Ok(Ok(source)) = BatchHeader::parse(&self.bytes).map(|header| header.codec()) else {
+            return 0;
+        };
+        let (ratio, decompression) = match source {
+            Codec::None => (1, 0),
+            Codec::Snappy | Codec::Lz4 => (USUAL_COMPRESSION_RATIO, 1),
+            Codec::Zstd => (USUAL_COMPRESSION_RATIO, 2),
+            Codec::Gzip => (USUAL_COMPRESSION_RATIO, 8),
+        };
+        let recompression = match self.rules.compression.target(source) {
+            target if target == source => 0,
+            Codec::None | Codec::Snappy | Codec::Lz4 => decompression + 8,
+            // Their highest levels are this slow.
+            Codec::Gzip | Codec::Zstd => 1024,
+        };
+        self.bytes
+            .len()
+            .saturating_mul(ratio * (decompression + recompression))
+    }
+
+    /// Also fails if the batch decompresses to more than `ratio_max` times its size.
+    fn validate(
+        &self,
+        ratio_max: usize,
+        scratch: &mut Scratch,
+    ) -> Result<ValidBatch, PartitionResult> {
+        let (_, index) = self.key;
+        let bytes_max = self.bytes.len().saturating_mul(ratio_max);
+        let rules = ProduceRules {
+            decompressed_bytes_max: self.rules.decompressed_bytes_max.min(bytes_max),
+            ..self.rules
+        };
+        let batch =
+            validate_produce_within(self.bytes.clone(), &rules, self.record_bytes_max, scratch)
+                .map_err(|invalid| refuse(index, &invalid))?;
+        if batch.header.is_transactional() && !self.in_transaction {
+            let error = ErrorCode::TransactionalIdAuthorizationFailed;
+            return Err(PartitionResult::failed(index, error, None));
+        }
+        Ok(batch)
+    }
+}
+
+fn refuse(index: i32, invalid: &InvalidBatch) -> PartitionResult {
+    let record_errors = invalid.record_errors().iter().map(|error| RecordError {
+        batch_index: error.index,
+        message: Some(error.message.clone()),
+    });
+    PartitionResult {
+        record_errors: record_errors.collect(),
+        ..PartitionResult::failed(
+            index,
+            errors::batch_code(invalid),
+            Some(invalid.to_string()),
+        )
+    }
+}

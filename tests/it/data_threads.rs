@@ -1,0 +1,154 @@
+//! Tests that clients do not notice when their connection or their batches go to another thread.
+
+use std::time::Duration;
+
+use milena::broker::{Broker, Environment};
+use milena::client::Client;
+use milena::config::ServerConfig;
+use milena::message;
+use milena::model::Timestamp;
+use milena::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use milena::protocol::messages::{ProduceRequest, ProduceResponse};
+use milena::protocol::{decode_response, encode_request};
+use milena::record::{BatchBuilder, Codec};
+use rcgen::{CertificateParams, KeyPair};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+const DEADLINE: Duration = Duration::from_secs(120);
+/// Keeps the load so low that a thread takes further clients.
+const PAUSE: Duration = Duration::from_millis(50);
+
+fn produce_frame(partition: i32, codec: Codec, bytes: usize) -> Vec<u8> {
+    let mut batch = BatchBuilder::new().codec(codec);
+    batch.append(Timestamp(1), None, Some(&vec![7; bytes]), &[]);
+    let request = message!(ProduceRequest {
+        acks: 1,
+        timeout_ms: 60_000,
+        topic_data: vec![message!(TopicProduceData {
+            name: "letters".into(),
+            partition_data: vec![message!(PartitionProduceData {
+                index: partition,
+                records: Some(batch.build().expect("a batch")),
+            })],
+        })],
+    });
+    encode_request(0, 9, None, &request)
+        .expect("encode")
+        .to_vec()
+}
+
+async fn stored_offset(socket: &mut TcpStream) -> i64 {
+    let mut frame = vec![0; socket.read_u32().await.expect("a size") as usize];
+    socket.read_exact(&mut frame).await.expect("read");
+    let (_, response) = decode_response::<ProduceResponse>(frame.into(), 9).expect("decode");
+    let result = &response.responses[0].partition_responses[0];
+    assert_eq!(result.error_code, 0, "{result:?}");
+    result.base_offset
+}
+
+#[tokio::test]
+async fn pipelined_batches_keep_their_order_through_recompression_and_moves() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let config = ServerConfig::embedded(&[
+        ("log.dirs", directory.path().to_str().expect("text")),
+        ("listeners", "PLAINTEXT://127.0.0.1:0"),
+        ("milena.data.threads", "2"),
+    ]);
+    let environment = Environment::system();
+    let moved = environment.metrics.connections.moved.clone();
+    let broker = Broker::spawn(config.expect("settings"), environment).await;
+    let broker = broker.expect("start");
+    let settings = [("compression.type", "zstd"), ("retention.ms", "-1")];
+    broker
+        .create_topic("letters", 2, &settings)
+        .await
+        .expect("create");
+    let mut socket = TcpStream::connect(broker.listening()[0].1)
+        .await
+        .expect("connect");
+    // The third batch is small, and only its decompression shows that it is slow.
+    let batches = [
+        (Codec::None, 20_000),
+        (Codec::None, 10),
+        (Codec::Zstd, 3 << 20),
+        (Codec::Zstd, 10),
+    ];
+    let frames = [0, 1].map(|partition| {
+        batches
+            .map(|(codec, bytes)| produce_frame(partition, codec, bytes))
+            .concat()
+    });
+    let mut offsets = [0, 0];
+    let write = async {
+        for round in (0..).take_while(|_| moved.get() < 2) {
+            let partition = round / 50 % 2;
+            socket.write_all(&frames[partition]).await.expect("send");
+            for _ in batches {
+                assert_eq!(stored_offset(&mut socket).await, offsets[partition]);
+                offsets[partition] += 1;
+            }
+            sleep(PAUSE).await;
+        }
+    };
+    timeout(DEADLINE, write).await.expect("two moves");
+    broker.stop().await.expect("stop");
+}
+
+#[tokio::test]
+async fn a_moved_connection_keeps_its_tls_session_and_its_login() {
+    let key = KeyPair::generate().expect("a key");
+    let params = CertificateParams::new(["localhost".to_owned()]).expect("a name");
+    let chain = params.self_signed(&key).expect("a certificate").pem();
+    let module = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+    let config = ServerConfig::embedded(&[
+        ("listeners", "SASL_SSL://localhost:0"),
+        ("security.inter.broker.protocol", "SASL_SSL"),
+        ("ssl.keystore.key", &key.serialize_pem()),
+        ("ssl.keystore.certificate.chain", &chain),
+        ("ssl.truststore.certificates", &chain),
+        ("sasl.enabled.mechanisms", "PLAIN"),
+        (
+            "listener.name.sasl_ssl.plain.sasl.jaas.config",
+            &format!("{module} user_alice=\"secret\";"),
+        ),
+        (
+            "authorizer.class.name",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        ),
+        ("super.users", "User:alice"),
+        ("num.partitions", "2"),
+        ("milena.data.threads", "2"),
+    ]);
+    let environment = Environment::in_memory();
+    let connections = environment.metrics.connections.clone();
+    let broker = Broker::spawn(config.expect("settings"), environment).await;
+    let broker = broker.expect("start");
+    let client = Client::with(&[
+        (
+            "bootstrap.servers",
+            &format!("localhost:{}", broker.listening()[0].1.port()),
+        ),
+        ("security.protocol", "SASL_SSL"),
+        ("ssl.truststore.certificates", &chain),
+        ("sasl.mechanism", "PLAIN"),
+        (
+            "sasl.jaas.config",
+            &format!("{module} username=\"alice\" password=\"secret\";"),
+        ),
+    ]);
+    let producer = client.expect("settings").producer(&[]).expect("settings");
+    producer.send("letters", "first").await.expect("stored");
+    let opened = connections.opened.get();
+    let write = async {
+        for round in (0..).take_while(|_| connections.moved.get() < 2) {
+            let sent = producer.send(("letters", round / 50 % 2), "dear Milena");
+            sent.await.expect("stored");
+            sleep(PAUSE).await;
+        }
+    };
+    timeout(DEADLINE, write).await.expect("two moves");
+    assert_eq!(connections.opened.get(), opened);
+    broker.stop().await.expect("stop");
+}
