@@ -195,8 +195,11 @@ impl Service for Dispatcher {
             key_of(frame),
             Some(api_key::PRODUCE | api_key::WRITE_SHARE_GROUP_STATE)
         );
-        let is_validating = self.current().is_validating.get();
-        appends && !is_validating && !self.is_throttled() && !self.is_isolated()
+        appends && !self.pauses_reading() && !self.is_throttled() && !self.is_isolated()
+    }
+
+    fn pauses_reading(&self) -> bool {
+        self.current().is_validating.get()
     }
 
     fn wants_to_move(&self) -> bool {

@@ -84,6 +84,10 @@ impl<S: Service> Service for Authenticated<S> {
         self.is_authenticated() && self.inner.is_waiting()
     }
 
+    fn pauses_reading(&self) -> bool {
+        self.inner.pauses_reading()
+    }
+
     fn wants_to_move(&self) -> bool {
         self.inner.wants_to_move()
     }

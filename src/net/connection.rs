@@ -396,6 +396,7 @@ impl<S: Service> Connection<S> {
         matches!(self.ending, Ending::No)
             && self.next.is_none()
             && !self.deadlines.is_paused()
+            && !self.service.pauses_reading()
             && (self.reader.large().is_none() || could_begin())
     }
 

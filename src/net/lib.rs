@@ -126,6 +126,12 @@ pub trait Service: 'static {
         false
     }
 
+    /// Whether the request in flight has yet to take effect. Nothing is read meanwhile, because a
+    /// connection reset would drop it, and a client that expects no response may be gone already.
+    fn pauses_reading(&self) -> bool {
+        false
+    }
+
     /// Whether the connection should continue on another thread. No further request starts then,
     /// and the connection is [suspended](Served::Suspended) once those in flight have completed.
     fn wants_to_move(&self) -> bool {

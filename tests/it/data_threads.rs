@@ -1,12 +1,13 @@
 //! Tests that clients do not notice when their connection or their batches go to another thread.
 
+use std::path::Path;
 use std::time::Duration;
 
-use milena::broker::{Broker, Environment};
+use milena::broker::{Broker, BrokerHandle, Environment};
 use milena::client::Client;
 use milena::config::ServerConfig;
 use milena::message;
-use milena::model::Timestamp;
+use milena::model::{Offset, Timestamp};
 use milena::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use milena::protocol::messages::{ProduceRequest, ProduceResponse};
 use milena::protocol::{decode_response, encode_request};
@@ -20,11 +21,11 @@ const DEADLINE: Duration = Duration::from_secs(120);
 /// Keeps the load so low that a thread takes further clients.
 const PAUSE: Duration = Duration::from_millis(50);
 
-fn produce_frame(partition: i32, codec: Codec, bytes: usize) -> Vec<u8> {
+fn produce_frame(partition: i32, codec: Codec, bytes: usize, acks: i16) -> Vec<u8> {
     let mut batch = BatchBuilder::new().codec(codec);
     batch.append(Timestamp(1), None, Some(&vec![7; bytes]), &[]);
     let request = message!(ProduceRequest {
-        acks: 1,
+        acks: acks,
         timeout_ms: 60_000,
         topic_data: vec![message!(TopicProduceData {
             name: "letters".into(),
@@ -48,16 +49,13 @@ async fn stored_offset(socket: &mut TcpStream) -> i64 {
     result.base_offset
 }
 
-#[tokio::test]
-async fn pipelined_batches_keep_their_order_through_recompression_and_moves() {
-    let directory = tempfile::tempdir().expect("a directory");
+/// Starts a broker with two data threads and a topic that recompresses, and connects to it.
+async fn start(directory: &Path, environment: Environment) -> (BrokerHandle, TcpStream) {
     let config = ServerConfig::embedded(&[
-        ("log.dirs", directory.path().to_str().expect("text")),
+        ("log.dirs", directory.to_str().expect("text")),
         ("listeners", "PLAINTEXT://127.0.0.1:0"),
         ("milena.data.threads", "2"),
     ]);
-    let environment = Environment::system();
-    let moved = environment.metrics.connections.moved.clone();
     let broker = Broker::spawn(config.expect("settings"), environment).await;
     let broker = broker.expect("start");
     let settings = [("compression.type", "zstd"), ("retention.ms", "-1")];
@@ -65,9 +63,35 @@ async fn pipelined_batches_keep_their_order_through_recompression_and_moves() {
         .create_topic("letters", 2, &settings)
         .await
         .expect("create");
-    let mut socket = TcpStream::connect(broker.listening()[0].1)
+    let socket = TcpStream::connect(broker.listening()[0].1).await;
+    (broker, socket.expect("connect"))
+}
+
+#[tokio::test]
+async fn a_batch_without_acknowledgement_is_stored_although_its_connection_is_reset() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (broker, mut socket) = start(directory.path(), Environment::system()).await;
+    let slow = produce_frame(1, Codec::Zstd, 20 << 20, 0);
+    socket
+        .write_all(&produce_frame(0, Codec::None, 1, 1))
         .await
-        .expect("connect");
+        .expect("send");
+    // Closing a socket with an unread response resets the connection.
+    socket.peek(&mut [0]).await.expect("a response");
+    socket.write_all(&slow).await.expect("send");
+    drop(socket);
+    let mut records = broker.partition("letters", 1).stream(Offset::ZERO);
+    let record = timeout(DEADLINE, records.next()).await.expect("stored");
+    assert!(matches!(record, Some(Ok(_))));
+    broker.stop().await.expect("stop");
+}
+
+#[tokio::test]
+async fn pipelined_batches_keep_their_order_through_recompression_and_moves() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let environment = Environment::system();
+    let moved = environment.metrics.connections.moved.clone();
+    let (broker, mut socket) = start(directory.path(), environment).await;
     // The third batch is small, and only its decompression shows that it is slow.
     let batches = [
         (Codec::None, 20_000),
@@ -77,7 +101,7 @@ async fn pipelined_batches_keep_their_order_through_recompression_and_moves() {
     ];
     let frames = [0, 1].map(|partition| {
         batches
-            .map(|(codec, bytes)| produce_frame(partition, codec, bytes))
+            .map(|(codec, bytes)| produce_frame(partition, codec, bytes, 1))
             .concat()
     });
     let mut offsets = [0, 0];

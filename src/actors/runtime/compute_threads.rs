@@ -1,7 +1,7 @@
 //! The thread pool for computations that would delay every connection and partition of an arbiter.
 //!
-//! Invariant: batches leave one thread free, so a handshake never waits for a batch. Jobs wait outside
-//! the pool's queue, so those of a closed connection cost nothing.
+//! Invariant: batches leave one thread free, so a handshake never waits for a batch. A connection has
+//! at most one job, queued or running.
 
 use std::pin::Pin;
 use std::sync::Arc;
