@@ -101,9 +101,11 @@ impl Group {
                 let names = [&join.client.id].into_iter().chain(&join.instance_id);
                 let mut bytes = classic_member_bytes(names, &join.protocols);
                 if self.requester(request) == Requester::NewMember {
-                    // The rebalance stores each subscription, and an assignment of about its size.
+                    // The rebalance stores each member's subscription for one protocol, and an
+                    // assignment of about that size.
                     let members = bytes + current.map_or(0, Membership::unstored_bytes);
-                    bytes += (2 * members).saturating_sub(self.footprint.bytes);
+                    let stored = 2 * members / join.protocols.len().max(1);
+                    bytes += stored.saturating_sub(self.footprint.bytes);
                 }
                 (&join.member_id, bytes)
             }
