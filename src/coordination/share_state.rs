@@ -202,9 +202,10 @@ impl ShareStates {
             } => {
                 let mut state = empty_state(entry, state_epoch, start_offset, now);
                 state.progress.log_epoch = log_epoch;
-                state.progress.lineage = entry.and_then(|entry| {
-                    truncation::lineage_after_reset(&entry.state.progress, &state.progress)
-                });
+                // With the lineage of an earlier leader, the next read could undo the reset.
+                state.progress.lineage = entry
+                    .and_then(|entry| entry.state.progress.lineage.clone())
+                    .filter(|lineage| Some(lineage.last_epoch) == log_epoch);
                 Plan::done(self.initialize(entry, state)?)
             }
             Request::Read(epoch, epochs) => {

@@ -13,7 +13,7 @@ use super::messages::Request;
 use super::{Entry, Plan, ShareStates, lineage, next_snapshot};
 use milena_wire::model::share::{EpochStarts, SharePartitionKey};
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId};
-use milena_wire::protocol::share_group_state::{Lineage, Progress};
+use milena_wire::protocol::share_group_state::Progress;
 
 /// The leader epoch of each partition of each topic when this node was upgraded or imported.
 #[derive(Debug, Clone, Default)]
@@ -159,14 +159,6 @@ pub(super) fn cut(stored: &Progress, end: Offset) -> Progress {
 pub(super) fn diverged_offsets(stored: &Progress, epochs: &EpochStarts) -> Option<Range<Offset>> {
     let start = lineage::divergence(stored.lineage.as_ref()?, epochs)?;
     Some(start..end_offset(stored)?).filter(|offsets| !offsets.is_empty())
-}
-
-/// Returns the stored lineage if it describes all records before the start offset of a reset. A reset
-/// that skips the records of a later leader has none, or the next read would undo it.
-pub(super) fn lineage_after_reset(stored: &Progress, reset: &Progress) -> Option<Lineage> {
-    let lineage = stored.lineage.as_ref()?;
-    let was_read = reset.start_offset? <= end_offset(stored)?;
-    (was_read || reset.log_epoch == Some(lineage.last_epoch)).then(|| lineage.clone())
 }
 
 /// Returns the offset after the last record that has a stored state.

@@ -254,6 +254,17 @@ fn the_records_of_a_returning_leader_are_delivered_after_a_reset() {
 }
 
 #[test]
+fn a_reset_skips_the_records_of_a_leader_that_has_returned_before_it() {
+    Simulation::run(1, async |simulation| {
+        let (mut scenario, jobs, _leader) = diverged(&simulation).await;
+        assert_eq!(drain(&scenario, jobs).await, [3, 4]);
+        let _leader = fail_over(&mut scenario, 1, 2).await;
+        requests::reset_offsets(&client(&scenario), jobs, &[4]).await;
+        assert_eq!(drain(&scenario, jobs).await, [7]);
+    });
+}
+
+#[test]
 fn the_records_of_a_returning_leader_are_delivered_although_the_other_log_was_deleted() {
     Simulation::run(1, async |simulation| {
         let (mut scenario, jobs, leader) = diverged(&simulation).await;
