@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use self::batches::combine;
+pub use self::lineage::STORED_EPOCHS_MAX;
 use self::messages::{Request, Response, StateError};
 use self::truncation::UpgradeEpochs;
 use milena_wire::model::share::{
@@ -199,13 +200,12 @@ impl ShareStates {
                 state_epoch,
                 start_offset,
                 log_epoch,
+                epochs,
             } => {
                 let mut state = empty_state(entry, state_epoch, start_offset, now);
                 state.progress.log_epoch = log_epoch;
-                // With the lineage of an earlier leader, the next read could undo the reset.
-                state.progress.lineage = entry
-                    .and_then(|entry| entry.state.progress.lineage.clone())
-                    .filter(|lineage| Some(lineage.last_epoch) == log_epoch);
+                let stored = entry.map(|entry| &entry.state.progress);
+                state.progress.lineage = truncation::lineage_of_reset(stored, &epochs, log_epoch);
                 Plan::done(self.initialize(entry, state)?)
             }
             Request::Read(epoch, epochs) => {

@@ -76,6 +76,7 @@ impl ShareStateClient {
             state_epoch,
             start_offset,
             log_epoch,
+            epochs: Vec::new(),
         };
         self.send(key, request, done)
     }

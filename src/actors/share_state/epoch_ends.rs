@@ -1,5 +1,5 @@
 //! Asks the leaders of partitions where a leader epoch ends in their logs, for the share
-//! coordinator's truncation checks.
+//! coordinator's truncation checks and offset resets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -12,9 +12,11 @@ use tokio::time::timeout;
 use super::context::ShardContext;
 use crate::partition::lookup::find;
 use crate::partition::messages::PartitionKey;
+use milena_coordination::share_state::STORED_EPOCHS_MAX;
 use milena_coordination::share_state::truncation::LogCheck;
 use milena_metadata::Image;
 use milena_wire::message;
+use milena_wire::model::share::EpochStarts;
 use milena_wire::model::{BrokerId, LeaderEpoch, Offset};
 use milena_wire::protocol::messages::OffsetForLeaderEpochRequest;
 use milena_wire::protocol::messages::offset_for_leader_epoch_request::{
@@ -26,6 +28,14 @@ const QUERIES_MAX: usize = 500;
 /// How long a round waits for a local partition. A stalled disk or object store must not stop the
 /// checks of the others.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long resets wait for the epochs of their logs.
+const EPOCHS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The largest epoch at or below the requested one, and its end offset.
+type EpochEnd = (LeaderEpoch, Offset);
+/// The log of a partition's leader in one epoch.
+pub(super) type LeaderLog = (PartitionKey, LeaderEpoch);
 
 /// The part of a check that its partition's leader answers. Groups often have it in common.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,11 +55,51 @@ impl Query {
     }
 }
 
+/// Returns the newest epochs of the logs whose leaders respond in time. Each round of queries finds
+/// where the oldest known epoch starts, and which one precedes it.
+pub(super) async fn find_epochs(
+    context: &Rc<ShardContext>,
+    logs: BTreeSet<LeaderLog>,
+) -> BTreeMap<LeaderLog, EpochStarts> {
+    let before = |(partition, leader_epoch): LeaderLog, epoch: LeaderEpoch| {
+        (epoch.0 > 0).then(|| Query {
+            partition,
+            leader_epoch,
+            epoch: LeaderEpoch(epoch.0 - 1),
+        })
+    };
+    let only_current = |log: LeaderLog| vec![(log.1, Offset::ZERO)];
+    let in_first_epoch = logs.iter().filter(|log| log.1 == LeaderEpoch(0));
+    let mut found = BTreeMap::from_iter(in_first_epoch.map(|log| (*log, only_current(*log))));
+    let mut queries = BTreeSet::from_iter(logs.iter().filter_map(|log| before(*log, log.1)));
+    let rounds = async {
+        for _ in 0..STORED_EPOCHS_MAX {
+            for (query, (previous, end)) in find_ends(context, std::mem::take(&mut queries)).await {
+                let log = (query.partition, query.leader_epoch);
+                let epochs = found.entry(log).or_insert_with(|| only_current(log));
+                // Every epoch before the start of the log seems to end there.
+                if epochs.get(1).is_some_and(|(_, start)| *start <= end) {
+                    epochs.remove(0);
+                    continue;
+                }
+                epochs[0].1 = end;
+                if end > Offset::ZERO && (LeaderEpoch(0)..=query.epoch).contains(&previous) {
+                    epochs.insert(0, (previous, Offset::ZERO));
+                    queries.extend(before(log, previous));
+                }
+            }
+        }
+    };
+    // The newest epochs are of use without the others.
+    let _ = timeout(EPOCHS_TIMEOUT, rounds).await;
+    found
+}
+
 /// Returns the end offsets, without those for which the leader has not responded in its epoch.
 pub(super) async fn find_ends(
     context: &Rc<ShardContext>,
     queries: BTreeSet<Query>,
-) -> BTreeMap<Query, Offset> {
+) -> BTreeMap<Query, EpochEnd> {
     let image = context.metadata.image();
     let mut by_leader: BTreeMap<BrokerId, Vec<Query>> = BTreeMap::new();
     for query in queries {
@@ -72,7 +122,7 @@ pub(super) async fn find_ends(
     leaders.join_all().await.into_iter().flatten().collect()
 }
 
-async fn read_locally(context: &ShardContext, queries: Vec<Query>) -> Vec<(Query, Offset)> {
+async fn read_locally(context: &ShardContext, queries: Vec<Query>) -> Vec<(Query, EpochEnd)> {
     let mut ends = Vec::new();
     for query in queries {
         let partitions = &context.partitions;
@@ -83,7 +133,7 @@ async fn read_locally(context: &ShardContext, queries: Vec<Query>) -> Vec<(Query
             view.end_of_epoch(query.epoch, manifest).await.ok()?
         };
         let found = timeout(LOOKUP_TIMEOUT, lookup).await.ok().flatten();
-        ends.extend(found.map(|(_, end)| (query, end)));
+        ends.extend(found.map(|end| (query, end)));
     }
     ends
 }
@@ -93,7 +143,7 @@ async fn request(
     image: &Image,
     leader: BrokerId,
     queries: &[Query],
-) -> Vec<(Query, Offset)> {
+) -> Vec<(Query, EpochEnd)> {
     let mut ends = Vec::new();
     for queries in queries.chunks(QUERIES_MAX) {
         let topics = queries.iter().map(|query| {
@@ -121,7 +171,12 @@ async fn request(
                 .iter()
                 .zip(results)
                 .filter(|(_, result)| result.error_code == 0 && result.end_offset >= 0)
-                .map(|(query, result)| (*query, Offset(result.end_offset))),
+                .map(|(query, result)| {
+                    (
+                        *query,
+                        (LeaderEpoch(result.leader_epoch), Offset(result.end_offset)),
+                    )
+                }),
         );
     }
     ends

@@ -125,6 +125,7 @@ impl Round {
                 state_epoch,
                 start_offset,
                 log_epoch,
+                ..
             } => {
                 let data = message!(initialize::PartitionData {
                     partition: partition,

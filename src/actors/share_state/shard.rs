@@ -16,7 +16,7 @@ use std::time::Duration;
 use actix::prelude::*;
 
 use super::context::ShardContext;
-use super::epoch_ends::{Query, find_ends};
+use super::epoch_ends::{LeaderLog, Query, find_ends, find_epochs};
 use super::exists;
 use crate::coordinator::append_queue::{AppendQueue, NextAppend};
 use crate::coordinator::host::{Resign, ShardArgs};
@@ -110,6 +110,9 @@ pub struct ShareStateShard {
     log_end: Offset,
     /// Replies with the offset that the high watermark must reach, in ascending order.
     uncommitted: VecDeque<(Offset, PendingReply)>,
+    /// Resets that wait for the next lookup of their logs' epochs, with their deadlines.
+    resets: Vec<(Moment, LeaderLog, StateCall)>,
+    looks_up_epochs: bool,
     checks_deadlines: bool,
     /// Whether a round of truncation checks is running, or will follow.
     checks_logs: bool,
@@ -133,6 +136,8 @@ impl ShareStateShard {
             appending: BTreeMap::new(),
             log_end: Offset::ZERO,
             uncommitted: VecDeque::new(),
+            resets: Vec::new(),
+            looks_up_epochs: false,
             checks_deadlines: false,
             checks_logs: false,
             mark: PruneMark::default(),
@@ -189,6 +194,48 @@ impl ShareStateShard {
         }
     }
 
+    /// Processes a new request. One that skips records first finds out which log they are in.
+    fn accept(&mut self, call: StateCall, ctx: &mut Context<Self>) {
+        let deadline = self.context.clock.now() + self.context.write_timeout;
+        if let Request::Initialize {
+            start_offset: Some(Offset(1..)),
+            log_epoch: Some(epoch),
+            ..
+        } = call.request
+        {
+            let log = ((call.key.topic_id, call.key.partition), epoch);
+            self.resets.push((deadline, log, call));
+            return self.look_up_epochs(ctx);
+        }
+        self.process(deadline, call);
+    }
+
+    fn look_up_epochs(&mut self, ctx: &mut Context<Self>) {
+        if self.looks_up_epochs || self.resets.is_empty() {
+            return;
+        }
+        self.looks_up_epochs = true;
+        let resets = std::mem::take(&mut self.resets);
+        let logs = resets.iter().map(|(_, log, _)| *log).collect();
+        let context = Rc::clone(&self.context);
+        let found = async move { find_epochs(&context, logs).await };
+        ctx.spawn(found.into_actor(self).map(|found, shard, ctx| {
+            shard.looks_up_epochs = false;
+            if !shard.log.is_serving() {
+                return shard.resets.clear();
+            }
+            for (deadline, log, mut call) in resets {
+                if let Request::Initialize { epochs, .. } = &mut call.request {
+                    *epochs = found.get(&log).cloned().unwrap_or_default();
+                }
+                shard.process(deadline, call);
+            }
+            shard.append_next(ctx);
+            shard.check_deadlines(ctx);
+            shard.look_up_epochs(ctx);
+        }));
+    }
+
     fn report_truncation(&self, key: &SharePartitionKey, Range { start, end }: Range<Offset>) {
         self.context.metrics.truncations.inc();
         let image = self.context.metadata.image();
@@ -218,7 +265,7 @@ impl ShareStateShard {
         let ends = async move { find_ends(&context, queries).await };
         ctx.spawn(ends.into_actor(self).map(move |ends, shard, ctx| {
             for check in &checks {
-                if let Some(end) = ends.get(&Query::of(check)) {
+                if let Some((_, end)) = ends.get(&Query::of(check)) {
                     shard.finish_log_check(check, *end);
                 }
             }
@@ -486,7 +533,7 @@ impl Handler<StateCall> for ShareStateShard {
     fn handle(&mut self, call: StateCall, ctx: &mut Context<Self>) {
         let error = match self.log.state() {
             ShardState::Serving if !self.is_suspended() => {
-                self.process(self.context.clock.now() + self.context.write_timeout, call);
+                self.accept(call, ctx);
                 self.append_next(ctx);
                 return self.check_deadlines(ctx);
             }

@@ -130,6 +130,7 @@ pub(crate) async fn initialize(
             state_epoch: partition.state_epoch,
             start_offset: start_offset(partition.start_offset),
             log_epoch: read_extension(&partition.unknown_tagged_fields).map(LeaderEpoch),
+            epochs: Vec::new(),
         }),
         |_| initialized::PartitionResult::default()
     );

@@ -9,7 +9,7 @@ use milena_wire::model::{LeaderEpoch, Offset};
 use milena_wire::protocol::share_group_state::Lineage;
 
 /// The number of epochs that a state keeps.
-const STORED_EPOCHS_MAX: usize = 16;
+pub const STORED_EPOCHS_MAX: usize = 16;
 
 /// Returns the lineage of the leader that has sent `epochs`. An earlier release sends none.
 ///

@@ -12,6 +12,8 @@ pub enum Request {
         start_offset: Option<Offset>,
         /// The partition's leader epoch when the start offset was chosen.
         log_epoch: Option<LeaderEpoch>,
+        /// The epochs of that leader's log, once the coordinator has looked them up.
+        epochs: EpochStarts,
     },
     /// Returns the state as far as it applies to a log with these epochs, and fences older leaders.
     /// Kafka and earlier releases send no epochs.

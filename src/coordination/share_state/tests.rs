@@ -80,6 +80,7 @@ fn initialize(state_epoch: i32, start: Option<i64>) -> Request {
         state_epoch,
         start_offset: start.map(Offset),
         log_epoch: None,
+        epochs: Vec::new(),
     }
 }
 

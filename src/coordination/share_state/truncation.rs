@@ -13,7 +13,7 @@ use super::messages::Request;
 use super::{Entry, Plan, ShareStates, lineage, next_snapshot};
 use milena_wire::model::share::{EpochStarts, SharePartitionKey};
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId};
-use milena_wire::protocol::share_group_state::Progress;
+use milena_wire::protocol::share_group_state::{Lineage, Progress};
 
 /// The leader epoch of each partition of each topic when this node was upgraded or imported.
 #[derive(Debug, Clone, Default)]
@@ -159,6 +159,21 @@ pub(super) fn cut(stored: &Progress, end: Offset) -> Progress {
 pub(super) fn diverged_offsets(stored: &Progress, epochs: &EpochStarts) -> Option<Range<Offset>> {
     let start = lineage::divergence(stored.lineage.as_ref()?, epochs)?;
     Some(start..end_offset(stored)?).filter(|offsets| !offsets.is_empty())
+}
+
+/// Returns the lineage for a start offset in the log that has `epochs` in `log_epoch`. Without
+/// them, the stored one remains if it is of the same leader; any other could undo the reset.
+pub(super) fn lineage_of_reset(
+    stored: Option<&Progress>,
+    epochs: &EpochStarts,
+    log_epoch: Option<LeaderEpoch>,
+) -> Option<Lineage> {
+    let read = stored.and_then(|stored| {
+        let diverged = diverged_offsets(stored, epochs).map(|offsets| offsets.start);
+        stored.lineage.as_ref().zip(diverged.or(end_offset(stored)))
+    });
+    let current = read.filter(|(lineage, _)| Some(lineage.last_epoch) == log_epoch);
+    lineage::of_leader(epochs, read).or_else(|| current.map(|(lineage, _)| lineage.clone()))
 }
 
 /// Returns the offset after the last record that has a stored state.

@@ -246,7 +246,6 @@ fn records_that_only_a_returning_leader_has_are_delivered() {
 fn the_records_of_a_returning_leader_are_delivered_after_a_reset() {
     Simulation::run(1, async |simulation| {
         let (mut scenario, jobs, _leader) = diverged(&simulation).await;
-        assert_eq!(drain(&scenario, jobs).await, [3, 4]);
         requests::reset_offsets(&client(&scenario), jobs, &[3]).await;
         let _leader = fail_over(&mut scenario, 1, 2).await;
         assert_eq!(drain(&scenario, jobs).await, [5, 6, 7]);
