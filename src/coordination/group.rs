@@ -156,6 +156,17 @@ impl Group {
         self.finish_step(now, step)
     }
 
+    /// Handles a request that the caller has refused for lack of memory.
+    pub fn handle_refused(&mut self, now: Now, request: &Request) -> GroupStep {
+        let step = match (request, self.kinds.get_mut::<ClassicGroup>()) {
+            (Request::Join(join), Some(group)) => {
+                group.handle_join_refused(now, &join.member_id).widen()
+            }
+            _ => Step::none(),
+        };
+        self.finish_step(now, step)
+    }
+
     /// Handles the outcome of work that an earlier step requested.
     pub fn handle_outcome(&mut self, now: Now, outcome: Outcome, topics: &dyn Topics) -> GroupStep {
         let step = match self.kinds.current_mut() {

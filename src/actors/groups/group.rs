@@ -433,7 +433,8 @@ impl Handler<ForwardedRequest> for GroupActor {
         let requester = self.group.requester(&request);
         if !self.may_grow(self.group.growth_by_request(&request), requester) {
             slot.reply(Reply::Failed(GroupError::OutOfMemory));
-            return self.after_step(ctx);
+            let step = self.group.handle_refused(self.context.now(), &request);
+            return self.apply_step(step, ctx);
         }
         let topics = self.context.topics();
         let now = self.context.now();

@@ -1,7 +1,7 @@
 //! First joins: assigns member ids (KIP-394) and adds members.
 //!
-//! Called by `join`. Invariant: an assigned id is pending until it joins, leaves or its session
-//! expires. An id is never both pending and a member.
+//! Called by `join`. Invariant: an assigned id is pending until it joins, is refused, leaves or its
+//! session expires. An id is never both pending and a member.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -72,6 +72,17 @@ impl ClassicGroup {
             return;
         }
         self.add_member(now, config, member_id, join, ticket, step);
+    }
+
+    /// Forgets the pending id of a client whose join was refused, so that the join phase does not
+    /// wait for it.
+    pub(in crate::group) fn handle_join_refused(&mut self, now: Now, member_id: &Arc<str>) -> Step {
+        let mut step = Step::none();
+        if self.pending.contains(member_id) {
+            self.remove_member(member_id, &mut step);
+            self.complete_join_if_all_joined(now, &mut step);
+        }
+        step
     }
 
     /// Replies with MEMBER_ID_REQUIRED and a new id, so that a client that times out and retries

@@ -135,6 +135,21 @@ fn a_static_member_needs_no_id() {
 }
 
 #[test]
+fn join_phase_does_not_wait_for_a_pending_id_that_was_refused() {
+    let (mut harness, ids) = Harness::stable(vec![consumer()]);
+    let ticket = harness.join(Join {
+        requires_known_member_id: true,
+        ..consumer()
+    });
+    let (_, pending) = harness.join_refused(ticket);
+    let leader = harness.join(as_member(&ids[0]));
+    let step = harness
+        .group
+        .handle_join_refused(harness.now(), &Arc::from(pending));
+    assert!(matches!(&step.replies[..], [(ticket, Reply::Join(Ok(_)))] if *ticket == leader));
+}
+
+#[test]
 fn join_phase_waits_for_pending_member_ids() {
     let (mut harness, ids) = Harness::stable(vec![consumer()]);
     let ticket = harness.join(Join {
