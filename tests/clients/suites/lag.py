@@ -14,6 +14,7 @@ import harness
 from checks import Skip, check, control, equal, finish, has
 from harness import CONSOLE, MONITORING, http
 from operator_tools import milena, milena_json
+from wire import wait_for_partitions
 
 ALL = os.environ["BROKERS"]
 BROKERS = ALL.split(",")
@@ -32,10 +33,12 @@ def create(topic: str, partitions: int, *options: object) -> None:
 
 def write(topic: str, partitions: range, count: int, age: int = 0, writer: Producer = producer) -> None:
     """Write `count` records that are `age` seconds old to each partition."""
+    errors = []
     for partition in partitions:
         for _ in range(count):
-            writer.produce(topic, b"x" * 100, partition=partition, timestamp=int((time.time() - age) * 1000))
-    equal(writer.flush(SECONDS), 0, "the number of unsent records")
+            writer.produce(topic, b"x" * 100, partition=partition, timestamp=int((time.time() - age) * 1000),
+                           on_delivery=lambda error, _: errors.append(error))
+    equal((writer.flush(SECONDS), set(errors)), (0, {None}), "the unsent records and the errors")
 
 
 def consumer(group: str, protocol: str = "classic") -> Consumer:
@@ -140,6 +143,7 @@ with check("the lag of a share group equals its unfinished records"):
 
 with check("the lag of an idle share group includes added partitions"):
     milena(ALL, "topics", "--alter", "--topic", "jobs", "--partitions", 2)
+    wait_for_partitions(ALL, "jobs", 2)
     # A new producer knows the added partition.
     write("jobs", range(1, 2), 20, writer=Producer({"bootstrap.servers": ALL, "log_level": 0}))
     wait_for_value("the lag", lambda: burrow("workers")[2], 27)

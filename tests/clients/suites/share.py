@@ -21,6 +21,7 @@ from confluent_kafka.admin import (AclBinding, AclOperation, AclPermissionType, 
 from checks import Skip, check, control, equal, finish, true
 from operator_tools import milena_text
 from programs import BROKERS, IS_CLUSTER, JAVA, Program, Writer, create, wait_until
+from wire import wait_for_partitions
 
 CLIENTS = {
     "java": [*JAVA, "-cp", os.environ["SHARE_CLASSES"], "ShareWorker"],
@@ -227,7 +228,7 @@ def check_added_partitions() -> None:
     # The group starts at the latest offset, so its first record shows that it has started.
     worker.wait_for("a record", lambda: produce("growing", ["accept"]) or worker.events())
     admin.create_partitions([NewPartitions("growing", 4)])["growing"].result(30)
-    wait_until("the partitions exist", lambda: len(admin.list_topics("growing", 30).topics["growing"].partitions) == 4)
+    wait_for_partitions(BROKERS, "growing", 4)
     for partition in range(1, 4):
         produce("growing", ["accept"] * 5, partition=partition)
     written = {Event("confirmed", partition, offset, 1) for partition in range(1, 4) for offset in range(5)}
