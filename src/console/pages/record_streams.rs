@@ -23,7 +23,7 @@ use milena_wire::model::shown;
 
 /// The time after which a stream ends. The browser then resumes a tail at its last position.
 const STREAM_TIME: Duration = Duration::from_secs(600);
-/// The time for which the browser or a partition may make no progress.
+/// The time for which the browser of a tail, or a partition, may make no progress.
 const STALL_TIME: Duration = Duration::from_secs(20);
 const TAIL_INTERVAL: Duration = Duration::from_millis(500);
 /// The limits of a tail in each interval. Older records are skipped and counted.
@@ -173,19 +173,7 @@ pub(crate) async fn export(cx: &Rc<Context>) -> Result<Response<Body>> {
     let (sender, receiver) = mpsc::channel(1);
     spawn_local(async move {
         let _permit = permit;
-        let result = timeout(
-            STREAM_TIME,
-            write_records(&cx, &mut reader, &filter, &sender),
-        )
-        .await;
-        let timed_out = |_| {
-            Err(PageError::Unavailable(
-                "The export reached its time limit.".to_owned(),
-            ))
-        };
-        if let Err(error) = result.unwrap_or_else(timed_out) {
-            send(&sender, record_json::failed_export_line(&error)).await;
-        }
+        end_with_failure(write_records(&cx, reader, &filter, &sender), &sender).await;
     });
     let response = response::new(StatusCode::OK, "application/jsonl", Body::Stream(receiver));
     let disposition = format!("attachment; filename=\"{}.jsonl\"", topic.name);
@@ -196,9 +184,22 @@ pub(crate) async fn export(cx: &Rc<Context>) -> Result<Response<Body>> {
     ))
 }
 
+/// Runs an export within its time limit, and appends the error line if it fails.
+async fn end_with_failure(export: impl Future<Output = Result<()>>, sender: &mpsc::Sender<Bytes>) {
+    let error = match timeout(STREAM_TIME, export).await {
+        Ok(Ok(())) => return,
+        Ok(Err(error)) => error,
+        Err(_) => PageError::Unavailable("The export reached its time limit.".to_owned()),
+    };
+    // Without this line, the file would look complete. The wait ends at the connection's deadline,
+    // which aborts the response.
+    let line = record_json::failed_export_line(&error);
+    let _ = sender.send(line.into()).await;
+}
+
 async fn write_records(
     cx: &Context,
-    reader: &mut RangeReader,
+    mut reader: RangeReader,
     filter: &Filter,
     sender: &mpsc::Sender<Bytes>,
 ) -> Result<()> {
@@ -208,8 +209,11 @@ async fn write_records(
         let records = reader.poll().await?;
         let matching = records.iter().filter(|record| filter.matches(record));
         let lines: String = matching.map(record_json::export_line).collect();
-        if sender.is_closed() || !(lines.is_empty() || send(sender, lines).await) {
-            return Err(PageError::Unavailable("The download stalled.".to_owned()));
+        // A slow link empties the socket's buffer in bursts, so only the export's time limit applies.
+        if sender.is_closed() || !(lines.is_empty() || sender.send(lines.into()).await.is_ok()) {
+            return Err(PageError::Unavailable(
+                "The download was cancelled.".to_owned(),
+            ));
         }
         if !records.is_empty() {
             last_progress = Instant::now();
@@ -221,4 +225,33 @@ async fn write_records(
         tokio::task::yield_now().await;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_download_that_pauses_beyond_the_time_limit_ends_with_an_error_line() {
+        let (sender, mut receiver) = mpsc::channel(1);
+        let export = async move {
+            let records = async {
+                while sender.send("record\n".into()).await.is_ok() {}
+                Ok(())
+            };
+            end_with_failure(records, &sender).await;
+        };
+        let download = async {
+            sleep(STREAM_TIME + 2 * STALL_TIME).await;
+            let mut file = String::new();
+            while let Some(chunk) = receiver.recv().await {
+                file += str::from_utf8(&chunk).unwrap();
+            }
+            file
+        };
+        let ((), file) = tokio::join!(export, download);
+        let (records, last) = file.split_once('\n').unwrap();
+        assert_eq!(records, "record");
+        assert!(last.starts_with(r#"{"error":"#), "{last}");
+    }
 }
