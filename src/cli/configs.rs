@@ -123,6 +123,10 @@ pub(super) fn run(arguments: &ConfigsArguments) -> ExitCode {
         let quotas = arguments.entity.quotas(std::env::args())?;
         match (quotas, is_change && !arguments.describe) {
             (Some(named), true) => match (&named[..], arguments.alters_credentials()) {
+                (_, true) if arguments.add_config_file.is_some() => Err(
+                    "--add-config-file cannot be combined with a change of SCRAM credentials"
+                        .into(),
+                ),
                 ([(QuotaKind::Users, Some(QuotaName::Named(user)))], true) => {
                     users::alter(
                         session,
@@ -151,8 +155,7 @@ impl ConfigsArguments {
     }
 }
 
-const MULTIPLE_ENTITIES: &str =
-    "more than one entity specified; use only one of --topic, --broker, --group and --entity-type";
+const MULTIPLE_ENTITIES: &str = "more than one entity specified; select one topic, broker, group or IP address, or one user and one client";
 
 impl EntityArguments {
     /// Returns the quota entity, if the arguments select one. As in Kafka's tool, names and
@@ -162,26 +165,31 @@ impl EntityArguments {
             return Err("each --entity-type takes one --entity-name or --entity-default; nothing was changed".into());
         }
         let mut names = self.entity_name.iter().cloned().map(QuotaName::Named);
-        let mut given = line.filter_map(|argument| match argument.split('=').next() {
-            Some("--entity-name") => names.next(),
-            Some("--entity-default") => Some(QuotaName::Default),
+        // Options may be abbreviated.
+        let mut given = line.filter_map(|argument| match argument.get(.."--entity-n".len()) {
+            Some("--entity-n") => names.next(),
+            Some("--entity-d") => Some(QuotaName::Default),
             _ => None,
         });
         let mut named = self.quotas.named();
+        let mut resources = self.named_resources().len() + usize::from(self.broker_defaults);
         for entity in &self.entity_type {
             match entity.has() {
-                Has::Quotas(kind) => named.push((kind, given.next())),
-                Has::Configs(_) if self.entity_type.len() > 1 => {
+                Has::Quotas(kind) if named.iter().any(|(known, _)| *known == kind) => {
                     return Err(MULTIPLE_ENTITIES.into());
                 }
-                Has::Configs(_) => {}
+                Has::Quotas(kind) => named.push((kind, given.next())),
+                Has::Configs(_) => resources += 1,
             }
+        }
+        if resources + usize::from(!named.is_empty()) > 1 {
+            return Err(MULTIPLE_ENTITIES.into());
         }
         Ok(Some(named).filter(|named| !named.is_empty()))
     }
 
-    /// Returns the selected resource type and name. `None` selects all resources of the type.
-    fn find(&self) -> Result<(ConfigResourceType, Option<&str>), Failure> {
+    /// Returns the resources that the shorthand options name.
+    fn named_resources(&self) -> Vec<(ConfigResourceType, Option<&str>)> {
         let named = [
             (ConfigResourceType::Topic, &self.topic),
             (ConfigResourceType::Broker, &self.broker),
@@ -189,10 +197,16 @@ impl EntityArguments {
             (ConfigResourceType::Group, &self.group),
             (ConfigResourceType::ClientMetrics, &self.client_metrics),
         ];
-        let named: Vec<_> = named
+        named
             .into_iter()
             .filter_map(|(kind, name)| Some((kind, Some(name.as_deref()?))))
-            .collect();
+            .collect()
+    }
+
+    /// Returns the selected resource type and name. `None` selects all resources of the type.
+    /// [`Self::quotas`] has checked that there is at most one.
+    fn find(&self) -> Result<(ConfigResourceType, Option<&str>), Failure> {
+        let named = self.named_resources();
         let mut names = named
             .iter()
             .filter_map(|(_, name)| *name)
@@ -213,12 +227,9 @@ impl EntityArguments {
             }
         });
         let defaults = self.broker_defaults.then_some(defaults);
-        let mut all = named.into_iter().chain(defaults).chain(by_type);
-        match (all.next(), all.next()) {
-            (Some(found), None) => Ok(found),
-            (None, _) => Err("no entity specified; add --topic NAME, --broker ID, --broker-defaults or --group ID".into()),
-            (Some(_), Some(_)) => Err(MULTIPLE_ENTITIES.into()),
-        }
+        named.first().copied().or(defaults).or(by_type).ok_or_else(|| {
+            "no entity specified; add --topic NAME, --broker ID, --broker-defaults or --group ID".into()
+        })
     }
 }
 
@@ -394,7 +405,10 @@ fn changes(arguments: &ConfigsArguments) -> Result<BTreeMap<String, AlterConfigO
         }
     }
     for key in &arguments.delete_config {
-        changes.insert(key.trim().to_owned(), AlterConfigOp::Delete);
+        let key = key.trim();
+        if let Some(AlterConfigOp::Set(_)) = changes.insert(key.to_owned(), AlterConfigOp::Delete) {
+            return Err(format!("{key} is both set and deleted; nothing was changed").into());
+        }
     }
     if changes.is_empty() {
         return Err("nothing to change; add --add-config KEY=VALUE or --delete-config KEY".into());
@@ -418,9 +432,8 @@ async fn alter(session: &Session, arguments: &ConfigsArguments) -> Done {
             ""
         };
         let title = title(&resource);
-        session.print(&format!(
-            "Completed updating {default}config for {title}.\n"
-        ));
+        let line = format!("Completed updating {default}config for {title}.");
+        session.print_result(&line, &json!({"updated": title}));
     }
     Ok(())
 }

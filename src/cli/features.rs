@@ -234,7 +234,10 @@ async fn update(
     for (name, result) in updated.await? {
         let level = levels.get(&name).copied().unwrap_or_default();
         match result {
-            Ok(()) => session.print(&format!("{name} {done} to {level}.\n")),
+            Ok(()) => session.print_result(
+                &format!("{name} {done} to {level}."),
+                &json!({"feature": name, "level": level, "dryRun": is_dry_run}),
+            ),
             Err(error) => session.failed(name, &error),
         }
     }

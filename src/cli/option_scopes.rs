@@ -78,12 +78,20 @@ const SCOPES: &[(&str, &str, &str)] = &[
     ("topics", "--under-min-isr-partitions --at-min-isr-partitions", "--describe"),
 ];
 
+/// The commands, their options, and the actions or other options with which those have no effect.
+#[rustfmt::skip]
+const EXCLUSIONS: &[(&str, &str, &str)] = &[
+    (GROUPS, "--output=json", "--export --validate-regex"),
+    ("shell", "--output=json", "shell"),
+];
+
 /// An option that does not apply to the chosen action.
 #[derive(Debug, thiserror::Error)]
-#[error("{option} applies only with {}", alternatives(.scope))]
+#[error("{option} {relation} {}", alternatives(.others))]
 pub(super) struct InapplicableOption {
     option: &'static str,
-    scope: &'static str,
+    relation: &'static str,
+    others: &'static str,
 }
 
 /// Checks a command line that `root` has parsed.
@@ -100,11 +108,20 @@ pub(super) fn check(root: &Command, matches: &ArgMatches) -> Result<(), Inapplic
             && (options.is_empty() || first_of(options, &given).is_some())
     });
     given.extend(default.map(|(_, action, _)| (*action).to_owned()));
-    for (_, options, scope) in SCOPES.iter().filter(|(commands, ..)| is_command(commands)) {
-        if let Some(option) = first_of(options, &given)
-            && first_of(scope, &given).is_none()
-        {
-            return Err(InapplicableOption { option, scope });
+    for (table, is_required, relation) in [
+        (SCOPES, true, "applies only with"),
+        (EXCLUSIONS, false, "does not apply to"),
+    ] {
+        for (_, options, others) in table.iter().filter(|(commands, ..)| is_command(commands)) {
+            if let Some(option) = first_of(options, &given)
+                && first_of(others, &given).is_some() != is_required
+            {
+                return Err(InapplicableOption {
+                    option,
+                    relation,
+                    others,
+                });
+            }
         }
     }
     Ok(())
@@ -174,7 +191,7 @@ mod tests {
     #[test]
     fn the_tables_name_only_existing_options() {
         let root = Arguments::command();
-        for (commands, one, other) in SCOPES.iter().chain(DEFAULT_ACTIONS) {
+        for (commands, one, other) in SCOPES.iter().chain(EXCLUSIONS).chain(DEFAULT_ACTIONS) {
             for word in one.split(' ').chain(other.split_whitespace()) {
                 let mut found = commands
                     .split(' ')
@@ -203,6 +220,8 @@ mod tests {
             "groups --delete --all-groups --state Empty",
             "groups --group g --to-earliest",
             "groups --members",
+            "groups --reset-offsets --group g --all-topics --to-latest --export --output=json",
+            "shell --output=json",
             "share-groups --delete-offsets --group g --topic t --dry-run",
             "streams-groups --group g --delete-all-internal-topics",
             "log-dirs --list-strays --execute",

@@ -92,8 +92,16 @@ pub(super) fn run(arguments: &QuorumArguments) -> ExitCode {
             Some(Action::AddController { controller, .. }) if controller.dry_run => {
                 print_dry_run(session, "adding", controller)
             }
-            Some(Action::RemoveController { controller, .. }) if controller.dry_run => {
-                print_dry_run(session, "removing", controller)
+            Some(Action::RemoveController {
+                controller,
+                unregister,
+            }) if controller.dry_run => {
+                let change = if *unregister {
+                    "removing and unregistering"
+                } else {
+                    "removing"
+                };
+                print_dry_run(session, change, controller)
             }
             Some(Action::AddController {
                 controller,
@@ -103,7 +111,7 @@ pub(super) fn run(arguments: &QuorumArguments) -> ExitCode {
                 admin
                     .add_raft_voter(id, directory, endpoint.clone())
                     .await?;
-                session.print(&format!("Added controller {id}\n"));
+                session.print_result(&format!("Added controller {id}"), &json!({"added": id.0}));
                 Ok(())
             }
             Some(Action::RemoveController {
@@ -112,7 +120,10 @@ pub(super) fn run(arguments: &QuorumArguments) -> ExitCode {
             }) => {
                 let (id, directory) = named(controller);
                 admin.remove_raft_voter(id, directory).await?;
-                session.print(&format!("Removed controller {id}\n"));
+                session.print_result(
+                    &format!("Removed controller {id}"),
+                    &json!({"removed": id.0}),
+                );
                 if *unregister {
                     super::brokers::unregister_controller(session, id.0).await?;
                 }
@@ -134,7 +145,10 @@ pub(super) fn run(arguments: &QuorumArguments) -> ExitCode {
 
 fn print_dry_run(session: &Session, change: &str, controller: &ControllerArguments) -> Done {
     let id = controller.controller_id;
-    session.print(&format!("DRY RUN of {change} controller {id}\n"));
+    session.print_result(
+        &format!("DRY RUN of {change} controller {id}"),
+        &json!({"dryRun": change, "controllerId": id}),
+    );
     Ok(())
 }
 

@@ -166,12 +166,13 @@ pub(super) async fn alter(
         };
         values.insert(key, value);
     }
+    let updated = json!({"updated": title(&entity)});
     session.admin.alter_client_quotas(entity, values).await?;
     let words = match named.first() {
         Some((kind, Some(QuotaName::Named(name)))) => format!("config for {} {name}", kind.title()),
         Some((kind, _)) => format!("default config for {}s in the cluster", kind.title()),
         None => String::new(),
     };
-    session.print(&format!("Completed updating {words}.\n"));
+    session.print_result(&format!("Completed updating {words}."), &updated);
     Ok(())
 }

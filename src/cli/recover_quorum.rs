@@ -104,15 +104,21 @@ pub(super) fn run(arguments: &RecoverQuorumArguments) -> ExitCode {
 fn run_locked(config: &ServerConfig, arguments: &RecoverQuorumArguments) -> Result<String, Error> {
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
     let metadata = config.log_dirs.absolute_metadata();
-    if arguments.from.is_some() || arguments.rejoin.is_some() {
-        disk.create_dir_all(&metadata)?;
-    } else if !disk.exists(&metadata)? {
+    if arguments.from.is_none() && arguments.rejoin.is_none() && !disk.exists(&metadata)? {
         return refuse(no_log(&metadata));
     }
-    let Some(_lock) = lock(&*disk, &metadata)? else {
+    // A dry run creates no directory, because its disk may only be unmounted.
+    if arguments.execute {
+        disk.create_dir_all(&metadata)?;
+    }
+    let lock = disk
+        .exists(&metadata)?
+        .then(|| lock(&*disk, &metadata))
+        .transpose()?;
+    if matches!(lock, Some(None)) {
         let path = metadata.display();
         return refuse(format!("{path} is in use; stop the node first"));
-    };
+    }
     let node = Node {
         id: config.node.id,
         quorum: config.quorum_nodes()?,

@@ -79,7 +79,11 @@ pub(super) async fn alter(
     let altered = session.admin.alter_user_scram_credentials(alterations);
     for (user, altered) in altered.await? {
         altered?;
-        session.print(&format!("Completed updating config for user {user}.\n"));
+        let line = format!("Completed updating config for user {user}.");
+        session.print_result(
+            &line,
+            &json!({"updated": format!("user-principal '{user}'")}),
+        );
     }
     Ok(())
 }

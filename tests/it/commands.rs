@@ -342,6 +342,7 @@ fn a_command_that_would_ignore_a_selection_changes_nothing() {
     std::fs::write(cluster.dir.path().join("offsets.csv"), "a,0,0\n").expect("write");
     let alter = "configs --alter --add-config";
     let surplus = "takes one --entity-name or --entity-default";
+    let several = "more than one entity";
     let reset = "groups --reset-offsets --group g --from-file offsets.csv --execute";
     for (line, expected) in [
         (
@@ -359,6 +360,30 @@ fn a_command_that_would_ignore_a_selection_changes_nothing() {
                 "{alter} producer_byte_rate=5 --entity-type users --entity-default --entity-name u"
             ),
             surplus,
+        ),
+        (
+            format!("{alter} producer_byte_rate=5 --broker 1 --user-defaults"),
+            several,
+        ),
+        (
+            format!("{alter} producer_byte_rate=5 --entity-type topics --entity-name a --user u"),
+            several,
+        ),
+        (
+            format!("{alter} producer_byte_rate=5 --user u --entity-type users --entity-name v"),
+            several,
+        ),
+        (
+            format!("{alter} retention.ms=5 --topic a --broker 1"),
+            several,
+        ),
+        (
+            format!("{alter} retention.ms=5 --topic a --delete-config retention.ms"),
+            "both set and deleted",
+        ),
+        (
+            format!("{alter} SCRAM-SHA-256=[password=p] --user u --add-config-file f"),
+            "cannot be combined",
         ),
         (format!("{reset} --topic b"), "--topic does not select"),
         (
@@ -381,9 +406,41 @@ fn a_command_that_would_ignore_a_selection_changes_nothing() {
     assert_eq!(cluster.output("groups --list"), "");
     cluster.output(&format!("{reset} --topic a"));
     assert_eq!(cluster.output("groups --list"), "g\n");
+}
+
+#[test]
+fn changes_and_dry_runs_report_their_result_in_the_chosen_format() {
+    let cluster = Cluster::start();
+    cluster.output("topics --create --topic a");
     // The broker would refuse to remove its only voter.
     let removed = cluster.output("quorum remove-controller -i 1 --dry-run");
     assert_eq!(removed, "DRY RUN of removing controller 1\n");
+    for (line, field, expected) in [
+        (
+            "configs --topic a --add-config retention.ms=5",
+            "updated",
+            "topic a",
+        ),
+        (
+            "configs --entity-t users --entity-n u --add-config producer_byte_rate=5",
+            "updated",
+            "user-principal 'u'",
+        ),
+        (
+            "features upgrade --feature group.version=1 --dry-run",
+            "feature",
+            "group.version",
+        ),
+        (
+            "quorum remove-controller -i 1 --unregister --dry-run",
+            "dryRun",
+            "removing and unregistering",
+        ),
+    ] {
+        let printed = cluster.output(&format!("{line} --output json"));
+        let result: serde_json::Value = serde_json::from_str(&printed).expect(line);
+        assert_eq!(result[field], expected, "{line}");
+    }
 }
 
 #[test]

@@ -191,6 +191,8 @@ with check("the quorum is recovered from a broker's copy of the metadata"):
     has(recover(controllers[0], "--from", "copy", "--execute", "--force", status=1), "belongs to cluster")
     for node in controllers:
         node.data_dir.rename(f"{node.data_dir}.new-cluster")
+    has(recover(controllers[0], "--from", "copy"), "Dry run")
+    equal(controllers[0].data_dir.exists(), False, "the existence of the directory after a dry run")
     has(recover(controllers[0], "--from", "copy", "--execute", "--force"), "without an in-sync replica on this node: 4", "orders-0 [")
     has(recover(newest, "--rejoin=0:1", "--execute", "--force", status=1), "this log is newer")
     for node in brokers:
