@@ -19,6 +19,7 @@ pub mod offsets;
 mod removals;
 mod sessions;
 pub mod share;
+mod sizes;
 pub mod streams;
 #[cfg(test)]
 mod tests;

@@ -10,6 +10,7 @@ use super::Group;
 use super::classic::ClassicGroup;
 use super::interface::Membership;
 use super::share::messages::ShareRequest;
+use super::sizes::{ENTRY_BYTES, RECORD_BYTES, classic_member_bytes, protocols_bytes, texts};
 use crate::GroupStep;
 use crate::messages::{Join, Request};
 use milena_wire::protocol::consumer_offsets::share::{ShareRecord, StateTopics};
@@ -20,10 +21,6 @@ use milena_wire::protocol::consumer_offsets::{
 
 /// A group without members, including its actor.
 const GROUP_BYTES: usize = 2048;
-/// A member, or any other record, without its strings and lists.
-pub(super) const RECORD_BYTES: usize = 320;
-/// An entry of a tree, or the allocation of a string.
-pub(super) const ENTRY_BYTES: usize = 72;
 
 /// The sender of a request, which decides how much memory its group may take for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -146,20 +143,6 @@ impl Group {
     }
 }
 
-/// Returns the size of a classic member with this client id and instance id, which its member id
-/// repeats.
-pub(super) fn classic_member_bytes<'a>(
-    names: impl Iterator<Item = &'a Arc<str>>,
-    protocols: &[(Arc<str>, bytes::Bytes)],
-) -> usize {
-    RECORD_BYTES + 2 * texts(names) + protocols_bytes(protocols)
-}
-
-fn protocols_bytes(protocols: &[(Arc<str>, bytes::Bytes)]) -> usize {
-    let metadata = protocols.iter().map(|(_, metadata)| metadata.len());
-    texts(protocols.iter().map(|(name, _)| name)) + metadata.sum::<usize>()
-}
-
 /// Returns the key of a record and the size of its value, which is 0 for a tombstone. Returns
 /// `None` for a committed offset.
 fn measure(record: &GroupRecord) -> Option<(Key, usize)> {
@@ -267,10 +250,6 @@ fn measure_streams(entry: &Entry) -> Measured<'_> {
         }
         Entry::Group(_) | Entry::TargetEpoch(_) => (24, None, None),
     }
-}
-
-fn texts<'a>(texts: impl IntoIterator<Item = &'a Arc<str>>) -> usize {
-    texts.into_iter().map(|text| ENTRY_BYTES + text.len()).sum()
 }
 
 fn pairs(pairs: &Pairs) -> usize {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::Ticket;
-use crate::group::footprint::classic_member_bytes;
+use crate::group::sizes::classic_member_bytes;
 use crate::member::Client;
 
 /// A member of a classic group.

@@ -13,7 +13,7 @@ use super::member::{Member, duration};
 use super::{ClassicGroup, Deadline, State, reject_join};
 use crate::config::GroupConfig;
 use crate::group::decisions::Decision;
-use crate::group::footprint::RECORD_BYTES;
+use crate::group::sizes::RECORD_BYTES;
 use crate::messages::{GroupError, Join};
 use crate::{Now, Step, Ticket};
 use milena_wire::model::Uuid;
