@@ -36,6 +36,8 @@ pub(super) enum StepResult {
         result: Result<milena_storage::Replicated, AppendError>,
         replicated: Replicated,
         unflushed_messages: u64,
+        /// The segments of an emptied log that was restarted for these batches.
+        deleted: Vec<DeletedFiles>,
     },
     Truncated {
         result: Result<Vec<DeletedFiles>, StorageError>,
@@ -69,7 +71,18 @@ impl LogActor {
     }
 
     /// Reports the result of a step to the partition.
-    pub(super) fn report_step(&mut self, stepped: StepResult, ctx: &mut Context<Self>) {
+    pub(super) fn report_step(&mut self, mut stepped: StepResult, ctx: &mut Context<Self>) {
+        if let StepResult::Replicated { deleted, .. }
+        | StepResult::Truncated {
+            result: Ok(deleted),
+            ..
+        } = &mut stepped
+            && !deleted.is_empty()
+        {
+            let delay = self.file_delete_delay();
+            let device = Arc::clone(&self.device);
+            actix_rt::spawn(unlink_later(std::mem::take(deleted), device, delay));
+        }
         match stepped {
             StepResult::Written(written) => self.report_results(vec![Done::Written(*written)], ctx),
             StepResult::Led(epoch, end) => self.notify_partition(FromLog::Led { epoch, end }),
@@ -89,6 +102,7 @@ impl LogActor {
                 result: Ok(stored),
                 mut replicated,
                 unflushed_messages,
+                ..
             } => {
                 if stored.bytes == 0 {
                     return self.notify_partition(FromLog::Replicated(replicated));
@@ -112,7 +126,7 @@ impl LogActor {
                 slot.reply(Err(error.into()));
             }
             StepResult::Truncated {
-                result: Ok(deleted),
+                result: Ok(_),
                 end,
                 transactions,
                 slot,
@@ -120,11 +134,6 @@ impl LogActor {
                 self.notify_partition(FromLog::Transactions(transactions));
                 self.notify_partition(FromLog::Truncated { end, slot });
                 self.count_truncation(end, ctx);
-                if !deleted.is_empty() {
-                    let delay = self.file_delete_delay();
-                    let device = Arc::clone(&self.device);
-                    actix_rt::spawn(unlink_later(deleted, device, delay));
-                }
             }
         }
     }
@@ -161,7 +170,11 @@ impl Handler<Replicate> for LogActor {
         }
         let now = self.clock.wall();
         let gauges = Arc::clone(&self.gauges);
-        let blocks = !self.device.keeps_up() || self.makes_files_for(&bytes);
+        let first = BatchHeader::parse(&bytes).ok();
+        let overlapping = first.filter(|first| first.base_offset < from);
+        let blocks = !self.device.keeps_up()
+            || overlapping.is_some()
+            || first.is_some_and(|first| self.makes_files_for(first, bytes.len()));
         let is_flush_requested = self.flush.is_requested_by(&bytes);
         let step = move |log: &mut Log| {
             let start = log.log_end_offset();
@@ -170,7 +183,11 @@ impl Handler<Replicate> for LogActor {
                 let log_end = start;
                 return StepResult::Refused(NotFollowed::Moved { from, log_end }, slot);
             }
-            let result = log.append_run_as_follower(&bytes, now);
+            let restarted = overlapping.map(|first| log.restart_if_emptied_inside(&first));
+            let (deleted, result) = match restarted.unwrap_or(Ok(Vec::new())) {
+                Ok(deleted) => (deleted, log.append_run_as_follower(&bytes, now)),
+                Err(error) => (Vec::new(), Err(error.into())),
+            };
             let stored = result.as_ref().is_ok_and(|stored| stored.bytes > 0);
             StepResult::Replicated {
                 replicated: Replicated {
@@ -183,6 +200,7 @@ impl Handler<Replicate> for LogActor {
                 },
                 result,
                 unflushed_messages: log.unflushed_messages(),
+                deleted,
             }
         };
         self.take_step(blocks, Box::new(step), ctx);
@@ -190,13 +208,13 @@ impl Handler<Replicate> for LogActor {
 }
 
 impl LogActor {
-    /// Whether appending these batches may create a segment.
-    fn makes_files_for(&self, bytes: &[u8]) -> bool {
-        let (Ownership::Here(log), Ok(first)) = (&self.ownership, BatchHeader::parse(bytes)) else {
+    /// Whether appending `length` bytes of batches may create a segment.
+    fn makes_files_for(&self, first: BatchHeader, length: usize) -> bool {
+        let Ownership::Here(log) = &self.ownership else {
             return false;
         };
         let all = BatchHeader {
-            batch_length: i32::try_from(bytes.len()).unwrap_or(i32::MAX),
+            batch_length: i32::try_from(length).unwrap_or(i32::MAX),
             ..first
         };
         log.makes_files(&all, self.clock.wall())

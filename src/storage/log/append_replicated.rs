@@ -11,6 +11,7 @@ use milena_wire::record::{BatchHeader, batches, verify_crc};
 
 use super::Log;
 use super::append::AppendError;
+use super::retention::DeletedFiles;
 
 /// The result of a follower append.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -71,6 +72,25 @@ impl Log {
             left = behind;
         }
         Ok(stored)
+    }
+
+    /// Deletes the segments of a log without records if `first`, the leader's next batch, starts
+    /// before its end. Such a log has no epoch left that could show its divergence, and only a log
+    /// without segments can start inside a batch.
+    ///
+    /// # Errors
+    /// See [`Self::truncate_fully`].
+    #[doc(hidden)]
+    pub fn restart_if_emptied_inside(
+        &mut self,
+        first: &BatchHeader,
+    ) -> Result<Vec<DeletedFiles>, StorageError> {
+        let end = self.log_end_offset;
+        let is_inside = first.base_offset < end && end <= first.last_offset();
+        if is_inside && self.active.is_some() && self.log_start_offset() == end {
+            return self.truncate_fully(end);
+        }
+        Ok(Vec::new())
     }
 
     /// Validates all complete batches as a continuation of this log and returns their headers.
