@@ -128,15 +128,22 @@ impl ShareStates {
             .collect()
     }
 
-    /// Whether a record that is not replayed yet decides where a share-partition starts. If a power
-    /// loss undid it, the group could skip records; any other loss only causes redeliveries.
+    /// Whether a record that is not replayed yet decides where a share-partition starts, or to which
+    /// log its offsets refer. If a power loss undid it, the group could skip records; any other loss
+    /// only causes redeliveries.
     pub fn sets_start(&self, record: &Record) -> bool {
         let stored = self.entries.get(&record.key).map(|entry| &entry.state);
         let started = stored.filter(|stored| stored.progress.start_offset.is_some());
         match &record.change {
             Change::Snapshot(state) => {
-                state.progress.start_offset.is_some()
-                    && started.is_none_or(|stored| stored.state_epoch != state.state_epoch)
+                let next = &state.progress;
+                next.start_offset.is_some()
+                    && started.is_none_or(|stored| {
+                        stored.state_epoch != state.state_epoch
+                            || stored.progress.lineage != next.lineage
+                            || truncation::end_offset(&stored.progress)
+                                > truncation::end_offset(next)
+                    })
             }
             Change::Update(update) => update.start_offset.is_some() && started.is_none(),
             Change::Tombstone => false,
@@ -303,7 +310,7 @@ impl ShareStates {
             leader_epoch: epoch,
             // The change replaces the leader epoch from which this is derived, so it stores the result.
             log_epoch: self.upgrade_epochs.log_epoch(key, stored, epoch),
-            lineage: lineage::of_leader(epochs, read.zip(truncation::end_offset(&kept))),
+            lineage: lineage::of_leader(epochs, read.zip(kept.start_offset)),
             ..kept
         };
         let response = Response::State(ShareState {

@@ -13,7 +13,7 @@ use milena_wire::model::{LeaderEpoch, Offset, TopicPartition};
 
 impl View {
     /// Returns the largest epoch at or below `epoch` and its end offset. `manifest` is awaited only
-    /// if that offset is in the tier.
+    /// if that offset is in the tier. As in Kafka, an epoch below -1 ends at the start of the log.
     ///
     /// # Errors
     /// Those of `manifest`.
@@ -22,6 +22,9 @@ impl View {
         epoch: LeaderEpoch,
         manifest: impl Future<Output = Result<Option<Manifest>, E>>,
     ) -> Result<Option<(LeaderEpoch, Offset)>, E> {
+        if epoch < LeaderEpoch::NONE {
+            return Ok(Some((epoch, self.log_start_offset)));
+        }
         let local = self.log.end_offset_for_epoch(epoch);
         let may_end_earlier = local.is_some_and(|(_, end)| end <= self.log.log_start_offset());
         let Some(remote) = self.remote.filter(|_| may_end_earlier) else {

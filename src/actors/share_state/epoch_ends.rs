@@ -2,11 +2,9 @@
 //! coordinator's truncation checks and offset resets.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::JoinSet;
+use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use super::context::ShardContext;
@@ -31,6 +29,8 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long resets wait for the epochs of their logs.
 const EPOCHS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The epoch that ends where a log starts. -1 would mean that the epoch is undefined.
+const BEFORE_FIRST_EPOCH: LeaderEpoch = LeaderEpoch(-2);
 
 /// The largest epoch at or below the requested one, and its end offset.
 type EpochEnd = (LeaderEpoch, Offset);
@@ -53,28 +53,52 @@ impl Query {
             epoch: check.epoch(),
         }
     }
-}
 
-/// Returns the newest epochs of the logs whose leaders respond in time. Each round of queries finds
-/// where the oldest known epoch starts, and which one precedes it.
-pub(super) async fn find_epochs(
-    context: &Rc<ShardContext>,
-    logs: BTreeSet<LeaderLog>,
-) -> BTreeMap<LeaderLog, EpochStarts> {
-    let before = |(partition, leader_epoch): LeaderLog, epoch: LeaderEpoch| {
-        (epoch.0 > 0).then(|| Query {
+    /// Creates the query whose result is the start of `epoch`.
+    fn before((partition, leader_epoch): LeaderLog, epoch: LeaderEpoch) -> Query {
+        Query {
             partition,
             leader_epoch,
-            epoch: LeaderEpoch(epoch.0 - 1),
-        })
-    };
+            epoch: match epoch.0 {
+                0 => BEFORE_FIRST_EPOCH,
+                epoch => LeaderEpoch(epoch - 1),
+            },
+        }
+    }
+}
+
+/// Returns the newest epochs of the logs whose leaders respond in time.
+pub(super) async fn find_epochs(
+    context: &ShardContext,
+    logs: BTreeSet<LeaderLog>,
+) -> BTreeMap<LeaderLog, EpochStarts> {
+    let leaders = by_leader(&context.metadata.image(), logs, |log| log.0);
+    find_epochs_with(leaders, async |queries| find_ends(context, queries).await).await
+}
+
+/// Queries the leaders independently, so that a slow one costs no other its result.
+async fn find_epochs_with(
+    leaders: BTreeMap<BrokerId, Vec<LeaderLog>>,
+    find_ends: impl AsyncFn(BTreeSet<Query>) -> BTreeMap<Query, EpochEnd>,
+) -> BTreeMap<LeaderLog, EpochStarts> {
+    let searches = leaders.values().map(|logs| search(logs, &find_ends));
+    join_all(searches).await.into_iter().flatten().collect()
+}
+
+/// Each round of queries finds where the oldest known epoch starts, and which one precedes it.
+async fn search(
+    logs: &[LeaderLog],
+    find_ends: &impl AsyncFn(BTreeSet<Query>) -> BTreeMap<Query, EpochEnd>,
+) -> BTreeMap<LeaderLog, EpochStarts> {
     let only_current = |log: LeaderLog| vec![(log.1, Offset::ZERO)];
-    let in_first_epoch = logs.iter().filter(|log| log.1 == LeaderEpoch(0));
-    let mut found = BTreeMap::from_iter(in_first_epoch.map(|log| (*log, only_current(*log))));
-    let mut queries = BTreeSet::from_iter(logs.iter().filter_map(|log| before(*log, log.1)));
+    let (in_first_epoch, others): (Vec<LeaderLog>, _) =
+        logs.iter().partition(|log| log.1 == LeaderEpoch(0));
+    let mut found =
+        BTreeMap::from_iter(in_first_epoch.iter().map(|log| (*log, only_current(*log))));
+    let mut queries = BTreeSet::from_iter(others.iter().map(|log| Query::before(*log, log.1)));
     let rounds = async {
         for _ in 0..STORED_EPOCHS_MAX {
-            for (query, (previous, end)) in find_ends(context, std::mem::take(&mut queries)).await {
+            for (query, (previous, end)) in find_ends(std::mem::take(&mut queries)).await {
                 let log = (query.partition, query.leader_epoch);
                 let epochs = found.entry(log).or_insert_with(|| only_current(log));
                 // Every epoch before the start of the log seems to end there.
@@ -85,7 +109,7 @@ pub(super) async fn find_epochs(
                 epochs[0].1 = end;
                 if end > Offset::ZERO && (LeaderEpoch(0)..=query.epoch).contains(&previous) {
                     epochs.insert(0, (previous, Offset::ZERO));
-                    queries.extend(before(log, previous));
+                    queries.insert(Query::before(log, previous));
                 }
             }
         }
@@ -97,29 +121,33 @@ pub(super) async fn find_epochs(
 
 /// Returns the end offsets, without those for which the leader has not responded in its epoch.
 pub(super) async fn find_ends(
-    context: &Rc<ShardContext>,
+    context: &ShardContext,
     queries: BTreeSet<Query>,
 ) -> BTreeMap<Query, EpochEnd> {
-    let image = context.metadata.image();
-    let mut by_leader: BTreeMap<BrokerId, Vec<Query>> = BTreeMap::new();
-    for query in queries {
-        if let Some((_, partition)) = find(&image, &query.partition) {
-            by_leader.entry(partition.leader).or_default().push(query);
+    let image = &context.metadata.image();
+    let leaders = by_leader(image, queries, |query| query.partition);
+    let ends = leaders.into_iter().map(|(leader, queries)| async move {
+        if leader == context.broker {
+            read_locally(context, queries).await
+        } else {
+            request(context, image, leader, &queries).await
+        }
+    });
+    join_all(ends).await.into_iter().flatten().collect()
+}
+
+fn by_leader<T>(
+    image: &Image,
+    items: BTreeSet<T>,
+    partition_of: impl Fn(&T) -> PartitionKey,
+) -> BTreeMap<BrokerId, Vec<T>> {
+    let mut by_leader: BTreeMap<BrokerId, Vec<T>> = BTreeMap::new();
+    for item in items {
+        if let Some((_, partition)) = find(image, &partition_of(&item)) {
+            by_leader.entry(partition.leader).or_default().push(item);
         }
     }
-    let mut leaders = JoinSet::new();
-    for (leader, queries) in by_leader {
-        let context = Rc::clone(context);
-        let image = Arc::clone(&image);
-        leaders.spawn_local(async move {
-            if leader == context.broker {
-                read_locally(&context, queries).await
-            } else {
-                request(&context, &image, leader, &queries).await
-            }
-        });
-    }
-    leaders.join_all().await.into_iter().flatten().collect()
+    by_leader
 }
 
 async fn read_locally(context: &ShardContext, queries: Vec<Query>) -> Vec<(Query, EpochEnd)> {
@@ -180,4 +208,26 @@ async fn request(
         );
     }
     ends
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use milena_wire::model::Uuid;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_that_does_not_respond_costs_no_other_its_epochs() {
+        let log = |index| ((Uuid([1; 16]), index), LeaderEpoch(1));
+        let leaders = BTreeMap::from([0, 1].map(|index| (BrokerId(index), vec![log(index)])));
+        let found = find_epochs_with(leaders, async |queries| {
+            if queries.iter().any(|query| query.partition.1 == 0) {
+                std::future::pending::<()>().await;
+            }
+            let end = |epoch| Offset(if epoch == BEFORE_FIRST_EPOCH { 2 } else { 5 });
+            let result = |query: Query| (query, (query.epoch, end(query.epoch)));
+            queries.into_iter().map(result).collect()
+        });
+        let epochs = vec![(LeaderEpoch(0), Offset(2)), (LeaderEpoch(1), Offset(5))];
+        assert_eq!(found.await, BTreeMap::from([(log(1), epochs)]));
+    }
 }

@@ -13,7 +13,7 @@ pub const STORED_EPOCHS_MAX: usize = 16;
 
 /// Returns the lineage of the leader that has sent `epochs`. An earlier release sends none.
 ///
-/// `read` is the previous lineage, with the offset up to which the group has read that log. Its
+/// `read` is the previous lineage, with the offset before which the group has finished that log. Its
 /// epochs from before the start of the leader's log are kept, because another replica may still
 /// have their records.
 pub(super) fn of_leader(epochs: &EpochStarts, read: Option<(&Lineage, Offset)>) -> Option<Lineage> {

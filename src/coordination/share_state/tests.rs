@@ -252,6 +252,48 @@ fn a_truncation_discards_the_state_of_lost_records_once() {
     assert_eq!(shard.state().start_offset, Some(Offset(8)));
 }
 
+/// Returns the read of a leader whose log has these epochs and start offsets.
+fn read(epochs: &[(i32, i64)]) -> Request {
+    let epochs = Vec::from_iter(epochs.iter().map(|it| (LeaderEpoch(it.0), Offset(it.1))));
+    Request::Read(epochs.last().unwrap().0, epochs)
+}
+
+#[test]
+fn a_truncation_and_another_log_are_flushed_but_progress_is_not() {
+    let mut shard = Shard::new(0);
+    shard.send(0, initialize(1, Some(0))).unwrap();
+    shard.send(0, read(&[(0, 0)])).unwrap();
+    for (request, expected) in [
+        (write(1, 0, 20, &[batch(25, 29, Acknowledged, 1)]), false),
+        (write(1, 0, 30, &[]), false),
+        (truncate(1, 15), true),
+        (read(&[(0, 0), (2, 15)]), true),
+        (write(1, 2, 20, &[]), false),
+        (read(&[(0, 0), (1, 5), (3, 30)]), true),
+    ] {
+        let plan = shard.states.plan(&key(0), request, true, NOW).unwrap();
+        let record = Record {
+            key: key(0),
+            change: plan.change.unwrap(),
+        };
+        assert_eq!(shard.states.sets_start(&record), expected, "{record:?}");
+        shard.append(record);
+    }
+}
+
+#[test]
+fn unfinished_records_that_one_leader_lacks_are_delivered_by_the_next() {
+    let mut shard = Shard::new(500);
+    shard.send(0, initialize(1, Some(0))).unwrap();
+    shard.send(0, read(&[(0, 0)])).unwrap();
+    let accepted = [batch(5, 5, Acknowledged, 1)];
+    shard.send(0, write(1, 0, 2, &accepted)).unwrap();
+    shard.send(0, read(&[(1, 7)])).unwrap();
+    shard.send(0, write(1, 1, 8, &[])).unwrap();
+    shard.send(0, read(&[(0, 0), (2, 6)])).unwrap();
+    assert_eq!(shard.state().start_offset, Some(Offset(2)));
+}
+
 #[test]
 fn a_state_is_compared_with_the_log_once_per_leader_epoch() {
     let mut shard = Shard::new(500);

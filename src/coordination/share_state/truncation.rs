@@ -170,7 +170,9 @@ pub(super) fn lineage_of_reset(
 ) -> Option<Lineage> {
     let read = stored.and_then(|stored| {
         let diverged = diverged_offsets(stored, epochs).map(|offsets| offsets.start);
-        stored.lineage.as_ref().zip(diverged.or(end_offset(stored)))
+        let start = stored.start_offset?;
+        let finished_until = diverged.map_or(start, |offset| offset.min(start));
+        Some((stored.lineage.as_ref()?, finished_until))
     });
     let current = read.filter(|(lineage, _)| Some(lineage.last_epoch) == log_epoch);
     lineage::of_leader(epochs, read).or_else(|| current.map(|(lineage, _)| lineage.clone()))

@@ -2,6 +2,9 @@
 //! and by unclean elections that alternate between two replicas.
 
 use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
 
 use super::client::{Client, Topic};
 use super::init_logging;
@@ -13,7 +16,12 @@ use crate::simulation::{Node, Simulation};
 use milena_config::ServerConfig;
 use milena_storage::log_dir::UPGRADE_EPOCHS_FILE;
 use milena_tier::{SeededStore, StoreFaults};
+use milena_wire::message;
 use milena_wire::model::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
+use milena_wire::protocol::messages::CreateTopicsRequest;
+use milena_wire::protocol::messages::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic,
+};
 
 /// The broker with the only replica of the topic.
 const LEADER: i32 = 1;
@@ -222,6 +230,14 @@ async fn diverged(simulation: &Simulation) -> (Scenario, Topic, BrokerHandle) {
     (scenario, jobs, leader)
 }
 
+async fn delete_all_records(scenario: &Scenario, leader: &BrokerHandle) {
+    for retention in [Some("1"), None] {
+        let settings = [("retention.ms", retention)];
+        leader.alter_topic("jobs", &settings).await.unwrap();
+        scenario.pass_seconds(10).await;
+    }
+}
+
 /// Tiers the topic, and waits until its records are only in the store.
 async fn move_to_tier(scenario: &Scenario, leader: &BrokerHandle) {
     let settings = TOPIC_SETTINGS.map(|(key, value)| (key, Some(value)));
@@ -267,16 +283,76 @@ fn a_reset_skips_the_records_of_a_leader_that_has_returned_before_it() {
 fn the_records_of_a_returning_leader_are_delivered_although_the_other_log_was_deleted() {
     Simulation::run(1, async |simulation| {
         let (mut scenario, jobs, leader) = diverged(&simulation).await;
-        for retention in [Some("1"), None] {
-            let settings = [("retention.ms", retention)];
-            leader.alter_topic("jobs", &settings).await.unwrap();
-            scenario.pass_seconds(10).await;
-        }
+        delete_all_records(&scenario, &leader).await;
         assert!(drain(&scenario, jobs).await.is_empty());
         let (_, metrics) = scenario.get(1, "/metrics").await;
         assert!(metrics.contains("\nmilena_share_records_deleted_unread_total 2\n"));
         let _leader = fail_over(&mut scenario, 1, 2).await;
         assert_eq!(drain(&scenario, jobs).await, [5, 6, 7]);
+    });
+}
+
+#[test]
+fn a_replica_whose_emptied_log_ends_inside_a_batch_of_its_leader_catches_up() {
+    Simulation::run(1, async |simulation| {
+        let (mut scenario, _, leader) = diverged(&simulation).await;
+        delete_all_records(&scenario, &leader).await;
+        let leader = fail_over(&mut scenario, 1, 2).await;
+        let _follower = scenario.node(1).start(config(1)).await.unwrap();
+        scenario.pass_seconds(60).await;
+        let image = leader.image();
+        assert_eq!(image.topic("jobs").unwrap().partitions[0].isr.len(), 2);
+    });
+}
+
+/// Replaces the topic with one that is in its first leader epoch on brokers 1 and 2.
+async fn recreate_on_two_brokers(scenario: &Scenario) -> Topic {
+    scenario.broker(1).delete_topic("jobs").await.unwrap();
+    let request = message!(CreateTopicsRequest {
+        topics: vec![message!(CreatableTopic {
+            name: "jobs".into(),
+            num_partitions: -1,
+            replication_factor: -1i16,
+            assignments: vec![message!(CreatableReplicaAssignment {
+                broker_ids: vec![1, 2]
+            })],
+        })],
+        timeout_ms: 10_000,
+    });
+    let response = scenario.connect(1, 9092).send(request).await.unwrap();
+    assert_eq!(response.topics[0].error_code, 0);
+    scenario.pass_seconds(10).await;
+    topic(scenario, "jobs")
+}
+
+#[test]
+fn a_reset_does_not_count_the_deleted_records_of_the_second_epoch_as_those_of_the_first() {
+    Simulation::run(1, async |simulation| {
+        let (mut scenario, _) = start(&simulation).await;
+        let offsets = topic(&scenario, CONSUMER_OFFSETS);
+        requests::reassign(&client(&scenario), offsets, 0, vec![COORDINATOR]).await;
+        let jobs = recreate_on_two_brokers(&scenario).await;
+        requests::reset_offsets(&client(&scenario), jobs, &[0]).await;
+        produce(&scenario, jobs, &[1, 2]).await;
+        // Broker 2 stays in the ISR, and so takes over in the next epoch.
+        scenario.node(2).pause();
+        scenario.pass_seconds(1).await;
+        let unreplicated = timeout(
+            Duration::from_millis(200),
+            produce(&scenario, jobs, &[3, 4]),
+        );
+        assert!(unreplicated.await.is_err());
+        scenario.node(1).kill().await;
+        scenario.node(2).resume();
+        scenario.pass_seconds(30).await;
+        let image = scenario.broker(2).image();
+        assert_eq!(image.topic("jobs").unwrap().partitions[0].leader_epoch.0, 1);
+        produce(&scenario, jobs, &[5, 6, 7]).await;
+        assert_eq!(drain(&scenario, jobs).await, [1, 2, 5, 6, 7]);
+        delete_all_records(&scenario, scenario.broker(2)).await;
+        requests::reset_offsets(&client(&scenario), jobs, &[5]).await;
+        let _leader = fail_over(&mut scenario, 2, 1).await;
+        assert_eq!(drain(&scenario, jobs).await, [3, 4]);
     });
 }
 
