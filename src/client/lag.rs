@@ -153,6 +153,19 @@ impl Backlog {
         }
     }
 
+    /// Corrects the backlog of a share group for its start offset. The record there is unfinished,
+    /// so at least that one is lost if the log starts later, however many others are finished.
+    #[must_use]
+    pub fn with_start(self, start: Offset, bounds: LogBounds) -> Backlog {
+        match self {
+            Backlog::Exact(records @ 1..) if start < bounds.start => Backlog::Deleted {
+                deleted: 1,
+                retained: records - 1,
+            },
+            other => other,
+        }
+    }
+
     /// Returns the number of records that the group can still read.
     pub fn records(self) -> Estimate {
         match self {
@@ -213,7 +226,8 @@ impl Position {
     /// offset.
     pub fn backlog(self, bounds: Option<LogBounds>) -> Backlog {
         let backlog = Backlog::new(self.offset(), bounds);
-        let (Position::Share(info), Some(_), Some(bounds)) = (self, self.offset(), bounds) else {
+        let (Position::Share(info), Some(start), Some(bounds)) = (self, self.offset(), bounds)
+        else {
             return backlog;
         };
         match info.lag {
@@ -221,7 +235,8 @@ impl Position {
             None => Backlog::Unknown,
             Some(lag) => match backlog {
                 Backlog::Deleted { .. } => {
-                    Backlog::new(Some(Offset(bounds.end.0.saturating_sub(lag))), Some(bounds))
+                    let offset = Offset(bounds.end.0.saturating_sub(lag));
+                    Backlog::new(Some(offset), Some(bounds)).with_start(start, bounds)
                 }
                 _ => Backlog::Exact(lag),
             },
@@ -448,5 +463,6 @@ mod tests {
             retained: 20,
         };
         assert_eq!(backlog(0, Some(24)), deleted);
+        assert_eq!(backlog(0, Some(10)).verdict(), Verdict::Deleted);
     }
 }

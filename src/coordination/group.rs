@@ -152,7 +152,7 @@ impl Group {
             Request::Delete => self
                 .delete_share_group(now, ticket, topics)
                 .unwrap_or_else(|| self.delete(now, ticket)),
-            Request::Explain => Step::reply(ticket, self.explain_reply(self.explain(now))),
+            Request::Explain => Step::reply(ticket, self.explain_reply(self.explain(now), topics)),
         };
         self.finish_step(now, step)
     }

@@ -183,8 +183,8 @@ impl Handler<ReadGroupCommits> for GroupActor {
     fn handle(&mut self, read: ReadGroupCommits, ctx: &mut Context<Self>) {
         let id = self.id();
         let image = self.image();
-        if let Some((topics, client)) = self.share_partitions() {
-            let commits = read_share_group(id, topics, &image, client, &read.budget);
+        if let Some((topics, client)) = self.used_share_partitions() {
+            let commits = read_share_group(id, &topics, &image, client, &read.budget);
             ctx.spawn(async move { read.slot.reply(commits.await) }.into_actor(self));
             return;
         }

@@ -139,6 +139,14 @@ impl GroupActor {
         ))
     }
 
+    /// Like [`Self::share_partitions`], with the partitions that wait for their state.
+    pub(super) fn used_share_partitions(&self) -> Option<(StateTopics, &ShareStateClient)> {
+        Some((
+            self.group.used_share_partitions(&self.context.topics())?,
+            &self.context.settings.share_state,
+        ))
+    }
+
     /// Executes a step: appends and replays its records, and holds its replies until they are
     /// committed.
     ///
@@ -425,7 +433,10 @@ impl Handler<ForwardedRequest> for GroupActor {
         if request == Request::Explain {
             // Reply without waiting for a commit, because a stuck commit may be the thing to
             // explain.
-            slot.reply(self.group.explain_reply(self.explain()));
+            slot.reply(
+                self.group
+                    .explain_reply(self.explain(), &self.context.topics()),
+            );
             return self.after_step(ctx);
         }
         let ticket = Ticket(self.handled);

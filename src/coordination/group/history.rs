@@ -5,6 +5,7 @@
 use super::Group;
 use super::decisions::{Decision, MemberLabel, RequestKind, TimeoutKind, rejection_reason};
 use crate::messages::{GroupError, Reply};
+use crate::topics::Topics;
 use crate::{GroupStep, Now};
 use milena_wire::model::{Explanation, RECENT_MAX, RecentCount, Timestamp};
 
@@ -45,12 +46,16 @@ impl Group {
     }
 
     /// Returns the reply to `milena why group` with this explanation.
-    pub fn explain_reply(&self, explanation: Result<Explanation, GroupError>) -> Reply {
-        let shared = self.share_partitions().into_iter().flatten();
-        let shared = shared.map(|(_, topic)| &topic.name);
+    pub fn explain_reply(
+        &self,
+        explanation: Result<Explanation, GroupError>,
+        topics: &dyn Topics,
+    ) -> Reply {
+        let shared = self.used_share_partitions(topics).into_iter().flatten();
+        let shared = shared.map(|(_, topic)| topic.name);
         Reply::Explain {
             explanation,
-            topics: self.offsets.topics().chain(shared).cloned().collect(),
+            topics: self.offsets.topics().cloned().chain(shared).collect(),
         }
     }
 

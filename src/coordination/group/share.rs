@@ -114,6 +114,12 @@ impl ShareGroup {
         &self.state.partitions.initialized
     }
 
+    /// Returns the partitions that have delivery state, and those that wait for it.
+    fn used_partitions(&self, topics: &dyn Topics) -> StateTopics {
+        let state = &self.state;
+        partitions::used_partitions(&state.partitions, &state.subscribed_topics(), topics)
+    }
+
     fn plan(&self) -> Plan {
         Plan::new(Arc::clone(&self.id), Arc::clone(&self.state))
     }

@@ -44,9 +44,8 @@ impl Group {
                 Step::reply(ticket, Reply::Share(ShareReply::Describe(share.describe())))
             }
             ShareRequest::ListPartitions => {
-                let topics = share.initialized().iter();
-                let partitions =
-                    topics.map(|(id, topic)| (*id, topic.partitions.iter().copied().collect()));
+                let used = share.used_partitions(topics).into_iter();
+                let partitions = used.map(|(id, topic)| (id, Vec::from_iter(topic.partitions)));
                 Step::reply(
                     ticket,
                     Reply::Share(ShareReply::ListPartitions(partitions.collect())),
@@ -93,5 +92,11 @@ impl Group {
     /// Returns the partitions that have delivery state, if this is a share group.
     pub fn share_partitions(&self) -> Option<&StateTopics> {
         self.kinds.get().map(ShareGroup::initialized)
+    }
+
+    /// Like [`Self::share_partitions`], with the partitions that wait for their state. Their records
+    /// count as lag too.
+    pub fn used_share_partitions(&self, topics: &dyn Topics) -> Option<StateTopics> {
+        Some(self.kinds.get::<ShareGroup>()?.used_partitions(topics))
     }
 }

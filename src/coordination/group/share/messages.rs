@@ -19,7 +19,7 @@ pub enum ShareRequest {
     Heartbeat(ShareHeartbeat),
     /// ShareGroupDescribe.
     Describe,
-    /// Lists the partitions that have delivery state, for DescribeShareGroupOffsets.
+    /// Lists the partitions that have delivery state or wait for it, for DescribeShareGroupOffsets.
     ListPartitions,
     /// AlterShareGroupOffsets.
     AlterOffsets(Vec<StartOffset>),

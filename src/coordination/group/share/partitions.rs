@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::messages::StartOffset;
 use crate::topics::Topics;
 use milena_wire::model::{Offset, TopicId};
-use milena_wire::protocol::consumer_offsets::share::StatePartitionsValue;
+use milena_wire::protocol::consumer_offsets::share::{StatePartitionsValue, StateTopics};
 
 /// Removes deleted topics. The share coordinator deletes their state itself.
 pub(super) fn forget_deleted_topics(value: &mut StatePartitionsValue, topics: &dyn Topics) {
@@ -42,6 +42,26 @@ pub(super) fn missing_partitions(
         );
     }
     missing
+}
+
+/// Returns the partitions that have delivery state, and those that wait for it.
+pub(super) fn used_partitions(
+    value: &StatePartitionsValue,
+    subscribed: &BTreeSet<Arc<str>>,
+    topics: &dyn Topics,
+) -> StateTopics {
+    let mut all = value.clone();
+    mark_initializing(
+        &mut all,
+        &missing_partitions(value, subscribed, topics),
+        topics,
+    );
+    for (id, waiting) in all.initializing {
+        let topic = all.initialized.entry(id).or_default();
+        topic.name = waiting.name;
+        topic.partitions.extend(waiting.partitions);
+    }
+    all.initialized
 }
 
 /// Returns a topic's partition count when the group first used it, or `None` if it is new to the

@@ -264,6 +264,17 @@ fn a_group_that_is_recreated_after_the_share_coordinator_has_forgotten_it_has_hi
 }
 
 #[test]
+fn partitions_that_wait_for_their_state_are_listed() {
+    let mut group = group();
+    beat(&mut group, "a", 0, Some(&["jobs"]));
+    fail(&mut group, &[(JOBS, 1)], None);
+    // The group is backing off, so it has not tried to initialize this topic yet.
+    beat(&mut group, "b", 0, Some(&["mail"]));
+    let all = Assignment::from([(JOBS, vec![0, 1]), (MAIL, vec![0])]);
+    assert_eq!(partitions(&mut group), all);
+}
+
+#[test]
 fn added_partitions_start_at_zero_and_deleted_topics_are_forgotten() {
     let mut group = group();
     beat(&mut group, "a", 0, Some(&["jobs", "mail"]));

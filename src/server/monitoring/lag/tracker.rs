@@ -84,7 +84,7 @@ impl Tracker {
         self.rows(groups, logs).any(|(_, progress, history, log)| {
             let counted = history.map_or(Offset::ZERO, |history| history.deleted_until);
             progress
-                .offset()
+                .start()
                 .is_some_and(|it| it.max(counted) < log.start)
         })
     }
@@ -149,7 +149,7 @@ pub(crate) fn confirm_deletions(groups: &mut [GroupCommits], later: &[GroupCommi
         let later = later.get(&group.group).map_or(&[][..], |it| it.as_slice());
         for (name, progress) in &mut group.partitions {
             let Some(log) = logs.get(name) else { continue };
-            if progress.offset().is_some_and(|it| it < log.bounds.start) {
+            if progress.start().is_some_and(|it| it < log.bounds.start) {
                 let found = later.binary_search_by(|(other, _)| other.cmp(name));
                 let found = found.ok().map(|at| later[at].1);
                 // An offset beyond the sampled end needs the bounds of the next measurement.
@@ -296,16 +296,7 @@ impl History {
         if let Some(offset) = progress.offset().filter(|offset| *offset <= log.log_end) {
             bounds.end = bounds.end.max(offset);
         }
-        // The deletion of transaction markers loses nothing.
-        let offset = progress
-            .offset()
-            .map(|offset| self.skip(offset).min(bounds.start).max(offset));
-        let backlog = Backlog::new(offset, Some(bounds));
-        if let (Backlog::Deleted { .. }, Some(offset)) = (backlog, offset) {
-            let new = (bounds.start - offset.max(self.deleted_until)).max(0);
-            self.deleted = self.deleted.saturating_add(new);
-            self.deleted_until = self.deleted_until.max(bounds.start);
-        }
+        let backlog = self.backlog(progress, bounds);
         let first = self.first_unread(progress, bounds);
         let is_waiting = bounds.blocks(first);
         let has_read_all = first >= bounds.end;
@@ -328,6 +319,25 @@ impl History {
             deleted: self.deleted,
             retention_percent: retention_percent(backlog.records(), age_ms, &log),
         }
+    }
+
+    /// Returns the backlog, and counts the deleted records in it.
+    fn backlog(&mut self, progress: Progress, bounds: LogBounds) -> Backlog {
+        // The deletion of transaction markers loses nothing.
+        let past_markers = |offset| self.skip(offset).min(bounds.start).max(offset);
+        let offset = progress.offset().map(past_markers);
+        let backlog = Backlog::new(offset, Some(bounds));
+        let Some((start, offset)) = progress.start().map(past_markers).zip(offset) else {
+            return backlog;
+        };
+        let backlog = backlog.with_start(start, bounds);
+        if let Backlog::Deleted { .. } = backlog {
+            let at_start = i64::from(start >= self.deleted_until);
+            let new = (bounds.start - offset.max(self.deleted_until)).max(at_start);
+            self.deleted = self.deleted.saturating_add(new);
+            self.deleted_until = self.deleted_until.max(bounds.start);
+        }
+        backlog
     }
 
     /// Applies Burrow's rules. A group that has read all it can counts as being at the end.

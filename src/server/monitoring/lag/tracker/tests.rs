@@ -8,6 +8,8 @@ const INTERVAL_MS: i64 = 10_000;
 struct Model {
     tracker: Tracker,
     offsets: Vec<Option<i64>>,
+    /// The start offset, if it is a share group.
+    start: Option<i64>,
     logs: Vec<LogState>,
     /// The offsets that hold transaction markers.
     markers: Vec<i64>,
@@ -23,6 +25,7 @@ impl Model {
         Model {
             tracker: Tracker::default(),
             offsets: offsets.to_vec(),
+            start: None,
             logs: vec![LogState::ending_at(Offset(end)); offsets.len()],
             markers: Vec::new(),
             now: Timestamp(90_000),
@@ -42,13 +45,20 @@ impl Model {
 
     fn inputs(&self) -> (Vec<GroupCommits>, Logs) {
         let names = (0..).map(|index| TopicPartition::new("t", index));
-        let progress = self.offsets.iter().map(|offset| match offset {
-            Some(offset) => Progress::Committed {
-                offset: Offset(*offset),
-                at: self.committed_at,
-            },
-            None => Progress::Missing,
-        });
+        let progress = self
+            .offsets
+            .iter()
+            .map(|offset| match (offset, self.start) {
+                (Some(offset), Some(start)) => Progress::Shared {
+                    start: Offset(start),
+                    offset: Offset(*offset),
+                },
+                (Some(offset), None) => Progress::Committed {
+                    offset: Offset(*offset),
+                    at: self.committed_at,
+                },
+                (None, _) => Progress::Missing,
+            });
         let group = GroupCommits {
             group: "g".into(),
             partitions: names.clone().zip(progress).collect(),
@@ -336,4 +346,15 @@ fn a_sawtooth_or_a_burst_that_drains_is_no_growth() {
         };
         assert!(!(0..300).any(|at| trend.falls_behind(totals(at))));
     }
+}
+
+#[test]
+fn finished_records_of_a_share_group_do_not_hide_the_deletion_of_earlier_ones() {
+    // Only the first ten of 100 records are unfinished.
+    let mut model = Model::new(&[Some(90)], 100);
+    model.start = Some(0);
+    assert_eq!(model.measure().deleted, 0);
+    model.logs[0].bounds.start = Offset(50);
+    let lag = model.measure_often();
+    assert_eq!((lag.verdict, lag.deleted), (Verdict::Deleted, 1));
 }
