@@ -375,8 +375,12 @@ impl GroupActor {
     fn after_step(&mut self, ctx: &mut Context<Self>) {
         // A group that does not exist yet must not count as loaded.
         let exists = !self.group.is_gone();
-        self.memory
-            .settle(if exists { self.group.memory_bytes() } else { 0 });
+        let bytes = if exists { self.group.memory_bytes() } else { 0 };
+        if self.group.awaits_assignment() {
+            self.memory.settle_upwards(bytes);
+        } else {
+            self.memory.settle(bytes);
+        }
         self.start_work(ctx);
         let held = self.held.front().map(|held| held.deadline);
         let deadline = self.group.next_timeout().into_iter().chain(held).min();

@@ -102,6 +102,13 @@ impl Reservation {
         }
     }
 
+    /// Like [`Self::settle`], but keeps what was reserved for a rebalance in progress.
+    pub(super) fn settle_upwards(&mut self, bytes: usize) {
+        if bytes > self.bytes {
+            self.settle(bytes);
+        }
+    }
+
     fn resize(&mut self, bytes: usize) {
         self.pool.held.fetch_add(bytes, Relaxed);
         self.pool.held.fetch_sub(self.bytes, Relaxed);

@@ -62,6 +62,12 @@ impl Group {
         GROUP_BYTES + self.id.len() + self.footprint.bytes + self.offsets.bytes() + unstored
     }
 
+    /// Whether members have been admitted, and the result of their rebalance is not stored yet.
+    pub fn awaits_assignment(&self) -> bool {
+        let group = self.kinds.get::<ClassicGroup>();
+        group.is_some_and(|group| !group.is_empty() && !group.is_stable())
+    }
+
     pub fn requester(&self, request: &Request) -> Requester {
         let by_epoch = |member_epoch: i32| match member_epoch {
             1.. => Requester::Member,
@@ -99,9 +105,15 @@ impl Group {
                 let mut bytes = classic_member_bytes(names, &join.protocols);
                 if self.requester(request) == Requester::NewMember {
                     // The rebalance stores each member's subscription for one protocol, and an
-                    // assignment of about that size.
+                    // assignment of about that size. With a sticky assignor, later subscriptions
+                    // also repeat the assignment.
                     let members = bytes + current.map_or(0, Membership::unstored_bytes);
-                    let stored = 2 * members / join.protocols.len().max(1);
+                    let is_sticky = join
+                        .protocols
+                        .iter()
+                        .any(|(name, _)| name.ends_with("sticky"));
+                    let copies = if is_sticky { 4 } else { 2 };
+                    let stored = copies * members / join.protocols.len().max(1);
                     bytes += stored.saturating_sub(self.footprint.bytes);
                 }
                 (&join.member_id, bytes)

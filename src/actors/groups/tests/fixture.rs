@@ -8,6 +8,7 @@ use actix::prelude::*;
 use crate::control_plane::MetadataChanged;
 use crate::groups::context::{CoordinatorSettings, GroupQuota};
 use crate::groups::host::GroupHost;
+use crate::groups::memory::GroupMemory;
 use crate::groups::messages::{GroupCall, ListGroups};
 use crate::groups::router::GroupRouter;
 use crate::partition::host::HostIndex;
@@ -38,6 +39,7 @@ pub(super) struct GroupFixture {
     pub(super) partitions: Fixture,
     pub(super) router: GroupRouter,
     pub(super) quota: GroupQuota,
+    pub(super) memory: GroupMemory,
     pub(super) metrics: Metrics,
     host: Addr<GroupHost>,
     image: Arc<Image>,
@@ -90,6 +92,7 @@ impl GroupFixture {
         overrides: Overrides,
     ) -> GroupFixture {
         let quota = GroupQuota::new(overrides.groups_max);
+        let memory = GroupMemory::new(usize::MAX);
         let metrics = Metrics::default();
         let tables = ConfigTables {
             topic: Arc::new(milena_settings::keys::topic_table()),
@@ -113,7 +116,7 @@ impl GroupFixture {
             decompressed_bytes_max: 1 << 24,
             quota: quota.clone(),
             share_state: crate::share_state::ShareStateClient::in_memory(),
-            memory: crate::groups::memory::GroupMemory::new(usize::MAX),
+            memory: memory.clone(),
             verifier: None,
             on_panic: Arc::new(|name| panic!("{name} panicked")),
             metrics: metrics.clone(),
@@ -132,6 +135,7 @@ impl GroupFixture {
             partitions: fixture,
             router,
             quota,
+            memory,
             metrics,
             host: host.start(),
             image: Arc::default(),

@@ -96,3 +96,19 @@ async fn heartbeats_write_no_records() {
         end
     );
 }
+
+#[actix::test]
+async fn a_joined_member_keeps_the_memory_for_its_assignment_and_later_subscriptions() {
+    const SUBSCRIPTION: usize = 100_000;
+    tokio::time::pause();
+    for (assignor, copies) in [("range", 3), ("cooperative-sticky", 5)] {
+        let groups = GroupFixture::start(Arc::new(MemoryDisk::new()), &[]).await;
+        let mut request = join("", 10_000);
+        if let Request::Join(join) = &mut request {
+            join.protocols = vec![(assignor.into(), vec![0; SUBSCRIPTION].into())];
+        }
+        let joined = groups.call("g", request).await;
+        assert!(matches!(joined, Some(Reply::Join(Ok(_)))), "{joined:?}");
+        assert!(groups.memory.held() >= copies * SUBSCRIPTION, "{assignor}");
+    }
+}
