@@ -9,6 +9,7 @@ use milena::config::ServerConfig;
 use milena::message;
 use milena::model::{Offset, Timestamp};
 use milena::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use milena::protocol::messages::produce_response::PartitionProduceResponse;
 use milena::protocol::messages::{ProduceRequest, ProduceResponse};
 use milena::protocol::{decode_response, encode_request};
 use milena::record::{BatchBuilder, Codec};
@@ -22,17 +23,26 @@ const DEADLINE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(50);
 
 fn produce_frame(partition: i32, codec: Codec, bytes: usize, acks: i16) -> Vec<u8> {
+    produce_frame_to(&[partition], codec, bytes, acks)
+}
+
+/// Returns a request with the same batch for each of the partitions.
+fn produce_frame_to(partitions: &[i32], codec: Codec, bytes: usize, acks: i16) -> Vec<u8> {
     let mut batch = BatchBuilder::new().codec(codec);
     batch.append(Timestamp(1), None, Some(&vec![7; bytes]), &[]);
+    let batch = batch.build().expect("a batch");
+    let partitions = partitions.iter().map(|index| {
+        message!(PartitionProduceData {
+            index: *index,
+            records: Some(batch.clone()),
+        })
+    });
     let request = message!(ProduceRequest {
         acks: acks,
         timeout_ms: 60_000,
         topic_data: vec![message!(TopicProduceData {
             name: "letters".into(),
-            partition_data: vec![message!(PartitionProduceData {
-                index: partition,
-                records: Some(batch.build().expect("a batch")),
-            })],
+            partition_data: partitions.collect(),
         })],
     });
     encode_request(0, 9, None, &request)
@@ -40,25 +50,38 @@ fn produce_frame(partition: i32, codec: Codec, bytes: usize, acks: i16) -> Vec<u
         .to_vec()
 }
 
-async fn stored_offset(socket: &mut TcpStream) -> i64 {
+async fn results(socket: &mut TcpStream) -> Vec<PartitionProduceResponse> {
     let mut frame = vec![0; socket.read_u32().await.expect("a size") as usize];
     socket.read_exact(&mut frame).await.expect("read");
-    let (_, response) = decode_response::<ProduceResponse>(frame.into(), 9).expect("decode");
-    let result = &response.responses[0].partition_responses[0];
+    let (_, mut response) = decode_response::<ProduceResponse>(frame.into(), 9).expect("decode");
+    response.responses.remove(0).partition_responses
+}
+
+async fn stored_offset(socket: &mut TcpStream) -> i64 {
+    let result = &results(socket).await[0];
     assert_eq!(result.error_code, 0, "{result:?}");
     result.base_offset
 }
 
 /// Starts a broker with two data threads and a topic that recompresses, and connects to it.
 async fn start(directory: &Path, environment: Environment) -> (BrokerHandle, TcpStream) {
+    start_with(directory, environment, "2", ("compression.type", "zstd")).await
+}
+
+async fn start_with(
+    directory: &Path,
+    environment: Environment,
+    threads: &str,
+    topic_setting: (&str, &str),
+) -> (BrokerHandle, TcpStream) {
     let config = ServerConfig::embedded(&[
         ("log.dirs", directory.to_str().expect("text")),
         ("listeners", "PLAINTEXT://127.0.0.1:0"),
-        ("milena.data.threads", "2"),
+        ("milena.data.threads", threads),
     ]);
     let broker = Broker::spawn(config.expect("settings"), environment).await;
     let broker = broker.expect("start");
-    let settings = [("compression.type", "zstd"), ("retention.ms", "-1")];
+    let settings = [topic_setting, ("retention.ms", "-1")];
     broker
         .create_topic("letters", 2, &settings)
         .await
@@ -117,6 +140,66 @@ async fn pipelined_batches_keep_their_order_through_recompression_and_moves() {
         }
     };
     timeout(DEADLINE, write).await.expect("two moves");
+    broker.stop().await.expect("stop");
+}
+
+#[tokio::test]
+async fn a_request_that_is_stored_in_slices_gets_its_results_in_order() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let setting = ("compression.type", "uncompressed");
+    let (broker, mut socket) =
+        start_with(directory.path(), Environment::system(), "2", setting).await;
+    // Partition 2 does not exist.
+    let partitions = [0, 1, 2].repeat(10);
+    let frames = [
+        produce_frame_to(&partitions, Codec::Zstd, 1_000_000, -1),
+        produce_frame(0, Codec::None, 1, 1),
+    ];
+    socket.write_all(&frames.concat()).await.expect("send");
+    let results = results(&mut socket).await;
+    let found = results.iter().map(|it| (it.index, it.base_offset));
+    let expected = (0..10).flat_map(|offset| [(0, offset), (1, offset), (2, -1)]);
+    assert_eq!(Vec::from_iter(found), Vec::from_iter(expected));
+    assert_eq!(stored_offset(&mut socket).await, 10);
+    broker.stop().await.expect("stop");
+}
+
+#[tokio::test]
+async fn the_log_append_time_of_a_slow_batch_does_not_precede_that_of_earlier_offsets() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let setting = ("message.timestamp.type", "LogAppendTime");
+    let (broker, mut slow) =
+        start_with(directory.path(), Environment::system(), "1", setting).await;
+    let mut quick = TcpStream::connect(broker.listening()[0].1)
+        .await
+        .expect("connect");
+    slow.write_all(&produce_frame(0, Codec::Zstd, 20 << 20, 1))
+        .await
+        .expect("send");
+    let mut stored = Vec::new();
+    for _ in 0..20 {
+        quick
+            .write_all(&produce_frame(0, Codec::None, 1, 1))
+            .await
+            .expect("send");
+        stored.extend(results(&mut quick).await);
+    }
+    stored.extend(results(&mut slow).await);
+    stored.sort_by_key(|it| it.base_offset);
+    assert_eq!(stored[0].base_offset, 0);
+    assert!(
+        stored.is_sorted_by_key(|it| it.log_append_time_ms),
+        "{stored:?}"
+    );
+    let mut records = broker.partition("letters", 0).stream(Offset::ZERO);
+    for result in stored {
+        let record = records
+            .next()
+            .await
+            .expect("a record")
+            .expect("a valid batch");
+        assert_eq!(record.timestamp.0, result.log_append_time_ms);
+    }
     broker.stop().await.expect("stop");
 }
 

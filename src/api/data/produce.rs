@@ -4,7 +4,8 @@
 //! adds record errors, 10 the current leader, 11 TRANSACTION_ABORTABLE, 12 implicit
 //! AddPartitionsToTxn (KIP-890) and 13 topic ids. No later request of the connection starts before
 //! the batches are sent, so requests take effect in order. While the handler waits for the replicas, it
-//! keeps no part of the frame, whose memory other requests need.
+//! keeps no part of the frame, whose memory other requests need, except between the slices of a
+//! request that recompression enlarges.
 
 mod validation;
 
@@ -12,15 +13,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::validation::{Admission, Validated};
+use self::validation::{Admission, Batches, Validated};
 use super::leader_hints::{endpoints, new_leader};
 use super::partition_queries::{count_traffic, send};
 use crate::data_path::DataPath;
 use crate::errors;
 use crate::gateway::Gateway;
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
-use milena_actors::partition::messages::Transaction;
 use milena_actors::partition::messages::{Append, AppendReply, WriteError};
+use milena_actors::partition::messages::{PartitionKey, Transaction};
+use milena_actors::runtime::disk_threads::JobFailure;
 use milena_actors::runtime::gather::Gathered;
 use milena_coordination::transaction::messages::TransactionError;
 use milena_metadata::Image;
@@ -45,6 +47,8 @@ struct PendingProduce {
     request: ProduceRequest,
     /// For each partition in request order: its validation error, or `None` if the batch was sent.
     rejections: Vec<Option<PartitionResult>>,
+    /// The replies for all slices but the last.
+    replies: Vec<Option<AppendReply>>,
     gathered: Gathered<AppendReply>,
 }
 
@@ -81,8 +85,21 @@ pub(crate) fn handle(
     let batches = admission.take_batches(&mut request);
     let transaction = transaction.ok().flatten();
     context.client_id = None;
-    if let Some(validated) = batches.validate_if_quick(&gateway.data) {
-        let begun = append(&gateway, &context, request, transaction.as_ref(), validated);
+    if let Some(Validated { valid, rejections }) = batches.validate_if_quick(&gateway.data) {
+        let deadline = deadline(&gateway.data, request.timeout_ms);
+        let begun = PendingProduce {
+            gathered: append(
+                &gateway,
+                &context,
+                request.acks,
+                deadline,
+                transaction.as_ref(),
+                valid,
+            ),
+            request,
+            rejections,
+            replies: Vec::new(),
+        };
         return Box::pin(respond(
             gateway,
             context,
@@ -93,13 +110,50 @@ pub(crate) fn handle(
     }
     context.connection.is_validating.set(true);
     Box::pin(async move {
-        let Ok(validated) = batches.validate_slowly(&gateway.data, &context).await else {
+        let Ok(begun) = append_in_slices(&gateway, &context, request, transaction, batches).await
+        else {
             return Reply::Close("a compute thread failed to validate its batches".to_owned());
         };
-        let begun = append(&gateway, &context, request, transaction.as_ref(), validated);
         context.connection.is_validating.set(false);
         respond(gateway, context, correlation_id, api_version, begun).await
     })
+}
+
+/// Validates the batches on a compute thread, and sends them. Each slice is stored before the next
+/// one is validated, so that only one is in memory.
+async fn append_in_slices(
+    gateway: &Gateway,
+    context: &RequestContext,
+    request: ProduceRequest,
+    transaction: Option<Arc<Transaction>>,
+    mut batches: Batches,
+) -> Result<PendingProduce, JobFailure> {
+    let mut rejections = Vec::new();
+    let mut replies = Vec::new();
+    let mut first_deadline = None;
+    loop {
+        let (slice, rest) = batches.validate_slice(&gateway.data, context).await?;
+        rejections.extend(slice.rejections);
+        let deadline = *first_deadline.get_or_insert(deadline(&gateway.data, request.timeout_ms));
+        let gathered = append(
+            gateway,
+            context,
+            request.acks,
+            deadline,
+            transaction.as_ref(),
+            slice.valid,
+        );
+        let Some(rest) = rest else {
+            return Ok(PendingProduce {
+                request,
+                rejections,
+                replies,
+                gathered,
+            });
+        };
+        replies.extend(gathered.all().await);
+        batches = rest;
+    }
 }
 
 async fn respond(
@@ -111,7 +165,8 @@ async fn respond(
 ) -> Reply {
     let acks = begun.request.acks;
     let request = begun.request;
-    let replies = begun.gathered.all().await;
+    let mut replies = begun.gathered.all().await;
+    replies.splice(..0, begun.replies);
     let is_full = |reply: &_| matches!(reply, Some(Err(WriteError::ProducerStateFull)));
     let is_refused = replies.iter().any(is_full);
     let results = merge_results(&gateway, &request, api_version, begun.rejections, replies);
@@ -171,12 +226,12 @@ fn after_refused_producer(gateway: &Gateway, context: &RequestContext, reply: Re
 fn append(
     gateway: &Gateway,
     context: &RequestContext,
-    request: ProduceRequest,
+    requested_acks: i16,
+    deadline: Moment,
     transaction: Option<&Arc<Transaction>>,
-    Validated { valid, rejections }: Validated,
-) -> PendingProduce {
-    let acks = acks(request.acks).unwrap_or(Acks::Leader);
-    let deadline = deadline(&gateway.data, request.timeout_ms);
+    valid: Vec<(PartitionKey, ValidBatch)>,
+) -> Gathered<AppendReply> {
+    let acks = acks(requested_acks).unwrap_or(Acks::Leader);
     let may_add_producer = may_add_producers(gateway, context);
     let append = |batch: ValidBatch, slot| Append {
         may_add_producer,
@@ -190,12 +245,7 @@ fn append(
         slot,
     };
     count_traffic(gateway, context, &valid);
-    let gathered = send(gateway, valid.len(), valid.into_iter(), append);
-    PendingProduce {
-        request,
-        rejections,
-        gathered,
-    }
+    send(gateway, valid.len(), valid.into_iter(), append)
 }
 
 /// Returns the request's transaction, if it has a transactional id, after authorizing that id.

@@ -56,6 +56,17 @@ pub fn validate_produce_within(
 }
 
 impl ValidBatch {
+    /// Replaces the log append time, if the batch has one.
+    #[doc(hidden)]
+    pub fn renew_log_append_time(&mut self, now: Timestamp) {
+        if self.header.timestamp_type() == TimestampType::LogAppendTime {
+            let mut bytes = BytesMut::from(std::mem::take(&mut self.bytes));
+            self.header.max_timestamp = now;
+            self.header = seal(self.header, &mut bytes);
+            self.bytes = bytes.freeze();
+        }
+    }
+
     /// Validates a batch that the broker built itself, such as a transaction marker. The format is
     /// checked, but restrictions on producers, such as the ban on control records, do not apply.
     pub fn from_builder(batch: Bytes, scratch: &mut Scratch) -> Result<ValidBatch, InvalidBatch> {

@@ -3,6 +3,7 @@ import socket
 import struct
 import time
 import uuid
+from collections.abc import Iterable
 
 import harness
 
@@ -83,7 +84,12 @@ def frame(key: int, version: int, body: bytes, flexible: bool = False) -> bytes:
 
 
 def produce_frame(topic: str, partition: int, batch: bytes, acks: int, timeout_ms: int) -> bytes:
-    data = many([text(topic) + many([struct.pack(">ii", partition, len(batch)) + batch])])
+    return produce_frame_to(topic, [partition], batch, acks, timeout_ms)
+
+
+def produce_frame_to(topic: str, partitions: Iterable[int], batch: bytes, acks: int, timeout_ms: int) -> bytes:
+    """A request with the same batch for each of the partitions."""
+    data = many([text(topic) + many([struct.pack(">ii", partition, len(batch)) + batch for partition in partitions])])
     return frame(PRODUCE, 7, struct.pack(">hhi", -1, acks, timeout_ms) + data)
 
 

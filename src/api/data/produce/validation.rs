@@ -1,7 +1,10 @@
 //! Authorizes and validates the batches of a Produce request.
 //!
-//! Invariant: an arbiter spends at most a few milliseconds on the codecs of one request. A request
-//! that needs more is validated on a compute thread, with the same result.
+//! Invariants: an arbiter spends at most a few milliseconds on the codecs of one request. A request
+//! that needs more is validated on a compute thread, with the same result. If recompression enlarges
+//! its batches, they are validated in slices, which limits their memory.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -27,6 +30,8 @@ const ADMIN_CLIENT_ID: &str = "__admin_client";
 const QUICK_WORK_MAX: usize = 4 << 20;
 /// Compressed batches are tried on the arbiter if they would fit its limit at this ratio.
 const USUAL_COMPRESSION_RATIO: usize = 8;
+/// A slice ends once recompression has added this much to its batches.
+const SLICE_GROWTH_BYTES: usize = 8 << 20;
 
 /// The facts about a request that decide which of its partitions accept a batch.
 pub(super) struct Admission<'a> {
@@ -118,46 +123,68 @@ impl Batches {
         }
         // Only decompression shows the real ratio, so it stops where the work would be too much.
         let ratio_max = USUAL_COMPRESSION_RATIO * QUICK_WORK_MAX / work.max(1);
-        let validated = self.validate(ratio_max, &mut data.codec_scratch.borrow_mut());
+        let validated = self.validate(ratio_max, &mut data.codec_scratch.borrow_mut(), |_| false);
         let may_have_stopped = work > 0 && validated.valid.len() < self.0.iter().flatten().count();
         (!may_have_stopped).then_some(validated)
     }
 
-    /// Validates the batches on a compute thread, whose time counts towards the client's quota.
-    pub(super) async fn validate_slowly(
-        self,
+    /// Validates the next slice on a compute thread, whose time counts towards the client's quota.
+    /// Also returns the batches that remain, if any.
+    pub(super) async fn validate_slice(
+        mut self,
         data: &DataPath,
         context: &RequestContext,
-    ) -> Result<Validated, JobFailure> {
+    ) -> Result<(Validated, Option<Batches>), JobFailure> {
         let window_bytes_max = data.limits.buffer_bytes_max;
         let quotas = context.quotas.clone();
+        // The job ends early if its request is dropped, so that it does not delay a shutdown.
+        let request = Arc::new(());
+        let awaited = Arc::downgrade(&request);
         let job = move || {
             let begun = Instant::now();
             let validated = self.validate(
                 usize::MAX,
                 &mut Scratch::with_window_limit(window_bytes_max),
+                |growth| growth >= SLICE_GROWTH_BYTES || awaited.strong_count() == 0,
             );
             if let Some(quotas) = quotas {
                 quotas.work.add(begun.elapsed());
             }
-            validated
+            self.0.drain(..validated.rejections.len());
+            (validated, Some(self).filter(|rest| !rest.0.is_empty()))
         };
-        data.compute.for_batches().run(job).await
+        let (mut validated, rest) = data.compute.for_batches().run(job).await?;
+        // Other batches may have been appended meanwhile, with later times.
+        let now = data.clock.wall();
+        for (_, batch) in &mut validated.valid {
+            batch.renew_log_append_time(now);
+        }
+        Ok((validated, rest))
     }
 
-    fn validate(&self, ratio_max: usize, scratch: &mut Scratch) -> Validated {
+    /// Stops after a batch if `is_enough` accepts the bytes that recompression has added so far.
+    fn validate(
+        &self,
+        ratio_max: usize,
+        scratch: &mut Scratch,
+        is_enough: impl Fn(usize) -> bool,
+    ) -> Validated {
         let mut valid = Vec::with_capacity(self.0.len());
-        let rejections = self.0.iter().map(|batch| match batch {
-            Ok(batch) => {
-                let result = batch.validate(ratio_max, scratch);
-                result.map(|it| valid.push((batch.key, it))).err()
+        let mut rejections = Vec::with_capacity(self.0.len());
+        let mut growth = 0;
+        for batch in &self.0 {
+            let result = batch.as_ref().map_err(Clone::clone).and_then(|batch| {
+                let stored = batch.validate(ratio_max, scratch)?;
+                growth += stored.bytes.len().saturating_sub(batch.bytes.len());
+                valid.push((batch.key, stored));
+                Ok(())
+            });
+            rejections.push(result.err());
+            if is_enough(growth) {
+                break;
             }
-            Err(rejection) => Some(rejection.clone()),
-        });
-        Validated {
-            rejections: rejections.collect(),
-            valid,
         }
+        Validated { valid, rejections }
     }
 }
 
