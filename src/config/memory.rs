@@ -47,8 +47,8 @@ const SHARES: &[(KeyName, u64)] = &[
 ];
 /// A busy TLS connection uses about this many times the memory of a plaintext one.
 const TLS_WEIGHT: u64 = 8;
-/// The smallest budget with which the kernel sizes send buffers. It gives a client that does not
-/// read up to 4 MiB, which is in no pool.
+/// The smallest budget with which the kernel sizes send buffers. It gives a connection up to 4 MiB,
+/// which is in no pool.
 const TUNED_BUFFERS_BYTES_MIN: u64 = 2048 * MIB;
 const SEND_BUFFER_BYTES: u64 = 102_400;
 const SEND_BUFFER: &str = "socket.send.buffer.bytes";

@@ -6,6 +6,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,10 +17,14 @@ use super::error::NetError;
 use super::quota::{ConnectionQuota, ConnectionSlot};
 use super::shutdown::Shutdown;
 use super::transport::{Stream, Transport};
+use milena_platform::socket::limit_unsent_bytes;
 use milena_telemetry::warnings::RateLimitedWarnings;
 
 /// The pause after `accept` fails for lack of file descriptors or memory.
 const PAUSE: Duration = Duration::from_millis(100);
+/// The most unsent data in a send buffer that the kernel sizes. A full buffer of several MiB would
+/// report room so rarely that a slow reader seemed stalled.
+const UNSENT_BYTES_MAX: usize = 256 << 10;
 
 /// The socket options of a listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -103,8 +108,10 @@ impl Listener {
                 SocketAddr::V6(_) => TcpSocket::new_v6()?,
             };
             socket.set_reuseaddr(true)?;
-            if let Some(bytes) = options.send_buffer_bytes {
-                socket.set_send_buffer_size(bytes)?;
+            match options.send_buffer_bytes {
+                Some(bytes) => socket.set_send_buffer_size(bytes)?,
+                // Some sandboxes lack the option, and only very slow readers need it.
+                None => drop(limit_unsent_bytes(socket.as_fd(), UNSENT_BYTES_MAX)),
             }
             if let Some(bytes) = options.receive_buffer_bytes {
                 socket.set_recv_buffer_size(bytes)?;
@@ -255,6 +262,24 @@ mod tests {
         assert_ne!(first.address().port(), 0);
         let second = Listener::bind(first.address(), &ListenOptions::default());
         assert!(matches!(second, Err(NetError::AddressInUse { .. })));
+    }
+
+    #[tokio::test]
+    async fn little_is_queued_for_a_client_that_does_not_read() {
+        let listener = Listener::bind(loopback(), &ListenOptions::default()).expect("a free port");
+        let client = TcpSocket::new_v4().expect("a socket");
+        client.set_recv_buffer_size(16 << 10).expect("a size");
+        let _client = client.connect(listener.address()).await.expect("accepted");
+        let Port::Socket(socket) = listener.port else {
+            unreachable!("the port is real");
+        };
+        let (server, _) = socket.accept().await.expect("accepted");
+        server.writable().await.expect("an empty buffer");
+        let queued: usize = std::iter::from_fn(|| server.try_write(&[0; 4096]).ok()).sum();
+        assert!(
+            queued <= 2 * UNSENT_BYTES_MAX || !milena_platform::is_linux(),
+            "{queued}"
+        );
     }
 
     #[tokio::test]

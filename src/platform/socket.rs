@@ -1,4 +1,4 @@
-//! Zero-copy sends, receive thresholds, port reservations and abstract socket addresses.
+//! Zero-copy sends, thresholds for readiness, port reservations and abstract socket addresses.
 
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -46,32 +46,51 @@ pub fn send_more(socket: BorrowedFd<'_>, bytes: &[u8]) -> io::Result<usize> {
 ///
 /// # Errors
 /// Fails if the descriptor is not a socket.
-#[allow(unsafe_code, reason = "rustix and socket2 lack this option")]
 pub fn set_receive_threshold(socket: BorrowedFd<'_>, bytes: usize) -> io::Result<()> {
     if !crate::is_linux_from(4, 18) {
         return Ok(());
     }
-    on_linux!({
-        use std::os::fd::AsRawFd as _;
-        let value = libc::c_int::try_from(bytes).unwrap_or(libc::c_int::MAX);
-        // SAFETY: the descriptor is borrowed, so it is open. The pointer and the length describe
-        // `value`, which the kernel only reads during the call.
-        let status = unsafe {
-            libc::setsockopt(
-                socket.as_raw_fd(),
-                libc::SOL_SOCKET,
-                libc::SO_RCVLOWAT,
-                (&raw const value).cast(),
-                size_of_val(&value) as libc::socklen_t,
-            )
-        };
-        if status == 0 {
-            Ok(())
-        } else {
-            Err(io::Error::last_os_error())
-        }
-    });
+    on_linux!({ set_option(socket, libc::SOL_SOCKET, libc::SO_RCVLOWAT, bytes) });
     Ok(())
+}
+
+/// Limits the bytes that a TCP socket queues without having sent them (`TCP_NOTSENT_LOWAT`). It
+/// reports room again once half of them are sent. Accepted sockets inherit the limit of their
+/// listener. This does nothing outside Linux.
+///
+/// # Errors
+/// Fails if the descriptor is not a TCP socket.
+pub fn limit_unsent_bytes(socket: BorrowedFd<'_>, bytes: usize) -> io::Result<()> {
+    on_linux!({ set_option(socket, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, bytes) });
+    Ok(())
+}
+
+#[cfg(target_os = "linux")]
+#[allow(unsafe_code, reason = "rustix lacks these options")]
+fn set_option(
+    socket: BorrowedFd<'_>,
+    level: libc::c_int,
+    name: libc::c_int,
+    value: usize,
+) -> io::Result<()> {
+    use std::os::fd::AsRawFd as _;
+    let value = libc::c_int::try_from(value).unwrap_or(libc::c_int::MAX);
+    // SAFETY: the descriptor is borrowed, so it is open. The pointer and the length describe
+    // `value`, which the kernel only reads during the call.
+    let status = unsafe {
+        libc::setsockopt(
+            socket.as_raw_fd(),
+            level,
+            name,
+            (&raw const value).cast(),
+            size_of_val(&value) as libc::socklen_t,
+        )
+    };
+    if status == 0 {
+        Ok(())
+    } else {
+        Err(io::Error::last_os_error())
+    }
 }
 
 /// Returns whether a listener with `SO_REUSEADDR` can bind an address to which another socket is
