@@ -4,8 +4,7 @@
 //! adds record errors, 10 the current leader, 11 TRANSACTION_ABORTABLE, 12 implicit
 //! AddPartitionsToTxn (KIP-890) and 13 topic ids. No later request of the connection starts before
 //! the batches are sent, so requests take effect in order. While the handler waits for the replicas, it
-//! keeps no part of the frame, whose memory other requests need, except between the slices of a
-//! request that recompression enlarges.
+//! keeps no part of the frame, whose memory other requests need.
 
 mod validation;
 
@@ -47,8 +46,7 @@ struct PendingProduce {
     request: ProduceRequest,
     /// For each partition in request order: its validation error, or `None` if the batch was sent.
     rejections: Vec<Option<PartitionResult>>,
-    /// The replies for all slices but the last.
-    replies: Vec<Option<AppendReply>>,
+    earlier_slices: Vec<Gathered<AppendReply>>,
     gathered: Gathered<AppendReply>,
 }
 
@@ -86,19 +84,11 @@ pub(crate) fn handle(
     let transaction = transaction.ok().flatten();
     context.client_id = None;
     if let Some(Validated { valid, rejections }) = batches.validate_if_quick(&gateway.data) {
-        let deadline = deadline(&gateway.data, request.timeout_ms);
         let begun = PendingProduce {
-            gathered: append(
-                &gateway,
-                &context,
-                request.acks,
-                deadline,
-                transaction.as_ref(),
-                valid,
-            ),
+            gathered: append(&gateway, &context, &request, transaction.as_ref(), valid),
             request,
             rejections,
-            replies: Vec::new(),
+            earlier_slices: Vec::new(),
         };
         return Box::pin(respond(
             gateway,
@@ -110,7 +100,8 @@ pub(crate) fn handle(
     }
     context.connection.is_validating.set(true);
     Box::pin(async move {
-        let Ok(begun) = append_in_slices(&gateway, &context, request, transaction, batches).await
+        let Ok(begun) =
+            append_in_slices(&gateway, &context, request, transaction.as_ref(), batches).await
         else {
             return Reply::Close("a compute thread failed to validate its batches".to_owned());
         };
@@ -119,39 +110,32 @@ pub(crate) fn handle(
     })
 }
 
-/// Validates the batches on a compute thread, and sends them. Each slice is stored before the next
+/// Validates the batches on a compute thread, and sends them. Each slice is written before the next
 /// one is validated, so that only one is in memory.
 async fn append_in_slices(
     gateway: &Gateway,
     context: &RequestContext,
     request: ProduceRequest,
-    transaction: Option<Arc<Transaction>>,
+    transaction: Option<&Arc<Transaction>>,
     mut batches: Batches,
 ) -> Result<PendingProduce, JobFailure> {
     let mut rejections = Vec::new();
-    let mut replies = Vec::new();
-    let mut first_deadline = None;
+    let mut earlier_slices = Vec::new();
     loop {
-        let (slice, rest) = batches.validate_slice(&gateway.data, context).await?;
+        let (mut slice, rest) = batches.validate_slice(&gateway.data, context).await?;
+        let rest = rest.map(|rest| (rest, slice.released()));
         rejections.extend(slice.rejections);
-        let deadline = *first_deadline.get_or_insert(deadline(&gateway.data, request.timeout_ms));
-        let gathered = append(
-            gateway,
-            context,
-            request.acks,
-            deadline,
-            transaction.as_ref(),
-            slice.valid,
-        );
-        let Some(rest) = rest else {
+        let gathered = append(gateway, context, &request, transaction, slice.valid);
+        let Some((rest, released)) = rest else {
             return Ok(PendingProduce {
                 request,
                 rejections,
-                replies,
+                earlier_slices,
                 gathered,
             });
         };
-        replies.extend(gathered.all().await);
+        earlier_slices.push(gathered);
+        released.await;
         batches = rest;
     }
 }
@@ -166,7 +150,9 @@ async fn respond(
     let acks = begun.request.acks;
     let request = begun.request;
     let mut replies = begun.gathered.all().await;
-    replies.splice(..0, begun.replies);
+    for slice in begun.earlier_slices.into_iter().rev() {
+        replies.splice(..0, slice.all().await);
+    }
     let is_full = |reply: &_| matches!(reply, Some(Err(WriteError::ProducerStateFull)));
     let is_refused = replies.iter().any(is_full);
     let results = merge_results(&gateway, &request, api_version, begun.rejections, replies);
@@ -226,12 +212,12 @@ fn after_refused_producer(gateway: &Gateway, context: &RequestContext, reply: Re
 fn append(
     gateway: &Gateway,
     context: &RequestContext,
-    requested_acks: i16,
-    deadline: Moment,
+    request: &ProduceRequest,
     transaction: Option<&Arc<Transaction>>,
     valid: Vec<(PartitionKey, ValidBatch)>,
 ) -> Gathered<AppendReply> {
-    let acks = acks(requested_acks).unwrap_or(Acks::Leader);
+    let acks = acks(request.acks).unwrap_or(Acks::Leader);
+    let deadline = deadline(&gateway.data, request.timeout_ms);
     let may_add_producer = may_add_producers(gateway, context);
     let append = |batch: ValidBatch, slot| Append {
         may_add_producer,

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::data::partition_queries::find_permitted;
@@ -59,6 +60,35 @@ pub(super) struct Validated {
     pub(super) valid: Vec<(PartitionKey, ValidBatch)>,
     /// For each partition in request order: its error, or `None` if its batch is valid.
     pub(super) rejections: Vec<Option<PartitionResult>>,
+}
+
+/// A batch that keeps a channel open until it is dropped.
+struct WatchedBytes {
+    bytes: Bytes,
+    _sender: mpsc::Sender<()>,
+}
+
+impl AsRef<[u8]> for WatchedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Validated {
+    /// Returns a future that completes once the logs have written or rejected the valid batches.
+    /// Like the memory of a frame, it does not wait for replicas.
+    pub(super) fn released(&mut self) -> impl Future<Output = ()> + use<> {
+        let (sender, mut receiver) = mpsc::channel(1);
+        for (_, batch) in &mut self.valid {
+            batch.bytes = Bytes::from_owner(WatchedBytes {
+                bytes: std::mem::take(&mut batch.bytes),
+                _sender: sender.clone(),
+            });
+        }
+        async move {
+            receiver.recv().await;
+        }
+    }
 }
 
 impl Admission<'_> {

@@ -13,7 +13,9 @@ use milena_metadata::Image;
 use milena_net::connector::{Connector, ConnectorOptions};
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode};
-use milena_wire::protocol::messages::create_topics_request::CreatableTopic;
+use milena_wire::protocol::messages::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic,
+};
 use milena_wire::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use milena_wire::protocol::messages::{
     CreateTopicsRequest, DescribeClusterRequest, ProduceRequest, wire_uuid,
@@ -135,6 +137,28 @@ impl Scenario {
             num_partitions: 3,
             replication_factor: 1i16,
         });
+        self.create(name, topic).await;
+    }
+
+    /// Creates a topic with the given replicas for each partition.
+    pub(super) async fn create_assigned_topic(&self, name: &str, replicas: &[&[i32]]) {
+        let assignments = (0..).zip(replicas).map(|(index, brokers)| {
+            message!(CreatableReplicaAssignment {
+                partition_index: index,
+                broker_ids: brokers.to_vec(),
+            })
+        });
+        let topic = message!(CreatableTopic {
+            name: name.into(),
+            num_partitions: -1,
+            replication_factor: -1i16,
+            assignments: assignments.collect(),
+        });
+        self.create(name, topic).await;
+        self.pass_seconds(10).await;
+    }
+
+    async fn create(&self, name: &str, topic: CreatableTopic) {
         let request = message!(CreateTopicsRequest {
             topics: vec![topic],
             timeout_ms: 10_000,

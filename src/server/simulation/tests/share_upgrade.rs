@@ -16,12 +16,7 @@ use crate::simulation::{Node, Simulation};
 use milena_config::ServerConfig;
 use milena_storage::log_dir::UPGRADE_EPOCHS_FILE;
 use milena_tier::{SeededStore, StoreFaults};
-use milena_wire::message;
 use milena_wire::model::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
-use milena_wire::protocol::messages::CreateTopicsRequest;
-use milena_wire::protocol::messages::create_topics_request::{
-    CreatableReplicaAssignment, CreatableTopic,
-};
 
 /// The broker with the only replica of the topic.
 const LEADER: i32 = 1;
@@ -305,33 +300,16 @@ fn a_replica_whose_emptied_log_ends_inside_a_batch_of_its_leader_catches_up() {
     });
 }
 
-/// Replaces the topic with one that is in its first leader epoch on brokers 1 and 2.
-async fn recreate_on_two_brokers(scenario: &Scenario) -> Topic {
-    scenario.broker(1).delete_topic("jobs").await.unwrap();
-    let request = message!(CreateTopicsRequest {
-        topics: vec![message!(CreatableTopic {
-            name: "jobs".into(),
-            num_partitions: -1,
-            replication_factor: -1i16,
-            assignments: vec![message!(CreatableReplicaAssignment {
-                broker_ids: vec![1, 2]
-            })],
-        })],
-        timeout_ms: 10_000,
-    });
-    let response = scenario.connect(1, 9092).send(request).await.unwrap();
-    assert_eq!(response.topics[0].error_code, 0);
-    scenario.pass_seconds(10).await;
-    topic(scenario, "jobs")
-}
-
 #[test]
 fn a_reset_does_not_count_the_deleted_records_of_the_second_epoch_as_those_of_the_first() {
     Simulation::run(1, async |simulation| {
         let (mut scenario, _) = start(&simulation).await;
         let offsets = topic(&scenario, CONSUMER_OFFSETS);
         requests::reassign(&client(&scenario), offsets, 0, vec![COORDINATOR]).await;
-        let jobs = recreate_on_two_brokers(&scenario).await;
+        // The new topic is in its first leader epoch.
+        scenario.broker(1).delete_topic("jobs").await.unwrap();
+        scenario.create_assigned_topic("jobs", &[&[1, 2]]).await;
+        let jobs = topic(&scenario, "jobs");
         requests::reset_offsets(&client(&scenario), jobs, &[0]).await;
         produce(&scenario, jobs, &[1, 2]).await;
         // Broker 2 stays in the ISR, and so takes over in the next epoch.
