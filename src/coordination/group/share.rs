@@ -114,7 +114,7 @@ impl ShareGroup {
         &self.state.partitions.initialized
     }
 
-    /// Returns the partitions that have delivery state, and those that wait for it.
+    /// Returns the partitions that have delivery state, and those for which members wait.
     fn used_partitions(&self, topics: &dyn Topics) -> StateTopics {
         let state = &self.state;
         partitions::used_partitions(&state.partitions, &state.subscribed_topics(), topics)

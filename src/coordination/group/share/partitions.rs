@@ -44,24 +44,19 @@ pub(super) fn missing_partitions(
     missing
 }
 
-/// Returns the partitions that have delivery state, and those that wait for it.
+/// Returns the partitions that have delivery state, and those for which members wait.
 pub(super) fn used_partitions(
     value: &StatePartitionsValue,
     subscribed: &BTreeSet<Arc<str>>,
     topics: &dyn Topics,
 ) -> StateTopics {
-    let mut all = value.clone();
-    mark_initializing(
-        &mut all,
-        &missing_partitions(value, subscribed, topics),
-        topics,
-    );
-    for (id, waiting) in all.initializing {
-        let topic = all.initialized.entry(id).or_default();
-        topic.name = waiting.name;
-        topic.partitions.extend(waiting.partitions);
+    let mut used = value.initialized.clone();
+    for topic in subscribed.iter().filter_map(|name| topics.by_name(name)) {
+        let entry = used.entry(topic.id).or_default();
+        entry.name = topic.name;
+        entry.partitions.extend(0..topic.partitions);
     }
-    all.initialized
+    used
 }
 
 /// Returns a topic's partition count when the group first used it, or `None` if it is new to the

@@ -272,6 +272,9 @@ fn partitions_that_wait_for_their_state_are_listed() {
     beat(&mut group, "b", 0, Some(&["mail"]));
     let all = Assignment::from([(JOBS, vec![0, 1]), (MAIL, vec![0])]);
     assert_eq!(partitions(&mut group), all);
+    beat(&mut group, "a", -1, None);
+    let used = Assignment::from([(JOBS, vec![1]), (MAIL, vec![0])]);
+    assert_eq!(partitions(&mut group), used);
 }
 
 #[test]
