@@ -67,6 +67,13 @@ impl Estimate {
         }
     }
 
+    fn at_least(value: i64) -> Estimate {
+        Estimate {
+            min: value,
+            max: None,
+        }
+    }
+
     /// Whether the value is known exactly.
     pub fn is_exact(self) -> bool {
         self.max == Some(self.min)
@@ -124,9 +131,9 @@ pub enum Backlog {
     /// The group's offset is below the log start offset.
     Deleted {
         /// The unread records that were deleted.
-        deleted: i64,
+        deleted: Estimate,
         /// The unread records that remain.
-        retained: i64,
+        retained: Estimate,
     },
     /// The group's offset is beyond the end of the log, so the group may skip new records.
     BeyondEnd,
@@ -146,32 +153,32 @@ impl Backlog {
             None => Backlog::AtMost(retained),
             Some(offset) if offset > end => Backlog::BeyondEnd,
             Some(offset) if offset < start => Backlog::Deleted {
-                deleted: start.0.saturating_sub(offset.0),
-                retained,
+                deleted: Estimate::exact(start.0.saturating_sub(offset.0)),
+                retained: Estimate::exact(retained),
             },
             Some(offset) => Backlog::Exact(end.0.saturating_sub(offset.0)),
         }
     }
 
-    /// Corrects the backlog of a share group for its start offset. The record there is unfinished,
-    /// so at least that one is lost if the log starts later, however many others are finished.
-    #[must_use]
-    pub fn with_start(self, start: Offset, bounds: LogBounds) -> Backlog {
-        match self {
-            Backlog::Exact(records @ 1..) if start < bounds.start => Backlog::Deleted {
-                deleted: 1,
-                retained: records - 1,
-            },
-            other => other,
+    /// Like [`Backlog::new`], for a share group. `offset` adds the finished records to its `start`
+    /// offset. The record at the start is unfinished, but it is unknown where the others are.
+    pub fn of_share_group(start: Offset, offset: Offset, bounds: LogBounds) -> Backlog {
+        let backlog = Backlog::new(Some(offset), Some(bounds));
+        if start >= bounds.start || start == offset || offset >= bounds.end {
+            return backlog;
+        }
+        let deleted = bounds.start.0.saturating_sub(offset.0).max(1);
+        Backlog::Deleted {
+            deleted: Estimate::at_least(deleted),
+            retained: Estimate::at_most(bounds.end.0.saturating_sub(offset.0) - deleted),
         }
     }
 
     /// Returns the number of records that the group can still read.
     pub fn records(self) -> Estimate {
         match self {
-            Backlog::Exact(retained) | Backlog::Deleted { retained, .. } => {
-                Estimate::exact(retained)
-            }
+            Backlog::Exact(records) => Estimate::exact(records),
+            Backlog::Deleted { retained, .. } => retained,
             Backlog::AtMost(records) => Estimate::at_most(records),
             Backlog::BeyondEnd | Backlog::Unknown => Estimate::UNKNOWN,
         }
@@ -184,11 +191,12 @@ impl Backlog {
             .filter(|oldest| oldest.0 >= 0)
             .map(|oldest| now.0.saturating_sub(oldest.0))
             .filter(|age| *age >= -CLOCK_SKEW_MS_MAX);
-        match (self, age) {
-            (Backlog::Exact(0) | Backlog::Deleted { retained: 0, .. }, _) => Estimate::exact(0),
-            (Backlog::BeyondEnd | Backlog::Unknown, _) | (_, None) => Estimate::UNKNOWN,
-            (Backlog::AtMost(_), Some(age)) => Estimate::at_most(age),
-            (Backlog::Exact(_) | Backlog::Deleted { .. }, Some(age)) => Estimate::exact(age),
+        let records = self.records();
+        match (records.value(), age) {
+            (Some(0), _) => Estimate::exact(0),
+            (None, _) | (_, None) => Estimate::UNKNOWN,
+            (_, Some(age)) if records.is_exact() => Estimate::exact(age),
+            (_, Some(age)) => Estimate::at_most(age),
         }
     }
 
@@ -236,7 +244,7 @@ impl Position {
             Some(lag) => match backlog {
                 Backlog::Deleted { .. } => {
                     let offset = Offset(bounds.end.0.saturating_sub(lag));
-                    Backlog::new(Some(offset), Some(bounds)).with_start(start, bounds)
+                    Backlog::of_share_group(start, offset, bounds)
                 }
                 _ => Backlog::Exact(lag),
             },
@@ -458,11 +466,10 @@ mod tests {
         assert_eq!(backlog(20, Some(3)), Backlog::Exact(3));
         assert_eq!(backlog(20, None), Backlog::Unknown);
         assert_eq!(backlog(40, Some(0)), Backlog::BeyondEnd);
-        let deleted = Backlog::Deleted {
-            deleted: 4,
-            retained: 20,
-        };
-        assert_eq!(backlog(0, Some(24)), deleted);
-        assert_eq!(backlog(0, Some(10)).verdict(), Verdict::Deleted);
+        let deleted = |deleted, retained| Backlog::Deleted { deleted, retained };
+        let (exact, at_least, at_most) = (Estimate::exact, Estimate::at_least, Estimate::at_most);
+        assert_eq!(backlog(0, Some(30)), deleted(exact(10), exact(20)));
+        assert_eq!(backlog(0, Some(24)), deleted(at_least(4), at_most(20)));
+        assert_eq!(backlog(0, Some(10)), deleted(at_least(1), at_most(9)));
     }
 }

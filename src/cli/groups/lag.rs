@@ -132,9 +132,12 @@ impl GroupLag {
             _ => None,
         });
         let deleted = self.select(|lag| match lag.backlog {
-            Backlog::Deleted { deleted, .. } => Some(deleted),
+            Backlog::Deleted { deleted, .. } => deleted.value(),
             _ => None,
         });
+        let may_have_lost_more = self.partitions.values().any(
+            |lag| matches!(lag.backlog, Backlog::Deleted { deleted, .. } if !deleted.is_exact()),
+        );
         let beyond = self.select(|lag| (lag.backlog == Backlog::BeyondEnd).then_some(0));
         let is_share = self.partitions.values().any(|lag| lag.is_share);
         let unknown = self.select(|lag| (lag.backlog == Backlog::Unknown).then_some(0));
@@ -145,7 +148,8 @@ impl GroupLag {
                 format!("no offset for {names}, where up to {records} may be unread")
             }),
             deleted.map(|(names, count)| {
-                format!("{} deleted from {names}", plural(count, "unread record"))
+                let bound = if may_have_lost_more { "at least " } else { "" };
+                format!("{bound}{} deleted from {names}", plural(count, "unread record"))
             }),
             beyond.map(|(names, _)| {
                 if is_share {

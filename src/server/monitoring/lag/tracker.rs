@@ -326,11 +326,11 @@ impl History {
         // The deletion of transaction markers loses nothing.
         let past_markers = |offset| self.skip(offset).min(bounds.start).max(offset);
         let offset = progress.offset().map(past_markers);
-        let backlog = Backlog::new(offset, Some(bounds));
         let Some((start, offset)) = progress.start().map(past_markers).zip(offset) else {
-            return backlog;
+            return Backlog::new(None, Some(bounds));
         };
-        let backlog = backlog.with_start(start, bounds);
+        // For the other groups, both offsets are the committed one.
+        let backlog = Backlog::of_share_group(start, offset, bounds);
         if let Backlog::Deleted { .. } = backlog {
             let at_start = i64::from(start >= self.deleted_until);
             let new = (bounds.start - offset.max(self.deleted_until)).max(at_start);

@@ -357,4 +357,5 @@ fn finished_records_of_a_share_group_do_not_hide_the_deletion_of_earlier_ones() 
     model.logs[0].bounds.start = Offset(50);
     let lag = model.measure_often();
     assert_eq!((lag.verdict, lag.deleted), (Verdict::Deleted, 1));
+    assert_eq!(lag.records, Estimate::at_most(9));
 }
