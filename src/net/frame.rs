@@ -11,6 +11,7 @@ use std::io;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
+use tokio::task::coop::has_budget_remaining;
 
 use super::credits::{Charge, Credits, FREE_BYTES, LARGE_FRAME_BYTES};
 use super::transport::Transport;
@@ -56,6 +57,8 @@ pub(crate) struct FrameReader {
     read_ahead_bytes: usize,
     /// The charge for that allocation, while the connection waits with bytes in it.
     read_ahead: Charge,
+    /// Whether the transport has been empty since the last read.
+    was_drained: bool,
 }
 
 impl FrameReader {
@@ -68,6 +71,7 @@ impl FrameReader {
             charge: None,
             read_ahead_bytes: 0,
             read_ahead: Charge::default(),
+            was_drained: true,
         }
     }
 
@@ -131,6 +135,18 @@ impl FrameReader {
         charge.has_room()
     }
 
+    /// Whether the client could send more of the current frame, but has left fewer than `bytes` of
+    /// it in the transport.
+    ///
+    /// The kernel frees a buffer only when all of it is read. A few bytes that the last read left
+    /// behind can therefore keep the receive window closed, which is not the client's fault.
+    pub(crate) fn is_starved(&mut self, transport: &Transport, bytes: usize) -> bool {
+        let (arrived, size) = self.progress();
+        let unread = transport.unread_bytes();
+        self.was_drained |= unread == 0;
+        self.was_drained && unread < bytes.min(size.saturating_sub(arrived))
+    }
+
     /// Discards the buffered bytes after the connection has stopped reading.
     pub(crate) fn forget(&mut self) {
         self.buffer = BytesMut::new();
@@ -189,6 +205,17 @@ impl FrameReader {
 
     /// Reads once into the buffer and returns the byte count; 0 means end of stream.
     pub(crate) fn poll_fill(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut Transport,
+    ) -> Poll<io::Result<usize>> {
+        let read = self.poll_read(cx, transport);
+        // The runtime also suspends a task that has read too often, although bytes remain.
+        self.was_drained = read.is_pending() && has_budget_remaining();
+        read
+    }
+
+    fn poll_read(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut Transport,

@@ -27,6 +27,7 @@ impl<S: Service> Connection<S> {
     pub(super) fn wait_state(&mut self) -> WaitState {
         self.reader.charge_buffer();
         self.count_waiting_bytes();
+        let is_client_awaited = self.is_client_awaited();
         let next = self.next.as_ref();
         let request = next.map(|next| &next.charge).or(self.reader.large());
         let is_behind_own_requests = next.is_some_and(|next| !self.is_in_turn(&next.frame));
@@ -35,8 +36,7 @@ impl<S: Service> Connection<S> {
             || !is_behind_own_requests && next.is_some_and(|next| !self.has_response_room(next));
         let read_ahead = Some(self.reader.read_ahead()).filter(|charge| charge.bytes() > 0);
         let paused = request.into_iter().chain(read_ahead);
-        let is_awaited = paused.clone().next().is_some() && self.is_client_awaited(has_room);
-        let paused = paused.filter(|_| is_awaited);
+        let paused = paused.filter(|_| is_client_awaited);
         // Even a request without any bytes may hold the head of the queue.
         let paused_bytes: usize = paused.clone().map(|charge| charge.needed().max(1)).sum();
         let waiting_bytes = self
@@ -55,11 +55,10 @@ impl<S: Service> Connection<S> {
     /// Whether progress depends on the client, which must read responses or send the rest of its
     /// request. A client whose request waits for memory is expected to keep the socket buffer
     /// filled.
-    fn is_client_awaited(&self, has_room: bool) -> bool {
-        let has_sent = || {
-            let (arrived, size) = self.reader.progress();
-            self.transport.unread_bytes() >= PROGRESS_BYTES.min(size.saturating_sub(arrived))
-        };
-        !self.is_below_write_limit() || self.may_read() && (has_room || !has_sent())
+    fn is_client_awaited(&mut self) -> bool {
+        let has_room = self.reader.large().is_none_or(Charge::has_room);
+        !self.is_below_write_limit()
+            || self.may_read()
+                && (has_room || self.reader.is_starved(&self.transport, PROGRESS_BYTES))
     }
 }

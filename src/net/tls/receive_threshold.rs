@@ -38,6 +38,11 @@ impl ReceiveThreshold {
         self.record.advance(bytes);
     }
 
+    /// The bytes of an incomplete record that rustls holds.
+    pub(super) fn partial_record_bytes(&self) -> usize {
+        self.record.received()
+    }
+
     /// Returns the threshold to set, if it changes while `plaintext_bytes` more are awaited.
     pub(super) fn update(&mut self, cx: &mut Context<'_>, plaintext_bytes: usize) -> Option<usize> {
         let before = self.bytes();

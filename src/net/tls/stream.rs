@@ -120,6 +120,8 @@ pub(super) struct TlsStream {
     explain: fn(&io::Error) -> String,
     peer: SocketAddr,
     local: SocketAddr,
+    /// The bytes that rustls has decrypted, and that have not been read.
+    decrypted_bytes: usize,
 }
 
 impl TlsStream {
@@ -135,7 +137,21 @@ impl TlsStream {
             local: transport.local_address().unwrap_or(NOWHERE),
             inner,
             explain,
+            decrypted_bytes: 0,
         }
+    }
+
+    fn count_decrypted_bytes(&mut self) {
+        if self.inner.get_ref().1.wants_read() {
+            self.decrypted_bytes = 0;
+            return;
+        }
+        // rustls has processed all complete records, so this only returns its state.
+        let state = match &mut self.inner {
+            tokio_rustls::TlsStream::Client(stream) => stream.get_mut().1.process_new_packets(),
+            tokio_rustls::TlsStream::Server(stream) => stream.get_mut().1.process_new_packets(),
+        };
+        self.decrypted_bytes = state.map_or(0, |state| state.plaintext_bytes_to_read());
     }
 
     fn explained(&self, error: io::Error) -> io::Error {
@@ -174,10 +190,9 @@ impl Stream for TlsStream {
 
     fn unread_bytes(&self) -> usize {
         let read_ahead = self.inner.get_ref().0;
-        read_ahead
-            .ahead
-            .len()
-            .saturating_add(read_ahead.transport.unread_bytes())
+        let in_rustls = self.decrypted_bytes + read_ahead.threshold.partial_record_bytes();
+        let buffered = in_rustls + read_ahead.ahead.len();
+        buffered.saturating_add(read_ahead.transport.unread_bytes())
     }
 
     fn register_here(&mut self) -> io::Result<()> {
@@ -203,7 +218,9 @@ impl AsyncRead for TlsStream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        match ready!(Pin::new(&mut self.inner).poll_read(cx, buffer)) {
+        let read = ready!(Pin::new(&mut self.inner).poll_read(cx, buffer));
+        self.count_decrypted_bytes();
+        match read {
             Err(error) if !is_end(&error) => Poll::Ready(Err(self.explained(error))),
             _ => Poll::Ready(Ok(())),
         }

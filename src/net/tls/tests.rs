@@ -148,6 +148,32 @@ async fn connect(acceptor: &TlsAcceptor, client: TlsSettings, host: &str) -> End
     tokio::join!(connecting, greeting)
 }
 
+/// Uses a real socket, because only that reports the number of unread bytes.
+#[tokio::test]
+async fn bytes_that_rustls_has_decrypted_count_as_unread() {
+    let authority = Authority::new();
+    let broker = authority.sign("broker", |_| {});
+    let acceptor = TlsAcceptor::new(settings(Some(&broker), None, &[])).unwrap();
+    let any_host = [("ssl.endpoint.identification.algorithm", "")];
+    let client = settings(None, Some(authority.pem()), &any_host);
+    let network = TlsNetwork::new(Arc::new(crate::SystemNetwork), client).unwrap();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let accepting = async {
+        let (socket, _) = listener.accept().await.unwrap();
+        acceptor.accept(Transport::Tcp(socket), &context()).await
+    };
+    let connecting = network.connect("127.0.0.1", listener.local_addr().unwrap().port());
+    let (ours, accepted) = tokio::join!(connecting, accepting);
+    let (mut ours, (mut theirs, _)) = (ours.unwrap(), accepted.unwrap());
+
+    ours.write_all(&[7; 10_000]).await.unwrap();
+    ours.flush().await.unwrap();
+    for (read, unread) in [(4096, 5904), (5904, 0)] {
+        theirs.read_exact(&mut vec![0; read]).await.unwrap();
+        assert_eq!(theirs.unread_bytes(), unread);
+    }
+}
+
 #[tokio::test]
 async fn the_principal_is_the_subject_of_the_client_certificate() {
     let authority = Authority::new();

@@ -131,6 +131,37 @@ fn stalled_clients_are_closed_together_even_while_queued_for_memory() {
 }
 
 #[test]
+fn a_queued_client_is_not_closed_for_bytes_that_the_broker_left_in_its_socket() {
+    run(async {
+        let context = shared(ConnectionLimits::default());
+        let mut working = start_in(context.clone(), 2 << 20);
+        let request = large("w", 1_300_000);
+        working.send(&[&request]).await;
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
+        let listener = listener.expect("a port");
+        let client = tokio::net::TcpStream::connect(listener.local_addr().expect("bound")).await;
+        let mut client = client.expect("accepted");
+        let (server, _) = listener.accept().await.expect("connected");
+        // The broker reads a few hundred of these. The rest may keep the receive window closed.
+        let frame = framed(&large("x", 100_000));
+        client.write_all(&frame[..10_000]).await.expect("open");
+        let serving = serve(Transport::Tcp(server), Script::default(), context.clone());
+        let serving = tokio::task::spawn_local(serving);
+        for _ in 0..10 {
+            seconds(1).await;
+        }
+        assert!(!serving.is_finished());
+
+        // Once the broker has read everything, the client is the one that stalls.
+        working.script.complete(&request[..20]);
+        assert!(matches!(
+            serving.await,
+            Ok(CloseReason::FrameStalled { arrived: 9996, .. })
+        ));
+    });
+}
+
+#[test]
 fn partial_requests_that_exhaust_the_budget_all_complete_when_they_resume() {
     run(async {
         let context = shared(ConnectionLimits::default());
