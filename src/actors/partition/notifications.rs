@@ -133,7 +133,7 @@ impl PartitionActor {
     pub(super) fn ends(&self) -> Ends {
         let log = self.partition.log_end_offset();
         let committed = self.partition.high_watermark();
-        self.ends_at([log, committed, self.partition.last_stable_offset()])
+        self.ends_at([log, committed, self.last_stable_offset()])
     }
 
     fn ends_at(&self, offsets: [Offset; 3]) -> Ends {

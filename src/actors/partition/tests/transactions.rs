@@ -128,6 +128,21 @@ async fn a_transaction_is_open_until_its_marker_is_committed() {
 }
 
 #[actix::test]
+async fn deleting_the_start_of_an_open_transaction_wakes_a_read_committed_fetch() {
+    tokio::time::pause();
+    let fixture = Fixture::start(Arc::new(MemoryDisk::new()), &topic("t", 1, &[])).await;
+    for sequence in 0..2 {
+        let appended = outcome(fixture.append(1, in_transaction(1, sequence))).await;
+        assert_eq!(appended, Ok(sequence.into()));
+    }
+    let waiter = DelayedFetch::new(1);
+    assert!(read_committed(&fixture, 0, &waiter).await.plan.is_empty());
+    assert!(matches!(fixture.delete_records(1, 1).await, Some(Ok(_))));
+    fixture.settle().await;
+    assert!(waiter.waker().is_over());
+}
+
+#[actix::test]
 async fn an_open_transaction_is_known_after_a_start() {
     tokio::time::pause();
     let disk = Arc::new(MemoryDisk::new());
