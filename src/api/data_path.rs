@@ -16,6 +16,7 @@ use bytes::BytesMut;
 use super::affinity::ThreadLoads;
 use super::cold_read_limits::ColdReadLimits;
 use super::fetch_session::FetchSessions;
+use super::growth_memory::GrowthMemory;
 use super::known_bounds::KnownBounds;
 use crate::description_turns::DescriptionTurns;
 use milena_actors::partition::host::PartitionRouter;
@@ -113,6 +114,7 @@ pub struct DataPath {
     /// The memory that all connections hold in unread responses.
     pub waiting: WaitingBytes,
     pub descriptions: DescriptionTurns,
+    pub growth: GrowthMemory,
     pub cold_reads: ColdReadLimits,
     /// The memory of the producer state of all partitions.
     pub producers: Arc<ProducerMemory>,
@@ -147,6 +149,7 @@ impl DataPath {
             codec_scratch: RefCell::new(Scratch::with_window_limit(limits.buffer_bytes_max)),
             waiting: WaitingBytes::new(usize::MAX),
             descriptions: DescriptionTurns::default(),
+            growth: GrowthMemory::new(limits.buffer_bytes_max),
             cold_reads: ColdReadLimits::default(),
             producers: Arc::default(),
             thread: 0,

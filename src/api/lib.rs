@@ -27,6 +27,7 @@ pub mod faults;
 pub mod fetch_session;
 pub mod gateway;
 mod groups;
+pub mod growth_memory;
 mod handler;
 pub mod internal_topics;
 mod known_bounds;

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::validation::{Admission, Batches, Validated};
+use self::validation::{Admission, Batches, SliceError};
 use super::leader_hints::{endpoints, new_leader};
 use super::partition_queries::{count_traffic, send};
 use crate::data_path::DataPath;
@@ -21,7 +21,6 @@ use crate::gateway::Gateway;
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_actors::partition::messages::{Append, AppendReply, WriteError};
 use milena_actors::partition::messages::{PartitionKey, Transaction};
-use milena_actors::runtime::disk_threads::JobFailure;
 use milena_actors::runtime::gather::Gathered;
 use milena_coordination::transaction::messages::TransactionError;
 use milena_metadata::Image;
@@ -83,7 +82,8 @@ pub(crate) fn handle(
     let batches = admission.take_batches(&mut request);
     let transaction = transaction.ok().flatten();
     context.client_id = None;
-    if let Some(Validated { valid, rejections }) = batches.validate_if_quick(&gateway.data) {
+    if let Some(validated) = batches.validate_if_quick(&gateway.data) {
+        let (valid, rejections) = (validated.valid, validated.rejections);
         let begun = PendingProduce {
             gathered: append(&gateway, &context, &request, transaction.as_ref(), valid),
             request,
@@ -100,33 +100,31 @@ pub(crate) fn handle(
     }
     context.connection.is_validating.set(true);
     Box::pin(async move {
-        let Ok(begun) =
-            append_in_slices(&gateway, &context, request, transaction.as_ref(), batches).await
-        else {
-            return Reply::Close("a compute thread failed to validate its batches".to_owned());
+        let begun = append_in_slices(&gateway, &context, request, transaction.as_ref(), batches);
+        let begun = match begun.await {
+            Ok(begun) => begun,
+            Err(error) => return Reply::Close(error.to_string()),
         };
         context.connection.is_validating.set(false);
         respond(gateway, context, correlation_id, api_version, begun).await
     })
 }
 
-/// Validates the batches on a compute thread, and sends them. Each slice is written before the next
-/// one is validated, so that only one is in memory.
+/// Validates the batches on a compute thread, and sends them slice by slice.
 async fn append_in_slices(
     gateway: &Gateway,
     context: &RequestContext,
     request: ProduceRequest,
     transaction: Option<&Arc<Transaction>>,
     mut batches: Batches,
-) -> Result<PendingProduce, JobFailure> {
+) -> Result<PendingProduce, SliceError> {
     let mut rejections = Vec::new();
     let mut earlier_slices = Vec::new();
     loop {
-        let (mut slice, rest) = batches.validate_slice(&gateway.data, context).await?;
-        let rest = rest.map(|rest| (rest, slice.released()));
+        let (slice, rest) = batches.validate_slice(&gateway.data, context).await?;
         rejections.extend(slice.rejections);
         let gathered = append(gateway, context, &request, transaction, slice.valid);
-        let Some((rest, released)) = rest else {
+        let Some(rest) = rest else {
             return Ok(PendingProduce {
                 request,
                 rejections,
@@ -135,7 +133,6 @@ async fn append_in_slices(
             });
         };
         earlier_slices.push(gathered);
-        released.await;
         batches = rest;
     }
 }

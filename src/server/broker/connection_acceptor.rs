@@ -45,6 +45,7 @@ use milena_api::gateway::{
     Controller, Directories, Gateway, Groups, Levels, QuorumState, ShareDelivery, ShareStateAccess,
     StaticConfig, Transactions,
 };
+use milena_api::growth_memory::GrowthMemory;
 use milena_api::sasl::{Authenticated, Authenticator, ClusterUsers, MovedLogin, TokenKeys};
 use milena_api::table::request_times;
 use milena_api::throttling::ClientQuotas;
@@ -100,6 +101,7 @@ pub(super) struct AcceptorParts {
     pub(super) random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
     pub(super) context: ConnectionContext,
     pub(super) descriptions: DescriptionTurns,
+    pub(super) growth: GrowthMemory,
     pub(super) producer_memory: Arc<ProducerMemory>,
     pub(super) cold_reads: ColdReadLimits,
     pub(super) loads: ThreadLoads,
@@ -299,6 +301,7 @@ fn data_path(parts: &AcceptorParts, thread: usize) -> DataPath {
     );
     data.waiting = parts.context.waiting.clone();
     data.descriptions = parts.descriptions.clone();
+    data.growth = parts.growth.clone();
     data.cold_reads = parts.cold_reads.clone();
     data.producers = Arc::clone(&parts.producer_memory);
     data.thread = thread;

@@ -53,6 +53,10 @@ impl DataThreads {
         self.here == 0
     }
 
+    pub(super) fn count(&self) -> usize {
+        self.arbiters.len() + self.here
+    }
+
     /// Returns one placement per thread.
     pub(super) fn list(&self) -> Vec<Placement> {
         self.arbiters

@@ -44,6 +44,7 @@ use milena_api::authorization::Authorization;
 use milena_api::client_metrics::ClientMetrics;
 use milena_api::cold_read_limits::ColdReadLimits;
 use milena_api::gateway::{ShareDelivery, ShareStateAccess, StaticConfig};
+use milena_api::growth_memory::GrowthMemory;
 use milena_api::throttling::ClientQuotas;
 use milena_config::ServerConfig;
 use milena_metadata::Image;
@@ -294,9 +295,10 @@ impl Running {
             limits: connection_acceptor::data_limits(config),
             settings,
             sessions_max: config.limits.fetch_sessions_max,
-            session_partitions_max: config.memory().session_partitions(),
+            session_partitions_max: config.memory().session_partitions() / self.threads.count(),
             random: Arc::clone(&environment.random),
             descriptions: Default::default(),
+            growth: GrowthMemory::new(config.memory().buffer_bytes()),
             loads: self.threads.loads(clock.now()),
             compute: self.threads.compute.clone(),
             producer_memory: Arc::clone(&self.disks.producer_memory),

@@ -51,7 +51,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .doc("The maximum number of record bytes in a Fetch response, regardless of the consumer's own limit. A first batch that is larger is still returned."),
     int("max.incremental.fetch.session.cache.slots", "1000")
         .at_least(0)
-        .doc("The maximum number of incremental fetch sessions. Consumers without a session send full Fetch requests. Increase it if the broker serves more consumers than this."),
+        .doc("The maximum number of incremental fetch sessions on each data thread. Consumers without a session send full Fetch requests. Increase it if the broker serves more consumers than this."),
     int("fetch.purgatory.purge.interval.requests", "1000")
         .doc("In Kafka, the number of completed Fetch requests after which the purgatory is purged.")
         .deviates(NO_PURGATORY),

@@ -2,21 +2,20 @@
 //!
 //! Invariants: an arbiter spends at most a few milliseconds on the codecs of one request. A request
 //! that needs more is validated on a compute thread, with the same result. If recompression enlarges
-//! its batches, they are validated in slices, which limits their memory.
+//! its batches, they are validated in slices, each of which waits for memory.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::data::partition_queries::find_permitted;
 use crate::data_path::{DataPath, find_led_partition};
 use crate::errors;
 use crate::gateway::Gateway;
+use crate::growth_memory::{Reserved, SLICE_BYTES};
 use crate::request_context::{Operation, RequestContext};
 use milena_actors::partition::messages::PartitionKey;
-use milena_actors::runtime::disk_threads::JobFailure;
 use milena_metadata::{Image, TopicImage};
 use milena_wire::model::ErrorCode;
 use milena_wire::protocol::TopicKey;
@@ -31,8 +30,6 @@ const ADMIN_CLIENT_ID: &str = "__admin_client";
 const QUICK_WORK_MAX: usize = 4 << 20;
 /// Compressed batches are tried on the arbiter if they would fit its limit at this ratio.
 const USUAL_COMPRESSION_RATIO: usize = 8;
-/// A slice ends once recompression has added this much to its batches.
-const SLICE_GROWTH_BYTES: usize = 8 << 20;
 
 /// The facts about a request that decide which of its partitions accept a batch.
 pub(super) struct Admission<'a> {
@@ -60,33 +57,29 @@ pub(super) struct Validated {
     pub(super) valid: Vec<(PartitionKey, ValidBatch)>,
     /// For each partition in request order: its error, or `None` if its batch is valid.
     pub(super) rejections: Vec<Option<PartitionResult>>,
+    /// The index in `valid` of each batch that recompression has enlarged, and by how many bytes.
+    enlarged: Vec<(usize, usize)>,
 }
 
-/// A batch that keeps a channel open until it is dropped.
-struct WatchedBytes {
-    bytes: Bytes,
-    _sender: mpsc::Sender<()>,
-}
-
-impl AsRef<[u8]> for WatchedBytes {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
+/// Why a slice was not validated. Earlier slices may have been written.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SliceError {
+    #[error("its batches found no memory for their recompression; the disks may be too slow")]
+    NoMemory,
+    #[error("a compute thread failed to validate its batches")]
+    Failed,
 }
 
 impl Validated {
-    /// Returns a future that completes once the logs have written or rejected the valid batches.
-    /// Like the memory of a frame, it does not wait for replicas.
-    pub(super) fn released(&mut self) -> impl Future<Output = ()> + use<> {
-        let (sender, mut receiver) = mpsc::channel(1);
-        for (_, batch) in &mut self.valid {
-            batch.bytes = Bytes::from_owner(WatchedBytes {
-                bytes: std::mem::take(&mut batch.bytes),
-                _sender: sender.clone(),
-            });
-        }
-        async move {
-            receiver.recv().await;
+    fn growth(&self) -> usize {
+        self.enlarged.iter().map(|(_, growth)| growth).sum()
+    }
+
+    /// Passes `memory` to the enlarged batches, which hold it until the logs drop them. Like the
+    /// memory of a frame, it does not wait for replicas.
+    fn charge(&mut self, mut memory: Reserved) {
+        for (index, growth) in &self.enlarged {
+            memory.pass_to(&mut self.valid[*index].1.bytes, *growth);
         }
     }
 }
@@ -144,7 +137,8 @@ impl Admission<'_> {
 }
 
 impl Batches {
-    /// Validates the batches on this thread. Returns `None` if that would take too long.
+    /// Validates the batches on this thread. Returns `None` if that would take too long, or if
+    /// there is no memory for their growth.
     pub(super) fn validate_if_quick(&self, data: &DataPath) -> Option<Validated> {
         let work = self.0.iter().flatten().map(Batch::usual_work);
         let work = work.fold(0, usize::saturating_add);
@@ -153,9 +147,15 @@ impl Batches {
         }
         // Only decompression shows the real ratio, so it stops where the work would be too much.
         let ratio_max = USUAL_COMPRESSION_RATIO * QUICK_WORK_MAX / work.max(1);
-        let validated = self.validate(ratio_max, &mut data.codec_scratch.borrow_mut(), |_| false);
-        let may_have_stopped = work > 0 && validated.valid.len() < self.0.iter().flatten().count();
-        (!may_have_stopped).then_some(validated)
+        let mut validated =
+            self.validate(ratio_max, &mut data.codec_scratch.borrow_mut(), |_| false);
+        if work > 0 && validated.valid.len() < self.0.iter().flatten().count() {
+            return None;
+        }
+        if !validated.enlarged.is_empty() {
+            validated.charge(data.growth.try_reserve(validated.growth())?);
+        }
+        Some(validated)
     }
 
     /// Validates the next slice on a compute thread, whose time counts towards the client's quota.
@@ -164,7 +164,9 @@ impl Batches {
         mut self,
         data: &DataPath,
         context: &RequestContext,
-    ) -> Result<(Validated, Option<Batches>), JobFailure> {
+    ) -> Result<(Validated, Option<Batches>), SliceError> {
+        let memory = data.growth.reserve_slice().await;
+        let memory = memory.ok_or(SliceError::NoMemory)?;
         let window_bytes_max = data.limits.buffer_bytes_max;
         let quotas = context.quotas.clone();
         // The job ends early if its request is dropped, so that it does not delay a shutdown.
@@ -175,7 +177,7 @@ impl Batches {
             let validated = self.validate(
                 usize::MAX,
                 &mut Scratch::with_window_limit(window_bytes_max),
-                |growth| growth >= SLICE_GROWTH_BYTES || awaited.strong_count() == 0,
+                |growth| growth >= SLICE_BYTES as usize || awaited.strong_count() == 0,
             );
             if let Some(quotas) = quotas {
                 quotas.work.add(begun.elapsed());
@@ -183,12 +185,14 @@ impl Batches {
             self.0.drain(..validated.rejections.len());
             (validated, Some(self).filter(|rest| !rest.0.is_empty()))
         };
-        let (mut validated, rest) = data.compute.for_batches().run(job).await?;
+        let result = data.compute.for_batches().run(job).await;
+        let (mut validated, rest) = result.map_err(|_| SliceError::Failed)?;
         // Other batches may have been appended meanwhile, with later times.
         let now = data.clock.wall();
         for (_, batch) in &mut validated.valid {
             batch.renew_log_append_time(now);
         }
+        validated.charge(memory);
         Ok((validated, rest))
     }
 
@@ -201,11 +205,15 @@ impl Batches {
     ) -> Validated {
         let mut valid = Vec::with_capacity(self.0.len());
         let mut rejections = Vec::with_capacity(self.0.len());
+        let mut enlarged = Vec::new();
         let mut growth = 0;
         for batch in &self.0 {
             let result = batch.as_ref().map_err(Clone::clone).and_then(|batch| {
                 let stored = batch.validate(ratio_max, scratch)?;
-                growth += stored.bytes.len().saturating_sub(batch.bytes.len());
+                if let added @ 1.. = stored.bytes.len().saturating_sub(batch.bytes.len()) {
+                    enlarged.push((valid.len(), added));
+                    growth += added;
+                }
                 valid.push((batch.key, stored));
                 Ok(())
             });
@@ -214,7 +222,11 @@ impl Batches {
                 break;
             }
         }
-        Validated { valid, rejections }
+        Validated {
+            valid,
+            rejections,
+            enlarged,
+        }
     }
 }
 

@@ -14,10 +14,9 @@ from .flood import Flood, Target
 from .load import Load
 from .memory import MIB
 from .producers import SMALL_BYTES
-from .small_memory import SMALL_MIB
+from .small_memory import SMALL_MIB, packed_record
 from .workers import GroupConsumer, Transactions, read_to_end
 
-FLUSH_DELAY_MS = 100
 # The prefixes of the names of data threads.
 DATA_THREADS = ("actix-rt|", "milena-data")
 # Page faults in the binary also count as reads of a data thread.
@@ -26,13 +25,19 @@ DATA_THREAD_SHARE_MAX = 0.02
 CROWD_SHARE_MAX = 0.2
 
 
-def slow_disk(cluster: Deployment) -> None:
-    """Every flush takes 100 ms, while producers write at full speed and one topic flushes each append."""
+def delay_flushes(cluster: Deployment, milliseconds: int) -> pathlib.Path:
+    """Slow down the flushes of the brokers that start next, while the returned file exists. It grows by a byte for each."""
     library, counter = cluster.directory / "slow_sync.so", cluster.directory / "delayed-flushes"
     source = pathlib.Path(__file__).with_name("slow_sync.c")
-    installs.build(["cc", "-shared", "-fPIC", f"-DDELAY_MS={FLUSH_DELAY_MS}", "-o", library, source])
+    installs.build(["cc", "-shared", "-fPIC", f"-DDELAY_MS={milliseconds}", "-o", library, source])
     for node in cluster.nodes:
         node.launcher += ("env", f"LD_PRELOAD={library}", f"SLOW_SYNC_FILE={counter}")
+    return counter
+
+
+def slow_disk(cluster: Deployment) -> None:
+    """Every flush takes 100 ms, while producers write at full speed and one topic flushes each append."""
+    counter = delay_flushes(cluster, 100)
     cluster.start(f"milena.unflushed.bytes.max={16 * MIB}")
     floods = [Flood(cluster.create("buffered", 6, BOUNDED), cluster.size(300, 1000), SMALL_BYTES),
               Flood(cluster.create("flushed", 3, {**BOUNDED, "flush.messages": 1}), 30, SMALL_BYTES)]
@@ -43,6 +48,22 @@ def slow_disk(cluster: Deployment) -> None:
     load.advance(cluster.size(3_000, 50_000), cluster.size(300, 3_000), rounds=1)
     load.finish()
     cluster.note(f"{counter.stat().st_size} delayed flushes")
+
+
+def unpacking_crowd(cluster: Deployment) -> None:
+    """40 small requests each grow to 8 MB in a topic without compression while a flush takes a second, in 128 MiB."""
+    cluster.limit_memory(SMALL_MIB)
+    counter = delay_flushes(cluster, 1000)
+    cluster.start()
+    targets = cluster.create("unpacked", 40, {"compression.type": "uncompressed", "flush.messages": 1})
+    clients = [wire.Connection(target.address) for target in targets]
+    counter.touch()
+    for client, target in zip(clients, targets, strict=True):
+        client.socket.sendall(wire.produce_frame_to("unpacked", [target.partition] * 8, packed_record(), -1, 30_000))
+    cluster.wait("five flushes are delayed", lambda: counter.stat().st_size >= 5)
+    counter.unlink()
+    equal({client.produced()[0] for client in clients}, {0}, "the error codes")
+    cluster.check_records("unpacked", 8 * len(clients))
 
 
 def device_reads(cluster: Deployment) -> collections.Counter[str]:

@@ -104,16 +104,20 @@ def compaction_of_packed_batches(cluster: Deployment) -> None:
     equal(kept, [(PACKED_RECORDS - 2, b"other", PACKED_VALUE_BYTES), (PACKED_RECORDS - 1, b"needle", PACKED_VALUE_BYTES)], "the records")
 
 
+def packed_record() -> bytes:
+    """Return a tiny zstd batch with one record of 1 MB."""
+    body = b"\0\0\0" + wire.varint(-1) + wire.varint(PACKED_VALUE_BYTES) + bytes(PACKED_VALUE_BYTES) + b"\0"
+    return wire.batch_of(zstandard.compress(wire.varint(len(body)) + body), 1, int(time.time() * 1000), ZSTD)
+
+
 def unpacking(cluster: Deployment) -> None:
     """One small request has 200 zstd batches that a topic without compression stores as 1 MB each, in 128 MiB."""
     cluster.limit_memory(SMALL_MIB)
     cluster.start()
     cluster.create("unpacked", PACKED_RECORDS, {"compression.type": "uncompressed"}, leader=cluster.controller)
-    body = b"\0\0\0" + wire.varint(-1) + wire.varint(PACKED_VALUE_BYTES) + bytes(PACKED_VALUE_BYTES) + b"\0"
-    batch = wire.batch_of(zstandard.compress(wire.varint(len(body)) + body), 1, int(time.time() * 1000), ZSTD)
     connection = wire.Connection(cluster.controller.bootstrap)
     connection.socket.settimeout(120)
-    connection.socket.sendall(wire.produce_frame_to("unpacked", range(PACKED_RECORDS), batch, -1, 120_000))
+    connection.socket.sendall(wire.produce_frame_to("unpacked", range(PACKED_RECORDS), packed_record(), -1, 120_000))
     equal(connection.produced()[0], 0, "the error code of the first partition")
     cluster.check_records("unpacked", PACKED_RECORDS)
 
