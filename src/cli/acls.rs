@@ -374,6 +374,7 @@ async fn remove(session: &Session, arguments: &AclsArguments) -> Done {
     if filters.is_empty() {
         return Err(resources_missing());
     }
+    session.name_cluster();
     let mut removed = BTreeSet::new();
     for deleted in session.admin.delete_acls(filters).await? {
         removed.extend(deleted?);

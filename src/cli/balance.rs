@@ -122,6 +122,9 @@ pub(super) fn replicate(arguments: &ReplicateArguments) -> ExitCode {
 pub(super) async fn rebalance(session: &Session, goal: Goal, options: &RebalanceArguments) -> Done {
     let throttle = options.throttle;
     let mut shown = None;
+    if options.execute || terminal::is_interactive() {
+        session.name_cluster();
+    }
     if !options.execute {
         let plan = session
             .admin

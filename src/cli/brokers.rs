@@ -118,6 +118,7 @@ pub(super) fn run(arguments: &BrokersArguments) -> ExitCode {
                 set_maintenance(session, BrokerId(id), false).await?;
             }
             Some(Action::Unregister { id, force }) => {
+                session.name_cluster();
                 if warn_if_in_use(session, BrokerId(id)).await
                     && !force
                     && terminal::is_interactive()
@@ -136,6 +137,7 @@ pub(super) fn run(arguments: &BrokersArguments) -> ExitCode {
 
 /// Unregisters a controller and prints the result.
 pub(super) async fn unregister_controller(session: &Session, id: i32) -> Done {
+    session.name_cluster();
     session.admin.unregister_controller(BrokerId(id)).await?;
     let line = format!("Controller {id} is no longer registered.");
     session.print_result(&line, &json!({ "unregistered": id }));

@@ -78,6 +78,7 @@ pub(super) fn run(arguments: &ClientMetricsArguments) -> ExitCode {
                 alter(session, &name, changes, "Altered").await
             }
             Some(name) if arguments.delete => {
+                session.name_cluster();
                 let changes = KEYS.map(|key| (key.to_owned(), AlterConfigOp::Delete));
                 alter(session, name, changes.into(), "Deleted").await
             }

@@ -6,6 +6,9 @@ use crate::warn;
 use milena_client::keys;
 use milena_config::properties;
 
+pub(super) const SERVERS: &str = "bootstrap.servers";
+pub(super) const CONTROLLERS: &str = "bootstrap.controllers";
+
 /// Reads a file named on the command line.
 pub(super) fn read_file(path: &Path) -> Result<Vec<u8>, String> {
     let unreadable = |error| format!("cannot read {}: {error}", path.display());
@@ -46,4 +49,9 @@ pub(super) fn last_value<'a>(settings: &'a [(String, String)], key: &str) -> Opt
     let last = settings.iter().rfind(|(name, _)| name == key);
     last.map(|(_, value)| value.trim())
         .filter(|value| !value.is_empty())
+}
+
+/// Returns the addresses of the brokers, or else those of the controllers.
+pub(super) fn address(settings: &[(String, String)]) -> Option<&str> {
+    last_value(settings, SERVERS).or(last_value(settings, CONTROLLERS))
 }

@@ -121,6 +121,9 @@ pub(super) fn run(arguments: &ConfigsArguments) -> ExitCode {
             || !arguments.delete_config.is_empty()
             || arguments.add_config_file.is_some();
         let quotas = arguments.entity.quotas(std::env::args())?;
+        if is_change {
+            session.name_cluster();
+        }
         match (quotas, is_change && !arguments.describe) {
             (Some(named), true) => match (&named[..], arguments.alters_credentials()) {
                 (_, true) if arguments.add_config_file.is_some() => Err(

@@ -63,6 +63,7 @@ pub(super) fn run(arguments: &TokensArguments) -> ExitCode {
             let renewed = admin.renew_delegation_token(hmac, period(arguments.renew_time_period));
             print_expiry(session, "renew", renewed.await?);
         } else if arguments.expire {
+            session.name_cluster();
             let expired = admin.expire_delegation_token(hmac, period(arguments.expiry_time_period));
             print_expiry(session, "expire", expired.await?);
         } else {

@@ -74,6 +74,7 @@ pub(super) fn run(arguments: &ElectLeadersArguments) -> ExitCode {
             return candidates::print_dry_run(session, partitions.as_ref()).await;
         }
         if arguments.election_type == Election::Unclean {
+            session.name_cluster();
             candidates::note(session, partitions.as_ref()).await;
         }
         elect(session, arguments.election_type, partitions).await

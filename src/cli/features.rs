@@ -218,6 +218,9 @@ async fn update(
     upgrade_type: UpgradeType,
     is_dry_run: bool,
 ) -> Done {
+    if !is_dry_run {
+        session.name_cluster();
+    }
     let updates = levels.iter().map(|(name, level)| {
         let update = FeatureUpdate {
             max_version_level: *level,

@@ -44,13 +44,13 @@ pub(super) struct CommonArguments {
     #[arg(long, group = "action")]
     delete_offsets: bool,
     /// Group ID (repeatable)
-    #[arg(long, value_name = "ID")]
+    #[arg(short, long, value_name = "ID")]
     group: Vec<String>,
     /// Apply to all groups of this command's type
     #[arg(long, conflicts_with = "group")]
     all_groups: bool,
     /// Topic, optionally with partitions, as in orders:0,1 (repeatable)
-    #[arg(long, value_name = "NAME")]
+    #[arg(short, long, value_name = "NAME")]
     topic: Vec<String>,
     /// Apply to all input topics for which the group has offsets
     #[arg(long, conflicts_with = "topic")]
@@ -170,8 +170,10 @@ fn run_kind(
         };
         let is_named = !arguments.group.is_empty() || arguments.all_groups;
         if arguments.delete {
+            session.name_cluster();
             command.delete().await
         } else if arguments.delete_offsets {
+            session.name_cluster();
             command.delete_offsets().await
         } else if arguments.reset_offsets {
             command.reset_offsets().await

@@ -61,7 +61,7 @@ mod verify_bucket;
 mod why;
 
 use std::ffi::OsString;
-use std::io::Write as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -456,8 +456,16 @@ fn values_set(values: &StaticValues) -> String {
         .collect()
 }
 
-/// Prints to standard output. A closed pipe (`| head`) is not an error.
+/// Prints to standard output. On a terminal, control characters are escaped.
 fn print(text: &str) -> ExitCode {
+    if std::io::stdout().is_terminal() {
+        return print_unescaped(&terminal::escape_controls(text));
+    }
+    print_unescaped(text)
+}
+
+/// Prints to standard output. A closed pipe (`| head`) is not an error.
+fn print_unescaped(text: &str) -> ExitCode {
     let mut output = std::io::stdout().lock();
     // Flush, because a prompt does not end with a newline.
     match output
@@ -473,11 +481,13 @@ fn print(text: &str) -> ExitCode {
 
 /// Prints a warning on standard error.
 fn warn(message: &str) {
+    let message = terminal::escape_controls(message);
     let _ = writeln!(std::io::stderr().lock(), "warning: {message}");
 }
 
 /// Prints an error message to standard error and returns exit status 1.
 fn fail(message: &str) -> ExitCode {
+    let message = terminal::escape_controls(message);
     let mut errors = std::io::stderr().lock();
     let name = terminal::styled(terminal::ERROR, "milena:", &errors);
     let _ = writeln!(errors, "{name} {message}");

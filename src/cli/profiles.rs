@@ -1,9 +1,11 @@
 //! Client settings that need not be repeated on every command line: named profiles, and environment
 //! variables. `milena profiles` manages the former.
 //!
-//! A profile is a file of Kafka client properties that only its owner can read. Invariant: the
-//! default profile is not used when an address is given in another way, so that its login is never
-//! sent to another cluster by accident.
+//! A profile is a file of Kafka client properties that only its owner can read. Invariants: the
+//! default profile is not used when an address is given in another way, and no profile is used with
+//! the default address. So no command or login reaches another cluster by accident.
+
+mod librdkafka;
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -16,21 +18,33 @@ use clap::{Args, Subcommand};
 use super::selection::missing;
 use super::table::{NOTHING, Table};
 use super::{fail, print, warn};
-use crate::client_properties::{last_value, properties_of, warn_about_ignored};
+use crate::client_properties::{SERVERS, address, last_value, properties_of, warn_about_ignored};
+use milena_client::keys;
+use milena_settings::properties::is_safe_to_show;
+use milena_wire::model::shown;
 
 type Settings = Vec<(String, String)>;
 
-const ADDRESS: &str = "bootstrap.servers";
+const DEFAULT_ADDRESS: &str = "localhost:9092";
 const USERNAME: &str = "sasl.username";
 const PASSWORD: &str = "sasl.password";
 /// The environment variables, with the keys that they set.
 const VARIABLES: &[(&str, &str)] = &[
-    ("MILENA_BOOTSTRAP_SERVER", ADDRESS),
+    ("MILENA_BOOTSTRAP_SERVER", SERVERS),
     ("MILENA_SECURITY_PROTOCOL", "security.protocol"),
     ("MILENA_SASL_MECHANISM", "sasl.mechanism"),
     ("MILENA_SASL_USERNAME", USERNAME),
     ("MILENA_SASL_PASSWORD", PASSWORD),
 ];
+
+/// Where the address of a command comes from.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum AddressSource {
+    CommandLine,
+    Profile(String),
+    Environment,
+    Default,
+}
 
 /// The arguments of `milena profiles`.
 #[derive(Debug, Args)]
@@ -43,6 +57,11 @@ pub(super) struct ProfilesArguments {
 enum Action {
     /// List the profiles (the default action).
     List,
+    /// Print the settings of a profile, without its secrets.
+    Show {
+        /// Name of the profile [default: $MILENA_PROFILE, or the default profile]
+        name: Option<String>,
+    },
     /// Create a profile, or change its settings.
     Set {
         /// Name of the profile
@@ -116,8 +135,42 @@ impl Profiles {
         Some(name.trim().to_owned()).filter(|name| !name.is_empty())
     }
 
+    /// Returns the settings as they are stored.
     fn read(&self, name: &str) -> Result<Settings, String> {
         properties_of(Some(&self.existing_file(name)?), &[])
+    }
+
+    /// Returns the settings for a client. A relative path names a file beside the profile, if there
+    /// is one.
+    fn load(&self, name: &str) -> Result<Settings, String> {
+        let mut settings = self.read(name)?;
+        for (_, value) in settings.iter_mut().filter(|(key, _)| is_path_key(key)) {
+            let path = self.0.join(value.trim());
+            if path.is_file() {
+                *value = path.display().to_string();
+            }
+        }
+        let settings = settings.into_iter().map(librdkafka::translate);
+        let settings: Result<Settings, String> = settings.collect();
+        settings.map_err(|error| format!("profile {name}: {error}"))
+    }
+
+    fn show(&self, name: Option<&str>) -> Result<String, String> {
+        let name = name.map(str::to_owned).or(variable("MILENA_PROFILE"));
+        let name = name.or_else(|| self.default_name());
+        let name =
+            name.ok_or("there is no default profile; name one: milena profiles show NAME")?;
+        let mut text = format!("# {}\n", self.existing_file(&name)?.display());
+        for (key, value) in self.read(&name)? {
+            text += &if is_public(&key) {
+                format!("{key}={}\n", escape(&value))
+            } else if is_safe_to_show(&key, &value) {
+                format!("{key}=[hidden]\n")
+            } else {
+                "# a line with an unknown key is hidden\n".to_owned()
+            };
+        }
+        Ok(text)
     }
 
     /// Replaces a file atomically.
@@ -137,14 +190,14 @@ impl Profiles {
         let default = self.default_name();
         let mut table = Table::new(&[("PROFILE", 0), ("DEFAULT", 0), ("ADDRESS", 0), ("USER", 0)]);
         for name in self.names() {
-            let settings = self.read(&name)?;
+            let settings = librdkafka::rename_all(self.read(&name)?);
             let value = |key| last_value(&settings, key).unwrap_or(NOTHING).to_owned();
             let mark = if default.as_ref() == Some(&name) {
                 "yes"
             } else {
                 NOTHING
             };
-            table.row([name, mark.to_owned(), value(ADDRESS), value(USERNAME)]);
+            table.row([name, mark.to_owned(), value(SERVERS), value(USERNAME)]);
         }
         if table.is_empty() {
             return Ok("there are no profiles; create one with: milena profiles set NAME bootstrap.servers=HOST:9092\n".to_owned());
@@ -156,12 +209,16 @@ impl Profiles {
         let file = self.file(name)?;
         let mut settings = properties_of(Some(&*file).filter(|file| file.exists()), &[])?;
         let mut changes = properties_of(None, changes)?;
-        for (key, value) in &changes {
+        for (key, value) in &mut changes {
+            if is_path_key(key) && Path::new(value).is_file() {
+                *value = std::path::absolute(&value)
+                    .map_or(value.clone(), |path| path.display().to_string());
+            }
             settings.retain(|(known, _)| known != key);
             settings.extend((!value.is_empty()).then(|| (key.clone(), value.clone())));
         }
         changes.retain(|(key, value)| key != USERNAME && key != PASSWORD && !value.is_empty());
-        warn_about_ignored(&changes);
+        warn_about_ignored(&librdkafka::rename_all(changes));
         let line = |(key, value): &(String, String)| format!("{}={}\n", escape(key), escape(value));
         self.write(&file, &settings.iter().map(line).collect::<String>())?;
         Ok(format!("saved profile {name} in {}\n", file.display()))
@@ -187,6 +244,18 @@ impl Profiles {
     }
 }
 
+fn is_path_key(key: &str) -> bool {
+    key.ends_with(".location") || key.ends_with(".file")
+}
+
+/// Returns whether a key is known to hold no secret.
+fn is_public(key: &str) -> bool {
+    const SECRETS: [&str; 5] = ["password", "passphrase", "secret", "jaas", "keystore.key"];
+    let kafka_key = librdkafka::kafka_key(key);
+    let is_known = key == USERNAME || keys::warning(kafka_key, "").is_none();
+    is_path_key(key) || is_known && !SECRETS.iter().any(|word| kafka_key.contains(word))
+}
+
 /// Escapes a key or value for a properties file.
 fn escape(text: &str) -> String {
     let text = text
@@ -203,6 +272,7 @@ fn escape(text: &str) -> String {
 pub(super) fn run(arguments: &ProfilesArguments) -> ExitCode {
     let result = Profiles::of_user().and_then(|profiles| match &arguments.action {
         None | Some(Action::List) => profiles.list(),
+        Some(Action::Show { name }) => profiles.show(name.as_deref()),
         Some(Action::Set { name, settings }) => profiles.set(name, settings),
         Some(Action::Use { name }) => profiles.choose(name.as_deref()),
         Some(Action::Delete { name }) => profiles.delete(name),
@@ -210,33 +280,72 @@ pub(super) fn run(arguments: &ProfilesArguments) -> ExitCode {
     result.map_or_else(|message| fail(&message), |text| print(&text))
 }
 
-/// Returns the settings of the profile and the environment, followed by those of the command line.
-/// `profile` is the value of `--profile`, which takes precedence over the environment.
-pub(super) fn complete(profile: Option<&str>, given: Settings) -> Result<Settings, String> {
+/// Returns the settings of the profile and the environment, followed by those of the command line,
+/// and the source of their address. `profile` is the value of `--profile`, which takes precedence
+/// over the environment.
+pub(super) fn complete(
+    profile: Option<&str>,
+    given: Settings,
+) -> Result<(Settings, AddressSource), String> {
     let environment: Settings = VARIABLES
         .iter()
         .filter_map(|(name, key)| Some(((*key).to_owned(), variable(name)?)))
         .collect();
-    let has_address = last_value(&given, ADDRESS)
-        .or(last_value(&given, "bootstrap.controllers"))
-        .or(last_value(&environment, ADDRESS))
-        .is_some();
+    let has_address = address(&given).or(address(&environment)).is_some();
     let default = || {
         Profiles::of_user()
             .ok()
             .filter(|_| !has_address)?
             .default_name()
     };
-    let read = |name: &str| Profiles::of_user()?.read(name);
-    let mut settings = match (profile, variable("MILENA_PROFILE").or_else(default)) {
-        (Some(name), _) => [environment, read(name)?].concat(),
-        (None, Some(name)) => [read(&name)?, environment].concat(),
-        (None, None) => environment,
-    };
+    let name = profile.map(str::to_owned).or(variable("MILENA_PROFILE"));
+    let mut layers = vec![(environment, AddressSource::Environment)];
+    if let Some(name) = name.or_else(default) {
+        let stored = Profiles::of_user()?.load(&name)?;
+        if !has_address && address(&stored).is_none() {
+            return Err(format!(
+                "profile {name} has no address; set one with: milena profiles set {name} {SERVERS}=HOST:9092"
+            ));
+        }
+        let position = usize::from(profile.is_some());
+        layers.insert(position, (stored, AddressSource::Profile(name)));
+    }
+    let mut source = AddressSource::Default;
+    let mut settings = Settings::new();
+    for (layer, origin) in layers {
+        if address(&layer).is_some() {
+            source = origin;
+        }
+        settings.extend(layer);
+    }
+    if address(&given).is_some() {
+        source = AddressSource::CommandLine;
+    } else if source == AddressSource::Default {
+        reject_misspelt_address(&given)?;
+        settings.push((SERVERS.to_owned(), DEFAULT_ADDRESS.to_owned()));
+    }
     let login = take_login(&mut settings, &given)?;
     settings.extend(login.map(|login| ("sasl.jaas.config".to_owned(), login)));
     settings.extend(given);
-    Ok(settings)
+    Ok((settings, source))
+}
+
+/// Fails if an unknown key seems to name a cluster, which the default address must not replace.
+fn reject_misspelt_address(settings: &Settings) -> Result<(), String> {
+    let is_misspelt = |(key, value): &&(String, String)| {
+        let lower_case = key.to_ascii_lowercase();
+        let words = ["bootstrap", "brokers", "broker.list"];
+        words.iter().any(|word| lower_case.contains(word)) && keys::warning(key, value).is_some()
+    };
+    settings
+        .iter()
+        .find(is_misspelt)
+        .map_or(Ok(()), |(key, _)| {
+            Err(format!(
+                "{} is not a client key; give the address as {SERVERS} or with --bootstrap-server",
+                shown(key)
+            ))
+        })
 }
 
 /// Removes the user name and the password from `stored`, and returns them in JAAS syntax.

@@ -119,6 +119,7 @@ pub(super) fn run(arguments: &QuorumArguments) -> ExitCode {
                 unregister,
             }) => {
                 let (id, directory) = named(controller);
+                session.name_cluster();
                 admin.remove_raft_voter(id, directory).await?;
                 session.print_result(
                     &format!("Removed controller {id}"),

@@ -7,7 +7,6 @@
 //! - 2 if no broker was reachable and nothing was changed,
 //! - 3 if a request was sent and its outcome is unknown.
 
-use std::borrow::Cow;
 use std::cell::Cell;
 use std::fmt::Display;
 use std::io::{IsTerminal as _, Write as _};
@@ -18,9 +17,11 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use super::table::Table;
-use super::terminal::{HEADER, styled};
-use super::{fail, java_options, profiles, warn};
-use crate::client_properties::{last_value, properties_of, read_file, warn_about_ignored};
+use super::terminal::{HEADER, escape_controls, styled};
+use super::{fail, java_options, warn};
+use crate::client_properties::{CONTROLLERS, SERVERS, address, last_value};
+use crate::client_properties::{properties_of, read_file, warn_about_ignored};
+use crate::profiles::{self, AddressSource};
 use milena_client::{Admin, Client, ClientError};
 use milena_security::sasl::Mechanism;
 use milena_settings::properties::encoding;
@@ -28,8 +29,6 @@ use milena_wire::model::shown;
 
 /// How long to wait for the first broker. This is enough for one that has just been started.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The default bootstrap server.
-const BOOTSTRAP_SERVER: (&str, &str) = ("bootstrap.servers", "localhost:9092");
 
 /// The exit status for a rejected or failed request.
 const FAILED: u8 = 1;
@@ -45,6 +44,7 @@ pub(super) struct SessionArguments {
     /// or localhost:9092]
     // These abbreviations would be ambiguous because of --bootstrap-controller.
     #[arg(
+        short,
         long,
         aliases = ["bo", "boo", "boot", "boots", "bootst", "bootstr", "bootstra", "bootstrap", "bootstrap-"],
         value_name = "HOST:PORT",
@@ -195,34 +195,28 @@ fn add_jaas_file_login(settings: &mut Vec<(String, String)>) -> Result<(), Strin
 }
 
 impl SessionArguments {
-    /// Returns the client settings. Later entries override earlier ones.
-    fn settings(&self) -> Result<Vec<(String, String)>, String> {
-        let (key, server) = BOOTSTRAP_SERVER;
+    /// Returns the client settings, of which later ones override earlier ones, and the source of
+    /// the address.
+    fn settings(&self) -> Result<(Vec<(String, String)>, AddressSource), String> {
         let file = self.command_config.as_deref();
         let mut settings = properties_of(file, &self.command_property)?;
-        // An explicit address of either kind keeps the default profile from applying.
-        if let Some(server) = self
-            .bootstrap_server
-            .as_ref()
-            .or(self.bootstrap_controller.as_ref())
-        {
-            settings.push((key.to_owned(), server.clone()));
+        if let Some(server) = &self.bootstrap_server {
+            settings.push((SERVERS.to_owned(), server.clone()));
         }
-        let mut settings = profiles::complete(self.profile.as_deref(), settings)?;
-        settings.insert(0, (key.to_owned(), server.to_owned()));
         if let Some(controller) = &self.bootstrap_controller {
-            settings.push((key.to_owned(), String::new()));
-            settings.push(("bootstrap.controllers".to_owned(), controller.clone()));
+            settings.push((SERVERS.to_owned(), String::new()));
+            settings.push((CONTROLLERS.to_owned(), controller.clone()));
         }
+        let (mut settings, source) = profiles::complete(self.profile.as_deref(), settings)?;
         warn_about_ignored(&settings);
         add_jaas_file_login(&mut settings)?;
-        Ok(settings)
+        Ok((settings, source))
     }
 
     /// Creates a client with `more` applied on top of the settings, and waits until a broker
     /// responds.
     async fn connect(&self, more: &[(&str, String)], wait: Duration) -> Result<Session, Failure> {
-        let given = self.settings()?;
+        let (given, source) = self.settings()?;
         let mut settings: Vec<(&str, &str)> = given.iter().map(|(k, v)| (&**k, &**v)).collect();
         settings.extend(more.iter().map(|(key, value)| (*key, &**value)));
         let client = Client::with(&settings)?;
@@ -240,6 +234,7 @@ impl SessionArguments {
             client,
             admin,
             settings: given,
+            source,
             format: self.output,
             status: Cell::new(0),
             has_printed: Cell::new(false),
@@ -254,6 +249,7 @@ pub(super) struct Session {
     /// An admin client that is already connected.
     pub(super) admin: Admin,
     settings: Vec<(String, String)>,
+    source: AddressSource,
     format: Format,
     /// The exit status of the most severe failure so far.
     status: Cell<u8>,
@@ -326,6 +322,23 @@ impl Session {
         }
     }
 
+    /// Names the cluster on standard error, before a change that cannot be undone. A script that
+    /// gives the address itself gets the same output as from Kafka's tools.
+    pub(super) fn name_cluster(&self) {
+        let address = address(&self.settings).unwrap_or_default();
+        match &self.source {
+            AddressSource::CommandLine if !std::io::stderr().is_terminal() => {}
+            AddressSource::CommandLine => self.note(&format!("cluster: {address}")),
+            AddressSource::Profile(name) => {
+                self.note(&format!("cluster: {address} (profile {name})"));
+            }
+            AddressSource::Environment => {
+                self.note(&format!("cluster: {address} (MILENA_BOOTSTRAP_SERVER)"));
+            }
+            AddressSource::Default => self.note(&format!("cluster: {address} (the default)")),
+        }
+    }
+
     /// Returns whether the user has set this client property.
     pub(super) fn has_setting(&self, key: &str) -> bool {
         last_value(&self.settings, key).is_some()
@@ -333,7 +346,7 @@ impl Session {
 
     /// Returns whether the session is connected to controllers instead of brokers.
     pub(super) fn is_to_controllers(&self) -> bool {
-        !self.has_setting(BOOTSTRAP_SERVER.0)
+        !self.has_setting(SERVERS)
     }
 
     /// Returns whether `--output json` was given.
@@ -341,20 +354,14 @@ impl Session {
         self.format == Format::Json
     }
 
-    /// Prints text. On a terminal, control characters are escaped, because names such as group ids
-    /// come from untrusted clients.
+    /// Prints text. On a terminal, control characters are escaped.
     pub(super) fn print(&self, text: &str) {
-        let text = if self.is_terminal() && text.chars().any(is_unsafe_control) {
-            Cow::Owned(escape_controls(text))
-        } else {
-            Cow::Borrowed(text)
-        };
-        self.write(&text);
+        self.count_output(super::print(text));
     }
 
-    fn write(&self, text: &str) {
+    fn count_output(&self, status: ExitCode) {
         self.has_printed.set(true);
-        if super::print(text) != ExitCode::SUCCESS {
+        if status != ExitCode::SUCCESS {
             self.status.set(FAILED);
         }
     }
@@ -378,7 +385,8 @@ impl Session {
     pub(super) fn print_table(&self, table: &Table) {
         let text = table.text(self.terminal_width());
         let (head, rows) = text.split_at(text.find('\n').unwrap_or_default());
-        self.write(&styled(HEADER, head, &std::io::stdout()));
+        let head = styled(HEADER, head, &std::io::stdout());
+        self.count_output(super::print_unescaped(&head));
         self.print(rows);
     }
 
@@ -431,23 +439,6 @@ impl Session {
     }
 }
 
-/// Returns whether a character could control a terminal.
-fn is_unsafe_control(character: char) -> bool {
-    character.is_control() && !matches!(character, '\n' | '\t')
-}
-
-fn escape_controls(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
-    for character in text.chars() {
-        if is_unsafe_control(character) {
-            shown.extend(character.escape_default())
-        } else {
-            shown.push(character)
-        }
-    }
-    shown
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -461,11 +452,5 @@ mod tests {
             2
         );
         assert_eq!(status_of(ClientError::Undecided("timeout".to_owned())), 3);
-    }
-
-    #[test]
-    fn control_characters_are_escaped_for_a_terminal() {
-        let text = "readers\u{1b}]0;me\u{7}\tüber\n";
-        assert_eq!(escape_controls(text), "readers\\u{1b}]0;me\\u{7}\tüber\n");
     }
 }

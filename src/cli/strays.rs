@@ -46,6 +46,7 @@ impl StrayArguments {
         if !self.remove_strays || strays.is_empty() {
             return Ok(());
         }
+        session.name_cluster();
         let question = "Delete these directories? Their records cannot be recovered.";
         if !self.execute && !terminal::confirm(question) {
             return Err("nothing was deleted; confirm on a terminal, or add --execute".into());

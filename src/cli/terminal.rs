@@ -1,5 +1,7 @@
-//! Colours, progress bars and confirmation prompts. None is ever written to a pipe or a file.
+//! Colours, progress bars and confirmation prompts, none of which is ever written to a pipe or a
+//! file, and the escaping of text that could control a terminal.
 
+use std::borrow::Cow;
 use std::io::{IsTerminal, Write as _};
 use std::time::Duration;
 
@@ -30,6 +32,24 @@ pub(super) fn styled(style: Style, text: &str, stream: &impl IsTerminal) -> Stri
 
 fn supports_escapes(stream: &impl IsTerminal) -> bool {
     stream.is_terminal() && std::env::var_os("TERM").is_none_or(|name| name != "dumb")
+}
+
+/// Escapes the control characters other than line feeds and tabs. Names such as group ids come from
+/// untrusted clients.
+pub(super) fn escape_controls(text: &str) -> Cow<'_, str> {
+    let is_unsafe = |character: char| character.is_control() && !matches!(character, '\n' | '\t');
+    if !text.contains(is_unsafe) {
+        return Cow::Borrowed(text);
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        if is_unsafe(character) {
+            escaped.extend(character.escape_default());
+        } else {
+            escaped.push(character);
+        }
+    }
+    Cow::Owned(escaped)
 }
 
 /// Returns whether there is a user who can answer a question.
@@ -112,5 +132,16 @@ impl Progress {
 impl Drop for Progress {
     fn drop(&mut self) {
         self.hide();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_characters_are_escaped() {
+        let text = "readers\u{1b}]0;me\u{7}\tüber\n";
+        assert_eq!(escape_controls(text), "readers\\u{1b}]0;me\\u{7}\tüber\n");
     }
 }

@@ -36,24 +36,24 @@ pub(super) struct TopicsArguments {
     #[arg(long, group = "action")]
     delete: bool,
     /// Topic name or, except with --create, a regular expression
-    #[arg(long, value_name = "NAME")]
+    #[arg(short, long, value_name = "NAME")]
     topic: Option<String>,
     /// Topic ID to describe, instead of --topic
     #[arg(long, value_name = "ID")]
     topic_id: Option<String>,
     /// Number of partitions to create, or the new total with --alter [default: the cluster's
     /// num.partitions]
-    #[arg(long, value_name = "COUNT")]
+    #[arg(short, long, value_name = "COUNT")]
     partitions: Option<i32>,
     /// Number of replicas per partition [default: the cluster's default.replication.factor]
-    #[arg(long, value_name = "COUNT")]
+    #[arg(short, long, value_name = "COUNT")]
     replication_factor: Option<i16>,
     /// Explicit broker IDs for each partition; for example, 1:2,2:3 is two partitions with two
     /// replicas each
     #[arg(long, value_name = "IDS", conflicts_with = "replication_factor")]
     replica_assignment: Option<String>,
     /// Configuration override for the new topic (repeatable)
-    #[arg(long, value_name = "KEY=VALUE")]
+    #[arg(short, long, value_name = "KEY=VALUE")]
     config: Vec<String>,
     /// With --create, succeed if the topic already exists
     #[arg(long)]
@@ -248,6 +248,7 @@ async fn delete(session: &Session, arguments: &TopicsArguments) -> Done {
     if names.is_empty() {
         return Ok(());
     }
+    session.name_cluster();
     for (name, deleted) in session.admin.delete_topics(names).await? {
         if let Err(error) = deleted {
             session.failed(name, &error);

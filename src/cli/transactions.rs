@@ -153,6 +153,7 @@ pub(super) fn run(arguments: &TransactionsArguments) -> ExitCode {
                 find_hanging(session, partitions, broker, age_ms).await
             }
             Action::ForceTerminate { transactional_id } => {
+                session.name_cluster();
                 let admin = &session.admin;
                 Ok(admin.force_terminate_transaction(transactional_id).await?)
             }
@@ -275,6 +276,7 @@ async fn describe_producers(
 }
 
 async fn abort(session: &Session, tp: TopicPartition, start: Offset) -> Done {
+    session.name_cluster();
     if session
         .admin
         .abort_transaction_at(tp.clone(), start)
