@@ -20,10 +20,10 @@ pub(super) struct DeleteRecordsArguments {
     #[arg(long, value_name = "FILE")]
     offset_json_file: Option<PathBuf>,
     /// Topic to delete records from, instead of --offset-json-file
-    #[arg(long, value_name = "NAME", conflicts_with = "offset_json_file")]
+    #[arg(short, long, value_name = "NAME", conflicts_with = "offset_json_file")]
     topic: Option<String>,
     /// Delete only from this partition [default: all partitions]
-    #[arg(long, value_name = "NUMBER")]
+    #[arg(short, long, value_name = "NUMBER")]
     partition: Option<i32>,
     /// Delete the records before this offset [default: all records]
     #[arg(long, value_name = "OFFSET")]
@@ -44,6 +44,7 @@ pub(super) fn run(arguments: &DeleteRecordsArguments) -> ExitCode {
                 );
             }
         };
+        session.name_cluster();
         delete(session, before).await
     })
 }
@@ -54,7 +55,7 @@ fn of_file(
     entries
         .into_iter()
         .map(|entry| {
-            let offset = entry.field("offset").and_then(Value::as_i64);
+            let offset = entry.field("offset").and_then(partition_files::integer);
             let tp = &entry.tp;
             let offset = offset.ok_or_else(|| {
                 format!(

@@ -21,13 +21,23 @@ impl Entry {
     }
 }
 
+/// Returns a whole number, which templates and spreadsheets may have quoted.
+pub(super) fn integer(value: &Value) -> Option<i64> {
+    value
+        .as_i64()
+        .or(value.as_str().and_then(|text| text.trim().parse().ok()))
+}
+
 /// Reads a file of the form `{"version":1,"partitions":[{"topic":"orders","partition":0, …}]}`.
 pub(super) fn read(path: &Path) -> Result<Vec<Entry>, String> {
     parse(read_json(path)?).map_err(|why| format!("{}: {why}", path.display()))
 }
 
 fn parse(mut file: Value) -> Result<Vec<Entry>, String> {
-    if file.get("version").is_some_and(|version| *version != 1) {
+    if file
+        .get("version")
+        .is_some_and(|version| integer(version) != Some(1))
+    {
         return Err("unsupported version: expected 1".to_owned());
     }
     let partitions = file.get_mut("partitions").map(Value::take);
@@ -37,7 +47,7 @@ fn parse(mut file: Value) -> Result<Vec<Entry>, String> {
     let mut entries: Vec<Entry> = Vec::new();
     for fields in partitions {
         let topic = fields.get("topic").and_then(Value::as_str);
-        let number = fields.get("partition").and_then(Value::as_i64);
+        let number = fields.get("partition").and_then(integer);
         let number = number.and_then(|number| i32::try_from(number).ok());
         let (Some(topic), Some(number)) = (topic, number) else {
             return Err(format!("{fields} lacks a `topic` or a `partition`"));
@@ -62,6 +72,8 @@ mod tests {
         let read = |file: Value| parse(file).map(|entries| entries.len());
         let item = json!({"topic": "letters", "partition": 0, "offset": 3});
         assert_eq!(read(json!({"partitions": [item]})), Ok(1));
+        let quoted = json!({"version": "1", "partitions": [{"topic": "a", "partition": "0"}]});
+        assert_eq!(read(quoted), Ok(1));
         let twice = read(json!({"version": 1, "partitions": [item, item]}));
         assert_eq!(twice.unwrap_err(), "letters-0 is listed twice");
         for invalid in [

@@ -1,6 +1,7 @@
 //! The CSV format of `--export` and `--from-file`: `topic,partition,offset`, with the group in
 //! front if the file covers several groups. Any field may be quoted, as in Kafka's files.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use milena_settings::properties::encoding;
@@ -14,9 +15,35 @@ pub(super) struct InvalidCsv {
     problem: &'static str,
 }
 
-/// Returns one line, with quotes where a field needs them.
+/// The names of the columns that a header must have, and of the optional one for the group.
+const TOPIC: &[&str] = &["topic"];
+const PARTITION: &[&str] = &["partition"];
+const OFFSET: &[&str] = &["offset", "new-offset", "current-offset"];
+const GROUP: &[&str] = &["group", "group-id"];
+const DELIMITERS: [u8; 3] = *b",;\t";
+
+/// Returns a group id in a form that a spreadsheet does not evaluate: after an apostrophe, if it
+/// could be a formula. One like `-a` can call nothing, and stays as it is for Kafka's tool.
+pub(super) fn defused(group: &str) -> Cow<'_, str> {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
+    let start = group.trim_start_matches(|it: char| it == '\'' || it.is_whitespace());
+    if start.starts_with(['=', '+', '-', '@']) && !group.chars().all(is_plain) {
+        Cow::Owned(format!("'{group}"))
+    } else {
+        Cow::Borrowed(group)
+    }
+}
+
+/// Returns one line, with quotes where a field needs them under any of the delimiters.
 pub(super) fn line(fields: &[&str]) -> String {
-    let mut writer = csv::Writer::from_writer(Vec::new());
+    let quotes = if fields.iter().any(|field| field.contains([';', '\t'])) {
+        csv::QuoteStyle::NonNumeric
+    } else {
+        csv::QuoteStyle::Necessary
+    };
+    let mut writer = csv::WriterBuilder::new()
+        .quote_style(quotes)
+        .from_writer(Vec::new());
     writer
         .write_record(fields)
         .expect("a Vec accepts any write");
@@ -24,9 +51,67 @@ pub(super) fn line(fields: &[&str]) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
+/// The indexes of the columns, from a header.
+#[derive(Clone, Copy)]
+struct Columns {
+    group: Option<usize>,
+    /// The topic, the partition and the offset.
+    required: [usize; 3],
+}
+
+impl Columns {
+    fn of(header: &csv::StringRecord) -> Option<Columns> {
+        let normal = |field: &str| field.to_ascii_lowercase().replace(['_', ' ', '.'], "-");
+        let find = |names: &[&str]| {
+            let position = |name: &&str| header.iter().position(|field| normal(field) == *name);
+            names.iter().find_map(position)
+        };
+        Some(Columns {
+            group: find(GROUP),
+            required: [find(TOPIC)?, find(PARTITION)?, find(OFFSET)?],
+        })
+    }
+
+    /// Returns the fields of a row in the order of a file without a header.
+    fn select<'a>(self, fields: &[&'a str]) -> Vec<&'a str> {
+        let indexes = self.group.into_iter().chain(self.required);
+        let field = |index: usize| fields.get(index).copied().unwrap_or_default();
+        indexes.map(field).collect()
+    }
+}
+
+fn rows(text: &str, delimiter: u8) -> Vec<csv::StringRecord> {
+    let reader = csv::ReaderBuilder::new()
+        .delimiter(delimiter)
+        .has_headers(false)
+        .flexible(true)
+        .trim(csv::Trim::All)
+        .from_reader(text.as_bytes());
+    let rows: Result<_, _> = reader.into_records().collect();
+    rows.expect("the text is UTF-8, in memory, and may have any number of fields")
+}
+
+/// Returns the rows with data, and the columns if there is a header. Rows of fewer than three fields
+/// above the header are a title.
+fn table(text: &str) -> (Vec<csv::StringRecord>, Option<Columns>) {
+    for delimiter in DELIMITERS {
+        let mut rows = rows(text, delimiter);
+        let filled = |row: &csv::StringRecord| row.iter().filter(|it| !it.is_empty()).count();
+        let first = rows.iter().position(|row| filled(row) >= 3);
+        if let Some((index, columns)) = first.and_then(|at| Some((at, Columns::of(&rows[at])?))) {
+            return (rows.split_off(index + 1), Some(columns));
+        }
+    }
+    // Only the group, which comes first, can contain a delimiter itself.
+    let mut bytes = text.trim_end().bytes();
+    let last = bytes.rfind(|byte| DELIMITERS.contains(byte));
+    (rows(text, last.unwrap_or(b',')), None)
+}
+
 /// Returns the offsets of `group`. Lines without a group are valid only if `is_only_group` is set.
 ///
-/// Spreadsheets also save semicolons or tabs, a header, empty rows and empty trailing columns.
+/// Spreadsheets also save semicolons or tabs, empty rows and empty trailing columns. With a header,
+/// the columns may be in any order, and others are ignored.
 pub(super) fn parse(
     bytes: &[u8],
     group: &str,
@@ -34,28 +119,30 @@ pub(super) fn parse(
 ) -> Result<BTreeMap<TopicPartition, Offset>, InvalidCsv> {
     let text = encoding::decode(bytes).map_err(|(line, problem)| InvalidCsv { line, problem })?;
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
-    let mut reader = csv::ReaderBuilder::new()
-        .delimiter(delimiter(&text))
-        .has_headers(false)
-        .flexible(true)
-        .trim(csv::Trim::All)
-        .from_reader(text.as_bytes());
-    let mut offsets = BTreeMap::new();
-    for record in reader.records() {
-        let record =
-            record.expect("the text is UTF-8, in memory, and may have any number of fields");
-        let start = record.position().map_or(0, csv::Position::byte);
+    let (rows, columns) = table(&text);
+    let mut offsets: BTreeMap<&str, BTreeMap<_, _>> = BTreeMap::new();
+    for row in &rows {
+        let start = row.position().map_or(0, csv::Position::byte);
         let invalid = |problem| InvalidCsv {
             line: line_number(&text, start),
             problem,
         };
-        let mut fields: Vec<&str> = record.iter().collect();
+        let mut fields: Vec<&str> = row.iter().collect();
+        if let Some(columns) = columns {
+            fields = columns.select(&fields);
+        }
         while fields.pop_if(|field| field.is_empty()).is_some() {}
+        let is_whole = |columns: Columns| fields.len() == 3 + usize::from(columns.group.is_some());
         let (owner, topic, partition, offset) = match fields[..] {
             [] => continue,
-            [topic, partition, offset] if is_only_group => (group, topic, partition, offset),
+            _ if !columns.is_none_or(is_whole) => return Err(invalid("the offset is missing")),
+            [topic, partition, offset] if is_only_group => (group.trim(), topic, partition, offset),
             [owner, topic, partition, offset] => (owner, topic, partition, offset),
-            _ if is_only_group => return Err(invalid("expected topic,partition,offset")),
+            _ if is_only_group => {
+                return Err(invalid(
+                    "expected topic,partition,offset; other columns need a header with these names",
+                ));
+            }
             _ => return Err(invalid("expected group,topic,partition,offset")),
         };
         if partition.eq_ignore_ascii_case("partition") {
@@ -66,18 +153,14 @@ pub(super) fn parse(
                 "the partition and the offset must be whole numbers",
             ));
         };
-        if owner == group {
-            offsets.insert(TopicPartition::new(topic, partition), Offset(offset));
-        }
+        let partition = TopicPartition::new(topic, partition);
+        offsets
+            .entry(owner)
+            .or_default()
+            .insert(partition, Offset(offset));
     }
-    Ok(offsets)
-}
-
-/// Returns the last separator in the text. Only the group, which comes first, can contain one
-/// itself.
-fn delimiter(text: &str) -> u8 {
-    let mut bytes = text.trim_end().bytes();
-    bytes.rfind(|byte| b",;\t".contains(byte)).unwrap_or(b',')
+    let found = offsets.remove(defused(group).trim());
+    Ok(found.or(offsets.remove(group.trim())).unwrap_or_default())
 }
 
 /// The position of a record precedes the blank lines that the reader skipped.
@@ -101,6 +184,9 @@ mod tests {
             "\u{feff}Topic;Partition;Offset\r\n;;\r\na;0;5;\r\n",
             "a\t0\t5\n \n",
             "a , 0 , 5\t\n",
+            "offset,topic,partition\n5,a,0\n",
+            "sep=;\nOffsets of May\n\nNote;Partition;Topic;New offset;Group\n1,5;0;a;5;me\nx;0;a;6;you\n",
+            "GROUP\tTOPIC\tPARTITION\tCURRENT-OFFSET\tLAG\nme\ta\t0\t5\t-\n",
         ] {
             let parsed = parse(text.as_bytes(), "me", true);
             assert_eq!(parsed.as_ref(), Ok(&expected), "{text}");
@@ -111,8 +197,32 @@ mod tests {
     }
 
     #[test]
+    fn a_group_id_is_exported_as_text_and_found_again() {
+        let groups = ["=1+1", "'=1+1", " @a", "-a", "-a()", "a;=1+1"];
+        let lines = (0..).zip(groups);
+        let lines = lines.map(|(at, group)| line(&[&defused(group), "a", "0", &at.to_string()]));
+        let file: String = lines.collect();
+        let expected =
+            "'=1+1,a,0,0\n''=1+1,a,0,1\n' @a,a,0,2\n-a,a,0,3\n'-a(),a,0,4\n\"a;=1+1\",\"a\",0,5\n";
+        assert_eq!(file, expected);
+        let offset_in = |file: &str, group| {
+            let offsets = parse(file.as_bytes(), group, false).unwrap();
+            offsets.into_values().collect::<Vec<_>>()
+        };
+        for (offset, group) in (0..).zip(groups) {
+            assert_eq!(offset_in(&file, group), [Offset(offset)], "{group}");
+        }
+        assert_eq!(offset_in("=1+1,a,0,7", "=1+1"), [Offset(7)]);
+    }
+
+    #[test]
     fn an_invalid_line_is_reported_by_its_number() {
-        for text in ["a,0,5\n\na,0", "a,0,5\r\n\r\na,0,1.234", "\n\na,x,1"] {
+        for text in [
+            "a,0,5\n\na,0",
+            "a,0,5\r\n\r\na,0,1.234",
+            "\n\na,x,1",
+            "group,topic,partition,offset\n\n1,2,3",
+        ] {
             assert_eq!(parse(text.as_bytes(), "me", true).unwrap_err().line, 3);
         }
         assert!(parse(b"a,0,5", "me", false).is_err());

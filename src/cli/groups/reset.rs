@@ -81,6 +81,7 @@ impl GroupCommand<'_> {
             plans.insert(id.clone(), plan);
         }
         if reset.execute {
+            session.name_cluster();
             for (id, plan) in &plans {
                 self.commit(id, plan).await?;
             }
@@ -220,7 +221,7 @@ fn print(session: &Session, reset: &ResetArguments, plans: &BTreeMap<String, Off
     } else if reset.export {
         let lines = rows.map(|(id, topic, partition, offset)| {
             let fields = [
-                id.as_str(),
+                &offsets_csv::defused(id),
                 topic,
                 &partition.to_string(),
                 &offset.to_string(),
@@ -229,6 +230,13 @@ fn print(session: &Session, reset: &ResetArguments, plans: &BTreeMap<String, Off
             offsets_csv::line(&fields[usize::from(plans.len() == 1)..])
         });
         session.print(&lines.collect::<String>());
+        let is_defused = |id: &&String| plans.len() > 1 && offsets_csv::defused(id) != **id;
+        for id in plans.keys().filter(is_defused) {
+            session.note(&format!(
+                "note: group {} is exported after an apostrophe, so that spreadsheets do not evaluate it; for Kafka's tool, export it alone",
+                shown(id)
+            ));
+        }
     } else {
         let columns = &[
             ("GROUP", 15),

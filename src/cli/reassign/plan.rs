@@ -45,7 +45,11 @@ impl Plan {
 
     fn add(&mut self, entry: Entry) -> Result<(), &'static str> {
         let replicas = entry.field("replicas").and_then(Value::as_array);
-        let id = |value: &Value| Some(BrokerId(i32::try_from(value.as_i64()?).ok()?));
+        let id = |value: &Value| {
+            Some(BrokerId(
+                i32::try_from(partition_files::integer(value)?).ok()?,
+            ))
+        };
         let replicas = replicas.and_then(|ids| ids.iter().map(id).collect::<Option<Vec<_>>>());
         let replicas = replicas
             .filter(|ids| !ids.is_empty())
