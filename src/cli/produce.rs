@@ -4,10 +4,12 @@
 //! [`input`] reads the lines and [`lines`] parses them. Exit status 0 guarantees that every line
 //! was stored. Each line that failed is reported by its number.
 
+pub(super) mod import;
 mod input;
+mod json_splitter;
 mod lines;
 
-use std::cell::Cell;
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,16 +17,17 @@ use std::sync::{Arc, mpsc};
 
 use clap::{Args, ValueEnum};
 
+use self::import::Import;
+use self::input::Item;
 use self::lines::LineReader;
 use super::session::{self, Done, Failure, Session, SessionArguments};
 use super::signals::StopSignals;
 use crate::client_properties::properties_of;
-use milena_client::record_json::JsonRecord;
-use milena_client::{Admin, ClientError, Destination, Producer};
+use milena_client::{ClientError, Destination, Producer};
 use milena_wire::record::ProducerRecord;
 
-/// The maximum number of JSON characters for one byte, as in `\u0000`.
-const JSON_EXPANSION: usize = 6;
+/// Ends the message about a line at which the command has stopped.
+const REST_NOT_SENT: &str = "This line and those after it were not sent";
 
 /// How standard input is divided into records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
@@ -32,7 +35,7 @@ enum InputFormat {
     /// Each line is a record
     #[default]
     Lines,
-    /// Each line is a record in the form of `milena consume --output json`
+    /// JSON objects as from `milena consume --output json` or `kcat -J`, also in an array
     Json,
     /// All of the input is the value of one record
     Whole,
@@ -42,14 +45,20 @@ enum InputFormat {
 #[derive(Debug, Args)]
 pub(super) struct ProduceArguments {
     /// Topic to produce to; created on first use if the brokers allow it
-    #[arg(long, value_name = "NAME")]
+    #[arg(short, long, value_name = "NAME")]
     topic: String,
     /// Format of standard input
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
     input: InputFormat,
     /// Key of the records that have none in the input
-    #[arg(long, value_name = "KEY")]
+    #[arg(short, long, value_name = "KEY")]
     key: Option<String>,
+    /// Header to add to each record (repeatable)
+    #[arg(short = 'H', long, value_name = "NAME=VALUE", value_parser = header)]
+    header: Vec<(String, String)>,
+    /// Partition for all records [default: chosen by key]
+    #[arg(short, long, value_name = "NUMBER", value_parser = clap::value_parser!(i32).range(0..))]
+    partition: Option<i32>,
     /// With --input json, choose partitions by key instead of keeping those in the input
     #[arg(long)]
     ignore_partitions: bool,
@@ -105,6 +114,11 @@ struct Tuning {
     metadata_expiry_ms: Option<String>,
 }
 
+fn header(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
 impl ProduceArguments {
     fn settings(&self) -> Vec<(&'static str, &str)> {
         let tuning = &self.tuning;
@@ -136,10 +150,15 @@ pub(super) fn run(arguments: &ProduceArguments) -> ExitCode {
         }
         let reader = LineReader::new(&properties)?;
         let producer = session.client.producer(&arguments.settings())?;
+        let import = Import::new(arguments, &session.admin);
+        if let Some(index) = arguments.partition
+            && !import.has_partition(index).await?
+        {
+            return Err(format!("topic {} has no partition {index}", arguments.topic).into());
+        }
         let sender = LineSender {
             arguments,
-            admin: &session.admin,
-            partitions: Cell::new(1),
+            import,
             reader,
             failures: mpsc::channel(),
             has_failed: Arc::default(),
@@ -151,9 +170,7 @@ pub(super) fn run(arguments: &ProduceArguments) -> ExitCode {
 /// Sends lines and collects their failures.
 struct LineSender<'a> {
     arguments: &'a ProduceArguments,
-    admin: &'a Admin,
-    /// The number of partitions that the topic is known to have.
-    partitions: Cell<usize>,
+    import: Import<'a>,
     reader: LineReader,
     /// The numbers of the lines that failed, with their errors.
     failures: (Failures, mpsc::Receiver<(u64, ClientError)>),
@@ -166,25 +183,28 @@ impl LineSender<'_> {
     /// Sends lines until the input ends or a signal arrives, then flushes. A second signal skips
     /// the flush.
     async fn run(self, session: &Session, producer: Producer) -> Done {
+        let limit = producer.max_request_size();
+        let (mut checked, mut source) = match self.arguments.input {
+            InputFormat::Lines => (VecDeque::new(), input::read_ahead(limit, false)),
+            InputFormat::Json => self.import.open(limit).await?,
+            InputFormat::Whole => (VecDeque::new(), input::read_whole(limit)),
+        };
         let mut signals = StopSignals::listen()
             .map_err(|error| format!("cannot install signal handlers: {error}"))?;
-        let limit = producer.max_request_size();
-        let mut lines = match self.arguments.input {
-            InputFormat::Lines => input::read_ahead(limit, 1),
-            InputFormat::Json => input::read_ahead(limit, JSON_EXPANSION),
-            InputFormat::Whole => input::read_whole(limit),
-        };
-        let mut number = 0;
         let mut stopped = None;
         let input_error = loop {
             let next = async {
-                let Some(batch) = lines.recv().await else {
+                let items = match checked.pop_front() {
+                    None => source.recv().await,
+                    items => items,
+                };
+                let Some(items) = items else {
                     return Ok(false);
                 };
-                let batch = batch.map_err(|error| format!("line {}: {error}", number + 1))?;
-                self.send(&producer, &batch, &mut number)
-                    .await
-                    .map(|()| true)
+                for item in items.map_err(|error| format!("{error}. The rest was not sent"))? {
+                    self.send(&producer, &item).await?;
+                }
+                Ok(true)
             };
             let next: Result<bool, Failure> = tokio::select! {
                 biased;
@@ -223,61 +243,38 @@ impl LineSender<'_> {
         }
     }
 
-    async fn send(&self, producer: &Producer, lines: &[Vec<u8>], number: &mut u64) -> Done {
-        for line in lines {
-            *number += 1;
-            if self.arguments.input == InputFormat::Json {
-                self.send_json(producer, line, *number).await?;
-                continue;
-            }
-            let line = self.reader.read(line);
-            let line = line.map_err(|why| format!("line {number}: {why}"))?;
-            let mut record = ProducerRecord::new(line.value).key(line.key);
-            for (name, value) in &line.headers {
-                record = record.header(name, *value);
-            }
-            self.send_record(producer, None, record, *number).await?;
+    async fn send(&self, producer: &Producer, item: &Item) -> Done {
+        let number = item.line;
+        if self.arguments.input == InputFormat::Json {
+            return self.send_json(producer, item).await;
         }
-        Ok(())
-    }
-
-    async fn send_json(&self, producer: &Producer, line: &[u8], number: u64) -> Done {
-        // An import that skipped a record could not be resumed without duplicates.
-        if self.has_failed.load(Ordering::Relaxed) {
-            return Err(format!("line {number} and those after it were not sent").into());
+        let line = self.reader.read(&item.bytes);
+        let line = line.map_err(|why| format!("line {number}: {why}"))?;
+        let mut record = ProducerRecord::new(line.value).key(line.key);
+        for (name, value) in &line.headers {
+            record = record.header(name, *value);
         }
-        let parsed = JsonRecord::parse(line).map_err(|error| format!("line {number}: {error}"))?;
-        let Some(parsed) = parsed else {
-            return Ok(());
-        };
-        let topic = &self.arguments.topic;
-        let partition = parsed
-            .partition
-            .filter(|_| !self.arguments.ignore_partitions);
-        let index = partition
-            .and_then(|index| usize::try_from(index).ok())
-            .unwrap_or(0);
-        if index >= self.partitions.get() {
-            let described = self.admin.describe_topics(vec![topic.clone()]).await?;
-            let found = described.into_iter().find_map(|(_, topic)| topic.ok());
-            self.partitions
-                .set(found.map_or(0, |topic| topic.partitions.len()));
-        }
-        if index >= self.partitions.get() {
-            return Err(format!(
-                "line {number}: topic {topic} has no partition {index}; create the topic with more partitions, or pass --ignore-partitions. This line and those after it were not sent"
-            )
-            .into());
-        }
-        self.send_record(producer, partition, parsed.record(), number)
+        self.send_record(producer, self.arguments.partition, record, number)
             .await
     }
 
-    async fn send_record(
-        &self,
+    async fn send_json(&self, producer: &Producer, item: &Item) -> Done {
+        // An import that skipped a record could not be resumed without duplicates.
+        if self.has_failed.load(Ordering::Relaxed) {
+            return Err(format!("line {} and those after it were not sent", item.line).into());
+        }
+        let Some(parsed) = self.import.parse(item).await? else {
+            return Ok(());
+        };
+        self.send_record(producer, parsed.partition, parsed.record(), item.line)
+            .await
+    }
+
+    async fn send_record<'r>(
+        &'r self,
         producer: &Producer,
         partition: Option<i32>,
-        mut record: ProducerRecord<'_>,
+        mut record: ProducerRecord<'r>,
         number: u64,
     ) -> Done {
         let topic = self.arguments.topic.as_str();
@@ -289,6 +286,9 @@ impl LineSender<'_> {
             .filter(|_| record.key.as_bytes().is_none())
         {
             record = record.key(key);
+        }
+        for (name, value) in &self.arguments.header {
+            record = record.header(name, value.as_str());
         }
         producer.ready().await?;
         let failures = self.failures.0.clone();

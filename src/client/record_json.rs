@@ -1,5 +1,5 @@
 //! The JSON form of a record, which `consume --output json`, `dump-log --output json` and the
-//! console's export write, and `produce --input json` reads.
+//! console's export write, and `produce --input json` reads. That also reads the output of kcat.
 //!
 //! Invariant: no byte is lost. Bytes are a string if they are valid UTF-8, and otherwise
 //! `{"base64": "…"}`.
@@ -12,6 +12,17 @@ use milena_wire::record::{ConsumerRecord, ProducerRecord};
 
 /// The beginning of the message with which a failed export ends.
 const INCOMPLETE: &str = "The export is incomplete.";
+/// The fields other than the value and the timestamp. Only the first three are used.
+const FIELDS: &[&str] = &[
+    "key",
+    "headers",
+    "partition",
+    "topic",
+    "offset",
+    "timestampType",
+    "tstype",
+    "broker",
+];
 
 /// Converts a key, value or header value. UTF-8 is a string if `is_text` accepts it.
 fn bytes_to_json(bytes: Option<&[u8]>, is_text: fn(&str) -> bool) -> Value {
@@ -65,7 +76,9 @@ pub enum JsonError {
     #[error("the input is UTF-16; save it as UTF-8")]
     Utf16,
     /// The line is not JSON.
-    #[error("invalid JSON at column {}; each line must be one object, as from `milena consume --output json`", .0.column())]
+    #[error(
+        "invalid JSON: {0} of this record; each record must be one object, as from `milena consume --output json`"
+    )]
     Syntax(#[from] serde_json::Error),
     /// The line is the one with which the console ends a failed export.
     #[error("the export ended with an error, so records are missing: {0}")]
@@ -93,23 +106,14 @@ pub struct JsonRecord {
 }
 
 impl JsonRecord {
-    /// Parses a line. Returns `None` if it is blank.
+    /// Parses the text of one object. Returns `None` if it is blank.
     pub fn parse(line: &[u8]) -> Result<Option<JsonRecord>, JsonError> {
-        const FIELDS: &[&str] = &[
-            "key",
-            "value",
-            "headers",
-            "timestamp",
-            "partition",
-            "topic",
-            "offset",
-            "timestampType",
-        ];
         if line.starts_with(b"\xff\xfe") || line.starts_with(b"\xfe\xff") {
             return Err(JsonError::Utf16);
         }
         let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
-        if line.trim_ascii().is_empty() {
+        let line = line.trim_ascii();
+        if line.is_empty() {
             return Ok(None);
         }
         let record: Value = serde_json::from_slice(line)?;
@@ -118,20 +122,36 @@ impl JsonRecord {
         {
             return Err(JsonError::FailedExport(format!("{error:?}")));
         }
-        let fields = record
-            .as_object()
-            .filter(|fields| fields.contains_key("value"));
-        let mut names = fields.ok_or(JsonError::NoValue)?.keys();
-        if let Some(name) = names.find(|name| !FIELDS.contains(&name.as_str())) {
+        let fields = record.as_object().ok_or(JsonError::NoValue)?;
+        let is_kcat = !fields.contains_key("value");
+        let [value, timestamp] = if is_kcat {
+            ["payload", "ts"]
+        } else {
+            ["value", "timestamp"]
+        };
+        if !fields.contains_key(value) {
+            return Err(JsonError::NoValue);
+        }
+        let is_known = |name: &str| [value, timestamp].contains(&name) || FIELDS.contains(&name);
+        if let Some(name) = fields.keys().find(|name| !is_known(name)) {
             return Err(JsonError::UnknownField(name.clone()));
         }
+        let text_of = |name: &str| {
+            let found = members(line).into_iter().rfind(|(it, _)| it == name);
+            found.map(|(_, text)| text).unwrap_or_default()
+        };
         Ok(Some(JsonRecord {
             partition: number(&record, "partition")?,
-            timestamp: number(&record, "timestamp")?.map(Timestamp),
-            key: bytes(&record["key"], "key")?,
-            value: bytes(&record["value"], "value")?,
-            headers: headers(&record["headers"])?,
+            timestamp: number(&record, timestamp)?.map(Timestamp),
+            key: bytes(&record["key"], "key", || text_of("key"))?,
+            value: bytes(&record[value], value, || text_of(value))?,
+            headers: headers(&record["headers"], || text_of("headers"))?,
         }))
+    }
+
+    /// Returns the timestamp, if the text has one.
+    pub fn timestamp(&self) -> Option<Timestamp> {
+        self.timestamp
     }
 
     /// Returns the record to send, without its partition.
@@ -160,32 +180,76 @@ fn number<T: TryFrom<i64>>(record: &Value, name: &'static str) -> Result<Option<
         .ok_or(JsonError::Field(name, "a non-negative integer"))
 }
 
-fn bytes(value: &Value, name: &'static str) -> Result<Option<Vec<u8>>, JsonError> {
-    let bytes = match value {
-        Value::Null => return Ok(None),
-        Value::String(text) => Some(text.clone().into_bytes()),
-        Value::Object(fields) if fields.len() == 1 => value["base64"]
-            .as_str()
-            .and_then(|text| decode_base64(text.as_bytes())),
-        _ => None,
+/// Returns the texts within a valid array or object: its elements, or its names and values in turn.
+fn parts(text: &[u8]) -> Vec<&[u8]> {
+    let mut rest = text.get(1..).unwrap_or_default();
+    let next = || {
+        let start = rest.iter().position(|byte| !b",: \t\r\n".contains(byte))?;
+        let mut values = serde_json::Deserializer::from_slice(&rest[start..]).into_iter::<Value>();
+        values.next()?.ok()?;
+        let part;
+        (part, rest) = rest[start..].split_at(values.byte_offset());
+        Some(part)
     };
-    let expected = "a string, null, or {\"base64\": \"…\"} with valid Base64";
-    bytes.map(Some).ok_or(JsonError::Field(name, expected))
+    std::iter::from_fn(next).collect()
+}
+
+/// Returns the names in a valid object with the texts of their values, in order and with repeats.
+fn members(text: &[u8]) -> Vec<(String, &[u8])> {
+    let parts = parts(text);
+    let (pairs, _) = parts.as_chunks();
+    let name = |text| serde_json::from_slice(text).unwrap_or_default();
+    pairs
+        .iter()
+        .map(|[key, value]| (name(key), *value))
+        .collect()
+}
+
+/// Reads a key, value or header value. Anything but null, a string and Base64 stands for its own
+/// text, in which numbers keep their digits.
+fn bytes<'a>(
+    value: &Value,
+    name: &'static str,
+    text: impl FnOnce() -> &'a [u8],
+) -> Result<Option<Vec<u8>>, JsonError> {
+    match value {
+        Value::Null => Ok(None),
+        Value::String(text) => Ok(Some(text.clone().into_bytes())),
+        Value::Object(fields) if fields.len() == 1 && fields.contains_key("base64") => {
+            let encoded = value["base64"].as_str();
+            let bytes = encoded.and_then(|text| decode_base64(text.as_bytes()));
+            let expected = "valid Base64 if it has only the field \"base64\"";
+            bytes.map(Some).ok_or(JsonError::Field(name, expected))
+        }
+        _ => Ok(Some(text().to_vec())),
+    }
 }
 
 type Header = (String, Option<Vec<u8>>);
 
-fn headers(headers: &Value) -> Result<Vec<Header>, JsonError> {
-    let invalid = || JsonError::Field("headers", "a list of [name, value] pairs");
-    let header = |pair: &Value| match pair.as_array().map(Vec::as_slice) {
-        Some([Value::String(name), value]) => Ok((name.clone(), bytes(value, "headers")?)),
-        _ => Err(invalid()),
+/// Reads an object, a list of pairs, or kcat's list of names and values in turn.
+fn headers<'a>(headers: &Value, text: impl FnOnce() -> &'a [u8]) -> Result<Vec<Header>, JsonError> {
+    let invalid = || JsonError::Field("headers", "an object, or a list of [name, value] pairs");
+    let pairs: Vec<Vec<&[u8]>> = match headers {
+        Value::Null => Vec::new(),
+        Value::Array(items) if items.is_empty() => Vec::new(),
+        Value::Array(items) if items.iter().all(Value::is_array) => {
+            parts(text()).into_iter().map(parts).collect()
+        }
+        Value::Array(_) | Value::Object(_) => parts(text()).chunks(2).map(<[_]>::to_vec).collect(),
+        _ => return Err(invalid()),
     };
-    match headers {
-        Value::Null => Ok(Vec::new()),
-        Value::Array(pairs) => pairs.iter().map(header).collect(),
-        _ => Err(invalid()),
-    }
+    let header = |pair: Vec<&[u8]>| {
+        let [name, text] = pair[..] else {
+            return Err(invalid());
+        };
+        let name = serde_json::from_slice(name).map_err(|_| invalid())?;
+        Ok((
+            name,
+            bytes(&serde_json::from_slice(text)?, "headers", || text)?,
+        ))
+    };
+    pairs.into_iter().map(header).collect()
 }
 
 #[cfg(test)]
@@ -200,8 +264,33 @@ mod tests {
             Some(b"caf\xc3\xa9\n\0"),
             Some(b"caf\xe9"),
         ] {
-            let converted = bytes(&bytes_to_json(original, |_| true), "value").unwrap();
-            assert_eq!(converted.as_deref(), original);
+            let line = json!({ "value": bytes_to_json(original, |_| true) });
+            assert_eq!(parse(&line.to_string()).value.as_deref(), original);
+        }
+    }
+
+    fn parse(text: &str) -> JsonRecord {
+        JsonRecord::parse(text.as_bytes()).unwrap().unwrap()
+    }
+
+    #[test]
+    fn a_value_that_is_not_a_string_keeps_its_text() {
+        let value = r#"{"id":9007199254740993, "total":12.50,"a":["}"]}"#;
+        let record = parse(&format!(r#"{{"key" : 1.0, "value": {value} }}"#));
+        assert_eq!(record.key.unwrap(), b"1.0");
+        assert_eq!(record.value.unwrap(), value.as_bytes());
+    }
+
+    #[test]
+    fn the_records_of_kcat_and_all_forms_of_headers_are_read() {
+        let expected =
+            parse(r#"{"value":"v","timestamp":5,"headers":[["b","1"],["a",null],["b","2"]]}"#);
+        assert_eq!(expected.headers.len(), 3);
+        for text in [
+            r#"{"payload":"v","tstype":"create","ts":5,"broker":1,"headers":["b","1","a",null,"b","2"]}"#,
+            r#"{"value":"v","timestamp":5,"headers":{"b":1,"a":null,"b":"2"}}"#,
+        ] {
+            assert_eq!(parse(text), expected, "{text}");
         }
     }
 
@@ -209,10 +298,12 @@ mod tests {
     fn a_line_that_is_not_a_record_is_rejected_with_the_cause() {
         let error = |line: &[u8]| JsonRecord::parse(line).unwrap_err().to_string();
         assert!(error(b"\xff\xfe{\0").contains("UTF-16"));
-        assert!(error(b"{").contains("each line must be one object"));
+        assert!(error(b"{").contains("each record must be one object"));
         assert!(error(br#"{"name": "Franz"}"#).contains("omit --input"));
         assert!(error(br#"{"value": "", "keys": ""}"#).contains("\"keys\""));
-        assert!(error(br#"{"value": {"name": "Franz"}}"#).contains("must be a string"));
+        assert!(error(br#"{"value": {"base64": "?"}}"#).contains("Base64"));
+        assert!(error(br#"{"value": "", "payload": ""}"#).contains("\"payload\""));
+        assert!(error(br#"{"value": "", "headers": ["a"]}"#).contains("\"headers\""));
         assert!(error(br#"{"value": "", "partition": 1.5}"#).contains("\"partition\""));
         assert!(error(failed_export_line(&"Timeout").as_bytes()).contains("records are missing"));
         assert_eq!(JsonRecord::parse(b"\xef\xbb\xbf ").unwrap(), None);

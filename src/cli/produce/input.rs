@@ -1,12 +1,17 @@
-//! Reads standard input whole, or splits it into lines as Java's `BufferedReader` does: at LF, CR
-//! or CRLF.
+//! Reads standard input whole, as JSON objects, or in lines, which end as for Java's
+//! `BufferedReader`: at LF, CR or CRLF.
 //!
 //! Invariant: memory use is bounded by the line limit, however long a line is.
 
 use std::io::{BufRead as _, BufReader, ErrorKind, IsTerminal as _, Read};
 
+use rustix::fs::{FileType, SeekFrom, fstat, seek};
 use tokio::sync::mpsc;
 
+use super::json_splitter::JsonSplitter;
+
+/// The maximum number of JSON characters for one byte, as in `\u0000`.
+const JSON_EXPANSION: usize = 6;
 /// The largest number of lines in one batch.
 const LINES_AT_ONCE: usize = 1000;
 /// The size of the read buffer. A batch of lines also ends when it reaches this size.
@@ -15,21 +20,42 @@ const BUFFER_BYTES: usize = 1 << 16;
 /// Why the input cannot be read any further.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InputError {
-    #[error(
-        "the line is longer than max.request.size={0}; it and the lines after it were not sent"
-    )]
-    LineTooLong(usize),
+    #[error("line {line}: the record is longer than max.request.size={bytes_max}")]
+    TooLong { line: u64, bytes_max: usize },
     #[error("the input is larger than max.request.size={0}; raise it with --command-property")]
     TooLarge(usize),
+    #[error("line {0}: the input ends within an array, so records may be missing")]
+    OpenArray(u64),
     #[error("cannot read standard input: {0}")]
     Io(#[from] std::io::Error),
 }
 
-/// Consecutive lines without their endings.
-pub(super) type Lines = Result<Vec<Vec<u8>>, InputError>;
+/// The text of one record, without a line ending.
+#[derive(Debug, Default)]
+pub(super) struct Item {
+    /// The number of the line in which it starts.
+    pub(super) line: u64,
+    pub(super) bytes: Vec<u8>,
+}
+
+/// Consecutive records.
+pub(super) type Items = Result<Vec<Item>, InputError>;
+
+/// Returns the position in standard input, if that is a file and can be read again.
+pub(super) fn file_position() -> Option<u64> {
+    let mode = fstat(std::io::stdin()).ok()?.st_mode;
+    let position = seek(std::io::stdin(), SeekFrom::Current(0)).ok();
+    position.filter(|_| FileType::from_raw_mode(mode).is_file())
+}
+
+/// Returns to a position after all of standard input has been read.
+pub(super) fn rewind(position: u64) -> Result<(), InputError> {
+    seek(std::io::stdin(), SeekFrom::Start(position)).map_err(std::io::Error::from)?;
+    Ok(())
+}
 
 /// Reads all of standard input as a single item, on a separate thread.
-pub(super) fn read_whole(bytes_max: usize) -> mpsc::Receiver<Lines> {
+pub(super) fn read_whole(bytes_max: usize) -> mpsc::Receiver<Items> {
     let (sender, receiver) = mpsc::channel(1);
     std::thread::spawn(move || {
         let mut bytes = Vec::new();
@@ -38,39 +64,33 @@ pub(super) fn read_whole(bytes_max: usize) -> mpsc::Receiver<Lines> {
             .read_to_end(&mut bytes);
         let _ = sender.blocking_send(match read {
             Ok(length) if length > bytes_max => Err(InputError::TooLarge(bytes_max)),
-            Ok(_) => Ok(vec![bytes]),
+            Ok(_) => Ok(vec![Item { line: 1, bytes }]),
             Err(error) => Err(error.into()),
         });
     });
     receiver
 }
 
-/// Reads the lines of standard input on a separate thread, which ends with the process. A line may
-/// be `expansion` times as long as the record that it encodes.
-pub(super) fn read_ahead(request_bytes_max: usize, expansion: usize) -> mpsc::Receiver<Lines> {
+/// Reads the lines or JSON objects of standard input on a separate thread, which ends with the
+/// process.
+pub(super) fn read_ahead(request_bytes_max: usize, is_json: bool) -> mpsc::Receiver<Items> {
     let (sender, receiver) = mpsc::channel(2);
     std::thread::spawn(move || {
         let is_terminal = std::io::stdin().is_terminal();
-        let mut input = Input::new(
-            std::io::stdin(),
-            request_bytes_max.saturating_mul(expansion),
-        );
+        let mut input = Input::new(std::io::stdin(), request_bytes_max);
+        input.json = is_json.then(JsonSplitter::default);
         loop {
             if is_terminal {
                 crate::print(">");
             }
-            let mut lines = Vec::new();
-            let result = input.read_batch(&mut lines);
-            if !lines.is_empty() && sender.blocking_send(Ok(lines)).is_err() {
+            let mut items = Vec::new();
+            let result = input.read_batch(&mut items);
+            if !items.is_empty() && sender.blocking_send(Ok(items)).is_err() {
                 return;
             }
             match result {
                 Ok(true) => {}
                 Ok(false) => return,
-                Err(InputError::LineTooLong(_)) => {
-                    let error = InputError::LineTooLong(request_bytes_max);
-                    return drop(sender.blocking_send(Err(error)));
-                }
                 Err(error) => return drop(sender.blocking_send(Err(error))),
             }
         }
@@ -80,33 +100,65 @@ pub(super) fn read_ahead(request_bytes_max: usize, expansion: usize) -> mpsc::Re
 
 struct Input<R> {
     reader: BufReader<R>,
-    line_bytes_max: usize,
+    bytes_max: usize,
+    ended_lines: u64,
     /// The last line ended with CR, so an LF that follows belongs to it.
     is_after_cr: bool,
+    json: Option<JsonSplitter>,
 }
 
 impl<R: Read> Input<R> {
-    fn new(source: R, line_bytes_max: usize) -> Input<R> {
+    fn new(source: R, bytes_max: usize) -> Input<R> {
         Input {
             reader: BufReader::with_capacity(BUFFER_BYTES, source),
-            line_bytes_max,
+            bytes_max,
+            ended_lines: 0,
             is_after_cr: false,
+            json: None,
         }
     }
 
-    /// Appends the next line and those that arrived with it. Returns `false` at the end of the
+    /// Appends the next record and those that arrived with it. Returns `false` at the end of the
     /// input.
-    fn read_batch(&mut self, lines: &mut Vec<Vec<u8>>) -> Result<bool, InputError> {
+    fn read_batch(&mut self, items: &mut Vec<Item>) -> Result<bool, InputError> {
         let mut bytes = 0;
-        while let Some(line) = self.read_line()? {
-            bytes += line.len();
-            lines.push(line);
-            let is_drained = matches!(self.reader.buffer(), [] | [b'\n']);
-            if is_drained || lines.len() >= LINES_AT_ONCE || bytes >= BUFFER_BYTES {
+        while let Some(item) = self.read_item()? {
+            bytes += item.bytes.len();
+            items.push(item);
+            let is_drained = self
+                .reader
+                .buffer()
+                .iter()
+                .all(|it| b"\r\n ,]".contains(it));
+            if is_drained || items.len() >= LINES_AT_ONCE || bytes >= BUFFER_BYTES {
                 return Ok(true);
             }
         }
         Ok(false)
+    }
+
+    fn read_item(&mut self) -> Result<Option<Item>, InputError> {
+        let Some(splitter) = &mut self.json else {
+            let bytes = self.read_line()?;
+            self.ended_lines += 1;
+            let line = self.ended_lines;
+            return Ok(bytes.map(|bytes| Item { line, bytes }));
+        };
+        let bytes_max = self.bytes_max;
+        for byte in self.reader.by_ref().bytes() {
+            if let Some(item) = splitter.push(byte?) {
+                return Ok(Some(item));
+            }
+            let Item { line, bytes } = splitter.current();
+            if bytes.len() > bytes_max.saturating_mul(JSON_EXPANSION) {
+                let line = *line;
+                return Err(InputError::TooLong { line, bytes_max });
+            }
+        }
+        match splitter.finish() {
+            None if splitter.is_in_array() => Err(InputError::OpenArray(splitter.current().line)),
+            last => Ok(last),
+        }
     }
 
     fn read_line(&mut self) -> Result<Option<Vec<u8>>, InputError> {
@@ -124,8 +176,11 @@ impl<R: Read> Input<R> {
             }
             let end = buffer.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
             let length = end.unwrap_or(buffer.len());
-            if line.len() + length > self.line_bytes_max {
-                return Err(InputError::LineTooLong(self.line_bytes_max));
+            if line.len() + length > self.bytes_max {
+                return Err(InputError::TooLong {
+                    line: self.ended_lines + 1,
+                    bytes_max: self.bytes_max,
+                });
             }
             line.extend_from_slice(&buffer[..length]);
             if let Some(end) = end {
@@ -149,6 +204,7 @@ mod tests {
             let mut input = Input::new(text[..split].chain(&text[split..]), 1);
             let mut lines = Vec::new();
             while input.read_batch(&mut lines).unwrap() {}
+            let lines: Vec<_> = lines.into_iter().map(|line| line.bytes).collect();
             assert_eq!(lines.join(&b'|'), b"a|b|c||||d", "{split}");
         }
     }
@@ -158,7 +214,7 @@ mod tests {
         let mut input = Input::new(b"first\nx".chain(std::io::repeat(b'x')), 100_000);
         let mut lines = Vec::new();
         let result = input.read_batch(&mut lines);
-        assert!(matches!(result, Err(InputError::LineTooLong(100_000))));
-        assert_eq!(lines, [b"first"]);
+        assert!(matches!(result, Err(InputError::TooLong { line: 2, .. })));
+        assert!(matches!(&lines[..], [first] if first.bytes == b"first"));
     }
 }

@@ -1,0 +1,147 @@
+//! Checks the records of `produce --input json`, as far as possible before the first one is sent.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
+
+use super::ProduceArguments;
+use super::input::{self, Item, Items};
+use crate::session::{Done, Failure};
+use crate::warn;
+use milena_client::Admin;
+use milena_client::record_json::{JsonError, JsonRecord};
+use milena_wire::model::ErrorCode;
+
+/// How much of a pipe is checked in advance, and for how long after its first record.
+const CHECKED_BYTES_MAX: usize = 64 << 20;
+const CHECK_TIME_MAX: Duration = Duration::from_secs(1);
+/// Smaller timestamps are before 1974, and were probably meant as seconds.
+pub(crate) const MILLISECONDS_MIN: i64 = 100_000_000_000;
+
+/// The state of an import.
+pub(super) struct Import<'a> {
+    arguments: &'a ProduceArguments,
+    admin: &'a Admin,
+    /// The number of partitions that the topic is known to have.
+    partitions: Cell<i32>,
+    has_warned: Cell<bool>,
+}
+
+impl<'a> Import<'a> {
+    pub(super) fn new(arguments: &'a ProduceArguments, admin: &'a Admin) -> Import<'a> {
+        Import {
+            arguments,
+            admin,
+            partitions: Cell::new(1),
+            has_warned: Cell::new(false),
+        }
+    }
+
+    /// Checks all of a file, or the beginning of a pipe. Returns the records that were read from a
+    /// pipe, and the source of the others.
+    pub(super) async fn open(
+        &self,
+        bytes_max: usize,
+    ) -> Result<(VecDeque<Items>, mpsc::Receiver<Items>), Failure> {
+        let position = input::file_position();
+        let mut source = input::read_ahead(bytes_max, true);
+        let mut checked = VecDeque::new();
+        if let Some(position) = position {
+            while let Some(items) = source.recv().await {
+                self.check_all(&items).await?;
+            }
+            input::rewind(position).map_err(|error| error.to_string())?;
+            source = input::read_ahead(bytes_max, true);
+        } else if !std::io::stdin().is_terminal() {
+            let mut next = source.recv().await;
+            let deadline = Instant::now() + CHECK_TIME_MAX;
+            let mut bytes = 0;
+            while let Some(items) = next.take() {
+                self.check_all(&items).await?;
+                let sizes = items
+                    .iter()
+                    .flatten()
+                    .map(|it| size_of_val(it) + it.bytes.len());
+                bytes += sizes.sum::<usize>();
+                checked.push_back(items);
+                if bytes < CHECKED_BYTES_MAX {
+                    next = timeout_at(deadline, source.recv()).await.ok().flatten();
+                }
+            }
+        }
+        Ok((checked, source))
+    }
+
+    async fn check_all(&self, items: &Items) -> Done {
+        const OUTCOME: &str = "Nothing was sent";
+        let items = items.as_ref();
+        for item in items.map_err(|error| format!("{error}. {OUTCOME}"))? {
+            match JsonRecord::parse(&item.bytes) {
+                // The records before it are still imported.
+                Err(JsonError::FailedExport(_)) => {}
+                parsed => drop(self.check(item.line, parsed, OUTCOME).await?),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a record with the partition to which it goes.
+    pub(super) async fn parse(&self, item: &Item) -> Result<Option<JsonRecord>, Failure> {
+        let parsed = JsonRecord::parse(&item.bytes);
+        self.check(item.line, parsed, super::REST_NOT_SENT).await
+    }
+
+    async fn check(
+        &self,
+        line: u64,
+        parsed: Result<Option<JsonRecord>, JsonError>,
+        outcome: &str,
+    ) -> Result<Option<JsonRecord>, Failure> {
+        let parsed = parsed.map_err(|error| format!("line {line}: {error}. {outcome}"))?;
+        let Some(mut record) = parsed else {
+            return Ok(None);
+        };
+        let ProduceArguments { topic, .. } = self.arguments;
+        if self.arguments.ignore_partitions || self.arguments.partition.is_some() {
+            record.partition = self.arguments.partition;
+        }
+        if let Some(index) = record.partition
+            && !self.has_partition(index).await?
+        {
+            return Err(format!(
+                "line {line}: topic {topic} has no partition {index}; create the topic with more partitions, or pass --ignore-partitions. {outcome}"
+            )
+            .into());
+        }
+        if let Some(time) = record.timestamp().filter(|time| time.0 < MILLISECONDS_MIN)
+            && !self.has_warned.replace(true)
+        {
+            warn(&format!(
+                "line {line}: the timestamp {} is before 1974, so retention may soon delete the record; timestamps are in milliseconds",
+                time.0
+            ));
+        }
+        Ok(Some(record))
+    }
+
+    /// A topic that does not exist yet will have partition 0.
+    pub(super) async fn has_partition(&self, index: i32) -> Result<bool, Failure> {
+        if index >= self.partitions.get() {
+            let topics = vec![self.arguments.topic.clone()];
+            for topic in self.admin.describe_topics(topics).await?.into_values() {
+                match topic {
+                    Ok(topic) => self
+                        .partitions
+                        .set(topic.partitions.len().try_into().unwrap_or(i32::MAX)),
+                    Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
+        }
+        Ok(index < self.partitions.get())
+    }
+}
