@@ -7,7 +7,9 @@
 mod bounds;
 mod format;
 mod template;
+mod watchdog;
 
+use std::cell::Cell;
 use std::io::{BufWriter, IsTerminal as _, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -17,22 +19,27 @@ use clap::Args;
 
 use self::bounds::{END_CHECK_INTERVAL, Ends};
 pub(super) use self::format::Formatter;
+use self::watchdog::{Interruption, Watchdog, partitions_of};
 use super::selection::{missing, select};
 use super::session::{self, Done, Failure, Session, SessionArguments};
 use super::signals::StopSignals;
 use crate::client_properties::properties_of;
-use milena_client::{ClientError, Consumer};
+use milena_client::{ClientError, Consumer, TopicDescription};
 use milena_wire::model::{ErrorCode, Offset, Timestamp, TopicPartition};
 use milena_wire::record::ConsumerRecord;
 
 /// The poll timeout without `--timeout-ms`. The command polls again when it expires.
 const POLL: Duration = Duration::from_secs(60);
+/// How long a command that has failed tries to leave its group.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const AUTO_CREATE: &str = "allow.auto.create.topics";
 
 /// The arguments of `milena consume`.
 #[derive(Debug, Args)]
 pub(super) struct ConsumeArguments {
     /// Topic to consume
     #[arg(
+        short,
         long,
         value_name = "NAME",
         group = "what",
@@ -43,13 +50,13 @@ pub(super) struct ConsumeArguments {
     #[arg(long, value_name = "PATTERN", group = "what")]
     include: Option<String>,
     /// Join this consumer group and resume from its committed offsets
-    #[arg(long, value_name = "ID")]
+    #[arg(short, long, value_name = "ID")]
     group: Option<String>,
     /// Start at the earliest offset, unless the group has a committed offset
     #[arg(long)]
     from_beginning: bool,
     /// Consume only this partition
-    #[arg(long, value_name = "NUMBER", conflicts_with_all = ["group", "include"])]
+    #[arg(short, long, value_name = "NUMBER", conflicts_with_all = ["group", "include"])]
     partition: Option<i32>,
     /// Start offset in the partition: earliest, latest or a number [default: latest]
     #[arg(long, value_name = "OFFSET", conflicts_with = "from_beginning")]
@@ -62,10 +69,18 @@ pub(super) struct ConsumeArguments {
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["group", "from_beginning", "offset", "since"])]
     last: Option<usize>,
     /// Exit at the current end of the partitions. Without another start, implies --from-beginning
-    #[arg(long)]
+    // These abbreviations would be ambiguous because of --until.
+    #[arg(long, aliases = ["u", "un", "unt", "unti"])]
     until_end: bool,
+    /// Like --until-end, but stop before the first record from this time on. See --since for its forms
+    #[arg(long, value_name = "TIME", value_parser = bounds::parse_since)]
+    #[allow(
+        clippy::option_option,
+        reason = "without a time, it abbreviates --until-end"
+    )]
+    until: Option<Option<Timestamp>>,
     /// Exit after this many records
-    #[arg(long, value_name = "COUNT")]
+    #[arg(short = 'n', long, value_name = "COUNT")]
     max_messages: Option<u64>,
     /// Exit if no record arrives within this many milliseconds
     #[arg(long, value_name = "MS")]
@@ -152,34 +167,73 @@ impl FormatterArguments {
 pub(super) fn run(arguments: &ConsumeArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         let formatter = arguments.formatting.formatter(session)?;
-        // With an explicit start, no group's offsets are changed, even if the config file sets
-        // `group.id`.
-        let has_start =
-            arguments.partition.is_some() || arguments.since.is_some() || arguments.last.is_some();
-        let has_group = arguments.group.is_some() || session.has_setting("group.id") && !has_start;
-        let consumer = session.client.consumer(&arguments.settings(has_group))?;
-        arguments.begin(session, &consumer, has_group).await?;
-        let mut count = 0;
+        // With an explicit start or end, no group's offsets are changed, even if the config file
+        // sets `group.id`.
+        let until = arguments.until.flatten();
+        if until.is_some() && (arguments.group.is_some() || arguments.last.is_some()) {
+            return Err("--until TIME cannot be combined with --group or --last".into());
+        }
+        let has_range = arguments.partition.is_some()
+            || arguments.since.or(until).is_some()
+            || arguments.last.is_some();
+        let has_group = arguments.group.is_some() || session.has_setting("group.id") && !has_range;
+        let topics = arguments.topics(session, has_group).await?;
+        let mut settings = arguments.settings(has_group);
+        // All records of a topic that is created later are new.
+        let awaits_topic = topics.is_empty() && arguments.topic.is_some();
+        let earliest = awaits_topic.then_some(("auto.offset.reset", "earliest"));
+        let defaults = earliest.into_iter().chain([(AUTO_CREATE, "false")]);
+        settings.extend(defaults.filter(|(key, _)| !session.has_setting(key)));
+        let consumer = session.client.consumer(&settings)?;
         let reader = Reader {
             arguments,
             consumer: &consumer,
             formatter: &formatter,
             has_group,
+            topics: &topics,
+            count: Cell::new(0),
+            next_corrupt: Cell::new(None),
         };
-        let result = reader.print(session, &mut count).await;
-        // Closing commits the printed records. After a closed pipe or an error, records may be
-        // unread, so do not commit.
+        let result = reader.print(session).await;
+        // Closing commits the printed records. After a closed pipe or an error, those of the last
+        // poll may be unread.
         match &result {
             Ok(true) => consumer.close().await?,
             Err(stopped) if stopped.is_stop() => consumer.close().await?,
-            _ => drop(consumer),
+            _ => drop(tokio::time::timeout(LEAVE_TIMEOUT, consumer.abandon()).await),
         }
+        let count = reader.count.get();
         session.note(&format!("Processed a total of {count} messages"));
         result.map(drop)
     })
 }
 
+/// Describes a topic without creating it. If it does not exist, the inner error says so.
+pub(super) async fn find_topic(
+    session: &Session,
+    name: &str,
+) -> Result<Result<TopicDescription, String>, Failure> {
+    let mut described = session.admin.describe_topics(vec![name.to_owned()]).await?;
+    match described.remove(name) {
+        Some(Ok(topic)) => Ok(Ok(topic)),
+        Some(Err(error)) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {
+            Err(format!("topic {name}: {error}").into())
+        }
+        _ => Ok(Err(missing("topic", name, &topic_names(session).await?))),
+    }
+}
+
+async fn topic_names(session: &Session) -> Result<Vec<String>, ClientError> {
+    let topics = session.admin.list_topics().await?;
+    Ok(topics.into_iter().map(|topic| topic.name).collect())
+}
+
 impl ConsumeArguments {
+    /// Returns whether the command ends at offsets that it looks up at its start.
+    fn has_end(&self) -> bool {
+        self.until_end || self.until.is_some() || self.last.is_some()
+    }
+
     /// Returns the consumer settings that the options imply. Other keys come from
     /// `--command-config`.
     fn settings(&self, has_group: bool) -> Vec<(&'static str, &str)> {
@@ -190,7 +244,7 @@ impl ConsumeArguments {
         // A group commits everything that a poll returned, so poll one record at a time to avoid
         // exceeding --max-messages.
         let counts = has_group && self.max_messages.is_some();
-        let from_beginning = self.from_beginning || self.until_end || self.last.is_some();
+        let from_beginning = self.from_beginning || self.has_end();
         let settings = [
             (
                 "auto.offset.reset",
@@ -215,7 +269,12 @@ impl ConsumeArguments {
     }
 
     /// Subscribes with a group, or assigns the partitions manually without one.
-    async fn begin(&self, session: &Session, consumer: &Consumer, has_group: bool) -> Done {
+    async fn begin(
+        &self,
+        consumer: &Consumer,
+        partitions: &[TopicPartition],
+        has_group: bool,
+    ) -> Done {
         if has_group {
             match (&self.topic, &self.include) {
                 (Some(topic), _) => consumer.subscribe([topic]).await?,
@@ -226,11 +285,12 @@ impl ConsumeArguments {
             }
             return Ok(());
         }
-        let partitions = self.partitions(session).await?;
         let first = partitions.first().cloned();
-        consumer.assign(partitions.clone()).await?;
-        if let Some(time) = self.since {
-            bounds::seek_to_time(consumer, &partitions, time).await?;
+        consumer.assign(partitions.to_vec()).await?;
+        if self.since.is_some() {
+            for (partition, offset) in bounds::offsets_at(consumer, partitions, self.since).await? {
+                consumer.seek(&partition, offset).await?;
+            }
         }
         let offset = self.offset.as_deref().unwrap_or("latest");
         if let (Some(tp), false) = (first, matches!(offset, "earliest" | "latest")) {
@@ -239,9 +299,9 @@ impl ConsumeArguments {
                 .ok()
                 .filter(|offset| *offset >= 0)
                 .ok_or("--offset must be earliest, latest or a non-negative number")?;
-            if self.until_end {
+            if self.has_end() {
                 // An offset past the end would be reset to the beginning.
-                let ends = consumer.end_offsets(&partitions).await?;
+                let ends = consumer.end_offsets(partitions).await?;
                 offset = ends.get(&tp).map_or(offset, |end| offset.min(end.0));
             }
             consumer.seek(&tp, Offset(offset)).await?;
@@ -249,27 +309,39 @@ impl ConsumeArguments {
         Ok(())
     }
 
-    async fn partitions(&self, session: &Session) -> Result<Vec<TopicPartition>, Failure> {
-        let topics = session.admin.list_topics().await?;
-        let names: Vec<String> = topics.into_iter().map(|topic| topic.name).collect();
-        let chosen = match (&self.topic, &self.include) {
-            (Some(topic), _) if names.contains(topic) => vec![topic.clone()],
-            (Some(topic), _) => return Err(missing("topic", topic, &names).into()),
-            (_, pattern) => select(names, pattern.as_deref().unwrap_or(".*"))?,
+    /// Returns the selected topics, each with only its selected partitions. A group without an end
+    /// also reads topics that are created later, so for it the result may be empty.
+    async fn topics(
+        &self,
+        session: &Session,
+        has_group: bool,
+    ) -> Result<Vec<TopicDescription>, Failure> {
+        let may_wait = has_group && !self.has_end();
+        let mut topics = match (&self.topic, &self.include) {
+            (Some(name), _) => match find_topic(session, name).await? {
+                Err(missing) if may_wait => {
+                    super::warn(&missing);
+                    session.note("waiting until the topic is created");
+                    return Ok(Vec::new());
+                }
+                topic => vec![topic?],
+            },
+            _ if may_wait => return Ok(Vec::new()),
+            (_, pattern) => {
+                let pattern = pattern.as_deref().unwrap_or(".*");
+                let names = select(topic_names(session).await?, pattern)?;
+                let described = session.admin.describe_topics(names).await?;
+                described.into_values().collect::<Result<_, _>>()?
+            }
         };
-        let mut partitions = Vec::new();
-        for (name, topic) in session.admin.describe_topics(chosen).await? {
-            let numbers = topic?
-                .partitions
-                .into_iter()
-                .map(|info| info.partition)
-                .filter(|number| self.partition.is_none_or(|item| item == *number));
-            partitions.extend(numbers.map(|number| TopicPartition::new(&*name, number)));
+        for topic in &mut topics {
+            let partitions = &mut topic.partitions;
+            partitions.retain(|it| self.partition.is_none_or(|number| number == it.partition));
         }
-        match (partitions.is_empty(), self.partition) {
+        match (partitions_of(&topics).is_empty(), self.partition) {
             (true, Some(number)) => Err(format!("partition {number} does not exist").into()),
             (true, None) => Err("no topic matches".into()),
-            _ => Ok(partitions),
+            _ => Ok(topics),
         }
     }
 }
@@ -280,38 +352,67 @@ struct Reader<'a> {
     consumer: &'a Consumer,
     formatter: &'a Formatter,
     has_group: bool,
+    topics: &'a [TopicDescription],
+    /// The number of printed records.
+    count: Cell<u64>,
+    /// The position after the last corrupt offset that was skipped.
+    next_corrupt: Cell<Option<(TopicPartition, Offset)>>,
 }
 
 impl Reader<'_> {
     /// Prints records until a limit is reached or a signal arrives. Returns `false` if standard
     /// output was closed.
-    async fn print(&self, session: &Session, count: &mut u64) -> Result<bool, Failure> {
+    async fn print(&self, session: &Session) -> Result<bool, Failure> {
         let mut signals = StopSignals::listen()
             .map_err(|error| format!("cannot install signal handlers: {error}"))?;
+        let watchdog = Watchdog {
+            session,
+            consumer: self.consumer,
+            topics: self.topics,
+            is_bounded: self.arguments.has_end(),
+            count: &self.count,
+        };
         tokio::select! {
             biased;
             (_, status) = signals.next() => Err(Failure::stopped(status)),
-            result = self.print_all(session, count) => result,
+            result = self.print_all() => result,
+            interruption = watchdog.run() => match interruption? {
+                Interruption::OutputClosed => Ok(false),
+                Interruption::NothingAssigned => {
+                    session.note("the group has given all partitions to its other members");
+                    Ok(true)
+                }
+            },
         }
     }
 
     /// Invariant: there is no `await` between a poll and the printing of its records, so a signal
     /// cannot leave records unprinted that the group then commits.
-    async fn print_all(&self, session: &Session, count: &mut u64) -> Result<bool, Failure> {
-        let arguments = self.arguments;
+    async fn print_all(&self) -> Result<bool, Failure> {
+        let Reader {
+            arguments,
+            consumer,
+            ..
+        } = self;
+        let partitions = partitions_of(self.topics);
+        arguments
+            .begin(consumer, &partitions, self.has_group)
+            .await?;
         if let Some(last) = arguments.last {
-            return self.write(&bounds::last_records(self.consumer, last).await?, count);
+            return self.write(&bounds::last_records(consumer, last).await?);
         }
         let mut ends = None;
         let timeout = arguments.timeout_ms.map(Duration::from_millis);
         let mut wait = timeout.unwrap_or(POLL);
-        if arguments.until_end {
-            let partitions = arguments.partitions(session).await?;
-            ends = Some(Ends(self.consumer.end_offsets(&partitions).await?));
+        if arguments.has_end() {
+            let until = arguments.until.flatten();
+            ends = Some(Ends(
+                bounds::offsets_at(consumer, &partitions, until).await?,
+            ));
             wait = wait.min(END_CHECK_INTERVAL);
         }
         let mut idle = Duration::ZERO;
-        while *count < arguments.max_messages.unwrap_or(u64::MAX) {
+        while self.count.get() < arguments.max_messages.unwrap_or(u64::MAX) {
             let mut records = match self.consumer.poll(wait).await {
                 Ok(records) => records,
                 Err(error) if arguments.skip_message_on_error => {
@@ -332,7 +433,7 @@ impl Reader<'_> {
             if let Some(ends) = ends.as_ref().filter(|_| !self.has_group) {
                 records.retain(|record| ends.admit(record));
             }
-            if !self.write(&records, count)? {
+            if !self.write(&records)? {
                 return Ok(false);
             }
             let is_at_end = match &mut ends {
@@ -347,36 +448,43 @@ impl Reader<'_> {
     }
 
     /// Writes records up to `--max-messages`. Returns `false` if standard output was closed.
-    fn write(&self, records: &[ConsumerRecord], count: &mut u64) -> Result<bool, Failure> {
+    fn write(&self, records: &[ConsumerRecord]) -> Result<bool, Failure> {
         let mut output = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
         for record in records {
-            if Some(*count) == self.arguments.max_messages {
+            if Some(self.count.get()) == self.arguments.max_messages {
                 break;
             }
             if !is_still_open(self.formatter.write(record, &mut output))? {
                 return Ok(false);
             }
-            *count += 1;
+            self.count.set(self.count.get() + 1);
         }
         Ok(is_still_open(output.flush())?)
     }
 
-    /// Reports an error. If it names a partition with a corrupt record, moves past that offset.
+    /// Reports an error, or moves past a corrupt offset. Adjacent corrupt offsets get one warning.
     async fn skip(&self, error: &ClientError) -> Done {
-        super::warn(&error.to_string());
         let ClientError::Refused {
             code: ErrorCode::CorruptMessage,
             message: Some(message),
         } = error
         else {
+            super::warn(&error.to_string());
             return Ok(());
         };
-        for partition in self.consumer.assignment().await? {
-            if message.starts_with(&format!("{partition}: ")) {
-                let position = self.consumer.position(&partition).await?;
-                self.consumer
-                    .seek(&partition, Offset(position.0 + 1))
-                    .await?;
+        let assigned = self.consumer.assignment().await?.into_iter();
+        for partition in assigned.filter(|it| message.starts_with(&format!("{it}: "))) {
+            let position = self.consumer.position(&partition).await?;
+            // An error that was queued before the last seek names an earlier offset.
+            if !message.contains(&format!(" offset {position}: ")) {
+                continue;
+            }
+            self.consumer.seek(&partition, position + 1).await?;
+            let next = Some((partition.clone(), position + 1));
+            if self.next_corrupt.replace(next) != Some((partition.clone(), position)) {
+                super::warn(&format!(
+                    "{partition}: skipping corrupt records from offset {position}"
+                ));
             }
         }
         Ok(())

@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use tokio::time::Instant;
 
-use super::consume::{Formatter, FormatterArguments, is_still_open};
+use super::consume::{AUTO_CREATE, Formatter, FormatterArguments, find_topic, is_still_open};
 use super::session::{self, Done, Failure, Session, SessionArguments};
 use super::signals::StopSignals;
 use super::warn;
@@ -29,10 +29,10 @@ const POLL: Duration = Duration::from_secs(3);
 )]
 pub(super) struct ShareConsumeArguments {
     /// Topic to consume
-    #[arg(long, value_name = "NAME")]
+    #[arg(short, long, value_name = "NAME")]
     topic: String,
     /// Share group to join [default: console-share-consumer]
-    #[arg(long, value_name = "ID")]
+    #[arg(short, long, value_name = "ID")]
     group: Option<String>,
     /// Release the records for another delivery, instead of accepting them
     #[arg(long, conflicts_with = "reject")]
@@ -41,7 +41,7 @@ pub(super) struct ShareConsumeArguments {
     #[arg(long)]
     reject: bool,
     /// Exit after this many records
-    #[arg(long, value_name = "COUNT")]
+    #[arg(short = 'n', long, value_name = "COUNT")]
     max_messages: Option<usize>,
     /// Exit if no record arrives within this many milliseconds
     #[arg(long, value_name = "MS")]
@@ -56,6 +56,9 @@ pub(super) struct ShareConsumeArguments {
 pub(super) fn run(arguments: &ShareConsumeArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         let formatter = arguments.formatting.formatter(session)?;
+        if !session.has_setting(AUTO_CREATE) {
+            find_topic(session, &arguments.topic).await??;
+        }
         let consumer = arguments.consumer(session)?;
         consumer.subscribe([&arguments.topic]).await?;
         let mut signals = StopSignals::listen()

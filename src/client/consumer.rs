@@ -217,6 +217,13 @@ impl Consumer {
             Ok(()) | Err(ClientError::Invalid(_)) => {}
             Err(error) => return Err(error),
         }
+        self.abandon().await
+    }
+
+    /// Like [`Consumer::close`], but does not commit the records of the last poll, and calls no
+    /// listener.
+    #[doc(hidden)]
+    pub async fn abandon(&self) -> Result<(), ClientError> {
         self.execute(|actor, ctx, reply| actor.close(Some(reply), ctx))
             .await
     }

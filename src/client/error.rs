@@ -4,7 +4,7 @@
 //! error is `Undecided`.
 
 use milena_net::connector::CallError;
-use milena_wire::model::ErrorCode;
+use milena_wire::model::{ErrorCode, Offset, TopicPartition};
 
 /// An error returned by a producer, consumer or admin client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -111,6 +111,21 @@ fn refusal(code: ErrorCode, message: Option<&str>) -> String {
     match message {
         Some(message) => format!("{message} ({code:?})"),
         None => format!("{} ({code:?})", code.message()),
+    }
+}
+
+/// Returns the error for corrupt records at a consumer's position.
+pub(crate) fn corrupt_records(
+    partition: &TopicPartition,
+    offset: Offset,
+    cause: &dyn std::fmt::Display,
+) -> ClientError {
+    let message = format!(
+        "{partition}: cannot read records at offset {offset}: {cause}; seek past them to continue"
+    );
+    ClientError::Refused {
+        code: ErrorCode::CorruptMessage,
+        message: Some(message),
     }
 }
 

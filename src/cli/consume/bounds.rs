@@ -6,6 +6,7 @@ use std::time::Duration;
 use chrono::Utc;
 
 use crate::groups::reset::date_time;
+use crate::produce::import::MILLISECONDS_MIN;
 use milena_client::{ClientError, Consumer};
 use milena_wire::model::{Offset, Timestamp, TopicPartition};
 use milena_wire::record::ConsumerRecord;
@@ -15,10 +16,8 @@ pub(super) const END_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 type Offsets = BTreeMap<TopicPartition, Offset>;
 
-/// Parses the value of `--since`: a time, a date, an age, or milliseconds since the epoch.
+/// Parses the value of `--since` or `--until`: a time, a date, an age, or milliseconds since the epoch.
 pub(super) fn parse_since(text: &str) -> Result<Timestamp, String> {
-    /// Smaller numbers are before 1974, and were probably meant as seconds.
-    const MILLISECONDS_MIN: i64 = 100_000_000_000;
     const UNITS: [(char, i64); 4] = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)];
     let age = UNITS.iter().find_map(|(unit, seconds)| {
         let count: u32 = text.strip_suffix(*unit)?.parse().ok()?;
@@ -34,23 +33,21 @@ pub(super) fn parse_since(text: &str) -> Result<Timestamp, String> {
     })
 }
 
-/// Moves each partition to its first record at or after `time`, or else to its end.
-pub(super) async fn seek_to_time(
+/// Returns the offset of each partition's first record at or after `time`, or else its end.
+pub(super) async fn offsets_at(
     consumer: &Consumer,
     partitions: &[TopicPartition],
-    time: Timestamp,
-) -> Result<(), ClientError> {
+    time: Option<Timestamp>,
+) -> Result<Offsets, ClientError> {
     // The ends come first, so that a record which arrives in between is not skipped.
-    let ends = consumer.end_offsets(partitions).await?;
-    let times = partitions.iter().map(|partition| (partition.clone(), time));
-    let found = consumer.offsets_for_times(times).await?;
-    for (partition, end) in ends {
-        let first = found.get(&partition).and_then(Option::as_ref);
-        consumer
-            .seek(&partition, first.map_or(end, |first| first.offset))
-            .await?;
+    let mut offsets = consumer.end_offsets(partitions).await?;
+    if let Some(time) = time {
+        let times = partitions.iter().map(|partition| (partition.clone(), time));
+        for (partition, first) in consumer.offsets_for_times(times).await? {
+            offsets.extend(first.map(|first| (partition, first.offset)));
+        }
     }
-    Ok(())
+    Ok(offsets)
 }
 
 fn partition_of(record: &ConsumerRecord) -> TopicPartition {

@@ -14,7 +14,8 @@ use tokio::sync::{mpsc, oneshot};
 use super::listener::{AnyListener, Change};
 use super::progress::{Position, Progress};
 use crate::ClientError;
-use milena_wire::model::{ErrorCode, LeaderEpoch, Offset, TopicPartition};
+use crate::error::corrupt_records;
+use milena_wire::model::{LeaderEpoch, Offset, TopicPartition};
 use milena_wire::record::{ConsumerRecord, ConsumerRecords, RecordFault};
 
 /// The maximum initial capacity of the vector that a poll returns.
@@ -268,14 +269,7 @@ impl Chunk {
         if let Some(drained) = drained {
             drained.is_damaged = true;
         }
-        let partition = self.progress.partition();
-        let message = format!(
-            "{partition}: cannot read records at offset {offset}: {fault}; seek past them to continue"
-        );
-        Taken::Damaged(ClientError::Refused {
-            code: ErrorCode::CorruptMessage,
-            message: Some(message),
-        })
+        Taken::Damaged(corrupt_records(self.progress.partition(), offset, fault))
     }
 }
 

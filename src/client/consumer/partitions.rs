@@ -17,6 +17,7 @@ use super::progress::{Position, Progress};
 use super::settings::ResetPolicy;
 use crate::ClientError;
 use crate::cluster::{ClusterView, OffsetSpec};
+use crate::error::corrupt_records;
 use milena_wire::model::{BrokerId, ErrorCode, Offset, Timestamp, TopicPartition};
 use milena_wire::protocol::CurrentLeader;
 use milena_wire::protocol::fetch::{AbortedTransaction, EpochEndOffset, FetchedPartition};
@@ -618,6 +619,15 @@ impl Partitions {
                 let why = format!("offset {} is out of range", requested.offset);
                 let error = self.reset_position(partition, &why);
                 error.map_or(Outcome::Nothing, Outcome::Fail)
+            }
+            // As in Kafka's consumer, this is not retried silently, since the damage may be permanent.
+            ErrorCode::CorruptMessage => {
+                assigned.not_before = not_before;
+                if let State::Fetching { buffered: 1.., .. } = assigned.state {
+                    return Outcome::Nothing;
+                }
+                let cause = "the broker reports that they are corrupt";
+                Outcome::Fail(corrupt_records(partition, requested.offset, &cause))
             }
             code if crate::error::is_retriable(code) => {
                 assigned.not_before = not_before;

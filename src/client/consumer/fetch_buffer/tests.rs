@@ -1,5 +1,5 @@
 use super::*;
-use milena_wire::model::{ProducerEpoch, ProducerId, Timestamp};
+use milena_wire::model::{ErrorCode, ProducerEpoch, ProducerId, Timestamp};
 use milena_wire::record::{BatchBuilder, EndTransactionMarker};
 
 const PRODUCER: ProducerId = ProducerId(7);
