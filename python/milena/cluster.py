@@ -11,6 +11,7 @@ import subprocess
 import tempfile
 import threading
 import urllib.parse
+import warnings
 from collections.abc import Mapping
 from typing import Any
 
@@ -45,7 +46,7 @@ class Cluster:
     """One or more in-memory brokers in a child process, with node ids from 1.
 
     The brokers are ready when the constructor returns. They stop on `close()`, at the end of a `with` block, or when
-    this process exits. `config` takes the keys of `server.properties`.
+    this process exits. `config` takes the keys of `server.properties`, and an unknown one causes a warning.
     """
 
     def __init__(self, nodes: int = 1, config: Mapping[str, object] | None = None) -> None:
@@ -57,6 +58,14 @@ class Cluster:
         ready = self._read_ready_line()
         self.bootstrap_servers: str = ready["bootstrap_servers"]
         self.control_url: str = ready["control_url"]
+        try:
+            for line in self.log().splitlines():
+                if line.startswith("warning: "):
+                    warnings.warn(f"milena: {line[len('warning: '):]}", stacklevel=2)
+        except Warning:
+            # The caller has turned warnings into errors.
+            self.close()
+            raise
 
     def _read_ready_line(self) -> Any:
         assert self._process.stdout is not None

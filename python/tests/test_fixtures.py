@@ -198,6 +198,22 @@ def test_the_broker_ends_with_its_parent_process() -> None:
     wait_until(lambda: not is_listening(address))
 
 
+def test_a_broker_whose_parent_has_already_exited_does_not_start() -> None:
+    # The subshell waits until its input is closed, which happens after the shell has exited.
+    script = '(read _ <&3; exec "$0" --ephemeral) & exit'
+    with subprocess.Popen(["sh", "-c", f"exec 3<&0; {script}", milena.find_binary()], start_new_session=True,
+                          stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as shell:
+        shell.wait(SECONDS_MAX)
+        output, errors = shell.communicate(timeout=SECONDS_MAX)
+    assert not output
+    assert b"has already exited" in errors
+
+
+def test_a_misspelt_key_causes_a_warning() -> None:
+    with pytest.warns(UserWarning, match="num.partitons"):
+        milena.Cluster(config={"num.partitons": 3}).close()
+
+
 def test_the_broker_outlives_the_thread_that_started_it() -> None:
     started: list[milena.Cluster] = []
     thread = threading.Thread(target=lambda: started.append(milena.Cluster()))

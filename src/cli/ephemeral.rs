@@ -38,6 +38,11 @@ pub(super) fn run(arguments: &ServeArguments) -> ExitCode {
         return fail(&message);
     }
     host::end_with_parent();
+    if host::is_orphaned() {
+        return fail(
+            "an ephemeral broker ends with the process that started it, which has already exited; keep that process running, or run milena without --ephemeral",
+        );
+    }
     milena_platform::process::raise_open_files();
     let system = actix_rt::System::new();
     let result = system.block_on(serve(arguments));
