@@ -210,7 +210,7 @@ fn add_second_dashes(words: &mut [OsString], root: &Command) {
 }
 
 /// Returns the option with this long name or alias, or else one whose name begins with it.
-fn find_option<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
+pub(super) fn find_option<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
     let find = |matches: &dyn Fn(&str) -> bool| {
         command.get_arguments().find(|option| {
             let aliases = option.get_all_aliases().unwrap_or_default();

@@ -24,6 +24,7 @@ mod features;
 mod format;
 mod groups;
 mod health;
+mod help;
 mod host;
 mod import;
 mod java_options;
@@ -46,6 +47,7 @@ mod service;
 mod session;
 mod share_consume;
 mod shell;
+mod short_forms;
 mod signals;
 mod sources;
 mod storage;
@@ -188,6 +190,8 @@ enum Command {
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
+    /// Print the version.
+    Version,
     /// Stop the brokers started through the kafka-server-start.sh link in the same directory.
     #[command(hide = true)]
     ServerStop(daemon::StopArguments),
@@ -298,11 +302,14 @@ struct ServeArguments {
 
 /// Parses the process's arguments, runs the command and returns its exit status.
 pub fn main() -> ExitCode {
-    let words = match kafka_scripts::words(std::env::args_os(), Arguments::command()) {
+    let mut words = match kafka_scripts::words(std::env::args_os(), Arguments::command()) {
         Ok(words) => words,
         Err(message) => return fail(&message),
     };
-    let mut root = Arguments::command();
+    let mut root = help::group_commands(short_forms::describe(Arguments::command()));
+    if let Err(message) = short_forms::expand(&mut words, &root) {
+        return fail(&message);
+    }
     let parsed = root
         .try_get_matches_from_mut(words)
         .and_then(|matches| Ok((Arguments::from_arg_matches(&matches)?, matches)));
@@ -370,6 +377,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Some(Command::Completions { shell }) => complete(shell),
         Some(Command::ManPages { directory }) => write_man_pages(&directory),
         Some(Command::LinkScripts { directory }) => kafka_scripts::link_scripts(&directory),
+        Some(Command::Version) => print(&Arguments::command().render_version()),
         Some(Command::ServerStop(arguments)) => daemon::stop(&arguments),
         Some(Command::Config {
             action: ConfigAction::Check { sources },

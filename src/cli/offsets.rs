@@ -16,7 +16,7 @@ use milena_wire::model::{Timestamp, TopicPartition};
 #[derive(Debug, Args)]
 pub(super) struct OffsetsArguments {
     /// Topic name or regular expression [default: all topics]
-    #[arg(long, value_name = "NAME")]
+    #[arg(short, long, value_name = "NAME")]
     topic: Option<String>,
     /// Comma-separated partitions [default: all]
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',')]

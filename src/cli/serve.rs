@@ -2,13 +2,14 @@
 //!
 //! The ready line is written to standard output and to the log after the broker has started
 //! serving. A log that goes to a file or a pipe also gets the full configuration. A terminal gets
-//! only the changed settings, and the ready line once.
+//! only the changed settings, the ready line once, and commands to try.
 //!
 //! A fatal error is logged and exits with status 1. The first SIGTERM, SIGINT or SIGHUP starts a
 //! clean shutdown, and a second one exits immediately. Under a service manager, SIGHUP reloads the
 //! configuration instead.
 
 use std::io::{IsTerminal as _, Write as _};
+use std::net::Ipv4Addr;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -166,6 +167,11 @@ async fn serve(
     log::info!("node {node}: {KAFKA_READY_MESSAGES}");
     // A closed standard output must not stop the broker.
     let _ = writeln!(std::io::stdout().lock(), "{ready}");
+    if std::io::stdout().is_terminal()
+        && let Some(steps) = next_steps(&broker)
+    {
+        let _ = writeln!(std::io::stdout().lock(), "{steps}");
+    }
     manager.ready();
     let name = loop {
         let (name, _) = tokio::select! {
@@ -212,6 +218,25 @@ fn ready_line(
         console.unwrap_or_default(),
         directories.join(",")
     )
+}
+
+/// Suggests first commands, if the broker has a listener that needs no client settings.
+fn next_steps(broker: &BrokerHandle) -> Option<String> {
+    let mut listeners = broker.listening().into_iter();
+    let (_, address) = listeners.find(|(name, _)| name == "PLAINTEXT")?;
+    let is_local = address.ip() == Ipv4Addr::LOCALHOST || address.ip().is_unspecified();
+    let server = match address.port() {
+        9092 if is_local => String::new(),
+        port if is_local => format!(" -b localhost:{port}"),
+        _ => format!(" -b {address}"),
+    };
+    Some(format!(
+        "
+Try it in another terminal:
+  echo hello | milena produce greetings{server}
+  milena consume greetings --from-beginning{server}
+Ctrl-C stops the broker."
+    ))
 }
 
 /// Rereads the configuration and applies the keys that can change at runtime.

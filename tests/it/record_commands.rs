@@ -1,25 +1,44 @@
 //! Tests of the bounds and formats of `consume`, the inputs of `produce`, and profiles.
 
-use std::io::Write as _;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 
 use milena::client::{Client, ProducerRecord};
 use milena::testing::TestBroker;
 
+use crate::binary::wait_until;
 use crate::commands::Cluster;
+use crate::workspace::{MILENA, Outcome, Workspace};
 
-/// Runs a command with these environment variables and this standard input.
-fn run(variables: &[(&str, &str)], line: &str, input: &[u8]) -> Output {
-    let mut child = Command::new(env!("CARGO_BIN_EXE_milena"))
+fn spawn(variables: &[(&str, &str)], line: &str) -> Child {
+    Command::new(MILENA)
         .args(line.split(' '))
         .envs(variables.iter().copied())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .expect("run the command");
+        .expect("run the command")
+}
+
+fn spawn_on(broker: &TestBroker, line: &str) -> Child {
+    spawn(
+        &[("MILENA_BOOTSTRAP_SERVER", broker.bootstrap_servers())],
+        line,
+    )
+}
+
+/// Waits for a command with little output, which must not hang.
+fn finish(mut child: Child) -> Output {
+    wait_until("the command ends", || child.try_wait().expect("a child"));
+    child.wait_with_output().expect("read the output")
+}
+
+/// Runs a command with these environment variables and this standard input.
+fn run(variables: &[(&str, &str)], line: &str, input: &[u8]) -> Output {
+    let mut child = spawn(variables, line);
     // A command that fails may exit without reading.
     let _ = child.stdin.take().expect("piped").write_all(input);
     child.wait_with_output().expect("wait for the command")
@@ -83,6 +102,7 @@ fn a_topic_survives_a_round_trip_through_json() {
         refused.contains("line 3") && refused.contains("--ignore-partitions"),
         "{refused}"
     );
+    assert_eq!(text(&broker, "consume small --until-end"), "");
     succeed(on(
         &broker,
         &format!("{copy} --ignore-partitions"),
@@ -90,8 +110,184 @@ fn a_topic_survives_a_round_trip_through_json() {
     ));
     assert_eq!(
         text(&broker, "consume --topic small --last 1 --format %o"),
-        "5"
+        "3"
     );
+}
+
+#[test]
+fn a_file_is_imported_only_if_all_of_it_is_valid() {
+    let broker = TestBroker::start();
+    let mut workspace = Workspace::new();
+    workspace.set(&format!(
+        "MILENA_BOOTSTRAP_SERVER={}",
+        broker.bootstrap_servers()
+    ));
+    let import = |text: &str| {
+        workspace.write("records.json", text);
+        let file = std::fs::File::open(workspace.path("records.json")).expect("written");
+        Outcome::of(
+            workspace
+                .command(MILENA, "produce letters --input json")
+                .stdin(file),
+        )
+    };
+    broker.topic("letters", 1);
+    let valid = "\u{feff}[\r\n".to_owned() + &"{\"value\":\n{\"a\":1.50}},\r\n".repeat(5000);
+    import(&valid).expect(1, &["within an array", "Nothing was sent"]);
+    import(&format!("{valid}{{\"value\":1,\"partition\":1}}]"))
+        .expect(1, &["line 10002", "no partition 1"]);
+    assert_eq!(text(&broker, "consume letters --until-end"), "");
+    import(&format!("{valid}{{\"payload\":\"last\"}}]")).expect(0, &[]);
+    assert_eq!(
+        text(&broker, "consume letters --until-end"),
+        "{\"a\":1.50}\n".repeat(5000) + "last\n"
+    );
+    import(r#"{"value":"old","timestamp":1798000000}"#).expect(0, &["in milliseconds"]);
+}
+
+#[test]
+fn short_forms_write_and_read_records() {
+    let broker = TestBroker::start();
+    assert_eq!(
+        text(&broker, "topics create orders -p 3"),
+        "Created topic orders.\n"
+    );
+    assert_eq!(text(&broker, "topics list --exclude-internal"), "orders\n");
+    succeed(on(
+        &broker,
+        "produce orders -H a=b=c -H d= -k key -p 2",
+        b"tea\n",
+    ));
+    let read = text(&broker, "consume orders -g g --until --format %p|%h|%k|%s");
+    assert_eq!(read, "2|a=b=c,d=|key|tea");
+    assert!(text(&broker, "groups describe g").contains("orders"));
+    assert!(error(&on(&broker, "produce orders -p 3", b"cake\n")).contains("no partition 3"));
+    assert_eq!(text(&broker, "version"), text(&broker, "--version"));
+}
+
+#[test]
+fn a_group_creates_no_topic_but_reads_all_of_one_that_is_created_later() {
+    let broker = broker_with_letters();
+    for line in ["consume leters -g g --until-end", "share-consume leters"] {
+        assert!(error(&on(&broker, line, b"")).contains("did you mean `letters`"));
+    }
+    let mut waiting = spawn_on(&broker, "consume leters -g g -n 2");
+    let mut errors = BufReader::new(waiting.stderr.take().expect("piped")).lines();
+    assert!(errors.any(|line| line.expect("text").contains("waiting until")));
+    wait_until("the consumer has joined", || {
+        has_members(&broker).then_some(())
+    });
+    assert_eq!(text(&broker, "topics list --exclude-internal"), "letters\n");
+    succeed(on(&broker, "produce leters", b"a\nb\n"));
+    assert_eq!(succeed(finish(waiting)), b"a\nb\n");
+}
+
+fn has_members(broker: &TestBroker) -> bool {
+    let state = on(broker, "groups describe g --state", b"").stdout;
+    String::from_utf8_lossy(&state).contains("Stable")
+}
+
+#[test]
+fn a_consumer_leaves_its_group_when_its_output_is_closed() {
+    let broker = broker_with_letters();
+    let mut consumer = spawn_on(&broker, "consume letters -g g --from-beginning");
+    let mut output = consumer.stdout.take().expect("piped");
+    output.read_exact(&mut [0]).expect("a record");
+    drop(output);
+    succeed(finish(consumer));
+    assert!(text(&broker, "groups describe g --state").contains("Empty"));
+}
+
+#[test]
+fn until_end_ends_if_the_group_assigns_no_partition() {
+    let broker = TestBroker::start();
+    broker.topic("letters", 1);
+    // The range assignor orders the members by their ids, which start with the client id.
+    let member = "consume letters -g g --command-property group.protocol=classic --command-property client.id";
+    let mut first = spawn_on(&broker, &format!("{member}=a"));
+    wait_until("the first member has joined", || {
+        has_members(&broker).then_some(())
+    });
+    let second = finish(spawn_on(&broker, &format!("{member}=b --until-end")));
+    first.kill().and_then(|()| first.wait()).expect("a child");
+    assert!(
+        String::from_utf8_lossy(&second.stderr).contains("other members"),
+        "{second:?}"
+    );
+    succeed(second);
+}
+
+#[test]
+fn until_end_fails_if_its_topic_is_deleted() {
+    let broker = TestBroker::start();
+    let lines = ("x".repeat(9999) + "\n").repeat(500);
+    succeed(on(&broker, "produce letters", lines.as_bytes()));
+    let small_fetches =
+        "--command-property fetch.max.bytes=1 --command-property max.partition.fetch.bytes=1";
+    let mut consumer = spawn_on(
+        &broker,
+        &format!("consume letters --until-end {small_fetches}"),
+    );
+    // The consumer is blocked on its output while the topic is deleted.
+    let mut output = consumer.stdout.take().expect("piped");
+    output.read_exact(&mut [0]).expect("a record");
+    let deleted = on(&broker, "topics delete letters", b"");
+    let cluster = format!(
+        "cluster: {} (MILENA_BOOTSTRAP_SERVER)\n",
+        broker.bootstrap_servers()
+    );
+    assert_eq!(String::from_utf8_lossy(&deleted.stderr), cluster);
+    let reading = std::thread::spawn(move || std::io::read_to_string(output));
+    assert!(error(&finish(consumer)).contains("topic letters was deleted"));
+    assert!(reading.join().expect("no panic").expect("text").len() < lines.len() - 1);
+}
+
+#[test]
+fn a_profile_or_a_misspelt_key_never_selects_the_default_cluster() {
+    let mut workspace = Workspace::new();
+    workspace.set(&format!("XDG_CONFIG_HOME={}", workspace.path("").display()));
+    workspace
+        .run("profiles set staging brokers=127.0.0.1:1")
+        .expect(0, &[]);
+    let no_address = ["profile staging has no address", "bootstrap.servers"];
+    workspace
+        .run("topics list --profile staging")
+        .expect(1, &no_address);
+    workspace
+        .run("topics list --command-property bootstrap.server=127.0.0.1:1")
+        .expect(1, &["bootstrap.server is not a client key"]);
+    workspace.run("profiles use staging").expect(0, &[]);
+    workspace.run("topics list").expect(1, &no_address);
+}
+
+#[test]
+fn a_profile_takes_the_keys_of_librdkafka_and_shows_no_secret() {
+    let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a key");
+    let (certificate, key) = (identity.cert.pem(), identity.signing_key.serialize_pem());
+    let broker = TestBroker::with(&[
+        ("listeners", "SSL://127.0.0.1:0"),
+        ("inter.broker.listener.name", "SSL"),
+        ("ssl.keystore.key", &key),
+        ("ssl.keystore.certificate.chain", &certificate),
+        ("ssl.truststore.certificates", &certificate),
+        ("ssl.client.auth", "required"),
+    ]);
+    let mut workspace = Workspace::new();
+    workspace.set(&format!("XDG_CONFIG_HOME={}", workspace.path("").display()));
+    workspace.write("client.pem", &certificate);
+    workspace.write("client.key", &key);
+    let address = broker.bootstrap_servers();
+    workspace
+        .run(&format!("profiles set tls metadata.broker.list={address} security.protocol=ssl ssl.ca.location=ca.pem ssl.certificate.location=client.pem ssl.key.location=client.key ssl.truststore.password=hush my.token=hush"))
+        .expect(0, &["my.token"]);
+    workspace.write("milena/profiles/ca.pem", &certificate);
+    let mut elsewhere = workspace.command(MILENA, "topics create letters --profile tls");
+    Outcome::of(elsewhere.current_dir("/")).expect(0, &["Created"]);
+    let shown = ["ssl.ca.location=ca.pem", "ssl.truststore.password=[hidden]"];
+    workspace
+        .run("profiles show tls")
+        .expect(0, &shown)
+        .without("hush");
 }
 
 #[test]
@@ -173,6 +369,10 @@ fn consume_starts_at_a_time_or_with_the_last_records() {
     assert_eq!(
         sorted(&read("--since 2023-11-14T22:13:23Z --until-end")),
         ["0@1", "1@1"]
+    );
+    assert_eq!(
+        sorted(&read("--until 2023-11-14T22:13:23Z")),
+        ["0@0", "1@0"]
     );
     assert_eq!(read("--since 1h --until-end"), "");
     assert_eq!(read("--group readers --until-end").lines().count(), 4);
@@ -328,7 +528,7 @@ fn share_consume_acknowledges_what_it_prints_and_reports_a_refused_session() {
     let held = runtime.block_on(holder.poll(crate::binary::TIMEOUT));
     assert_eq!(held.expect("poll")[0].offset.0, 2);
     // An attempt may time out before it has reached the partition's leader.
-    crate::binary::wait_until("the refusal is reported", || {
+    wait_until("the refusal is reported", || {
         let output = on(
             &broker,
             "share-consume --topic jobs --group two --timeout-ms 2000",
