@@ -1,7 +1,8 @@
-//! Limits the memory that recompression adds to batches, until the logs have written them.
+//! Limits the memory of batches that the broker has rewritten, until the logs have written them.
 //!
-//! Request memory covers a batch as it was received. A topic with a weaker codec can store it a
-//! thousand times larger. Invariant: the pool is exceeded by at most one batch per slice.
+//! Request memory covers a batch as it was received, so a rewritten batch keeps its source. A topic
+//! with a weaker codec can store it a thousand times larger, and this pool covers the difference.
+//! Invariant: a request whose batches do not grow never waits here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,59 +10,75 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The growth that one validation on a compute thread may cause.
-pub(crate) const SLICE_BYTES: u32 = 8 << 20;
-const POOL_BYTES_MAX: usize = 256 << 20;
+const POOL_BYTES_MAX: u32 = 256 << 20;
+const SLICE_BYTES_MAX: u32 = 8 << 20;
 /// As long as a request waits for request memory.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The pool of one broker. Clones share it.
 #[derive(Debug, Clone)]
-pub struct GrowthMemory(Arc<Semaphore>);
+pub struct GrowthMemory {
+    free: Arc<Semaphore>,
+    size: u32,
+}
 
 /// Memory that is reserved in the pool. Dropping it releases the memory.
 #[derive(Debug)]
 pub(crate) struct Reserved(OwnedSemaphorePermit);
 
 /// A batch that releases its memory when it is dropped.
-struct EnlargedBatch {
+struct RewrittenBatch {
     bytes: Bytes,
-    _memory: Option<OwnedSemaphorePermit>,
+    _source: Bytes,
+    _growth: Option<OwnedSemaphorePermit>,
 }
 
-impl AsRef<[u8]> for EnlargedBatch {
+impl AsRef<[u8]> for RewrittenBatch {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
 }
 
 impl GrowthMemory {
-    /// Creates a pool of `bytes`, but of at least one slice and at most 256 MiB.
+    /// Creates a pool of `bytes`, but of at most 256 MiB.
     pub fn new(bytes: usize) -> GrowthMemory {
-        let bytes = bytes.clamp(SLICE_BYTES as usize, POOL_BYTES_MAX);
-        GrowthMemory(Arc::new(Semaphore::new(bytes)))
+        let size = u32::try_from(bytes).map_or(POOL_BYTES_MAX, |it| it.min(POOL_BYTES_MAX));
+        let free = Arc::new(Semaphore::new(size as usize));
+        GrowthMemory { free, size }
     }
 
-    /// Reserves `bytes` if they are free and no request is waiting.
+    /// The growth at which a validation stops, to reserve memory for its batches so far.
+    pub(crate) fn slice_bytes(&self) -> usize {
+        (self.size / 4).clamp(1, SLICE_BYTES_MAX) as usize
+    }
+
+    /// A batch that is larger than the pool takes all of it.
+    fn permits(&self, bytes: usize) -> u32 {
+        u32::try_from(bytes).map_or(self.size, |bytes| bytes.min(self.size))
+    }
+
+    /// Reserves `bytes` if they are free and no waiting request needs them.
     pub(crate) fn try_reserve(&self, bytes: usize) -> Option<Reserved> {
-        let permit = Arc::clone(&self.0).try_acquire_many_owned(u32::try_from(bytes).ok()?);
+        let permit = Arc::clone(&self.free).try_acquire_many_owned(self.permits(bytes));
         permit.ok().map(Reserved)
     }
 
-    /// Waits for the memory of one slice, in arrival order. Returns `None` after [`WAIT_MAX`].
-    pub(crate) async fn reserve_slice(&self) -> Option<Reserved> {
-        let permit = Arc::clone(&self.0).acquire_many_owned(SLICE_BYTES);
+    /// Waits for `bytes`, in arrival order. Returns `None` after [`WAIT_MAX`].
+    pub(crate) async fn reserve(&self, bytes: usize) -> Option<Reserved> {
+        let permit = Arc::clone(&self.free).acquire_many_owned(self.permits(bytes));
         let permit = tokio::time::timeout(WAIT_MAX, permit).await.ok()?;
         permit.ok().map(Reserved)
     }
 }
 
 impl Reserved {
-    /// Passes `growth` bytes of the memory to a batch, or as many as are left.
-    pub(crate) fn pass_to(&mut self, batch: &mut Bytes, growth: usize) {
-        *batch = Bytes::from_owner(EnlargedBatch {
+    /// Makes a batch hold its source, and the memory for its growth.
+    pub(crate) fn pass_to(&mut self, batch: &mut Bytes, source: Bytes) {
+        let growth = batch.len().saturating_sub(source.len());
+        *batch = Bytes::from_owner(RewrittenBatch {
             bytes: std::mem::take(batch),
-            _memory: self.0.split(growth.min(self.0.num_permits())),
+            _source: source,
+            _growth: self.0.split(growth.min(self.0.num_permits())),
         });
     }
 }
@@ -71,17 +88,18 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_batch_holds_its_growth_until_it_is_dropped() {
-        let pool = GrowthMemory::new(0);
-        let mut batch = Bytes::from_static(b"batch");
-        let mut slice = pool.reserve_slice().await.unwrap();
-        assert!(pool.try_reserve(1).is_none());
-        slice.pass_to(&mut batch, 1000);
-        drop(slice);
-        assert_eq!(batch, "batch");
-        assert!(pool.try_reserve(SLICE_BYTES as usize - 1000).is_some());
-        assert!(pool.reserve_slice().await.is_none());
+    async fn a_batch_holds_its_source_and_its_growth_until_it_is_dropped() {
+        let pool = GrowthMemory::new(1000);
+        let source = Bytes::from(vec![1; 10]);
+        let mut batch = Bytes::from(vec![2; 110]);
+        let mut all = pool.reserve(5000).await.unwrap();
+        assert!(pool.try_reserve(1).is_none() && pool.try_reserve(0).is_some());
+        all.pass_to(&mut batch, source.clone());
+        drop(all);
+        assert_eq!(batch, vec![2; 110]);
+        assert!(pool.try_reserve(900).is_some() && !source.is_unique());
+        assert!(pool.reserve(901).await.is_none());
         drop(batch);
-        assert!(pool.reserve_slice().await.is_some());
+        assert!(pool.try_reserve(1000).is_some() && source.is_unique());
     }
 }

@@ -13,7 +13,7 @@ use crate::data::partition_queries::find_permitted;
 use crate::data_path::{DataPath, find_led_partition};
 use crate::errors;
 use crate::gateway::Gateway;
-use crate::growth_memory::{Reserved, SLICE_BYTES};
+use crate::growth_memory::Reserved;
 use crate::request_context::{Operation, RequestContext};
 use milena_actors::partition::messages::PartitionKey;
 use milena_metadata::{Image, TopicImage};
@@ -57,29 +57,29 @@ pub(super) struct Validated {
     pub(super) valid: Vec<(PartitionKey, ValidBatch)>,
     /// For each partition in request order: its error, or `None` if its batch is valid.
     pub(super) rejections: Vec<Option<PartitionResult>>,
-    /// The index in `valid` of each batch that recompression has enlarged, and by how many bytes.
-    enlarged: Vec<(usize, usize)>,
+    /// The index in `valid` of each batch that was rewritten, and the batch as it was received.
+    sources: Vec<(usize, Bytes)>,
+    /// The bytes that recompression has added.
+    growth: usize,
 }
 
 /// Why a slice was not validated. Earlier slices may have been written.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SliceError {
-    #[error("its batches found no memory for their recompression; the disks may be too slow")]
+    #[error(
+        "its batches found no memory for their recompression; a disk or a transaction coordinator may be too slow"
+    )]
     NoMemory,
     #[error("a compute thread failed to validate its batches")]
     Failed,
 }
 
 impl Validated {
-    fn growth(&self) -> usize {
-        self.enlarged.iter().map(|(_, growth)| growth).sum()
-    }
-
-    /// Passes `memory` to the enlarged batches, which hold it until the logs drop them. Like the
+    /// Passes `memory` to the rewritten batches, which hold it until the logs drop them. Like the
     /// memory of a frame, it does not wait for replicas.
     fn charge(&mut self, mut memory: Reserved) {
-        for (index, growth) in &self.enlarged {
-            memory.pass_to(&mut self.valid[*index].1.bytes, *growth);
+        for (index, source) in self.sources.drain(..) {
+            memory.pass_to(&mut self.valid[index].1.bytes, source);
         }
     }
 }
@@ -152,22 +152,54 @@ impl Batches {
         if work > 0 && validated.valid.len() < self.0.iter().flatten().count() {
             return None;
         }
-        if !validated.enlarged.is_empty() {
-            validated.charge(data.growth.try_reserve(validated.growth())?);
+        if !validated.sources.is_empty() {
+            validated.charge(data.growth.try_reserve(validated.growth)?);
         }
         Some(validated)
     }
 
-    /// Validates the next slice on a compute thread, whose time counts towards the client's quota.
-    /// Also returns the batches that remain, if any.
+    /// Validates the next slice, and reserves the memory for its growth. Also returns the batches
+    /// that remain, if any.
     pub(super) async fn validate_slice(
         mut self,
         data: &DataPath,
         context: &RequestContext,
     ) -> Result<(Validated, Option<Batches>), SliceError> {
-        let memory = data.growth.reserve_slice().await;
-        let memory = memory.ok_or(SliceError::NoMemory)?;
+        let mut reserved = None;
+        let (mut validated, memory) = loop {
+            let validated;
+            (validated, self) = self.compute_slice(data, context).await?;
+            if let Some(memory) = reserved.or_else(|| data.growth.try_reserve(validated.growth)) {
+                break (validated, memory);
+            }
+            // A request waits without the enlarged batches, and then builds them again.
+            let growth = validated.growth;
+            drop(validated);
+            reserved = Some(
+                data.growth
+                    .reserve(growth)
+                    .await
+                    .ok_or(SliceError::NoMemory)?,
+            );
+        };
+        self.0.drain(..validated.rejections.len());
+        // Other batches may have been appended meanwhile, with later times.
+        let now = data.clock.wall();
+        for (_, batch) in &mut validated.valid {
+            batch.renew_log_append_time(now);
+        }
+        validated.charge(memory);
+        Ok((validated, Some(self).filter(|rest| !rest.0.is_empty())))
+    }
+
+    /// Validates the next slice on a compute thread, whose time counts towards the client's quota.
+    async fn compute_slice(
+        self,
+        data: &DataPath,
+        context: &RequestContext,
+    ) -> Result<(Validated, Batches), SliceError> {
         let window_bytes_max = data.limits.buffer_bytes_max;
+        let slice_bytes = data.growth.slice_bytes();
         let quotas = context.quotas.clone();
         // The job ends early if its request is dropped, so that it does not delay a shutdown.
         let request = Arc::new(());
@@ -177,23 +209,15 @@ impl Batches {
             let validated = self.validate(
                 usize::MAX,
                 &mut Scratch::with_window_limit(window_bytes_max),
-                |growth| growth >= SLICE_BYTES as usize || awaited.strong_count() == 0,
+                |growth| growth >= slice_bytes || awaited.strong_count() == 0,
             );
             if let Some(quotas) = quotas {
                 quotas.work.add(begun.elapsed());
             }
-            self.0.drain(..validated.rejections.len());
-            (validated, Some(self).filter(|rest| !rest.0.is_empty()))
+            (validated, self)
         };
         let result = data.compute.for_batches().run(job).await;
-        let (mut validated, rest) = result.map_err(|_| SliceError::Failed)?;
-        // Other batches may have been appended meanwhile, with later times.
-        let now = data.clock.wall();
-        for (_, batch) in &mut validated.valid {
-            batch.renew_log_append_time(now);
-        }
-        validated.charge(memory);
-        Ok((validated, rest))
+        result.map_err(|_| SliceError::Failed)
     }
 
     /// Stops after a batch if `is_enough` accepts the bytes that recompression has added so far.
@@ -205,14 +229,14 @@ impl Batches {
     ) -> Validated {
         let mut valid = Vec::with_capacity(self.0.len());
         let mut rejections = Vec::with_capacity(self.0.len());
-        let mut enlarged = Vec::new();
+        let mut sources = Vec::new();
         let mut growth = 0;
         for batch in &self.0 {
             let result = batch.as_ref().map_err(Clone::clone).and_then(|batch| {
                 let stored = batch.validate(ratio_max, scratch)?;
-                if let added @ 1.. = stored.bytes.len().saturating_sub(batch.bytes.len()) {
-                    enlarged.push((valid.len(), added));
-                    growth += added;
+                if stored.bytes.as_ptr() != batch.bytes.as_ptr() {
+                    sources.push((valid.len(), batch.bytes.clone()));
+                    growth += stored.bytes.len().saturating_sub(batch.bytes.len());
                 }
                 valid.push((batch.key, stored));
                 Ok(())
@@ -225,7 +249,8 @@ impl Batches {
         Validated {
             valid,
             rejections,
-            enlarged,
+            sources,
+            growth,
         }
     }
 }

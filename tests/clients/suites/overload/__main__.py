@@ -56,6 +56,7 @@ SCENARIOS: dict[str, tuple[Scenario, tuple[int, ...]]] = {
     "compaction-packed": (small_memory.compaction_of_packed_batches, BOTH),
     "unpacking": (small_memory.unpacking, (1,)),
     "unpacking-crowd": (disks.unpacking_crowd, (1,)),
+    "rewritten-batches": (disks.rewritten_batches, (1,)),
     "console": (small_memory.console, BOTH),
     "console-128": (small_memory.console_in_128_mib, BOTH),
     "streams-join": (large_requests.streams_join, BOTH),

@@ -66,6 +66,28 @@ def unpacking_crowd(cluster: Deployment) -> None:
     cluster.check_records("unpacked", 8 * len(clients))
 
 
+def rewritten_batches(cluster: Deployment) -> None:
+    """20 producers send 360 MB that the broker copies to set the log append time, while a flush takes a second, in 128 MiB."""
+    cluster.limit_memory(SMALL_MIB)
+    counter = delay_flushes(cluster, 1000)
+    cluster.start()
+    targets = cluster.create("stamped", 20, {"message.timestamp.type": "LogAppendTime", "flush.messages": 1})
+    batch = wire.record_batch(900_000, int(time.time() * 1000))
+    counter.touch()
+
+    def write(target: Target) -> set[int]:
+        client = wire.Connection(target.address)
+        for _ in range(20):
+            client.socket.sendall(wire.produce_frame(target.topic, target.partition, batch, -1, 30_000))
+        return {client.produced()[0] for _ in range(20)}
+    with concurrent.futures.ThreadPoolExecutor(len(targets)) as threads:
+        codes = threads.map(write, targets)
+        cluster.wait("nine flushes are delayed", lambda: counter.stat().st_size >= 9)
+        counter.unlink()
+        equal(set().union(*codes), {0}, "the error codes")
+    cluster.check_records("stamped", 20 * len(targets))
+
+
 def device_reads(cluster: Deployment) -> collections.Counter[str]:
     """Return the bytes that the brokers have read from the device: in `all` threads, and in `data` threads."""
     def read_bytes(directory: pathlib.Path) -> int:
