@@ -15,11 +15,6 @@ pub(super) struct InvalidCsv {
     problem: &'static str,
 }
 
-/// The names of the columns that a header must have, and of the optional one for the group.
-const TOPIC: &[&str] = &["topic"];
-const PARTITION: &[&str] = &["partition"];
-const OFFSET: &[&str] = &["offset", "new-offset", "current-offset"];
-const GROUP: &[&str] = &["group", "group-id"];
 const DELIMITERS: [u8; 3] = *b",;\t";
 
 /// Returns a group id in a form that a spreadsheet does not evaluate: after an apostrophe, if it
@@ -57,26 +52,45 @@ struct Columns {
     group: Option<usize>,
     /// The topic, the partition and the offset.
     required: [usize; 3],
+    count: usize,
+    has_several_offsets: bool,
 }
 
 impl Columns {
     fn of(header: &csv::StringRecord) -> Option<Columns> {
-        let normal = |field: &str| field.to_ascii_lowercase().replace(['_', ' ', '.'], "-");
-        let find = |names: &[&str]| {
-            let position = |name: &&str| header.iter().position(|field| normal(field) == *name);
-            names.iter().find_map(position)
-        };
+        let normal = |field: &str| field.to_ascii_lowercase().replace(['_', ' ', '.', '-'], "");
+        let mut names: Vec<String> = header.iter().map(normal).collect();
+        while names.pop_if(|name| name.is_empty()).is_some() {}
+        let find = |wanted: &str| names.iter().position(|name| name == wanted);
+        // The table of `--describe` also has the end of the log.
+        let is_offset = |name: &String| name.contains("offset") && !name.ends_with("endoffset");
+        let required = [
+            find("topic")?,
+            find("partition")?,
+            names.iter().position(is_offset)?,
+        ];
+        let group = find("group").or(names.iter().position(|name| name.contains("group")));
+        // In the layout of an export, the first column is the group under any name.
+        let is_exported = required == [1, 2, 3] && names.len() == 4;
         Some(Columns {
-            group: find(GROUP),
-            required: [find(TOPIC)?, find(PARTITION)?, find(OFFSET)?],
+            group: group.or(is_exported.then_some(0)),
+            required,
+            count: names.len(),
+            has_several_offsets: names.iter().filter(|name| is_offset(name)).count() > 1,
         })
     }
 
     /// Returns the fields of a row in the order of a file without a header.
-    fn select<'a>(self, fields: &[&'a str]) -> Vec<&'a str> {
+    fn select<'a>(self, fields: &[&'a str]) -> Result<Vec<&'a str>, &'static str> {
+        if self.has_several_offsets {
+            return Err("the header names several offsets; keep only the one to reset to");
+        }
+        if fields.len() > self.count {
+            return Err("the line has more fields than the header");
+        }
         let indexes = self.group.into_iter().chain(self.required);
         let field = |index: usize| fields.get(index).copied().unwrap_or_default();
-        indexes.map(field).collect()
+        Ok(indexes.map(field).collect())
     }
 }
 
@@ -128,14 +142,16 @@ pub(super) fn parse(
             problem,
         };
         let mut fields: Vec<&str> = row.iter().collect();
-        if let Some(columns) = columns {
-            fields = columns.select(&fields);
-        }
         while fields.pop_if(|field| field.is_empty()).is_some() {}
-        let is_whole = |columns: Columns| fields.len() == 3 + usize::from(columns.group.is_some());
+        let has_several_lines = fields.iter().any(|field| field.contains('\n'));
+        if has_several_lines && text.matches('"').count() % 2 == 1 {
+            return Err(invalid("a quotation mark is not closed"));
+        }
+        if let Some(columns) = columns.filter(|_| !fields.is_empty()) {
+            fields = columns.select(&fields).map_err(invalid)?;
+        }
         let (owner, topic, partition, offset) = match fields[..] {
             [] => continue,
-            _ if !columns.is_none_or(is_whole) => return Err(invalid("the offset is missing")),
             [topic, partition, offset] if is_only_group => (group.trim(), topic, partition, offset),
             [owner, topic, partition, offset] => (owner, topic, partition, offset),
             _ if is_only_group => {
@@ -154,10 +170,15 @@ pub(super) fn parse(
             ));
         };
         let partition = TopicPartition::new(topic, partition);
-        offsets
+        let earlier = offsets
             .entry(owner)
             .or_default()
             .insert(partition, Offset(offset));
+        if earlier.is_some_and(|earlier| earlier.0 != offset) {
+            return Err(invalid(
+                "an earlier line has another offset for this partition",
+            ));
+        }
     }
     let found = offsets.remove(defused(group).trim());
     Ok(found.or(offsets.remove(group.trim())).unwrap_or_default())
@@ -185,6 +206,8 @@ mod tests {
             "a\t0\t5\n \n",
             "a , 0 , 5\t\n",
             "offset,topic,partition\n5,a,0\n",
+            "Topic,Partition,Offset,Consumer Group\na,0,5,me\na,0,6,you\n",
+            "App,Topic,Partition,Offset\nme,a,0,5\nyou,a,0,6\n",
             "sep=;\nOffsets of May\n\nNote;Partition;Topic;New offset;Group\n1,5;0;a;5;me\nx;0;a;6;you\n",
             "GROUP\tTOPIC\tPARTITION\tCURRENT-OFFSET\tLAG\nme\ta\t0\t5\t-\n",
         ] {
@@ -222,6 +245,10 @@ mod tests {
             "a,0,5\r\n\r\na,0,1.234",
             "\n\na,x,1",
             "group,topic,partition,offset\n\n1,2,3",
+            "topic,partition,offset,new offset\n\na,0,1,2",
+            "topic,partition,offset\n\na,0,1,234",
+            "topic,partition,offset,app\na,0,1,me\na,0,2,you",
+            "topic,partition,offset,note\n\na,0,1,\"x\na,1,2,y",
         ] {
             assert_eq!(parse(text.as_bytes(), "me", true).unwrap_err().line, 3);
         }
