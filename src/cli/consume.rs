@@ -182,7 +182,15 @@ pub(super) fn run(arguments: &ConsumeArguments) -> ExitCode {
         // All records of a topic that is created later are new.
         let awaits_topic = topics.is_empty() && arguments.topic.is_some();
         let earliest = awaits_topic.then_some(("auto.offset.reset", "earliest"));
-        let defaults = earliest.into_iter().chain([(AUTO_CREATE, "false")]);
+        // Each corrupt offset takes a fetch, which waits for the previous one.
+        let wait = (
+            "fetch.max.wait.ms",
+            if arguments.has_end() { "1" } else { "20" },
+        );
+        let wait = arguments.skip_message_on_error.then_some(wait);
+        let defaults = [earliest, wait, Some((AUTO_CREATE, "false"))]
+            .into_iter()
+            .flatten();
         settings.extend(defaults.filter(|(key, _)| !session.has_setting(key)));
         let consumer = session.client.consumer(&settings)?;
         let reader = Reader {
@@ -399,7 +407,8 @@ impl Reader<'_> {
             .begin(consumer, &partitions, self.has_group)
             .await?;
         if let Some(last) = arguments.last {
-            return self.write(&bounds::last_records(consumer, last).await?);
+            let poll = async || Ok(self.poll(END_CHECK_INTERVAL).await?.unwrap_or_default());
+            return self.write(&bounds::last_records(consumer, last, poll).await?);
         }
         let mut ends = None;
         let timeout = arguments.timeout_ms.map(Duration::from_millis);
@@ -413,13 +422,9 @@ impl Reader<'_> {
         }
         let mut idle = Duration::ZERO;
         while self.count.get() < arguments.max_messages.unwrap_or(u64::MAX) {
-            let mut records = match self.consumer.poll(wait).await {
-                Ok(records) => records,
-                Err(error) if arguments.skip_message_on_error => {
-                    self.skip(&error).await?;
-                    continue;
-                }
-                Err(error) => return Err(error.into()),
+            let Some(mut records) = self.poll(wait).await? else {
+                idle = Duration::ZERO;
+                continue;
             };
             idle = if records.is_empty() {
                 idle + wait
@@ -447,6 +452,16 @@ impl Reader<'_> {
         Ok(true)
     }
 
+    /// Returns `None` after an error that is skipped.
+    async fn poll(&self, wait: Duration) -> Result<Option<Vec<ConsumerRecord>>, ClientError> {
+        match self.consumer.poll(wait).await {
+            Err(error) if self.arguments.skip_message_on_error => {
+                self.skip(&error).await.map(|()| None)
+            }
+            records => records.map(Some),
+        }
+    }
+
     /// Writes records up to `--max-messages`. Returns `false` if standard output was closed.
     fn write(&self, records: &[ConsumerRecord]) -> Result<bool, Failure> {
         let mut output = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
@@ -463,7 +478,7 @@ impl Reader<'_> {
     }
 
     /// Reports an error, or moves past a corrupt offset. Adjacent corrupt offsets get one warning.
-    async fn skip(&self, error: &ClientError) -> Done {
+    async fn skip(&self, error: &ClientError) -> Result<(), ClientError> {
         let ClientError::Refused {
             code: ErrorCode::CorruptMessage,
             message: Some(message),

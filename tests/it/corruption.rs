@@ -86,6 +86,33 @@ fn flip_bit(file: &Path, position: u64) {
     file.write_all_at(&[byte[0] ^ 4], position).expect("a byte");
 }
 
+/// Checks that `milena consume` fails at the damaged offset 1, or skips it if asked to.
+fn check_consume_command(server: &Server) {
+    let consume = |option| {
+        let address = server.address("PLAINTEXT");
+        let line =
+            format!("consume t --until-end --timeout-ms 20000 --format %o, -b {address} {option}");
+        Workspace::new().run(line.trim_end())
+    };
+    assert_eq!(
+        consume("")
+            .expect(1, &["t-0: cannot read records at offset 1"])
+            .stdout,
+        "0,"
+    );
+    let skipping = consume("--skip-message-on-error");
+    assert_eq!(
+        skipping.expect(0, &["from offset 1"]).stdout,
+        "0,2,3,4,5,6,7,"
+    );
+    assert_eq!(
+        consume("--skip-message-on-error --last 9")
+            .expect(0, &[])
+            .stdout,
+        "0,2,3,4,5,6,7,"
+    );
+}
+
 #[test]
 fn corruption_in_an_old_segment_is_reported_until_the_file_is_restored() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -127,23 +154,7 @@ fn corruption_in_an_old_segment_is_reported_until_the_file_is_restored() {
     assert_eq!(fetch(&mut client, 0), (0, Some((0, 0))));
     assert_eq!(fetch(&mut client, 2), (0, Some((2, 2))));
     assert_eq!(fetch(&mut client, 3), (0, Some((3, 3))));
-    let consume = |option| {
-        let address = server.address("PLAINTEXT");
-        let line =
-            format!("consume t --until-end --timeout-ms 20000 --format %o, -b {address} {option}");
-        Workspace::new().run(line.trim_end())
-    };
-    assert_eq!(
-        consume("")
-            .expect(1, &["t-0: cannot read records at offset 1"])
-            .stdout,
-        "0,"
-    );
-    let skipping = consume("--skip-message-on-error");
-    assert_eq!(
-        skipping.expect(0, &["from offset 1"]).stdout,
-        "0,2,3,4,5,6,7,"
-    );
+    check_consume_command(&server);
     // The corruption is remembered across a restart, and cleared when the byte is restored.
     server.stop();
     let server = Server::start(dir.path(), &OVERRIDES);

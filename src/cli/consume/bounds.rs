@@ -99,6 +99,7 @@ impl Ends {
 pub(super) async fn last_records(
     consumer: &Consumer,
     count: usize,
+    poll: impl AsyncFn() -> Result<Vec<ConsumerRecord>, ClientError>,
 ) -> Result<Vec<ConsumerRecord>, ClientError> {
     let partitions = consumer.assignment().await?;
     let beginnings = consumer.beginning_offsets(&partitions).await?;
@@ -120,7 +121,7 @@ pub(super) async fn last_records(
             consumer.seek(partition, *end).await?;
             consumer.resume(std::slice::from_ref(partition)).await?;
         }
-        for (partition, mut earlier) in read_tails(consumer, range_ends, count).await? {
+        for (partition, mut earlier) in read_tails(consumer, range_ends, count, &poll).await? {
             earlier.extend(found.remove(&partition).unwrap_or_default());
             found.insert(partition, earlier);
         }
@@ -133,11 +134,12 @@ async fn read_tails(
     consumer: &Consumer,
     mut ends: Ends,
     count: usize,
+    poll: &impl AsyncFn() -> Result<Vec<ConsumerRecord>, ClientError>,
 ) -> Result<BTreeMap<TopicPartition, VecDeque<ConsumerRecord>>, ClientError> {
     let mut tails: BTreeMap<_, VecDeque<_>> = BTreeMap::new();
     let mut may_be_reached = true;
     while !(may_be_reached && ends.are_reached(consumer).await?) {
-        let records = consumer.poll(END_CHECK_INTERVAL).await?;
+        let records = poll().await?;
         may_be_reached = ends.may_be_reached(&records);
         for record in records.into_iter().filter(|record| ends.admit(record)) {
             let tail = tails.entry(partition_of(&record)).or_default();

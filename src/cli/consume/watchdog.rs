@@ -3,9 +3,11 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use tokio::time::timeout;
 
 use crate::session::{Failure, Session};
 use crate::warn;
@@ -18,6 +20,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const UNASSIGNED_CHECKS: u32 = 3;
 /// The checks in a row after which a partition without a leader is an error.
 const OFFLINE_CHECKS: u32 = 30;
+/// A longer wait for a group's coordinator causes a warning.
+const COORDINATOR_WAIT: Duration = Duration::from_secs(5);
 
 /// Why the command ends early without an error.
 pub(super) enum Interruption {
@@ -67,7 +71,10 @@ impl Watchdog<'_> {
                 )
                 .into());
             }
-            let is_unassigned = self.is_unassigned().await;
+            let is_unassigned = match self.is_unassigned().await {
+                Err(failure) if self.count.get() == before => return Err(failure),
+                result => result.unwrap_or(false),
+            };
             unassigned_checks = if is_unassigned {
                 unassigned_checks + 1
             } else {
@@ -104,18 +111,30 @@ impl Watchdog<'_> {
         offline.filter(|it| selected.contains(it)).collect()
     }
 
-    /// Returns whether the consumer's group has settled without giving it a partition.
-    async fn is_unassigned(&self) -> bool {
+    /// Returns whether the consumer's group has settled without giving it a partition. Fails if the
+    /// group has no coordinator.
+    async fn is_unassigned(&self) -> Result<bool, Failure> {
         let Ok(member) = self.consumer.group_metadata().await else {
-            return false;
+            return Ok(false);
         };
-        let groups = vec![member.group_id];
-        let groups = self.session.admin.describe_consumer_groups(groups).await;
-        let groups = groups.unwrap_or_default().into_values().flatten();
-        let mut members = groups
-            .filter(|it| it.state == "Stable")
-            .flat_map(|it| it.members);
-        members.any(|it| it.member_id == member.member_id && it.assignment.is_empty())
+        let id = shown(&member.group_id);
+        let groups = vec![member.group_id.clone()];
+        let mut described = pin!(self.session.admin.describe_consumer_groups(groups));
+        let group = match timeout(COORDINATOR_WAIT, &mut described).await {
+            Ok(groups) => groups.unwrap_or_default().into_values().flatten().next(),
+            Err(_) => {
+                warn(&format!("waiting for the coordinator of group {id}"));
+                match described.await?.into_values().next() {
+                    Some(Err(error)) if error.code() != Some(ErrorCode::GroupIdNotFound) => {
+                        return Err(format!("group {id}: {error}").into());
+                    }
+                    group => group.and_then(Result::ok),
+                }
+            }
+        };
+        let stable = group.filter(|group| group.state == "Stable");
+        let mut members = stable.into_iter().flat_map(|group| group.members);
+        Ok(members.any(|it| it.member_id == member.member_id && it.assignment.is_empty()))
     }
 }
 
