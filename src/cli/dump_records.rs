@@ -1,12 +1,13 @@
 //! `milena dump-log --output json`: the records of segment files, in the form that `milena produce`
 //! reads. It recovers truncated records and those of stray directories.
 
-use std::io::Write as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
 use crate::client_properties::read_file;
+use crate::terminal::escape_controls;
 use milena_client::record_json::to_json;
 use milena_storage::log_dir::PartitionDirectory;
 use milena_storage::log_dir::truncated::Truncated;
@@ -98,9 +99,14 @@ fn print_segment(path: &Path, partition: &TopicPartition) -> Result<(), String> 
     }
     let offsets = Offset::ZERO..Offset(i64::MAX);
     let mut output = std::io::BufWriter::new(std::io::stdout().lock());
+    let is_terminal = std::io::stdout().is_terminal();
     let unwritten = |error| format!("cannot write to standard output: {error}");
     for record in ConsumerRecords::new(partition, whole, offsets, BATCH_BYTES_MAX) {
         match record {
+            Ok(record) if is_terminal => {
+                let line = to_json(&record).to_string();
+                writeln!(output, "{}", escape_controls(&line)).map_err(unwritten)?;
+            }
             Ok(record) => writeln!(output, "{}", to_json(&record)).map_err(unwritten)?,
             Err(error) => result = result.and(Err(error.to_string())),
         }

@@ -162,7 +162,7 @@ impl Profiles {
             name.ok_or("there is no default profile; name one: milena profiles show NAME")?;
         let mut text = format!("# {}\n", self.existing_file(&name)?.display());
         for (key, value) in self.read(&name)? {
-            text += &if is_public(&key) {
+            text += &if is_public(&key, &value) {
                 format!("{key}={}\n", escape(&value))
             } else if is_safe_to_show(&key, &value) {
                 format!("{key}=[hidden]\n")
@@ -191,7 +191,10 @@ impl Profiles {
         let mut table = Table::new(&[("PROFILE", 0), ("DEFAULT", 0), ("ADDRESS", 0), ("USER", 0)]);
         for name in self.names() {
             let settings = librdkafka::rename_all(self.read(&name)?);
-            let value = |key| last_value(&settings, key).unwrap_or(NOTHING).to_owned();
+            let value = |key| match last_value(&settings, key) {
+                Some(value) if !is_public(key, value) => "[hidden]".to_owned(),
+                value => value.unwrap_or(NOTHING).to_owned(),
+            };
             let mark = if default.as_ref() == Some(&name) {
                 "yes"
             } else {
@@ -214,7 +217,8 @@ impl Profiles {
                 *value = std::path::absolute(&value)
                     .map_or(value.clone(), |path| path.display().to_string());
             }
-            settings.retain(|(known, _)| known != key);
+            settings
+                .retain(|(known, _)| librdkafka::kafka_key(known) != librdkafka::kafka_key(key));
             settings.extend((!value.is_empty()).then(|| (key.clone(), value.clone())));
         }
         changes.retain(|(key, value)| key != USERNAME && key != PASSWORD && !value.is_empty());
@@ -248,12 +252,23 @@ fn is_path_key(key: &str) -> bool {
     key.ends_with(".location") || key.ends_with(".file")
 }
 
-/// Returns whether a key is known to hold no secret.
-fn is_public(key: &str) -> bool {
-    const SECRETS: [&str; 5] = ["password", "passphrase", "secret", "jaas", "keystore.key"];
+/// Returns whether a setting is known to hold no secret. A value may contain one in a URL, in a PEM
+/// block, or in a second setting on the same line.
+fn is_public(key: &str, value: &str) -> bool {
+    const SECRETS: [&str; 6] = [
+        "password",
+        "passphrase",
+        "secret",
+        "jaas",
+        "keystore.key",
+        ".param.",
+    ];
     let kafka_key = librdkafka::kafka_key(key);
     let is_known = key == USERNAME || keys::warning(kafka_key, "").is_none();
-    is_path_key(key) || is_known && !SECRETS.iter().any(|word| kafka_key.contains(word))
+    let has_login = value.contains("://") && value.contains('@');
+    let is_plain = !has_login && !value.contains('=') && !value.contains("-----");
+    is_plain
+        && (is_path_key(key) || is_known && !SECRETS.iter().any(|word| kafka_key.contains(word)))
 }
 
 /// Escapes a key or value for a properties file.

@@ -5,7 +5,7 @@
 
 use std::ffi::OsString;
 
-use clap::Command;
+use clap::{Arg, Command};
 
 use super::kafka_scripts::find_option;
 
@@ -48,7 +48,10 @@ pub(super) fn expand(words: &mut Vec<OsString>, root: &Command) -> Result<(), St
     let is_action = |word: &str| actions.split_whitespace().any(|action| action == word);
     let is_action_option = |word: &OsString| {
         let name = word.to_str().and_then(|word| word.strip_prefix("--"));
-        name.is_some_and(is_action)
+        let option = name
+            .filter(|name| !name.is_empty())
+            .and_then(|name| find_option(command, name));
+        option.and_then(Arg::get_long).is_some_and(is_action)
     };
     let mut needs_action = !actions.is_empty() && !words.iter().any(is_action_option);
     let mut rest = words.split_off(2).into_iter().peekable();

@@ -145,7 +145,7 @@ impl JsonRecord {
             timestamp: number(&record, timestamp)?.map(Timestamp),
             key: bytes(&record["key"], "key", || text_of("key"))?,
             value: bytes(&record[value], value, || text_of(value))?,
-            headers: headers(&record["headers"], || text_of("headers"))?,
+            headers: headers(&record["headers"], is_kcat, || text_of("headers"))?,
         }))
     }
 
@@ -228,7 +228,11 @@ fn bytes<'a>(
 type Header = (String, Option<Vec<u8>>);
 
 /// Reads an object, a list of pairs, or kcat's list of names and values in turn.
-fn headers<'a>(headers: &Value, text: impl FnOnce() -> &'a [u8]) -> Result<Vec<Header>, JsonError> {
+fn headers<'a>(
+    headers: &Value,
+    is_kcat: bool,
+    text: impl FnOnce() -> &'a [u8],
+) -> Result<Vec<Header>, JsonError> {
     let invalid = || JsonError::Field("headers", "an object, or a list of [name, value] pairs");
     let pairs: Vec<Vec<&[u8]>> = match headers {
         Value::Null => Vec::new(),
@@ -236,6 +240,7 @@ fn headers<'a>(headers: &Value, text: impl FnOnce() -> &'a [u8]) -> Result<Vec<H
         Value::Array(items) if items.iter().all(Value::is_array) => {
             parts(text()).into_iter().map(parts).collect()
         }
+        Value::Array(_) if !is_kcat => return Err(invalid()),
         Value::Array(_) | Value::Object(_) => parts(text()).chunks(2).map(<[_]>::to_vec).collect(),
         _ => return Err(invalid()),
     };
@@ -303,7 +308,7 @@ mod tests {
         assert!(error(br#"{"value": "", "keys": ""}"#).contains("\"keys\""));
         assert!(error(br#"{"value": {"base64": "?"}}"#).contains("Base64"));
         assert!(error(br#"{"value": "", "payload": ""}"#).contains("\"payload\""));
-        assert!(error(br#"{"value": "", "headers": ["a"]}"#).contains("\"headers\""));
+        assert!(error(br#"{"value": "", "headers": ["a=b", "c=d"]}"#).contains("\"headers\""));
         assert!(error(br#"{"value": "", "partition": 1.5}"#).contains("\"partition\""));
         assert!(error(failed_export_line(&"Timeout").as_bytes()).contains("records are missing"));
         assert_eq!(JsonRecord::parse(b"\xef\xbb\xbf ").unwrap(), None);

@@ -278,7 +278,7 @@ fn a_profile_takes_the_keys_of_librdkafka_and_shows_no_secret() {
     workspace.write("client.key", &key);
     let address = broker.bootstrap_servers();
     workspace
-        .run(&format!("profiles set tls metadata.broker.list={address} security.protocol=ssl ssl.ca.location=ca.pem ssl.certificate.location=client.pem ssl.key.location=client.key ssl.truststore.password=hush my.token=hush"))
+        .run(&format!("profiles set tls metadata.broker.list={address} security.protocol=ssl ssl.ca.location=ca.pem ssl.certificate.location=client.pem ssl.key.location=client.key ssl.truststore.password=hush my.token=hush sasl.oauthbearer.token.endpoint.url=https://id:hush@localhost"))
         .expect(0, &["my.token"]);
     workspace.write("milena/profiles/ca.pem", &certificate);
     let mut elsewhere = workspace.command(MILENA, "topics create letters --profile tls");

@@ -1,11 +1,13 @@
 //! Formats records as lines, with the properties of Kafka's `DefaultMessageFormatter`.
 
+use std::fmt::Display;
 use std::io::{self, Write};
 
 use chrono::{DateTime, SecondsFormat};
 use serde_json::{Value, json};
 
 use super::template::{self, Part};
+use crate::terminal::escape_controls;
 use milena_client::deserializer::Deserializer;
 use milena_client::internal_records::{Decoded, Fields, InternalTopic};
 use milena_client::record_json;
@@ -138,6 +140,14 @@ impl Formatter {
         self.write_delivery(record, None, to)
     }
 
+    /// JSON escapes only some of the control characters.
+    fn write_line(&self, line: &dyn Display, to: &mut impl Write) -> io::Result<()> {
+        if self.is_terminal {
+            return writeln!(to, "{}", escape_controls(&line.to_string()));
+        }
+        writeln!(to, "{line}")
+    }
+
     /// Writes a record that has a delivery count if it is from a share group.
     pub(crate) fn write_delivery(
         &self,
@@ -146,10 +156,10 @@ impl Formatter {
         to: &mut impl Write,
     ) -> io::Result<()> {
         if let Some(internal) = self.internal {
-            return decoded(internal, record).map_or(Ok(()), |line| writeln!(to, "{line}"));
+            return decoded(internal, record).map_or(Ok(()), |line| self.write_line(&line, to));
         }
         if self.is_json {
-            return writeln!(to, "{}", self.json(record));
+            return self.write_line(&self.json(record), to);
         }
         if let Some(parts) = &self.template {
             return parts
