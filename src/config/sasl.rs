@@ -225,7 +225,10 @@ fn setting(
 ///
 /// As in Kafka they are JAAS options, and the listener's own keystore and truststore do not apply. Keys with the
 /// prefix of the mechanism are the fallback.
-fn issuer_tls(values: &StaticValues, listener: &str) -> Result<TlsSettings, ConfigError> {
+pub(super) fn issuer_tls(
+    values: &StaticValues,
+    listener: &str,
+) -> Result<TlsSettings, ConfigError> {
     let bearer = Mechanism::OauthBearer;
     let jaas = jaas(values, listener, bearer)?.unwrap_or_default();
     TlsSettings::read(|key| {

@@ -269,7 +269,7 @@ impl ServerConfig {
         if purpose == Purpose::Server {
             derive_http_ports(&mut values, &listeners);
         }
-        let console = console::read(&values, &listeners)?;
+        let console = console::read(&values, &listeners, &sasl)?;
         notices.extend(validation::startup_notices(&listeners, &values));
         let controllers = values.list(key!("controller.listener.names"));
         let names: Vec<&str> = listeners

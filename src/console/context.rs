@@ -1,5 +1,6 @@
 //! The state of one request, and the clients that are kept between requests.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 
 use crate::State;
@@ -21,11 +22,18 @@ pub(crate) struct Context {
     pub(crate) session: Option<String>,
     pub(crate) path: String,
     pub(crate) params: Params,
+    /// The fields that the handler has added to the audit line.
+    pub(crate) audited: RefCell<Vec<(&'static str, String)>>,
 }
 
 impl Context {
     pub(crate) fn now(&self) -> Timestamp {
         self.state.host.now()
+    }
+
+    /// Adds a field to the audit line. It replaces a parameter of the same name.
+    pub(crate) fn audit(&self, name: &'static str, value: impl ToString) {
+        self.audited.borrow_mut().push((name, value.to_string()));
     }
 
     pub(crate) fn client(&self) -> Result<Client> {

@@ -42,12 +42,16 @@ pub(crate) fn is_known_host(host: &str, names: &[String]) -> bool {
 }
 
 /// Whether the browser states that a request comes from one of the console's own pages.
-pub(crate) fn is_same_origin(headers: &HeaderMap) -> bool {
+pub(crate) fn is_same_origin(headers: &HeaderMap, public_origin: Option<&str>) -> bool {
     if headers.contains_key("sec-fetch-site") {
         return matches!(
             header(headers, "sec-fetch-site"),
             Some("same-origin" | "none")
         );
+    }
+    // By default, nginx replaces the `Host` header.
+    if public_origin.is_some() && header(headers, "origin") == public_origin {
+        return true;
     }
     let origin = header(headers, "origin").and_then(|origin| origin.split_once("://"));
     origin
@@ -98,7 +102,7 @@ mod tests {
             for (name, value) in pairs {
                 headers.insert(*name, HeaderValue::from_static(value));
             }
-            is_same_origin(&headers)
+            is_same_origin(&headers, Some("https://ops.test"))
         };
         assert!(check(&[("sec-fetch-site", "same-origin")]));
         assert!(check(&[("origin", "http://localhost:1")]));
@@ -109,6 +113,8 @@ mod tests {
         assert!(!check(&[("origin", "http://localhost:2")]));
         assert!(!check(&[("origin", "null")]));
         assert!(!check(&[]));
+        assert!(check(&[("origin", "https://ops.test")]));
+        assert!(!check(&[("origin", "http://ops.test")]));
     }
 
     #[test]

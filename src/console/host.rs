@@ -5,10 +5,13 @@ use std::future::Future;
 use std::net::IpAddr;
 use std::pin::Pin;
 
+use ipnet::IpNet;
+
 use milena_client::lag::Lag;
 use milena_client::{Client, ClientError};
 use milena_security::acl::{AclOperation, ResourceType};
 use milena_security::principal::Principal;
+use milena_security::sasl::openid::Attempt;
 use milena_wire::model::health::ClusterHealth;
 use milena_wire::model::{BrokerId, Timestamp, TopicPartition};
 
@@ -34,6 +37,9 @@ pub trait Host {
         user: &'a str,
         password: &'a str,
     ) -> LocalFuture<'a, Option<Login>>;
+
+    /// Returns the OpenID Connect provider, if single sign-on is configured.
+    fn identity_provider(&self) -> Option<&dyn IdentityProvider>;
 
     /// Returns whether the credential of a login still exists and is unchanged.
     fn is_current(&self, login: &Login) -> bool;
@@ -74,11 +80,43 @@ pub trait Host {
     fn staleness(&self) -> LocalFuture<'_, Option<String>>;
 }
 
+/// The requests of single sign-on. Each ends within its own deadline.
+pub trait IdentityProvider {
+    /// Returns the URL at which the user signs in.
+    fn authorization_url<'a>(
+        &'a self,
+        attempt: &'a Attempt,
+    ) -> LocalFuture<'a, Result<String, SignOnError>>;
+
+    /// Exchanges an authorization code for a login.
+    fn redeem<'a>(
+        &'a self,
+        attempt: &'a Attempt,
+        code: &'a str,
+    ) -> LocalFuture<'a, Result<Login, SignOnError>>;
+
+    /// Extends a login that has a [`Login::renew_at`].
+    fn renew<'a>(&'a self, login: &'a Login) -> LocalFuture<'a, Result<Login, SignOnError>>;
+}
+
+/// Why a request of single sign-on failed. The message contains no secret.
+#[derive(Debug, thiserror::Error)]
+pub enum SignOnError {
+    /// The provider rejected the request, or the broker rejected its tokens.
+    #[error("{0}")]
+    Rejected(String),
+    /// The provider sent no usable response. A retry may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
 /// The console's configuration.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     /// The id of the node that serves the console.
     pub node_id: i32,
+    /// The id of its cluster.
+    pub cluster_id: String,
     /// Whether all changes are rejected.
     pub is_read_only: bool,
     /// Whether users must sign in. Otherwise they act as `User:ANONYMOUS`.
@@ -87,6 +125,12 @@ pub struct Settings {
     pub is_https: bool,
     /// The host names that are accepted in addition to `localhost` and IP addresses.
     pub host_names: Vec<String>,
+    /// The scheme, host and port at which a proxy serves the console.
+    pub public_origin: Option<String>,
+    /// The path before every link, without a trailing slash. It must need no escaping.
+    pub base_path: String,
+    /// The proxies whose `X-Forwarded-For` header is trusted.
+    pub trusted_proxies: Vec<IpNet>,
 }
 
 /// The identity with which a request is served.
@@ -105,6 +149,8 @@ pub struct Login {
     pub principal: Principal,
     /// An opaque value from which [`Host::is_current`] detects a changed credential.
     pub credential: Vec<u8>,
+    /// When to call [`IdentityProvider::renew`], if the login has a refresh token.
+    pub renew_at: Option<Timestamp>,
 }
 
 /// The replication state of a topic.

@@ -7,15 +7,19 @@
 #![warn(missing_docs)]
 
 mod activity;
+mod audit;
 mod chart;
 mod context;
+mod cookies;
 mod error;
 mod format;
 mod guard;
 mod host;
 mod layout;
+mod login_throttle;
 mod pages;
 mod params;
+mod proxy;
 mod record_text;
 mod response;
 mod routes;
@@ -34,10 +38,11 @@ use tokio::sync::Semaphore;
 
 use self::activity::Activity;
 use self::context::ClientCache;
+use self::login_throttle::LoginThrottle;
 use self::sessions::Sessions;
 pub use host::{
-    Caller, GroupLag, Host, LocalFuture, Login, NodeReport, Settings, TopicActivity, TopicLag,
-    TopicSummary,
+    Caller, GroupLag, Host, IdentityProvider, LocalFuture, Login, NodeReport, Settings,
+    SignOnError, TopicActivity, TopicLag, TopicSummary,
 };
 pub use response::Body;
 
@@ -56,6 +61,7 @@ struct State {
     host: Rc<dyn Host>,
     settings: Settings,
     sessions: RefCell<Sessions>,
+    throttle: RefCell<LoginThrottle>,
     clients: RefCell<ClientCache>,
     activity: RefCell<Activity>,
     streams: Arc<Semaphore>,
@@ -63,12 +69,13 @@ struct State {
 }
 
 impl Console {
-    /// Creates a console. Spawn [`Console::sample`] to fill its charts.
+    /// Creates a console. The caller must spawn [`Console::run`].
     pub fn new(host: Rc<dyn Host>, settings: Settings) -> Console {
         Console(Rc::new(State {
             host,
             settings,
             sessions: RefCell::default(),
+            throttle: RefCell::default(),
             clients: RefCell::default(),
             activity: RefCell::default(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
@@ -76,9 +83,10 @@ impl Console {
         }))
     }
 
-    /// Periodically collects the brokers' reports. Never returns.
-    pub async fn sample(self) {
+    /// Periodically collects the brokers' reports, and renews sessions. Never returns.
+    pub async fn run(self) {
         let state = self.0;
+        tokio::task::spawn_local(pages::single_sign_on::renew_sessions(Rc::clone(&state)));
         loop {
             let (reports, staleness) = tokio::join!(state.host.reports(), state.host.staleness());
             state.activity.borrow_mut().staleness = staleness;
@@ -90,10 +98,10 @@ impl Console {
         }
     }
 
-    /// Serves one request from the browser at `peer`.
+    /// Serves one request from the browser or proxy at `peer`.
     pub async fn handle(&self, request: Request<Bytes>, peer: IpAddr) -> Response<Body> {
         let mut response = Box::pin(routes::serve(&self.0, &request, peer)).await;
         guard::add_security_headers(response.headers_mut());
-        response
+        proxy::adapt(&self.0.settings.base_path, response)
     }
 }

@@ -18,6 +18,7 @@ pub(crate) mod record;
 pub(crate) mod record_streams;
 pub(crate) mod records;
 mod share_groups;
+pub(crate) mod single_sign_on;
 mod streams_groups;
 pub(crate) mod topic_changes;
 pub(crate) mod topics;

@@ -18,12 +18,12 @@ use crate::host::Caller;
 use crate::layout::{self, Page};
 use crate::pages::{
     acls, balance, brokers, configs, groups, health, login, offset_reset, overview, produce,
-    quotas, reassignments, record, record_streams, records, topic_changes, topics, transactions,
-    users, why,
+    quotas, reassignments, record, record_streams, records, single_sign_on, topic_changes, topics,
+    transactions, users, why,
 };
 use crate::params::{Params, link};
 use crate::response::{self, Body};
-use crate::{State, guard};
+use crate::{State, audit, guard, proxy};
 use milena_security::Principal;
 use milena_wire::model::shown;
 
@@ -34,27 +34,34 @@ pub(crate) async fn serve(
     request: &Request<Bytes>,
     peer: IpAddr,
 ) -> Response<Body> {
-    if let Some(response) = rejection(state, request).or_else(|| asset(request.uri().path())) {
+    let settings = &state.settings;
+    let headers = request.headers();
+    let path = proxy::route(&settings.base_path, request.uri().path());
+    if let Some(response) = rejection(state, request).or_else(|| asset(path)) {
         return response;
     }
     let is_post = request.method() == Method::POST;
     let form: &[u8] = if is_post { request.body() } else { &[] };
-    let session = login::session(state, request.headers());
-    let (session, principal) = session.unzip();
+    let (session, principal) = login::session(state, headers).unzip();
     let cx = Context {
         state: Rc::clone(state),
         caller: Caller {
             principal: principal.unwrap_or_else(Principal::anonymous),
-            address: peer,
+            address: proxy::browser_address(peer, headers, &settings.trusted_proxies),
         },
         session,
-        path: request.uri().path().to_owned(),
+        path: path.to_owned(),
+        audited: Default::default(),
         params: Params::parse(request.uri().query().unwrap_or_default(), form),
     };
-    match cx.path.as_str() {
-        "/login" => login::serve(&cx, is_post).await,
-        "/logout" if is_post => login::sign_out(&cx),
-        _ if state.settings.requires_login && cx.session.is_none() => {
+    match (path, state.host.identity_provider()) {
+        ("/login", _) => login::serve(&cx, headers, is_post).await,
+        ("/login/sso", Some(provider)) => single_sign_on::start(&cx, provider, headers).await,
+        (single_sign_on::CALLBACK, Some(provider)) => {
+            single_sign_on::finish(&cx, provider, headers).await
+        }
+        ("/logout", _) if is_post => login::sign_out(&cx, headers),
+        _ if settings.requires_login && cx.session.is_none() => {
             response::redirect(&link("/login", &[("next", &cx.link_with(&[]))]))
         }
         _ if is_post => post(&cx).await,
@@ -71,12 +78,13 @@ fn rejection(state: &State, request: &Request<Bytes>) -> Option<Response<Body>> 
         );
         return Some(response::text(StatusCode::FORBIDDEN, &message));
     }
+    let public_origin = state.settings.public_origin.as_deref();
     match *request.method() {
         Method::GET | Method::HEAD => None,
-        Method::POST if guard::is_same_origin(request.headers()) => None,
+        Method::POST if guard::is_same_origin(request.headers(), public_origin) => None,
         Method::POST => Some(response::text(
             StatusCode::FORBIDDEN,
-            "The console accepts changes only from its own pages.",
+            "The console accepts changes only from its own pages. Behind a proxy, set milena.console.url to the URL that browsers use.",
         )),
         _ => {
             let response = response::text(StatusCode::METHOD_NOT_ALLOWED, "Method not allowed.");
@@ -123,14 +131,12 @@ async fn get(cx: Rc<Context>, request: &Request<Bytes>) -> Response<Body> {
 }
 
 async fn post(cx: &Context) -> Response<Body> {
+    let audit = audit::Entry::new(cx);
     if !cx.is_writable() {
+        audit.finish("the console is read-only");
         let message = "This console is read-only (milena.console=read-only).";
         return layout::render_error(cx, &PageError::Denied(message.to_owned()));
     }
-    let mut audit = AuditEntry {
-        cx,
-        outcome: "the browser disconnected, so the outcome is unknown",
-    };
     let result = timeout(TIMEOUT, Box::pin(change(cx))).await;
     let timed_out = |_| {
         Err(PageError::UnknownOutcome(
@@ -138,8 +144,7 @@ async fn post(cx: &Context) -> Response<Body> {
         ))
     };
     let result = result.unwrap_or_else(timed_out);
-    audit.outcome = result.as_ref().map_or_else(PageError::title, |_| "applied");
-    drop(audit);
+    audit.finish(result.as_ref().map_or_else(PageError::title, |_| "applied"));
     match result {
         Ok(location) => response::redirect(&location),
         Err(error) => match timeout(TIMEOUT / 4, Box::pin(page(cx))).await {
@@ -147,63 +152,6 @@ async fn post(cx: &Context) -> Response<Body> {
             _ => layout::render_error(cx, &error),
         },
     }
-}
-
-/// Logs a change when it is dropped. A disconnect cancels the request, but not a change that was
-/// already sent to a broker.
-struct AuditEntry<'a> {
-    cx: &'a Context,
-    outcome: &'static str,
-}
-
-impl Drop for AuditEntry<'_> {
-    fn drop(&mut self) {
-        log_change(self.cx, self.outcome);
-    }
-}
-
-/// Logs who changed what. Passwords, record contents and configuration values are omitted.
-fn log_change(cx: &Context, outcome: &str) {
-    const LOGGED: &[&str] = &[
-        "broker",
-        "throttle",
-        "path",
-        "topic",
-        "partition",
-        "offset",
-        "partitions",
-        "replicas",
-        "group",
-        "config",
-        "user",
-        "client",
-        "ip",
-        "quota",
-        "principal",
-        "permission",
-        "operation",
-        "resource",
-        "pattern",
-        "name",
-        "host",
-        "limit",
-        "mechanism",
-        "commit",
-    ];
-    let subject: String = LOGGED
-        .iter()
-        .filter(|name| cx.params.has(name))
-        .map(|name| {
-            let values: Vec<_> = cx.params.all(name).collect();
-            format!(" {name}={}", shown(values.join(",")))
-        })
-        .collect();
-    log::info!(
-        "console: {} at {} requested {}{subject}: {outcome}",
-        shown(&cx.caller.principal),
-        cx.caller.address,
-        shown(&cx.path),
-    );
 }
 
 async fn page(cx: &Context) -> Result<Page> {

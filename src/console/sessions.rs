@@ -1,7 +1,6 @@
-//! Login sessions and the throttling of failed logins. Both are in memory and bounded.
+//! Login sessions. They are in memory, and bounded in number and time.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
 
 use crate::host::Login;
 use milena_wire::model::Timestamp;
@@ -9,10 +8,7 @@ use milena_wire::model::Timestamp;
 const SESSIONS_MAX: usize = 1_000;
 const SESSIONS_PER_USER_MAX: usize = 20;
 const LIFETIME_MS: i64 = 12 * 3_600_000;
-const ADDRESSES_MAX: usize = 10_000;
-/// An address may fail this many logins in a row, and then one per [`ATTEMPT_INTERVAL_MS`].
-const ATTEMPT_BURST: i64 = 5;
-const ATTEMPT_INTERVAL_MS: i64 = 5_000;
+const RENEWAL_RETRY_MS: i64 = 5_000;
 
 struct Session {
     login: Login,
@@ -22,8 +18,6 @@ struct Session {
 #[derive(Default)]
 pub(crate) struct Sessions {
     sessions: HashMap<String, Session>,
-    /// For each address, the time at which its failed attempts no longer count.
-    attempts: HashMap<IpAddr, i64>,
 }
 
 impl Sessions {
@@ -63,24 +57,29 @@ impl Sessions {
         self.sessions.remove(id);
     }
 
-    /// Counts a login attempt as failed until [`Sessions::refund_attempt`], so that concurrent
-    /// attempts are throttled too. Returns `false` if the address must wait.
-    pub(crate) fn charge_attempt(&mut self, address: IpAddr, now: Timestamp) -> bool {
-        self.attempts.retain(|_, until| *until > now.0);
-        if self.attempts.len() >= ADDRESSES_MAX && !self.attempts.contains_key(&address) {
-            return false;
-        }
-        let until = self.attempts.entry(address).or_insert(now.0);
-        let is_allowed = *until - now.0 <= (ATTEMPT_BURST - 1) * ATTEMPT_INTERVAL_MS;
-        if is_allowed {
-            *until += ATTEMPT_INTERVAL_MS;
-        }
-        is_allowed
+    /// Returns up to `count` sessions whose renewal is due, and schedules their retry.
+    pub(crate) fn take_due(&mut self, now: Timestamp, count: usize) -> Vec<(String, Login)> {
+        self.sessions
+            .retain(|_, session| now.0 - session.started < LIFETIME_MS);
+        let mut due: Vec<_> = self
+            .sessions
+            .iter_mut()
+            .filter(|(_, session)| session.login.renew_at.is_some_and(|at| at <= now))
+            .collect();
+        due.sort_by_key(|(_, session)| session.login.renew_at);
+        due.into_iter()
+            .take(count)
+            .map(|(id, session)| {
+                session.login.renew_at = Some(Timestamp(now.0 + RENEWAL_RETRY_MS));
+                (id.clone(), session.login.clone())
+            })
+            .collect()
     }
 
-    pub(crate) fn refund_attempt(&mut self, address: IpAddr) {
-        if let Some(until) = self.attempts.get_mut(&address) {
-            *until -= ATTEMPT_INTERVAL_MS;
+    /// Replaces the login of a session, unless the session has ended.
+    pub(crate) fn renew(&mut self, id: &str, login: Login) {
+        if let Some(session) = self.sessions.get_mut(id) {
+            session.login = login;
         }
     }
 }
@@ -94,6 +93,7 @@ mod tests {
         Login {
             principal: Principal::user(user),
             credential: Vec::new(),
+            renew_at: Some(Timestamp(10)),
         }
     }
 
@@ -110,13 +110,15 @@ mod tests {
     }
 
     #[test]
-    fn failed_logins_are_throttled_per_address() {
+    fn a_renewal_is_retried_and_revives_no_session() {
         let mut sessions = Sessions::default();
-        let address = IpAddr::from([127, 0, 0, 1]);
-        let allowed = (0..20).filter(|_| sessions.charge_attempt(address, Timestamp(0)));
-        assert_eq!(allowed.count(), 5);
-        assert!(sessions.charge_attempt(IpAddr::from([127, 0, 0, 2]), Timestamp(0)));
-        assert!(sessions.charge_attempt(address, Timestamp(ATTEMPT_INTERVAL_MS)));
-        assert!(!sessions.charge_attempt(address, Timestamp(ATTEMPT_INTERVAL_MS)));
+        for id in ["kept", "ended"] {
+            sessions.start(id.to_owned(), login("ann"), Timestamp(0));
+        }
+        sessions.end("ended");
+        sessions.renew("ended", login("ann"));
+        let times = [9, 10, 11, 10 + RENEWAL_RETRY_MS, LIFETIME_MS];
+        let due = times.map(|now| sessions.take_due(Timestamp(now), 5).len());
+        assert_eq!(due, [0, 1, 0, 1, 0]);
     }
 }

@@ -148,7 +148,7 @@ async fn request(
     let response = HttpClient { network, tls }
         .post_form(
             &credentials.url,
-            credentials.authorization.clone(),
+            Some(credentials.authorization.clone()),
             credentials.form.clone(),
         )
         .await

@@ -177,14 +177,14 @@ impl HttpClient {
     }
 
     /// Posts a form and returns the response, whatever its status. Redirects are not followed.
-    pub(crate) async fn post_form(
+    pub async fn post_form(
         &self,
         url: &str,
-        authorization: String,
+        authorization: Option<String>,
         form: String,
     ) -> Result<Response<Vec<u8>>, HttpError> {
         let url = Url {
-            authorization: Some(authorization),
+            authorization,
             ..Url::parse(url)?
         };
         with_deadline(self.send(Method::POST, &url, form)).await

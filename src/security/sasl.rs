@@ -11,6 +11,8 @@ mod client_credentials;
 mod credential_spec;
 mod jaas;
 mod jwks;
+#[doc(hidden)]
+pub mod openid;
 mod plain;
 mod scram;
 mod server;

@@ -40,8 +40,32 @@ impl TokenKeys {
     }
 
     /// Validates a token and returns the identity of its bearer.
-    pub(super) fn validate(&self, token: &str, now_ms: i64) -> Result<Login, Denied> {
-        let result = self.rules.judge(token, &self.keys.load(), now_ms);
+    pub fn validate(&self, token: &str, now_ms: i64) -> Result<Login, Denied> {
+        self.validate_with(&self.rules, token, now_ms)
+    }
+
+    /// Validates an OpenID Connect ID token, whose audience is the client that requested it.
+    pub fn validate_id_token(
+        &self,
+        token: &str,
+        client_id: &str,
+        now_ms: i64,
+    ) -> Result<Login, Denied> {
+        let rules = BearerRules {
+            audiences: vec![client_id.to_owned()],
+            user_claim: "sub".to_owned(),
+            ..self.rules.clone()
+        };
+        self.validate_with(&rules, token, now_ms)
+    }
+
+    fn validate_with(
+        &self,
+        rules: &BearerRules,
+        token: &str,
+        now_ms: i64,
+    ) -> Result<Login, Denied> {
+        let result = rules.judge(token, &self.keys.load(), now_ms);
         if result == Err(Denied::UnknownKey) {
             self.missed.notify_one();
         }

@@ -36,7 +36,9 @@ impl ServerConfig {
     #[doc(hidden)]
     pub fn console(&self) -> Option<ConsoleConfig> {
         // Loading the configuration has reported any error.
-        let console = console::read(&self.values, &self.listeners).ok().flatten();
+        let console = console::read(&self.values, &self.listeners, &self.sasl)
+            .ok()
+            .flatten();
         console.filter(|_| self.is_broker())
     }
 

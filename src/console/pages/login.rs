@@ -1,42 +1,21 @@
-//! Signing in and out, and the session cookie.
+//! Signing in with a password, signing out, and the session of a request.
 
-use hyper::header::SET_COOKIE;
 use hyper::{HeaderMap, Response, StatusCode};
 use maud::{Markup, html};
 
 use crate::context::Context;
+use crate::cookies::Cookie;
 use crate::error::{PageError, Result};
+use crate::host::Login;
+use crate::params::link;
 use crate::response::{self, Body};
-use crate::{State, guard, layout};
+use crate::{State, audit, guard, layout};
 use milena_security::Principal;
-use milena_wire::model::{Uuid, shown};
-
-/// Cookies ignore ports, so nodes that share a host need different names.
-fn cookie_name(state: &State) -> String {
-    format!("milena-session-{}", state.settings.node_id)
-}
-
-fn set_cookie(state: &State, response: Response<Body>, id: &str) -> Response<Body> {
-    let secure = if state.settings.is_https {
-        "; Secure"
-    } else {
-        ""
-    };
-    let expiry = if id.is_empty() { "; Max-Age=0" } else { "" };
-    let name = cookie_name(state);
-    let cookie = format!("{name}={id}; Path=/; HttpOnly; SameSite=Strict{secure}{expiry}");
-    response::with_header(response, SET_COOKIE, &cookie)
-}
+use milena_wire::model::Uuid;
 
 /// Returns the id and the user of the request's session, if it is still valid.
 pub(crate) fn session(state: &State, headers: &HeaderMap) -> Option<(String, Principal)> {
-    let name = cookie_name(state);
-    // Other programs on this host may have set cookies that are not ASCII.
-    let cookies = String::from_utf8_lossy(headers.get("cookie")?.as_bytes());
-    let mut cookies = cookies
-        .split(';')
-        .filter_map(|cookie| cookie.trim().split_once('='));
-    let (_, id) = cookies.find(|(key, _)| *key == name)?;
+    let id = Cookie::session(&state.settings, headers).get(headers)?;
     let mut sessions = state.sessions.borrow_mut();
     let login = sessions.get(id, state.host.now())?;
     if !state.host.is_current(login) {
@@ -46,75 +25,113 @@ pub(crate) fn session(state: &State, headers: &HeaderMap) -> Option<(String, Pri
     Some((id.to_owned(), login.principal.clone()))
 }
 
-pub(crate) async fn serve(cx: &Context, is_post: bool) -> Response<Body> {
-    let next = Some(cx.params.get("next")).filter(|next| guard::is_local_path(next));
-    let next = response::redirect(next.unwrap_or("/"));
-    if !cx.state.settings.requires_login || (cx.session.is_some() && !is_post) {
-        return next;
-    }
-    if !is_post {
-        return response::html(StatusCode::OK, form(cx, None));
-    }
-    match sign_in(cx).await {
-        Ok(id) => set_cookie(&cx.state, next, &id),
-        Err(error) => response::html(error.status(), form(cx, Some(&error))),
+/// Returns the page to show after signing in.
+pub(super) fn destination(next: &str) -> &str {
+    if guard::is_local_path(next) {
+        next
+    } else {
+        "/"
     }
 }
 
-/// Checks the submitted credentials and returns the id of a new session.
-async fn sign_in(cx: &Context) -> Result<String> {
-    let State { host, sessions, .. } = &*cx.state;
+pub(super) fn random_secret(cx: &Context) -> String {
+    let host = &cx.state.host;
+    format!("{}{}", Uuid(host.random()), Uuid(host.random()))
+}
+
+pub(crate) async fn serve(cx: &Context, headers: &HeaderMap, is_post: bool) -> Response<Body> {
+    let next = destination(cx.params.get("next"));
+    if !cx.state.settings.requires_login || (cx.session.is_some() && !is_post) {
+        return response::redirect(next);
+    }
+    if !is_post {
+        return page(cx, next, None);
+    }
+    let user = cx.params.get("user");
+    let authenticate = async {
+        let login = cx
+            .state
+            .host
+            .authenticate(user, cx.params.get("password"))
+            .await;
+        login.ok_or_else(|| PageError::Denied("The user name or password is incorrect.".to_owned()))
+    };
+    match sign_in(cx, Some(user), authenticate).await {
+        Ok(id) => Cookie::session(&cx.state.settings, headers).set(response::redirect(next), &id),
+        Err(error) => page(cx, next, Some(&error)),
+    }
+}
+
+/// Runs `authenticate` unless the caller is throttled, and returns the id of a new session.
+pub(super) async fn sign_in(
+    cx: &Context,
+    user: Option<&str>,
+    authenticate: impl Future<Output = Result<Login>>,
+) -> Result<String> {
+    let State {
+        sessions, throttle, ..
+    } = &*cx.state;
     let address = cx.caller.address;
-    if !sessions.borrow_mut().charge_attempt(address, cx.now()) {
+    if !throttle.borrow_mut().charge(address, user, cx.now()) {
         return Err(PageError::Throttled(
             "Too many failed attempts. Wait a few seconds and try again.",
         ));
     }
-    let Some(login) = host
-        .authenticate(cx.params.get("user"), cx.params.get("password"))
+    let login = authenticate
         .await
-    else {
-        log::info!("console: failed login from {address}");
-        return Err(PageError::Denied(
-            "The user name or password is incorrect.".to_owned(),
-        ));
-    };
-    log::info!(
-        "console: {} signed in from {address}",
-        shown(&login.principal)
-    );
-    let id = format!("{}{}", Uuid(host.random()), Uuid(host.random()));
+        .inspect_err(|error| audit::failed_login(address, error))?;
+    audit::session(&login.principal, format_args!("signed in from {address}"));
+    throttle.borrow_mut().refund(address, user);
+    let id = random_secret(cx);
     let mut sessions = sessions.borrow_mut();
-    sessions.refund_attempt(address);
     sessions.end(cx.session.as_deref().unwrap_or_default());
     sessions.start(id.clone(), login, cx.now());
     Ok(id)
 }
 
-pub(crate) fn sign_out(cx: &Context) -> Response<Body> {
-    cx.state
-        .sessions
-        .borrow_mut()
-        .end(cx.session.as_deref().unwrap_or_default());
-    set_cookie(&cx.state, response::redirect("/login"), "")
+pub(crate) fn sign_out(cx: &Context, headers: &HeaderMap) -> Response<Body> {
+    if let Some(id) = &cx.session {
+        cx.state.sessions.borrow_mut().end(id);
+        let address = cx.caller.address;
+        audit::session(
+            &cx.caller.principal,
+            format_args!("signed out from {address}"),
+        );
+    }
+    Cookie::session(&cx.state.settings, headers).set(response::redirect("/login"), "")
 }
 
-fn form(cx: &Context, error: Option<&PageError>) -> Markup {
+pub(super) fn page(cx: &Context, next: &str, error: Option<&PageError>) -> Response<Body> {
+    let status = error.map_or(StatusCode::OK, PageError::status);
+    response::html(status, form(cx, next, error))
+}
+
+fn form(cx: &Context, next: &str, error: Option<&PageError>) -> Markup {
+    let settings = &cx.state.settings;
+    let has_sign_on = cx.state.host.identity_provider().is_some();
     let body = html! { main.login {
         p.brand { img src="/assets/logo.svg" alt="" width="36" height="36"; "Milena" }
-        form.card.form method="post" {
+        form.card.form method="post" action=(link("/login", &[("next", next)])) {
             h1 { "Sign in" }
-            p.muted { "Use the credentials of a Kafka user of this cluster. That user's ACLs apply." }
+            p.muted { "Sign in as a Kafka user of this cluster. That user's ACLs apply." }
             @if let Some(error) = error { p.notice.bad role="alert" { (error) } }
+            @if has_sign_on {
+                // The attempt's cookie must be set at the origin to which the provider redirects.
+                a.button.primary autofocus href={
+                    @if let Some(origin) = &settings.public_origin { (origin) (settings.base_path) }
+                    (link("/login/sso", &[("next", next)]))
+                } { "Continue with single sign-on" }
+                p.divider { "or" }
+            }
             div.field {
                 label for="user" { "User name" }
-                input #user name="user" value=(cx.params.get("user")) autocomplete="username" autocapitalize="off" required autofocus;
+                input #user name="user" value=(cx.params.get("user")) autocomplete="username" autocapitalize="off" required autofocus[!has_sign_on];
             }
             div.field {
                 label for="password" { "Password or token" }
                 input #password name="password" type="password" autocomplete="current-password" required;
             }
-            button.primary { "Sign in" }
+            button.primary[!has_sign_on] { "Sign in" }
         }
     } };
     layout::document("Sign in", &body)

@@ -123,6 +123,7 @@ pub(crate) async fn commit(cx: &Context) -> Result<String> {
     let offsets: Option<BTreeMap<_, _>> = cx.params.all("commit").map(parse).collect();
     let offsets = offsets.filter(|offsets| !offsets.is_empty());
     let offsets = offsets.ok_or_else(|| PageError::invalid("Preview the new offsets first."))?;
+    cx.audit("commit", Vec::from_iter(cx.params.all("commit")).join(","));
     let group = groups::describe(cx).await?;
     if group.state != "Empty" {
         return Err(PageError::invalid(

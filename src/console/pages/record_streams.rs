@@ -18,6 +18,7 @@ use crate::context::Context;
 use crate::error::{PageError, Result};
 use crate::response::{self, Body};
 use crate::scan::{self, Cursor, Filter, RangeReader};
+use crate::{audit, proxy};
 use milena_client::record_json;
 use milena_wire::model::shown;
 
@@ -153,7 +154,7 @@ impl Tail {
         for (_, row) in &rows {
             let _ = writeln!(event, "data: {row}");
         }
-        Ok(event + "\n")
+        Ok(proxy::prefix_links(&cx.state.settings.base_path, event) + "\n")
     }
 }
 
@@ -169,6 +170,7 @@ pub(crate) async fn export(cx: &Rc<Context>) -> Result<Response<Body>> {
     let filter = Filter::of(cx)?;
     let mut reader = RangeReader::new(cx, &topic.name)?;
     reader.start(selection.ranges).await?;
+    audit::Entry::new(cx).finish("started");
     let cx = Rc::clone(cx);
     let (sender, receiver) = mpsc::channel(1);
     spawn_local(async move {

@@ -15,7 +15,6 @@ pub fn decode(text: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Encodes bytes as URL-safe Base64 without padding.
-#[cfg(test)]
 pub(super) fn encode_url(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }

@@ -152,7 +152,7 @@ fn extensions(jaas: &Jaas) -> Result<BTreeMap<String, String>, OAuthError> {
 }
 
 /// Encodes a form value, leaving the characters of `verbatim` unchanged.
-fn form_encode(text: &str, verbatim: &str) -> String {
+pub(super) fn form_encode(text: &str, verbatim: &str) -> String {
     let mut encoded = String::new();
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric()

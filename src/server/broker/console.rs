@@ -5,6 +5,7 @@
 
 mod host;
 mod logins;
+mod openid;
 
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
@@ -16,6 +17,7 @@ use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 
 use self::host::BrokerHost;
+use self::openid::OpenIdProvider;
 use super::StartError;
 use super::connection_acceptor::AcceptorParts;
 use super::world::World;
@@ -24,10 +26,10 @@ use crate::monitoring::{HttpPort, spawn_low_priority};
 use milena_config::ServerConfig;
 use milena_config::console::{ConsoleConfig, Https};
 use milena_console::{Console, REQUEST_BYTES_MAX, Settings};
+use milena_net::LocalBoxFuture;
 use milena_net::http::{self, Body, Request, Response, ServerOptions, Site};
 use milena_net::listener::Listener;
 use milena_net::tls::{TlsAcceptor, TlsSettings};
-use milena_net::{LocalBoxFuture, Shutdown};
 
 /// How often the TLS files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
@@ -96,11 +98,8 @@ impl ConsoleServer {
                 .build();
             match runtime {
                 Ok(runtime) => {
-                    let shutdown = in_process.shutdown.clone();
-                    let node_id = in_process.broker.0;
-                    let host = BrokerHost::new(parts, in_process);
                     let tasks = LocalSet::new();
-                    tasks.block_on(&runtime, endpoint.serve(listener, host, node_id, shutdown));
+                    tasks.block_on(&runtime, endpoint.serve(listener, parts, in_process));
                     // The tasks may use the runtime while they are dropped.
                     let _context = runtime.enter();
                     drop(tasks);
@@ -128,17 +127,26 @@ impl Endpoint {
     async fn serve(
         self,
         listener: Option<Listener>,
-        host: BrokerHost,
-        node_id: i32,
-        shutdown: Shutdown,
+        parts: AcceptorParts,
+        in_process: Arc<InProcess>,
     ) {
+        let shutdown = in_process.shutdown.clone();
         let Some(listener) = self.port.or_retry(listener, &shutdown).await else {
             return;
         };
         let url = self.config.url(listener.address());
         log::info!("the web console is served at {url}");
+        let public_url = self
+            .config
+            .public_url
+            .map(|url| (url.origin, url.base_path));
+        let (public_origin, base_path) = public_url.unzip();
         let settings = Settings {
-            node_id,
+            node_id: in_process.broker.0,
+            cluster_id: parts.facts.cluster_id.clone(),
+            public_origin,
+            base_path: base_path.unwrap_or_default(),
+            trusted_proxies: self.config.trusted_proxies,
             is_read_only: self.config.is_read_only,
             requires_login: self.config.requires_login,
             is_https: self.config.https != Https::Off,
@@ -157,8 +165,11 @@ impl Endpoint {
         if let Some((acceptor, settings)) = self.tls {
             tokio::task::spawn_local(reload_tls(acceptor, settings));
         }
+        let sign_on = self.config.single_sign_on;
+        let provider = sign_on.and_then(|it| OpenIdProvider::new(it, &parts, self.port.network));
+        let host = BrokerHost::new(parts, in_process, provider);
         let console = Console::new(Rc::new(host), settings);
-        tokio::task::spawn_local(console.clone().sample());
+        tokio::task::spawn_local(console.clone().run());
         http::serve(listener, Rc::new(ConsoleSite(console)), options, shutdown).await;
     }
 }

@@ -17,7 +17,7 @@ use milena_security::sasl::Jwks;
 use milena_storage::disk::Disk;
 
 /// The shortest time between two fetches caused by an unknown key id, which any client can send.
-const MISSED_PAUSE: Duration = Duration::from_secs(10);
+pub(super) const MISSED_PAUSE: Duration = Duration::from_secs(10);
 /// The largest file of keys.
 const FILE_BYTES_MAX: usize = 1 << 20;
 

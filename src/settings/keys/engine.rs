@@ -2,7 +2,7 @@
 //!
 //! Invariant: every data path limit without a Kafka equivalent is configured here.
 
-use super::entry::{int, list, long, string};
+use super::entry::{int, list, long, password, string};
 use crate::config_key::ConfigKey;
 
 const MILENA_SPECIFIC: &str = "Specific to Milena.";
@@ -138,6 +138,21 @@ pub(super) const KEYS: &[ConfigKey] = &[
     string("milena.console.https", "off")
         .one_of(&["off", "on", "proxy"])
         .doc("How browsers reach the web console: `off` is plain HTTP, `on` is TLS with the `ssl.*` keys (`listener.name.console.ssl.*` takes precedence), and `proxy` is plain HTTP behind a proxy that terminates TLS. A console that requires a login accepts `off` only on a loopback address.")
+        .deviates(MILENA_SPECIFIC),
+    string("milena.console.url", "")
+        .doc("The URL at which browsers open the web console through a reverse proxy, such as `https://ops.example.com/kafka`. The console accepts its host name and puts its path before every link. An `https` URL implies `milena.console.https=proxy`.")
+        .deviates(MILENA_SPECIFIC),
+    list("milena.console.trusted.proxies", "")
+        .doc("The IP addresses or networks, such as `127.0.0.1,10.0.0.0/8`, of the proxies whose `X-Forwarded-For` header the web console trusts. The browser's address then applies to ACLs, the audit log and the limit on failed logins.")
+        .deviates(MILENA_SPECIFIC),
+    string("milena.console.oidc.client.id", "")
+        .doc("The client id with which the web console offers single sign-on through OpenID Connect; empty disables it. The provider is the `sasl.oauthbearer.expected.issuer` of the first listener with OAUTHBEARER, which also validates the tokens.")
+        .deviates(MILENA_SPECIFIC),
+    password("milena.console.oidc.client.secret")
+        .doc("The client secret for `milena.console.oidc.client.id`. A public client has none.")
+        .deviates(MILENA_SPECIFIC),
+    string("milena.console.oidc.scope", "openid profile email")
+        .doc("The scopes that the web console requests for single sign-on, separated by spaces. `openid` is always included. Some providers issue refresh tokens only with `offline_access`.")
         .deviates(MILENA_SPECIFIC),
     int("milena.lag.interval.ms", "10000")
         .at_least(10)

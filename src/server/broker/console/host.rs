@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 
 use super::logins::Logins;
+use super::openid::OpenIdProvider;
 use crate::broker::connection_acceptor::{AcceptorParts, authenticators};
 use crate::embedding::{Identity, InProcess};
 use crate::monitoring::{ClusterReports, Query, Report, Reporter};
@@ -13,7 +14,8 @@ use milena_api::authorization::{Authorization, DenialLogging};
 use milena_api::connection::IN_PROCESS;
 use milena_client::{Client, ClientError};
 use milena_console::{
-    Caller, GroupLag, Host, LocalFuture, Login, NodeReport, TopicActivity, TopicLag, TopicSummary,
+    Caller, GroupLag, Host, IdentityProvider, LocalFuture, Login, NodeReport, TopicActivity,
+    TopicLag, TopicSummary,
 };
 use milena_metadata::{Image, TopicImage};
 use milena_net::connector::Random;
@@ -33,6 +35,7 @@ pub(super) struct BrokerHost {
     in_process: Arc<InProcess>,
     authorization: Option<Arc<Authorization>>,
     logins: Logins,
+    provider: Option<OpenIdProvider>,
     reports: ClusterReports,
     reporter: Reporter,
     image: Arc<ArcSwap<Image>>,
@@ -41,10 +44,15 @@ pub(super) struct BrokerHost {
 }
 
 impl BrokerHost {
-    pub(super) fn new(parts: AcceptorParts, in_process: Arc<InProcess>) -> BrokerHost {
+    pub(super) fn new(
+        parts: AcceptorParts,
+        in_process: Arc<InProcess>,
+        provider: Option<OpenIdProvider>,
+    ) -> BrokerHost {
         BrokerHost {
             in_process,
             logins: Logins(authenticators(&parts)),
+            provider,
             authorization: parts.authorization,
             reports: ClusterReports::new(parts.reporter.clone()),
             reporter: parts.reporter,
@@ -70,6 +78,10 @@ impl Host for BrokerHost {
         password: &'a str,
     ) -> LocalFuture<'a, Option<Login>> {
         Box::pin(async move { self.logins.authenticate(user, password) })
+    }
+
+    fn identity_provider(&self) -> Option<&dyn IdentityProvider> {
+        Some(self.provider.as_ref()?)
     }
 
     fn is_current(&self, login: &Login) -> bool {

@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 use milena_api::sasl::Authenticator;
 use milena_console::Login;
 use milena_security::sasl::{self, ClientExchange, ClientLogin, Exchange, Mechanism, Step};
+use milena_wire::model::Timestamp;
 
 /// One way in which a listener may know a user.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 struct Credential {
     listener: String,
     mechanism: String,
@@ -24,6 +25,37 @@ struct Credential {
     stored_key: Option<Vec<u8>>,
     /// The expiry of an OAuth token. A delegation token can be renewed, so it is looked up instead.
     expires_ms: Option<i64>,
+    /// The token that extends a session of single sign-on.
+    refresh_token: Option<String>,
+}
+
+/// Creates the login for a token that `listener` has accepted. With a refresh token, it is renewed
+/// after half of its remaining lifetime.
+pub(super) fn of_token(
+    listener: &str,
+    accepted: sasl::Login,
+    refresh_token: Option<String>,
+    now: Timestamp,
+) -> Login {
+    let renewable_until = accepted.expires_ms.filter(|_| refresh_token.is_some());
+    let credential = Credential {
+        listener: listener.to_owned(),
+        mechanism: Mechanism::OauthBearer.name().to_owned(),
+        expires_ms: accepted.expires_ms,
+        refresh_token,
+        ..Credential::default()
+    };
+    Login {
+        principal: accepted.principal,
+        credential: serde_json::to_vec(&credential).unwrap_or_default(),
+        renew_at: renewable_until.map(|expires_ms| Timestamp(now.0.midpoint(expires_ms))),
+    }
+}
+
+pub(super) fn refresh_token(login: &Login) -> Option<String> {
+    serde_json::from_slice::<Credential>(&login.credential)
+        .ok()?
+        .refresh_token
 }
 
 /// The authenticators of the SASL client listeners, by listener name.
@@ -44,8 +76,7 @@ impl Logins {
                         mechanism: mechanism.name().to_owned(),
                         user: user.to_owned(),
                         by_token,
-                        stored_key: None,
-                        expires_ms: None,
+                        ..Credential::default()
                     };
                     if let Some(login) = credential.verify(authenticator, *mechanism, password) {
                         return Some(login);
@@ -94,6 +125,7 @@ impl Credential {
         Some(Login {
             principal: login.principal,
             credential: serde_json::to_vec(&self).ok()?,
+            renew_at: None,
         })
     }
 
