@@ -90,9 +90,30 @@ impl Client {
     /// # Errors
     /// Returns [`ClientError::Invalid`] if a setting is invalid.
     pub fn consumer(&self, settings: &[(&str, &str)]) -> Result<Consumer, ClientError> {
+        self.start_consumer(settings, false)
+    }
+
+    /// Like [`Client::consumer`]. With `read_committed`, it also returns the aborted records, with
+    /// `is_aborted` set.
+    #[doc(hidden)]
+    pub fn consumer_marking_aborted(
+        &self,
+        settings: &[(&str, &str)],
+    ) -> Result<Consumer, ClientError> {
+        self.start_consumer(settings, true)
+    }
+
+    fn start_consumer(
+        &self,
+        settings: &[(&str, &str)],
+        marks_aborted: bool,
+    ) -> Result<Consumer, ClientError> {
         let settings = self.settings.configure(settings)?;
         let common = settings.common()?;
-        let settings = ConsumerSettings::new(&settings)?;
+        let settings = ConsumerSettings {
+            marks_aborted,
+            ..ConsumerSettings::new(&settings)?
+        };
         let (events, receiver) = mpsc::unbounded_channel();
         let poll_timer = Arc::new(PollTimer::new(Instant::now()));
         let poll_records_max = settings.poll_records_max;

@@ -4,6 +4,7 @@
 //! Invariant: no byte is lost. Bytes are a string if they are valid UTF-8, and otherwise
 //! `{"base64": "…"}`.
 
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use milena_security::sasl::{decode_base64, encode_base64};
@@ -137,7 +138,7 @@ impl JsonRecord {
             return Err(JsonError::UnknownField(name.clone()));
         }
         let text_of = |name: &str| {
-            let found = members(line).into_iter().rfind(|(it, _)| it == name);
+            let found = members(line).filter(|(it, _)| it == name).last();
             found.map(|(_, text)| text).unwrap_or_default()
         };
         Ok(Some(JsonRecord {
@@ -181,28 +182,26 @@ fn number<T: TryFrom<i64>>(record: &Value, name: &'static str) -> Result<Option<
 }
 
 /// Returns the texts within a valid array or object: its elements, or its names and values in turn.
-fn parts(text: &[u8]) -> Vec<&[u8]> {
+pub fn parts(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = text.get(1..).unwrap_or_default();
-    let next = || {
+    std::iter::from_fn(move || {
         let start = rest.iter().position(|byte| !b",: \t\r\n".contains(byte))?;
-        let mut values = serde_json::Deserializer::from_slice(&rest[start..]).into_iter::<Value>();
+        let mut values =
+            serde_json::Deserializer::from_slice(&rest[start..]).into_iter::<IgnoredAny>();
         values.next()?.ok()?;
         let part;
         (part, rest) = rest[start..].split_at(values.byte_offset());
         Some(part)
-    };
-    std::iter::from_fn(next).collect()
+    })
 }
 
 /// Returns the names in a valid object with the texts of their values, in order and with repeats.
-fn members(text: &[u8]) -> Vec<(String, &[u8])> {
-    let parts = parts(text);
-    let (pairs, _) = parts.as_chunks();
-    let name = |text| serde_json::from_slice(text).unwrap_or_default();
-    pairs
-        .iter()
-        .map(|[key, value]| (name(key), *value))
-        .collect()
+pub fn members(text: &[u8]) -> impl Iterator<Item = (String, &[u8])> {
+    let mut parts = parts(text);
+    std::iter::from_fn(move || {
+        let name = serde_json::from_slice(parts.next()?).unwrap_or_default();
+        Some((name, parts.next()?))
+    })
 }
 
 /// Reads a key, value or header value. Anything but null, a string and Base64 stands for its own
@@ -225,7 +224,15 @@ fn bytes<'a>(
     }
 }
 
-type Header = (String, Option<Vec<u8>>);
+/// The name and the value of a header.
+pub type Header = (String, Option<Vec<u8>>);
+
+/// Parses the `headers` field of a record by itself.
+pub fn parse_headers(text: &str) -> Result<Vec<Header>, JsonError> {
+    headers(&serde_json::from_str(text)?, false, || {
+        text.trim().as_bytes()
+    })
+}
 
 /// Reads an object, a list of pairs, or kcat's list of names and values in turn.
 fn headers<'a>(
@@ -238,10 +245,13 @@ fn headers<'a>(
         Value::Null => Vec::new(),
         Value::Array(items) if items.is_empty() => Vec::new(),
         Value::Array(items) if items.iter().all(Value::is_array) => {
-            parts(text()).into_iter().map(parts).collect()
+            parts(text()).map(|pair| parts(pair).collect()).collect()
         }
         Value::Array(_) if !is_kcat => return Err(invalid()),
-        Value::Array(_) | Value::Object(_) => parts(text()).chunks(2).map(<[_]>::to_vec).collect(),
+        Value::Array(_) | Value::Object(_) => Vec::from_iter(parts(text()))
+            .chunks(2)
+            .map(<[_]>::to_vec)
+            .collect(),
         _ => return Err(invalid()),
     };
     let header = |pair: Vec<&[u8]>| {

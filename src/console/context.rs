@@ -112,7 +112,10 @@ impl Context {
 
     /// Describes the topic in the `topic` parameter.
     pub(crate) async fn topic(&self) -> Result<TopicDescription> {
-        let name = self.params.required("topic")?;
+        self.describe_topic(self.params.required("topic")?).await
+    }
+
+    pub(crate) async fn describe_topic(&self, name: &str) -> Result<TopicDescription> {
         validate_topic_name(name).map_err(|error| PageError::invalid(error.to_string()))?;
         single(self.admin()?.describe_topics(vec![name.to_owned()]).await?)
     }

@@ -27,6 +27,21 @@ pub(crate) fn plural(number: usize, noun: &str) -> String {
     )
 }
 
+/// Names things by their numbers, as in `partition 0` or `partitions 0, 1 and 2`.
+pub(crate) fn numbered(noun: &str, numbers: &[impl ToString]) -> String {
+    const NAMED_MAX: usize = 20;
+    let mut names = Vec::from_iter(numbers.iter().take(NAMED_MAX).map(ToString::to_string));
+    if numbers.len() > NAMED_MAX {
+        names.push(format!("{} more", count(numbers.len() - NAMED_MAX)));
+    }
+    let last = names.pop().unwrap_or_default();
+    if names.is_empty() {
+        format!("{noun} {last}")
+    } else {
+        format!("{noun}s {} and {last}", names.join(", "))
+    }
+}
+
 /// Turns a message into a sentence, with a capital letter and a full stop.
 pub(crate) fn sentence(message: &str) -> String {
     let mut chars = message.chars();
@@ -92,6 +107,8 @@ mod tests {
             [0, 100, 1536, 1 << 30].map(bytes),
             ["0 B", "100 B", "1.5 KiB", "1 GiB"]
         );
+        assert_eq!(numbered("partition", &[0]), "partition 0");
+        assert_eq!(numbered("broker", &[1, 2, 3]), "brokers 1, 2 and 3");
         assert_eq!(time(Timestamp(i64::MAX)), "–");
     }
 }

@@ -88,6 +88,8 @@ const CONFIRMATIONS: &[(&str, &str)] = &[
     ("topic-deleted", "Topic deleted."),
     ("records-deleted", "Records deleted."),
     ("produced", "Record produced."),
+    ("first-record", "This is the first record of its partition."),
+    ("last-record", "This is the last record of its partition."),
     ("reset", "Offsets reset."),
     ("aborted", "Transaction aborted."),
     ("started", "Reassignment started."),
@@ -166,6 +168,7 @@ pub(crate) fn document(title: &str, body: &Markup) -> Markup {
                 link rel="icon" href="/assets/logo.svg";
                 link rel="stylesheet" href="/assets/console.css";
                 script src="/assets/console.js" {}
+                script src="/assets/records.js" defer {}
             }
             body { (body) }
         }
@@ -245,12 +248,11 @@ fn frame(cx: &Context, page: &Page, error: Option<&PageError>) -> Markup {
             }
             @if page.is_live && !unresponsive.is_empty() {
                 p.notice.warn {
-                    "No response from " @if unresponsive.len() == 1 { "broker " } @else { "brokers " }
-                    (format::broker_ids(&unresponsive)) ". Rates, sizes and lag may be incomplete."
+                    "No response from " (format::numbered("broker", &unresponsive)) ". Rates, sizes and lag may be incomplete."
                 }
             }
             @if page.is_live && !outdated.is_empty() {
-                p.notice.plain { "Rates, sizes and lag omit the brokers that run an older release: " (format::broker_ids(&outdated)) "." }
+                p.notice.plain { "Rates, sizes and lag omit " (format::numbered("broker", &outdated)) ", whose release is older." }
             }
             (page.body)
         }

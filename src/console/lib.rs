@@ -20,11 +20,14 @@ mod login_throttle;
 mod pages;
 mod params;
 mod proxy;
+mod range_reader;
+mod record_filter;
 mod record_text;
 mod response;
 mod routes;
 mod scan;
 mod sessions;
+mod text_search;
 mod widgets;
 
 use std::cell::RefCell;

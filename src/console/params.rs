@@ -41,6 +41,11 @@ impl Params {
         self.all(name).last().unwrap_or_default()
     }
 
+    /// Whether the request carries a form.
+    pub(crate) fn is_submitted(&self) -> bool {
+        self.pairs.len() > self.query_len
+    }
+
     pub(crate) fn has(&self, name: &str) -> bool {
         !self.get(name).is_empty()
     }

@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use bytes::Bytes;
+
 use milena_client::internal_records::{Fields, InternalTopic};
 use milena_wire::model::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_hidden, truncate_utf8};
 use milena_wire::record::ConsumerRecord;
@@ -36,8 +38,12 @@ pub(crate) fn preview(text: &str, bytes_max: usize) -> String {
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
-    let pairs: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    pairs.join(" ")
+    let mut text = String::with_capacity(bytes.len() * 3);
+    for byte in bytes {
+        let _ = write!(text, "{byte:02x} ");
+    }
+    text.pop();
+    text
 }
 
 pub(crate) fn hex_dump(bytes: &[u8]) -> String {
@@ -117,8 +123,29 @@ fn token_len(json: &str) -> usize {
     json.len()
 }
 
+/// The key and the value that the console shows and searches.
+pub(crate) struct Displayed {
+    pub(crate) key: Option<Bytes>,
+    pub(crate) value: Option<Bytes>,
+}
+
+impl Displayed {
+    pub(crate) fn of(record: &ConsumerRecord) -> Displayed {
+        match decode_internal(record) {
+            Some((key, value)) => Displayed {
+                key: Some(key.into()),
+                value: value.map(Bytes::from),
+            },
+            None => Displayed {
+                key: record.key.clone(),
+                value: record.value.clone(),
+            },
+        }
+    }
+}
+
 /// Decodes the key and value of a record in an internal topic as JSON.
-pub(crate) fn decode_internal(record: &ConsumerRecord) -> Option<(String, Option<String>)> {
+fn decode_internal(record: &ConsumerRecord) -> Option<(String, Option<String>)> {
     let topic = match &*record.topic {
         CONSUMER_OFFSETS => InternalTopic::ConsumerOffsets,
         TRANSACTION_STATE => InternalTopic::TransactionState,

@@ -23,6 +23,7 @@ use crate::pages::{
 };
 use crate::params::{Params, link};
 use crate::response::{self, Body};
+use crate::scan::Direction;
 use crate::{State, audit, guard, proxy};
 use milena_security::Principal;
 use milena_wire::model::shown;
@@ -103,6 +104,10 @@ fn asset(path: &str) -> Option<Response<Body>> {
             "text/javascript; charset=utf-8",
             include_str!("assets/console.js"),
         ),
+        "/assets/records.js" => (
+            "text/javascript; charset=utf-8",
+            include_str!("assets/records.js"),
+        ),
         "/assets/logo.svg" => ("image/svg+xml", include_str!("assets/logo.svg")),
         _ => return None,
     };
@@ -120,6 +125,9 @@ async fn get(cx: Rc<Context>, request: &Request<Bytes>) -> Response<Body> {
             "/topic/tail" => record_streams::tail(&cx, last_event).await,
             "/topic/export" => record_streams::export(&cx).await,
             "/topic/record/download" => record::download(&cx).await,
+            "/topic/record/text" => record::text(&cx).await,
+            "/topic/record/next" => record::neighbour(&cx, Direction::OldestFirst).await,
+            "/topic/record/previous" => record::neighbour(&cx, Direction::NewestFirst).await,
             _ => Ok(layout::render(&cx, &Box::pin(page(&cx)).await?, None)),
         }
     };

@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use crate::context::Context;
 use crate::error::{PageError, Result};
-use milena_client::{Consumer, IsolationLevel, OffsetSpec};
-use milena_wire::model::{Offset, Timestamp, TopicPartition};
+use crate::range_reader::{RangeReader, Ranges, Status};
+use crate::record_filter::Filter;
+use milena_wire::model::Timestamp;
 use milena_wire::record::ConsumerRecord;
 
 pub(crate) const PAGE_RECORDS: usize = 50;
@@ -24,12 +25,9 @@ const READ_TIME: Duration = Duration::from_secs(8);
 /// The limits of the sum of all windows, in the first round and in later rounds.
 const FIRST_ROUND_RECORDS: i64 = 2_000;
 const ROUND_RECORDS: i64 = 20_000;
-pub(crate) const POLL_TIME: Duration = Duration::from_millis(50);
 
 /// An offset for each partition.
 pub(crate) type Cursor = BTreeMap<i32, i64>;
-/// A range of offsets for each partition.
-pub(crate) type Ranges = BTreeMap<i32, Range<i64>>;
 
 pub(crate) fn format_cursor(cursor: &Cursor) -> String {
     let parts: Vec<_> = cursor
@@ -39,89 +37,14 @@ pub(crate) fn format_cursor(cursor: &Cursor) -> String {
     parts.join("_")
 }
 
-pub(crate) fn parse_cursor(text: &str) -> Result<Cursor> {
+/// Parses pairs of a partition and an offset.
+pub(crate) fn parse_cursor<T: FromIterator<(i32, i64)>>(text: &str) -> Result<T> {
     let parse = |part: &str| {
         let (partition, offset) = part.split_once('.')?;
         Some((partition.parse().ok()?, offset.parse().ok()?))
     };
-    let cursor: Option<Cursor> = text.split_terminator('_').map(parse).collect();
+    let cursor: Option<T> = text.split_terminator('_').map(parse).collect();
     cursor.ok_or_else(|| PageError::invalid("The position in this link is invalid."))
-}
-
-/// Looks up an offset in each partition. Partitions that fail or have no such offset are omitted.
-pub(crate) async fn offsets(
-    cx: &Context,
-    partitions: impl IntoIterator<Item = TopicPartition>,
-    spec: OffsetSpec,
-) -> Result<BTreeMap<TopicPartition, i64>> {
-    let request: BTreeMap<_, _> = partitions
-        .into_iter()
-        .map(|partition| (partition, spec))
-        .collect();
-    if request.is_empty() {
-        return Ok(BTreeMap::new());
-    }
-    let listed = cx
-        .admin()?
-        .list_offsets(request, IsolationLevel::ReadUncommitted)
-        .await?;
-    let found = listed
-        .into_iter()
-        .filter_map(|(partition, listed)| Some((partition, listed.ok()?.offset?.0)));
-    Ok(found.collect())
-}
-
-/// Returns the offsets that each available partition holds.
-pub(crate) async fn log_ranges(cx: &Context, topic: &str, partitions: &[i32]) -> Result<Ranges> {
-    let all = || {
-        partitions
-            .iter()
-            .map(|index| TopicPartition::new(topic, *index))
-    };
-    let (starts, ends) = tokio::try_join!(
-        offsets(cx, all(), OffsetSpec::Earliest),
-        offsets(cx, all(), OffsetSpec::Latest)
-    )?;
-    let ranges = ends.into_iter().filter_map(|(partition, end)| {
-        Some((partition.partition, end.min(*starts.get(&partition)?)..end))
-    });
-    Ok(ranges.collect())
-}
-
-/// A search for text in the key, value or headers of a record. ASCII case is ignored.
-pub(crate) struct Filter {
-    text: Vec<u8>,
-    part: String,
-}
-
-impl Filter {
-    pub(crate) fn of(cx: &Context) -> Result<Filter> {
-        let text = cx.params.get("q");
-        if text.len() > 256 {
-            return Err(PageError::invalid(
-                "The search text is longer than 256 bytes.",
-            ));
-        }
-        Ok(Filter {
-            text: text.into(),
-            part: cx.params.get("in").to_owned(),
-        })
-    }
-
-    pub(crate) fn matches(&self, record: &ConsumerRecord) -> bool {
-        let searches = |part: &str| self.part.is_empty() || self.part == part;
-        let contains = |bytes: Option<&[u8]>| {
-            let mut windows = bytes.unwrap_or_default().windows(self.text.len());
-            windows.any(|window| window.eq_ignore_ascii_case(&self.text))
-        };
-        let in_header = |(name, value): &(String, Option<bytes::Bytes>)| {
-            contains(Some(name.as_bytes())) || contains(value.as_deref())
-        };
-        self.text.is_empty()
-            || (searches("key") && contains(record.key.as_deref()))
-            || (searches("value") && contains(record.value.as_deref()))
-            || (searches("headers") && record.headers.iter().any(in_header))
-    }
 }
 
 pub(crate) fn record_bytes(record: &ConsumerRecord) -> usize {
@@ -133,102 +56,36 @@ pub(crate) fn record_bytes(record: &ConsumerRecord) -> usize {
     len(&record.key) + len(&record.value) + headers.sum::<usize>()
 }
 
-/// A consumer without a group that reads given ranges of one topic.
-pub(crate) struct RangeReader {
-    consumer: Consumer,
-    topic: String,
-    /// The ranges that are not yet read to their end.
-    pub(crate) pending: Ranges,
-}
-
-impl RangeReader {
-    pub(crate) fn new(cx: &Context, topic: &str) -> Result<RangeReader> {
-        let consumer = cx.client()?.consumer(&[
-            ("allow.auto.create.topics", "false"),
-            ("auto.offset.reset", "earliest"),
-            ("fetch.max.bytes", "1048576"),
-            ("fetch.max.wait.ms", "100"),
-            ("max.partition.fetch.bytes", "262144"),
-        ])?;
-        Ok(RangeReader {
-            consumer,
-            topic: topic.to_owned(),
-            pending: Ranges::new(),
-        })
-    }
-
-    fn partition(&self, index: i32) -> TopicPartition {
-        TopicPartition::new(self.topic.as_str(), index)
-    }
-
-    pub(crate) async fn start(&mut self, mut ranges: Ranges) -> Result<()> {
-        ranges.retain(|_, range| !range.is_empty());
-        let partitions: Vec<_> = ranges.keys().map(|index| self.partition(*index)).collect();
-        if !partitions.is_empty() {
-            self.consumer.assign(partitions.clone()).await?;
-            for (partition, range) in partitions.iter().zip(ranges.values()) {
-                self.consumer.seek(partition, Offset(range.start)).await?;
-            }
-            self.consumer.resume(&partitions).await?;
-        }
-        self.pending = ranges;
-        Ok(())
-    }
-
-    /// Passes each record to `visit`, until all ranges are read or the deadline is reached.
-    async fn read_until(
-        &mut self,
-        deadline: Instant,
-        mut visit: impl FnMut(&ConsumerRecord),
-    ) -> Result<()> {
-        while !self.pending.is_empty() && Instant::now() < deadline {
-            // A cancelled poll may lose records, but it leaves their partitions pending.
-            let Ok(records) = timeout_at(deadline, self.poll()).await else {
-                break;
-            };
-            records?.iter().for_each(&mut visit);
-            tokio::task::yield_now().await;
-        }
-        Ok(())
-    }
-
-    /// Returns the next records within the ranges. The result is empty if none arrived in time.
-    pub(crate) async fn poll(&mut self) -> Result<Vec<ConsumerRecord>> {
-        let mut records = self.consumer.poll(POLL_TIME).await?;
-        let is_idle = records.is_empty();
-        records.retain(|record| {
-            self.pending
-                .get_mut(&record.partition)
-                .is_some_and(|range| {
-                    let is_inside = range.contains(&record.offset.0);
-                    range.start = range.start.max(record.offset.0.saturating_add(1));
-                    is_inside
-                })
-        });
-        let mut finished = Vec::new();
-        for (index, range) in &self.pending {
-            let partition = self.partition(*index);
-            // A range can end in transaction markers or compacted records, which are not returned.
-            if range.is_empty()
-                || (is_idle && self.consumer.position(&partition).await?.0 >= range.end)
-            {
-                finished.push(partition);
-            }
-        }
-        if !finished.is_empty() {
-            self.consumer.pause(&finished).await?;
-        }
-        for partition in finished {
-            self.pending.remove(&partition.partition);
-        }
-        Ok(records)
-    }
-}
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Direction {
     OldestFirst,
     NewestFirst,
+}
+
+impl Direction {
+    pub(crate) fn reversed(self) -> Direction {
+        match self {
+            Direction::OldestFirst => Direction::NewestFirst,
+            Direction::NewestFirst => Direction::OldestFirst,
+        }
+    }
+
+    /// Returns the position at which a scan of `range` ends.
+    pub(crate) fn end_of(self, range: &Range<i64>) -> i64 {
+        match self {
+            Direction::OldestFirst => range.end,
+            Direction::NewestFirst => range.start,
+        }
+    }
+
+    /// Returns the part of `range` that a scan reads from `position`.
+    pub(crate) fn rest_of(self, range: &Range<i64>, position: i64) -> Range<i64> {
+        let position = position.clamp(range.start, range.end);
+        match self {
+            Direction::OldestFirst => position..range.end,
+            Direction::NewestFirst => range.start..position,
+        }
+    }
 }
 
 /// A matching record, reduced to what the page needs.
@@ -257,20 +114,21 @@ pub(crate) struct Scan<T> {
     pub(crate) timed_out: Vec<i32>,
 }
 
-/// Finds a page of records in `ranges`, and converts each with `convert`.
+/// Finds up to `limit` records in `ranges`, at most a page, and converts each with `convert`.
 pub(crate) async fn scan<T>(
     cx: &Context,
     topic: &str,
     ranges: Ranges,
     direction: Direction,
-    convert: impl Fn(&ConsumerRecord) -> T,
+    limit: usize,
+    convert: impl Fn(&ConsumerRecord, Status) -> T,
 ) -> Result<Scan<T>> {
     let filter = Filter::of(cx)?;
     let _permit = cx.state.scans.acquire().await;
     let mut reader = RangeReader::new(cx, topic)?;
     let started = Instant::now();
     let count = ranges.len().max(1) as i64;
-    let mut width = (FIRST_ROUND_RECORDS / count).clamp(1, PAGE_RECORDS as i64);
+    let mut width = (FIRST_ROUND_RECORDS / count).clamp(1, limit as i64);
     let mut partitions: BTreeMap<i32, PartitionScan<T>> = ranges
         .into_iter()
         .map(|(index, unread)| (index, PartitionScan::new(unread)))
@@ -287,22 +145,18 @@ pub(crate) async fn scan<T>(
             .iter()
             .map(|(index, partition)| (*index, partition.window(width, direction)))
             .collect();
-        reader.start(windows.clone()).await?;
+        reader.start(cx, windows.clone()).await?;
         let mut found: BTreeMap<i32, VecDeque<Match<T>>> = BTreeMap::new();
-        let collect = |record: &ConsumerRecord| {
+        let collect = |record: &ConsumerRecord, status| {
             scan.records_read += 1;
             scan.bytes_read += record_bytes(record);
-            if filter.matches(record) {
-                keep_match(
-                    found.entry(record.partition).or_default(),
-                    record,
-                    convert(record),
-                    direction,
-                );
+            if filter.matches(record, status) {
+                let matches = found.entry(record.partition).or_default();
+                keep_match(matches, record, convert(record, status), direction);
             }
         };
         reader.read_until(started + READ_TIME, collect).await?;
-        scan.timed_out = reader.pending.keys().copied().collect();
+        scan.timed_out = reader.pending().into_iter().collect();
         for (index, partition) in &mut partitions {
             if !scan.timed_out.contains(index) {
                 let matches = found.remove(index).unwrap_or_default();
@@ -312,8 +166,8 @@ pub(crate) async fn scan<T>(
         let matches: usize = partitions.values().map(|it| it.matches.len()).sum();
         let is_exhausted = partitions.values().all(|it| it.unread.is_empty());
         let is_over_budget = scan.bytes_read >= SEARCH_BYTES || started.elapsed() >= SEARCH_TIME;
-        if is_exhausted || is_over_budget || matches >= PAGE_RECORDS {
-            (scan.items, scan.next) = take_page(partitions, direction);
+        if is_exhausted || is_over_budget || matches >= limit {
+            (scan.items, scan.next) = take_page(partitions, direction, limit);
             return Ok(scan);
         }
         width = width
@@ -389,9 +243,10 @@ impl<T> PartitionScan<T> {
 fn take_page<T>(
     mut partitions: BTreeMap<i32, PartitionScan<T>>,
     direction: Direction,
+    limit: usize,
 ) -> (Vec<T>, Option<Cursor>) {
     let mut items = Vec::new();
-    while items.len() < PAGE_RECORDS {
+    while items.len() < limit {
         let heads = partitions
             .values_mut()
             .filter_map(|partition| Some((partition.matches.front()?.timestamp.0, partition)));

@@ -8,6 +8,7 @@ use crate::context::Context;
 use crate::error::PageError;
 use crate::format;
 use crate::params::link;
+use crate::text_search::TextSearch;
 use milena_client::Each;
 use milena_wire::model::{BrokerId, TopicPartition, shown};
 
@@ -128,8 +129,8 @@ pub(crate) fn search(cx: &Context, label: &str, keep: &[&str], more: &Markup) ->
 
 /// Returns a case-insensitive test for the text of the search form.
 pub(crate) fn search_filter(cx: &Context) -> impl Fn(&str) -> bool + use<> {
-    let query = cx.params.get("q").trim().to_lowercase();
-    move |text| query.is_empty() || text.to_lowercase().contains(&query)
+    let search = TextSearch::new(cx.params.get("q").trim());
+    move |text| search.is_in(text.as_bytes())
 }
 
 /// Returns the items of the requested page, and the links to the other pages.
@@ -157,6 +158,7 @@ pub(crate) struct Field<'a> {
     label: &'a str,
     value: &'a str,
     hint: &'a str,
+    example: Option<&'a str>,
     is_required: bool,
 }
 
@@ -166,6 +168,7 @@ pub(crate) fn field<'a>(cx: &'a Context, name: &'a str, label: &'a str) -> Field
         label,
         value: cx.params.get(name),
         hint: "",
+        example: None,
         is_required: false,
     }
 }
@@ -173,6 +176,14 @@ pub(crate) fn field<'a>(cx: &'a Context, name: &'a str, label: &'a str) -> Field
 impl<'a> Field<'a> {
     pub(crate) fn hint(self, hint: &'a str) -> Self {
         Field { hint, ..self }
+    }
+
+    /// Sets the placeholder of an input.
+    pub(crate) fn example(self, example: &'a str) -> Self {
+        Field {
+            example: Some(example),
+            ..self
+        }
     }
 
     pub(crate) fn required(self) -> Self {
@@ -196,7 +207,7 @@ impl<'a> Field<'a> {
         let is_password = kind == "password";
         self.labelled(&html! {
             input #(self.name) type=(kind) name=(self.name) value=[(!is_password).then_some(self.value)]
-                required[self.is_required] step=[(kind == "datetime-local").then_some("1")]
+                required[self.is_required] placeholder=[self.example] step=[(kind == "datetime-local").then_some("1")]
                 autocomplete=(if is_password { "new-password" } else { "off" })
                 autocapitalize="off" spellcheck="false" aria-describedby=[self.hint_id()];
         })

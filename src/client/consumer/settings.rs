@@ -14,6 +14,8 @@ pub(crate) struct ConsumerSettings {
     pub(crate) reset: ResetPolicy,
     /// `isolation.level=read_committed`.
     pub(crate) committed_only: bool,
+    /// Whether aborted records are marked instead of skipped.
+    pub(crate) marks_aborted: bool,
     /// `auto.commit.interval.ms`, if `enable.auto.commit`.
     pub(crate) auto_commit: Option<Duration>,
     /// `allow.auto.create.topics`.
@@ -144,6 +146,7 @@ impl ConsumerSettings {
         Ok(ConsumerSettings {
             reset: reset(settings.text("auto.offset.reset").unwrap_or("latest"))?,
             committed_only: settings.choice("isolation.level", &isolation)?,
+            marks_aborted: false,
             auto_commit: (group.is_some() && commits).then_some(interval),
             creates_topics: settings.choice("allow.auto.create.topics", &yes)?,
             poll_records_max: usize::try_from(records_max).unwrap_or(usize::MAX),

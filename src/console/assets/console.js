@@ -1,9 +1,8 @@
-// Adds the theme switch, periodic refreshes, the live tail and keyboard shortcuts.
+// Adds the theme switch, periodic refreshes and keyboard shortcuts.
 // Links and forms work without this script. It inserts only HTML that the server has escaped.
 "use strict";
 
 const REFRESH_MS = 5000;
-const TAIL_ROWS = 200;
 const root = document.documentElement;
 const find = (selector) => document.querySelector(selector);
 
@@ -57,57 +56,6 @@ async function refresh() {
   }
 }
 
-function setUpTail(button) {
-  const url = new URL(button.dataset.url, location.href);
-  const status = find("#status");
-  let source = null;
-  let received = 0;
-  let skipped = 0;
-
-  function stop(message) {
-    source?.close();
-    source = null;
-    button.ariaPressed = "false";
-    status.textContent = message;
-  }
-
-  function show(event) {
-    url.searchParams.set("cursor", event.lastEventId);
-    const [count, ...rows] = event.data.split("\n");
-    const body = find(".records tbody");
-    for (const row of rows) body.insertAdjacentHTML("afterbegin", row);
-    while (body.rows.length > TAIL_ROWS) body.lastElementChild.remove();
-    if (rows.length > 0) {
-      find(".records").hidden = false;
-      find(".empty")?.remove();
-    }
-    received += rows.length;
-    skipped += Number(count);
-    const text = `Live: ${received.toLocaleString("en")} new` +
-      (skipped > 0 ? `, ${skipped.toLocaleString("en")} skipped to keep up` : "");
-    if (status.textContent !== text) status.textContent = text;
-  }
-
-  function start() {
-    button.ariaPressed = "true";
-    status.textContent = "Connecting…";
-    source = new EventSource(url);
-    source.onmessage = show;
-    source.addEventListener("failure", (event) => stop(`The live tail stopped: ${event.data}`));
-    source.onerror = () => {
-      if (source.readyState === EventSource.CLOSED) stop("The live tail was rejected. Too many may be open, or your session has ended.");
-      else status.textContent = "Reconnecting…";
-    };
-  }
-
-  button.addEventListener("click", () => (source ? stop("Paused") : start()));
-  // Browsers allow few connections per host, so a hidden tab releases its own.
-  document.addEventListener("visibilitychange", () => {
-    if (document.hidden) source?.close();
-    else if (source) start();
-  });
-}
-
 function onKey(event) {
   const search = find("input[type=search]");
   if (event.key === "/" && search && !event.target.matches("input, textarea, select")) {
@@ -138,6 +86,5 @@ document.addEventListener("DOMContentLoaded", () => {
   for (const control of document.querySelectorAll("form[role=search] > select, form[role=search] .check input")) {
     control.addEventListener("change", () => control.form.requestSubmit());
   }
-  if (find("#tail")) setUpTail(find("#tail"));
   if (find("main[data-live]")) setTimeout(refresh, REFRESH_MS);
 });

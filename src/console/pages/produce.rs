@@ -1,58 +1,171 @@
-//! Producing a single record.
+//! Producing a single record, new or as a copy of a stored one.
+//!
+//! Invariant: an unedited copy has the same key, value and headers, byte for byte.
 
 use maud::html;
 
+use super::record;
 use super::topics::{partition_options, subpage, url};
 use crate::context::Context;
 use crate::error::{PageError, Result};
 use crate::layout::Page;
 use crate::params::link;
 use crate::widgets::{self, field};
+use crate::{REQUEST_BYTES_MAX, record_text, scan};
+use milena_client::record_json::{self, Header};
 use milena_client::{Destination, ProducerRecord};
 use milena_security::acl::{AclOperation, ResourceType};
+use milena_wire::model::is_hidden;
+use milena_wire::record::ConsumerRecord;
+
+const VALUE_FORMATS: [(&str, &str); 5] = [
+    ("", "Text"),
+    ("crlf", "Text with CRLF"),
+    ("json", "JSON (validated)"),
+    ("hex", "Hex"),
+    ("null", "Null (tombstone)"),
+];
+
+/// The format and the text of a part of the form.
+type Part = (&'static str, String);
+
+/// The initial contents of the form.
+#[derive(Default)]
+struct Draft {
+    key: Part,
+    value: Part,
+    headers: Part,
+    partition: String,
+}
+
+impl Draft {
+    /// Returns the record in the `source` parameter, unless the form has been submitted.
+    async fn load(cx: &Context) -> Result<Draft> {
+        let source: Vec<_> = scan::parse_cursor(cx.params.get("source"))?;
+        let Some((partition, offset)) = source.first().filter(|_| !cx.params.is_submitted()) else {
+            return Ok(Draft::default());
+        };
+        let (record, _) = record::fetch(cx, *partition, *offset).await?;
+        record::check_convertible(&record)?;
+        Ok(Draft {
+            key: record.key.as_deref().map(key_text).unwrap_or_default(),
+            value: record
+                .value
+                .as_deref()
+                .map_or(("null", String::new()), value_text),
+            headers: headers_text(&record),
+            partition: partition.to_string(),
+        })
+    }
+}
+
+fn as_line(bytes: &[u8]) -> Option<&str> {
+    record_text::as_text(bytes).filter(|text| !text.contains(is_hidden))
+}
+
+fn key_text(key: &[u8]) -> Part {
+    match as_line(key) {
+        Some(text) if !text.is_empty() => ("", text.to_owned()),
+        _ => ("hex", record_text::hex(key)),
+    }
+}
+
+fn value_text(value: &[u8]) -> Part {
+    match record_text::as_text(value) {
+        Some(text) if !text.contains('\r') => {
+            let is_json = text.starts_with(['{', '[']) && check_json(text).is_ok();
+            (if is_json { "json" } else { "" }, text.to_owned())
+        }
+        Some(text) if !text.replace("\r\n", "").contains(['\r', '\n']) => ("crlf", text.to_owned()),
+        _ => ("hex", record_text::hex(value)),
+    }
+}
+
+fn headers_text(record: &ConsumerRecord) -> Part {
+    let lines = record.headers.iter().map(|(name, value)| {
+        let trimmed = |bytes| as_line(bytes).filter(|text| *text == text.trim());
+        let name = trimmed(name.as_bytes()).filter(|name| !name.contains('='))?;
+        Some(format!("{name}={}\n", trimmed(value.as_deref()?)?))
+    });
+    match lines.collect() {
+        Some(lines) => ("", lines),
+        None => ("json", record_json::to_json(record)["headers"].to_string()),
+    }
+}
 
 pub(crate) async fn form(cx: &Context) -> Result<Page> {
     let topic = cx.topic().await?;
-    let formats = [
-        ("", "Text"),
-        ("json", "JSON (validated)"),
-        ("hex", "Hex"),
-        ("null", "Null (tombstone)"),
-    ];
+    let is_copy = cx.params.has("source");
+    let Draft {
+        key,
+        value,
+        headers,
+        partition,
+    } = Draft::load(cx).await?;
     let fields = html! {
-        (field(cx, "key", "Key").hint("Leave empty for a null key.").input("text"))
-        (field(cx, "value", "Value").text_area(8))
-        div.row {
-            (field(cx, "format", "Value format").select(formats))
-            (field(cx, "partition", "Partition").select(partition_options(&topic, "Automatic")))
+        @if is_copy { p { "This appends a new record with the current time. The original stays as it is." } }
+        div.row.uneven {
+            (field(cx, "destination", "Topic").initial(&topic.name).required().input("text"))
+            (field(cx, "partition", "Partition").initial(&partition).select(partition_options(&topic, "Automatic")))
         }
-        (field(cx, "headers", "Headers").hint("Optional. One name=value per line.").text_area(2))
+        div.row.uneven {
+            (field(cx, "key", "Key").initial(&key.1).hint("Empty text is a null key.").input("text"))
+            (field(cx, "key-format", "Key format").initial(key.0).select([("", "Text"), ("hex", "Hex")]))
+        }
+        div.row.uneven {
+            (field(cx, "value", "Value").initial(&value.1).text_area(10))
+            (field(cx, "format", "Value format").initial(value.0).select(VALUE_FORMATS))
+        }
+        div.row.uneven {
+            (field(cx, "headers", "Headers").initial(&headers.1).hint("Optional. One name=value per line, or JSON as in the export.").text_area(3))
+            (field(cx, "header-format", "Header format").initial(headers.0).select([("", "Lines"), ("json", "JSON")]))
+        }
     };
+    let form = widgets::form(&fields, "Produce", &url(cx, "/topic/records"));
     Ok(subpage(
         cx,
-        "Produce record",
-        widgets::form(&fields, "Produce", &url(cx, "/topic/records")),
+        if is_copy {
+            "Send again"
+        } else {
+            "Produce record"
+        },
+        form,
     ))
 }
 
 pub(crate) async fn send(cx: &Context) -> Result<String> {
+    let name = if cx.params.has("destination") {
+        "destination"
+    } else {
+        "topic"
+    };
+    let topic = cx.params.required(name)?.trim().to_owned();
+    cx.audit("topic", &topic);
     // Describing the topic first keeps the producer from creating it.
-    let topic = cx.topic().await?.name;
-    let key = Some(cx.params.get("key")).filter(|key| !key.is_empty());
-    let mut record = ProducerRecord::new(value(cx)?).key(key);
-    for (name, value) in cx.params.assignments("headers")? {
-        record = record.header(name, value);
+    let partitions = cx.describe_topic(&topic).await?.partitions;
+    let headers = headers(cx)?;
+    let mut record = ProducerRecord::new(value(cx)?).key(key(cx)?);
+    for (name, value) in &headers {
+        record = record.header(name, value.as_deref());
     }
     let destination = match cx.params.optional_number::<i32>("partition")? {
-        Some(partition) => Destination::from((&topic, partition)),
+        Some(index) if partitions.iter().all(|it| it.partition != index) => {
+            return Err(PageError::invalid(format!(
+                "{topic} has no partition {index}."
+            )));
+        }
+        Some(index) => Destination::from((&topic, index)),
         None => Destination::from(&topic),
     };
     let producer = cx.client()?.producer(&[
         ("linger.ms", "0"),
+        ("max.request.size", &REQUEST_BYTES_MAX.to_string()),
         ("request.timeout.ms", "5000"),
         ("delivery.timeout.ms", "10000"),
     ])?;
     let written = producer.send(destination, record).await?;
+    cx.audit("partition", written.partition);
+    cx.audit("offset", written.offset);
     let is_readable = cx.permits(AclOperation::Read, ResourceType::Topic, &topic);
     Ok(link(
         if is_readable {
@@ -69,32 +182,52 @@ pub(crate) async fn send(cx: &Context) -> Result<String> {
     ))
 }
 
+fn key(cx: &Context) -> Result<Option<Vec<u8>>> {
+    let text = cx.params.get("key");
+    if cx.params.get("key-format") == "hex" {
+        return parse_hex("key", text).map(Some);
+    }
+    Ok((!text.is_empty()).then(|| text.into()))
+}
+
 fn value(cx: &Context) -> Result<Option<Vec<u8>>> {
     // Browsers submit every line break as CRLF.
     let text = cx.params.get("value").replace("\r\n", "\n");
-    match cx.params.get("format") {
-        "null" => Ok(None),
-        "hex" => {
-            let invalid = || PageError::invalid("The value must consist of pairs of hex digits.");
-            parse_hex(&text).map(Some).ok_or_else(invalid)
-        }
-        "json" => match serde_json::from_str::<serde::de::IgnoredAny>(&text) {
-            Ok(_) => Ok(Some(text.into_bytes())),
-            Err(error) => Err(PageError::invalid(format!(
-                "The value is not valid JSON: {error}."
-            ))),
-        },
-        _ => Ok(Some(text.into_bytes())),
-    }
+    Ok(Some(match cx.params.get("format") {
+        "null" => return Ok(None),
+        "hex" => parse_hex("value", &text)?,
+        "crlf" => text.replace('\n', "\r\n").into_bytes(),
+        "json" => check_json(&text).map(|()| text.into_bytes())?,
+        _ => text.into_bytes(),
+    }))
 }
 
-fn parse_hex(text: &str) -> Option<Vec<u8>> {
-    let digits = text.chars().filter(|character| !character.is_whitespace());
-    let digits: Vec<u32> = digits
-        .map(|digit| digit.to_digit(16))
-        .collect::<Option<_>>()?;
-    digits
-        .chunks(2)
-        .map(|pair| u8::try_from(pair[0] * 16 + pair.get(1)?).ok())
-        .collect()
+fn headers(cx: &Context) -> Result<Vec<Header>> {
+    let text = cx.params.get("headers").trim();
+    if cx.params.get("header-format") == "json" && !text.is_empty() {
+        let expected = r#"The headers must be JSON such as [["a","text"],["b",null],["c",{"base64":"/wA="}]]."#;
+        return record_json::parse_headers(text).map_err(|_| PageError::invalid(expected));
+    }
+    let lines = cx.params.assignments("headers")?.into_iter();
+    Ok(lines
+        .map(|(name, value)| (name.to_owned(), Some(value.into())))
+        .collect())
+}
+
+fn check_json(text: &str) -> Result<()> {
+    serde_json::from_str::<serde::de::IgnoredAny>(text)
+        .map(drop)
+        .map_err(|error| PageError::invalid(format!("The value is not valid JSON: {error}.")))
+}
+
+fn parse_hex(part: &str, text: &str) -> Result<Vec<u8>> {
+    let mut digits = text.chars().filter(|character| !character.is_whitespace());
+    let byte = |high: char, low: Option<char>| {
+        u8::try_from(high.to_digit(16)? * 16 + low?.to_digit(16)?).ok()
+    };
+    std::iter::from_fn(|| Some(byte(digits.next()?, digits.next())))
+        .collect::<Option<_>>()
+        .ok_or_else(|| {
+            PageError::invalid(format!("The {part} must consist of pairs of hex digits."))
+        })
 }

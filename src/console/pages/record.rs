@@ -1,80 +1,170 @@
-//! A single record as JSON, text, hex or a number, and the download of its bytes.
+//! A single record as JSON, text, hex or a number, its neighbours, and the download of its bytes.
 
+use std::ops::Range;
+
+use bytes::Bytes;
 use hyper::header::CONTENT_DISPOSITION;
 use hyper::{Response, StatusCode};
 use maud::{Markup, html};
 
-use super::records::preview;
+use super::records::{describe, preview, record_url};
 use super::topics::url;
 use crate::context::Context;
 use crate::error::{PageError, Result};
 use crate::format;
 use crate::layout::Page;
-use crate::record_text::{self, Token};
+use crate::params::link;
+use crate::range_reader::{RangeReader, Ranges, Status, log_ranges};
+use crate::record_text::{self, Displayed, Token};
 use crate::response::{self, Body};
-use crate::scan::{RangeReader, Ranges};
-use crate::widgets::{self, table};
+use crate::scan::{self, Direction};
+use crate::widgets;
 use milena_client::deserializer::Deserializer;
-use milena_wire::model::shown;
+use milena_client::{IsolationLevel, record_json};
+use milena_wire::model::{is_internal, shown};
 use milena_wire::record::ConsumerRecord;
 
 /// The number of bytes of a key or value that the page shows.
 const SHOWN_BYTES_MAX: usize = 128 << 10;
 const SHOWN_HEADERS_MAX: usize = 200;
+const NUMBERS: [Deserializer; 5] = [
+    Deserializer::Short,
+    Deserializer::Integer,
+    Deserializer::Long,
+    Deserializer::Float,
+    Deserializer::Double,
+];
+/// The size of the largest record that is converted to text for the clipboard or for a form.
+const CONVERTED_BYTES_MAX: usize = 2 << 20;
 
-async fn fetch(cx: &Context) -> Result<ConsumerRecord> {
+/// Returns the offsets of a partition of the topic in the `topic` parameter.
+async fn log_range(cx: &Context, partition: i32) -> Result<Range<i64>> {
     let topic = cx.topic().await?;
-    let partition: i32 = cx.params.number("partition")?;
-    let offset: i64 = cx.params.number("offset")?;
-    let absent = || {
-        PageError::NotFound(format!(
-            "Partition {partition} has no record at offset {offset}. It may have been deleted or compacted."
-        ))
-    };
-    if !topic
-        .partitions
-        .iter()
-        .any(|info| info.partition == partition)
-    {
-        return Err(absent());
+    if !topic.partitions.iter().any(|it| it.partition == partition) {
+        return Err(PageError::NotFound(
+            "The topic has no such partition.".to_owned(),
+        ));
     }
-    let ranges = crate::scan::log_ranges(cx, &topic.name, &[partition]).await?;
+    let mut ranges = log_ranges(
+        cx,
+        &topic.name,
+        &[partition],
+        IsolationLevel::ReadUncommitted,
+    )
+    .await?;
     let unavailable = || PageError::Unavailable(format!("Partition {partition} is unavailable."));
-    if !ranges
-        .get(&partition)
-        .ok_or_else(unavailable)?
-        .contains(&offset)
-    {
-        return Err(absent());
-    }
-    let _permit = cx.state.scans.acquire().await;
-    let mut reader = RangeReader::new(cx, &topic.name)?;
-    reader
-        .start(Ranges::from([(partition, offset..offset + 1)]))
-        .await?;
-    while !reader.pending.is_empty() {
-        if let Some(record) = reader.poll().await?.pop() {
-            return Ok(record);
-        }
-    }
-    Err(absent())
+    ranges.remove(&partition).ok_or_else(unavailable)
 }
 
+pub(super) async fn fetch(
+    cx: &Context,
+    partition: i32,
+    offset: i64,
+) -> Result<(ConsumerRecord, Status)> {
+    if log_range(cx, partition).await?.contains(&offset) {
+        let _permit = cx.state.scans.acquire().await;
+        let mut reader = RangeReader::new(cx, cx.params.get("topic"))?;
+        reader
+            .start(cx, Ranges::from([(partition, offset..offset + 1)]))
+            .await?;
+        while !reader.is_done() {
+            if let Some(found) = reader.poll().await?.pop() {
+                return Ok(found);
+            }
+        }
+    }
+    Err(PageError::NotFound(format!(
+        "Partition {partition} has no record at offset {offset}. It may have been deleted or compacted."
+    )))
+}
+
+async fn requested(cx: &Context) -> Result<(ConsumerRecord, Status)> {
+    fetch(
+        cx,
+        cx.params.number("partition")?,
+        cx.params.number("offset")?,
+    )
+    .await
+}
+
+pub(super) fn check_convertible(record: &ConsumerRecord) -> Result<()> {
+    if record.memory_bytes() > CONVERTED_BYTES_MAX {
+        let limit = format::bytes(CONVERTED_BYTES_MAX as u64);
+        return Err(PageError::invalid(format!(
+            "The record is larger than {limit}. Download or export it instead."
+        )));
+    }
+    Ok(())
+}
+
+/// Redirects to the nearest record in a direction. Transaction markers and compaction leave gaps
+/// between the offsets of records.
+pub(crate) async fn neighbour(cx: &Context, direction: Direction) -> Result<Response<Body>> {
+    let topic = cx.params.get("topic");
+    let partition = cx.params.number("partition")?;
+    let offset: i64 = cx.params.number("offset")?;
+    let (position, notice, start) = match direction {
+        Direction::OldestFirst => (offset.saturating_add(1), "last-record", "oldest"),
+        Direction::NewestFirst => (offset, "first-record", ""),
+    };
+    let ranges = [(
+        partition,
+        direction.rest_of(&log_range(cx, partition).await?, position),
+    )];
+    let scan = scan::scan(cx, topic, ranges.into(), direction, 1, |it, _| it.offset.0).await?;
+    let page = |offset| record_url("/topic/record", topic, partition, offset);
+    Ok(response::redirect(
+        &match (scan.items.first(), &scan.next) {
+            (Some(found), _) => page(*found),
+            (None, None) => format!("{}&done={notice}", page(offset)),
+            // The list continues a scan that has reached its limit.
+            (None, Some(next)) => {
+                let changes = [
+                    ("from", start),
+                    ("offset", ""),
+                    ("cursor", &scan::format_cursor(next)),
+                ];
+                cx.params.link_with("/topic/records", &changes)
+            }
+        },
+    ))
+}
+
+fn actions(cx: &Context, record: &ConsumerRecord) -> Markup {
+    let to = |path| record_url(path, &record.topic, record.partition, record.offset.0);
+    let source = format!("{}.{}", record.partition, record.offset);
+    html! { div.actions {
+        a.button.small rel="prev" href=(to("/topic/record/previous")) title="Previous record (k)" { "Previous" }
+        a.button.small rel="next" href=(to("/topic/record/next")) title="Next record (j)" { "Next" }
+        button.small.copy type="button" data-url=(to("/topic/record/text"))
+            title="Copy the whole record, in the format of the export" { "Copy as JSON" }
+        // The form can send to another topic, so it needs no permission on this one.
+        @if cx.is_writable() && !is_internal(&record.topic) {
+            a.button.small href=(link("/topic/produce", &[("topic", &record.topic), ("source", &source)])) { "Send again" }
+        }
+    } }
+}
+
+/// The record browser shows the `div.record` of this page in an expanded row.
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
-    let record = fetch(cx).await?;
-    let decoded = record_text::decode_internal(&record).unzip();
-    let headers = html! { @for (name, value) in record.headers.iter().take(SHOWN_HEADERS_MAX) { tr {
-        td.wrap { code { (shown(name)) } }
-        td.wrap { (preview(value.as_deref(), 2_000)) }
+    let (record, status) = requested(cx).await?;
+    let displayed = Displayed::of(&record);
+    let headers = html! { dl.headers { @for (name, value) in record.headers.iter().take(SHOWN_HEADERS_MAX) {
+        dt { code { (shown(name)) } }
+        dd { (preview(value.as_deref(), 2_000)) }
     } } };
-    let body = html! {
-        (part(cx, "Key", "key", record.key.as_deref(), decoded.0))
-        (part(cx, "Value", "value", record.value.as_deref(), decoded.1.flatten()))
-        @if !record.headers.is_empty() { (widgets::card("Headers", &table(&["Name", "Value"], &headers))) }
+    let body = html! { div.record {
+        (actions(cx, &record))
+        @if let Some((tone, label, meaning)) = describe(status) {
+            p class={ "notice " (tone.class()) } { strong { (label) ". " } (meaning) }
+        }
+        (part(cx, "Key", "key", record.key.as_deref(), displayed.key))
+        (part(cx, "Value", "value", record.value.as_deref(), displayed.value))
+        @if !record.headers.is_empty() { (widgets::card("Headers", &headers)) }
         @if record.headers.len() > SHOWN_HEADERS_MAX {
             p.notice.plain { "Only the first " (SHOWN_HEADERS_MAX) " headers are shown. The export contains all." }
         }
-    };
+    } };
     let subtitle = html! {
         "Partition " (record.partition) " · " (format::exact_time(record.timestamp)) " UTC ("
         (format!("{:?}", record.timestamp_type)) ")"
@@ -89,25 +179,19 @@ fn part(
     title: &str,
     name: &str,
     bytes: Option<&[u8]>,
-    decoded: Option<String>,
+    displayed: Option<Bytes>,
 ) -> Markup {
     let Some(bytes) = bytes else {
         return widgets::card(title, &html! { pre.muted { "null" } });
     };
     let start = &bytes[..bytes.len().min(SHOWN_BYTES_MAX)];
-    let json = decoded
+    let json = displayed
         .as_deref()
-        .or_else(|| record_text::as_text(start))
+        .filter(|_| start.len() == bytes.len())
+        .and_then(record_text::as_text)
         .and_then(record_text::indent_json);
     let is_text = record_text::as_text(bytes).is_some();
-    let numbers = [
-        Deserializer::Short,
-        Deserializer::Integer,
-        Deserializer::Long,
-        Deserializer::Float,
-        Deserializer::Double,
-    ];
-    let numbers: Vec<_> = numbers
+    let numbers: Vec<_> = NUMBERS
         .into_iter()
         .filter_map(|kind| Some((kind, kind.number(bytes)?)))
         .collect();
@@ -134,6 +218,7 @@ fn part(
             nav.segments aria-label={ (title) " format" } { @for option in &views {
                 a href=(cx.link_with(&[(name, option)])) aria-current=[(*option == view).then_some("true")] { (option) }
             } }
+            button.small.copy type="button" data-url=(cx.params.link_with("/topic/record/text", &[("part", name)])) { "Copy" }
             a.button.small href=(cx.params.link_with("/topic/record/download", &[("part", name)])) { "Download" }
         }
         pre.hex[view == "Hex"] tabindex="0" { "\n" @match view {
@@ -153,8 +238,30 @@ fn part(
     } }
 }
 
+/// Returns the text for the clipboard. Unlike the page, it is neither shortened nor escaped.
+pub(crate) async fn text(cx: &Context) -> Result<Response<Body>> {
+    let (record, _) = requested(cx).await?;
+    check_convertible(&record)?;
+    let part = cx.params.get("part");
+    let convert = |displayed: Option<Bytes>, stored: &Option<Bytes>| {
+        displayed
+            .filter(|it| record_text::as_text(it).is_some() && cx.params.get(part) != "Hex")
+            .unwrap_or_else(|| record_text::hex(stored.as_deref().unwrap_or_default()).into())
+    };
+    let text = match part {
+        "key" => convert(Displayed::of(&record).key, &record.key),
+        "value" => convert(Displayed::of(&record).value, &record.value),
+        _ => record_json::export_line(&record).into(),
+    };
+    Ok(response::new(
+        StatusCode::OK,
+        "text/plain; charset=utf-8",
+        Body::Full(text),
+    ))
+}
+
 pub(crate) async fn download(cx: &Context) -> Result<Response<Body>> {
-    let record = fetch(cx).await?;
+    let (record, _) = requested(cx).await?;
     let (part, bytes) = if cx.params.get("part") == "key" {
         ("key", record.key)
     } else {

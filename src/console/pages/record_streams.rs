@@ -16,10 +16,12 @@ use tokio::time::{Instant, sleep, timeout};
 use super::records::{self, Selection};
 use crate::context::Context;
 use crate::error::{PageError, Result};
+use crate::range_reader::{RangeReader, log_ranges};
+use crate::record_filter::{self, Filter};
 use crate::response::{self, Body};
-use crate::scan::{self, Cursor, Filter, RangeReader};
+use crate::scan::{self, Cursor};
 use crate::{audit, proxy};
-use milena_client::record_json;
+use milena_client::{IsolationLevel, record_json};
 use milena_wire::model::shown;
 
 /// The time after which a stream ends. The browser then resumes a tail at its last position.
@@ -30,6 +32,8 @@ const TAIL_INTERVAL: Duration = Duration::from_millis(500);
 /// The limits of a tail in each interval. Older records are skipped and counted.
 const TAIL_ROWS: usize = 25;
 const TAIL_RECORDS: i64 = 2_000;
+/// The number of rows that the page keeps.
+const UNDECIDED_MAX: usize = 200;
 
 fn stream_permit(cx: &Context) -> Result<OwnedSemaphorePermit> {
     let permit = Arc::clone(&cx.state.streams).try_acquire_owned();
@@ -55,7 +59,7 @@ pub(crate) async fn tail(cx: &Rc<Context>, last_event: Option<&str>) -> Result<R
     let permit = stream_permit(cx)?;
     let topic = cx.topic().await?;
     let selection = Selection::of(cx, &topic).await?;
-    let given = scan::parse_cursor(last_event.unwrap_or(cx.params.get("cursor")))?;
+    let given: Cursor = scan::parse_cursor(last_event.unwrap_or(cx.params.get("cursor")))?;
     let position = |index: &i32, end: i64| {
         given
             .get(index)
@@ -69,6 +73,7 @@ pub(crate) async fn tail(cx: &Rc<Context>, last_event: Option<&str>) -> Result<R
             .collect(),
         reader: RangeReader::new(cx, &topic.name)?,
         filter: Filter::of(cx)?,
+        undecided: scan::parse_cursor(cx.params.get("undecided"))?,
         topic: topic.name,
     };
     let cx = Rc::clone(cx);
@@ -82,7 +87,7 @@ pub(crate) async fn tail(cx: &Rc<Context>, last_event: Option<&str>) -> Result<R
                     "A partition did not respond.".to_owned(),
                 ))
             };
-            match timeout(STALL_TIME, tail.next_event(&cx))
+            match timeout(STALL_TIME, tail.next_events(&cx))
                 .await
                 .unwrap_or_else(stalled)
             {
@@ -115,14 +120,50 @@ struct Tail {
     cursor: Cursor,
     reader: RangeReader,
     filter: Filter,
+    /// The partition and offset of the shown rows whose status will change, oldest first.
+    undecided: Vec<(i32, i64)>,
 }
 
 impl Tail {
-    /// Returns an event whose data is the number of skipped records, followed by the new rows.
-    async fn next_event(&mut self, cx: &Context) -> Result<String> {
+    async fn next_events(&mut self, cx: &Context) -> Result<String> {
         check_session(cx)?;
+        let events = self.decided_rows(cx).await? + &self.new_rows(cx).await?;
+        Ok(proxy::prefix_links(&cx.state.settings.base_path, events))
+    }
+
+    /// Returns an event for each shown row that the last stable offset has passed.
+    async fn decided_rows(&mut self, cx: &Context) -> Result<String> {
+        let undecided = &mut self.undecided;
+        undecided.drain(..undecided.len().saturating_sub(UNDECIDED_MAX));
+        undecided.retain(|(index, _)| self.cursor.contains_key(index));
+        let partitions = Vec::from_iter(undecided.iter().map(|(index, _)| *index));
+        let mut ranges =
+            log_ranges(cx, &self.topic, &partitions, IsolationLevel::ReadCommitted).await?;
+        let share = (TAIL_RECORDS / ranges.len().max(1) as i64).max(1);
+        for (index, range) in &mut ranges {
+            let first = undecided.iter().filter(|(it, _)| it == index).min();
+            range.start = first.map_or(range.end, |(_, at)| (*at).clamp(range.start, range.end));
+            range.end = range.end.min(range.start + share);
+        }
+        self.reader.start(cx, ranges.clone()).await?;
+        let mut events = String::new();
+        while !self.reader.is_done() {
+            for (record, status) in self.reader.poll().await? {
+                if undecided.contains(&(record.partition, record.offset.0)) {
+                    let row = records::row(&record, status).into_string();
+                    let _ = writeln!(events, "event: decided\ndata: {row}\n");
+                }
+            }
+        }
+        undecided.retain(|(index, offset)| ranges.get(index).is_none_or(|it| *offset >= it.end));
+        Ok(events)
+    }
+
+    /// Returns an event whose data is the number of skipped records, followed by the new rows.
+    async fn new_rows(&mut self, cx: &Context) -> Result<String> {
         let partitions: Vec<i32> = self.cursor.keys().copied().collect();
-        let mut ranges = scan::log_ranges(cx, &self.topic, &partitions).await?;
+        let mut ranges =
+            log_ranges(cx, &self.topic, &partitions, record_filter::isolation(cx)).await?;
         let share = (TAIL_RECORDS / ranges.len().max(1) as i64).max(1);
         let mut skipped = 0;
         for (index, range) in &mut ranges {
@@ -131,13 +172,16 @@ impl Tail {
             range.start = first.max(range.end - share);
             skipped += range.start - first;
         }
-        self.reader.start(ranges).await?;
+        self.reader.start(cx, ranges).await?;
         let mut rows = VecDeque::new();
-        while !self.reader.pending.is_empty() {
-            for record in self.reader.poll().await? {
-                if self.filter.matches(&record) {
+        while !self.reader.is_done() {
+            for (record, status) in self.reader.poll().await? {
+                if self.filter.matches(&record, status) {
                     // The row is short, while the record keeps its batch in memory.
-                    rows.push_back((record.timestamp.0, records::row(&record).into_string()));
+                    let row = records::row(&record, status).into_string();
+                    let undecided =
+                        (!status.is_final()).then_some((record.partition, record.offset.0));
+                    rows.push_back((record.timestamp.0, row, undecided));
                 }
                 if rows.len() > TAIL_ROWS {
                     rows.pop_front();
@@ -146,15 +190,16 @@ impl Tail {
             }
         }
         rows.make_contiguous()
-            .sort_by_key(|(timestamp, _)| *timestamp);
+            .sort_by_key(|(timestamp, ..)| *timestamp);
         let mut event = format!(
             "id: {}\ndata: {skipped}\n",
             scan::format_cursor(&self.cursor)
         );
-        for (_, row) in &rows {
+        for (_, row, undecided) in rows {
+            self.undecided.extend(undecided);
             let _ = writeln!(event, "data: {row}");
         }
-        Ok(proxy::prefix_links(&cx.state.settings.base_path, event) + "\n")
+        Ok(event + "\n")
     }
 }
 
@@ -169,7 +214,7 @@ pub(crate) async fn export(cx: &Rc<Context>) -> Result<Response<Body>> {
     }
     let filter = Filter::of(cx)?;
     let mut reader = RangeReader::new(cx, &topic.name)?;
-    reader.start(selection.ranges).await?;
+    reader.start(cx, selection.ranges).await?;
     audit::Entry::new(cx).finish("started");
     let cx = Rc::clone(cx);
     let (sender, receiver) = mpsc::channel(1);
@@ -206,11 +251,15 @@ async fn write_records(
     sender: &mpsc::Sender<Bytes>,
 ) -> Result<()> {
     let mut last_progress = Instant::now();
-    while !reader.pending.is_empty() {
+    while !reader.is_done() {
         check_session(cx)?;
         let records = reader.poll().await?;
-        let matching = records.iter().filter(|record| filter.matches(record));
-        let lines: String = matching.map(record_json::export_line).collect();
+        let matching = records
+            .iter()
+            .filter(|(record, status)| filter.matches(record, *status));
+        let lines: String = matching
+            .map(|(record, _)| record_json::export_line(record))
+            .collect();
         // A slow link empties the socket's buffer in bursts, so only the export's time limit applies.
         if sender.is_closed() || !(lines.is_empty() || sender.send(lines.into()).await.is_ok()) {
             return Err(PageError::Unavailable(

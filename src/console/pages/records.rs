@@ -7,9 +7,11 @@ use crate::context::Context;
 use crate::error::{PageError, Result};
 use crate::layout::Page;
 use crate::params::link;
-use crate::scan::{self, Cursor, Direction, Ranges, Scan};
-use crate::widgets::{self, field, table};
-use crate::{format, record_text};
+use crate::range_reader::{Ranges, Status, log_ranges};
+use crate::record_text::{self, Displayed};
+use crate::scan::{self, Cursor, Direction, PAGE_RECORDS, Scan};
+use crate::widgets::{self, Tone, badge, field, table};
+use crate::{format, record_filter};
 use milena_client::{OffsetSpec, TopicDescription};
 use milena_security::acl::{AclOperation, ResourceType};
 use milena_wire::model::TopicPartition;
@@ -39,7 +41,8 @@ impl Selection {
                 "The topic has no such partition.".to_owned(),
             ));
         }
-        let mut ranges = scan::log_ranges(cx, &topic.name, &available(&partitions)).await?;
+        let isolation = record_filter::isolation(cx);
+        let mut ranges = log_ranges(cx, &topic.name, &available(&partitions), isolation).await?;
         let indexes = partitions.iter().map(|info| info.partition);
         let mut unavailable: Vec<_> = indexes
             .filter(|index| !ranges.contains_key(index))
@@ -65,19 +68,48 @@ impl Selection {
         })
     }
 
-    /// Removes the offsets that earlier pages have covered.
-    fn continue_at(&mut self, cursor: &Cursor) {
-        self.ranges.retain(|index, range| {
-            let Some(position) = cursor.get(index) else {
-                return false;
-            };
-            let position = (*position).clamp(range.start, range.end);
-            match self.direction {
-                Direction::OldestFirst => range.start = position,
-                Direction::NewestFirst => range.end = position,
-            }
-            true
-        });
+    /// Scans the page that follows the `cursor` parameter, or precedes the `before` parameter.
+    /// Also returns the position before which the previous page ends.
+    ///
+    /// In both parameters, a partition without a position has been read to its end.
+    async fn scan_page(&self, cx: &Context, topic: &str) -> Result<(Scan<Markup>, Option<Cursor>)> {
+        let is_backwards = cx.params.has("before");
+        let (name, direction) = if is_backwards {
+            ("before", self.direction.reversed())
+        } else {
+            ("cursor", self.direction)
+        };
+        let start: Cursor = scan::parse_cursor(cx.params.get(name))?;
+        let start = Some(start).filter(|start| !start.is_empty());
+        let mut ranges = self.ranges.clone();
+        if let Some(start) = &start {
+            let positions = self.complete(start, self.direction);
+            ranges.retain(|index, range| {
+                *range = direction.rest_of(range, positions[index]);
+                !range.is_empty()
+            });
+        }
+        let mut scan = scan::scan(cx, topic, ranges, direction, PAGE_RECORDS, row).await?;
+        if !is_backwards {
+            return Ok((scan, start));
+        }
+        scan.items.reverse();
+        let previous = std::mem::replace(&mut scan.next, start);
+        Ok((scan, previous.map(|it| self.complete(&it, direction))))
+    }
+
+    /// Adds the partitions that a scan in `direction` has read to their end.
+    fn complete(&self, cursor: &Cursor, direction: Direction) -> Cursor {
+        let position = |index, range| {
+            cursor
+                .get(index)
+                .copied()
+                .unwrap_or(direction.end_of(range))
+        };
+        self.ranges
+            .iter()
+            .map(|(index, range)| (*index, position(index, range)))
+            .collect()
     }
 }
 
@@ -125,64 +157,82 @@ fn controls(cx: &Context, topic: &TopicDescription) -> Markup {
         (field(cx, "partition", "Partition").select(partition_options(topic, "All")))
         (field(cx, "q", "Containing").input("search"))
         (field(cx, "in", "In").select([("", "Any part"), ("key", "Key"), ("value", "Value"), ("headers", "Headers")]))
-        button { "Show" }
+        div.conditions {
+            (field(cx, "field", "JSON field").example("customer.id = 42").input("search"))
+            (field(cx, "header", "Header").example("source = web").input("search"))
+            label.check title="Show what a read_committed consumer receives" {
+                input type="checkbox" name="committed" checked[cx.params.has("committed")]; "Committed only"
+            }
+            button { "Show" }
+        }
     } }
 }
 
 async fn results(cx: &Context, topic: &TopicDescription) -> Result<Markup> {
-    let mut selection = Selection::of(cx, topic).await?;
-    let ends: Cursor = selection
-        .ranges
-        .iter()
-        .map(|(index, range)| (*index, range.end))
-        .collect();
-    let is_first_page = !cx.params.has("cursor");
-    if !is_first_page {
-        selection.continue_at(&scan::parse_cursor(cx.params.get("cursor"))?);
-    }
-    let scan = scan::scan(cx, &topic.name, selection.ranges, selection.direction, row).await?;
-    let missing: Vec<_> = selection
-        .unavailable
-        .iter()
-        .chain(&scan.timed_out)
-        .map(i32::to_string)
-        .collect();
+    let selection = Selection::of(cx, topic).await?;
+    let (scan, previous) = selection.scan_page(cx, &topic.name).await?;
+    let ends = selection.complete(&Cursor::new(), Direction::OldestFirst);
+    let missing = [&selection.unavailable[..], &scan.timed_out].concat();
+    let to = |path, cursor| {
+        cx.params
+            .link_with(path, &[("cursor", cursor), ("before", "")])
+    };
+    let ends = scan::format_cursor(&ends);
     let rows = html! { @for row in &scan.items { (row) } };
     Ok(html! {
         div.statusbar {
             span #status role="status" { (summary(cx, &scan)) }
-            @if is_first_page && selection.direction == Direction::NewestFirst {
+            @if previous.is_none() && selection.direction == Direction::NewestFirst {
                 button.small #tail type="button" aria-pressed="false"
-                    data-url=(cx.params.link_with("/topic/tail", &[("cursor", &scan::format_cursor(&ends))])) { "Live tail" }
+                    data-url=(to("/topic/tail", &ends)) { "Live tail" }
             }
-            a.button.small href=(cx.params.link_with("/topic/export", &[("cursor", "")]))
+            a.button.small href=(to("/topic/export", ""))
                 title="Download all matching records as JSON Lines" { "Export" }
         }
         @if !missing.is_empty() {
-            p.notice.warn { "These partitions are offline or did not respond: " (missing.join(", ")) "." }
+            p.notice.warn { "The records of " (format::numbered("partition", &missing)) " are not shown, because no leader responded." }
         }
         div.records hidden[scan.items.is_empty()] {
             (table(&["Time (UTC)", "#Partition", "#Offset", "Key", "Value"], &rows))
         }
-        @if scan.items.is_empty() { @if cx.params.has("q") {
+        @if scan.items.is_empty() { @if record_filter::is_set(cx) {
             (widgets::empty("No matching records", &html! { @if scan.next.is_some() {
-                "The search reached its limit. Continue to search further."
-            } @else { "The search matches plain text and ignores ASCII case." } }))
-        } @else {
+                "Only a part of the topic was searched. Continue to search further."
+            } @else {
+                "Text is found in any case. A condition compares with = != < <= > >=, or finds text with ~."
+            } }))
+        } @else if missing.is_empty() {
             (widgets::empty("No records here", &html! { "Produce a record, or use the live tail to watch records arrive." }))
         } }
-        @if let Some(next) = &scan.next { nav.pager aria-label="Pages" {
-            a.button.small rel="next" href=(cx.link_with(&[("cursor", &scan::format_cursor(next))])) {
-                @if cx.params.has("q") { "Continue search" }
-                @else if selection.direction == Direction::NewestFirst { "Older records" } @else { "Newer records" }
-            }
-        } }
+        (pager(cx, selection.direction, previous, scan.next))
     })
+}
+
+fn pager(
+    cx: &Context,
+    direction: Direction,
+    previous: Option<Cursor>,
+    next: Option<Cursor>,
+) -> Markup {
+    let label = |direction| match direction {
+        Direction::NewestFirst => "Older records",
+        Direction::OldestFirst => "Newer records",
+    };
+    let to =
+        |name, other, cursor| cx.link_with(&[(name, &scan::format_cursor(cursor)), (other, "")]);
+    html! { @if previous.is_some() || next.is_some() { nav.pager aria-label="Pages" {
+        @if let Some(previous) = &previous {
+            a.button.small rel="prev" href=(to("before", "cursor", previous)) { (label(direction.reversed())) }
+        }
+        @if let Some(next) = &next { a.button.small rel="next" href=(to("cursor", "before", next)) {
+            @if record_filter::is_set(cx) { "Continue search" } @else { (label(direction)) }
+        } }
+    } } }
 }
 
 fn summary(cx: &Context, scan: &Scan<Markup>) -> String {
     let shown = format::plural(scan.items.len(), "record");
-    if !cx.params.has("q") {
+    if !record_filter::is_set(cx) {
         return shown;
     }
     let rest = if scan.next.is_some() {
@@ -197,27 +247,62 @@ fn summary(cx: &Context, scan: &Scan<Markup>) -> String {
     )
 }
 
-/// Renders a record as a table row without line breaks, which the live tail relies on.
-pub(super) fn row(record: &ConsumerRecord) -> Markup {
-    let target = link(
-        "/topic/record",
+/// Returns a link to a route about one record.
+pub(super) fn record_url(path: &str, topic: &str, partition: i32, offset: i64) -> String {
+    let partition = partition.to_string();
+    link(
+        path,
         &[
-            ("topic", &record.topic),
-            ("partition", &record.partition.to_string()),
-            ("offset", &record.offset.to_string()),
+            ("topic", topic),
+            ("partition", &partition),
+            ("offset", &offset.to_string()),
         ],
+    )
+}
+
+/// Returns the tone, the label and the explanation of a record that is not committed.
+pub(super) fn describe(status: Status) -> Option<(Tone, &'static str, &'static str)> {
+    Some(match status {
+        Status::Committed => return None,
+        Status::Aborted => (
+            Tone::Bad,
+            "Aborted",
+            "Its transaction was aborted, so read_committed consumers skip it.",
+        ),
+        Status::Uncommitted => (
+            Tone::Warn,
+            "Uncommitted",
+            "Its transaction is still open, and may be aborted.",
+        ),
+        Status::HeldBack => (
+            Tone::Plain,
+            "Held back",
+            "It follows an open transaction, for which read_committed consumers wait. If it has a transaction of its own, that outcome shows afterwards.",
+        ),
+    })
+}
+
+/// Renders a record as a table row without line breaks, which the live tail relies on.
+pub(super) fn row(record: &ConsumerRecord, status: Status) -> Markup {
+    let target = record_url(
+        "/topic/record",
+        &record.topic,
+        record.partition,
+        record.offset.0,
     );
-    let decoded = record_text::decode_internal(record);
-    let (key, value) = match &decoded {
-        Some((key, value)) => (Some(key.as_bytes()), value.as_deref().map(str::as_bytes)),
-        None => (record.key.as_deref(), record.value.as_deref()),
-    };
-    html! { tr {
-        td { a href=(target) { (format::exact_time(record.timestamp)) } }
+    let Displayed { key, value } = Displayed::of(record);
+    html! { tr.aborted[status == Status::Aborted].undecided[!status.is_final()] data-record={ (record.partition) "." (record.offset) } {
+        td {
+            button.expand type="button" aria-expanded="false" aria-label="Details" {}
+            a href=(target) { (format::exact_time(record.timestamp)) }
+        }
         td.number data-label="Partition" { (record.partition) }
         td.number data-label="Offset" { (record.offset) }
-        td.key { (preview(key, 80)) }
-        td.value { (preview(value, 300)) }
+        td.key { (preview(key.as_deref(), 80)) }
+        td.value {
+            @if let Some((tone, label, meaning)) = describe(status) { span title=(meaning) { (badge(tone, label)) } " " }
+            (preview(value.as_deref(), 300))
+        }
     } }
 }
 

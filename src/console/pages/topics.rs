@@ -9,9 +9,10 @@ use crate::error::Result;
 use crate::host::TopicSummary;
 use crate::layout::Page;
 use crate::params::link;
+use crate::range_reader::log_ranges;
 use crate::widgets::{self, Tone, badge, stat, table};
-use crate::{chart, format, scan};
-use milena_client::{TopicDescription, TopicPartitionInfo};
+use crate::{chart, format};
+use milena_client::{IsolationLevel, TopicDescription, TopicPartitionInfo};
 use milena_security::acl::{AclOperation, ResourceType};
 use milena_wire::model::{TopicPartition, is_internal};
 
@@ -145,9 +146,14 @@ pub(super) fn available(partitions: &[TopicPartitionInfo]) -> Vec<i32> {
 pub(crate) async fn partitions(cx: &Context) -> Result<Page> {
     let topic = cx.topic().await?;
     let (page, pager) = widgets::paginate(cx, &topic.partitions);
-    let ranges = scan::log_ranges(cx, &topic.name, &available(page))
-        .await
-        .unwrap_or_default();
+    let ranges = log_ranges(
+        cx,
+        &topic.name,
+        &available(page),
+        IsolationLevel::ReadUncommitted,
+    )
+    .await
+    .unwrap_or_default();
     let may_reassign = cx.offers_on_cluster(AclOperation::Alter);
     let rows = html! { @for info in page {
         @let partition = TopicPartition::new(topic.name.as_str(), info.partition);

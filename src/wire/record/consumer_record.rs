@@ -44,6 +44,13 @@ pub struct ConsumerRecord {
     pub headers: Vec<(String, Option<Bytes>)>,
     /// The epoch of the leader that appended the record.
     pub leader_epoch: LeaderEpoch,
+    /// The producer id of the record's batch.
+    #[doc(hidden)]
+    pub producer_id: ProducerId,
+    /// Whether the record's transaction was aborted. Set only by
+    /// [`ConsumerRecords::marking_aborted`].
+    #[doc(hidden)]
+    pub is_aborted: bool,
 }
 
 impl ConsumerRecord {
@@ -154,6 +161,8 @@ pub struct ConsumerRecords {
     end: Offset,
     decompressed_bytes_max: usize,
     aborted: AbortedTransactions,
+    marks_aborted: bool,
+    is_batch_aborted: bool,
     trusts_checksums: bool,
     scratch: Scratch,
 }
@@ -192,6 +201,14 @@ impl ConsumerRecords {
     #[doc(hidden)]
     pub fn without_aborted(mut self, aborted: Vec<(ProducerId, Offset)>) -> Self {
         self.aborted = AbortedTransactions::new(aborted);
+        self
+    }
+
+    /// Yields the records of the aborted transactions with `is_aborted` set, instead of skipping
+    /// them.
+    #[doc(hidden)]
+    pub fn marking_aborted(mut self) -> Self {
+        self.marks_aborted = true;
         self
     }
 
@@ -248,7 +265,8 @@ impl ConsumerRecords {
         };
         let batch = self.bytes.slice_ref(batch);
         self.batch = Some((header, OpenRecords::Shared(SharedRecords::default())));
-        if self.aborted.is_aborted(&header) || header.is_control() {
+        self.is_batch_aborted = self.aborted.is_aborted(&header);
+        if (self.is_batch_aborted && !self.marks_aborted) || header.is_control() {
             return Ok(true);
         }
         if !self.trusts_checksums && !verify_crc(&batch) {
@@ -286,6 +304,8 @@ impl ConsumerRecords {
                     .map(|header| (text(header.key), header.value.map(part)))
                     .collect(),
                 leader_epoch: header.partition_leader_epoch,
+                producer_id: header.producer_id,
+                is_aborted: self.is_batch_aborted,
             }));
         }
         Ok(None)

@@ -241,6 +241,9 @@ impl ConsumerActor {
             .iter()
             .map(|item| (item.producer_id, item.first_offset));
         let mut records = records.without_aborted(aborted.collect());
+        if self.settings.marks_aborted {
+            records = records.marking_aborted();
+        }
         if !self.settings.fetch.checks_crcs {
             records = records.trusting_checksums();
         }

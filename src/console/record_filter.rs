@@ -1,0 +1,182 @@
+//! The filter of the record browser: text, conditions on JSON fields and headers, and the
+//! transaction status. A record must match all that are given.
+
+mod condition;
+mod json_path;
+
+use self::condition::Condition;
+use self::json_path::JsonPath;
+use crate::context::Context;
+use crate::error::{PageError, Result};
+use crate::range_reader::Status;
+use crate::record_text::Displayed;
+use crate::text_search::TextSearch;
+use milena_client::IsolationLevel;
+use milena_wire::record::ConsumerRecord;
+
+const PARAMETER_BYTES_MAX: usize = 256;
+
+pub(crate) struct Filter {
+    text: TextSearch,
+    /// The part in which `text` is searched, or empty for all.
+    part: String,
+    field: Option<(JsonPath, Condition)>,
+    header: Option<(String, Condition)>,
+    is_committed_only: bool,
+}
+
+/// Whether the request has a filter.
+pub(crate) fn is_set(cx: &Context) -> bool {
+    ["q", "field", "header", "committed"]
+        .iter()
+        .any(|name| cx.params.has(name))
+}
+
+/// Returns the isolation level at whose end offsets the request stops.
+pub(crate) fn isolation(cx: &Context) -> IsolationLevel {
+    if cx.params.has("committed") {
+        IsolationLevel::ReadCommitted
+    } else {
+        IsolationLevel::ReadUncommitted
+    }
+}
+
+impl Filter {
+    pub(crate) fn of(cx: &Context) -> Result<Filter> {
+        let [text, field, header] = ["q", "field", "header"].map(|name| cx.params.get(name));
+        if [text, field, header]
+            .iter()
+            .any(|it| it.len() > PARAMETER_BYTES_MAX)
+        {
+            let message =
+                format!("A search text or condition is longer than {PARAMETER_BYTES_MAX} bytes.");
+            return Err(PageError::invalid(message));
+        }
+        let field = match Condition::parse(field)? {
+            Some((path, condition)) => Some((JsonPath::parse(path)?, condition)),
+            None => None,
+        };
+        Ok(Filter {
+            text: TextSearch::new(text),
+            part: cx.params.get("in").to_owned(),
+            field,
+            header: Condition::parse(header)?.map(|(name, it)| (condition::unquote(name), it)),
+            is_committed_only: isolation(cx) == IsolationLevel::ReadCommitted,
+        })
+    }
+
+    pub(crate) fn matches(&self, record: &ConsumerRecord, status: Status) -> bool {
+        if (self.is_committed_only && status != Status::Committed) || !self.matches_header(record) {
+            return false;
+        }
+        if self.text.is_empty() && self.field.is_none() {
+            return true;
+        }
+        let Displayed { key, value } = Displayed::of(record);
+        let [key, value] = [key, value].map(Option::unwrap_or_default);
+        let contains = |part: &str, bytes: &[u8]| {
+            (self.part.is_empty() || self.part == part) && self.text.is_in(bytes)
+        };
+        let has_text = self.text.is_empty()
+            || contains("key", &key)
+            || contains("value", &value)
+            || record.headers.iter().any(|(name, value)| {
+                contains("headers", name.as_bytes())
+                    || contains("headers", value.as_deref().unwrap_or_default())
+            });
+        has_text
+            && self.field.as_ref().is_none_or(|(path, condition)| {
+                path.any(&value, &|json| condition.holds_for_json(json))
+            })
+    }
+
+    fn matches_header(&self, record: &ConsumerRecord) -> bool {
+        self.header.as_ref().is_none_or(|(wanted, condition)| {
+            record.headers.iter().any(|(name, value)| {
+                name.eq_ignore_ascii_case(wanted)
+                    && condition.holds_for_text(value.as_deref().unwrap_or(b"null"))
+            })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn matches(filter: &str, json: &str) -> Result<bool> {
+        let (path, condition) = Condition::parse(filter)?.unwrap();
+        Ok(JsonPath::parse(path)?.any(json.as_bytes(), &|json| condition.holds_for_json(json)))
+    }
+
+    #[test]
+    fn conditions_select_json_fields_and_compare_numbers_exactly() {
+        let json = r#" {"id": 9007199254740993, "total":12.50, "debt":-0.5, "zip":"01067", "a.b=":null, "none":[],
+            "customer":{"name":"M\u00fcller"}, "day":"2026-03-01", "tags":["new","gift"],
+            "items":[{"sku":"a","n":1},{"sku":"b","n":1e999}]}"#;
+        for filter in [
+            "id=9007199254740993",
+            "id > 9007199254740992",
+            "total == 12.5",
+            "total=1.25e1",
+            "total<100",
+            "debt<0",
+            "debt>-1",
+            "zip=01067",
+            "zip>999",
+            r#"["a.b="]=null"#,
+            "$.customer.name='Müller'",
+            ".customer.name~MÜL",
+            "customer",
+            "none",
+            "day>=2026-03",
+            "tags=gift",
+            "tags!=old",
+            "items.sku=b",
+            "items[1].n>1e998",
+            r#"items[*].sku = "a""#,
+        ] {
+            assert!(matches(filter, json).unwrap(), "{filter}");
+        }
+        for filter in [
+            "id=9007199254740992",
+            "total!=12.5",
+            "total<9",
+            "zip=1067",
+            "name",
+            "customer.name=müller",
+            "customer>1",
+            "customer.name>1",
+            "missing!=1",
+            "tags!=gift",
+            "items[0].sku=b",
+            "items[2]",
+            "id.x",
+        ] {
+            assert!(!matches(filter, json).unwrap(), "{filter}");
+        }
+    }
+
+    #[test]
+    fn invalid_conditions_are_errors_and_invalid_values_do_not_match() {
+        for filter in [
+            "=1",
+            "a..b",
+            "a[",
+            "a[x]",
+            "a!b",
+            "a=>1",
+            "a=~b",
+            "a>",
+            "a=1 && b=2",
+            "a: 1",
+            &"a.".repeat(20),
+        ] {
+            assert!(matches(filter, "{}").is_err(), "{filter}");
+        }
+        let deep = "[".repeat(100_000) + &"]".repeat(100_000);
+        for json in ["", "a", r#"{"a":1"#, &deep] {
+            assert!(!matches("a=1", json).unwrap());
+        }
+    }
+}
