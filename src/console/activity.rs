@@ -1,5 +1,6 @@
 //! Rates, sizes and lag derived from the brokers' reports, and their history over the last hour.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
 
@@ -42,6 +43,8 @@ pub(crate) struct Load {
     pub(crate) records_in: f64,
     pub(crate) local_bytes: u64,
     pub(crate) tiered_bytes: u64,
+    pub(crate) offsets: i64,
+    pub(crate) counted_partitions: usize,
 }
 
 impl Load {
@@ -51,6 +54,25 @@ impl Load {
         self.records_in += other.records_in;
         self.local_bytes = self.local_bytes.saturating_add(other.local_bytes);
         self.tiered_bytes = self.tiered_bytes.saturating_add(other.tiered_bytes);
+        self.offsets = self.offsets.saturating_add(other.offsets);
+        self.counted_partitions = self
+            .counted_partitions
+            .saturating_add(other.counted_partitions);
+    }
+
+    /// Returns the number of records in a topic of `partitions`, including transaction markers.
+    pub(crate) fn records(&self, partitions: usize, is_compacted: bool) -> Estimate {
+        let counted = if is_compacted {
+            Estimate::at_most(self.offsets)
+        } else {
+            Estimate::exact(self.offsets)
+        };
+        match self.counted_partitions.cmp(&partitions) {
+            Ordering::Equal => counted,
+            Ordering::Less => counted.plus(Estimate::UNKNOWN),
+            // Two brokers have counted a partition whose leader was changing.
+            Ordering::Greater => Estimate::UNKNOWN,
+        }
     }
 }
 
@@ -167,6 +189,8 @@ impl Activity {
                     records_in: rate(2),
                     local_bytes: topic.local_bytes,
                     tiered_bytes: topic.tiered_bytes,
+                    offsets: topic.offsets,
+                    counted_partitions: topic.counted_partitions,
                 });
             counters.insert(topic.topic, current);
         }
@@ -248,6 +272,25 @@ mod tests {
             activity.record(vec![(BrokerId(1), Some(report))], Timestamp(0));
             assert_eq!((activity.total_lag(), activity.lag.0.len()), (lag, points));
         }
+    }
+
+    #[test]
+    fn a_record_count_is_exact_only_for_all_partitions_of_an_uncompacted_topic() {
+        let load = Load {
+            offsets: 7,
+            counted_partitions: 2,
+            ..Load::default()
+        };
+        let counts = [(2, false), (2, true), (3, false), (3, true), (1, false)].map(
+            |(partitions, is_compacted)| {
+                load.records(partitions, is_compacted)
+                    .describe(crate::format::count)
+            },
+        );
+        assert_eq!(
+            counts,
+            ["7", "at most 7", "at least 7", "unknown", "unknown"]
+        );
     }
 
     #[test]

@@ -66,6 +66,9 @@ pub trait Host {
     /// Summarizes all topics in the current metadata image, in any order.
     fn topics(&self) -> Vec<TopicSummary>;
 
+    /// Returns whether a topic is compacted.
+    fn is_compacted(&self, topic: &str) -> bool;
+
     /// Collects a report from every registered broker, within a few seconds. The report of a broker
     /// that did not respond is `None`.
     fn reports(&self) -> LocalFuture<'_, Vec<(BrokerId, Option<NodeReport>)>>;
@@ -200,6 +203,10 @@ pub struct TopicActivity {
     pub local_bytes: u64,
     /// The size in remote storage of the partitions that the broker leads.
     pub tiered_bytes: u64,
+    /// The number of offsets, local or tiered, in `counted_partitions`.
+    pub offsets: i64,
+    /// The number of partitions that the broker leads and has counted.
+    pub counted_partitions: usize,
 }
 
 /// The lag of a group on one topic.

@@ -28,6 +28,7 @@ mod routes;
 mod scan;
 mod sessions;
 mod text_search;
+mod units;
 mod widgets;
 
 use std::cell::RefCell;

@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::error::{PageError, Result, single};
 use crate::layout::Page;
 use crate::params::link;
+use crate::units;
 use crate::widgets::{self, Tone, badge, field, table};
 use milena_client::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource};
 use milena_security::acl::{AclOperation, ResourceType};
@@ -71,7 +72,10 @@ fn value(entry: &ConfigEntry) -> Markup {
     html! { @match entry.value.as_deref() {
         _ if entry.is_sensitive => span.muted { "hidden" },
         None | Some("") => span.muted { "–" },
-        Some(value) => code { (shown(value).up_to(2_000)) },
+        Some(value) => {
+            code { (shown(value).up_to(2_000)) }
+            @if let Some(readable) = units::describe(&entry.name, value) { " " span.muted { "(" (readable) ")" } }
+        },
     } }
 }
 
@@ -95,7 +99,7 @@ pub(crate) async fn edit_form(cx: &Context) -> Result<Page> {
         entry.ok_or_else(|| PageError::NotFound(format!("Topics have no key {}.", shown(key))))?;
     let fields = html! {
         p { "Current value: " (value(entry)) " " (source(entry.source)) }
-        (field(cx, "value", key).initial(entry.value.as_deref().unwrap_or_default()).input("text"))
+        (field(cx, "value", key).initial(entry.value.as_deref().unwrap_or_default()).hint(units::hint(key)).input("text"))
         @if entry.source == ConfigSource::DynamicTopicConfig {
             label.check { input type="checkbox" name="inherit"; "Remove this setting and use the broker's value" }
         }
@@ -112,12 +116,23 @@ pub(crate) async fn edit_form(cx: &Context) -> Result<Page> {
 
 pub(crate) async fn edit(cx: &Context) -> Result<String> {
     let topic = cx.params.required("topic")?;
+    let key = cx.params.required("config")?;
+    // AlterConfigs implies DescribeConfigs, and topics have no secret keys.
+    let entries = describe(cx, ConfigResourceType::Topic, topic)
+        .await
+        .unwrap_or_default();
+    if let Some(entry) = entries.into_iter().find(|entry| entry.name == key) {
+        cx.audit("from", entry.value.unwrap_or_default());
+    }
     let operation = if cx.params.has("inherit") {
+        cx.audit("to", "the broker's value");
         AlterConfigOp::Delete
     } else {
-        AlterConfigOp::Set(cx.params.get("value").trim().to_owned())
+        let value = units::parse(key, cx.params.get("value"))?;
+        cx.audit("to", &value);
+        AlterConfigOp::Set(value)
     };
-    let change = BTreeMap::from([(cx.params.required("config")?.to_owned(), operation)]);
+    let change = BTreeMap::from([(key.to_owned(), operation)]);
     let changes = BTreeMap::from([(
         ConfigResource::new(ConfigResourceType::Topic, topic),
         change,

@@ -75,15 +75,11 @@ fn stats(cx: &Context, cluster: &Cluster, topics: &[TopicSummary]) -> Markup {
         || "online".to_owned(),
         |quorum| format!("online · quorum of {}", quorum.voters.len()),
     );
-    let tiered = match load.tiered_bytes {
-        0 => "before replication".to_owned(),
-        bytes => format!("and {} tiered", format::bytes(bytes)),
-    };
     html! { dl.stats {
         (stat("Brokers", format_args!("{online} of {}", nodes.len()), quorum))
         (stat("Topics", format::count(own().count()), format::plural(partitions, "partition")))
         (stat("Records in", format_args!("{}/s", format::compact(load.records_in)), format::byte_rate(load.bytes_in)))
-        (stat("Stored", format::bytes(load.local_bytes), tiered))
+        (super::topics::stored(&load))
     } }
 }
 

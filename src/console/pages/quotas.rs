@@ -6,10 +6,10 @@ use maud::{Markup, html};
 
 use crate::context::Context;
 use crate::error::{PageError, Result};
-use crate::format;
 use crate::layout::Page;
 use crate::params::link;
 use crate::widgets::{self, field, name, table};
+use crate::{format, units};
 use milena_security::acl::AclOperation;
 use milena_security::{QuotaEntity, QuotaKey, QuotaName};
 
@@ -92,14 +92,16 @@ pub(crate) fn set_form(cx: &Context) -> Page {
         }
         div.row {
             (field(cx, "quota", "Quota").select(QuotaKey::ALL.map(|key| (key.name(), key.name()))))
-            (field(cx, "limit", "Limit").hint("Per broker. Rates are per second.").required().input("text"))
+            (field(cx, "limit", "Limit").hint("Per broker. Rates are per second, such as 10 MiB.").required().input("text"))
         }
     };
     Page::new("Set quota", widgets::form(&fields, "Save", "/quotas"))
 }
 
 pub(crate) async fn set(cx: &Context) -> Result<String> {
-    alter(cx, Some(cx.params.number("limit")?)).await?;
+    let limit = units::parse(cx.params.get("quota"), cx.params.required("limit")?)?;
+    let limit = limit.parse().or_else(|_| cx.params.number("limit"))?;
+    alter(cx, Some(limit)).await?;
     Ok("/quotas?done=saved".to_owned())
 }
 

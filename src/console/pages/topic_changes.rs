@@ -7,10 +7,10 @@ use maud::html;
 use super::topics::{partition_options, subpage, url};
 use crate::context::Context;
 use crate::error::{PageError, Result, all_applied, single};
-use crate::format;
 use crate::layout::Page;
 use crate::params::link;
 use crate::widgets::{self, field};
+use crate::{format, units};
 use milena_client::{NewPartitions, NewTopic};
 use milena_wire::model::{Offset, TopicPartition};
 
@@ -34,7 +34,7 @@ pub(crate) fn create_form(cx: &Context) -> Page {
             (field(cx, "partitions", "Partitions").hint("Leave empty for the broker's default.").input("number"))
             (field(cx, "replicas", "Replication factor").hint("Leave empty for the broker's default.").input("number"))
         }
-        (field(cx, "configs", "Configuration").hint("Optional. One per line, such as retention.ms=86400000 or cleanup.policy=compact.").text_area(4))
+        (field(cx, "configs", "Configuration").hint("Optional. One per line, such as retention.ms=3 days, retention.bytes=10 GiB or cleanup.policy=compact.").text_area(4))
     };
     Page::new(
         "Create topic",
@@ -46,8 +46,14 @@ pub(crate) async fn create(cx: &Context) -> Result<String> {
     let mut topic = NewTopic::new(cx.params.required("topic")?.trim());
     topic.partitions = cx.params.optional_number("partitions")?;
     topic.replication_factor = cx.params.optional_number("replicas")?;
+    let mut configs = Vec::new();
     for (key, value) in cx.params.assignments("configs")? {
+        let value = units::parse(key, value)?;
+        configs.push(format!("{key}={value}"));
         topic = topic.config(key, value);
+    }
+    if !configs.is_empty() {
+        cx.audit("configs", configs.join(" "));
     }
     cx.admin()?.create_topic(topic).await?;
     Ok(done(cx, "topic-created"))

@@ -4,17 +4,25 @@ use std::cmp::Reverse;
 
 use maud::{Markup, html};
 
+use crate::activity::Load;
 use crate::context::Context;
 use crate::error::Result;
 use crate::host::TopicSummary;
 use crate::layout::Page;
 use crate::params::link;
-use crate::range_reader::log_ranges;
+use crate::range_reader::{Ranges, log_ranges};
 use crate::widgets::{self, Tone, badge, stat, table};
 use crate::{chart, format};
 use milena_client::{IsolationLevel, TopicDescription, TopicPartitionInfo};
 use milena_security::acl::{AclOperation, ResourceType};
 use milena_wire::model::{TopicPartition, is_internal};
+
+const COUNT_METHOD: &str = "counted by offsets, with transaction markers";
+
+fn record_count(cx: &Context, topic: &str, partitions: usize, load: &Load) -> String {
+    let records = load.records(partitions, cx.state.host.is_compacted(topic));
+    records.describe(format::count)
+}
 
 pub(crate) fn list(cx: &Context) -> Page {
     let matches = widgets::search_filter(cx);
@@ -27,6 +35,7 @@ pub(crate) fn list(cx: &Context) -> Page {
         "size" => {
             topics.sort_by_cached_key(|topic| Reverse(activity.load(&topic.name).local_bytes))
         }
+        "records" => topics.sort_by_cached_key(|topic| Reverse(activity.load(&topic.name).offsets)),
         "rate" => {
             topics.sort_by_cached_key(|topic| Reverse(activity.load(&topic.name).bytes_in as u64))
         }
@@ -43,20 +52,21 @@ pub(crate) fn list(cx: &Context) -> Page {
             td { (health(topic)) }
             td.number { (format::count(topic.partitions)) }
             td.number { (topic.replication_factor) }
-            td.number { (format::bytes(load.local_bytes)) }
+            td.number title=(COUNT_METHOD) { (record_count(cx, &topic.name, topic.partitions, &load)) }
+            td.number { @if load.counted_partitions == 0 && load.local_bytes == 0 { "–" } @else { (format::bytes(load.local_bytes)) } }
             td.number { @if load.tiered_bytes == 0 { "–" } @else { (format::bytes(load.tiered_bytes)) } }
             td.number { (format::byte_rate(load.bytes_in)) }
             td.number { (format::byte_rate(load.bytes_out)) }
         }
     } };
     let options = html! {
-        (widgets::sort_select(cx, &[("", "name"), ("size", "size"), ("rate", "traffic"), ("health", "health")]))
+        (widgets::sort_select(cx, &[("", "name"), ("records", "records"), ("size", "size"), ("rate", "traffic"), ("health", "health")]))
         label.check { input type="checkbox" name="internal" checked[shows_internal]; "Internal topics" }
     };
     let body = html! { section.card {
         (widgets::search(cx, "Search topics", &[], &options))
         @if !topics.is_empty() {
-            (table(&["Topic", "Health", "#Partitions", "#Replicas", "#Local", "#Tiered", "#In", "#Out"], &rows))
+            (table(&["Topic", "Health", "#Partitions", "#Replicas", "#Records", "#Local", "#Tiered", "#In", "#Out"], &rows))
             (pager)
         } @else if cx.params.has("q") { (widgets::no_match()) } @else {
             (widgets::empty("No topics to show", &html! { "Topics that you are allowed to describe appear here as soon as they are created." }))
@@ -175,7 +185,6 @@ pub(crate) async fn partitions(cx: &Context) -> Result<Page> {
         }
     } };
     let activity = cx.state.activity.borrow();
-    let load = activity.load(&topic.name);
     let headings = [
         "Partition",
         "Leader",
@@ -186,16 +195,37 @@ pub(crate) async fn partitions(cx: &Context) -> Result<Page> {
         "",
     ];
     let body = html! {
-        dl.stats {
-            (stat("In", format::byte_rate(load.bytes_in), format_args!("{} records/s", format::compact(load.records_in))))
-            (stat("Out", format::byte_rate(load.bytes_out), "to consumers"))
-            (stat("Local size", format::bytes(load.local_bytes), "before replication"))
-            (stat("Tiered size", format::bytes(load.tiered_bytes), "in remote storage"))
-        }
+        (stats(cx, &topic, &ranges))
         @if let Some(series) = activity.topic_throughput.get(&topic.name) { (chart::throughput(Some(series), cx.now())) }
         (widgets::card("Partitions", &html! { (table(&headings, &rows)) (pager) }))
     };
     Ok(tabbed(cx, &topic, body).live())
+}
+
+/// `ranges` are newer than the last sample, but cover only one page of partitions.
+fn stats(cx: &Context, topic: &TopicDescription, ranges: &Ranges) -> Markup {
+    let mut load = cx.state.activity.borrow().load(&topic.name);
+    if ranges.len() == topic.partitions.len() {
+        load.offsets = ranges
+            .values()
+            .map(|it| it.end - it.start)
+            .fold(0, i64::saturating_add);
+        load.counted_partitions = ranges.len();
+    }
+    html! { dl.stats {
+        (stat("Records", record_count(cx, &topic.name, topic.partitions.len(), &load), COUNT_METHOD))
+        (stored(&load))
+        (stat("In", format::byte_rate(load.bytes_in), format_args!("{} records/s", format::compact(load.records_in))))
+        (stat("Out", format::byte_rate(load.bytes_out), "to consumers"))
+    } }
+}
+
+pub(super) fn stored(load: &Load) -> Markup {
+    let tiered = match load.tiered_bytes {
+        0 => "before replication".to_owned(),
+        bytes => format!("and {} tiered", format::bytes(bytes)),
+    };
+    stat("Stored", format::bytes(load.local_bytes), tiered)
 }
 
 pub(crate) async fn consumers(cx: &Context) -> Result<Page> {

@@ -37,7 +37,7 @@ use milena_telemetry::metrics::Metrics;
 use milena_telemetry::tier_metrics::TierGauge;
 use milena_telemetry::topic_metrics::TopicCount;
 use milena_wire::model::health::StatusRequest;
-use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, ErrorCode, TopicPartition};
+use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, ErrorCode, Offset, TopicPartition};
 
 /// The timeout for the report of one broker.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -113,6 +113,9 @@ pub(crate) struct TopicReport {
     pub(crate) records_in: u64,
     pub(crate) local_bytes: u64,
     pub(crate) tiered_bytes: u64,
+    /// The offsets in `counted_partitions`, which is 0 in the report of an earlier release.
+    pub(crate) offsets: i64,
+    pub(crate) counted_partitions: usize,
 }
 
 /// The lag of a group on all partitions of a topic.
@@ -165,7 +168,9 @@ impl Reporter {
         let mut report = Report::default();
         match query {
             Query::Status(partition) => report.status = self.own_status(&view, partition).await,
-            Query::Logs(targets) => report.logs = probe::logs(&view, &targets),
+            Query::Logs(targets) => {
+                report.logs = targets.iter().map(|it| probe::log(&view, it)).collect()
+            }
             Query::NextRecords(targets) => {
                 report.next_records = probe::next_records(&view, &targets).await;
             }
@@ -236,16 +241,15 @@ impl Reporter {
                 (topic, report)
             })
             .collect();
-        let image = view.image.load_full();
         for dir in view.log_dirs.all() {
             for (name, log) in dir.logs.list() {
-                let partition = image
-                    .topic(&name.topic)
-                    .and_then(|topic| topic.partition(name.partition));
-                if partition.is_some_and(|partition| partition.leader == view.broker)
+                if let Some(LogState { bounds, .. }) =
+                    probe::log(view, &Target::new(&name, Offset::ZERO))
                     && let Some(report) = topics.get_mut(&name.topic)
                 {
                     let tier = self.metrics.tier.status(&name);
+                    report.offsets = report.offsets.saturating_add(bounds.end - bounds.start);
+                    report.counted_partitions += 1;
                     report.local_bytes += log.reader.size();
                     report.tiered_bytes += tier.map_or(0, |tier| tier.get(TierGauge::SizeBytes));
                 }

@@ -9,6 +9,7 @@ use super::openid::OpenIdProvider;
 use crate::broker::connection_acceptor::{AcceptorParts, authenticators};
 use crate::embedding::{Identity, InProcess};
 use crate::monitoring::{ClusterReports, Query, Report, Reporter};
+use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::clock::Clock;
 use milena_api::authorization::{Authorization, DenialLogging};
 use milena_api::connection::IN_PROCESS;
@@ -39,6 +40,7 @@ pub(super) struct BrokerHost {
     reports: ClusterReports,
     reporter: Reporter,
     image: Arc<ArcSwap<Image>>,
+    settings: SettingsSource,
     clock: Clock,
     random: Random,
 }
@@ -57,6 +59,7 @@ impl BrokerHost {
             reports: ClusterReports::new(parts.reporter.clone()),
             reporter: parts.reporter,
             image: parts.image,
+            settings: parts.settings,
             clock: parts.clock,
             random: parts.random,
         }
@@ -136,6 +139,10 @@ impl Host for BrokerHost {
         image.topics.values().map(|topic| summary(topic)).collect()
     }
 
+    fn is_compacted(&self, topic: &str) -> bool {
+        (self.settings)(&self.image.load(), topic).compacts
+    }
+
     fn health(&self) -> LocalFuture<'_, Option<ClusterHealth>> {
         Box::pin(self.reporter.cluster_health())
     }
@@ -200,6 +207,8 @@ fn node_report(report: Report, is_lag_partial: bool) -> NodeReport {
         records_in: topic.records_in,
         local_bytes: topic.local_bytes,
         tiered_bytes: topic.tiered_bytes,
+        offsets: topic.offsets,
+        counted_partitions: topic.counted_partitions,
     });
     let lags = report.lags.into_iter().map(|lag| TopicLag {
         group: lag.group.to_string(),

@@ -141,10 +141,9 @@ pub(crate) fn share(bytes: u64, part: i64, whole: i64) -> u64 {
     (bytes as f64 * fraction.clamp(0.0, 1.0)) as u64
 }
 
-/// Returns the state of each target's log, or `None` if this broker does not lead it.
-pub(crate) fn logs(view: &BrokerView, targets: &[Target]) -> Vec<Option<LogState>> {
-    let state = |target| Some(LedLog::find(view, target)?.state());
-    targets.iter().map(state).collect()
+/// Returns the state of a target's log, or `None` if this broker does not lead it.
+pub(crate) fn log(view: &BrokerView, target: &Target) -> Option<LogState> {
+    Some(LedLog::find(view, target)?.state())
 }
 
 /// Returns the next record of each target, or `None` if its search failed. The result is shorter
