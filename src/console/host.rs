@@ -165,12 +165,44 @@ pub struct TopicSummary {
     pub partitions: usize,
     /// The number of replicas of the first partition.
     pub replication_factor: usize,
-    /// The partitions without a leader.
-    pub offline: Vec<i32>,
-    /// The partitions that have a leader, and a replica outside the ISR.
-    pub under_replicated: Vec<i32>,
+    /// The partitions that lack a leader or an in-sync replica.
+    pub impaired: Vec<ImpairedPartition>,
     /// The number of partitions that have a leader other than their first replica.
     pub not_preferred: usize,
+}
+
+impl TopicSummary {
+    /// Returns the numbers of offline and of under-replicated partitions.
+    pub(crate) fn impaired_counts(&self) -> (usize, usize) {
+        let offline = self
+            .impaired
+            .iter()
+            .filter(|it| it.impairment == Impairment::Offline)
+            .count();
+        (offline, self.impaired.len() - offline)
+    }
+}
+
+/// A partition that lacks a leader or an in-sync replica.
+#[derive(Debug, Clone)]
+pub struct ImpairedPartition {
+    /// The partition's index.
+    pub index: i32,
+    /// Its most severe condition.
+    pub impairment: Impairment,
+    /// The replicas outside the ISR, or all replicas of an offline partition.
+    pub missing: Vec<BrokerId>,
+}
+
+/// The condition of a partition, from the most to the least severe.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Impairment {
+    /// It has no leader.
+    Offline,
+    /// Its ISR is smaller than `min.insync.replicas`.
+    UnderMinIsr,
+    /// A replica is outside its ISR.
+    UnderReplicated,
 }
 
 /// The measurements of one broker.

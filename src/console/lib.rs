@@ -8,6 +8,7 @@
 
 mod activity;
 mod audit;
+mod causes;
 mod chart;
 mod context;
 mod cookies;
@@ -45,8 +46,8 @@ use self::context::ClientCache;
 use self::login_throttle::LoginThrottle;
 use self::sessions::Sessions;
 pub use host::{
-    Caller, GroupLag, Host, IdentityProvider, LocalFuture, Login, NodeReport, Settings,
-    SignOnError, TopicActivity, TopicLag, TopicSummary,
+    Caller, GroupLag, Host, IdentityProvider, ImpairedPartition, Impairment, LocalFuture, Login,
+    NodeReport, Settings, SignOnError, TopicActivity, TopicLag, TopicSummary,
 };
 pub use response::Body;
 

@@ -130,5 +130,6 @@ fn problem(severity: Severity, kind: &str, message: String, advice: &str) -> Pro
         message,
         partitions: Vec::new(),
         advice: advice.to_owned(),
+        node: None,
     }
 }

@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 
+use crate::causes::{self, Cause, tone};
 use crate::context::Context;
 use crate::error::{PageError, Result};
 use crate::format;
@@ -9,7 +10,7 @@ use crate::layout::Page;
 use crate::params::link;
 use crate::widgets::{self, Tone, badge, field, stat, table};
 use milena_security::acl::AclOperation;
-use milena_wire::model::health::{ClusterHealth, Problem, Severity};
+use milena_wire::model::health::ClusterHealth;
 use milena_wire::model::{BrokerId, shown};
 
 const SENTENCE_CHARS_MAX: usize = 2_000;
@@ -22,12 +23,11 @@ pub(super) async fn load(cx: &Context) -> Option<ClusterHealth> {
     cx.state.host.health().await
 }
 
-pub(super) fn tone(severity: Severity) -> Tone {
-    match severity {
-        Severity::Critical => Tone::Bad,
-        Severity::Warning => Tone::Warn,
-        Severity::Notice => Tone::Plain,
-    }
+/// The check covers all topics, so this also counts those that the caller may not describe.
+pub(super) fn causes(cx: &Context, health: &ClusterHealth) -> Vec<Cause> {
+    causes::group(&health.problems, &cx.state.host.topics(), |topic| {
+        cx.sees_topic(topic)
+    })
 }
 
 fn tabbed(title: &str, body: Markup) -> Page {
@@ -57,6 +57,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let leader = leader.map_or("no known leader".to_owned(), |id| {
         format!("online · leader {id}")
     });
+    let causes = causes(cx, &health);
     let body = html! {
         dl.stats {
             (stat("Brokers", health.online(|node| node.is_broker), "online"))
@@ -64,27 +65,13 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
             (stat("Offline partitions", format::count(health.offline_partitions), format_args!("of {}", format::count(health.partitions))))
             (stat("Under-replicated", format::count(health.under_replicated_partitions), format_args!("{} under min ISR", format::count(health.under_min_isr_partitions))))
         }
-        @if !health.problems.is_empty() {
-            (widgets::card("Problems", &html! { ul.problems { @for problem in &health.problems { li {
-                (badge(tone(problem.severity), &problem.kind))
-                span { (details(problem)) }
-            } } } }))
+        @if !causes.is_empty() {
+            (widgets::card("Problems", &html! { ul.problems { @for cause in &causes { (cause.render()) } } }))
         }
         (node_table(&health))
     };
     let subtitle = html! { (verdict) span { "As seen by node " (health.reported_by) } };
     Ok(tabbed("Health", body).subtitle(subtitle).live())
-}
-
-/// Shows a problem's message, links to its partitions, and its advice.
-fn details(problem: &Problem) -> Markup {
-    html! {
-        (shown(format::sentence(&problem.message)).up_to(SENTENCE_CHARS_MAX))
-        @for (topic, index) in problem.partitions.iter().filter_map(|it| it.rsplit_once('-')) {
-            " " a href=(link("/topic/why", &[("topic", topic), ("partition", index)])) { (shown(topic)) "-" (index) }
-        }
-        div.muted { (shown(format::sentence(&problem.advice)).up_to(SENTENCE_CHARS_MAX)) }
-    }
 }
 
 fn node_table(health: &ClusterHealth) -> Markup {

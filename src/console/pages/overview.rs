@@ -1,10 +1,13 @@
 //! The start page: the health of the cluster, its problems, and charts of the last hour.
 
+use std::collections::BTreeMap;
+
 use maud::{Markup, html};
 
 use super::brokers::Cluster;
 use super::{health, lag};
 use crate::activity::Load;
+use crate::causes::{self, Cause, Finding};
 use crate::context::Context;
 use crate::error::Result;
 use crate::host::TopicSummary;
@@ -12,36 +15,29 @@ use crate::layout::Page;
 use crate::params::link;
 use crate::widgets::{self, Tone, badge, stat};
 use crate::{chart, format};
-use milena_client::lag::Lag;
+use milena_client::lag::{Lag, Verdict};
 use milena_security::acl::{AclOperation, ResourceType};
-use milena_wire::model::health::{ClusterHealth, Severity, kind};
+use milena_wire::model::health::{Problem, Severity, kind};
 use milena_wire::model::{TopicPartition, is_internal, shown};
 
 const PROBLEMS_SHOWN: usize = 8;
-
-struct Problem {
-    tone: Tone,
-    text: String,
-    /// The page that explains the problem.
-    link: String,
-}
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let (cluster, checked) = tokio::join!(Cluster::load(cx), health::load(cx));
     let cluster = cluster?;
     let topics = cx.visible_topics();
     let mut problems = match &checked {
-        Some(checked) => cluster_problems(checked),
-        None => broker_problems(cx, &cluster),
+        Some(checked) => health::causes(cx, checked),
+        None => causes::group(&broker_problems(cx, &cluster), &topics, |_| true),
     };
-    problems.extend(topics.iter().flat_map(topic_problems));
-    problems.extend(group_problems(cx).await);
-    problems.sort_by_key(|problem| problem.tone);
+    problems.retain(|cause| cause.tone() != Tone::Plain);
+    add_group_problems(cx, &mut problems).await;
+    problems.sort_by_key(Cause::tone);
     let activity = cx.state.activity.borrow();
     let health = match problems.first() {
         None if !activity.has_all_groups => badge(Tone::Plain, "Measuring lag"),
         None => badge(Tone::Good, "Healthy"),
-        Some(worst) => badge(worst.tone, format::plural(problems.len(), "problem")),
+        Some(worst) => badge(worst.tone(), format::plural(problems.len(), "problem")),
     };
     let body = html! {
         @if !problems.is_empty() { (problem_list(&problems)) }
@@ -97,34 +93,15 @@ fn first_steps(cx: &Context, cluster: &Cluster) -> Markup {
     } } }
 }
 
-fn problem_list(problems: &[Problem]) -> Markup {
+fn problem_list(problems: &[Cause]) -> Markup {
     let list = html! { ul.problems {
-        @for problem in problems.iter().take(PROBLEMS_SHOWN) { li {
-            (badge(problem.tone, if problem.tone == Tone::Bad { "Critical" } else { "Warning" }))
-            span { (problem.text) }
-            a href=(problem.link) { "Explain" }
-        } }
+        @for cause in problems.iter().take(PROBLEMS_SHOWN) { (cause.render()) }
         @if problems.len() > PROBLEMS_SHOWN { li { span.muted {
             (format::count(problems.len() - PROBLEMS_SHOWN)) " more. See "
-            a href="/topics?sort=health" { "topics" } " and " a href="/groups?sort=lag" { "groups" } "."
+            a href="/health" { "health" } ", " a href="/topics?sort=health" { "topics" } " and " a href="/groups?sort=lag" { "groups" } "."
         } } }
     } };
     widgets::card("Current problems", &list)
-}
-
-/// Returns the problems of the health check, except those that are listed by topic.
-fn cluster_problems(checked: &ClusterHealth) -> Vec<Problem> {
-    checked
-        .problems
-        .iter()
-        .filter(|problem| problem.severity != Severity::Notice)
-        .filter(|problem| ![kind::OFFLINE, kind::UNDER_REPLICATED].contains(&&*problem.kind))
-        .map(|problem| Problem {
-            tone: health::tone(problem.severity),
-            text: format::sentence(&problem.message),
-            link: "/health".to_owned(),
-        })
-        .collect()
 }
 
 /// Returns the problems that a caller can see without the health check of the whole cluster.
@@ -136,54 +113,90 @@ fn broker_problems(cx: &Context, cluster: &Cluster) -> Vec<Problem> {
         .filter_map(|node| {
             let (tone, _, reason) = cluster.status(cx, node);
             (tone != Tone::Good).then(|| Problem {
-                tone,
-                text: format!("Broker {} {reason}.", node.id),
-                link: "/brokers".to_owned(),
+                kind: kind::BROKER_NOT_READY.to_owned(),
+                severity: if tone == Tone::Bad {
+                    Severity::Critical
+                } else {
+                    Severity::Warning
+                },
+                message: format!("broker {} {reason}", node.id),
+                partitions: Vec::new(),
+                advice: String::new(),
+                node: Some(node.id),
             })
         })
         .collect()
 }
 
-fn topic_problems(topic: &TopicSummary) -> impl Iterator<Item = Problem> {
-    let kinds = [
-        (Tone::Bad, &topic.offline, "without a leader"),
-        (
-            Tone::Warn,
-            &topic.under_replicated,
-            "with a replica outside the ISR",
-        ),
-    ];
-    kinds
-        .into_iter()
-        .filter_map(|(tone, partitions, condition)| {
-            let index = *partitions.first()?;
-            let first = TopicPartition::new(topic.name.as_str(), index);
-            let count = format::plural(partitions.len(), "partition");
-            let text = format!("Topic {} has {count} {condition}.", topic.name);
-            Some(Problem {
-                tone,
-                text,
-                link: widgets::partition_url("/topic/why", &first),
-            })
-        })
-}
-
-async fn group_problems(cx: &Context) -> Vec<Problem> {
+/// Lists a blocked group beneath its transaction, and one without a measurement beneath the failure
+/// of its topic.
+async fn add_group_problems(cx: &Context, causes: &mut Vec<Cause>) {
     let groups = visible_groups(cx);
-    let blocked = groups.iter().filter_map(|(_, _, blocked)| blocked.clone());
-    let transactions = lag::open_transactions(cx, blocked).await;
-    groups
-        .iter()
-        .flat_map(|(group, lag, blocked)| {
-            let transaction = blocked.as_ref().and_then(|it| transactions.get(it));
-            let findings = lag::findings(*lag, transaction).into_iter();
-            findings.map(move |finding| Problem {
-                tone: finding.tone,
-                text: format!("Group {} {}.", shown(group), finding.text),
-                link: link("/group/why", &[("group", group)]),
-            })
-        })
-        .collect()
+    let partitions = groups.iter().filter_map(|(_, _, blocked)| blocked.clone());
+    let transactions = lag::open_transactions(cx, partitions).await;
+    let mut unmeasured: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    let mut blocked = BTreeMap::new();
+    let mut others = Vec::new();
+    for (group, lag, partition) in &groups {
+        let transaction = partition.as_ref().and_then(|it| transactions.get(it));
+        if let Some(transaction) = transaction {
+            let entry = blocked.entry(transaction.producer_id);
+            entry.or_insert((transaction, Vec::new())).1.push(&**group);
+        }
+        let verdict = match lag.verdict {
+            Verdict::Blocked if transaction.is_some() => Verdict::Ok,
+            Verdict::Unknown => {
+                let cause = causes
+                    .iter()
+                    .position(|it| explains_unknown_lag(cx, it, group));
+                unmeasured.entry(cause).or_default().push(group);
+                Verdict::Ok
+            }
+            unexplained => unexplained,
+        };
+        others.extend(
+            lag::findings(Lag { verdict, ..*lag }, None)
+                .into_iter()
+                .map(|finding| {
+                    let text = format!("group {} {}", shown(group), finding.text);
+                    explained(finding.tone, text, link("/group/why", &[("group", group)]))
+                }),
+        );
+    }
+    for (cause, groups) in unmeasured {
+        let finding = Finding::of_groups(&groups, "whose lag cannot be measured");
+        match cause {
+            Some(index) => causes[index].consequences.push(finding),
+            None => causes.push(finding.into()),
+        }
+    }
+    for (transaction, groups) in blocked.into_values() {
+        let target = transaction
+            .transactional_id
+            .as_ref()
+            .map(|id| link("/transaction", &[("id", id)]));
+        let target = target.unwrap_or_else(|| "/transactions/hanging".to_owned());
+        let mut cause = explained(
+            Tone::Warn,
+            format!("consumers are blocked by {transaction}"),
+            target,
+        );
+        cause
+            .consequences
+            .push(Finding::of_groups(&groups, "waiting for it to end"));
+        causes.push(cause);
+    }
+    causes.extend(others);
+}
+
+fn explained(tone: Tone, text: String, target: String) -> Cause {
+    Finding::new(tone, text, vec![("Explain".to_owned(), target)]).into()
+}
+
+fn explains_unknown_lag(cx: &Context, cause: &Cause, group: &str) -> bool {
+    let activity = cx.state.activity.borrow();
+    let mut topics = activity.groups.get(group).into_iter().flatten();
+    topics.any(|it| it.lag.verdict == Verdict::Unknown && cause.topics.contains(&it.topic))
 }
 
 /// Returns the groups that the caller may describe, each with its lag and with a partition in which

@@ -39,9 +39,7 @@ pub(crate) fn list(cx: &Context) -> Page {
         "rate" => {
             topics.sort_by_cached_key(|topic| Reverse(activity.load(&topic.name).bytes_in as u64))
         }
-        "health" => {
-            topics.sort_by_key(|topic| Reverse((topic.offline.len(), topic.under_replicated.len())))
-        }
+        "health" => topics.sort_by_key(|topic| Reverse(topic.impaired_counts())),
         _ => {}
     }
     let (page, pager) = widgets::paginate(cx, &topics);
@@ -81,7 +79,7 @@ pub(crate) fn list(cx: &Context) -> Page {
 }
 
 fn health(topic: &TopicSummary) -> Markup {
-    match (topic.offline.len(), topic.under_replicated.len()) {
+    match topic.impaired_counts() {
         (0, 0) => badge(Tone::Good, "Healthy"),
         (0, count) => badge(Tone::Warn, format_args!("{count} under-replicated")),
         (count, _) => badge(Tone::Bad, format_args!("{count} offline")),

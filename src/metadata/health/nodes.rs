@@ -28,7 +28,8 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
                 "end it with `milena brokers end-maintenance --id {}`",
                 broker.id
             );
-            problems.push(problem(
+            problems.push(node_problem(
+                broker.id,
                 Severity::Notice,
                 kind::MAINTENANCE,
                 message,
@@ -47,10 +48,23 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
         problems.extend(voters.filter(|id| !is_voter_online(facts, **id)).map(|id| {
             let message = format!("voter {id} does not keep up with the metadata quorum");
             let advice = "start the node, or check its metadata disk and its controller listener";
-            problem(Severity::Warning, kind::QUORUM, message, advice)
+            node_problem(*id, Severity::Warning, kind::QUORUM, message, advice)
         }));
     }
     problems
+}
+
+fn node_problem(
+    node: BrokerId,
+    severity: Severity,
+    kind: &str,
+    message: String,
+    advice: &str,
+) -> Problem {
+    Problem {
+        node: Some(node),
+        ..problem(severity, kind, message, advice)
+    }
 }
 
 fn broker_problem(broker: &BrokerImage, status: Option<&BrokerStatus>) -> Option<Problem> {
@@ -82,7 +96,7 @@ fn broker_problem(broker: &BrokerImage, status: Option<&BrokerStatus>) -> Option
         ),
         Some(None) => return None,
     };
-    Some(problem(severity, kind, message, advice))
+    Some(node_problem(id, severity, kind, message, advice))
 }
 
 fn directory_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<Problem> {
@@ -118,7 +132,7 @@ fn directory_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<Pr
     };
     let path = shown(&directory.path);
     let message = format!("directory {path} of broker {broker} {state}");
-    Some(problem(severity, kind, message, advice))
+    Some(node_problem(broker, severity, kind, message, advice))
 }
 
 fn truncation_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<Problem> {
@@ -129,7 +143,15 @@ fn truncation_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<P
         "directory {path} of broker {broker} has committed records that a new leader lacked, from {count} truncation{plural}"
     );
     let advice = "`milena log-dirs --list-strays` shows their paths; read them with `milena dump-log --output json PATH` before they expire, then delete them with `milena log-dirs --remove-strays --path PATH`";
-    (count > 0).then(|| problem(Severity::Warning, kind::RECORDS_TRUNCATED, message, advice))
+    (count > 0).then(|| {
+        node_problem(
+            broker,
+            Severity::Warning,
+            kind::RECORDS_TRUNCATED,
+            message,
+            advice,
+        )
+    })
 }
 
 /// Whether a voter responds to the leader and has nearly all committed entries.

@@ -85,6 +85,9 @@ pub struct Problem {
     /// The first few affected partitions, as `topic-index`.
     pub partitions: Vec<String>,
     pub advice: String,
+    /// The broker or voter that has the problem, if it concerns one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<BrokerId>,
 }
 
 /// The state of one broker or voter.

@@ -1,5 +1,6 @@
 //! The services that a broker provides to its web console.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -15,8 +16,8 @@ use milena_api::authorization::{Authorization, DenialLogging};
 use milena_api::connection::IN_PROCESS;
 use milena_client::{Client, ClientError};
 use milena_console::{
-    Caller, GroupLag, Host, IdentityProvider, LocalFuture, Login, NodeReport, TopicActivity,
-    TopicLag, TopicSummary,
+    Caller, GroupLag, Host, IdentityProvider, ImpairedPartition, Impairment, LocalFuture, Login,
+    NodeReport, TopicActivity, TopicLag, TopicSummary,
 };
 use milena_metadata::{Image, TopicImage};
 use milena_net::connector::Random;
@@ -136,7 +137,15 @@ impl Host for BrokerHost {
 
     fn topics(&self) -> Vec<TopicSummary> {
         let image = self.in_process.image.load_full();
-        image.topics.values().map(|topic| summary(topic)).collect()
+        image
+            .topics
+            .values()
+            .map(|topic| {
+                summary(topic, || {
+                    (self.settings)(&image, &topic.name).min_insync_replicas
+                })
+            })
+            .collect()
     }
 
     fn is_compacted(&self, topic: &str) -> bool {
@@ -178,7 +187,9 @@ impl Host for BrokerHost {
     }
 }
 
-fn summary(topic: &TopicImage) -> TopicSummary {
+/// `min_isr` is called only for a topic with a missing replica, because it resolves all settings.
+fn summary(topic: &TopicImage, min_isr: impl FnOnce() -> i32) -> TopicSummary {
+    let min_isr = LazyCell::new(|| usize::try_from(min_isr()).unwrap_or(1));
     let mut summary = TopicSummary {
         name: topic.name.to_string(),
         partitions: topic.partitions.len(),
@@ -186,15 +197,30 @@ fn summary(topic: &TopicImage) -> TopicSummary {
         ..TopicSummary::default()
     };
     for (index, partition) in (0..).zip(&topic.partitions) {
-        if partition.leader == BrokerId::NONE {
-            summary.offline.push(index);
-            continue;
-        }
+        let has_leader = partition.leader != BrokerId::NONE;
+        summary.not_preferred +=
+            usize::from(has_leader && partition.replicas.first() != Some(&partition.leader));
         // Replicas that a reassignment is still adding do not count as missing.
-        if partition.isr.len() + partition.special().adding.len() < partition.replicas.len() {
-            summary.under_replicated.push(index);
-        }
-        summary.not_preferred += usize::from(partition.replicas.first() != Some(&partition.leader));
+        let is_present =
+            |id: &BrokerId| partition.isr.contains(id) || partition.special().adding.contains(id);
+        let replicas = partition.replicas.iter().copied();
+        let missing: Vec<_> = replicas
+            .filter(|id| !(has_leader && is_present(id)))
+            .collect();
+        let impairment = if !has_leader {
+            Impairment::Offline
+        } else if missing.is_empty() {
+            continue;
+        } else if partition.isr.len() < partition.required_isr(*min_isr) {
+            Impairment::UnderMinIsr
+        } else {
+            Impairment::UnderReplicated
+        };
+        summary.impaired.push(ImpairedPartition {
+            index,
+            impairment,
+            missing,
+        });
     }
     summary
 }
