@@ -47,10 +47,11 @@ class Cluster:
 
     The brokers are ready when the constructor returns. They stop on `close()`, at the end of a `with` block, or when
     this process exits. `config` takes the keys of `server.properties`, and an unknown one causes a warning.
+    With `console`, the web console is served at `console_url`.
     """
 
-    def __init__(self, nodes: int = 1, config: Mapping[str, object] | None = None) -> None:
-        command = [find_binary(), "--ephemeral", "--nodes", str(nodes)]
+    def __init__(self, nodes: int = 1, config: Mapping[str, object] | None = None, console: bool = False) -> None:
+        command = [find_binary(), "--ephemeral", "--nodes", str(nodes), *(["--console"] if console else [])]
         command += [f"--override={key}={_text(value)}" for key, value in (config or {}).items()]
         # A file, because a pipe that nobody reads would block the broker once it is full.
         self._log = tempfile.TemporaryFile()  # noqa: SIM115
@@ -58,6 +59,7 @@ class Cluster:
         ready = self._read_ready_line()
         self.bootstrap_servers: str = ready["bootstrap_servers"]
         self.control_url: str = ready["control_url"]
+        self.console_url: str | None = ready.get("console_url")
         try:
             for line in self.log().splitlines():
                 if line.startswith("warning: "):

@@ -66,9 +66,16 @@ async fn start_and_control(arguments: &ServeArguments) -> Result<ExitCode, Strin
     let overrides: Vec<_> = overrides
         .map(|text| split_override(text))
         .collect::<Result<_, _>>()?;
-    let settings: Vec<(&str, &str)> = overrides
-        .iter()
-        .map(|(key, value)| (key.as_str(), value.as_str()))
+    let console = arguments
+        .console
+        .then_some(EmbeddedCluster::CONSOLE_ON_FREE_PORT);
+    let settings: Vec<(&str, &str)> = console
+        .into_iter()
+        .chain(
+            overrides
+                .iter()
+                .map(|(key, value)| (key.as_str(), value.as_str())),
+        )
         .collect();
     let is_fixed = |key: &str| KEYS_OF_NODES.contains(&key) && (nodes > 1 || key.ends_with(".id"));
     if let Some((key, _)) = settings.iter().find(|(key, _)| is_fixed(key)) {

@@ -295,6 +295,9 @@ struct ServeArguments {
     /// Number of nodes of an ephemeral cluster [default: 1]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(1..=9))]
     nodes: Option<u8>,
+    /// Serve the web console of each ephemeral node on a free port
+    #[arg(long)]
+    console: bool,
     /// Stop when the parent process exits
     #[arg(long, hide = true)]
     with_parent: bool,

@@ -70,6 +70,7 @@ const SCOPES: &[(&str, &str, &str)] = &[
     ("reassign", "--timeout", "--execute --cancel"),
     ("reassign", "--preserve-throttles", "--verify --cancel"),
     ("serve", "--nodes", "--ephemeral"),
+("serve", "--console", "--ephemeral"),
     ("topics", "--replication-factor --config --if-not-exists", "--create"),
     ("topics", "--partitions --replica-assignment", "--create --alter"),
     ("topics", "--topic-id", "--list --describe"),

@@ -19,7 +19,8 @@ pub(super) struct SourceArguments {
     #[arg(value_name = "FILE", conflicts_with = "config")]
     pub(super) file: Option<PathBuf>,
     /// Broker configuration file, as an alternative to FILE
-    #[arg(short, long, value_name = "FILE")]
+    // These abbreviations would be ambiguous because of --console.
+    #[arg(short, long, aliases = ["c", "co", "con"], value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
     /// Also read KAFKA_* environment variables, as container images do. For example, KAFKA_LOG_DIRS
     /// sets log.dirs. They override FILE

@@ -83,19 +83,22 @@ impl Control {
     pub(super) async fn describe(&self) -> Value {
         let cluster = self.cluster.lock().await;
         let nodes = (1..).zip(&self.addresses).map(|(id, address)| {
-            json!({
+            let node = json!({
                 "id": id,
                 "address": address,
                 "running": cluster.broker(id).is_some(),
                 "isolated": self.faults.is_isolated(id),
-            })
+            });
+            with_console(node, cluster.console_url(id))
         });
-        json!({
+        let state = json!({
             "bootstrap_servers": cluster.bootstrap_servers(),
             "control_url": format!("http://{}", self.address),
             "nodes": nodes.collect::<Vec<_>>(),
             "pending_failures": self.faults.pending_failures(),
-        })
+        });
+        let mut ids = (1..).take(self.addresses.len());
+        with_console(state, ids.find_map(|id| cluster.console_url(id)))
     }
 
     async fn route(&self, request: &Request) -> Result<Value, Rejection> {
@@ -234,6 +237,13 @@ impl Control {
         }
         self.faults.fail(failure).map_err(invalid)
     }
+}
+
+fn with_console(mut object: Value, url: Option<String>) -> Value {
+    if let Some(url) = url {
+        object["console_url"] = url.into();
+    }
+    object
 }
 
 fn no_route() -> Rejection {

@@ -1,7 +1,7 @@
 //! A cluster of several brokers within one process.
 //!
 //! Used by host programs and, through `testing`, by their tests. Each broker has its own threads,
-//! environment and two ports. Invariant: a restarted broker keeps its ports.
+//! environment and ports. Invariant: a restarted broker keeps its ports.
 
 use std::io;
 use std::path::Path;
@@ -16,6 +16,7 @@ use milena_net::ReservedPort;
 
 /// The default replication factor, if there are enough brokers.
 const REPLICAS: usize = 3;
+const CONSOLE_LISTENER: &str = "milena.console.listener";
 
 /// Why an embedded cluster did not start.
 #[derive(Debug, thiserror::Error)]
@@ -79,22 +80,41 @@ impl std::fmt::Debug for Member {
     }
 }
 
-/// The ports of a broker's client and controller listeners.
+/// The ports of a broker's client listener, controller listener and web console.
 struct Ports {
     clients: ReservedPort,
     controllers: ReservedPort,
+    console: Option<ReservedPort>,
 }
 
 impl Ports {
-    fn reserve() -> io::Result<Ports> {
+    fn reserve(settings: &[(&str, &str)]) -> io::Result<Ports> {
+        let console = settings.iter().rfind(|(key, _)| *key == CONSOLE_LISTENER);
+        let needs_port = console == Some(&EmbeddedCluster::CONSOLE_ON_FREE_PORT);
         Ok(Ports {
             clients: ReservedPort::on_loopback()?,
             controllers: ReservedPort::on_loopback()?,
+            console: needs_port.then(ReservedPort::on_loopback).transpose()?,
         })
+    }
+
+    /// Loads the settings with the console's reserved port, if it has one.
+    fn configure(
+        &self,
+        settings: &[(&str, &str)],
+        load: impl Fn(&[(&str, &str)]) -> Result<ServerConfig, ConfigError>,
+    ) -> Result<ServerConfig, ConfigError> {
+        let address = self.console.as_ref().map(|port| port.address().to_string());
+        let console = address.as_deref().map(|it| (CONSOLE_LISTENER, it));
+        load(&[settings, console.as_slice()].concat())
     }
 }
 
 impl EmbeddedCluster {
+    /// The setting that gives each broker a web console on a port of its own.
+    #[doc(hidden)]
+    pub const CONSOLE_ON_FREE_PORT: (&str, &str) = (CONSOLE_LISTENER, "127.0.0.1:0");
+
     /// Starts `brokers` brokers with these `server.properties` settings, and returns once all of
     /// them serve requests. `environment` is called once per broker, for example
     /// [`Environment::in_memory`].
@@ -117,12 +137,12 @@ impl EmbeddedCluster {
         settings: &[(&str, &str)],
         faults: &Faults,
     ) -> Result<EmbeddedCluster, EmbeddedClusterError> {
-        let ports = Ports::reserve()?;
+        let ports = Ports::reserve(settings)?;
         let listeners = format!("PLAINTEXT://{}", ports.clients.address());
         let settings = [&[("listeners", listeners.as_str())], settings].concat();
         let mut cluster = EmbeddedCluster {
             members: vec![Member {
-                config: ServerConfig::embedded(&settings)?,
+                config: ports.configure(&settings, ServerConfig::embedded)?,
                 environment: Environment::in_memory(),
                 faults: Some(faults.clone()),
                 running: None,
@@ -151,7 +171,7 @@ impl EmbeddedCluster {
         faults: Option<&Faults>,
     ) -> Result<EmbeddedCluster, EmbeddedClusterError> {
         let ports: Vec<Ports> = (0..brokers.max(1))
-            .map(|_| Ports::reserve())
+            .map(|_| Ports::reserve(settings))
             .collect::<io::Result<_>>()?;
         let mut voters = Vec::new();
         let mut clients = Vec::new();
@@ -217,6 +237,13 @@ impl EmbeddedCluster {
     pub fn broker(&self, id: i32) -> Option<&BrokerHandle> {
         self.index_of(id)
             .and_then(|index| self.members[index].running.as_ref())
+    }
+
+    /// Returns the URL of a running broker's web console, if it serves one.
+    #[doc(hidden)]
+    pub fn console_url(&self, id: i32) -> Option<String> {
+        let console = self.members[self.index_of(id)?].config.console()?;
+        Some(console.url(self.broker(id)?.console_address()?))
     }
 
     /// Returns the running brokers.
@@ -338,7 +365,7 @@ fn config(
         ("controller.quorum.voters", voters),
         ("log.dirs", &directories),
     ];
-    Ok(ServerConfig::of(&[&first, settings, &last].concat())?)
+    Ok(ports.configure(&[&first, settings, &last].concat(), ServerConfig::of)?)
 }
 
 #[cfg(test)]
