@@ -222,3 +222,12 @@ def test_the_broker_outlives_the_thread_that_started_it() -> None:
     with started[0] as kafka:
         assert send(producer_of(kafka), b"alive") is None
         assert stored(kafka) == [b"alive"]
+
+
+def test_the_console_is_served_on_request(kafka: milena.Cluster) -> None:
+    assert kafka.console_url is None
+    with milena.Cluster(console=True) as cluster:
+        cluster.create_topic("letters")
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with direct.open(f"{cluster.console_url}/topics", timeout=SECONDS_MAX) as page:
+            assert b"letters" in page.read()

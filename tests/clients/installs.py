@@ -33,7 +33,7 @@ OPEN_AUTHORIZER = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.S
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
 FOR_CLUSTERS = ["health", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster"]
 FOR_ONE_BROKER = ["lag", "operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering",
-                  "tier-stores", "tier-recovery"]
+                  "tier-stores", "tier-recovery", "console-access"]
 # Checks that assume a single broker, by suite. They are skipped on a cluster.
 CHECKS_FOR_ONE_BROKER = {
     "kcat": ["metadata of the cluster lists this broker as controller"],
@@ -160,10 +160,15 @@ def alerts() -> tuple[list[str], dict[str, str]]:
     return [sys.executable, str(SUITES_DIR / "alerts.py")], {"PROMTOOL": promtool}
 
 
-def console() -> tuple[list[str], dict[str, str]]:
+def console(script: str = "console.py") -> tuple[list[str], dict[str, str]]:
     debian("chromium")
     interpreter = python("browser", [PYTHON_PACKAGES[0], "playwright==1.66.1"])
-    return [interpreter, str(SUITES_DIR / "console.py")], {}
+    return [interpreter, str(SUITES_DIR / script)], {}
+
+
+def console_access() -> tuple[list[str], dict[str, str]]:
+    debian("nginx")
+    return console("console_access.py")
 
 
 def terminal():
@@ -336,6 +341,7 @@ SUITES = {
     "durability": with_jars("durability"),
     "logins": logins,
     "console": console,
+    "console-access": console_access,
     "tiering": tiering,
     "tier-stores": tier_stores,
     "tier-recovery": lambda: streams("tier_recovery"),

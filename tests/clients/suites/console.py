@@ -4,27 +4,28 @@ With CONSOLE_SCREENSHOTS=DIRECTORY, the main pages are saved at desktop and phon
 """
 import base64
 import json
-import os
 import pathlib
-import shutil
+import re
 from collections.abc import Callable
 from typing import Any
 
+import console_records
 import harness
 from checks import check, equal, finish, true
-from confluent_kafka import Consumer, Producer, ShareConsumer
-from confluent_kafka.admin import ConfigResource
-from console_site import SECONDS, Site, leave_hanging_transaction, wait_until
-from playwright.sync_api import Browser, expect, sync_playwright
+from confluent_kafka import Consumer, Producer, ShareConsumer, TopicPartition
+from confluent_kafka.admin import ConfigResource, NewTopic
+from console_site import SECONDS, Site, await_console, chromium, leave_hanging_transaction, wait_until
+from playwright.sync_api import Browser, expect
 
 MARKUP = "<img id=injected src=x onerror=alert(1)>\"'&/../"
 BIG = "12345678901234567890123"
 EPOCH_MS = 4_000_000_000_000  # 2096-10-02T07:06:40Z, which retention never deletes.
 SETTINGS = ["group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3",
-            "share.coordinator.state.topic.num.partitions=3",
+            "share.coordinator.state.topic.num.partitions=3", "milena.lag.interval.ms=1000",
             f"log.message.timestamp.after.max.ms={2**62}", "auto.create.topics.enable=false"]
 PAGES = ["/", "/topics", "/topics/create", "/topic?topic=orders", "/topic/records?topic=orders", "/topic/configs?topic=orders",
          "/topic/record?topic=orders&partition=0&offset=0", "/topic/why?topic=orders&partition=0", "/groups", "/brokers",
+         "/health", "/quotas/set", "/topic/configs/edit?topic=orders&config=retention.ms",
          "/broker?broker=1", "/transactions", "/balance", "/balance/replicate", "/reassignments", "/acls", "/acls/create", "/users", "/quotas"]
 
 
@@ -35,15 +36,18 @@ def topics(site: Site) -> None:
     site.submit("Create topic", topic=MARKUP)
     site.shows("Request rejected")
     equal(site.page.locator("#topic").input_value(), MARKUP, "the rejected name")
-    site.submit("Create topic", topic="orders", partitions=2, configs="retention.ms=86400000")
+    site.submit("Create topic", topic="orders", partitions=2, configs="retention.ms=1 day")
     site.shows("Topic created", "2 partitions")
     site.page.get_by_text("Manage").click()
     site.follow("Add partitions")
     site.submit("Add partitions", partitions=3)
     wait_until("the topic has three partitions", lambda: len(site.topics()["orders"].partitions) == 3)
     site.follow("Configuration")
+    site.shows("86400000 (1 day)", "-1 (unlimited)")
     site.follow("Edit retention.ms")
-    site.submit("Save", value=7_200_000)
+    site.submit("Save", value="6m")
+    site.shows("Request rejected")
+    site.submit("Save", value="2 hours")
     site.shows("Changes saved")
     resource = ConfigResource("topic", "orders")
     wait_until("the key is set", lambda: site.admin.describe_configs([resource])[resource].result()["retention.ms"].value == "7200000")
@@ -56,17 +60,25 @@ def records(site: Site) -> None:
                              "headers": {"trace": f"id-{n}."}} for n in range(120)])
     for start, link, order in [("", "Older records", range(119, -1, -1)), ("oldest", "Newer records", range(120))]:
         site.open("/topic/records", topic="orders", **{"from": start})
-        keys = site.page.locator("td.key").all_inner_texts()
+        keys = site.keys()
         while site.page.get_by_role("link", name=link).count():
             site.follow(link)
-            keys += site.page.locator("td.key").all_inner_texts()
+            keys += site.keys()
         equal(keys, [f"key-{n}" for n in order], "keys of all pages")
+        backwards = site.keys()
+        while (previous := site.page.locator(".pager [rel=prev]")).count():
+            site.follow(previous.inner_text())
+            backwards = site.keys() + backwards
+        equal(backwards, keys, "keys when paging back")
+    site.open("/topic", topic="orders")
+    site.shows("Records\n120\n")
+    site.open_until("\t120\t", "/topics")
     site.open("/topic/records", topic="orders")
     for fields, expected in [({"q": "VALUE-7."}, [7]), ({"q": "id-8.", "in": "headers"}, [8]), ({"in": "value"}, []),
                              ({"q": "", "from": "time", "time": "2096-10-02T07:08:38"}, [118, 119]),
                              ({"from": "offset", "offset": 39, "partition": 1}, [118])]:
         site.submit("Show", **fields)
-        equal(site.page.locator("td.key").all_inner_texts(), [f"key-{n}" for n in expected], f"keys for {fields}")
+        equal(site.keys(), [f"key-{n}" for n in expected], f"keys for {fields}")
 
 
 def produce_and_export(site: Site) -> None:
@@ -187,7 +199,7 @@ def users_and_quotas(site: Site) -> None:
     site.shows("No SCRAM users")
     site.open("/quotas")
     site.follow("Set quota")
-    site.submit("Save", client=MARKUP, quota="producer_byte_rate", limit=1 << 20)
+    site.submit("Save", client=MARKUP, quota="producer_byte_rate", limit="1 MiB")
     site.shows(MARKUP, "1 MiB/s")
     site.follow("Delete")
     site.submit("Delete quota")
@@ -195,14 +207,9 @@ def users_and_quotas(site: Site) -> None:
 
 
 def layout(site: Site) -> None:
-    directory = os.environ.get("CONSOLE_SCREENSHOTS")
-    for number, target in enumerate(PAGES):
+    for target in PAGES:
         equal(site.page.goto(target).status, 200, f"status of {target}")
-        for width in (375, 1280):
-            site.page.set_viewport_size({"width": width, "height": 800})
-            equal(site.page.evaluate("document.documentElement.scrollWidth"), width, f"width of {target}")
-            if directory:
-                site.page.screenshot(path=f"{directory}/{site.port}-{number}-{width}.png", full_page=True)
+        site.fits("page" + target.partition("?")[0].replace("/", "-"))
     site.open("/topics")
     site.page.keyboard.press("/")
     expect(site.page.get_by_role("searchbox")).to_be_focused()
@@ -245,11 +252,8 @@ def run(prefix: str, site: Site, *flows: Callable[[Site], None]) -> None:
             raise SystemExit("the topic that the other flows need was not created")
 
 
-COMMON = [topics, records, produce_and_export, live_tail, groups, share_groups, transactions, users_and_quotas, layout, guards]
-
-
-def await_console(node: harness.Broker, starts: int = 1) -> None:
-    wait_until("the console is served", lambda: node.log.read_text().count("the web console is served") == starts)
+COMMON = [topics, records, produce_and_export, live_tail, groups, share_groups, transactions, users_and_quotas, layout, guards,
+          *console_records.FLOWS]
 
 
 def one_node(browser: Browser) -> None:
@@ -275,14 +279,14 @@ def one_node(browser: Browser) -> None:
             node.stop()
             node.overrides.append("milena.console=read-only")
             node.start()
-            await_console(node, starts=2)
+            await_console(node)
             site.open_until("3 partitions", "/topic", topic="orders")
             equal(site.main.get_by_text("Produce record").count(), 0, "number of buttons")
             equal(site.post("/topic/delete", topic="orders", confirm="orders"), 403, "status")
             node.stop()
             node.overrides.pop()
             node.start()
-            await_console(node, starts=3)
+            await_console(node)
             site.open_until("last", "/topic/records", topic="orders", partition=0)
         run("one node", site, deletion)
     finally:
@@ -352,6 +356,32 @@ def rights(site: Site, guest: Site) -> None:
     guest.open_until("Sign in", "/topics")
 
 
+def dead_broker(site: Site, third: harness.Broker) -> None:
+    site.admin.create_topics([NewTopic("single", 1, replica_assignment=[[3]])])["single"].result()
+    site.produce("single", [{"value": "x"}])
+    for group in ("billing", "shipping"):
+        consumer = Consumer({**site.kafka, "group.id": group})
+        consumer.commit(offsets=[TopicPartition("single", 0, 1)], asynchronous=False)
+        consumer.close()
+    third.kill()
+    problems = site.page.locator(".problems > li", has_text=re.compile(r"roker 3|oter 3|orders|single|billing"))
+    site.open_until("2 groups whose lag cannot be measured", "/")
+    for path in ("/", "/health"):
+        site.open_until("Voter 3 does not keep up", path)
+        equal(problems.count(), 1, f"number of problems at {path}")
+        site.shows("2 of 3", "Critical", "Broker 3 is fenced", "1 partition without a leader", "with a replica outside the ISR")
+        site.fits("dead-broker" + path.replace("/", "-"))
+    site.page.set_viewport_size({"width": 375, "height": 800})
+    label = site.page.evaluate("getComputedStyle(document.querySelector('td:has(.badge)'), '::before').content")
+    true("Safe to stop" in label, f"the label on a phone is {label}")
+    site.follow("orders", problems)
+    site.shows("Decisions", "broker 3")
+    site.open("/topic/records", topic="single")
+    site.fits("offline-records")
+    site.shows("The records of partition 0 are not shown")
+    site.open_until("unknown", "/topics", q="single")
+
+
 def three_nodes(browser: Browser) -> None:
     jaas = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="node" password="n" user_node="n" user_alice="secret";'
     cluster = harness.Cluster(pathlib.Path.cwd() / "three", [
@@ -382,13 +412,8 @@ def three_nodes(browser: Browser) -> None:
         with check("three nodes: a user has only the rights of the ACLs, on every broker"):
             rights(site, Site(browser, ports[1], kafka))
         run("three nodes", site, reassignment, balancing)
-        with check("three nodes: a killed broker is a problem with an explanation"):
-            cluster.nodes[2].kill()
-            site.open_until("Topic orders has 3 partitions with a replica outside the ISR", "/")
-            site.open_until("Broker 3 is fenced", "/")
-            site.shows("2 of 3")
-            site.follow("Explain", site.page.locator("li", has_text="Topic orders"))
-            site.shows("Decisions", "broker 3")
+        with check("three nodes: a killed broker is one problem, with its consequences"):
+            dead_broker(site, cluster.nodes[2])
         run("three nodes", site, deletion)
         with check("three nodes: signing out ends the session"):
             cookie = "; ".join(f"{cookie['name']}={cookie['value']}" for cookie in site.page.context.cookies())
@@ -398,10 +423,7 @@ def three_nodes(browser: Browser) -> None:
         cluster.kill()
 
 
-with sync_playwright() as playwright:
-    chromium = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=[
-        "--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync",
-        "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"])
-    one_node(chromium)
-    three_nodes(chromium)
+with chromium() as instance:
+    one_node(instance)
+    three_nodes(instance)
 finish()

@@ -1,16 +1,20 @@
 """The console of a server under test, as a browser and a Kafka client see it."""
+import contextlib
 import functools
 import http.client
+import os
+import shutil
 import socket
 import struct
 import urllib.parse
+from collections.abc import Iterator
 from typing import Any
 
 import harness
 from checks import equal, true
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
-from playwright.sync_api import Browser, Locator, expect
+from playwright.sync_api import Browser, Locator, expect, sync_playwright
 
 from wire import crc32c, varint
 
@@ -21,14 +25,30 @@ expect.set_options(timeout=SECONDS * 1000)
 wait_until = functools.partial(harness.wait_until, seconds=SECONDS)
 
 
+@contextlib.contextmanager
+def chromium() -> Iterator[Browser]:
+    """Start a browser that reaches only loopback. Unlike 127.0.0.1, the name ops.test is not a secure context."""
+    with sync_playwright() as playwright:
+        yield playwright.chromium.launch(executable_path=shutil.which("chromium"), args=[
+            "--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync",
+            "--no-proxy-server",
+            "--host-resolver-rules=MAP ops.test 127.0.0.1, MAP localhost 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"])
+
+
+def await_console(node: harness.Broker) -> None:
+    wait_until("the console is served", lambda: "the web console is served" in node.output())
+
+
 class Site:
     """A browser session on one node's console. It collects script errors and policy violations in `faults`."""
 
-    def __init__(self, browser: Browser, port: int, kafka: dict[str, Any], **options: Any) -> None:
+    def __init__(self, browser: Browser, port: int, kafka: dict[str, Any], url: str = "") -> None:
+        """`url` is that of a proxy. `request` and `post` bypass it."""
+        self.url = url
         self.port = port
         self.kafka = kafka
         self.faults: list[str] = []
-        self.page = browser.new_context(base_url=f"http://127.0.0.1:{port}", **options).new_page()
+        self.page = browser.new_context(base_url=f"http://127.0.0.1:{port}", ignore_https_errors=True).new_page()
         self.page.on("pageerror", lambda error: self.faults.append(str(error)))
         self.page.on("dialog", lambda dialog: (self.faults.append("a dialog opened"), dialog.dismiss()))
         self.page.on("console", lambda line: "Content Security Policy" in line.text and self.faults.append(line.text))
@@ -38,7 +58,7 @@ class Site:
 
     def open(self, path: str, **query: object) -> int:
         """Open a page and return its HTTP status."""
-        return self.page.goto(f"{path}?{urllib.parse.urlencode(query)}").status
+        return self.page.goto(f"{self.url}{path}?{urllib.parse.urlencode(query)}").status
 
     def open_until(self, text: str, path: str, **query: object) -> None:
         wait_until(f"{path} shows {text!r}", lambda: self.open(path, **query) == 200 and text in self.main.inner_text())
@@ -62,6 +82,25 @@ class Site:
         for text in texts:
             true(text in shown, f"{text!r} is missing from {shown[:400]!r}")
         equal(self.page.locator("#injected").count(), 0, "number of injected elements")
+
+    def fits(self, name: str) -> None:
+        """Check that the page fits a phone and a desktop. With $CONSOLE_SCREENSHOTS, save both in that directory."""
+        for width in (375, 1280):
+            self.page.set_viewport_size({"width": width, "height": 800})
+            if directory := os.environ.get("CONSOLE_SCREENSHOTS"):
+                self.page.screenshot(path=f"{directory}/{name}-{width}.png", full_page=True)
+            equal(self.page.evaluate("document.documentElement.scrollWidth"), width, f"width of {name}")
+
+    def keys(self) -> list[str]:
+        return self.page.locator("td.key").all_inner_texts()
+
+    def copy(self, button: Locator) -> str:
+        """Click a button that copies, and return the text that a user could then paste."""
+        button.click()
+        expect(button).to_have_text("Copied")
+        self.page.evaluate("document.onpaste = (event) => { window.pasted = event.clipboardData.getData('text/plain'); }; 0")
+        self.page.keyboard.press("Control+V")
+        return self.page.evaluate("window.pasted")
 
     def sign_in(self, user: str, password: str) -> None:
         self.open("/login")

@@ -175,7 +175,7 @@ with check("a group that waits for an open transaction is blocked, and the trans
     named = "blocked by open transaction checkout-7 at offset 7 of payments-0"
     has(milena(ALL, "why", "group", "ledger").stdout, named, "milena why transaction checkout-7")
     shows("/group?group=ledger", named, "Verdict Blocked")
-    shows("/", f"Group ledger is {named}")
+    shows("/", f"Consumers are {named}", "1 group waiting for it to end. ledger")
     writer.commit_transaction(SECONDS)
     member.commit(read(member, 4)[-1], asynchronous=False)
     wait_for_value("the status before the last marker", lambda: (burrow("ledger")[:2], hours("groups", "ledger")), (("OK", "ok"), [0] * 3))
