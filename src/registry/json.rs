@@ -1,0 +1,212 @@
+//! A JSON value that keeps the order of members and the digits of numbers, on which the canonical
+//! text of a schema depends. In `serde_json`, those features would apply to the whole workspace.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::de::IgnoredAny;
+
+use crate::format::SchemaError;
+
+pub const DEPTH_MAX: usize = 128;
+
+/// `Display` prints compact JSON.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Json {
+    Null,
+    Bool(bool),
+    Number(String),
+    String(String),
+    Array(Vec<Json>),
+    /// The names are unique. A repeated one has its first position and its last value.
+    Object(Vec<(String, Json)>),
+}
+
+fn invalid(error: serde_json::Error) -> SchemaError {
+    SchemaError::Invalid(format!("invalid JSON: {error}"))
+}
+
+impl Json {
+    pub fn parse(text: &str) -> Result<Json, SchemaError> {
+        let text = text.trim_start_matches('\u{feff}');
+        serde_json::from_str::<IgnoredAny>(text).map_err(invalid)?;
+        Reader(text).value(0)
+    }
+
+    /// Returns a member of an object, by linear search.
+    pub fn get(&self, name: &str) -> Option<&Json> {
+        let mut members = self.as_object()?.iter();
+        members.find_map(|(key, value)| (key == name).then_some(value))
+    }
+
+    pub fn as_str(&self) -> Option<&str> {
+        match self {
+            Json::String(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    pub fn as_array(&self) -> Option<&[Json]> {
+        match self {
+            Json::Array(elements) => Some(elements),
+            _ => None,
+        }
+    }
+
+    pub fn as_object(&self) -> Option<&[(String, Json)]> {
+        match self {
+            Json::Object(members) => Some(members),
+            _ => None,
+        }
+    }
+
+    /// Sorts the members of all objects, in the order of Java's strings.
+    pub fn sort_members(&mut self) {
+        match self {
+            Json::Array(elements) => elements.iter_mut().for_each(Json::sort_members),
+            Json::Object(members) => {
+                members.sort_by(|(a, _), (b, _)| a.encode_utf16().cmp(b.encode_utf16()));
+                members.iter_mut().for_each(|(_, it)| it.sort_members());
+            }
+            _ => {}
+        }
+    }
+}
+
+/// The rest of a valid document.
+struct Reader<'a>(&'a str);
+
+impl Reader<'_> {
+    /// Skips separators, and then `bracket` if that is next.
+    fn skip(&mut self, bracket: char) -> bool {
+        self.0 = self.0.trim_start_matches([',', ':', ' ', '\t', '\r', '\n']);
+        self.0
+            .strip_prefix(bracket)
+            .map(|rest| self.0 = rest)
+            .is_some()
+    }
+
+    fn string(&mut self) -> Result<String, SchemaError> {
+        let mut strings = serde_json::Deserializer::from_str(self.0).into_iter();
+        let text = strings.next().transpose().map_err(invalid)?;
+        self.0 = &self.0[strings.byte_offset()..];
+        Ok(text.unwrap_or_default())
+    }
+
+    fn value(&mut self, depth: usize) -> Result<Json, SchemaError> {
+        if depth > DEPTH_MAX {
+            return Err(SchemaError::TooComplex("its JSON has more than 128 levels"));
+        }
+        if self.skip('[') {
+            let mut elements = Vec::new();
+            while !self.skip(']') {
+                elements.push(self.value(depth + 1)?);
+            }
+            elements.shrink_to_fit();
+            return Ok(Json::Array(elements));
+        }
+        if self.skip('{') {
+            return self.members(depth).map(Json::Object);
+        }
+        if self.0.starts_with('"') {
+            return self.string().map(Json::String);
+        }
+        let end = self.0.find([',', ']', '}', ' ', '\t', '\r', '\n']);
+        let literal;
+        (literal, self.0) = self.0.split_at(end.unwrap_or(self.0.len()));
+        Ok(match literal {
+            "null" => Json::Null,
+            "true" => Json::Bool(true),
+            "false" => Json::Bool(false),
+            number => Json::Number(number.to_owned()),
+        })
+    }
+
+    fn members(&mut self, depth: usize) -> Result<Vec<(String, Json)>, SchemaError> {
+        let mut members: Vec<(String, Json)> = Vec::new();
+        let mut positions = BTreeMap::new();
+        while !self.skip('}') {
+            let name = self.string()?;
+            let value = self.value(depth + 1)?;
+            let position = *positions.entry(name.clone()).or_insert(members.len());
+            match members.get_mut(position) {
+                Some(member) => member.1 = value,
+                None => members.push((name, value)),
+            }
+        }
+        members.shrink_to_fit();
+        Ok(members)
+    }
+}
+
+/// Displays text as a JSON string, with the escapes that Java's Jackson writes.
+pub struct Quoted<'a>(pub &'a str);
+
+impl fmt::Display for Quoted<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("\"")?;
+        let mut rest = self.0;
+        while let Some(at) = rest
+            .bytes()
+            .position(|it| matches!(it, ..b' ' | b'"' | b'\\'))
+        {
+            f.write_str(&rest[..at])?;
+            match rest.as_bytes()[at] {
+                0x08 => f.write_str(r"\b")?,
+                0x0c => f.write_str(r"\f")?,
+                byte @ (b'\t' | b'\n' | b'\r' | b'"' | b'\\') => {
+                    write!(f, "{}", byte.escape_ascii())?
+                }
+                byte => write!(f, r"\u{byte:04X}")?,
+            }
+            rest = &rest[at + 1..];
+        }
+        write!(f, "{rest}\"")
+    }
+}
+
+impl fmt::Display for Json {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let separator = |index| if index == 0 { "" } else { "," };
+        match self {
+            Json::Null => f.write_str("null"),
+            Json::Bool(value) => value.fmt(f),
+            Json::Number(digits) => f.write_str(digits),
+            Json::String(text) => Quoted(text).fmt(f),
+            Json::Array(elements) => {
+                f.write_str("[")?;
+                for (index, element) in elements.iter().enumerate() {
+                    write!(f, "{}{element}", separator(index))?;
+                }
+                f.write_str("]")
+            }
+            Json::Object(members) => {
+                f.write_str("{")?;
+                for (index, (name, value)) in members.iter().enumerate() {
+                    write!(f, "{}{}:{value}", separator(index), Quoted(name))?;
+                }
+                f.write_str("}")
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn order_and_digits_are_kept() {
+        let text = r#" {"z": 1, "a": [1.50, 1e999, null, {}], "z": "\u001b\n\"\u00fd"} "#;
+        let expected = r#"{"z":"\u001B\n\"ý","a":[1.50,1e999,null,{}]}"#;
+        assert_eq!(Json::parse(text).unwrap().to_string(), expected);
+        for text in [
+            "",
+            "[1,]",
+            r#""\ud800""#,
+            &("[".repeat(9_999) + &"]".repeat(9_999)),
+        ] {
+            assert!(Json::parse(text).is_err());
+        }
+    }
+}
