@@ -1,0 +1,76 @@
+//! Matches property names against `patternProperties`, in Java's dialect as Confluent's registry
+//! does. A pattern is compiled only when a check needs it.
+//!
+//! Invariant: the budget is charged for the worst case before compiling or matching.
+
+use std::collections::BTreeMap;
+
+use milena_patterns::java_regex::{PatternError, translate};
+use regex::{Regex, RegexBuilder};
+
+use crate::format::{Budget, SchemaError};
+
+const PATTERN_BYTES_MAX: usize = 1_000;
+/// The size limits to try. The `regex` crate does not report sizes, so the limit is the estimate.
+const PROGRAM_BYTES: [usize; 3] = [8 << 10, 64 << 10, 512 << 10];
+const CACHE_BYTES_MAX: usize = 1 << 20;
+
+/// Returns why Java would reject a pattern, as far as that is known without compiling it.
+pub(super) fn syntax_error(pattern: &str) -> Option<&'static str> {
+    match (pattern.len() <= PATTERN_BYTES_MAX).then(|| translate(pattern))? {
+        Err(PatternError::Syntax(cause)) => Some(cause),
+        _ => None,
+    }
+}
+
+/// The compiled patterns of one check, with their estimated sizes.
+#[derive(Default)]
+pub(super) struct PatternCache<'a> {
+    programs: BTreeMap<&'a str, (Regex, usize)>,
+    bytes: usize,
+}
+
+impl<'a> PatternCache<'a> {
+    /// Returns `None` if the pattern is too large or uses a feature such as look-ahead.
+    pub(super) fn is_match(
+        &mut self,
+        pattern: &'a str,
+        name: &str,
+        budget: &Budget,
+    ) -> Result<Option<bool>, SchemaError> {
+        if !self.programs.contains_key(pattern) {
+            let Some((regex, bytes)) = compile(pattern, budget)? else {
+                return Ok(None);
+            };
+            if self.bytes + bytes > CACHE_BYTES_MAX {
+                *self = PatternCache::default();
+            }
+            self.bytes += bytes;
+            self.programs.insert(pattern, (regex, bytes));
+        }
+        let (regex, bytes) = &self.programs[pattern];
+        budget.spend((name.len() + 1).saturating_mul(bytes / 256))?;
+        Ok(Some(regex.is_match(name)))
+    }
+}
+
+fn compile(pattern: &str, budget: &Budget) -> Result<Option<(Regex, usize)>, SchemaError> {
+    budget.spend(pattern.len())?;
+    let Some(Ok(source)) = (pattern.len() <= PATTERN_BYTES_MAX).then(|| translate(pattern)) else {
+        return Ok(None);
+    };
+    for bytes in PROGRAM_BYTES {
+        budget.spend(bytes / 2 + source.len() * 10)?;
+        match RegexBuilder::new(&source)
+            .size_limit(bytes)
+            .dfa_size_limit(bytes)
+            .nest_limit(32)
+            .build()
+        {
+            Ok(regex) => return Ok(Some((regex, bytes))),
+            Err(regex::Error::CompiledTooBig(_)) => {}
+            Err(_) => break,
+        }
+    }
+    Ok(None)
+}
