@@ -1,0 +1,61 @@
+//! The Avro format of the schema registry.
+//!
+//! Texts and verdicts follow Java's `Schema` and `SchemaCompatibility`, which Confluent's registry
+//! uses. The GUID of a schema is a digest of its text, so the text must match byte for byte.
+
+mod compatibility;
+mod defaults;
+mod explanation;
+mod java_json;
+mod model;
+mod parser;
+mod printer;
+#[cfg(test)]
+mod tests;
+
+use crate::format::{Budget, Check, Dependency, Format, Incompatibility, SchemaError, Validation};
+use model::Model;
+use printer::Form;
+
+/// An Avro schema with the named types of its references.
+#[derive(Debug)]
+pub struct AvroSchema(Model);
+
+impl Format for AvroSchema {
+    fn parse(
+        text: &str,
+        dependencies: &[Dependency<'_>],
+        validation: Validation,
+        budget: &Budget,
+    ) -> Result<Self, SchemaError> {
+        let model = parser::parse(text, dependencies, validation, budget)?;
+        if validation == Validation::New {
+            defaults::validate(&model, budget)?;
+        }
+        Ok(AvroSchema(model))
+    }
+
+    fn canonical(&self) -> Result<String, SchemaError> {
+        printer::print(&self.0, Form::Canonical)
+    }
+
+    fn normalized(&self) -> Result<String, SchemaError> {
+        printer::print(&self.0, Form::Normalized)
+    }
+
+    fn formatted(&self, format: &str) -> Result<Option<String>, SchemaError> {
+        format
+            .eq_ignore_ascii_case("resolved")
+            .then(|| printer::print(&self.0, Form::Resolved))
+            .transpose()
+    }
+
+    fn check(
+        &self,
+        old: &Self,
+        check: Check,
+        budget: &Budget,
+    ) -> Result<Vec<Incompatibility>, SchemaError> {
+        compatibility::check(&self.0, &old.0, check.direction, budget)
+    }
+}
