@@ -27,13 +27,14 @@ RUN useradd --uid 1000 --no-create-home appuser \
 USER appuser
 WORKDIR /var/lib/kafka
 VOLUME /var/lib/kafka/data
-EXPOSE 9092 9404
+EXPOSE 8081 9092 9404
 ENV PATH=$PATH:/opt/kafka/bin
 # MILENA_DEFAULT_* applies only where no file, KAFKA_* variable or --override sets the key.
 ENV MILENA_DEFAULT_LISTENERS=PLAINTEXT://:9092 \
     MILENA_DEFAULT_ADVERTISED_LISTENERS=PLAINTEXT://localhost:9092 \
     MILENA_DEFAULT_LOG_DIRS=/var/lib/kafka/data \
     MILENA_DEFAULT_MILENA_HTTP_LISTENER=0.0.0.0:9404 \
+    MILENA_DEFAULT_MILENA_REGISTRY_LISTENER=0.0.0.0:8081 \
     MILENA_CONFIG_FILES=/mnt/shared/config/server.properties:/bitnami/kafka/config/server.properties
 ENTRYPOINT ["/etc/kafka/docker/run"]
 HEALTHCHECK --start-period=1m CMD ["bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/9404 && printf 'GET /health/ready HTTP/1.0\\r\\n\\r\\n' >&3 && read -r _ status _ <&3 && [ \"$status\" = 200 ]"]

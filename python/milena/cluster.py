@@ -47,7 +47,8 @@ class Cluster:
 
     The brokers are ready when the constructor returns. They stop on `close()`, at the end of a `with` block, or when
     this process exits. `config` takes the keys of `server.properties`, and an unknown one causes a warning.
-    With `console`, the web console is served at `console_url`.
+    With `console`, the web console is served at `console_url`. With the key `milena.registry.enable`, the schema
+    registry is served at `registry_url`.
     """
 
     def __init__(self, nodes: int = 1, config: Mapping[str, object] | None = None, console: bool = False) -> None:
@@ -60,6 +61,7 @@ class Cluster:
         self.bootstrap_servers: str = ready["bootstrap_servers"]
         self.control_url: str = ready["control_url"]
         self.console_url: str | None = ready.get("console_url")
+        self.registry_url: str | None = ready.get("registry_url")
         try:
             for line in self.log().splitlines():
                 if line.startswith("warning: "):

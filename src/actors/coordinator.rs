@@ -1,4 +1,4 @@
-//! The runtime that the group, transaction and share coordinators have in common.
+//! The runtime of the group, transaction and share coordinators, and of the schema log.
 //!
 //! A coordinator's state is sharded by the partitions of an internal topic. A *shard* is the actor
 //! for one partition that this broker leads, for one leader epoch.

@@ -15,6 +15,7 @@ pub mod log_dir;
 pub mod mover;
 pub mod partition;
 pub mod runtime;
+pub mod schema_log;
 pub mod share_partition;
 pub mod share_state;
 pub mod tiering;

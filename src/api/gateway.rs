@@ -25,6 +25,7 @@ use super::authorization::Authorization;
 use super::client_metrics::ClientMetrics;
 use super::data_path::DataPath;
 use super::quotas::ClientQuotas;
+use milena_actors::schema_log::SchemaLog;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image};
 use milena_quorum::metadata::GetPartitionChanges;
 use milena_security::TokenSecret;
@@ -74,6 +75,7 @@ pub struct Gateway {
     pub share_state: ShareStateAccess,
     /// The share sessions and share-partitions.
     pub shares: ShareDelivery,
+    pub schema_log: SchemaLog,
     pub loggers: Rc<dyn Loggers>,
     pub listeners: Rc<dyn ListenerSettings>,
     /// The rate-limited log for warnings that clients cause.

@@ -1,24 +1,41 @@
-//! Serves a broker's monitoring report to the other brokers, for the web console and for Burrow's
-//! routes.
+//! Serves other brokers this broker's monitoring report, for the web console and for Burrow's routes,
+//! and the log of the schema registry.
 //!
-//! The request is a version of the node request, so a broker that does not know it returns
-//! UNSUPPORTED_VERSION. Both bodies are opaque here. Invariant: the report is not filtered by ACLs,
-//! so the request needs ClusterAction on the cluster.
+//! Each request is a version of the node request, so a broker that does not know it returns
+//! UNSUPPORTED_VERSION. Invariant: neither is filtered by ACLs, so both need ClusterAction on the
+//! cluster.
+
+use bytes::Bytes;
 
 use crate::gateway::Gateway;
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
-use milena_net::connector::NODE_REPORT;
+use milena_actors::schema_log::{REQUEST_BYTES_MAX, SchemaLog};
+use milena_net::connector::{NODE_REPORT, SCHEMA_LOG};
 use milena_net::{LocalBoxFuture, Reply};
 use milena_quorum::node_request::respond;
 pub use milena_quorum::node_request::{Refused, read_node_response};
+use milena_wire::codec;
 use milena_wire::model::ErrorCode;
 use milena_wire::protocol::RequestHead;
 
-/// Whether this frame, without its size, is a report request.
+/// Whether this frame, without its size, is one of these requests.
 pub(crate) fn is_request(frame: &[u8]) -> bool {
-    let (key, version) = NODE_REPORT;
-    let rest = frame.strip_prefix(&key.to_be_bytes());
-    rest.is_some_and(|rest| rest.starts_with(&version.to_be_bytes()))
+    [NODE_REPORT, SCHEMA_LOG].iter().any(|(key, version)| {
+        let rest = frame.strip_prefix(&key.to_be_bytes());
+        rest.is_some_and(|rest| rest.starts_with(&version.to_be_bytes()))
+    })
+}
+
+async fn call_schema_log(log: SchemaLog, body: Bytes) -> Result<Vec<u8>, Refused> {
+    let invalid = || Refused {
+        code: ErrorCode::InvalidRequest,
+        reason: "the request is invalid".to_owned(),
+    };
+    let body = Some(body).filter(|body| body.len() <= REQUEST_BYTES_MAX);
+    let request = body
+        .and_then(|body| serde_json::from_slice(&body).ok())
+        .ok_or_else(invalid)?;
+    codec::encode(&log.call(request).await).map_err(|_| invalid())
 }
 
 pub(crate) fn serve(
@@ -37,6 +54,10 @@ pub(crate) fn serve(
     if !authorize(context, Operation::ClusterAction, Resource::Cluster) {
         let reason = "the request needs ClusterAction on the cluster";
         return reject(ErrorCode::ClusterAuthorizationFailed, reason);
+    }
+    if head.api_version == SCHEMA_LOG.1 {
+        let response = call_schema_log(gateway.schema_log.clone(), head.body);
+        return Box::pin(async move { respond(id, response.await) });
     }
     let Some(source) = &gateway.reports else {
         return reject(ErrorCode::UnsupportedVersion, "the broker has no reports");

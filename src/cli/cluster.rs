@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 
 use super::fail;
 use super::health::{self, HealthArguments};
-use super::serve::CONSOLE_AT;
+use super::serve::{CONSOLE_AT, REGISTRY_AT};
 use super::signals::StopSignals;
 use milena_config::properties::parse;
 
@@ -47,6 +47,9 @@ pub(super) struct ClusterArguments {
     /// Set a configuration key on all brokers (repeatable)
     #[arg(long = "override", value_name = "KEY=VALUE")]
     overrides: Vec<String>,
+    /// Serve the schema registry on every broker, at the ports 8081, 8082 and so on
+    #[arg(long)]
+    registry: bool,
     /// Log level of the brokers: error, warn, info, debug, trace or off, optionally per module
     #[arg(long, value_name = "LEVEL", default_value = LOG_LEVEL)]
     log_level: String,
@@ -195,6 +198,10 @@ impl Broker {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("serve").arg(&file).arg("--with-parent");
         command.args(["--log-level", &arguments.log_level]);
+        if arguments.registry {
+            let listener = format!("milena.registry.listener=127.0.0.1:{}", 8080 + id);
+            command.args(["--registry", "--override", &listener]);
+        }
         for text in &arguments.overrides {
             command.args(["--override", text]);
         }
@@ -271,6 +278,8 @@ struct Cluster {
     addresses: String,
     /// The lowest console URL of the brokers that are ready.
     console: Option<String>,
+    /// Their registry URLs.
+    registries: Vec<String>,
     directory: PathBuf,
     /// The number of brokers that are not ready yet.
     starting: usize,
@@ -285,17 +294,20 @@ impl Cluster {
     }
 
     fn handle_ready(&mut self, line: &str) {
-        let console = line
-            .split_once(CONSOLE_AT)
-            .and_then(|(_, rest)| rest.split(',').next());
-        let known = self.console.take().into_iter();
-        self.console = known.chain(console.map(str::to_owned)).min();
+        let url = |label| Some(line.split_once(label)?.1.split(',').next()?.to_owned());
+        self.console = self.console.take().into_iter().chain(url(CONSOLE_AT)).min();
+        self.registries.extend(url(REGISTRY_AT));
+        self.registries.sort();
         self.starting = self.starting.saturating_sub(1);
         if self.starting == 0 && !self.is_stopping {
             let console = self.console.as_ref();
             let console = console.map_or_else(String::new, |url| format!("{CONSOLE_AT}{url}; "));
+            let registry = match self.registries.join(",") {
+                urls if urls.is_empty() => urls,
+                urls => format!("{REGISTRY_AT}{urls}; "),
+            };
             print_line(&format!(
-                "cluster of {} brokers is ready: clients connect to {}; {console}data and configuration are in {}; press Ctrl-C to stop",
+                "cluster of {} brokers is ready: clients connect to {}; {console}{registry}data and configuration are in {}; press Ctrl-C to stop",
                 self.brokers.len(),
                 self.addresses,
                 self.directory.display()
@@ -340,6 +352,7 @@ async fn supervise(arguments: &ClusterArguments, files: Vec<PathBuf>) -> ExitCod
         brokers: Vec::new(),
         addresses: addresses.collect::<Vec<_>>().join(","),
         console: None,
+        registries: Vec::new(),
         directory: arguments.dir.clone(),
         starting: files.len(),
         is_stopping: false,

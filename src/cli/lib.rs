@@ -298,6 +298,9 @@ struct ServeArguments {
     /// Serve the web console of each ephemeral node on a free port
     #[arg(long)]
     console: bool,
+    /// Serve the schema registry, by default on port 8081 (milena.registry.enable=true)
+    #[arg(long)]
+    registry: bool,
     /// Stop when the parent process exits
     #[arg(long, hide = true)]
     with_parent: bool,
@@ -344,8 +347,8 @@ fn serve_sources(command_line: Vec<OsString>) -> Option<SourceArguments> {
 
 fn run(arguments: Arguments) -> ExitCode {
     match arguments.command {
-        None => serve::run(&arguments.serve),
-        Some(Command::Serve { serve }) => serve::run(&serve),
+        None => serve::run(arguments.serve),
+        Some(Command::Serve { serve }) => serve::run(serve),
         Some(Command::Cluster(arguments)) => cluster::run(&arguments),
         Some(Command::Brokers(arguments)) => brokers::run(&arguments),
         Some(Command::DelegationTokens(arguments)) => delegation_tokens::run(&arguments),

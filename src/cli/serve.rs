@@ -19,6 +19,7 @@ use super::sources::SourceArguments;
 use super::{ServeArguments, daemon, fail, host, values_set};
 use milena_config::console::ConsoleConfig;
 use milena_config::memory::is_lowered;
+use milena_config::registry::{self, RegistryConfig};
 use milena_config::{Notice, ServerConfig};
 use milena_server::broker::connection_limits::connections_beside_logs;
 use milena_server::broker::{Broker, BrokerHandle, Environment};
@@ -27,6 +28,8 @@ use milena_telemetry::log_setup;
 
 /// Precedes the URL of the web console in the ready line.
 pub(super) const CONSOLE_AT: &str = "console at ";
+/// Precedes the URL of the schema registry in the ready line.
+pub(super) const REGISTRY_AT: &str = "schema registry at ";
 /// A connection limit below this is logged as a warning even if `max.connections` is not set.
 const FEW_CONNECTIONS: usize = 1000;
 
@@ -34,7 +37,12 @@ const FEW_CONNECTIONS: usize = 1000;
 const KAFKA_READY_MESSAGES: &str = "Transitioning from RECOVERY to RUNNING; Kafka Server started";
 
 /// Runs a broker until it receives a stop signal or fails.
-pub(super) fn run(arguments: &ServeArguments) -> ExitCode {
+pub(super) fn run(mut arguments: ServeArguments) -> ExitCode {
+    let registry = arguments
+        .registry
+        .then(|| format!("{}=true", registry::ENABLE));
+    arguments.sources.overrides.extend(registry);
+    let arguments = &arguments;
     if arguments.ephemeral {
         return super::ephemeral::run(arguments);
     }
@@ -106,10 +114,13 @@ fn reserve_files_for_logs(config: &mut ServerConfig) {
     };
     let is_explicit = config.values.get_set("max.connections").is_some()
         && !is_lowered(&config.values, "max.connections");
+    let for_registry = config.registry().map_or(0, |it| it.connections_max);
     let limits = &mut config.limits;
     let half = usize::try_from(files / 2).unwrap_or(usize::MAX);
     limits.open_files_max = limits.open_files_max.min(half);
-    let most = connections_beside_logs(files, limits.open_files_max);
+    let most = connections_beside_logs(files, limits.open_files_max)
+        .saturating_sub(for_registry)
+        .max(1);
     if limits.connections_max <= most {
         return;
     }
@@ -149,6 +160,7 @@ async fn serve(
     };
     let node = config.node.id;
     let console = config.console();
+    let registry = config.registry();
     let started = tokio::select! {
         started = start(config, levels) => started,
         (name, status) = signals.next() => {
@@ -160,7 +172,7 @@ async fn serve(
         Ok(broker) => broker,
         Err(message) => return fatal(&message),
     };
-    let ready = ready_line(&broker, controllers, console, &directories);
+    let ready = ready_line(&broker, controllers, console, registry, &directories);
     if !(std::io::stdout().is_terminal() && std::io::stderr().is_terminal()) {
         log::info!("{ready}");
     }
@@ -199,6 +211,7 @@ fn ready_line(
     broker: &BrokerHandle,
     controllers: Vec<String>,
     console: Option<ConsoleConfig>,
+    registry: Option<RegistryConfig>,
     directories: &[String],
 ) -> String {
     let listening = broker
@@ -211,11 +224,15 @@ fn ready_line(
     let console = console
         .zip(broker.console_address())
         .map(|(console, address)| format!("{CONSOLE_AT}{}, ", console.url(address)));
+    let registry = registry
+        .zip(broker.registry_address())
+        .map(|(registry, address)| format!("{REGISTRY_AT}{}, ", registry.https.url(address)));
     format!(
-        "milena {} is ready: listening on {}, {}data in {}",
+        "milena {} is ready: listening on {}, {}{}data in {}",
         env!("CARGO_PKG_VERSION"),
         listening.join(","),
         console.unwrap_or_default(),
+        registry.unwrap_or_default(),
         directories.join(",")
     )
 }

@@ -32,13 +32,17 @@ pub(super) struct SourceArguments {
 }
 
 impl SourceArguments {
-    /// Loads and validates the configuration.
-    pub(super) fn read(&self) -> Result<ServerConfig, String> {
-        let overrides: Vec<(String, String)> = self
-            .overrides
+    /// Returns the keys and values that the command line sets.
+    pub(super) fn overrides(&self) -> Result<Vec<(String, String)>, String> {
+        self.overrides
             .iter()
             .map(|text| split_override(text))
-            .collect::<Result<_, _>>()?;
+            .collect()
+    }
+
+    /// Loads and validates the configuration.
+    pub(super) fn read(&self) -> Result<ServerConfig, String> {
+        let overrides = self.overrides()?;
         let file = match self.path() {
             None => None,
             Some(path) => Some((path.display().to_string(), read_file(&path)?)),

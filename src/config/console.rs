@@ -27,9 +27,9 @@ const CLIENT_ID: &str = "milena.console.oidc.client.id";
 /// distance of the metrics port is an odd 151, so that brokers with a usual spacing do not collide.
 pub(super) const PORT_DISTANCE: u16 = 463;
 /// The name under which `listener.name.NAME.ssl.*` keys apply to the console.
-pub(super) const TLS_NAME: &str = "console";
+pub const TLS_NAME: &str = "console";
 
-/// How browsers reach the console.
+/// How clients reach the console or the schema registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[doc(hidden)]
 pub enum Https {
@@ -37,6 +37,35 @@ pub enum Https {
     On,
     /// A proxy terminates TLS.
     Proxy,
+}
+
+impl Https {
+    pub(super) fn read(values: &StaticValues, key: &str) -> Https {
+        match values
+            .text(key)
+            .unwrap_or_default()
+            .to_ascii_lowercase()
+            .as_str()
+        {
+            "on" => Https::On,
+            "proxy" => Https::Proxy,
+            _ => Https::Off,
+        }
+    }
+
+    /// Returns the URL of a server that is bound to `address`.
+    pub fn url(self, address: SocketAddr) -> String {
+        match self {
+            Https::On => format!("https://{address}"),
+            Https::Off | Https::Proxy => format!("http://{address}"),
+        }
+    }
+}
+
+pub(super) fn requires_certificate(values: &StaticValues, listener: &Listener) -> bool {
+    let client_auth = values.text_for(&listener.name, "ssl.client.auth");
+    listener.protocol == SecurityProtocol::Ssl
+        && client_auth.is_some_and(|value| value.eq_ignore_ascii_case("required"))
 }
 
 /// The settings of an enabled console.
@@ -116,10 +145,9 @@ impl ConsoleConfig {
     /// Returns the URL of a console that is bound to `address`.
     #[doc(hidden)]
     pub fn url(&self, address: SocketAddr) -> String {
-        match (&self.public_url, self.https) {
-            (Some(url), _) => format!("{}{}/", url.origin, url.base_path),
-            (None, Https::On) => format!("https://{address}"),
-            (None, Https::Off | Https::Proxy) => format!("http://{address}"),
+        match &self.public_url {
+            Some(url) => format!("{}{}/", url.origin, url.base_path),
+            None => self.https.url(address),
         }
     }
 }
@@ -130,18 +158,16 @@ pub(super) fn read(
     listeners: &Listeners,
     sasl: &SaslConfig,
 ) -> Result<Option<ConsoleConfig>, ConfigError> {
-    let keyword = |key| values.text(key).unwrap_or_default().to_ascii_lowercase();
-    let mode = keyword("milena.console");
+    let mode = values
+        .text("milena.console")
+        .unwrap_or_default()
+        .to_ascii_lowercase();
     let Some(address) = read_address(values, LISTENER)?.filter(|_| mode != "off") else {
         return Ok(None);
     };
     let open = &listeners.open;
     let requires_login = open.iter().any(|listener| listener.protocol.has_sasl());
-    let requires_certificate = |listener: &Listener| {
-        let client_auth = values.text_for(&listener.name, "ssl.client.auth");
-        listener.protocol == SecurityProtocol::Ssl
-            && client_auth.is_some_and(|value| value.eq_ignore_ascii_case("required"))
-    };
+    let requires_certificate = |listener| requires_certificate(values, listener);
     if !requires_login && open.iter().any(requires_certificate) {
         let is_explicit = values
             .get_set(&key!(LISTENER))
@@ -155,11 +181,7 @@ pub(super) fn read(
             )));
         }
     }
-    let mut https = match keyword("milena.console.https").as_str() {
-        "on" => Https::On,
-        "proxy" => Https::Proxy,
-        _ => Https::Off,
-    };
+    let mut https = Https::read(values, "milena.console.https");
     let public_url = public_url(values, requires_login, https)?;
     let mut host_names = values.list(key!("milena.console.hosts"));
     if let Some(url) = &public_url {

@@ -25,6 +25,8 @@ mod notice;
 mod object_store;
 pub mod properties;
 pub mod reference;
+#[doc(hidden)]
+pub mod registry;
 mod removed_keys;
 mod roles;
 mod sasl;

@@ -20,6 +20,7 @@ use super::log_dirs::LogDirsConfig;
 use super::memory_budget::MemoryBudget;
 use super::monitoring::{MonitoringConfig, derive_http_ports, monitoring};
 use super::notice::Notice;
+use super::registry;
 use super::sasl::{SaslConfig, sasl};
 use super::sources::{ProcessSettings, Sources, read};
 use super::validation;
@@ -269,7 +270,7 @@ impl ServerConfig {
         if purpose == Purpose::Server {
             derive_http_ports(&mut values, &listeners);
         }
-        let console = console::read(&values, &listeners, &sasl)?;
+        let https_names = https_names(&values, &listeners, &sasl)?;
         notices.extend(validation::startup_notices(&listeners, &values));
         let controllers = values.list(key!("controller.listener.names"));
         let names: Vec<&str> = listeners
@@ -278,11 +279,7 @@ impl ServerConfig {
             .chain(&listeners.controller)
             .map(|listener| &*listener.name)
             .chain(controllers.iter().map(String::as_str))
-            .chain(
-                console
-                    .filter(|it| it.https == Https::On)
-                    .map(|_| console::TLS_NAME),
-            )
+            .chain(https_names)
             .collect();
         notices.extend(values.unmatched_listener_keys(&names));
         let log_dirs = log_dirs(&values)?;
@@ -337,6 +334,29 @@ impl ServerConfig {
         };
         ServerConfig::validate(sources, &ProcessSettings::default(), purpose)
     }
+}
+
+/// Validates the keys of the console and of the registry, and returns the listener names of those
+/// that serve TLS.
+fn https_names(
+    values: &StaticValues,
+    listeners: &Listeners,
+    sasl: &SaslConfig,
+) -> Result<Vec<&'static str>, ConfigError> {
+    let servers = [
+        (
+            console::TLS_NAME,
+            console::read(values, listeners, sasl)?.map(|it| it.https),
+        ),
+        (
+            registry::TLS_NAME,
+            registry::read(values, listeners)?.map(|it| it.https),
+        ),
+    ];
+    let with_tls = servers
+        .into_iter()
+        .filter(|(_, https)| *https == Some(Https::On));
+    Ok(with_tls.map(|(name, _)| name).collect())
 }
 
 impl ServerConfig {

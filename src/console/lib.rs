@@ -43,7 +43,7 @@ use tokio::sync::Semaphore;
 
 use self::activity::Activity;
 use self::context::ClientCache;
-use self::login_throttle::LoginThrottle;
+pub use self::login_throttle::LoginThrottle;
 use self::sessions::Sessions;
 pub use host::{
     Caller, GroupLag, Host, IdentityProvider, ImpairedPartition, Impairment, LocalFuture, Login,

@@ -29,9 +29,9 @@ type Key = (IpAddr, Option<String>);
 
 /// For each key, the time at which its failed attempts no longer count.
 #[derive(Default)]
-pub(crate) struct LoginThrottle(HashMap<Key, i64>);
+pub struct LoginThrottle(HashMap<Key, i64>);
 
-/// `user` is `None` for single sign-on, where it is not known in advance.
+/// `user` is `None` for a token or single sign-on, where it is not known in advance.
 fn limits(address: IpAddr, user: Option<&str>) -> impl Iterator<Item = (Key, Limit)> {
     let name = user.map(|user| truncate_utf8(user, NAME_BYTES_MAX).to_owned());
     let of_user = name.map(|name| ((address, Some(name)), PER_USER));
@@ -41,7 +41,7 @@ fn limits(address: IpAddr, user: Option<&str>) -> impl Iterator<Item = (Key, Lim
 impl LoginThrottle {
     /// Counts an attempt as failed until [`LoginThrottle::refund`], so that concurrent attempts are
     /// throttled too. Returns `false`, and counts nothing, if the caller must wait.
-    pub(crate) fn charge(&mut self, address: IpAddr, user: Option<&str>, now: Timestamp) -> bool {
+    pub fn charge(&mut self, address: IpAddr, user: Option<&str>, now: Timestamp) -> bool {
         self.0.retain(|_, until| *until > now.0);
         let is_allowed = limits(address, user).all(|(key, limit)| match self.0.get(&key) {
             Some(until) => until - now.0 <= (limit.burst - 1) * limit.interval_ms,
@@ -55,7 +55,8 @@ impl LoginThrottle {
         is_allowed
     }
 
-    pub(crate) fn refund(&mut self, address: IpAddr, user: Option<&str>) {
+    /// Records that a charged attempt has succeeded.
+    pub fn refund(&mut self, address: IpAddr, user: Option<&str>) {
         for (key, limit) in limits(address, user) {
             self.0
                 .entry(key)

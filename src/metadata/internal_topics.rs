@@ -4,12 +4,28 @@
 //! `milena replicate` corrects it.
 
 use super::config_layers::ConfigTables;
+use crate::{Image, ResourceKind};
 use milena_wire::model::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 
 /// The internal topics.
 pub const NAMES: [&str; 3] = [CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE];
 /// Kafka's default replication factor of internal topics.
 const REPLICAS: usize = 3;
+/// The log of the schema registry. To clients it is an ordinary topic, which another registry may own.
+pub const SCHEMAS: &str = "_schemas";
+/// The topic key that hands [`SCHEMAS`] to Milena's registry.
+pub const REGISTRY_OWNS: &str = "internal.schema.registry";
+/// Why such a topic cannot be deleted.
+pub const OWNED_BY_REGISTRY: &str = "the schema registry owns this topic; to delete it with all schemas, first remove its key internal.schema.registry";
+
+/// Whether only the schema registry may change the records of a topic.
+pub fn is_owned_by_registry(image: &Image, topic: &str) -> bool {
+    topic == SCHEMAS
+        && image
+            .config(ResourceKind::Topic, topic)
+            .and_then(|values| values.get(REGISTRY_OWNS))
+            .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}
 
 /// Returns the replication factor of an internal topic in a cluster with this many brokers.
 pub fn replication_factor(tables: &ConfigTables, topic: &str, brokers: usize) -> usize {

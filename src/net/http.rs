@@ -1,4 +1,4 @@
-//! An HTTP/1.1 server on hyper, for the monitoring endpoint and the web console.
+//! An HTTP/1.1 server on hyper, for the monitoring endpoint, the web console and the schema registry.
 //!
 //! [`serve`] accepts connections, reads each request completely and writes the response that the
 //! [`Site`] returns. Invariants: the request size, the time for a request and its response, and the
@@ -23,7 +23,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 pub use hyper::{Method, StatusCode, Uri, header};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -33,10 +33,11 @@ use super::quota::{ConnectionQuota, QuotaLimits};
 use super::shutdown::Shutdown;
 use super::tls::TlsAcceptor;
 use super::transport::Transport;
+use milena_security::Principal;
 use milena_telemetry::connection_metrics::ConnectionMetrics;
 use milena_telemetry::warnings::RateLimitedWarnings;
 
-/// The timeout for the TLS handshake and for each request head. It also closes idle connections.
+/// The timeout for the TLS handshake, and by default for each request head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for reading the request body, and for producing and writing the response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -44,10 +45,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// The limit of hyper's read and write buffers.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
-/// Further connections are closed.
-const CONNECTIONS_MAX: usize = 64;
+/// A body up to this size is limited only by the number of connections.
+pub const SMALL_BODY_BYTES: usize = 16 << 10;
 
-/// A request with its complete body.
+/// A request with its complete body. Over TLS, its extensions have the peer's `Principal`.
 pub type Request = hyper::Request<Bytes>;
 pub type Response = hyper::Response<Body>;
 
@@ -56,6 +57,12 @@ pub type Response = hyper::Response<Body>;
 pub struct ServerOptions {
     pub head_bytes_max: usize,
     pub body_bytes_max: usize,
+    /// The memory for all request bodies above [`SMALL_BODY_BYTES`]. Further ones wait to be read.
+    pub body_memory_bytes: usize,
+    /// The timeout for each request head. It also closes idle connections.
+    pub head_timeout: Duration,
+    /// Further connections are closed.
+    pub connections_max: usize,
     pub connections_per_address_max: usize,
     /// The maximum duration of a response with a [`Body::Stream`].
     pub stream_timeout: Duration,
@@ -70,6 +77,9 @@ impl Default for ServerOptions {
         ServerOptions {
             head_bytes_max: 8 << 10,
             body_bytes_max: 8 << 10,
+            body_memory_bytes: 16 << 20,
+            head_timeout: HEAD_TIMEOUT,
+            connections_max: 64,
             connections_per_address_max: 16,
             stream_timeout: RESPONSE_TIMEOUT,
             keep_alive: false,
@@ -134,6 +144,14 @@ pub fn text(status: StatusCode, text: impl Into<String>) -> Response {
 pub trait Site: 'static {
     /// Returns the response to a request from `peer`. For HEAD, the server omits the body.
     fn respond(&self, request: Request, peer: IpAddr) -> LocalBoxFuture<'_, Response>;
+
+    /// Returns the response to a request whose body exceeds `bytes_max`.
+    fn too_large(&self, bytes_max: usize) -> Response {
+        text(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            format!("the request body exceeds {bytes_max} bytes\n"),
+        )
+    }
 }
 
 /// Serves `site` until shutdown. Must run in a `LocalSet` or on an arbiter.
@@ -152,15 +170,19 @@ pub async fn serve(
     let quota = ConnectionQuota::new(limits, ConnectionMetrics::default());
     let warnings = RateLimitedWarnings::new("milena::net", Duration::from_secs(60));
     let mut connections = JoinSet::new();
+    let memory = Rc::new(Semaphore::new(
+        options.body_memory_bytes.max(options.body_bytes_max),
+    ));
     let start = |accepted: Accepted| {
         while connections.try_join_next().is_some() {}
-        if quota.open() > CONNECTIONS_MAX {
+        if quota.open() > options.connections_max {
             return;
         }
         let site = Rc::clone(&site);
         let options = options.clone();
+        let memory = Rc::clone(&memory);
         connections.spawn_local(async move {
-            if let Err(error) = serve_connection(accepted, &*site, &options).await {
+            if let Err(error) = serve_connection(accepted, &*site, &options, &memory).await {
                 log::debug!("HTTP connection ended: {error}");
             }
         });
@@ -175,25 +197,27 @@ async fn serve_connection(
     accepted: Accepted,
     site: &dyn Site,
     options: &ServerOptions,
+    body_memory: &Semaphore,
 ) -> io::Result<()> {
     let Accepted { stream, peer, slot } = accepted;
     let mut transport = stream.into_transport()?;
+    let mut extensions = hyper::http::Extensions::new();
     if let Some(tls) = &options.tls {
         let handshake = timeout(HEAD_TIMEOUT, tls.handshake(transport)).await?;
-        (transport, _) = handshake.map_err(io::Error::other)?;
+        let principal;
+        (transport, principal) = handshake.map_err(io::Error::other)?;
+        extensions.insert::<Principal>(principal);
     }
+    let extensions = &extensions;
     let deadline = &Cell::new(Instant::now() + RESPONSE_TIMEOUT);
-    let service = service_fn(move |request| async move {
+    let service = service_fn(move |mut request: hyper::Request<Incoming>| async move {
         deadline.set(Instant::now() + RESPONSE_TIMEOUT);
+        request.extensions_mut().extend(extensions.clone());
+        let charge = body_charge(request.body(), options.body_bytes_max);
+        let _memory = body_memory.acquire_many(charge).await;
         let response = match read_body(request, options.body_bytes_max).await? {
             Some(request) => site.respond(request, peer.ip()).await,
-            None => text(
-                StatusCode::PAYLOAD_TOO_LARGE,
-                format!(
-                    "the request body exceeds {} bytes\n",
-                    options.body_bytes_max
-                ),
-            ),
+            None => site.too_large(options.body_bytes_max),
         };
         if matches!(response.body(), Body::Stream(_)) {
             deadline.set(Instant::now() + options.stream_timeout);
@@ -202,7 +226,7 @@ async fn serve_connection(
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT)
+        .header_read_timeout(options.head_timeout)
         .max_header_size(options.head_bytes_max)
         .max_buf_size(BUFFER_BYTES_MAX)
         .keep_alive(options.keep_alive)
@@ -229,6 +253,13 @@ async fn expired(deadline: &Cell<Instant>) {
     }
 }
 
+/// Returns the memory to reserve before a body is read. One that is too large is not read.
+fn body_charge(body: &Incoming, bytes_max: usize) -> u32 {
+    let bytes = body.size_hint().exact().unwrap_or(bytes_max as u64);
+    let is_charged = (SMALL_BODY_BYTES as u64 + 1..=bytes_max as u64).contains(&bytes);
+    if is_charged { bytes as u32 } else { 0 }
+}
+
 /// Reads the body of a request. Returns `None` if it is larger than `bytes_max`.
 async fn read_body(
     request: hyper::Request<Incoming>,
@@ -238,7 +269,7 @@ async fn read_body(
     if body.size_hint().lower() > bytes_max as u64 {
         return Ok(None);
     }
-    let mut bytes = BytesMut::new();
+    let mut bytes = BytesMut::with_capacity(body.size_hint().lower() as usize);
     while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
         let data = frame?.into_data().unwrap_or_default();
         if bytes.len() + data.len() > bytes_max {

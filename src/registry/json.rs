@@ -9,6 +9,8 @@ use serde::de::IgnoredAny;
 use crate::format::SchemaError;
 
 pub const DEPTH_MAX: usize = 128;
+/// This bounds the memory of a tree, in which `0,` takes about 50 bytes.
+const ELEMENTS_MAX: usize = 200_000;
 
 /// `Display` prints compact JSON.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,10 +28,27 @@ fn invalid(error: serde_json::Error) -> SchemaError {
     SchemaError::Invalid(format!("invalid JSON: {error}"))
 }
 
+/// Counts the commas and opening brackets outside strings.
+pub(crate) fn elements(json: &[u8]) -> usize {
+    let mut is_in_string = false;
+    let mut is_escaped = false;
+    let counts = |byte: &&u8| {
+        is_in_string ^= **byte == b'"' && !is_escaped;
+        is_escaped = **byte == b'\\' && !is_escaped;
+        !is_in_string && b",[{".contains(byte)
+    };
+    json.iter().filter(counts).count()
+}
+
 impl Json {
     pub fn parse(text: &str) -> Result<Json, SchemaError> {
         let text = text.trim_start_matches('\u{feff}');
         serde_json::from_str::<IgnoredAny>(text).map_err(invalid)?;
+        if elements(text.as_bytes()) > ELEMENTS_MAX {
+            return Err(SchemaError::TooComplex(
+                "its JSON has more than 200,000 elements",
+            ));
+        }
         Reader(text).value(0)
     }
 

@@ -1,10 +1,20 @@
 //! The schema formats and the state machine of the schema registry, without I/O.
+//!
+//! A [`Registry`] is the replay of the topic `_schemas`. [`Registry::plan`] turns a [`Request`] of
+//! Confluent's REST API into its response, and into the records that must be committed first.
 
-#[cfg(feature = "avro")]
+mod api;
 pub mod avro;
+mod error;
 pub mod format;
 pub mod json;
-#[cfg(feature = "json")]
 pub mod json_schema;
-#[cfg(feature = "protobuf")]
 pub mod protobuf;
+mod records;
+mod schema;
+mod state;
+mod subject;
+
+pub use self::api::{Action, Environment, Plan, Request};
+pub use self::error::{ApiError, Code};
+pub use self::state::Registry;

@@ -72,6 +72,8 @@ mod errors;
 mod fatal;
 mod fetchers;
 mod groups;
+mod http_logins;
+mod http_server;
 mod jwks;
 mod lifecycle;
 mod listeners;
@@ -81,6 +83,7 @@ mod metadata_listeners;
 #[doc(hidden)]
 pub mod object_store;
 mod quorum;
+mod registry;
 mod running;
 mod share_partitions;
 mod share_state;
@@ -130,13 +133,13 @@ use broker_thread::BrokerThread;
 pub use broker_thread::spawn_with_metadata;
 pub use builder::{BrokerBuilder, BuildError};
 use connection_acceptor::ConnectionAcceptor;
-use console::ConsoleServer;
 use controller_listeners::Cluster;
 use directories::DirectoryServices;
 use disks::Disks;
 pub use embedded_cluster::{EmbeddedCluster, EmbeddedClusterError};
 pub use environment::Environment;
 pub use errors::StartError;
+use http_server::Sites;
 #[cfg(any(test, feature = "simulation"))]
 pub(crate) use lifecycle::run_broker;
 use listeners::Listeners;
@@ -228,7 +231,7 @@ impl Broker {
         config: ServerConfig,
         environment: Environment,
     ) -> Result<Started, StartError> {
-        let (tls, bound, monitoring, console) = open(&config, &environment, &world)?;
+        let (tls, bound, monitoring, sites) = open(&config, &environment, &world)?;
         let image = Arc::new(ArcSwap::from_pointee(Image::default()));
         let authorization = authorization(&config, &environment, &image);
         let cluster = Cluster::enter(&config, &environment, &world, &authorization, &tls).await?;
@@ -261,7 +264,7 @@ impl Broker {
         );
         let quorum = connect_quorum(starting.await, &world, &services, &parts).await?;
         parts.controller_tasks.start(&quorum, &parts.opening);
-        let mut running = Running {
+        let running = Running {
             registration: startup::registration(&config, world.incarnation, &disks, &bound),
             image,
             authorization,
@@ -273,27 +276,27 @@ impl Broker {
             groups: parts.groups,
             transactions: parts.transactions,
             share_state: parts.share_state,
+            schema_log: parts.schema_log,
             shares: parts.shares.connect(&quorum),
             cleaner: parts.cleaner,
             cleaner_memory: parts.cleaner_memory,
             group_memory: parts.group_memory,
             fetchers: parts.fetchers,
             quorum,
-            metadata: metadata.clone(),
+            metadata,
             directory_services: services,
             disks,
             threads,
             listeners: None,
             tls,
             monitoring,
-            console,
+            sites,
             broker_epoch: -1,
             shutdown_timeout: Duration::from_millis(config.engine.shutdown_timeout_ms),
             core,
         };
         let settings = only_settings(parts.opening);
-        running.start_monitoring(&config, &environment, &world);
-        let entering = running.enter(&metadata, fatal.clone(), &config, &environment);
+        let entering = running.enter(fatal.clone(), &config, &environment, &world);
         let running = entering.await?;
         Ok(running.serve(&config, &environment, world, bound, settings, fatal))
     }
@@ -332,9 +335,12 @@ fn open(
     config: &ServerConfig,
     environment: &Environment,
     world: &World,
-) -> Result<(Arc<Tls>, Vec<Listener>, Monitoring, ConsoleServer), StartError> {
+) -> Result<(Arc<Tls>, Vec<Listener>, Monitoring, Sites), StartError> {
     let tls = Tls::load(config, world)?;
-    let console = ConsoleServer::load(config, world)?;
+    let sites = Sites {
+        console: console::load(config, world)?,
+        registry: registry::load(config, world)?,
+    };
     let bound = listeners::bind(&config.listeners.open, config, world.network.as_ref())?;
     let monitoring = Monitoring::open(
         config,
@@ -343,7 +349,7 @@ fn open(
         &world.network,
         world.threads.has_threads(),
     );
-    Ok((tls, bound, monitoring, console))
+    Ok((tls, bound, monitoring, sites))
 }
 
 /// Returns the host program's authorizer, else the configured one, if any.
@@ -386,15 +392,17 @@ fn start_metadata(
 }
 
 impl Running {
-    /// Registers the broker, which also opens its partitions. On failure, stops everything that was
-    /// started.
+    /// Starts monitoring and registers the broker, which also opens its partitions. On failure, stops
+    /// everything that was started.
     async fn enter(
         mut self,
-        metadata: &Addr<MetadataActor>,
         fatal: watch::Receiver<Option<Fatal>>,
         config: &ServerConfig,
         environment: &Environment,
+        world: &World,
     ) -> Result<Running, StartError> {
+        self.start_monitoring(config, environment, world);
+        let metadata = &self.metadata.clone();
         match startup::enter(&self, metadata, fatal).await {
             Ok(broker_epoch) => {
                 self.broker_epoch = broker_epoch;
@@ -456,16 +464,29 @@ impl Running {
         load_reports::begin(&self);
         tier_tasks::start_tasks(&self, config, environment, world.clock);
         self.monitoring.health.enter(Stage::Serving);
+        let outside = Arc::clone(&world.outside);
         let mut started = self.with_handle(config, world, settings, &acceptors, fatal);
-        // The users of controller listeners cannot log in to the console.
+        // The users of controller listeners cannot log in to the console or the registry.
         let open = &config.listeners.open;
         parts
             .sasl
             .retain(|name, _| open.iter().any(|listener| listener.name == *name));
-        started
-            .running
-            .console
-            .start(parts, &started.handle.in_process);
+        let running = &mut started.running;
+        #[cfg(any(test, feature = "registry"))]
+        registry::service::start(
+            &mut running.sites.registry,
+            config,
+            &parts,
+            running.shutdown.clone(),
+        );
+        let in_process = Arc::clone(&started.handle.in_process);
+        console::start(
+            &mut running.sites.console,
+            config,
+            parts,
+            in_process,
+            outside,
+        );
         started
     }
 
@@ -529,7 +550,8 @@ impl Running {
             shutdown: self.shutdown.clone(),
             listening: listening.unwrap_or_default(),
             http: Arc::clone(&self.monitoring.address),
-            console: Arc::clone(&self.console.address),
+            console: Arc::clone(&self.sites.console.address),
+            registry: Arc::clone(&self.sites.registry.address),
             context: Arc::new(context),
             in_process: Arc::new(in_process),
             tables: config.tables(),

@@ -30,6 +30,7 @@ const PURE: &[&str] = &[
     "src/security",
     "src/metadata",
     "src/coordination",
+    "src/registry",
     "src/storage",
 ];
 /// The exceptions: the disk abstraction, and the config providers that read secrets from files.

@@ -8,6 +8,7 @@ use crate::gateway::Gateway;
 use crate::handler::timeout;
 use crate::request_context::{Operation, RequestContext, Resource, authorize, authorize_quietly};
 use milena_metadata::controller::{DeletedTopic, Reply, Request, TopicRef};
+use milena_metadata::internal_topics::{OWNED_BY_REGISTRY, is_owned_by_registry};
 use milena_metadata::{Image, TopicImage};
 use milena_wire::message;
 use milena_wire::model::ErrorCode;
@@ -195,8 +196,12 @@ fn deletion_error(
         Some(name) => Some(name.as_str()),
         None => known(topic, image).map(|topic| &*topic.name),
     };
-    let allowed = name.is_none_or(may);
-    (!allowed).then(|| ErrorCode::TopicAuthorizationFailed.into())
+    let name = name?;
+    if !may(name) {
+        return Some(ErrorCode::TopicAuthorizationFailed.into());
+    }
+    is_owned_by_registry(image, name)
+        .then(|| ApiError::new(ErrorCode::PolicyViolation, OWNED_BY_REGISTRY))
 }
 
 /// Sends the topics to the controller. Returns one result per topic, in order.

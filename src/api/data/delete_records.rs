@@ -7,6 +7,7 @@ use crate::errors;
 use crate::gateway::Gateway;
 use crate::request_context::{Operation, RequestContext};
 use milena_actors::partition::messages::DeleteRecords;
+use milena_metadata::internal_topics::is_owned_by_registry;
 use milena_metadata::{Image, TopicImage};
 use milena_wire::message;
 use milena_wire::model::{ErrorCode, Offset};
@@ -37,7 +38,9 @@ pub(crate) async fn handle(
     let mut queries = Vec::new();
     for topic in &request.topics {
         let found = match find_named(&image, context, Operation::Delete, &topic.name) {
-            Ok(topic) if topic.is_internal() => Err(ErrorCode::InvalidTopicException),
+            Ok(topic) if topic.is_internal() || is_owned_by_registry(&image, &topic.name) => {
+                Err(ErrorCode::InvalidTopicException)
+            }
             Ok(topic) if is_only_compacted(gateway, &image, topic) => {
                 Err(ErrorCode::PolicyViolation)
             }

@@ -340,6 +340,7 @@ impl Fixture {
             quorum: Rc::clone(&node) as Rc<dyn QuorumClient>,
             changes: None,
             reports: None,
+            schema_log: Default::default(),
             end_offsets: None,
             log_dirs: Rc::clone(&node) as Rc<dyn LogDirClient>,
             groups: Rc::clone(&groups) as Rc<dyn GroupClient>,

@@ -89,7 +89,7 @@ impl Control {
                 "running": cluster.broker(id).is_some(),
                 "isolated": self.faults.is_isolated(id),
             });
-            with_console(node, cluster.console_url(id))
+            with_urls(node, &cluster, id..=id)
         });
         let state = json!({
             "bootstrap_servers": cluster.bootstrap_servers(),
@@ -97,8 +97,7 @@ impl Control {
             "nodes": nodes.collect::<Vec<_>>(),
             "pending_failures": self.faults.pending_failures(),
         });
-        let mut ids = (1..).take(self.addresses.len());
-        with_console(state, ids.find_map(|id| cluster.console_url(id)))
+        with_urls(state, &cluster, (1..).take(self.addresses.len()))
     }
 
     async fn route(&self, request: &Request) -> Result<Value, Rejection> {
@@ -239,9 +238,17 @@ impl Control {
     }
 }
 
-fn with_console(mut object: Value, url: Option<String>) -> Value {
-    if let Some(url) = url {
+/// Adds the first console and the first registry that these nodes serve.
+fn with_urls(
+    mut object: Value,
+    cluster: &EmbeddedCluster,
+    mut ids: impl Iterator<Item = i32> + Clone,
+) -> Value {
+    if let Some(url) = ids.clone().find_map(|id| cluster.console_url(id)) {
         object["console_url"] = url.into();
+    }
+    if let Some(url) = ids.find_map(|id| cluster.registry_url(id)) {
+        object["registry_url"] = url.into();
     }
     object
 }

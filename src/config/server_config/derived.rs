@@ -6,6 +6,7 @@ use crate::cluster::QuorumNodes;
 use crate::console::{self, ConsoleConfig};
 use crate::error::ConfigError;
 use crate::listeners::SecurityProtocol;
+use crate::registry::{self, RegistryConfig};
 use crate::roles::Roles;
 use crate::{object_store, tls};
 use milena_metadata::ConfigValues;
@@ -42,17 +43,24 @@ impl ServerConfig {
         console.filter(|_| self.is_broker())
     }
 
-    /// Returns the console's TLS settings. Browsers are asked for a certificate only by the
-    /// prefixed key.
+    /// Returns the settings of the schema registry, if this node serves it.
     #[doc(hidden)]
-    pub fn console_tls_settings(&self) -> Result<TlsSettings, TlsError> {
+    pub fn registry(&self) -> Option<RegistryConfig> {
+        // Loading the configuration has reported any error.
+        registry::read(&self.values, &self.listeners).ok().flatten()
+    }
+
+    /// Returns the TLS settings of the console or of the registry. Clients are asked for a
+    /// certificate only by the prefixed key.
+    #[doc(hidden)]
+    pub fn https_settings(&self, name: &str) -> Result<TlsSettings, TlsError> {
         TlsSettings::read(|key| match key {
-            "ssl.principal.mapping.rules" => None,
+            "ssl.principal.mapping.rules" if name == console::TLS_NAME => None,
             "ssl.client.auth" => {
-                let own = self.values.own_text(console::TLS_NAME, key);
+                let own = self.values.own_text(name, key);
                 Some(own.unwrap_or_else(|| "none".to_owned()))
             }
-            _ => self.values.text_for(console::TLS_NAME, key),
+            _ => self.values.text_for(name, key),
         })
     }
 

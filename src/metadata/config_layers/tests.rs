@@ -132,8 +132,14 @@ fn every_topic_key_reaches_its_setting() {
     };
     let tables = tables(&[]);
     let usual = TopicSettings::resolve(&Image::default(), &tables, BrokerId(1), "t");
-    // Only the controller reads the pending factor.
-    let is_setting = |name: &str| name != crate::controller::PENDING_FACTOR;
+    // These two keys do not concern the partitions.
+    let is_setting = |name: &str| {
+        ![
+            crate::controller::PENDING_FACTOR,
+            crate::internal_topics::REGISTRY_OWNS,
+        ]
+        .contains(&name)
+    };
     for key in tables.topic.iter().filter(|key| is_setting(key.name)) {
         let value = other(key.name, key.default.unwrap_or_default());
         let image = image(&[(Topic, "t", key.name, &value)]);

@@ -26,6 +26,8 @@ const OWN_FEATURE: (&str, i16) = ("milena.metadata.version", 2);
 pub const NODE_REPORT: (i16, i16) = (20_000, 1001);
 /// The API key and version of a client's status request, such as a health check.
 pub const NODE_STATUS: (i16, i16) = (20_000, 1002);
+/// The API key and version with which a broker reads or appends to the log of the schema registry.
+pub const SCHEMA_LOG: (i16, i16) = (20_000, 1003);
 
 /// The version range that the peer supports, by API key.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -59,7 +61,7 @@ impl From<ApiVersionsResponse> for Versions {
         // A broker that does not know a report or status request rejects it and keeps the connection.
         let (key, version) = NODE_REPORT;
         let is_listed = response.api_keys.iter().any(|api| api.api_key == key);
-        let report = (is_ours && !is_listed).then_some((key, (version, NODE_STATUS.1)));
+        let report = (is_ours && !is_listed).then_some((key, (version, SCHEMA_LOG.1)));
         Versions(apis.chain(ours).chain(report).chain(operations).collect())
     }
 }

@@ -104,6 +104,14 @@ impl BrokerBuilder {
         self.set("milena.console.listener", address)
     }
 
+    /// Serves the schema registry at `host:port`. [`BrokerHandle::registry_address`] returns the bound
+    /// address. It needs the Cargo feature `registry`.
+    #[cfg(feature = "registry")]
+    pub fn registry(self, address: impl std::fmt::Display) -> Self {
+        self.set("milena.registry.enable", true)
+            .set("milena.registry.listener", address)
+    }
+
     /// Sets the number of partitions of topics that are created without one (`num.partitions`).
     pub fn default_partitions(self, partitions: u32) -> Self {
         self.set("num.partitions", partitions)

@@ -29,6 +29,7 @@ use milena_actors::runtime::compute_threads::ComputeThreads;
 use milena_actors::runtime::connection::{ConnectionActor, Opening};
 use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
 use milena_actors::runtime::placement::Placement;
+use milena_actors::schema_log::SchemaLog;
 use milena_actors::transactions::router::TransactionRouter;
 use milena_api::affinity::ThreadLoads;
 use milena_api::authorization::Authorization;
@@ -91,6 +92,7 @@ pub(super) struct AcceptorParts {
     pub(super) groups: GroupRouter,
     pub(super) transactions: TransactionRouter,
     pub(super) share_state: ShareStateAccess,
+    pub(super) schema_log: SchemaLog,
     pub(super) shares: ShareDelivery,
     pub(super) clock: Clock,
     pub(super) limits: DataLimits,
@@ -250,6 +252,7 @@ impl ConnectionAcceptor {
             groups: Rc::new(groups),
             transactions: Rc::new(transactions),
             share_state: parts.share_state,
+            schema_log: parts.schema_log,
             shares: parts.shares,
             loggers: Rc::new(Levels(parts.log_levels)),
             listeners: Rc::new(listeners),

@@ -16,7 +16,6 @@ use milena_net::ReservedPort;
 
 /// The default replication factor, if there are enough brokers.
 const REPLICAS: usize = 3;
-const CONSOLE_LISTENER: &str = "milena.console.listener";
 
 /// Why an embedded cluster did not start.
 #[derive(Debug, thiserror::Error)]
@@ -80,40 +79,53 @@ impl std::fmt::Debug for Member {
     }
 }
 
-/// The ports of a broker's client listener, controller listener and web console.
+/// The ports of a broker's listeners.
 struct Ports {
     clients: ReservedPort,
     controllers: ReservedPort,
-    console: Option<ReservedPort>,
+    /// Those of the web console and the schema registry, with their keys.
+    http: Vec<(&'static str, ReservedPort)>,
 }
 
 impl Ports {
     fn reserve(settings: &[(&str, &str)]) -> io::Result<Ports> {
-        let console = settings.iter().rfind(|(key, _)| *key == CONSOLE_LISTENER);
-        let needs_port = console == Some(&EmbeddedCluster::CONSOLE_ON_FREE_PORT);
+        let http = [
+            EmbeddedCluster::CONSOLE_ON_FREE_PORT,
+            EmbeddedCluster::REGISTRY_ON_FREE_PORT,
+        ]
+        .into_iter()
+        .filter(|free| settings.iter().rfind(|(key, _)| *key == free.0) == Some(free))
+        .map(|(key, _)| Ok((key, ReservedPort::on_loopback()?)));
         Ok(Ports {
             clients: ReservedPort::on_loopback()?,
             controllers: ReservedPort::on_loopback()?,
-            console: needs_port.then(ReservedPort::on_loopback).transpose()?,
+            http: http.collect::<io::Result<_>>()?,
         })
     }
 
-    /// Loads the settings with the console's reserved port, if it has one.
+    /// Loads the settings with the reserved HTTP ports.
     fn configure(
         &self,
         settings: &[(&str, &str)],
         load: impl Fn(&[(&str, &str)]) -> Result<ServerConfig, ConfigError>,
     ) -> Result<ServerConfig, ConfigError> {
-        let address = self.console.as_ref().map(|port| port.address().to_string());
-        let console = address.as_deref().map(|it| (CONSOLE_LISTENER, it));
-        load(&[settings, console.as_slice()].concat())
+        let addresses = Vec::from_iter(
+            self.http
+                .iter()
+                .map(|(key, port)| (*key, port.address().to_string())),
+        );
+        let reserved = addresses.iter().map(|(key, it)| (*key, it.as_str()));
+        load(&Vec::from_iter(settings.iter().copied().chain(reserved)))
     }
 }
 
 impl EmbeddedCluster {
     /// The setting that gives each broker a web console on a port of its own.
     #[doc(hidden)]
-    pub const CONSOLE_ON_FREE_PORT: (&str, &str) = (CONSOLE_LISTENER, "127.0.0.1:0");
+    pub const CONSOLE_ON_FREE_PORT: (&str, &str) = ("milena.console.listener", "127.0.0.1:0");
+    /// The same for the schema registry, if it is enabled.
+    #[doc(hidden)]
+    pub const REGISTRY_ON_FREE_PORT: (&str, &str) = ("milena.registry.listener", "127.0.0.1:0");
 
     /// Starts `brokers` brokers with these `server.properties` settings, and returns once all of
     /// them serve requests. `environment` is called once per broker, for example
@@ -244,6 +256,13 @@ impl EmbeddedCluster {
     pub fn console_url(&self, id: i32) -> Option<String> {
         let console = self.members[self.index_of(id)?].config.console()?;
         Some(console.url(self.broker(id)?.console_address()?))
+    }
+
+    /// Returns the URL of a running broker's schema registry, if it serves one.
+    #[doc(hidden)]
+    pub fn registry_url(&self, id: i32) -> Option<String> {
+        let registry = self.members[self.index_of(id)?].config.registry()?;
+        Some(registry.https.url(self.broker(id)?.registry_address()?))
     }
 
     /// Returns the running brokers.

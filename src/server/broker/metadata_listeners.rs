@@ -17,8 +17,8 @@ use super::quorum::Quorum;
 use super::share_partitions::ShareHosts;
 use super::world::World;
 use super::{
-    Environment, cleaner, connection_acceptor, fetchers, groups, share_state, startup, tiering,
-    transactions,
+    Environment, cleaner, connection_acceptor, fetchers, groups, registry, share_state, startup,
+    tiering, transactions,
 };
 use milena_actors::cleaner::CleanerActor;
 use milena_actors::control_plane::MetadataChanged;
@@ -28,6 +28,7 @@ use milena_actors::groups::router::GroupRouter;
 use milena_actors::partition::host::PartitionRouter;
 use milena_actors::partition::isr_changes::{AlterIsr, send_isr_changes};
 use milena_actors::partition::opener::PartitionOpener;
+use milena_actors::schema_log::SchemaLog;
 use milena_actors::transactions::router::TransactionRouter;
 use milena_api::gateway::ShareStateAccess;
 use milena_config::ServerConfig;
@@ -40,6 +41,7 @@ pub(super) struct MetadataListeners {
     pub(super) groups: GroupRouter,
     pub(super) transactions: TransactionRouter,
     pub(super) share_state: ShareStateAccess,
+    pub(super) schema_log: SchemaLog,
     pub(super) shares: ShareHosts,
     pub(super) cleaner: Addr<CleanerActor>,
     pub(super) fetchers: Addr<ReplicaFetchers>,
@@ -122,6 +124,8 @@ impl MetadataListeners {
         let hosts =
             share_state::start_hosts(config, environment, world, id, &settings, routers, &places);
         others.extend(hosts);
+        let (schema_log, hosts) = registry::start_hosts(config, &places, clock, &router, &settings);
+        others.extend(hosts);
         let sources = (&router, &share_state.client);
         let mut shares = ShareHosts::start(config, environment, world, disks, sources, &places);
         others.append(&mut shares.listeners);
@@ -131,8 +135,7 @@ impl MetadataListeners {
         let fetchers = fetchers::start(config, environment, world, &tables, targets, places, logs);
         let quota = connection_acceptor::quota(config, &environment.metrics);
         let limits = ConnectionLimitUpdater::new(config, quota.clone()).start();
-        others.push(cleaner.clone().recipient());
-        others.push(fetchers.clone().recipient());
+        others.extend([cleaner.clone().recipient(), fetchers.clone().recipient()]);
         others.push(limits.recipient());
         let hosts = router.hosts().iter().cloned().map(Addr::recipient);
         MetadataListeners {
@@ -140,6 +143,7 @@ impl MetadataListeners {
             groups: groups.router,
             transactions,
             share_state,
+            schema_log,
             cleaner,
             fetchers,
             quota,

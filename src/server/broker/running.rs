@@ -16,10 +16,10 @@ use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::{mpsc, watch};
 
 use super::connection_acceptor::{self, AcceptorParts};
-use super::console::ConsoleServer;
 use super::data_threads::DataThreads;
 use super::directories::DirectoryServices;
 use super::disks::Disks;
+use super::http_server::Sites;
 use super::listeners::Listeners;
 use super::quorum::Quorum;
 use super::tls::Tls;
@@ -38,6 +38,7 @@ use milena_actors::partition::host::{CloseAll, PartitionRouter};
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::probe::{self, Point};
+use milena_actors::schema_log::SchemaLog;
 use milena_actors::transactions::router::TransactionRouter;
 use milena_api::alter_replica_log_dirs::replica_here;
 use milena_api::authorization::Authorization;
@@ -69,6 +70,7 @@ pub(super) struct Running {
     pub(super) groups: GroupRouter,
     pub(super) transactions: TransactionRouter,
     pub(super) share_state: ShareStateAccess,
+    pub(super) schema_log: SchemaLog,
     pub(super) shares: ShareDelivery,
     pub(super) cleaner: Addr<CleanerActor>,
     /// The memory of the cleaner's offset maps.
@@ -83,7 +85,7 @@ pub(super) struct Running {
     pub(super) listeners: Option<Listeners>,
     pub(super) tls: Arc<Tls>,
     pub(super) monitoring: Monitoring,
-    pub(super) console: ConsoleServer,
+    pub(super) sites: Sites,
     /// False on a controller-only node, which stores no partitions and serves no clients.
     pub(super) is_broker: bool,
     pub(super) registration: BrokerRegistration,
@@ -290,6 +292,7 @@ impl Running {
             groups: self.groups.clone(),
             transactions: self.transactions.clone(),
             share_state: self.share_state.clone(),
+            schema_log: self.schema_log.clone(),
             shares: self.shares.clone(),
             clock,
             limits: connection_acceptor::data_limits(config),
@@ -380,7 +383,7 @@ impl Running {
 
     /// Releases all remaining resources. The logs and the quorum must be closed.
     async fn release(mut self) {
-        self.console.join().await;
+        self.sites.join().await;
         self.monitoring.close().await;
         if let Some(mut listeners) = self.listeners.take() {
             listeners.closed().await;
@@ -412,7 +415,7 @@ impl Running {
         self.disks.end_threads().await;
         self.quorum.end_thread().await;
         self.shutdown.begin();
-        self.console.join().await;
+        self.sites.join().await;
     }
 
     async fn wait_for_connections(&self) {

@@ -33,6 +33,7 @@ pub struct BrokerHandle {
     pub(crate) listening: ListenerAddresses,
     pub(crate) http: Arc<OnceLock<SocketAddr>>,
     pub(crate) console: Arc<OnceLock<SocketAddr>>,
+    pub(crate) registry: Arc<OnceLock<SocketAddr>>,
     pub(crate) context: Arc<PartitionContext>,
     pub(crate) in_process: Arc<InProcess>,
     pub(crate) tables: ConfigTables,
@@ -67,6 +68,11 @@ impl BrokerHandle {
     /// Returns the address of the web console (`milena.console.listener`), if it is open.
     pub fn console_address(&self) -> Option<SocketAddr> {
         self.console.get().copied()
+    }
+
+    /// Returns the address of the schema registry (`milena.registry.listener`), if it is open.
+    pub fn registry_address(&self) -> Option<SocketAddr> {
+        self.registry.get().copied()
     }
 
     /// Returns the cluster id.

@@ -24,6 +24,7 @@ use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::gather::{Slot, gather};
 use milena_api::data_path::{DataLimits, produce_rules};
+use milena_metadata::internal_topics::is_owned_by_registry;
 use milena_metadata::{Image, TopicImage, TopicSettings};
 use milena_net::Shutdown;
 use milena_replication::Acks;
@@ -259,7 +260,7 @@ impl PartitionHandle {
         let Some((topic, key)) = found else {
             return Err(self.append_not_here());
         };
-        if topic.is_internal() {
+        if topic.is_internal() || is_owned_by_registry(&image, &topic.name) {
             let why = "only the broker can write to an internal topic".to_owned();
             return Err(AppendError::Refused(why));
         }

@@ -15,6 +15,7 @@ use milena_actors::partition::messages::{GetView, View};
 use milena_metadata::controller::{
     ConfigOperation, NewPartitions, NewTopic, Operation, Reply, Request, TopicRef,
 };
+use milena_metadata::internal_topics::{OWNED_BY_REGISTRY, is_owned_by_registry};
 use milena_metadata::topic_defaults::TopicDefaults;
 use milena_metadata::{
     ConfigLayers, ConfigResource, ConfigSource, EffectiveConfig, Image, Refusal, ResourceKind,
@@ -353,12 +354,17 @@ impl BrokerHandle {
     /// Fails if the topic does not exist, `delete.topic.enable` is false, or the outcome is
     /// unknown.
     pub async fn delete_topic(&self, name: &str) -> Result<(), TopicError> {
+        let refused = |why: &str| TopicError::Refused {
+            topic: name.to_owned(),
+            refusal: Refusal::PolicyViolation(why.to_owned()),
+        };
         if !EffectiveConfig::of_file(&self.tables).read::<bool>(key!("delete.topic.enable")) {
-            let why = "delete.topic.enable is false in the broker's configuration";
-            return Err(TopicError::Refused {
-                topic: name.to_owned(),
-                refusal: Refusal::PolicyViolation(why.to_owned()),
-            });
+            return Err(refused(
+                "delete.topic.enable is false in the broker's configuration",
+            ));
+        }
+        if is_owned_by_registry(&self.image.load(), name) {
+            return Err(refused(OWNED_BY_REGISTRY));
         }
         let topics = vec![TopicRef::Name(name.to_owned())];
         self.change_topic(name, Request::DeleteTopics { topics })

@@ -338,6 +338,14 @@ impl ClusterReports {
         }
     }
 
+    /// Returns the connection to another broker.
+    pub(crate) fn connector(&self, broker: BrokerId) -> Option<Connector> {
+        let view = self.reporter.view.load_full()?;
+        self.connections
+            .borrow_mut()
+            .get(&view.peers, &view.image.load(), broker)
+    }
+
     /// Returns the report of each registered broker in the order of their ids, or `None` for one
     /// that is fenced or did not respond.
     pub(crate) async fn collect(&self, query: &Query) -> Vec<(BrokerId, Option<Report>)> {
@@ -378,7 +386,7 @@ impl ClusterReports {
             if id == view.broker {
                 let report = self.reporter.clone().compute(query, |report| report);
                 pending.spawn_local(async move { (id, report.await) });
-            } else if let Some(peer) = self.connections.borrow_mut().get(&view.peers, &image, id) {
+            } else if let Some(peer) = self.connector(id) {
                 pending.spawn_local(async move { (id, request(id, &peer, &query, within).await) });
             }
         }

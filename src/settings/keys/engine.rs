@@ -2,7 +2,7 @@
 //!
 //! Invariant: every data path limit without a Kafka equivalent is configured here.
 
-use super::entry::{int, list, long, password, string};
+use super::entry::{boolean, int, list, long, password, string};
 use crate::config_key::ConfigKey;
 
 const MILENA_SPECIFIC: &str = "Specific to Milena.";
@@ -153,6 +153,20 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates(MILENA_SPECIFIC),
     string("milena.console.oidc.scope", "openid profile email")
         .doc("The scopes that the web console requests for single sign-on, separated by spaces. `openid` is always included. Some providers issue refresh tokens only with `offline_access`.")
+        .deviates(MILENA_SPECIFIC),
+    boolean("milena.registry.enable", "false")
+        .doc("Whether this broker serves the schema registry. Set it on all brokers of a cluster, because the leader of `_schemas` needs it.")
+        .deviates(MILENA_SPECIFIC),
+    string("milena.registry.listener", "127.0.0.1:8081")
+        .doc("The `host:port` of the schema registry. If a listener uses SASL or requires client certificates, the registry requires a login; otherwise every caller acts as `User:ANONYMOUS`. If the port cannot be bound, the broker logs that, keeps running and retries.")
+        .deviates(MILENA_SPECIFIC),
+    string("milena.registry.https", "off")
+        .one_of(&["off", "on", "proxy"])
+        .doc("How clients reach the schema registry: `off` is plain HTTP, `on` is TLS with the `ssl.*` keys (`listener.name.registry.ssl.*` takes precedence), and `proxy` is plain HTTP behind a proxy that terminates TLS. A registry that requires a login accepts `off` only on a loopback address.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.registry.bytes.max", "0")
+        .at_least(0)
+        .doc("The memory for the schema registry's schemas and settings, in bytes; 0 is a sixteenth of `milena.memory.bytes`. Above it, the registry accepts only deletions.")
         .deviates(MILENA_SPECIFIC),
     int("milena.lag.interval.ms", "10000")
         .at_least(10)

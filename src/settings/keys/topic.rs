@@ -56,6 +56,9 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .between(1, 32_767)
         .doc("The replication factor to which the controller raises the topic once enough brokers run. `milena storage restore` sets it, and the controller then removes it. DescribeConfigs returns this key only if it is set.")
         .deviates("Kafka does not have this key."),
+    unset("internal.schema.registry", ConfigType::Boolean)
+        .doc("On the topic `_schemas`: whether Milena's schema registry owns it. The registry writes only while this is `true`, and clients can then neither write to the topic nor delete it. DescribeConfigs returns this key only if it is set.")
+        .deviates("Kafka does not have this key."),
     unset("internal.segment.bytes", ConfigType::Int)
         .at_least(1)
         .doc("For tests: overrides `segment.bytes`, and may be below its minimum. DescribeConfigs returns this key only if it is set.")

@@ -16,6 +16,7 @@ use crate::gateway::Gateway;
 use crate::growth_memory::Reserved;
 use crate::request_context::{Operation, RequestContext};
 use milena_actors::partition::messages::PartitionKey;
+use milena_metadata::internal_topics::is_owned_by_registry;
 use milena_metadata::{Image, TopicImage};
 use milena_wire::model::ErrorCode;
 use milena_wire::protocol::TopicKey;
@@ -126,7 +127,7 @@ impl Admission<'_> {
         self.in_transaction?;
         let topic = find_permitted(image, self.context, Operation::Write, key)?;
         let admin = self.context.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
-        if topic.is_internal() && !admin {
+        if (topic.is_internal() && !admin) || is_owned_by_registry(image, &topic.name) {
             return Err(ErrorCode::InvalidTopicException);
         }
         if !self.has_valid_acks {

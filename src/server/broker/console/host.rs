@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
-use super::logins::Logins;
 use super::openid::OpenIdProvider;
 use crate::broker::connection_acceptor::{AcceptorParts, authenticators};
+use crate::broker::http_logins::Logins;
 use crate::embedding::{Identity, InProcess};
 use crate::monitoring::{ClusterReports, Query, Report, Reporter};
 use milena_actors::partition::settings::SettingsSource;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::logins;
 use crate::broker::connection_acceptor::AcceptorParts;
+use crate::broker::http_logins;
 use crate::broker::jwks::MISSED_PAUSE;
 use milena_actors::runtime::clock::Clock;
 use milena_api::sasl::TokenKeys;
@@ -161,7 +161,7 @@ impl OpenIdProvider {
                 "the token has already expired; check the clocks of the provider and the broker";
             return Err(Rejected(message.to_owned()));
         }
-        Ok(logins::of_token(
+        Ok(http_logins::of_token(
             listener,
             accepted,
             tokens.refresh_token,
@@ -205,7 +205,7 @@ impl IdentityProvider for OpenIdProvider {
 
     fn renew<'a>(&'a self, login: &'a Login) -> LocalFuture<'a, Result<Login, SignOnError>> {
         Box::pin(async move {
-            let token = logins::refresh_token(login).unwrap_or_default();
+            let token = http_logins::refresh_token(login).unwrap_or_default();
             let mut tokens = self.request_tokens(Grant::RefreshToken(&token)).await?;
             tokens.refresh_token.get_or_insert(token);
             let renewed = self.log_in(tokens).await?;

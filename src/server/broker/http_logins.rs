@@ -1,7 +1,7 @@
-//! Checks the passwords of console users by running the SASL exchanges of the client listeners in
-//! memory.
+//! Checks the passwords of the console's and the registry's users by running the SASL exchanges of
+//! the client listeners in memory.
 //!
-//! Invariant: a console session ends when its credential is changed, deleted or expired.
+//! Invariant: a login ends when its credential is changed, deleted or expired.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,0 +1,212 @@
+//! Confluent's REST API as a function from the state and a request to a response and records.
+//!
+//! Invariants: planning changes nothing. The response is valid once the records are committed
+//! directly after those from which the state was replayed.
+
+mod compatibility;
+mod deletion;
+mod queries;
+mod registration;
+mod request;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use serde::Serialize;
+use serde_json::json;
+
+pub use self::request::Request;
+use self::request::{Route, Selector};
+use crate::error::{Code, Result};
+use crate::format::Budget;
+use crate::records::{ClusterValue, Key, Record, to_json};
+use crate::state::{Registry, Version};
+use crate::subject;
+
+/// The ids that are skipped in a restored or copied topic, whose source may have issued more.
+const ID_GAP: i32 = 100_000;
+
+/// What a caller wants to do with a subject.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    Describe,
+    Write,
+    Delete,
+    AlterConfigs,
+}
+
+/// The caller's rights, and the settings of the broker that serves the request.
+pub struct Environment<'a> {
+    /// Decides an action on a subject, or with `None` on a context or the whole registry.
+    pub permits: &'a dyn Fn(Action, Option<&str>) -> bool,
+    pub cluster_id: &'a str,
+    pub state_bytes_max: usize,
+    pub response_bytes_max: usize,
+}
+
+#[derive(Debug)]
+pub struct Plan {
+    pub response: String,
+    /// They must be appended atomically.
+    pub records: Vec<Record>,
+}
+
+impl Plan {
+    fn reply(response: impl Serialize) -> Plan {
+        Plan::change(response, Vec::new())
+    }
+
+    fn change(response: impl Serialize, records: Vec<Record>) -> Plan {
+        Plan {
+            response: to_json(response),
+            records,
+        }
+    }
+}
+
+/// One request against one state.
+struct Planner<'a> {
+    registry: &'a Registry,
+    request: &'a Request<'a>,
+    environment: &'a Environment<'a>,
+    budget: Budget,
+}
+
+impl Registry {
+    pub fn plan(&self, request: &Request<'_>, environment: &Environment<'_>) -> Result<Plan> {
+        let planner = Planner {
+            registry: self,
+            request,
+            environment,
+            budget: Budget::default(),
+        };
+        let mut plan = planner.dispatch()?;
+        if plan.records.is_empty() {
+            return Ok(plan);
+        }
+        let is_needed_to_delete = request.is_deletion() || planner.changes_existing_mode();
+        if self.bytes() > environment.state_bytes_max && !is_needed_to_delete {
+            let message = "The registry is full. Delete subjects permanently, or raise milena.registry.bytes.max.";
+            return Err(Code::NotPermitted.because(message));
+        }
+        if self
+            .cluster
+            .as_ref()
+            .is_none_or(|it| it.cluster_id != environment.cluster_id)
+        {
+            plan.records.push(Key::Cluster.with(ClusterValue {
+                cluster_id: environment.cluster_id.to_owned(),
+                id_floor: planner.id_floor(),
+            }));
+            // The previous registry's hard-deleted ids last only until the next compaction.
+            plan.records
+                .extend(self.last_ids.keys().map(|it| planner.last_id_record(it)));
+        }
+        Ok(plan)
+    }
+
+    /// Whether a successful response to `request` would be the same with a newer state, except after
+    /// a hard deletion. With contexts, a newer subject can select another one.
+    pub fn is_final(&self, request: &Request<'_>) -> bool {
+        match request.route {
+            Route::Constant(_) | Route::ByGuid(_) => true,
+            Route::ById(..) => !self.has_contexts(),
+            _ => false,
+        }
+    }
+}
+
+impl<'a> Planner<'a> {
+    fn dispatch(&self) -> Result<Plan> {
+        let given = &self.request.subject;
+        let subject = &self.resolve_alias(given);
+        match self.request.route {
+            Route::Constant(json) => Ok(Plan {
+                response: json.to_owned(),
+                records: Vec::new(),
+            }),
+            Route::Contexts => self.contexts(),
+            Route::Subjects => self.subjects(),
+            Route::Schemas => self.schemas(),
+            Route::ById(id, view) => self.show(self.by_id(id, subject)?, view),
+            Route::ByGuid(guid) => self.by_guid(guid),
+            Route::SubjectsOfId(id) => self.uses_of_id(id, subject, false),
+            Route::VersionsOfId(id) => self.uses_of_id(id, subject, true),
+            Route::Versions => self.version_numbers(subject),
+            Route::Version(selector, view) => {
+                self.authorize(Action::Describe, subject)?;
+                self.show(
+                    self.select(subject, selector, self.request.flag("deleted"))?,
+                    view,
+                )
+            }
+            Route::WithMetadata => self.latest_with_metadata(subject),
+            Route::ReferencedBy(selector) => self.referenced_by(subject, selector),
+            Route::Register => self.register(subject),
+            Route::Lookup => self.lookup(subject),
+            Route::Test(selector) => self.test(subject, selector),
+            Route::DeleteSubject => self.delete_subject(given),
+            Route::DeleteVersion(selector) => self.delete_version(given, selector),
+            Route::Get(setting) => self.get_setting(setting, given),
+            Route::Put(setting) => self.put_setting(setting, given),
+            Route::Delete(setting) => self.delete_setting(setting, given),
+        }
+    }
+
+    fn permits(&self, action: Action, subject: &str) -> bool {
+        (self.environment.permits)(
+            action,
+            Some(subject).filter(|it| !subject::split(it).1.is_empty()),
+        )
+    }
+
+    fn authorize(&self, action: Action, subject: &str) -> Result<()> {
+        if self.permits(action, subject) {
+            return Ok(());
+        }
+        let resource = match subject::split(subject).1 {
+            "" => "the cluster".to_owned(),
+            _ => format!("the topic of subject '{subject}'"),
+        };
+        Err(Code::Denied.because(format!(
+            "This request needs the permission {action:?} on {resource}."
+        )))
+    }
+
+    fn latest(&self, subject: &str, with_deleted: bool) -> Result<&'a Version> {
+        let latest = self.registry.versions(subject, with_deleted).next_back();
+        latest
+            .ok_or_else(|| Code::SubjectNotFound.because(format!("Subject '{subject}' not found.")))
+    }
+
+    fn select(&self, subject: &str, selector: Selector, with_deleted: bool) -> Result<&'a Version> {
+        let latest = self.latest(subject, with_deleted)?;
+        let Selector::Number(number) = selector else {
+            return Ok(latest);
+        };
+        let found = self
+            .registry
+            .version(subject, number)
+            .filter(|it| with_deleted || !it.is_deleted);
+        found.ok_or_else(|| Code::VersionNotFound.because(format!("Version {number} not found.")))
+    }
+
+    fn id_floor(&self) -> i32 {
+        match &self.registry.cluster {
+            None => 0,
+            Some(last) if last.cluster_id == self.environment.cluster_id => last.id_floor,
+            Some(last) => {
+                let ids = self.registry.last_ids.values().copied();
+                ids.fold(last.id_floor, i32::max).saturating_add(ID_GAP)
+            }
+        }
+    }
+
+    fn last_id(&self, context: &str) -> i32 {
+        self.registry.last_ids.get(context).copied().unwrap_or(0)
+    }
+
+    fn last_id_record(&self, context: &str) -> Record {
+        Key::LastId(context.to_owned()).with(json!({ "id": self.last_id(context) }))
+    }
+}

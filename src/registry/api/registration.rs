@@ -1,0 +1,313 @@
+//! Registers, imports and looks up schemas.
+//!
+//! Invariant: a new id is above every id that its context has had.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+
+use serde_json::json;
+
+use super::request::View;
+use super::settings::{Config, Mode};
+use super::{Action, Plan, Planner};
+use crate::error::{Code, Result};
+use crate::format::{Budget, SCHEMA_BYTES_MAX, SchemaError, Validation};
+use crate::records::{Key, SchemaFields};
+use crate::schema::{Definition, Forms, Parsed, SchemaType, Stored};
+use crate::state::{Version, missing_reference};
+use crate::subject;
+
+/// The schema of a request.
+pub(super) struct Submission {
+    pub(super) definition: Definition,
+    id: Option<i32>,
+    version: Option<i32>,
+}
+
+impl<'a> Planner<'a> {
+    /// Reads the body, and replaces the version -1 in references with the latest one.
+    pub(super) fn submission(&self, subject: &str) -> Result<Submission> {
+        let fields: SchemaFields = self.request.body(Code::InvalidSchema)?;
+        let id = fields.id.filter(|id| *id > 0);
+        let version = fields.version.filter(|version| *version > 0);
+        let mut definition = fields.into_definition();
+        if definition.text.trim().is_empty() {
+            let message = r#"The schema is missing. The body must be {"schema": "…"}, with the schema as a string."#;
+            return Err(Code::InvalidSchema.because(message));
+        }
+        if definition.bytes() > SCHEMA_BYTES_MAX {
+            return Err(SchemaError::TooComplex("it exceeds 1 MB").into());
+        }
+        for reference in &mut definition.references {
+            let referenced = subject::qualify(subject::context(subject), &reference.subject);
+            self.authorize(Action::Describe, &referenced)?;
+            if reference.version == -1 {
+                reference.version = self.latest(&referenced, false).map_or(-1, |it| it.number);
+            }
+        }
+        Ok(Submission {
+            definition,
+            id,
+            version,
+        })
+    }
+
+    pub(super) fn parse(
+        &self,
+        subject: &str,
+        definition: &Definition,
+        validation: Validation,
+    ) -> Result<Parsed> {
+        self.registry.parse(
+            subject::context(subject),
+            definition,
+            validation,
+            &self.budget,
+        )
+    }
+
+    /// Finds the newest version of a subject that is equivalent to a definition. One without metadata
+    /// or rules matches any, because registering it would inherit them.
+    fn find(
+        &self,
+        subject: &str,
+        wanted: &Definition,
+        config: &Config,
+        with_deleted: bool,
+    ) -> Result<Option<&'a Version>> {
+        let mut candidates = self
+            .registry
+            .versions(subject, with_deleted)
+            .rev()
+            .filter(|it| {
+                let stored = &it.schema.definition;
+                stored.kind == wanted.kind
+                    && (wanted.metadata.is_none() || wanted.metadata == stored.metadata)
+                    && (wanted.rule_set.is_none() || wanted.rule_set == stored.rule_set)
+            });
+        let is_identical = |it: &&Version| {
+            it.schema.definition.text == wanted.text
+                && it.schema.definition.references == wanted.references
+        };
+        let identical = candidates.clone().find(is_identical);
+        if identical.is_some() || candidates.clone().next().is_none() {
+            return Ok(identical);
+        }
+        let forms = self.parse(subject, wanted, Validation::Stored)?.forms()?;
+        let references = BTreeSet::from_iter(&wanted.references);
+        let is_equivalent = |version: &&Version| {
+            let stored = &version.schema.definition;
+            self.forms(version).is_some_and(|it| {
+                if BTreeSet::from_iter(&stored.references) == references {
+                    it.canonical == forms.canonical
+                        || (config.normalizes && it.normalized == forms.normalized)
+                } else {
+                    references.is_empty() && it.resolved == Some(forms.canonical)
+                }
+            })
+        };
+        Ok(candidates.find(is_equivalent))
+    }
+
+    /// Each version is parsed once, with a budget of its own, so that a subject with many versions
+    /// stays usable.
+    fn forms(&self, version: &'a Version) -> Option<&'a Forms> {
+        let Stored {
+            definition, forms, ..
+        } = &*version.schema;
+        let compute = || {
+            let parsed = self.registry.parse(
+                version.context(),
+                definition,
+                Validation::Stored,
+                &Budget::default(),
+            );
+            parsed.ok()?.forms().ok().map(Box::new)
+        };
+        forms.get_or_init(compute).as_deref()
+    }
+
+    pub(super) fn lookup(&self, subject: &str) -> Result<Plan> {
+        self.authorize(Action::Describe, subject)?;
+        let with_deleted = self.request.flag("deleted");
+        self.latest(subject, with_deleted)?;
+        let definition = self.submission(subject)?.definition;
+        let found = self.find(subject, &definition, &self.config(subject)?, with_deleted)?;
+        self.show(
+            found.ok_or_else(|| Code::SchemaNotFound.because("Schema not found."))?,
+            View::Version,
+        )
+    }
+
+    pub(super) fn register(&self, subject: &str) -> Result<Plan> {
+        self.authorize(Action::Write, subject)?;
+        subject::validate(subject)?;
+        if subject::split(subject).1.is_empty() {
+            return Err(Code::InvalidSubject.because("The subject has no name."));
+        }
+        let submission = self.submission(subject)?;
+        let config = self.config(subject)?;
+        if self.mode(subject) == Mode::Import
+            && let Some(id) = submission.id
+        {
+            return self.import(subject, id, submission);
+        }
+        if let Some(found) = self.find(subject, &submission.definition, &config, false)? {
+            if submission.id.is_some_and(|id| id != found.id) {
+                return Err(Code::IdMismatch
+                    .because(format!("The schema already has the id {}.", found.id)));
+            }
+            if submission.version.is_none_or(|it| it == found.number) {
+                return self.show(found, View::Version);
+            }
+        }
+        self.check_writable(subject)?;
+        if self.mode(subject) == Mode::Import || submission.id.is_some() {
+            return Err(Code::NotPermitted.because(
+                "A new schema needs an id in the mode IMPORT, and must have none in other modes.",
+            ));
+        }
+        let number = self.next_version(subject)?;
+        if submission.version.is_some_and(|it| it != number) {
+            return Err(Code::InvalidSchema
+                .because(format!("The next version of the subject is {number}.")));
+        }
+        let (id, schema) = self.admit(subject, submission.definition, &config)?;
+        self.store(Version {
+            subject: subject.into(),
+            number,
+            id,
+            is_deleted: false,
+            schema,
+        })
+    }
+
+    /// Completes a definition with the metadata and the rules of the latest version.
+    pub(super) fn inherit(&self, subject: &str, definition: &mut Definition) {
+        if let Ok(latest) = self.latest(subject, false) {
+            let latest = &latest.schema.definition;
+            definition.metadata = definition
+                .metadata
+                .take()
+                .or_else(|| latest.metadata.clone());
+            definition.rule_set = definition
+                .rule_set
+                .take()
+                .or_else(|| latest.rule_set.clone());
+        }
+    }
+
+    /// Checks a new version, and returns its id and its stored form.
+    fn admit(
+        &self,
+        subject: &str,
+        mut given: Definition,
+        config: &Config,
+    ) -> Result<(i32, Arc<Stored>)> {
+        config.check_supported()?;
+        let context = subject::context(subject);
+        for reference in &given.references {
+            let referenced = subject::qualify(context, &reference.subject);
+            if self
+                .registry
+                .version(&referenced, reference.version)
+                .is_none_or(|it| it.is_deleted)
+            {
+                return Err(missing_reference(&referenced, reference.version));
+            }
+        }
+        self.inherit(subject, &mut given);
+        let parsed = self.parse(subject, &given, Validation::New)?;
+        self.require_compatible(subject, &parsed, &given, config)?;
+        let mut printed = Definition {
+            text: parsed.print(config.normalizes)?.into(),
+            ..given.clone()
+        };
+        if config.normalizes && printed.kind != SchemaType::Avro {
+            printed.references.sort();
+        }
+        let known = [&printed, &given].into_iter().find_map(|definition| {
+            let mut versions = self.registry.with_digest(definition.digest());
+            versions.find(|it| it.context() == context && it.schema.definition == *definition)
+        });
+        if let Some(known) = known {
+            return Ok((known.id, Arc::clone(&known.schema)));
+        }
+        let id = self.last_id(context).max(self.id_floor()).checked_add(1);
+        let id = id.ok_or_else(|| Code::NotPermitted.because("The context has no more ids."))?;
+        Ok((id, stored(printed)))
+    }
+
+    /// Stores the text as it is, because its GUID must not change. Ids belong to the whole context, so
+    /// choosing one needs the right to configure that.
+    fn import(&self, subject: &str, id: i32, submission: Submission) -> Result<Plan> {
+        let context = subject::context(subject);
+        self.authorize(Action::AlterConfigs, context)?;
+        let mut definition = submission.definition;
+        let parsed = self.parse(subject, &definition, Validation::Stored)?;
+        let is_descriptor =
+            definition.kind == SchemaType::Protobuf && !definition.text.contains([';', '{']);
+        if is_descriptor {
+            definition.text = parsed.print(false)?.into();
+        }
+        let mut holders = self
+            .registry
+            .with_id(id)
+            .filter(|it| it.context() == context)
+            .peekable();
+        let schema = match holders.peek() {
+            Some(holder) if holder.schema.definition == definition => Arc::clone(&holder.schema),
+            Some(_) => {
+                return Err(
+                    Code::NotPermitted.because(format!("The id {id} belongs to another schema."))
+                );
+            }
+            None => stored(definition),
+        };
+        let imported = holders
+            .find(|it| *it.subject == *subject && !it.is_deleted)
+            .map(|it| it.number);
+        let number = submission
+            .version
+            .or(imported)
+            .map_or_else(|| self.next_version(subject), Ok)?;
+        match self.registry.version(subject, number) {
+            Some(other) if other.id != id => Err(Code::NotPermitted
+                .because(format!("Version {number} already has the id {}.", other.id))),
+            Some(same) if !same.is_deleted => self.show(same, View::Version),
+            _ => self.store(Version {
+                subject: subject.into(),
+                number,
+                id,
+                is_deleted: false,
+                schema,
+            }),
+        }
+    }
+
+    fn next_version(&self, subject: &str) -> Result<i32> {
+        let last = self.latest(subject, true).map_or(0, |it| it.number);
+        last.checked_add(1)
+            .ok_or_else(|| Code::NotPermitted.because("The subject has no more versions."))
+    }
+
+    fn store(&self, version: Version) -> Result<Plan> {
+        let mut plan = self.show(&version, View::Version)?;
+        let context = version.context();
+        if !context.is_empty() && !self.registry.last_ids.contains_key(context) {
+            let value = json!({ "tenant": "default", "context": subject::context_name(context) });
+            plan.records
+                .push(Key::Context(context.to_owned()).with(value));
+        }
+        plan.records.push(version.record(false));
+        Ok(plan)
+    }
+}
+
+fn stored(definition: Definition) -> Arc<Stored> {
+    Arc::new(Stored {
+        guid: definition.digest(),
+        definition,
+        forms: OnceLock::new(),
+    })
+}

@@ -1,0 +1,191 @@
+//! The port, the certificate and the thread of the web console or of the schema registry.
+//!
+//! Each therefore uses neither the connections of health probes nor the threads of the data path.
+//! Invariant: the broker runs even if the port cannot be bound or the thread cannot be started.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::{Arc, OnceLock};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::task::LocalSet;
+
+use super::StartError;
+use super::world::World;
+use crate::monitoring::HttpPort;
+use milena_config::console::Https;
+use milena_config::{Address, ServerConfig};
+use milena_net::Shutdown;
+use milena_net::http::{self, ServerOptions, Site};
+use milena_net::listener::Listener;
+use milena_net::tls::{TlsAcceptor, TlsError, TlsSettings};
+
+/// How often the TLS files are checked for changes.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The names of a server.
+#[derive(Clone, Copy)]
+pub(super) struct Names {
+    /// As in `milena.NAME.https` and `listener.name.NAME.ssl.*`.
+    pub(super) short: &'static str,
+    /// For the log.
+    pub(super) purpose: &'static str,
+    pub(super) listener_key: &'static str,
+}
+
+/// The servers of one broker.
+pub(super) struct Sites {
+    pub(super) console: HttpServer,
+    pub(super) registry: HttpServer,
+}
+
+impl Sites {
+    /// Waits for the threads to end. The broker's shutdown must have begun.
+    pub(super) async fn join(&mut self) {
+        self.console.join().await;
+        self.registry.join().await;
+    }
+}
+
+/// The default is a disabled server.
+#[derive(Default)]
+pub(super) struct HttpServer {
+    /// The bound address, once the port is open.
+    pub(super) address: Arc<OnceLock<SocketAddr>>,
+    /// `None` if the server is disabled or has been started.
+    endpoint: Option<Endpoint>,
+    /// The thread, and a channel that closes when it ends.
+    thread: Option<(JoinHandle<()>, oneshot::Receiver<()>)>,
+}
+
+struct Endpoint {
+    names: Names,
+    port: HttpPort,
+    tls: Option<(Arc<TlsAcceptor>, TlsSettings)>,
+    is_simulated: bool,
+}
+
+impl HttpServer {
+    /// Loads the certificate, if the server has one.
+    pub(super) fn load(
+        names: Names,
+        address: Address,
+        https: Https,
+        config: &ServerConfig,
+        world: &World,
+    ) -> Result<HttpServer, StartError> {
+        let name = names.short;
+        let tls = (https == Https::On)
+            .then(|| {
+                let settings = config.https_settings(name)?;
+                Ok((Arc::new(TlsAcceptor::new(settings.clone())?), settings))
+            })
+            .transpose()
+            .map_err(|error: TlsError| StartError::Listener {
+                listener: format!("{name} (milena.{name}.https=on)"),
+                source: error.into(),
+            })?;
+        let port = HttpPort {
+            network: Arc::clone(&world.outside),
+            address,
+            bound: Arc::default(),
+            purpose: names.purpose,
+            key: names.listener_key,
+        };
+        Ok(HttpServer {
+            address: Arc::clone(&port.bound),
+            endpoint: Some(Endpoint {
+                names,
+                port,
+                tls,
+                is_simulated: world.one_thread,
+            }),
+            thread: None,
+        })
+    }
+
+    /// Binds the port and starts the thread, which runs until `shutdown` begins. `site` is called on
+    /// that thread with the bound address.
+    pub(super) fn start(
+        &mut self,
+        options: ServerOptions,
+        shutdown: Shutdown,
+        site: impl FnOnce(SocketAddr) -> Rc<dyn Site> + Send + 'static,
+    ) {
+        let Some(endpoint) = self.endpoint.take() else {
+            return;
+        };
+        let listener = endpoint.port.bind();
+        if endpoint.is_simulated {
+            actix_rt::spawn(endpoint.serve(listener, options, shutdown, site));
+            return;
+        }
+        let Names { short, purpose, .. } = endpoint.names;
+        let (alive, ended) = oneshot::channel();
+        let run = move || {
+            let _alive: oneshot::Sender<()> = alive;
+            match tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+            {
+                Ok(runtime) => {
+                    let tasks = LocalSet::new();
+                    tasks.block_on(&runtime, endpoint.serve(listener, options, shutdown, site));
+                    // The tasks may use the runtime while they are dropped.
+                    let _context = runtime.enter();
+                    drop(tasks);
+                }
+                Err(error) => log::warn!("cannot start {purpose}: {error}"),
+            }
+        };
+        match std::thread::Builder::new()
+            .name(format!("milena-{short}"))
+            .spawn(run)
+        {
+            Ok(thread) => self.thread = Some((thread, ended)),
+            Err(error) => log::warn!("cannot start {purpose}: {error}"),
+        }
+    }
+
+    async fn join(&mut self) {
+        if let Some((thread, ended)) = self.thread.take() {
+            let _ = ended.await;
+            // A thread that panicked has ended too.
+            let _ = thread.join();
+        }
+    }
+}
+
+impl Endpoint {
+    async fn serve(
+        self,
+        listener: Option<Listener>,
+        mut options: ServerOptions,
+        shutdown: Shutdown,
+        site: impl FnOnce(SocketAddr) -> Rc<dyn Site>,
+    ) {
+        let Some(listener) = self.port.or_retry(listener, &shutdown).await else {
+            return;
+        };
+        if let Some((acceptor, settings)) = self.tls {
+            options.tls = Some(Arc::clone(&acceptor));
+            tokio::task::spawn_local(reload_tls(self.names.purpose, acceptor, settings));
+        }
+        let site = site(listener.address());
+        http::serve(listener, site, options, shutdown).await;
+    }
+}
+
+/// Applies renewed certificates to new connections.
+async fn reload_tls(purpose: &str, acceptor: Arc<TlsAcceptor>, settings: TlsSettings) {
+    loop {
+        tokio::time::sleep(RELOAD_INTERVAL).await;
+        match acceptor.renew(settings.clone()) {
+            Ok(false) => {}
+            Ok(true) => log::info!("{purpose} reloaded its TLS certificates"),
+            Err(error) => log::warn!("{purpose} keeps its previous TLS certificates: {error}"),
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Authenticates the registry's callers as users of the broker, and authorizes them with its ACLs.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use crate::broker::connection_acceptor::{AcceptorParts, authenticators};
+use crate::broker::http_logins::Logins;
+use milena_actors::runtime::clock::Clock;
+use milena_api::authorization::{Authorization, DenialLogging};
+use milena_console::{Login, LoginThrottle};
+use milena_net::http::Request;
+use milena_net::http::header::{AUTHORIZATION, ORIGIN};
+use milena_registry::{Action, ApiError, Code};
+use milena_security::Principal;
+use milena_security::acl::{self, AclOperation, CLUSTER_NAME, ResourceType};
+use milena_security::sasl::decode_base64;
+
+const CACHED_LOGINS_MAX: usize = 512;
+
+pub(super) struct Access {
+    requires_login: bool,
+    logins: Logins,
+    /// By address and `Authorization` header, because checking a SCRAM password takes milliseconds.
+    /// Without the address, anybody could guess a cached password despite the throttle.
+    cache: RefCell<HashMap<(IpAddr, String), Login>>,
+    throttle: RefCell<LoginThrottle>,
+    authorization: Option<Arc<Authorization>>,
+    clock: Clock,
+}
+
+/// Returns the user name, unless the secret is a bearer token, and the secret.
+fn credentials(header: &str) -> Option<(Option<String>, String)> {
+    let (scheme, value) = header.split_once(' ')?;
+    if scheme.eq_ignore_ascii_case("bearer") {
+        return Some((None, value.trim().to_owned()));
+    }
+    let pair = String::from_utf8(decode_base64(value.trim().as_bytes())?).ok()?;
+    let (user, password) = pair
+        .split_once(':')
+        .filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+    Some((Some(user.to_owned()), password.to_owned()))
+}
+
+impl Access {
+    pub(super) fn new(parts: &AcceptorParts, requires_login: bool) -> Access {
+        Access {
+            requires_login,
+            logins: Logins(authenticators(parts)),
+            cache: RefCell::default(),
+            throttle: RefCell::default(),
+            authorization: parts.authorization.clone(),
+            clock: parts.clock,
+        }
+    }
+
+    pub(super) fn authenticate(
+        &self,
+        request: &Request,
+        peer: IpAddr,
+    ) -> Result<Principal, ApiError> {
+        // Any web page could otherwise register schemas through its visitor's browser.
+        if request.headers().contains_key(ORIGIN) {
+            return Err(Code::Denied
+                .because("Requests from web pages, with an Origin header, are not served."));
+        }
+        let header = request
+            .headers()
+            .get(AUTHORIZATION)
+            .and_then(|it| it.to_str().ok());
+        if let Some(header) = header.filter(|_| !self.logins.0.is_empty()) {
+            return self.log_in(header, peer);
+        }
+        let anonymous = Principal::anonymous();
+        match request.extensions().get::<Principal>() {
+            Some(certified) if *certified != anonymous => Ok(certified.clone()),
+            _ if self.requires_login => Err(Code::Unauthenticated
+                .because("The registry needs the credentials of a Kafka user.")),
+            _ => Ok(anonymous),
+        }
+    }
+
+    fn log_in(&self, header: &str, peer: IpAddr) -> Result<Principal, ApiError> {
+        let rejected = || Code::Unauthenticated.because("The credentials are invalid.");
+        let (user, secret) = credentials(header).ok_or_else(rejected)?;
+        let user = user.as_deref();
+        let mut cache = self.cache.borrow_mut();
+        let key = (peer, header.to_owned());
+        if let Some(login) = cache.get(&key).filter(|it| self.logins.is_current(it)) {
+            return Ok(login.principal.clone());
+        }
+        let mut throttle = self.throttle.borrow_mut();
+        if !throttle.charge(peer, user, self.clock.wall()) {
+            return Err(
+                Code::TooManyRequests.because("Too many logins have failed. Wait a few seconds.")
+            );
+        }
+        let Some(login) = self.logins.authenticate(user.unwrap_or_default(), &secret) else {
+            log::info!("schema registry: failed login from {peer}");
+            return Err(rejected());
+        };
+        throttle.refund(peer, user);
+        if cache.len() >= CACHED_LOGINS_MAX {
+            cache.clear();
+        }
+        cache.insert(key, login.clone());
+        Ok(login.principal)
+    }
+
+    /// ACLs have no resource type for subjects, so `orders-key` and `orders-value` count as the topic
+    /// `orders`.
+    pub(super) fn permits(
+        &self,
+        principal: &Principal,
+        host: &str,
+        action: Action,
+        subject: Option<&str>,
+    ) -> bool {
+        let Some(authorization) = &self.authorization else {
+            return true;
+        };
+        let (operation, logging) = match action {
+            Action::Describe => (AclOperation::Describe, DenialLogging::Silent),
+            Action::Write => (AclOperation::Write, DenialLogging::Logged),
+            Action::Delete => (AclOperation::Delete, DenialLogging::Logged),
+            Action::AlterConfigs => (AclOperation::AlterConfigs, DenialLogging::Logged),
+        };
+        let (resource, name) = subject.map_or((ResourceType::Cluster, CLUSTER_NAME), |it| {
+            let topic = it.strip_suffix("-value").or(it.strip_suffix("-key"));
+            (ResourceType::Topic, topic.unwrap_or(it))
+        });
+        authorization.allows(
+            &acl::Action {
+                principal,
+                host,
+                operation,
+                resource,
+                name,
+            },
+            "SchemaRegistry",
+            logging,
+        )
+    }
+}
