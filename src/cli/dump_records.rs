@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use crate::client_properties::read_file;
-use crate::terminal::escape_controls;
+use crate::terminal::escape_json_controls;
 use milena_client::record_json::to_json;
 use milena_storage::log_dir::PartitionDirectory;
 use milena_storage::log_dir::truncated::Truncated;
@@ -105,7 +105,7 @@ fn print_segment(path: &Path, partition: &TopicPartition) -> Result<(), String> 
         match record {
             Ok(record) if is_terminal => {
                 let line = to_json(&record).to_string();
-                writeln!(output, "{}", escape_controls(&line)).map_err(unwritten)?;
+                writeln!(output, "{}", escape_json_controls(&line)).map_err(unwritten)?;
             }
             Ok(record) => writeln!(output, "{}", to_json(&record)).map_err(unwritten)?,
             Err(error) => result = result.and(Err(error.to_string())),

@@ -17,7 +17,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use super::table::Table;
-use super::terminal::{HEADER, escape_controls, styled};
+use super::terminal::{HEADER, escape_controls, escape_json_controls, styled};
 use super::{fail, java_options, warn};
 use crate::client_properties::{CONTROLLERS, SERVERS, address, last_value};
 use crate::client_properties::{properties_of, read_file, warn_about_ignored};
@@ -368,7 +368,7 @@ impl Session {
 
     /// Prints indented JSON.
     pub(super) fn print_json(&self, value: &serde_json::Value) {
-        self.print(&format!("{value:#}\n"));
+        self.print(&escape_json_controls(&format!("{value:#}\n")));
     }
 
     /// Prints a result as a line of text or as JSON, depending on `--output`.

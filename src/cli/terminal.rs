@@ -37,6 +37,15 @@ fn supports_escapes(stream: &impl IsTerminal) -> bool {
 /// Escapes the control characters other than line feeds and tabs. Names such as group ids come from
 /// untrusted clients.
 pub(super) fn escape_controls(text: &str) -> Cow<'_, str> {
+    escape_with(text, |it| it.escape_default().to_string())
+}
+
+/// Like [`escape_controls`], in the syntax of JSON, whose writers escape only some of them.
+pub(super) fn escape_json_controls(json: &str) -> Cow<'_, str> {
+    escape_with(json, |it| format!("\\u{:04x}", u32::from(it)))
+}
+
+fn escape_with(text: &str, escape: fn(char) -> String) -> Cow<'_, str> {
     let is_unsafe = |character: char| character.is_control() && !matches!(character, '\n' | '\t');
     if !text.contains(is_unsafe) {
         return Cow::Borrowed(text);
@@ -44,7 +53,7 @@ pub(super) fn escape_controls(text: &str) -> Cow<'_, str> {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         if is_unsafe(character) {
-            escaped.extend(character.escape_default());
+            escaped += &escape(character);
         } else {
             escaped.push(character);
         }
@@ -142,6 +151,7 @@ mod tests {
     #[test]
     fn control_characters_are_escaped() {
         let text = "readers\u{1b}]0;me\u{7}\tüber\n";
+        assert_eq!(escape_json_controls("\"\u{9b}\""), r#""\u009b""#);
         assert_eq!(escape_controls(text), "readers\\u{1b}]0;me\\u{7}\tüber\n");
     }
 }

@@ -7,7 +7,7 @@ use chrono::{DateTime, SecondsFormat};
 use serde_json::{Value, json};
 
 use super::template::{self, Part};
-use crate::terminal::escape_controls;
+use crate::terminal::escape_json_controls;
 use milena_client::deserializer::Deserializer;
 use milena_client::internal_records::{Decoded, Fields, InternalTopic};
 use milena_client::record_json;
@@ -143,7 +143,7 @@ impl Formatter {
     /// JSON escapes only some of the control characters.
     fn write_line(&self, line: &dyn Display, to: &mut impl Write) -> io::Result<()> {
         if self.is_terminal {
-            return writeln!(to, "{}", escape_controls(&line.to_string()));
+            return writeln!(to, "{}", escape_json_controls(&line.to_string()));
         }
         writeln!(to, "{line}")
     }

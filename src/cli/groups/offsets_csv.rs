@@ -50,6 +50,8 @@ pub(super) fn line(fields: &[&str]) -> String {
 #[derive(Clone, Copy)]
 struct Columns {
     group: Option<usize>,
+    /// Whether only its place suggests that this column is the group.
+    is_group_guessed: bool,
     /// The topic, the partition and the offset.
     required: [usize; 3],
     count: usize,
@@ -71,13 +73,34 @@ impl Columns {
         ];
         let group = find("group").or(names.iter().position(|name| name.contains("group")));
         // In the layout of an export, the first column is the group under any name.
-        let is_exported = required == [1, 2, 3] && names.len() == 4;
+        let is_exported = required == [1, 2, 3] && names.len() == 4 && !names[0].is_empty();
         Some(Columns {
             group: group.or(is_exported.then_some(0)),
+            is_group_guessed: group.is_none() && is_exported,
             required,
             count: names.len(),
             has_several_offsets: names.iter().filter(|name| is_offset(name)).count() > 1,
         })
+    }
+
+    /// Returns a row that may be for another group, according to a column that is not named as the
+    /// group's.
+    fn ambiguous_row<'a>(
+        self,
+        rows: &'a [csv::StringRecord],
+        group: &str,
+    ) -> Option<&'a csv::StringRecord> {
+        let mut rows = rows.iter().filter(|row| !row.as_slice().is_empty());
+        let is_own = |row: &csv::StringRecord, at| {
+            row.get(at)
+                .is_some_and(|it| it == group.trim() || it == defused(group).trim())
+        };
+        let mut others = (0..self.count).filter(|at| !self.required.contains(at));
+        match others.find(|at| rows.clone().any(|row| is_own(row, *at))) {
+            Some(at) if self.group.is_none() => rows.find(|row| !is_own(row, at)),
+            None if self.is_group_guessed => rows.next(),
+            _ => None,
+        }
     }
 
     /// Returns the fields of a row in the order of a file without a header.
@@ -134,6 +157,9 @@ pub(super) fn parse(
     let text = encoding::decode(bytes).map_err(|(line, problem)| InvalidCsv { line, problem })?;
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let (rows, columns) = table(&text);
+    let ambiguous = columns
+        .filter(|_| is_only_group)
+        .and_then(|it| it.ambiguous_row(&rows, group));
     let mut offsets: BTreeMap<&str, BTreeMap<_, _>> = BTreeMap::new();
     for row in &rows {
         let start = row.position().map_or(0, csv::Position::byte);
@@ -141,6 +167,11 @@ pub(super) fn parse(
             line: line_number(&text, start),
             problem,
         };
+        if ambiguous == Some(row) {
+            return Err(invalid(
+                "an extra column may name another group; give it the header group, or remove it",
+            ));
+        }
         let mut fields: Vec<&str> = row.iter().collect();
         while fields.pop_if(|field| field.is_empty()).is_some() {}
         let has_several_lines = fields.iter().any(|field| field.contains('\n'));
@@ -205,6 +236,7 @@ mod tests {
             "\u{feff}Topic;Partition;Offset\r\n;;\r\na;0;5;\r\n",
             "a\t0\t5\n \n",
             "a , 0 , 5\t\n",
+            ",topic,partition,offset\n0,a,0,5\n",
             "offset,topic,partition\n5,a,0\n",
             "Topic,Partition,Offset,Consumer Group\na,0,5,me\na,0,6,you\n",
             "App,Topic,Partition,Offset\nme,a,0,5\nyou,a,0,6\n",
@@ -248,6 +280,8 @@ mod tests {
             "topic,partition,offset,new offset\n\na,0,1,2",
             "topic,partition,offset\n\na,0,1,234",
             "topic,partition,offset,app\na,0,1,me\na,0,2,you",
+            "topic,partition,offset,app,note\na,0,1,me,x\na,1,2,you,x",
+            "note,topic,partition,offset\n\nreplay,a,0,1",
             "topic,partition,offset,note\n\na,0,1,\"x\na,1,2,y",
         ] {
             assert_eq!(parse(text.as_bytes(), "me", true).unwrap_err().line, 3);
