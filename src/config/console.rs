@@ -289,10 +289,27 @@ fn single_sign_on(
             id,
             secret: text(&key!("milena.console.oidc.client.secret")),
             scope: scopes.join(" "),
+            parameters: authorization_parameters(values)?,
         },
         tls: super::sasl::issuer_tls(values, listener)?,
         listener: listener.clone(),
     }))
+}
+
+fn authorization_parameters(values: &StaticValues) -> Result<Vec<(String, String)>, ConfigError> {
+    const KEY: &str = "milena.console.oidc.parameters";
+    let parse = |text: &String| {
+        let pair = text
+            .split_once('=')
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
+        pair.ok_or_else(|| {
+            ConfigError::combination(format!(
+                "{KEY} has {}, which is not name=value",
+                shown(text)
+            ))
+        })
+    };
+    values.list(key!(KEY)).iter().map(parse).collect()
 }
 
 #[cfg(test)]

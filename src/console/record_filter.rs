@@ -169,7 +169,7 @@ mod tests {
             "a=~b",
             "a>",
             "a=1 && b=2",
-            "a: 1",
+            "a:1",
             &"a.".repeat(20),
         ] {
             assert!(matches(filter, "{}").is_err(), "{filter}");

@@ -1,7 +1,8 @@
 //! Reads and searches the records of a topic, within limits of time and bytes.
 //!
-//! A scan reads a window of offsets from every partition, and widens the windows until it has a
-//! page of matches. Its [`Cursor`] lets the next scan continue without a gap or a duplicate.
+//! A scan reads a window of offsets from every partition, and then wider ones from the partitions that
+//! may still have a match for the page. Its [`Cursor`] lets the next scan continue without a gap or a
+//! duplicate.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -70,11 +71,11 @@ impl Direction {
         }
     }
 
-    /// Returns the position at which a scan of `range` ends.
-    pub(crate) fn end_of(self, range: &Range<i64>) -> i64 {
+    /// Returns a number that is lower for records that come earlier in the scan.
+    fn rank(self, timestamp: Timestamp) -> i64 {
         match self {
-            Direction::OldestFirst => range.end,
-            Direction::NewestFirst => range.start,
+            Direction::OldestFirst => timestamp.0,
+            Direction::NewestFirst => !timestamp.0,
         }
     }
 
@@ -101,6 +102,8 @@ struct PartitionScan<T> {
     /// The matches in the order of the scan. One more than a page is kept, so the queue only runs
     /// empty if no match was dropped.
     matches: VecDeque<Match<T>>,
+    /// The highest rank that was read. The unread records usually have higher ones.
+    rank_read: Option<i64>,
 }
 
 /// The result of a scan.
@@ -127,7 +130,7 @@ pub(crate) async fn scan<T>(
     let _permit = cx.state.scans.acquire().await;
     let mut reader = RangeReader::new(cx, topic)?;
     let started = Instant::now();
-    let count = ranges.len().max(1) as i64;
+    let count = ranges.values().filter(|it| !it.is_empty()).count().max(1) as i64;
     let mut width = (FIRST_ROUND_RECORDS / count).clamp(1, limit as i64);
     let mut partitions: BTreeMap<i32, PartitionScan<T>> = ranges
         .into_iter()
@@ -140,16 +143,20 @@ pub(crate) async fn scan<T>(
         bytes_read: 0,
         timed_out: Vec::new(),
     };
+    let mut wanted = Vec::from_iter(partitions.keys().copied());
     loop {
-        let windows: Ranges = partitions
+        let windows: Ranges = wanted
             .iter()
-            .map(|(index, partition)| (*index, partition.window(width, direction)))
+            .map(|index| (*index, partitions[index].window(width, direction)))
             .collect();
         reader.start(cx, windows.clone()).await?;
         let mut found: BTreeMap<i32, VecDeque<Match<T>>> = BTreeMap::new();
         let collect = |record: &ConsumerRecord, status| {
             scan.records_read += 1;
             scan.bytes_read += record_bytes(record);
+            partitions.entry(record.partition).and_modify(|it| {
+                it.rank_read = it.rank_read.max(Some(direction.rank(record.timestamp)))
+            });
             if filter.matches(record, status) {
                 let matches = found.entry(record.partition).or_default();
                 keep_match(matches, record, convert(record, status), direction);
@@ -158,23 +165,40 @@ pub(crate) async fn scan<T>(
         reader.read_until(started + READ_TIME, collect).await?;
         scan.timed_out = reader.pending().into_iter().collect();
         for (index, partition) in &mut partitions {
-            if !scan.timed_out.contains(index) {
+            if windows.contains_key(index) && !scan.timed_out.contains(index) {
                 let matches = found.remove(index).unwrap_or_default();
                 partition.advance(&windows[index], matches, direction);
             }
         }
-        let matches: usize = partitions.values().map(|it| it.matches.len()).sum();
-        let is_exhausted = partitions.values().all(|it| it.unread.is_empty());
+        wanted = undecided(&partitions, direction, limit);
         let is_over_budget = scan.bytes_read >= SEARCH_BYTES || started.elapsed() >= SEARCH_TIME;
-        if is_exhausted || is_over_budget || matches >= limit {
+        if wanted.is_empty() || is_over_budget {
             (scan.items, scan.next) = take_page(partitions, direction, limit);
             return Ok(scan);
         }
         width = width
             .saturating_mul(4)
-            .min(scan.round_records_max() / count)
+            .min(scan.round_records_max() / wanted.len() as i64)
             .max(1);
     }
+}
+
+/// Returns the partitions whose unread records may belong to the first `limit` matches.
+fn undecided<T>(
+    partitions: &BTreeMap<i32, PartitionScan<T>>,
+    direction: Direction,
+    limit: usize,
+) -> Vec<i32> {
+    let matches = partitions.values().flat_map(|it| &it.matches);
+    let mut ranks = Vec::from_iter(matches.map(|it| direction.rank(it.timestamp)));
+    ranks.sort_unstable();
+    let last = ranks.get(limit - 1).copied();
+    partitions
+        .iter()
+        .filter(|(_, it)| !it.unread.is_empty() && it.matches.len() < limit)
+        .filter(|(_, it)| last.is_none() || it.rank_read < last)
+        .map(|(index, _)| *index)
+        .collect()
 }
 
 /// Adds a record that was read in offset order, keeping the matches that come first in the scan.
@@ -211,6 +235,7 @@ impl<T> PartitionScan<T> {
         PartitionScan {
             unread,
             matches: VecDeque::new(),
+            rank_read: None,
         }
     }
 
@@ -259,10 +284,11 @@ fn take_page<T>(
         };
         items.push(next.item);
     }
-    let cursor: Cursor = partitions
+    let has_more = partitions
+        .values()
+        .any(|it| !(it.matches.is_empty() && it.unread.is_empty()));
+    let positions = partitions
         .iter()
-        .filter(|(_, partition)| !(partition.matches.is_empty() && partition.unread.is_empty()))
-        .map(|(index, partition)| (*index, partition.position(direction)))
-        .collect();
-    (items, Some(cursor).filter(|cursor| !cursor.is_empty()))
+        .map(|(index, it)| (*index, it.position(direction)));
+    (items, has_more.then(|| positions.collect()))
 }

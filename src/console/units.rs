@@ -121,7 +121,11 @@ pub(crate) fn parse(key: &str, input: &str) -> Result<String> {
     };
     let text = input.to_lowercase();
     let number = match measure {
-        _ if ["unlimited", "forever", "infinite"].contains(&&*text) => Some(unlimited(key).into()),
+        _ if ["unlimited", "forever", "infinite"].contains(&&*text)
+            && (unlimited(key) < 0 || key.ends_with(".ms")) =>
+        {
+            Some(unlimited(key).into())
+        }
         Measure::Time(unit) => sum(&text, TIME)
             .filter(|ms| ms % unit == 0)
             .map(|ms| ms / unit),
@@ -130,7 +134,7 @@ pub(crate) fn parse(key: &str, input: &str) -> Result<String> {
     };
     let invalid = || {
         PageError::invalid(format!(
-            "“{}” is not a valid {}. {}",
+            "“{}” is not a valid {}. {} Use at most two decimals.",
             shown(input),
             shown(key),
             hint(key)

@@ -90,7 +90,8 @@ async function writeClipboard(text) {
 async function copy(button) {
   const record = button.closest(".record");
   record.querySelector("[role=alert]")?.remove();
-  const text = load(button.dataset.url).then((response) => response.text());
+  const text = load(button.dataset.url).then((response) => response.arrayBuffer())
+    .then((bytes) => new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes));
   try {
     await Promise.all([text, writeClipboard(text)]);
     button.dataset.text ??= button.textContent;

@@ -128,9 +128,10 @@ pub(crate) async fn edit(cx: &Context) -> Result<String> {
         cx.audit("to", "the broker's value");
         AlterConfigOp::Delete
     } else {
-        let value = units::parse(key, cx.params.get("value"))?;
-        cx.audit("to", &value);
-        AlterConfigOp::Set(value)
+        let input = cx.params.get("value");
+        let value = units::parse(key, input);
+        cx.audit("to", value.as_deref().unwrap_or(input));
+        AlterConfigOp::Set(value?)
     };
     let change = BTreeMap::from([(key.to_owned(), operation)]);
     let changes = BTreeMap::from([(

@@ -19,6 +19,10 @@ pub(crate) fn session(state: &State, headers: &HeaderMap) -> Option<(String, Pri
     let mut sessions = state.sessions.borrow_mut();
     let login = sessions.get(id, state.host.now())?;
     if !state.host.is_current(login) {
+        audit::session(
+            &login.principal,
+            "was signed out: the credential has expired or changed",
+        );
         sessions.end(id);
         return None;
     }

@@ -65,7 +65,7 @@ fn stats(cx: &Context, cluster: &Cluster, topics: &[TopicSummary]) -> Markup {
     let nodes = &cluster.description.nodes;
     let online = nodes
         .iter()
-        .filter(|node| cluster.status(cx, node).0 == Tone::Good)
+        .filter(|node| cluster.status(cx, node).0 != Tone::Bad)
         .count();
     let quorum = cluster.quorum.as_ref().map_or_else(
         || "online".to_owned(),

@@ -47,7 +47,7 @@ impl Draft {
         };
         let (record, _) = record::fetch(cx, *partition, *offset).await?;
         record::check_convertible(&record)?;
-        Ok(Draft {
+        let draft = Draft {
             key: record.key.as_deref().map(key_text).unwrap_or_default(),
             value: record
                 .value
@@ -55,7 +55,18 @@ impl Draft {
                 .map_or(("null", String::new()), value_text),
             headers: headers_text(&record),
             partition: partition.to_string(),
-        })
+        };
+        let texts =
+            [&draft.key.1, &draft.value.1, &draft.headers.1].map(|it| it.replace('\n', "\r\n"));
+        let encoded = texts
+            .iter()
+            .flat_map(|it| form_urlencoded::byte_serialize(it.as_bytes()));
+        if encoded.map(str::len).sum::<usize>() >= REQUEST_BYTES_MAX {
+            return Err(PageError::invalid(
+                "The record is too large for a form. Export it, and send it with milena produce --input json.",
+            ));
+        }
+        Ok(draft)
     }
 }
 

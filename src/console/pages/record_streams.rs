@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::records::{self, Selection};
 use crate::context::Context;
 use crate::error::{PageError, Result};
-use crate::range_reader::{RangeReader, log_ranges};
+use crate::range_reader::{RangeReader, Ranges, log_ranges};
 use crate::record_filter::{self, Filter};
 use crate::response::{self, Body};
 use crate::scan::{self, Cursor};
@@ -164,14 +164,11 @@ impl Tail {
         let partitions: Vec<i32> = self.cursor.keys().copied().collect();
         let mut ranges =
             log_ranges(cx, &self.topic, &partitions, record_filter::isolation(cx)).await?;
-        let share = (TAIL_RECORDS / ranges.len().max(1) as i64).max(1);
-        let mut skipped = 0;
         for (index, range) in &mut ranges {
             let position = self.cursor.insert(*index, range.end).unwrap_or(range.end);
-            let first = position.clamp(range.start, range.end);
-            range.start = first.max(range.end - share);
-            skipped += range.start - first;
+            range.start = position.clamp(range.start, range.end);
         }
+        let mut skipped = keep_newest(&mut ranges);
         self.reader.start(cx, ranges).await?;
         let mut rows = VecDeque::new();
         while !self.reader.is_done() {
@@ -201,6 +198,22 @@ impl Tail {
         }
         Ok(event + "\n")
     }
+}
+
+/// Shortens the longest ranges to fit [`TAIL_RECORDS`], and returns the number of skipped offsets.
+fn keep_newest(ranges: &mut Ranges) -> i64 {
+    let mut pending = Vec::from_iter(ranges.values_mut());
+    pending.sort_by_key(|range| range.start - range.end);
+    let mut remaining = TAIL_RECORDS;
+    let mut skipped = 0;
+    while let Some(range) = pending.pop() {
+        let share = (remaining / (pending.len() as i64 + 1)).max(1);
+        let start = range.start.max(range.end - share);
+        skipped += start - range.start;
+        remaining -= range.end - start;
+        range.start = start;
+    }
+    skipped
 }
 
 pub(crate) async fn export(cx: &Rc<Context>) -> Result<Response<Body>> {
@@ -281,6 +294,14 @@ async fn write_records(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn idle_partitions_leave_their_share_of_a_tail_to_busy_ones() {
+        let mut ranges = Ranges::from_iter((0..200).map(|index| (index, 5..5)));
+        ranges.extend([(0, 0..15), (1, 0..TAIL_RECORDS)]);
+        assert_eq!(keep_newest(&mut ranges), 15);
+        assert_eq!([&ranges[&0], &ranges[&1]], [&(0..15), &(15..TAIL_RECORDS)]);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_download_that_pauses_beyond_the_time_limit_ends_with_an_error_line() {

@@ -71,45 +71,54 @@ impl Selection {
     /// Scans the page that follows the `cursor` parameter, or precedes the `before` parameter.
     /// Also returns the position before which the previous page ends.
     ///
-    /// In both parameters, a partition without a position has been read to its end.
+    /// In both parameters, a partition without a position is at its first record.
     async fn scan_page(&self, cx: &Context, topic: &str) -> Result<(Scan<Markup>, Option<Cursor>)> {
-        let is_backwards = cx.params.has("before");
-        let (name, direction) = if is_backwards {
-            ("before", self.direction.reversed())
-        } else {
-            ("cursor", self.direction)
-        };
-        let start: Cursor = scan::parse_cursor(cx.params.get(name))?;
-        let start = Some(start).filter(|start| !start.is_empty());
-        let mut ranges = self.ranges.clone();
-        if let Some(start) = &start {
-            let positions = self.complete(start, self.direction);
-            ranges.retain(|index, range| {
-                *range = direction.rest_of(range, positions[index]);
-                !range.is_empty()
-            });
+        let before: Cursor = scan::parse_cursor(cx.params.get("before"))?;
+        if !before.is_empty() {
+            let mut scan = self
+                .scan(cx, topic, &before, self.direction.reversed())
+                .await?;
+            // Without earlier matches, the first page is shown.
+            if !scan.items.is_empty() || scan.next.is_some() {
+                scan.items.reverse();
+                let previous = scan.next.replace(before);
+                return Ok((scan, previous));
+            }
         }
-        let mut scan = scan::scan(cx, topic, ranges, direction, PAGE_RECORDS, row).await?;
-        if !is_backwards {
-            return Ok((scan, start));
+        let mut start: Cursor = scan::parse_cursor(cx.params.get("cursor"))?;
+        let previous = Some(start.clone()).filter(|start| !start.is_empty());
+        if start.is_empty() && self.direction == Direction::NewestFirst {
+            let all = self.ranges.keys().chain(&self.unavailable);
+            start.extend(all.map(|index| (*index, i64::MAX)));
         }
-        scan.items.reverse();
-        let previous = std::mem::replace(&mut scan.next, start);
-        Ok((scan, previous.map(|it| self.complete(&it, direction))))
+        Ok((
+            self.scan(cx, topic, &start, self.direction).await?,
+            previous,
+        ))
     }
 
-    /// Adds the partitions that a scan in `direction` has read to their end.
-    fn complete(&self, cursor: &Cursor, direction: Direction) -> Cursor {
-        let position = |index, range| {
-            cursor
-                .get(index)
-                .copied()
-                .unwrap_or(direction.end_of(range))
-        };
-        self.ranges
-            .iter()
-            .map(|(index, range)| (*index, position(index, range)))
-            .collect()
+    /// A partition that is unavailable keeps its position for the next page.
+    async fn scan(
+        &self,
+        cx: &Context,
+        topic: &str,
+        start: &Cursor,
+        direction: Direction,
+    ) -> Result<Scan<Markup>> {
+        let mut ranges = self.ranges.clone();
+        for (index, range) in &mut ranges {
+            *range = direction.rest_of(range, start.get(index).copied().unwrap_or(0));
+        }
+        let mut scan = scan::scan(cx, topic, ranges, direction, PAGE_RECORDS, row).await?;
+        if let Some(next) = &mut scan.next {
+            next.retain(|index, position| *position > self.ranges[index].start);
+            next.extend(
+                self.unavailable
+                    .iter()
+                    .filter_map(|it| start.get_key_value(it)),
+            );
+        }
+        Ok(scan)
     }
 }
 
@@ -158,7 +167,7 @@ fn controls(cx: &Context, topic: &TopicDescription) -> Markup {
         (field(cx, "q", "Containing").input("search"))
         (field(cx, "in", "In").select([("", "Any part"), ("key", "Key"), ("value", "Value"), ("headers", "Headers")]))
         div.conditions {
-            (field(cx, "field", "JSON field").example("customer.id = 42").input("search"))
+            (field(cx, "field", "JSON field").example("user.id = 42").input("search"))
             (field(cx, "header", "Header").example("source = web").input("search"))
             label.check title="Show what a read_committed consumer receives" {
                 input type="checkbox" name="committed" checked[cx.params.has("committed")]; "Committed only"
@@ -171,7 +180,11 @@ fn controls(cx: &Context, topic: &TopicDescription) -> Markup {
 async fn results(cx: &Context, topic: &TopicDescription) -> Result<Markup> {
     let selection = Selection::of(cx, topic).await?;
     let (scan, previous) = selection.scan_page(cx, &topic.name).await?;
-    let ends = selection.complete(&Cursor::new(), Direction::OldestFirst);
+    let ends = selection
+        .ranges
+        .iter()
+        .map(|(index, it)| (*index, it.end))
+        .collect();
     let missing = [&selection.unavailable[..], &scan.timed_out].concat();
     let to = |path, cursor| {
         cx.params
@@ -233,7 +246,7 @@ fn pager(
 fn summary(cx: &Context, scan: &Scan<Markup>) -> String {
     let shown = format::plural(scan.items.len(), "record");
     if !record_filter::is_set(cx) {
-        return shown;
+        return shown + " shown";
     }
     let rest = if scan.next.is_some() {
         "more remain"

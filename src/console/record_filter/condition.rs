@@ -43,7 +43,7 @@ impl Condition {
                 .any(|it| value.to_lowercase().contains(it));
         let condition = match operator {
             _ if name.is_empty() || is_compound => return Err(invalid()),
-            "" if split_unquoted(name, &[' ']).1.is_empty() => Condition::Exists,
+            "" if split_unquoted(name, &[' ', ':']).1.is_empty() => Condition::Exists,
             "=" | "==" => Condition::Equals(value),
             "!=" => Condition::Differs(value),
             _ if operand.is_empty() => return Err(invalid()),

@@ -56,6 +56,8 @@ pub struct OpenIdClient {
     pub secret: Option<String>,
     /// The scopes, separated by spaces.
     pub scope: String,
+    /// Further parameters of the authorization request.
+    pub parameters: Vec<(String, String)>,
 }
 
 impl fmt::Debug for OpenIdClient {
@@ -174,7 +176,11 @@ impl OpenIdClient {
         ]);
         let endpoint = &provider.authorization_endpoint;
         let separator = if endpoint.contains('?') { '&' } else { '?' };
-        format!("{endpoint}{separator}{query}")
+        let more = self
+            .parameters
+            .iter()
+            .map(|(name, value)| format!("&{}", form(&[(&form_encode(name, ""), value)])));
+        format!("{endpoint}{separator}{query}{}", String::from_iter(more))
     }
 
     pub fn token_request(&self, provider: &Provider, grant: Grant<'_>) -> TokenRequest {
@@ -224,6 +230,7 @@ mod tests {
             id: "console".to_owned(),
             secret: secret.map(str::to_owned),
             scope: "openid".to_owned(),
+            parameters: Vec::new(),
         }
     }
 

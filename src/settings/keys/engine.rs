@@ -154,6 +154,9 @@ pub(super) const KEYS: &[ConfigKey] = &[
     string("milena.console.oidc.scope", "openid profile email")
         .doc("The scopes that the web console requests for single sign-on, separated by spaces. `openid` is always included. Some providers issue refresh tokens only with `offline_access`.")
         .deviates(MILENA_SPECIFIC),
+    list("milena.console.oidc.parameters", "")
+        .doc("Further `name=value` parameters of the web console's authorization request, comma-separated, such as `prompt=consent` or `audience=kafka`.")
+        .deviates(MILENA_SPECIFIC),
     boolean("milena.registry.enable", "false")
         .doc("Whether this broker serves the schema registry. Set it on all brokers of a cluster, because the leader of `_schemas` needs it.")
         .deviates(MILENA_SPECIFIC),

@@ -132,7 +132,7 @@ def single_sign_on(site: Site, node: harness.Milena) -> None:
     with check("single sign-on: wrong tokens and a refusal start no session"):
         for token, claims, message in [("id", {"nonce": "other"}, "another sign-in"), ("id", {"azp": "other"}, "another sign-in"),
                                        ("id", {"aud": "other"}, "another audience"), ("id", {"iss": "other"}, "another issuer"),
-                                       ("id", {"exp": 1}, "has expired"), ("access", {"aud": "other"}, "expected.audience")]:
+                                       ("id", {"exp": 1}, "has expired"), ("access", {"aud": "other"}, "access token (the token is for another audience)")]:
             with patch.object(Provider, f"{token}_claims", claims):
                 sign_on(site, "carol", message)
             equal(site.page.context.cookies(), [], f"cookies after {claims}")
@@ -175,7 +175,7 @@ def shared_console(browser: Browser) -> None:
         "shared", *LOGIN, "listener.name.plaintext.sasl.enabled.mechanisms=PLAIN,OAUTHBEARER", "sasl.oauthbearer.expected.audience=kafka",
         f"sasl.oauthbearer.jwks.endpoint.url={Provider.url}/keys", f"sasl.oauthbearer.expected.issuer={Provider.url}",
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:alice;User:carol",
-        f"milena.console.url={url}", "milena.console.trusted.proxies=127.0.0.1",
+        f"milena.console.url={url}", "milena.console.trusted.proxies=127.0.0.1", "milena.console.oidc.parameters=prompt=consent",
         f"milena.console.oidc.client.id={CLIENT_ID}", f"milena.console.oidc.client.secret={CLIENT_SECRET}")
     subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", "nginx.key", "-out", "nginx.crt",
                     "-subj", "/CN=ops.test", "-addext", "subjectAltName=IP:127.0.0.1"], check=True, capture_output=True)

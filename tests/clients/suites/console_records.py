@@ -1,5 +1,6 @@
 """The flows of the console's record browser. Each creates its own topic."""
 import json
+import time
 from typing import Any
 
 from checks import equal
@@ -9,8 +10,8 @@ from console_site import SECONDS, Site
 from playwright.sync_api import expect
 
 
-def create(site: Site, topic: str, records: list[dict[str, Any]]) -> None:
-    site.admin.create_topics([NewTopic(topic, 1)])[topic].result()
+def create(site: Site, topic: str, records: list[dict[str, Any]], partitions: int = 1) -> None:
+    site.admin.create_topics([NewTopic(topic, partitions)])[topic].result()
     site.produce(topic, records)
     site.open_until("Live tail", "/topic/records", topic=topic)
 
@@ -28,6 +29,19 @@ def filters(site: Site) -> None:
     equal(json.loads(download.value.path().read_text())["key"], "0", "the exported key")
     site.submit("Show", field="total => 1")
     site.shows("is not a condition")
+
+
+def uneven_partitions(site: Site) -> None:
+    def records(partition: int, key: str, count: int, age_hours: int = 0) -> list[dict[str, Any]]:
+        return [{"partition": partition, "key": key, "value": "", "timestamp": int(time.time() - 3600 * age_hours) * 1000}] * count
+
+    create(site, "uneven", records(2, "first", 1, 3) + records(1, "old match", 60, 2) + records(0, "new match", 1) + records(0, "other", 70), 3)
+    site.submit("Show", q="match")
+    equal(site.keys()[0], "new match", "the newest match")
+    site.open("/topic/records", topic="uneven", **{"from": "oldest"})
+    site.produce("uneven", records(2, "late", 1, 1))
+    site.follow("Newer records")
+    equal(site.keys()[10:13], ["old match", "late", "new match"], "the keys around a record that arrived between two pages")
 
 
 def expanded_rows(site: Site) -> None:
@@ -112,4 +126,4 @@ def transaction_status(site: Site) -> None:
     expect(values).to_have_text(["plain", "Aborted x", "Aborted x", "x", "x", "Aborted x"])
 
 
-FLOWS = [filters, expanded_rows, send_again, transaction_status]
+FLOWS = [filters, uneven_partitions, expanded_rows, send_again, transaction_status]

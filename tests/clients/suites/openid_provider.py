@@ -45,7 +45,7 @@ class Provider(Issuer):
 
     def authorize(self, request: dict[str, str]) -> None:
         expected = {"realm": "shop", "client_id": CLIENT_ID, "redirect_uri": self.redirect_uri, "response_type": "code",
-                    "code_challenge_method": "S256"}
+                    "code_challenge_method": "S256", "prompt": "consent"}
         if not expected.items() <= request.items() or "openid" not in request["scope"].split():
             return self.respond(400, request)
         back = f"{self.redirect_uri}?state={request['state']}"

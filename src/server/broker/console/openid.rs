@@ -22,7 +22,7 @@ use milena_net::http::StatusCode;
 use milena_net::http_client::HttpClient;
 use milena_security::redaction::redact_url;
 use milena_security::sasl::openid::{Attempt, Grant, OpenIdClient, Provider, Tokens};
-use milena_security::sasl::{self, Denied, Refused, token_error_code};
+use milena_security::sasl::{self, Denied, token_error_code};
 
 /// How long the discovery document, or the failure to fetch it, is reused. Callers who have not
 /// signed in can cause that request.
@@ -119,14 +119,14 @@ impl OpenIdProvider {
     async fn validate(
         &self,
         check: impl Fn(i64) -> Result<sasl::Login, Denied>,
-    ) -> Result<sasl::Login, Refused> {
+    ) -> Result<sasl::Login, String> {
         let deadline = Instant::now() + KEY_WAIT;
         loop {
             match check(self.clock.wall().0) {
                 Err(Denied::UnknownKey) if Instant::now() < deadline => {
                     sleep(KEY_POLL_INTERVAL).await
                 }
-                result => return Ok(result?),
+                result => return result.map_err(explain),
             }
         }
     }
@@ -135,24 +135,20 @@ impl OpenIdProvider {
     /// so the ID token is the alternative.
     async fn log_in(&self, tokens: Tokens) -> Result<Login, SignOnError> {
         let check = |now| {
-            self.keys
-                .validate(&tokens.access_token, now)
-                .or_else(|denied| {
-                    let id_token = tokens.id_token.as_ref().ok_or(denied)?;
-                    let result = self.keys.validate(id_token, now);
-                    result.map_err(|other| {
-                        if other == Denied::UnknownKey {
-                            other
-                        } else {
-                            denied
-                        }
-                    })
-                })
+            [Some(&tokens.access_token), tokens.id_token.as_ref()]
+                .map(|it| Some(self.keys.validate(it?, now)))
+        };
+        let best = |now| {
+            let results = check(now).into_iter().flatten();
+            results
+                .min_by_key(|it| (it.is_err(), *it != Err(Denied::UnknownKey)))
+                .expect("there is an access token")
         };
         let listener = &self.listener;
-        let accepted = self.validate(check).await.map_err(|reason| {
+        let accepted = self.validate(best).await.map_err(|_| {
+            let [access, id] = check(self.clock.wall().0).map(|it| it.and_then(Result::err).map_or("there is none".to_owned(), explain));
             Rejected(format!(
-                "listener {listener} rejects the access token, because {reason}; check sasl.oauthbearer.expected.audience, sasl.oauthbearer.sub.claim.name and milena.console.oidc.scope"
+                "listener {listener} accepts neither the access token ({access}) nor the ID token ({id}); check sasl.oauthbearer.expected.audience, sasl.oauthbearer.sub.claim.name and milena.console.oidc.scope"
             ))
         })?;
         let now = self.clock.wall();
@@ -168,6 +164,14 @@ impl OpenIdProvider {
             now,
         ))
     }
+}
+
+fn explain(denied: Denied) -> String {
+    match denied {
+        Denied::UnknownKey => "sasl.oauthbearer.jwks.endpoint.url has not provided the token's key",
+        Denied::Because(reason) => reason,
+    }
+    .to_owned()
 }
 
 impl IdentityProvider for OpenIdProvider {
