@@ -48,6 +48,9 @@ struct Expected {
     streams_groups: BTreeMap<String, String>,
     #[serde(default)]
     is_in_maintenance: bool,
+    /// The responses of the schema registry, by path.
+    #[serde(default)]
+    registry: BTreeMap<String, serde_json::Value>,
 }
 
 #[derive(Deserialize)]
@@ -107,6 +110,8 @@ async fn start(directory: &Path) -> BrokerHandle {
         ("remote.log.storage.system.enable", &has_tier),
         ("milena.tier.directory", &tier.display().to_string()),
         ("log.message.timestamp.after.max.ms", "9223372036854775807"),
+        ("milena.registry.enable", "true"),
+        ("milena.registry.listener", "127.0.0.1:0"),
         // Groups and transactional ids are as old as the fixture.
         ("offsets.retention.minutes", "2147483647"),
         ("transactional.id.expiration.ms", "2147483647"),
@@ -205,7 +210,7 @@ fn check_topics_and_settings(image: &Image, seen: &Expected) {
         let settings = settings.map(|settings| (**settings).clone());
         let expected = &seen.configs[&format!("topic {}", topic.name)];
         assert_eq!(settings.unwrap_or_default(), *expected, "{}", topic.name);
-        if !topic.is_internal() && !["load", "transactions"].contains(&&*topic.name) {
+        if !topic.is_internal() && !["load", "transactions", "_schemas"].contains(&&*topic.name) {
             let all = (0..topic.partitions.len()).map(|index| format!("{}-{index}", topic.name));
             partitions.extend(all);
         }
@@ -382,6 +387,32 @@ async fn check_producer_state(broker: &BrokerHandle, seen: &Expected) {
 }
 
 /// Opens a fixture twice: as the old broker left it, and as the current one did.
+/// The fixture's highest id is 4, and hard-deleted. The new schema is deleted again for the next start.
+async fn check_registry(broker: &BrokerHandle, seen: &Expected) {
+    let address = broker.registry_address().expect("a registry");
+    let call = async |line: &str, body: &str| {
+        let mut stream = tokio::net::TcpStream::connect(address)
+            .await
+            .expect("connect");
+        let request = format!(
+            "{line} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        stream.write_all(request.as_bytes()).await.expect("write");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.expect("read");
+        let (_, body) = response.split_once("\r\n\r\n").expect("a body");
+        serde_json::from_str::<serde_json::Value>(body).expect("JSON")
+    };
+    for (path, expected) in &seen.registry {
+        assert_eq!(call(&format!("GET {path}"), "").await, *expected);
+    }
+    let registered = call("POST /subjects/new/versions", r#"{"schema":"\"bytes\""}"#).await;
+    assert!(registered["id"].as_i64() > Some(4), "{registered}");
+    call("DELETE /subjects/new", "").await;
+    call("DELETE /subjects/new?permanent=true", "").await;
+}
+
 async fn opens(fixture: &str) {
     let directory = unpacked(fixture);
     let seen = seen(fixture);
@@ -390,6 +421,9 @@ async fn opens(fixture: &str) {
         check_contents(&broker, &seen).await;
         check_producer_state(&broker, &seen).await;
         check_share_and_streams_groups(&broker, &seen).await;
+        if !seen.registry.is_empty() {
+            check_registry(&broker, &seen).await;
+        }
         let is_in_maintenance = broker.image().operations.is_in_maintenance(BrokerId(1));
         assert_eq!(is_in_maintenance, seen.is_in_maintenance);
         broker.stop().await.expect("stop the broker");
@@ -397,9 +431,9 @@ async fn opens(fixture: &str) {
 }
 
 /// One release per storage format, as listed in ARCHITECTURE.md.
-const RELEASES: [&str; 9] = [
+const RELEASES: [&str; 10] = [
     "ec3d493", "9bd3411", "7509321", "be1a398", "8612658", "2498a96", "368baf9e", "63124b84",
-    "da9debe5",
+    "da9debe5", "4069a0a6",
 ];
 
 #[tokio::test]
