@@ -34,6 +34,7 @@ mod queue_history;
 mod reach;
 mod reassignment;
 mod rebalancing;
+mod registry;
 mod replicas;
 mod restarts;
 mod role_changes;

@@ -123,6 +123,7 @@ pub(super) enum Workload {
     DataLoss,
     /// Many clients connect and write at once, during faults and between them.
     Bursts,
+    SchemaRegistry,
 }
 
 const SINGLE_BROKER_WORKLOADS: &[Workload] = &[
@@ -319,6 +320,13 @@ impl Plan {
         let mut settings: Vec<(&str, &str)> = unusual.iter().copied().chain(flush).collect();
         let is_overridden = |key| unusual.iter().any(|(unusual, _)| *unusual == key);
         settings.extend(COMMON.iter().filter(|(key, _)| !is_overridden(*key)));
+        let registry = format!("{}:8081", host(id));
+        if self.has(Workload::SchemaRegistry) {
+            settings.extend([
+                ("milena.registry.enable", "true"),
+                ("milena.registry.listener", &registry),
+            ]);
+        }
         if self.is_tiered() {
             settings.extend(tiering::BROKER_SETTINGS);
         }

@@ -21,6 +21,7 @@ use super::plan::{Layout, Plan, Workload, choose, host};
 use super::producers::{produce, produce_at_risk, produce_keys};
 use super::reach::ReachReport;
 use super::rebalancing::rebalance;
+use super::registry::{SchemaHistory, use_registry};
 use super::share_workload::{QueueHistory, configure_share_group, work_in_share_group};
 use super::streams_workload::{StreamsMembers, THREADS, run_stream_thread};
 use super::tiering::{check_snapshots, enable_tiering, reread};
@@ -76,6 +77,7 @@ pub(super) struct Trial {
     pub(super) queue: QueueHistory,
     pub(super) trimmed: ExpectedTrimmed,
     pub(super) list: AppendHistory,
+    pub(super) schemas: SchemaHistory,
     pub(super) cluster: Rc<ClusterState>,
 }
 
@@ -359,6 +361,7 @@ async fn run_plan(simulation: Simulation, plan: Plan, duration: Duration) -> Tri
         queue: QueueHistory::default(),
         trimmed: ExpectedTrimmed::default(),
         list: AppendHistory::default(),
+        schemas: SchemaHistory::default(),
         cluster: Rc::clone(&machines.state),
     });
     let mut transactions = None;
@@ -417,6 +420,9 @@ async fn verify(trial: &Trial) {
     }
     trial.trimmed.verify(trial).await;
     trial.list.verify(trial).await;
+    if trial.plan.has(Workload::SchemaRegistry) {
+        trial.schemas.verify(trial).await;
+    }
     // Both mostly wait.
     let check_queue = async {
         if trial.plan.has(Workload::ShareGroup) {
@@ -489,6 +495,7 @@ fn start_workloads(trial: &Rc<Trial>) -> Vec<JoinHandle<()>> {
         }));
     }
     tasks.extend(trial.plan.is_tiered().then(|| spawn(trial, reread)));
+    tasks.extend(instances(Workload::SchemaRegistry, 3).map(|_| spawn(trial, use_registry)));
     let once = |workload| instances(workload, 1);
     tasks.extend(once(Workload::DeleteRecords).map(|_| spawn(trial, trim)));
     tasks.extend(once(Workload::Reassignments).map(|_| spawn(trial, move_replicas)));
