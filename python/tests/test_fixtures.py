@@ -231,3 +231,10 @@ def test_the_console_is_served_on_request(kafka: milena.Cluster) -> None:
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         with direct.open(f"{cluster.console_url}/topics", timeout=SECONDS_MAX) as page:
             assert b"letters" in page.read()
+
+
+@pytest.mark.parametrize("kafka_config", [{"milena.registry.enable": True}])
+def test_the_registry_is_served_on_request(kafka: milena.Cluster) -> None:
+    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with direct.open(f"{kafka.registry_url}/subjects", timeout=SECONDS_MAX) as response:
+        assert json.load(response) == []

@@ -33,7 +33,7 @@ OPEN_AUTHORIZER = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.S
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
 FOR_CLUSTERS = ["health", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster"]
 FOR_ONE_BROKER = ["lag", "operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering",
-                  "tier-stores", "tier-recovery", "console-access"]
+                  "tier-stores", "tier-recovery", "console-access", "registry"]
 # Checks that assume a single broker, by suite. They are skipped on a cluster.
 CHECKS_FOR_ONE_BROKER = {
     "kcat": ["metadata of the cluster lists this broker as controller"],
@@ -225,15 +225,31 @@ def go(name):
     return suite
 
 
-def kafkajs():
+def node_modules(name: str, *packages: str) -> str:
+    """Install packages of the form NAME@VERSION, and return their directory."""
     needs("node")
-    home = CACHE / "node"
-    if not (home / "node_modules" / "kafkajs" / "package.json").exists():
+    home = CACHE / name
+    if not all((home / "node_modules" / package.rpartition("@")[0] / "package.json").exists() for package in packages):
         needs("npm")
         home.mkdir(parents=True, exist_ok=True)
-        quiet(["npm", "install", "--silent", "--no-audit", "--no-fund", "--prefix", str(home), f"kafkajs@{KAFKAJS}"])
-    return ["node", str(SUITES_DIR / "kafkajs.js")], {"NODE_PATH": str(home / "node_modules"),
+        quiet(["npm", "install", "--silent", "--no-audit", "--no-fund", "--ignore-scripts", "--prefix", str(home), *packages])
+    return str(home / "node_modules")
+
+
+def kafkajs():
+    return ["node", str(SUITES_DIR / "kafkajs.js")], {"NODE_PATH": node_modules("node", f"kafkajs@{KAFKAJS}"),
                                                       "KAFKAJS_NO_PARTITIONER_WARNING": "1"}
+
+
+def registry() -> tuple[list[str], dict[str, str]]:
+    for program in ("java", "mvn", "openssl"):
+        needs(program)
+    interpreter = python("registry-python", ["confluent-kafka[avro,json,protobuf]==2.16.2", "grpcio-tools==1.86.1"])
+    (go_suite,), _ = go("registry/go")()
+    # Flink's jar contains Confluent's client.
+    jars = kafka.installed("registry-java", [("org.apache.flink", "flink-sql-avro-confluent-registry", "2.1.0"), ("org.slf4j", "slf4j-api", "1.7.36")])
+    modules = node_modules("registry-node", "@confluentinc/schemaregistry@1.10.1", "@kafkajs/confluent-schema-registry@3.9.0")
+    return [interpreter, str(SUITES_DIR / "registry")], {"GO_SUITE": go_suite, "AVRO_JARS": jars, "NODE_PATH": modules}
 
 
 def ephemeral() -> tuple[list[str], dict[str, str]]:
@@ -340,6 +356,7 @@ SUITES = {
     "sasl": with_jars("sasl"),
     "durability": with_jars("durability"),
     "logins": logins,
+    "registry": registry,
     "console": console,
     "console-access": console_access,
     "tiering": tiering,
