@@ -7,6 +7,7 @@ use super::addresses::{Address, read_address};
 use super::console::{Https, requires_certificate};
 use super::error::ConfigError;
 use super::listeners::Listeners;
+use super::roles::Roles;
 use super::values::StaticValues;
 use milena_security::sasl::openid::is_loopback;
 use milena_settings::key;
@@ -38,7 +39,7 @@ pub(super) fn read(
 ) -> Result<Option<RegistryConfig>, ConfigError> {
     let open = &listeners.open;
     // A dedicated controller has no registry, and may share its file with the brokers.
-    if !values.boolean(key!(ENABLE))? || open.is_empty() {
+    if !values.boolean(key!(ENABLE))? || !Roles::of(values).broker {
         return Ok(None);
     }
     let rejected = |message| Err(ConfigError::combination(message));

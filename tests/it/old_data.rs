@@ -386,7 +386,6 @@ async fn check_producer_state(broker: &BrokerHandle, seen: &Expected) {
     }
 }
 
-/// Opens a fixture twice: as the old broker left it, and as the current one did.
 /// The fixture's highest id is 4, and hard-deleted. The new schema is deleted again for the next start.
 async fn check_registry(broker: &BrokerHandle, seen: &Expected) {
     let address = broker.registry_address().expect("a registry");
@@ -413,6 +412,7 @@ async fn check_registry(broker: &BrokerHandle, seen: &Expected) {
     call("DELETE /subjects/new?permanent=true", "").await;
 }
 
+/// Opens a fixture twice: as the old broker left it, and as the current one did.
 async fn opens(fixture: &str) {
     let directory = unpacked(fixture);
     let seen = seen(fixture);
