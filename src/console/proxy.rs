@@ -100,7 +100,8 @@ mod tests {
         ] {
             let mut headers = HeaderMap::new();
             for line in lines {
-                headers.append("x-forwarded-for", line.parse().unwrap());
+                let value = HeaderValue::from_bytes(line.as_bytes()).unwrap();
+                headers.append("x-forwarded-for", value);
             }
             let address = browser_address(peer.parse().unwrap(), &headers, &trusted);
             assert_eq!(address.to_string(), expected, "{lines:?}");
