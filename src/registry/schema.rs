@@ -89,6 +89,15 @@ pub(crate) struct Forms {
     pub(crate) resolved: Option<Digest>,
 }
 
+impl Forms {
+    /// Whether another registry printed the definition. JSON Schema keeps its order when Milena prints
+    /// it, so sorted keys count too.
+    pub(crate) fn may_be_reordered(&self, definition: &Definition) -> bool {
+        let text: Digest = Md5::digest(definition.text.as_bytes()).into();
+        text != self.canonical || (definition.kind == SchemaType::Json && text == self.normalized)
+    }
+}
+
 pub(crate) enum Parsed {
     Avro(Box<AvroSchema>),
     Json(Box<JsonSchema>),

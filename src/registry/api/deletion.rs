@@ -89,9 +89,13 @@ impl Planner<'_> {
     fn hard_deletion(&self, subject: &str, versions: &[&Version]) -> Vec<Record> {
         let mut keys = Vec::from_iter(versions.iter().map(|it| it.key()));
         if self.registry.versions(subject, true).count() == versions.len() {
+            let settings = [Key::Config, Key::Mode].map(|kind| kind(subject.to_owned()));
             keys.extend(
-                [Key::Config, Key::Mode, Key::DeleteSubject].map(|kind| kind(subject.to_owned())),
+                settings
+                    .into_iter()
+                    .filter(|key| self.registry.own_settings(key).is_some()),
             );
+            keys.push(Key::DeleteSubject(subject.to_owned()));
         }
         let mut records = vec![self.last_id_record(subject::context(subject))];
         records.extend(keys.iter().flat_map(|key| self.registry.tombstones(key)));

@@ -66,6 +66,9 @@ impl<'a> Planner<'a> {
     pub(super) fn show(&self, version: &Version, view: View) -> Result<Plan> {
         let mut fields = fields(version);
         if let Some(format) = self.request.text("format") {
+            if format == "resolved" {
+                self.authorize_references(version)?;
+            }
             let definition = &version.schema.definition;
             let parsed = self.registry.parse(
                 version.context(),
@@ -89,6 +92,22 @@ impl<'a> Planner<'a> {
             }),
             View::Version => Plan::reply(fields),
         })
+    }
+
+    /// A resolved schema discloses all the schemas that it references, directly or not.
+    fn authorize_references(&self, version: &Version) -> Result<()> {
+        let mut seen = BTreeSet::new();
+        let mut pending = vec![version];
+        while let Some(referrer) = pending.pop() {
+            for reference in &referrer.schema.definition.references {
+                let referenced = subject::qualify(referrer.context(), &reference.subject);
+                if seen.insert((referenced.clone(), reference.version)) {
+                    self.authorize(Action::Describe, &referenced)?;
+                    pending.extend(self.registry.version(&referenced, reference.version));
+                }
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn contexts(&self) -> Result<Plan> {

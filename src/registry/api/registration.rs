@@ -106,7 +106,16 @@ impl<'a> Planner<'a> {
                 }
             })
         };
-        Ok(candidates.find(is_equivalent))
+        // Another registry may have reordered the keys of the text that the same client sent to it.
+        let is_reordered = |version: &&Version| {
+            let stored = &version.schema.definition;
+            stored.references == wanted.references
+                && self.forms(version).is_some_and(|it| {
+                    it.normalized == forms.normalized && it.may_be_reordered(stored)
+                })
+        };
+        let equivalent = candidates.clone().find(is_equivalent);
+        Ok(equivalent.or_else(|| candidates.find(is_reordered)))
     }
 
     /// Each version is parsed once, with a budget of its own, so that a subject with many versions

@@ -342,6 +342,45 @@ fn a_caller_reaches_only_permitted_subjects() {
 }
 
 #[test]
+fn a_resolved_schema_needs_the_rights_to_its_references() {
+    let mut it = Fixture::default();
+    it.register("secret", &schema(1));
+    let reference = json!([{"name": "R", "subject": "secret", "version": 1}]);
+    let outer = record("Outer", json!([{"name": "inner", "type": "R"}]));
+    it.register("own", &with(outer, "references", reference));
+    let resolved = "GET /schemas/ids/2?format=resolved";
+    assert!(it.call(resolved).to_string().contains("f1"));
+    it.permitted = Some("own");
+    assert!(it.call("GET /schemas/ids/2")["schema"].is_string());
+    assert_eq!(it.call(resolved), error(40301));
+}
+
+#[test]
+fn a_log_with_sorted_keys_and_empty_tombstones_is_understood() {
+    let key = r#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}"#;
+    for (kind, stored, sent) in [
+        (
+            "JSON",
+            r#"{"title":"T","type":"string"}"#,
+            r#"{"type":"string","title":"T"}"#,
+        ),
+        (
+            "AVRO",
+            r#"{"a":1,"b":2,"type":"int"}"#,
+            r#"{"type":"int","b":2,"a":1}"#,
+        ),
+    ] {
+        let mut it = Fixture::default();
+        let value = json!({"id": 7, "schemaType": kind, "schema": stored}).to_string();
+        it.append(key, Some(&value)).unwrap();
+        let body = json!({"schemaType": kind, "schema": sent});
+        assert_eq!(it.register("a", &body), json!([7, 1]), "{kind}");
+        it.append(key, Some("")).unwrap();
+        assert_eq!(it.call("GET /subjects?deleted=true"), json!([]));
+    }
+}
+
+#[test]
 fn bad_input_and_a_full_registry_store_nothing() {
     let mut it = Fixture::default();
     it.register("a", &schema(1));

@@ -36,6 +36,8 @@ impl Registry {
         key: &[u8],
         value: Option<&[u8]>,
     ) -> serde_json::Result<()> {
+        // Karapace writes its tombstones as empty values.
+        let value = value.filter(|it| !it.is_empty());
         let spelling = String::from_utf8_lossy(key);
         let Some((key, intended_offset)) = Key::decode(key)? else {
             return Ok(());

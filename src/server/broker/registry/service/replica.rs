@@ -38,11 +38,11 @@ pub(super) struct State {
 }
 
 impl State {
-    /// Whether the replay can continue in the log that begins at `start`.
-    fn continues(&self, start: Position) -> bool {
+    /// Returns where the replay continues in the log that begins at `start`, if it can.
+    fn continuation(&self, start: Position) -> Option<Position> {
+        let is_recent = self.read_at.is_some_and(|at| at.elapsed() < STATE_AGE_MAX);
         self.position
-            .is_some_and(|it| (it.topic, it.epoch) == (start.topic, start.epoch))
-            && self.read_at.is_some_and(|at| at.elapsed() < STATE_AGE_MAX)
+            .filter(|it| is_recent && (it.topic, it.epoch) == (start.topic, start.epoch))
     }
 
     /// Replays a chunk, and returns whether it ends at the high watermark.
@@ -186,17 +186,15 @@ impl Replica {
             });
             return Ok(());
         };
-        let is_replaced = self.state().is_complete && !self.state().continues(start);
+        let mut position = self.state().continuation(start);
+        let is_replaced = self.state().is_complete && position.is_none();
         let target = if is_replaced {
+            position = self.successor.borrow().continuation(start);
             &self.successor
         } else {
             &self.state
         };
         loop {
-            let position = target
-                .borrow()
-                .position
-                .filter(|_| target.borrow().continues(start));
             let chunk = leader.read(position.unwrap_or(start)).await?;
             if position.is_none() {
                 target.take();
@@ -207,6 +205,7 @@ impl Replica {
             {
                 break;
             }
+            position = target.borrow().position;
         }
         if !target.borrow().is_complete {
             return Err(format!(
