@@ -23,7 +23,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 pub use hyper::{Method, StatusCode, Uri, header};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -47,6 +47,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 const BUFFER_BYTES_MAX: usize = 128 << 10;
 /// A body up to this size is limited only by the number of connections.
 pub const SMALL_BODY_BYTES: usize = 16 << 10;
+/// While other uploads wait for memory, one that has it must send these bytes in each such interval.
+const UPLOAD_RATE_MIN: (usize, Duration) = (32 << 10, Duration::from_secs(1));
 
 /// A request with its complete body. Over TLS, its extensions have the peer's `Principal`.
 pub type Request = hyper::Request<Bytes>;
@@ -213,16 +215,14 @@ async fn serve_connection(
     let service = service_fn(move |mut request: hyper::Request<Incoming>| async move {
         deadline.set(Instant::now() + RESPONSE_TIMEOUT);
         request.extensions_mut().extend(extensions.clone());
-        let charge = body_charge(request.body(), options.body_bytes_max);
-        let _memory = body_memory.acquire_many(charge).await;
-        let response = match read_body(request, options.body_bytes_max).await? {
-            Some(request) => site.respond(request, peer.ip()).await,
+        let response = match read_body(request, options.body_bytes_max, body_memory).await? {
+            Some((request, _memory)) => site.respond(request, peer.ip()).await,
             None => site.too_large(options.body_bytes_max),
         };
         if matches!(response.body(), Body::Stream(_)) {
             deadline.set(Instant::now() + options.stream_timeout);
         }
-        Ok::<_, hyper::Error>(response)
+        io::Result::Ok(response)
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -253,31 +253,51 @@ async fn expired(deadline: &Cell<Instant>) {
     }
 }
 
-/// Returns the memory to reserve before a body is read. One that is too large is not read.
-fn body_charge(body: &Incoming, bytes_max: usize) -> u32 {
-    let bytes = body.size_hint().exact().unwrap_or(bytes_max as u64);
-    let is_charged = (SMALL_BODY_BYTES as u64 + 1..=bytes_max as u64).contains(&bytes);
-    if is_charged { bytes as u32 } else { 0 }
-}
-
-/// Reads the body of a request. Returns `None` if it is larger than `bytes_max`.
+/// Reads the body of a request, with the memory for a large one. Returns `None` if it is larger than
+/// `bytes_max`.
 async fn read_body(
     request: hyper::Request<Incoming>,
     bytes_max: usize,
-) -> hyper::Result<Option<Request>> {
+    memory: &Semaphore,
+) -> io::Result<Option<(Request, Option<SemaphorePermit<'_>>)>> {
     let (head, mut body) = request.into_parts();
-    if body.size_hint().lower() > bytes_max as u64 {
+    let size = body.size_hint().exact().unwrap_or(bytes_max as u64);
+    if size > bytes_max as u64 {
         return Ok(None);
     }
-    let mut bytes = BytesMut::with_capacity(body.size_hint().lower() as usize);
-    while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
-        let data = frame?.into_data().unwrap_or_default();
-        if bytes.len() + data.len() > bytes_max {
-            return Ok(None);
+    let mut bytes = Vec::new();
+    let mut permit = None;
+    if !read_more(&mut body, &mut bytes, SMALL_BODY_BYTES + 1).await? {
+        permit = memory.acquire_many(size as u32).await.ok();
+        bytes.reserve_exact((size as usize).saturating_sub(bytes.len()));
+        let (step, interval) = UPLOAD_RATE_MIN;
+        let mut is_complete = false;
+        while !is_complete && bytes.len() <= bytes_max {
+            is_complete = match timeout(interval, read_more(&mut body, &mut bytes, step)).await {
+                // A waiting upload takes all free permits.
+                Err(_) if memory.available_permits() > 0 => false,
+                result => result??,
+            };
         }
-        bytes.extend_from_slice(&data);
     }
-    Ok(Some(Request::from_parts(head, bytes.freeze())))
+    Ok((bytes.len() <= bytes_max).then(|| (Request::from_parts(head, bytes.into()), permit)))
+}
+
+/// Appends at least `count` bytes, or the rest of the body. Returns whether the body has ended.
+async fn read_more(body: &mut Incoming, bytes: &mut Vec<u8>, count: usize) -> io::Result<bool> {
+    let end = bytes.len() + count;
+    while bytes.len() < end {
+        let Some(frame) = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await else {
+            return Ok(true);
+        };
+        bytes.extend_from_slice(
+            &frame
+                .map_err(io::Error::other)?
+                .into_data()
+                .unwrap_or_default(),
+        );
+    }
+    Ok(false)
 }
 
 /// Closes the sending side and discards input until end of stream.

@@ -179,3 +179,41 @@ async fn incomplete_requests_and_endless_streams_are_closed() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_stalled_upload_loses_its_memory_to_a_waiting_one() {
+    const BYTES: usize = 4 * SMALL_BODY_BYTES;
+    let options = ServerOptions {
+        body_bytes_max: BYTES,
+        body_memory_bytes: BYTES + 1,
+        ..ServerOptions::default()
+    };
+    with_options(options, async |address| {
+        let upload = |sent| {
+            format!(
+                "POST / HTTP/1.1\r\nContent-Length: {BYTES}\r\n\r\n{}",
+                "x".repeat(sent)
+            )
+        };
+        let mut idle = TcpStream::connect(address).await.unwrap();
+        idle.write_all(upload(1).as_bytes()).await.unwrap();
+        let mut stalled = TcpStream::connect(address).await.unwrap();
+        stalled
+            .write_all(upload(BYTES / 2).as_bytes())
+            .await
+            .unwrap();
+        while stalled.try_read(&mut [0]).ok() != Some(0) {
+            assert!(
+                fetch(address, upload(BYTES).as_bytes())
+                    .await
+                    .contains("200 OK")
+            );
+        }
+        // An upload that has sent little takes no memory, and may continue.
+        idle.write_all(&[b'x'; BYTES - 1]).await.unwrap();
+        let mut response = String::new();
+        idle.read_to_string(&mut response).await.unwrap();
+        assert!(response.contains("200 OK"));
+    })
+    .await;
+}
