@@ -19,7 +19,9 @@ use super::fail;
 use super::health::{self, HealthArguments};
 use super::serve::{CONSOLE_AT, REGISTRY_AT};
 use super::signals::StopSignals;
+use crate::client_properties::{last_value, properties_of, read_file};
 use milena_config::properties::parse;
+use milena_config::registry::{ENABLE, LISTENER};
 
 /// The default number of brokers.
 const BROKERS: u16 = 3;
@@ -47,7 +49,8 @@ pub(super) struct ClusterArguments {
     /// Set a configuration key on all brokers (repeatable)
     #[arg(long = "override", value_name = "KEY=VALUE")]
     overrides: Vec<String>,
-    /// Serve the schema registry on every broker, at the ports 8081, 8082 and so on
+    /// Serve the schema registry on every broker, at the ports 8081, 8082 and so on. It stays
+    /// enabled in their properties files
     #[arg(long)]
     registry: bool,
     /// Log level of the brokers: error, warn, info, debug, trace or off, optionally per module
@@ -78,6 +81,14 @@ fn run_local(arguments: &ClusterArguments) -> ExitCode {
         Ok(files) if files.is_empty() => create_files(arguments),
         found => found,
     };
+    let files = files.and_then(|files| {
+        if arguments.registry {
+            (1..)
+                .zip(&files)
+                .try_for_each(|(id, file)| enable_registry(id, file))?;
+        }
+        Ok(files)
+    });
     let files = match files {
         Ok(files) => files,
         Err(message) => return fail(&message),
@@ -167,6 +178,20 @@ min.insync.replicas={}
     )
 }
 
+/// Adds the registry's keys to a broker's file, so that the broker also has them when run on its own.
+fn enable_registry(id: u16, file: &Path) -> Result<(), String> {
+    let settings = properties_of(Some(file), &[])?;
+    let mut bytes = read_file(file)?;
+    if last_value(&settings, ENABLE) == Some("true") {
+        return Ok(());
+    }
+    bytes.extend(format!("\n{ENABLE}=true\n").bytes());
+    if last_value(&settings, LISTENER).is_none() {
+        bytes.extend(format!("{LISTENER}=127.0.0.1:{}\n", 8080 + id).bytes());
+    }
+    std::fs::write(file, bytes).map_err(|error| format!("cannot write {}: {error}", file.display()))
+}
+
 /// Returns the client address from a broker's properties file.
 fn client_address(file: &Path) -> Option<String> {
     let bytes = std::fs::read(file).ok()?;
@@ -198,10 +223,6 @@ impl Broker {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("serve").arg(&file).arg("--with-parent");
         command.args(["--log-level", &arguments.log_level]);
-        if arguments.registry {
-            let listener = format!("milena.registry.listener=127.0.0.1:{}", 8080 + id);
-            command.args(["--registry", "--override", &listener]);
-        }
         for text in &arguments.overrides {
             command.args(["--override", text]);
         }
