@@ -61,8 +61,8 @@ pub struct Connection {
     is_node: Cell<bool>,
     /// Whether the request in flight may wait for long.
     pub(super) is_waiting: Cell<bool>,
-    /// Whether producer state has been full during a Produce request on this connection.
-    pub(super) has_seen_producers_full: Cell<bool>,
+    /// Whether a batch on this connection may have been deferred, which later ones must not overtake.
+    pub(super) bars_new_producers: Cell<bool>,
     /// Whether a compute thread has the batches of a Produce request, which no other may overtake.
     pub(super) is_validating: Cell<bool>,
     pub(super) affinity: RefCell<Affinity>,
@@ -93,7 +93,7 @@ impl Connection {
             catch_up_skipped_since: Cell::default(),
             is_node: Cell::new(false),
             is_waiting: Cell::new(false),
-            has_seen_producers_full: Cell::new(false),
+            bars_new_producers: Cell::new(false),
             is_validating: Cell::new(false),
             affinity: RefCell::default(),
             fetch_session: Cell::new(0),

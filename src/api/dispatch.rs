@@ -23,6 +23,7 @@ use super::security::impersonation;
 use super::table;
 use super::throttling;
 use crate::connection::Connection;
+use milena_net::connector::{NODE_REPORT, NODE_STATUS, SCHEMA_LOG, SCHEMA_REGISTRY};
 use milena_net::{LocalBoxFuture, NodeIdentity, Peer, Reply, RequestMemory, Service};
 use milena_quorum::node_request;
 use milena_telemetry::request_metrics::RequestTimes;
@@ -187,6 +188,20 @@ impl Dispatcher {
     }
 }
 
+type OwnHandler = fn(&Rc<Gateway>, &RequestContext, RequestHead) -> LocalBoxFuture<'static, Reply>;
+
+/// Milena's own requests on a broker listener, with their names for the authorizer's log.
+const OWN_REQUESTS: [((i16, i16), &str, OwnHandler); 4] = [
+    (NODE_REPORT, "NodeReport", node_report::serve),
+    (SCHEMA_LOG, "NodeReport", node_report::serve),
+    (NODE_STATUS, "NodeStatus", node_status::serve),
+    (
+        SCHEMA_REGISTRY,
+        "SchemaRegistry",
+        crate::schema_registry::serve,
+    ),
+];
+
 impl Service for Dispatcher {
     /// Only Produce and WriteShareGroupState are pipelined: their records are appended immediately,
     /// although the response comes later. Nothing is pipelined while the connection is throttled.
@@ -277,17 +292,12 @@ impl Service for Dispatcher {
         if impersonation::is_request(&frame) {
             return Box::pin(std::future::ready(self.impersonate(frame)));
         }
-        if node_report::is_request(&frame) {
-            let context = self.node_context("NodeReport");
+        if let Some((_, name, serve)) = OWN_REQUESTS
+            .iter()
+            .find(|(it, ..)| node_request::is_frame_of(*it, &frame))
+        {
             return match parse_request(frame) {
-                Ok(head) => node_report::serve(&self.gateway, &context, head),
-                Err(error) => Box::pin(std::future::ready(refused(&error))),
-            };
-        }
-        if node_status::is_request(&frame) {
-            let context = self.node_context("NodeStatus");
-            return match parse_request(frame) {
-                Ok(head) => node_status::serve(&self.gateway, &context, &head),
+                Ok(head) => serve(&self.gateway, &self.node_context(name), head),
                 Err(error) => Box::pin(std::future::ready(refused(&error))),
             };
         }

@@ -25,6 +25,7 @@ use super::authorization::Authorization;
 use super::client_metrics::ClientMetrics;
 use super::data_path::DataPath;
 use super::quotas::ClientQuotas;
+use crate::registry_link::RegistryLink;
 use milena_actors::schema_log::SchemaLog;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image};
 use milena_quorum::metadata::GetPartitionChanges;
@@ -76,6 +77,7 @@ pub struct Gateway {
     /// The share sessions and share-partitions.
     pub shares: ShareDelivery,
     pub schema_log: SchemaLog,
+    pub registry: Option<Arc<RegistryLink>>,
     pub loggers: Rc<dyn Loggers>,
     pub listeners: Rc<dyn ListenerSettings>,
     /// The rate-limited log for warnings that clients cause.

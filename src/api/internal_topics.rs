@@ -57,7 +57,7 @@ pub fn definition(topic: &str, tables: &ConfigTables, image: &Image) -> NewTopic
     let (partitions, mut configs) = match topic {
         TRANSACTION_STATE => transactions(&file),
         SHARE_GROUP_STATE => share_state(&file),
-        internal_topics::SCHEMAS => schemas(factor),
+        internal_topics::SCHEMAS => schemas(),
         _ => offsets(&file),
     };
     let min_isr = internal_topics::min_isr(tables, topic, factor);
@@ -129,14 +129,13 @@ fn share_state(file: &EffectiveConfig<'_>) -> Layout {
 }
 
 /// Defines the registry's topic. A lost schema makes records unreadable, so each write is flushed.
-fn schemas(factor: usize) -> Layout {
+fn schemas() -> Layout {
     let configs = vec![
         config(internal_topics::REGISTRY_OWNS, "true"),
         config("cleanup.policy", "compact"),
         config("compression.type", "producer"),
         config("flush.messages", "1"),
         config("max.message.bytes", "4194304"),
-        config("min.insync.replicas", if factor >= 3 { "2" } else { "1" }),
         config("retention.bytes", "-1"),
         config("retention.ms", "-1"),
         config("segment.bytes", "16777216"),

@@ -5,26 +5,20 @@
 //! UNSUPPORTED_VERSION. Invariant: neither is filtered by ACLs, so both need ClusterAction on the
 //! cluster.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
 
 use crate::gateway::Gateway;
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_actors::schema_log::{REQUEST_BYTES_MAX, SchemaLog};
-use milena_net::connector::{NODE_REPORT, SCHEMA_LOG};
+use milena_net::connector::SCHEMA_LOG;
 use milena_net::{LocalBoxFuture, Reply};
 use milena_quorum::node_request::respond;
 pub use milena_quorum::node_request::{Refused, read_node_response};
 use milena_wire::codec;
 use milena_wire::model::ErrorCode;
 use milena_wire::protocol::RequestHead;
-
-/// Whether this frame, without its size, is one of these requests.
-pub(crate) fn is_request(frame: &[u8]) -> bool {
-    [NODE_REPORT, SCHEMA_LOG].iter().any(|(key, version)| {
-        let rest = frame.strip_prefix(&key.to_be_bytes());
-        rest.is_some_and(|rest| rest.starts_with(&version.to_be_bytes()))
-    })
-}
 
 async fn call_schema_log(log: SchemaLog, body: Bytes) -> Result<Vec<u8>, Refused> {
     let invalid = || Refused {
@@ -39,7 +33,7 @@ async fn call_schema_log(log: SchemaLog, body: Bytes) -> Result<Vec<u8>, Refused
 }
 
 pub(crate) fn serve(
-    gateway: &Gateway,
+    gateway: &Rc<Gateway>,
     context: &RequestContext,
     head: RequestHead,
 ) -> LocalBoxFuture<'static, Reply> {
@@ -68,12 +62,11 @@ pub(crate) fn serve(
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
-
     use super::*;
     use crate::dispatch::Dispatcher;
     use crate::tests::fixture::Fixture;
     use milena_net::Service;
+    use milena_net::connector::NODE_REPORT;
     use milena_quorum::node_request::NODE_REQUEST;
     use milena_wire::protocol::encode_request_head;
 

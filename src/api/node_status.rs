@@ -12,7 +12,6 @@ use crate::gateway::Gateway;
 use crate::handler::REQUEST_TIMEOUT;
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_metadata::controller;
-use milena_net::connector::NODE_STATUS;
 use milena_net::{LocalBoxFuture, Reply};
 use milena_quorum::node_request::{Refused, respond};
 use milena_wire::model::ErrorCode;
@@ -22,17 +21,10 @@ use milena_wire::protocol::RequestHead;
 /// The maximum size of a request, which contains at most one path.
 const REQUEST_BYTES_MAX: usize = 32 << 10;
 
-/// Whether this frame, without its size, is a status request.
-pub(crate) fn is_request(frame: &[u8]) -> bool {
-    let (key, version) = NODE_STATUS;
-    let rest = frame.strip_prefix(&key.to_be_bytes());
-    rest.is_some_and(|rest| rest.starts_with(&version.to_be_bytes()))
-}
-
 pub(crate) fn serve(
     gateway: &Rc<Gateway>,
     context: &RequestContext,
-    head: &RequestHead,
+    head: RequestHead,
 ) -> LocalBoxFuture<'static, Reply> {
     let id = head.correlation_id;
     let response = admit(context, &head.body).and_then(|request| {
@@ -108,6 +100,7 @@ mod tests {
     use crate::tests::fixture::Fixture;
     use milena_metadata::controller::Request;
     use milena_net::Service;
+    use milena_net::connector::NODE_STATUS;
     use milena_quorum::node_request::read_node_response;
     use milena_security::acl::CLUSTER_NAME;
     use milena_security::{Acl, AclPattern, Permission, Principal, ResourceType};

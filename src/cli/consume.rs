@@ -5,6 +5,7 @@
 //! commits a record that it has not printed.
 
 mod bounds;
+mod decoding;
 mod format;
 mod template;
 mod watchdog;
@@ -18,15 +19,19 @@ use std::time::Duration;
 use clap::Args;
 
 use self::bounds::{END_CHECK_INTERVAL, Ends};
+use self::decoding::{Decoding, Need};
 pub(super) use self::format::Formatter;
 use self::watchdog::{Interruption, Watchdog, partitions_of};
 use super::selection::{missing, select};
 use super::session::{self, Done, Failure, Session, SessionArguments};
 use super::signals::StopSignals;
 use crate::client_properties::properties_of;
+use crate::registry::RegistryArguments;
 use milena_client::{ClientError, Consumer, TopicDescription};
+use milena_console::ContentFilter;
 use milena_wire::model::{ErrorCode, Offset, Timestamp, TopicPartition};
 use milena_wire::record::ConsumerRecord;
+use milena_wire::record::schema_id::Part;
 
 /// The poll timeout without `--timeout-ms`. The command polls again when it expires.
 const POLL: Duration = Duration::from_secs(60);
@@ -89,6 +94,13 @@ pub(super) struct ConsumeArguments {
     /// read_uncommitted]
     #[arg(long, value_name = "LEVEL")]
     isolation_level: Option<String>,
+    /// Print only the records with this text in their decoded key or value, or in a header, in any case
+    #[arg(long, value_name = "TEXT", conflicts_with_all = ["group", "last"])]
+    search: Option<String>,
+    /// Print only the records whose JSON or decoded value meets a condition, such as 'user.id = 42'.
+    /// The operators are = != < <= > >=, and ~ to find text
+    #[arg(long = "where", value_name = "CONDITION", conflicts_with_all = ["group", "last"])]
+    condition: Option<String>,
     #[command(flatten)]
     formatting: FormatterArguments,
     /// Skip corrupt records and keep polling after other errors, instead of exiting
@@ -122,10 +134,20 @@ pub(super) struct FormatterArguments {
     /// Value deserializer: String, Short, Integer, Long, Float or Double
     #[arg(long, value_name = "CLASS")]
     value_deserializer: Option<String>,
+    /// Print Avro, Protobuf and JSON Schema records as JSON. This is the default on a terminal, and
+    /// with --registry. With --output json, it adds the fields decodedKey and decodedValue
+    #[arg(long)]
+    decode: bool,
+    #[command(flatten)]
+    registry: RegistryArguments,
 }
 
 impl FormatterArguments {
-    pub(super) fn formatter(&self, session: &Session) -> Result<Formatter, String> {
+    pub(super) fn formatter(
+        &self,
+        session: &Session,
+        is_search: bool,
+    ) -> Result<Formatter, String> {
         let file = self.formatter_config.as_deref();
         let properties = properties_of(file, &self.formatter_property)?;
         let decodes = self.key_deserializer.is_some() || self.value_deserializer.is_some();
@@ -159,6 +181,15 @@ impl FormatterArguments {
         }
         formatter.is_terminal = std::io::stdout().is_terminal();
         formatter.is_json = session.is_json();
+        let registry = self.registry.connect(session)?;
+        let need = if self.decode || self.registry.has_url() {
+            Some(Need::Required)
+        } else if is_search {
+            Some(Need::UnlessAbsent)
+        } else {
+            formatter.is_terminal.then_some(Need::Optional)
+        };
+        formatter.decoding = need.map(|need| Decoding::new(registry, need));
         Ok(formatter)
     }
 }
@@ -166,14 +197,16 @@ impl FormatterArguments {
 /// Runs `milena consume`.
 pub(super) fn run(arguments: &ConsumeArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
-        let formatter = arguments.formatting.formatter(session)?;
-        // With an explicit start or end, no group's offsets are changed, even if the config file
+        let filter = arguments.filter()?;
+        let formatter = arguments.formatting.formatter(session, filter.is_some())?;
+        // With an explicit start, end or filter, no group's offsets are changed, even if the config file
         // sets `group.id`.
         let until = arguments.until.flatten();
         if until.is_some() && (arguments.group.is_some() || arguments.last.is_some()) {
             return Err("--until TIME cannot be combined with --group or --last".into());
         }
-        let has_range = arguments.partition.is_some()
+        let has_range = filter.is_some()
+            || arguments.partition.is_some()
             || arguments.since.or(until).is_some()
             || arguments.last.is_some();
         let has_group = arguments.group.is_some() || session.has_setting("group.id") && !has_range;
@@ -199,16 +232,22 @@ pub(super) fn run(arguments: &ConsumeArguments) -> ExitCode {
             formatter: &formatter,
             has_group,
             topics: &topics,
+            filter,
+            is_printing: Cell::new(false),
             count: Cell::new(0),
             next_corrupt: Cell::new(None),
         };
         let result = reader.print(session).await;
         // Closing commits the printed records. After a closed pipe or an error, those of the last
         // poll may be unread.
-        match &result {
-            Ok(true) => consumer.close().await?,
-            Err(stopped) if stopped.is_stop() => consumer.close().await?,
-            _ => drop(tokio::time::timeout(LEAVE_TIMEOUT, consumer.abandon()).await),
+        if result
+            .as_ref()
+            .map_or_else(Failure::is_stop, |is_open| *is_open)
+            && !reader.is_printing.get()
+        {
+            consumer.close().await?;
+        } else {
+            drop(tokio::time::timeout(LEAVE_TIMEOUT, consumer.abandon()).await);
         }
         let count = reader.count.get();
         session.note(&format!("Processed a total of {count} messages"));
@@ -237,6 +276,16 @@ async fn topic_names(session: &Session) -> Result<Vec<String>, ClientError> {
 }
 
 impl ConsumeArguments {
+    fn filter(&self) -> Result<Option<ContentFilter>, String> {
+        match (self.search.as_deref(), self.condition.as_deref()) {
+            (None, None) => Ok(None),
+            (text, field) => {
+                ContentFilter::new(text.unwrap_or_default(), "", field.unwrap_or_default())
+                    .map(Some)
+            }
+        }
+    }
+
     /// Returns whether the command ends at offsets that it looks up at its start.
     fn has_end(&self) -> bool {
         self.until_end || self.until.is_some() || self.last.is_some()
@@ -361,6 +410,9 @@ struct Reader<'a> {
     formatter: &'a Formatter,
     has_group: bool,
     topics: &'a [TopicDescription],
+    filter: Option<ContentFilter>,
+    /// Whether polled records are still unprinted, which the group must not commit.
+    is_printing: Cell<bool>,
     /// The number of printed records.
     count: Cell<u64>,
     /// The position after the last corrupt offset that was skipped.
@@ -394,8 +446,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Invariant: there is no `await` between a poll and the printing of its records, so a signal
-    /// cannot leave records unprinted that the group then commits.
+    /// Invariant: between a poll and the printing of its records, only [`Reader::write`] waits.
     async fn print_all(&self) -> Result<bool, Failure> {
         let Reader {
             arguments,
@@ -408,7 +459,9 @@ impl Reader<'_> {
             .await?;
         if let Some(last) = arguments.last {
             let poll = async || Ok(self.poll(END_CHECK_INTERVAL).await?.unwrap_or_default());
-            return self.write(&bounds::last_records(consumer, last, poll).await?);
+            return self
+                .write(&bounds::last_records(consumer, last, poll).await?)
+                .await;
         }
         let mut ends = None;
         let timeout = arguments.timeout_ms.map(Duration::from_millis);
@@ -438,7 +491,7 @@ impl Reader<'_> {
             if let Some(ends) = ends.as_ref().filter(|_| !self.has_group) {
                 records.retain(|record| ends.admit(record));
             }
-            if !self.write(&records)? {
+            if !self.write(&records).await? {
                 return Ok(false);
             }
             let is_at_end = match &mut ends {
@@ -463,17 +516,27 @@ impl Reader<'_> {
     }
 
     /// Writes records up to `--max-messages`. Returns `false` if standard output was closed.
-    fn write(&self, records: &[ConsumerRecord]) -> Result<bool, Failure> {
+    async fn write(&self, records: &[ConsumerRecord]) -> Result<bool, Failure> {
+        self.is_printing.set(true);
         let mut output = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
         for record in records {
             if Some(self.count.get()) == self.arguments.max_messages {
                 break;
             }
-            if !is_still_open(self.formatter.write(record, &mut output))? {
+            let readable = self.formatter.decode(record, self.filter.is_some()).await?;
+            if self
+                .filter
+                .as_ref()
+                .is_some_and(|it| !it.matches(record, Part::BOTH.map(|part| readable.bytes(part))))
+            {
+                continue;
+            }
+            if !is_still_open(self.formatter.write(&readable, None, &mut output))? {
                 return Ok(false);
             }
             self.count.set(self.count.get() + 1);
         }
+        self.is_printing.set(false);
         Ok(is_still_open(output.flush())?)
     }
 

@@ -40,7 +40,9 @@ mod quorum;
 mod quotas;
 mod reassign;
 mod recover_quorum;
+mod registry;
 mod restore;
+mod schemas;
 mod selection;
 mod serve;
 mod service;
@@ -130,6 +132,8 @@ enum Command {
     Consume(Box<consume::ConsumeArguments>),
     /// Consume records as a member of a share group, and print them to standard output.
     ShareConsume(Box<share_consume::ShareConsumeArguments>),
+    /// List, compare, check, register and copy the schemas of a schema registry.
+    Schemas(Box<schemas::SchemasArguments>),
     /// Balance replicas, bytes and leaders over the brokers and racks, with few moves.
     ///
     /// Prints the plan, and executes it with --execute or after asking on a terminal. The controller
@@ -366,6 +370,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Some(Command::VerifiableProducer(arguments)) => verifiable::producer::run(&arguments),
         Some(Command::Consume(arguments)) => consume::run(&arguments),
         Some(Command::ShareConsume(arguments)) => share_consume::run(&arguments),
+        Some(Command::Schemas(arguments)) => schemas::run(&arguments),
         Some(Command::Balance(arguments)) => balance::run(&arguments),
         Some(Command::Replicate(arguments)) => balance::replicate(&arguments),
         Some(Command::Reassign(arguments)) => reassign::run(&arguments),

@@ -4,6 +4,7 @@
 //! [`input`] reads the lines and [`lines`] parses them. Exit status 0 guarantees that every line
 //! was stored. Each line that failed is reported by its number.
 
+mod encoding;
 pub(super) mod import;
 mod input;
 mod json_splitter;
@@ -17,6 +18,7 @@ use std::sync::{Arc, mpsc};
 
 use clap::{Args, ValueEnum};
 
+use self::encoding::{Encoders, SchemaArguments};
 use self::import::Import;
 use self::input::Item;
 use self::lines::LineReader;
@@ -25,6 +27,7 @@ use super::signals::StopSignals;
 use crate::client_properties::properties_of;
 use milena_client::{ClientError, Destination, Producer};
 use milena_wire::record::ProducerRecord;
+use milena_wire::record::schema_id::Part;
 
 /// Ends the message about a line at which the command has stopped.
 const REST_NOT_SENT: &str = "This line and those after it were not sent";
@@ -51,7 +54,8 @@ pub(super) struct ProduceArguments {
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
     input: InputFormat,
     /// Key of the records that have none in the input
-    #[arg(short, long, value_name = "KEY")]
+    // These abbreviations would be ambiguous because of --key-schema.
+    #[arg(short, long, aliases = ["k", "ke"], value_name = "KEY")]
     key: Option<String>,
     /// Header to add to each record (repeatable)
     #[arg(short = 'H', long, value_name = "NAME=VALUE", value_parser = header)]
@@ -75,6 +79,8 @@ pub(super) struct ProduceArguments {
     /// Wait for each record to be acknowledged before sending the next
     #[arg(long)]
     sync: bool,
+    #[command(flatten)]
+    schemas: SchemaArguments,
     #[command(flatten)]
     tuning: Tuning,
     #[command(flatten)]
@@ -150,7 +156,16 @@ pub(super) fn run(arguments: &ProduceArguments) -> ExitCode {
         }
         let reader = LineReader::new(&properties)?;
         let producer = session.client.producer(&arguments.settings())?;
-        let import = Import::new(arguments, &session.admin);
+        let encoders = &arguments
+            .schemas
+            .encoders(session, &arguments.topic)
+            .await?;
+        let key = arguments
+            .key
+            .as_ref()
+            .map(|it| encoders.encode(Part::Key, it.as_bytes()))
+            .transpose()?;
+        let import = Import::new(arguments, &session.admin, encoders);
         if let Some(index) = arguments.partition
             && !import.has_partition(index).await?
         {
@@ -158,6 +173,8 @@ pub(super) fn run(arguments: &ProduceArguments) -> ExitCode {
         }
         let sender = LineSender {
             arguments,
+            encoders,
+            default_key: key.as_deref(),
             import,
             reader,
             failures: mpsc::channel(),
@@ -170,6 +187,8 @@ pub(super) fn run(arguments: &ProduceArguments) -> ExitCode {
 /// Sends lines and collects their failures.
 struct LineSender<'a> {
     arguments: &'a ProduceArguments,
+    encoders: &'a Encoders,
+    default_key: Option<&'a [u8]>,
     import: Import<'a>,
     reader: LineReader,
     /// The numbers of the lines that failed, with their errors.
@@ -248,9 +267,26 @@ impl LineSender<'_> {
         if self.arguments.input == InputFormat::Json {
             return self.send_json(producer, item).await;
         }
+        // A blank line is not JSON, and files often end with one.
+        if self.arguments.input == InputFormat::Lines
+            && self.encoders.applies_to(Part::Value)
+            && item.bytes.trim_ascii().is_empty()
+        {
+            return Ok(());
+        }
         let line = self.reader.read(&item.bytes);
         let line = line.map_err(|why| format!("line {number}: {why}"))?;
-        let mut record = ProducerRecord::new(line.value).key(line.key);
+        let encode = |part: Part| {
+            let encoded = part
+                .select(line.key, line.value)
+                .map(|it| self.encoders.encode(part, it));
+            encoded
+                .transpose()
+                .map_err(|why| format!("line {number}: {why}. {REST_NOT_SENT}"))
+        };
+        let key = encode(Part::Key)?;
+        let value = encode(Part::Value)?;
+        let mut record = ProducerRecord::new(value.as_deref()).key(key.as_deref());
         for (name, value) in &line.headers {
             record = record.header(name, *value);
         }
@@ -279,13 +315,8 @@ impl LineSender<'_> {
     ) -> Done {
         let topic = self.arguments.topic.as_str();
         let to: Destination<'_> = partition.map_or(topic.into(), |index| (topic, index).into());
-        if let Some(key) = self
-            .arguments
-            .key
-            .clone()
-            .filter(|_| record.key.as_bytes().is_none())
-        {
-            record = record.key(key);
+        if record.key.as_bytes().is_none() {
+            record = record.key(self.default_key);
         }
         for (name, value) in &self.arguments.header {
             record = record.header(name, value.as_str());

@@ -27,6 +27,7 @@ use milena_client::{ClientError, Each};
 use milena_config::{ConfigError, ServerConfig};
 use milena_metadata::EffectiveConfig;
 use milena_metadata::controller::PENDING_FACTOR;
+use milena_metadata::internal_topics::SCHEMAS;
 use milena_quorum::raft::recovery::RecoveryError;
 use milena_server::backup::{self, BackupError, ClusterBackup};
 use milena_server::broker::bootstrap_users::{self, BootstrapUser};
@@ -244,7 +245,15 @@ impl Bucket {
             write_meta_properties(&SystemDisk, directory, &properties)?;
         }
         logs::download(&self.tier, contents, config.log_dirs.absolute()).await?;
-        let records = records::metadata_records(contents, config.node.id);
+        let mut records = records::metadata_records(contents, config.node.id);
+        if self.config.registry().is_some()
+            || contents.topics.iter().any(|it| it.topic.name == SCHEMAS)
+        {
+            records.extend(records::skip_schema_ids(
+                &contents.backup.broker_defaults,
+                Clock::system().wall(),
+            ));
+        }
         let broker = spawn_with_metadata(config, Environment::system(), records).await?;
         let committed = commit_offsets(&broker, contents).await;
         broker.stop().await?;

@@ -23,6 +23,7 @@ use crate::client_properties::{CONTROLLERS, SERVERS, address, last_value};
 use crate::client_properties::{properties_of, read_file, warn_about_ignored};
 use crate::profiles::{self, AddressSource};
 use milena_client::{Admin, Client, ClientError};
+use milena_registry::client::Error as RegistryError;
 use milena_security::sasl::Mechanism;
 use milena_settings::properties::encoding;
 use milena_wire::model::shown;
@@ -168,12 +169,31 @@ fn status(error: &ClientError) -> u8 {
     }
 }
 
-/// Reads a JSON file, in any encoding that a properties file may have.
+impl From<RegistryError> for Failure {
+    fn from(error: RegistryError) -> Failure {
+        let status = match error {
+            RegistryError::Rejected { .. } => FAILED,
+            RegistryError::Absent(_) | RegistryError::Unavailable(_) => UNREACHABLE,
+            RegistryError::UnknownOutcome(_) => UNDECIDED,
+        };
+        Failure {
+            message: error.to_string(),
+            status,
+        }
+    }
+}
+
+/// Reads a file in any encoding that a properties file may have.
+pub(super) fn read_text(path: &Path) -> Result<String, String> {
+    let invalid = |(line, why)| format!("{}:{line}: {why}", path.display());
+    Ok(encoding::decode(&read_file(path)?)
+        .map_err(invalid)?
+        .into_owned())
+}
+
 pub(super) fn read_json(path: &Path) -> Result<serde_json::Value, String> {
-    let name = path.display();
-    let bytes = read_file(path)?;
-    let text = encoding::decode(&bytes).map_err(|(line, why)| format!("{name}:{line}: {why}"))?;
-    serde_json::from_str(&text).map_err(|error| format!("{name}: invalid JSON: {error}"))
+    serde_json::from_str(&read_text(path)?)
+        .map_err(|error| format!("{}: invalid JSON: {error}", path.display()))
 }
 
 /// Takes the login from the JAAS file of `KAFKA_OPTS`, if the settings use SASL and have no
@@ -213,23 +233,29 @@ impl SessionArguments {
         Ok((settings, source))
     }
 
-    /// Creates a client with `more` applied on top of the settings, and waits until a broker
-    /// responds.
-    async fn connect(&self, more: &[(&str, String)], wait: Duration) -> Result<Session, Failure> {
+    /// Creates a client with `more` applied on top of the settings, and with `wait` waits until a
+    /// broker responds.
+    async fn connect(
+        &self,
+        more: &[(&str, String)],
+        wait: Option<Duration>,
+    ) -> Result<Session, Failure> {
         let (given, source) = self.settings()?;
         let mut settings: Vec<(&str, &str)> = given.iter().map(|(k, v)| (&**k, &**v)).collect();
         settings.extend(more.iter().map(|(key, value)| (*key, &**value)));
         let client = Client::with(&settings)?;
         let admin = client.admin()?;
-        admin.connect(wait).await.map_err(|error| {
-            let status = status(&error);
-            let tried = wait.as_secs();
-            let message = match status {
-                UNREACHABLE => format!("{error}; tried for {tried} seconds"),
-                _ => error.to_string(),
-            };
-            Failure { message, status }
-        })?;
+        if let Some(wait) = wait {
+            admin.connect(wait).await.map_err(|error| {
+                let status = status(&error);
+                let tried = wait.as_secs();
+                let message = match status {
+                    UNREACHABLE => format!("{error}; tried for {tried} seconds"),
+                    _ => error.to_string(),
+                };
+                Failure { message, status }
+            })?;
+        }
         Ok(Session {
             client,
             admin,
@@ -273,6 +299,23 @@ pub(super) fn run_waiting(
     wait: Duration,
     command: impl AsyncFnOnce(&Session) -> Done,
 ) -> ExitCode {
+    execute(arguments, more, Some(wait.max(CONNECT_TIMEOUT)), command)
+}
+
+/// Like [`run`], for a command that needs no broker.
+pub(super) fn run_unconnected(
+    arguments: &SessionArguments,
+    command: impl AsyncFnOnce(&Session) -> Done,
+) -> ExitCode {
+    execute(arguments, &[], None, command)
+}
+
+fn execute(
+    arguments: &SessionArguments,
+    more: &[(&str, String)],
+    wait: Option<Duration>,
+    command: impl AsyncFnOnce(&Session) -> Done,
+) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
@@ -281,7 +324,7 @@ pub(super) fn run_waiting(
         Err(error) => return fail(&format!("cannot start the async runtime: {error}")),
     };
     let ended = runtime.block_on(async {
-        let session = arguments.connect(more, wait.max(CONNECT_TIMEOUT)).await?;
+        let session = arguments.connect(more, wait).await?;
         let done = command(&session).await;
         done.map_err(|failure| session.adjust_status(failure))?;
         Ok(session.status.get())

@@ -55,7 +55,7 @@ pub(super) struct ShareConsumeArguments {
 /// Runs `milena share-consume`.
 pub(super) fn run(arguments: &ShareConsumeArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
-        let formatter = arguments.formatting.formatter(session)?;
+        let formatter = arguments.formatting.formatter(session, false)?;
         if !session.has_setting(AUTO_CREATE) {
             find_topic(session, &arguments.topic).await??;
         }
@@ -112,7 +112,7 @@ impl ShareConsumeArguments {
         while *count < count_max {
             let mut records = next_records(consumer, timeout).await?;
             records.truncate(count_max - *count);
-            if records.is_empty() || !is_still_open(print(formatter, &records))? {
+            if records.is_empty() || !print(formatter, &records).await? {
                 break;
             }
             for record in &records {
@@ -158,10 +158,14 @@ fn explain(error: &ClientError) -> String {
     format!("cannot fetch records: {error}{advice}")
 }
 
-fn print(formatter: &Formatter, records: &[ShareRecord]) -> std::io::Result<()> {
+/// Returns `false` if standard output was closed.
+async fn print(formatter: &Formatter, records: &[ShareRecord]) -> Result<bool, Failure> {
     let mut output = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
     for record in records {
-        formatter.write_delivery(record, Some(record.delivery_count), &mut output)?;
+        let readable = formatter.decode(record, false).await?;
+        if !is_still_open(formatter.write(&readable, Some(record.delivery_count), &mut output))? {
+            return Ok(false);
+        }
     }
-    output.flush()
+    Ok(is_still_open(output.flush())?)
 }

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use milena_security::sasl::{decode_base64, encode_base64};
 use milena_wire::model::Timestamp;
+use milena_wire::record::schema_id::Part;
 use milena_wire::record::{ConsumerRecord, ProducerRecord};
 
 /// The beginning of the message with which a failed export ends.
@@ -23,7 +24,14 @@ const FIELDS: &[&str] = &[
     "timestampType",
     "tstype",
     "broker",
+    "decodedKey",
+    "decodedValue",
 ];
+
+/// Returns the field in which `consume --decode` adds the JSON of a key or value.
+pub fn decoded_field(part: Part) -> &'static str {
+    part.select("decodedKey", "decodedValue")
+}
 
 /// Converts a key, value or header value. UTF-8 is a string if `is_text` accepts it.
 fn bytes_to_json(bytes: Option<&[u8]>, is_text: fn(&str) -> bool) -> Value {
@@ -148,6 +156,23 @@ impl JsonRecord {
             value: bytes(&record[value], value, || text_of(value))?,
             headers: headers(&record["headers"], is_kcat, || text_of("headers"))?,
         }))
+    }
+
+    /// Replaces a key or value that is not null with the encoding of its JSON, which is the decoded
+    /// field if `line` has one. The header with its previous schema id is removed.
+    pub fn encode<E>(
+        &mut self,
+        line: &[u8],
+        part: Part,
+        encode: impl FnOnce(&[u8]) -> Result<Vec<u8>, E>,
+    ) -> Result<(), E> {
+        let object = &line[line.iter().position(|it| *it == b'{').unwrap_or(0)..];
+        let decoded = members(object).find(|(name, _)| name == decoded_field(part));
+        if let Some(bytes) = part.select(&mut self.key, &mut self.value) {
+            *bytes = encode(decoded.map_or(bytes, |(_, json)| json))?;
+        }
+        self.headers.retain(|(name, _)| name != part.id_header());
+        Ok(())
     }
 
     /// Returns the timestamp, if the text has one.

@@ -14,6 +14,7 @@ use milena_settings::key;
 
 pub const ENABLE: &str = "milena.registry.enable";
 pub const LISTENER: &str = "milena.registry.listener";
+pub const ID_MIN: &str = "milena.registry.id.min";
 /// The name under which `listener.name.NAME.ssl.*` keys apply to the registry.
 pub const TLS_NAME: &str = "registry";
 const CONNECTIONS_MAX: u64 = 4_096;

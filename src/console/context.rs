@@ -7,6 +7,7 @@ use crate::State;
 use crate::error::{PageError, Result, single};
 use crate::host::{Caller, TopicSummary};
 use crate::params::Params;
+use crate::registry::Schemas;
 use milena_client::{Admin, Client, TopicDescription};
 use milena_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 use milena_wire::model::{Timestamp, validate_topic_name};
@@ -24,6 +25,7 @@ pub(crate) struct Context {
     pub(crate) params: Params,
     /// The fields that the handler has added to the audit line.
     pub(crate) audited: RefCell<Vec<(&'static str, String)>>,
+    pub(crate) schemas: Schemas,
 }
 
 impl Context {

@@ -122,6 +122,8 @@ pub struct Settings {
     pub cluster_id: String,
     /// Whether all changes are rejected.
     pub is_read_only: bool,
+    /// Whether the node has a schema registry.
+    pub has_registry: bool,
     /// Whether users must sign in. Otherwise they act as `User:ANONYMOUS`.
     pub requires_login: bool,
     /// Whether browsers use HTTPS, directly or through a proxy.

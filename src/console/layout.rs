@@ -21,6 +21,7 @@ const fn section(label: &'static str, path: &'static str, icon: &'static str) ->
     Section { label, path, icon }
 }
 
+const SCHEMAS: &str = "/schemas";
 const NAVIGATION: [(&str, &[Section]); 3] = [
     (
         "Cluster",
@@ -35,6 +36,11 @@ const NAVIGATION: [(&str, &[Section]); 3] = [
                 "Topics",
                 "/topics",
                 "M12 3l9 5-9 5-9-5zM3 12.5l9 5 9-5M3 16.5l9 5 9-5",
+            ),
+            section(
+                "Schemas",
+                SCHEMAS,
+                "M9 4H7v6l-3 2 3 2v6h2M15 4h2v6l3 2-3 2v6h-2",
             ),
             section(
                 "Groups",
@@ -266,7 +272,7 @@ fn sidebar(cx: &Context) -> Markup {
         a.brand href="/" { img src="/assets/logo.svg" alt="" width="28" height="28"; "Milena" }
         nav aria-label="Sections" { @for (heading, sections) in NAVIGATION {
             p { (heading) }
-            @for section in sections {
+            @for section in sections.iter().filter(|it| it.path != SCHEMAS || cx.state.settings.has_registry) {
                 a href=(section.path) aria-current=[(current == Some(section.path)).then_some("page")] {
                     (widgets::icon(section.icon)) (section.label)
                 }

@@ -12,6 +12,7 @@ mod causes;
 mod chart;
 mod context;
 mod cookies;
+mod displayed;
 mod error;
 mod format;
 mod guard;
@@ -24,6 +25,8 @@ mod proxy;
 mod range_reader;
 mod record_filter;
 mod record_text;
+#[cfg_attr(not(feature = "registry"), path = "no_registry.rs")]
+mod registry;
 mod response;
 mod routes;
 mod scan;
@@ -49,6 +52,9 @@ pub use host::{
     Caller, GroupLag, Host, IdentityProvider, ImpairedPartition, Impairment, LocalFuture, Login,
     NodeReport, Settings, SignOnError, TopicActivity, TopicLag, TopicSummary,
 };
+pub use record_filter::ContentFilter;
+#[cfg(feature = "registry")]
+pub use registry::BrokerTransport;
 pub use response::Body;
 
 /// The maximum size of a request body.
@@ -71,6 +77,8 @@ struct State {
     activity: RefCell<Activity>,
     streams: Arc<Semaphore>,
     scans: Semaphore,
+    #[cfg(feature = "registry")]
+    codecs: Rc<milena_registry::client::CodecCache>,
 }
 
 impl Console {
@@ -85,6 +93,8 @@ impl Console {
             activity: RefCell::default(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             scans: Semaphore::new(SCANS_MAX),
+            #[cfg(feature = "registry")]
+            codecs: Rc::default(),
         }))
     }
 

@@ -17,6 +17,8 @@ pub(crate) mod reassignments;
 pub(crate) mod record;
 pub(crate) mod record_streams;
 pub(crate) mod records;
+#[cfg(feature = "registry")]
+pub(crate) mod schemas;
 mod share_groups;
 pub(crate) mod single_sign_on;
 mod streams_groups;

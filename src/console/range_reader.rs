@@ -138,23 +138,29 @@ impl RangeReader {
         self.passes().all(|pass| pass.pending.is_empty())
     }
 
-    /// Passes each record to `visit`, until all ranges are read or the deadline is reached.
+    /// Passes each record to `visit`, until all ranges are read or the deadline is reached. Returns
+    /// the partitions that are incomplete.
     pub(crate) async fn read_until(
         &mut self,
         deadline: Instant,
-        mut visit: impl FnMut(&ConsumerRecord, Status),
-    ) -> Result<()> {
+        mut visit: impl AsyncFnMut(&ConsumerRecord, Status) -> Result<()>,
+    ) -> Result<BTreeSet<i32>> {
+        let mut unvisited = BTreeSet::new();
         while !self.is_done() && Instant::now() < deadline {
             // A cancelled poll may lose records, but it leaves their partitions pending.
             let Ok(records) = timeout_at(deadline, self.poll()).await else {
                 break;
             };
             for (record, status) in records? {
-                visit(&record, status);
+                if Instant::now() < deadline {
+                    visit(&record, status).await?;
+                } else {
+                    unvisited.insert(record.partition);
+                }
             }
             tokio::task::yield_now().await;
         }
-        Ok(())
+        Ok(&unvisited | &self.pending())
     }
 
     /// Returns the next records within the ranges. The result is empty if none arrived in time.

@@ -7,20 +7,25 @@ mod json_path;
 use self::condition::Condition;
 use self::json_path::JsonPath;
 use crate::context::Context;
+use crate::displayed::Displayed;
 use crate::error::{PageError, Result};
 use crate::range_reader::Status;
-use crate::record_text::Displayed;
 use crate::text_search::TextSearch;
 use milena_client::IsolationLevel;
 use milena_wire::record::ConsumerRecord;
 
 const PARAMETER_BYTES_MAX: usize = 256;
 
-pub(crate) struct Filter {
+/// The search in the contents of records, which `milena consume` shares.
+pub struct ContentFilter {
     text: TextSearch,
     /// The part in which `text` is searched, or empty for all.
     part: String,
     field: Option<(JsonPath, Condition)>,
+}
+
+pub(crate) struct Filter {
+    content: ContentFilter,
     header: Option<(String, Condition)>,
     is_committed_only: bool,
 }
@@ -41,6 +46,44 @@ pub(crate) fn isolation(cx: &Context) -> IsolationLevel {
     }
 }
 
+impl ContentFilter {
+    /// Searches `text` in a part, and applies the condition `field` to the value. Each may be empty.
+    ///
+    /// # Errors
+    /// Returns a message if the condition is invalid.
+    pub fn new(text: &str, part: &str, field: &str) -> std::result::Result<ContentFilter, String> {
+        let parse = || {
+            Condition::parse(field)?
+                .map(|(path, condition)| Ok((JsonPath::parse(path)?, condition)))
+                .transpose()
+        };
+        Ok(ContentFilter {
+            text: TextSearch::new(text),
+            part: part.to_owned(),
+            field: parse().map_err(|error: PageError| error.to_string())?,
+        })
+    }
+
+    /// Tests the headers of a record, and its key and value in their `decoded` form.
+    pub fn matches(&self, record: &ConsumerRecord, decoded: [Option<&[u8]>; 2]) -> bool {
+        let [key, value] = decoded.map(Option::unwrap_or_default);
+        let contains = |part: &str, bytes: &[u8]| {
+            (self.part.is_empty() || self.part == part) && self.text.is_in(bytes)
+        };
+        let has_text = self.text.is_empty()
+            || contains("key", key)
+            || contains("value", value)
+            || record.headers.iter().any(|(name, value)| {
+                contains("headers", name.as_bytes())
+                    || contains("headers", value.as_deref().unwrap_or_default())
+            });
+        has_text
+            && self.field.as_ref().is_none_or(|(path, condition)| {
+                path.any(value, &|json| condition.holds_for_json(json))
+            })
+    }
+}
+
 impl Filter {
     pub(crate) fn of(cx: &Context) -> Result<Filter> {
         let [text, field, header] = ["q", "field", "header"].map(|name| cx.params.get(name));
@@ -52,42 +95,31 @@ impl Filter {
                 format!("A search text or condition is longer than {PARAMETER_BYTES_MAX} bytes.");
             return Err(PageError::invalid(message));
         }
-        let field = match Condition::parse(field)? {
-            Some((path, condition)) => Some((JsonPath::parse(path)?, condition)),
-            None => None,
-        };
         Ok(Filter {
-            text: TextSearch::new(text),
-            part: cx.params.get("in").to_owned(),
-            field,
+            content: ContentFilter::new(text, cx.params.get("in"), field)
+                .map_err(PageError::Invalid)?,
             header: Condition::parse(header)?.map(|(name, it)| (condition::unquote(name), it)),
             is_committed_only: isolation(cx) == IsolationLevel::ReadCommitted,
         })
     }
 
-    pub(crate) fn matches(&self, record: &ConsumerRecord, status: Status) -> bool {
+    pub(crate) async fn matches(
+        &self,
+        cx: &Context,
+        record: &ConsumerRecord,
+        status: Status,
+    ) -> Result<bool> {
         if (self.is_committed_only && status != Status::Committed) || !self.matches_header(record) {
-            return false;
+            return Ok(false);
         }
-        if self.text.is_empty() && self.field.is_none() {
-            return true;
+        if self.content.text.is_empty() && self.content.field.is_none() {
+            return Ok(true);
         }
-        let Displayed { key, value } = Displayed::of(record);
-        let [key, value] = [key, value].map(Option::unwrap_or_default);
-        let contains = |part: &str, bytes: &[u8]| {
-            (self.part.is_empty() || self.part == part) && self.text.is_in(bytes)
-        };
-        let has_text = self.text.is_empty()
-            || contains("key", &key)
-            || contains("value", &value)
-            || record.headers.iter().any(|(name, value)| {
-                contains("headers", name.as_bytes())
-                    || contains("headers", value.as_deref().unwrap_or_default())
-            });
-        has_text
-            && self.field.as_ref().is_none_or(|(path, condition)| {
-                path.any(&value, &|json| condition.holds_for_json(json))
-            })
+        let Displayed { key, value } = Displayed::of(cx, record).await;
+        cx.schemas.check_available()?;
+        Ok(self
+            .content
+            .matches(record, [key.bytes.as_deref(), value.bytes.as_deref()]))
     }
 
     fn matches_header(&self, record: &ConsumerRecord) -> bool {

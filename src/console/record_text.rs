@@ -2,11 +2,7 @@
 
 use std::fmt::Write as _;
 
-use bytes::Bytes;
-
-use milena_client::internal_records::{Fields, InternalTopic};
-use milena_wire::model::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_hidden, truncate_utf8};
-use milena_wire::record::ConsumerRecord;
+use milena_wire::model::{is_hidden, truncate_utf8};
 
 const INDENT_DEPTH_MAX: usize = 16;
 
@@ -121,46 +117,6 @@ fn token_len(json: &str) -> usize {
         is_escaped = byte == b'\\' && !is_escaped;
     }
     json.len()
-}
-
-/// The key and the value that the console shows and searches.
-pub(crate) struct Displayed {
-    pub(crate) key: Option<Bytes>,
-    pub(crate) value: Option<Bytes>,
-}
-
-impl Displayed {
-    pub(crate) fn of(record: &ConsumerRecord) -> Displayed {
-        match decode_internal(record) {
-            Some((key, value)) => Displayed {
-                key: Some(key.into()),
-                value: value.map(Bytes::from),
-            },
-            None => Displayed {
-                key: record.key.clone(),
-                value: record.value.clone(),
-            },
-        }
-    }
-}
-
-/// Decodes the key and value of a record in an internal topic as JSON.
-fn decode_internal(record: &ConsumerRecord) -> Option<(String, Option<String>)> {
-    let topic = match &*record.topic {
-        CONSUMER_OFFSETS => InternalTopic::ConsumerOffsets,
-        TRANSACTION_STATE => InternalTopic::TransactionState,
-        _ => return None,
-    };
-    let decoded = topic.decode(
-        record.key.as_deref()?,
-        record.value.as_deref(),
-        Fields::Explained,
-    );
-    let decoded = decoded.ok()??;
-    Some((
-        decoded.key.1.to_string(),
-        decoded.value.map(|(_, value)| value.to_string()),
-    ))
 }
 
 #[cfg(test)]

@@ -16,6 +16,8 @@ use crate::context::Context;
 use crate::error::{PageError, Result};
 use crate::host::Caller;
 use crate::layout::{self, Page};
+#[cfg(feature = "registry")]
+use crate::pages::schemas;
 use crate::pages::{
     acls, balance, brokers, configs, groups, health, login, offset_reset, overview, produce,
     quotas, reassignments, record, record_streams, records, single_sign_on, topic_changes, topics,
@@ -53,6 +55,7 @@ pub(crate) async fn serve(
         session,
         path: path.to_owned(),
         audited: Default::default(),
+        schemas: Default::default(),
         params: Params::parse(request.uri().query().unwrap_or_default(), form),
     };
     match (path, state.host.identity_provider()) {
@@ -182,6 +185,12 @@ async fn page(cx: &Context) -> Result<Page> {
         "/topic/records" => records::page(cx).await,
         "/topic/record" => record::page(cx).await,
         "/topic/produce" => produce::form(cx).await,
+        #[cfg(feature = "registry")]
+        "/schemas" => schemas::list(cx).await,
+        #[cfg(feature = "registry")]
+        "/schema" => schemas::version(cx).await,
+        #[cfg(feature = "registry")]
+        "/schema/changes" => schemas::changes(cx).await,
         "/groups" => groups::list(cx).await,
         "/group" => groups::detail(cx).await,
         "/group/why" => why::group(cx).await,

@@ -124,7 +124,7 @@ pub(crate) async fn scan<T>(
     ranges: Ranges,
     direction: Direction,
     limit: usize,
-    convert: impl Fn(&ConsumerRecord, Status) -> T,
+    convert: impl AsyncFn(&Context, &ConsumerRecord, Status) -> T,
 ) -> Result<Scan<T>> {
     let filter = Filter::of(cx)?;
     let _permit = cx.state.scans.acquire().await;
@@ -151,19 +151,24 @@ pub(crate) async fn scan<T>(
             .collect();
         reader.start(cx, windows.clone()).await?;
         let mut found: BTreeMap<i32, VecDeque<Match<T>>> = BTreeMap::new();
-        let collect = |record: &ConsumerRecord, status| {
+        let collect = async |record: &ConsumerRecord, status| {
             scan.records_read += 1;
             scan.bytes_read += record_bytes(record);
             partitions.entry(record.partition).and_modify(|it| {
                 it.rank_read = it.rank_read.max(Some(direction.rank(record.timestamp)))
             });
-            if filter.matches(record, status) {
+            if filter.matches(cx, record, status).await? {
                 let matches = found.entry(record.partition).or_default();
-                keep_match(matches, record, convert(record, status), direction);
+                keep_match(
+                    matches,
+                    record,
+                    convert(cx, record, status).await,
+                    direction,
+                );
             }
+            Ok(())
         };
-        reader.read_until(started + READ_TIME, collect).await?;
-        scan.timed_out = reader.pending().into_iter().collect();
+        scan.timed_out = Vec::from_iter(reader.read_until(started + READ_TIME, collect).await?);
         for (index, partition) in &mut partitions {
             if windows.contains_key(index) && !scan.timed_out.contains(index) {
                 let matches = found.remove(index).unwrap_or_default();

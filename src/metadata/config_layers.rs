@@ -208,13 +208,13 @@ impl<'a> ConfigLayers<'a> {
     }
 
     /// The topic keys to describe. Internal keys are left out unless the topic sets them, as in
-    /// Kafka.
+    /// Kafka, and so are Confluent's.
     pub fn described_topic_keys(&self) -> impl Iterator<Item = &'static ConfigKey> {
         self.tables.topic.iter().filter(|key| {
             let is_set = self
                 .topic
                 .is_some_and(|values| values.contains_key(key.name));
-            is_set || !key.name.starts_with("internal.")
+            is_set || !(key.name.starts_with("internal.") || key.name.starts_with("confluent."))
         })
     }
 

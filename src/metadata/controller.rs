@@ -23,6 +23,7 @@ mod pipeline;
 mod placement;
 mod producer_ids;
 mod reassignments;
+mod registry_topics;
 mod remote_logs;
 mod requested_elections;
 mod requests;

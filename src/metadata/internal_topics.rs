@@ -4,11 +4,10 @@
 //! `milena replicate` corrects it.
 
 use super::config_layers::ConfigTables;
+use crate::image::ConfigValues;
 use crate::{Image, ResourceKind};
 use milena_wire::model::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 
-/// The internal topics.
-pub const NAMES: [&str; 3] = [CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE];
 /// Kafka's default replication factor of internal topics.
 const REPLICAS: usize = 3;
 /// The log of the schema registry. To clients it is an ordinary topic, which another registry may own.
@@ -23,8 +22,21 @@ pub fn is_owned_by_registry(image: &Image, topic: &str) -> bool {
     topic == SCHEMAS
         && image
             .config(ResourceKind::Topic, topic)
-            .and_then(|values| values.get(REGISTRY_OWNS))
-            .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+            .is_some_and(|values| hands_over_to_registry(values))
+}
+
+pub(crate) fn hands_over_to_registry(values: &ConfigValues) -> bool {
+    values
+        .get(REGISTRY_OWNS)
+        .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}
+
+/// Returns the internal topics, with [`SCHEMAS`] if the registry owns it.
+pub fn names(image: &Image) -> impl Iterator<Item = &'static str> + use<> {
+    let schemas = is_owned_by_registry(image, SCHEMAS).then_some(SCHEMAS);
+    [CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE]
+        .into_iter()
+        .chain(schemas)
 }
 
 /// Returns the replication factor of an internal topic in a cluster with this many brokers.
@@ -40,12 +52,14 @@ pub fn replication_factor(tables: &ConfigTables, topic: &str, brokers: usize) ->
 /// Returns the `min.insync.replicas` of an internal topic with this replication factor, or `None`
 /// if the topic follows the cluster's default.
 pub fn min_isr(tables: &ConfigTables, topic: &str, factor: usize) -> Option<usize> {
+    let default = if factor >= REPLICAS { 2 } else { 1 };
     let key = match topic {
+        SCHEMAS => return Some(default),
         TRANSACTION_STATE => "transaction.state.log.min.isr",
         SHARE_GROUP_STATE => "share.coordinator.state.topic.min.isr",
         _ => return None,
     };
-    Some(configured(tables, key).unwrap_or(if factor >= REPLICAS { 2 } else { 1 }))
+    Some(configured(tables, key).unwrap_or(default))
 }
 
 /// Returns the value in this node's file. A node that names only itself as a voter has none by

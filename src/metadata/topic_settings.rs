@@ -14,6 +14,33 @@ use super::records::ResourceKind;
 use milena_settings::key;
 use milena_wire::model::BrokerId;
 
+/// The subjects whose schemas the keys or the values of a topic may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SubjectStrategy {
+    TopicName,
+    TopicRecordName,
+    RecordName,
+}
+
+impl FromStr for SubjectStrategy {
+    type Err = Infallible;
+
+    fn from_str(class: &str) -> Result<SubjectStrategy, Infallible> {
+        Ok(match class.rsplit('.').next() {
+            Some("TopicRecordNameStrategy") => SubjectStrategy::TopicRecordName,
+            Some("RecordNameStrategy") => SubjectStrategy::RecordName,
+            _ => SubjectStrategy::TopicName,
+        })
+    }
+}
+
+/// Whether the keys, or the values, of a topic need a registered schema id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SchemaValidation {
+    pub is_enabled: bool,
+    pub strategy: SubjectStrategy,
+}
+
 /// The codec in which a topic stores batches (`compression.type`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CompressionType {
@@ -48,6 +75,8 @@ pub struct TopicSettings {
     pub compression_gzip_level: i32,
     pub compression_lz4_level: i32,
     pub compression_zstd_level: i32,
+    pub key_schema: SchemaValidation,
+    pub value_schema: SchemaValidation,
     pub delete_retention_ms: i64,
     pub errors_deadletterqueue_group_enable: bool,
     pub file_delete_delay_ms: i64,
@@ -110,6 +139,10 @@ impl TopicSettings {
         self.compacts && !self.remote_storage_enable
     }
 
+    pub fn validates_schemas(&self) -> bool {
+        self.key_schema.is_enabled || self.value_schema.is_enabled
+    }
+
     /// Returns `max.decompressed.message.bytes` as the `usize` that batch validation takes.
     pub fn record_bytes_max(&self) -> usize {
         usize::try_from(self.max_decompressed_message_bytes).unwrap_or(0)
@@ -126,6 +159,14 @@ impl TopicSettings {
             compression_gzip_level: config.read(key!("compression.gzip.level")),
             compression_lz4_level: config.read(key!("compression.lz4.level")),
             compression_zstd_level: config.read(key!("compression.zstd.level")),
+            key_schema: SchemaValidation {
+                is_enabled: config.read(key!("confluent.key.schema.validation")),
+                strategy: config.read(key!("confluent.key.subject.name.strategy")),
+            },
+            value_schema: SchemaValidation {
+                is_enabled: config.read(key!("confluent.value.schema.validation")),
+                strategy: config.read(key!("confluent.value.subject.name.strategy")),
+            },
             delete_retention_ms: config.read(key!("delete.retention.ms")),
             errors_deadletterqueue_group_enable: config
                 .read(key!("errors.deadletterqueue.group.enable")),

@@ -44,7 +44,7 @@ use tokio::time::Instant;
 use self::calls::Call;
 pub use self::peer_check::PeerCheck;
 use self::task::{Peer, Task};
-pub use self::versions::{NODE_REPORT, NODE_STATUS, SCHEMA_LOG};
+pub use self::versions::{NODE_REPORT, NODE_STATUS, SCHEMA_LOG, SCHEMA_REGISTRY};
 use super::network::Network;
 use milena_wire::protocol::messages::{Request, RequestResponsePair};
 use milena_wire::protocol::{ProtocolError, decode_body, encode_request_body, supported_versions};

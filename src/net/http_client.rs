@@ -1,4 +1,4 @@
-//! An HTTP/1.1 client for the small documents of an OAuth issuer: its keys and its tokens.
+//! An HTTP/1.1 client for the small documents of an OAuth issuer, and for schema registries.
 //!
 //! Each request uses a new hyper connection over the given [`Network`]. Invariants: a response has
 //! a size limit and a deadline; credentials go only to the origin that they were configured for;
@@ -22,6 +22,9 @@ use milena_security::sasl::encode_base64;
 /// The deadline of a request, including its redirects.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const BODY_BYTES_MAX: usize = 1 << 20;
+/// The limits of [`HttpClient::call`], for the long lists of a schema registry.
+const API_TIMEOUT: Duration = Duration::from_secs(60);
+const API_BODY_BYTES_MAX: usize = 128 << 20;
 const HEAD_BYTES_MAX: usize = 64 << 10;
 const REDIRECTS_MAX: usize = 5;
 
@@ -40,10 +43,10 @@ pub enum HttpError {
     Status(StatusCode),
     #[error("the server's redirect was not followed: {0}")]
     Redirect(&'static str),
-    #[error("the response is larger than {BODY_BYTES_MAX} bytes")]
-    TooLarge,
-    #[error("there was no complete response within {} s", TIMEOUT.as_secs())]
-    Timeout,
+    #[error("the response is larger than {0} bytes")]
+    TooLarge(usize),
+    #[error("there was no complete response within {} s", .0.as_secs())]
+    Timeout(Duration),
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -159,9 +162,9 @@ impl HttpClient {
     /// Fetches a document, following redirects.
     pub async fn get(&self, url: &str) -> Result<Vec<u8>, HttpError> {
         let mut url = Url::parse(url)?;
-        with_deadline(async {
+        with_deadline(TIMEOUT, async {
             for _ in 0..=REDIRECTS_MAX {
-                let response = self.send(Method::GET, &url, String::new()).await?;
+                let response = self.send(Method::GET, &url, None, BODY_BYTES_MAX).await?;
                 let status = response.status();
                 match response.headers().get(LOCATION).map(|value| value.to_str()) {
                     _ if status == StatusCode::OK => return Ok(response.into_body()),
@@ -187,14 +190,34 @@ impl HttpClient {
             authorization,
             ..Url::parse(url)?
         };
-        with_deadline(self.send(Method::POST, &url, form)).await
+        let body = Some(("application/x-www-form-urlencoded", form));
+        with_deadline(TIMEOUT, self.send(Method::POST, &url, body, BODY_BYTES_MAX)).await
+    }
+
+    /// Like [`HttpClient::post_form`], for a JSON API. A login in the URL replaces `authorization`.
+    pub async fn call(
+        &self,
+        method: Method,
+        url: &str,
+        authorization: Option<String>,
+        json: String,
+    ) -> Result<Response<Vec<u8>>, HttpError> {
+        let mut url = Url::parse(url)?;
+        url.authorization = url.authorization.or(authorization);
+        let body = Some(("application/json", json));
+        with_deadline(
+            API_TIMEOUT,
+            self.send(method, &url, body, API_BODY_BYTES_MAX),
+        )
+        .await
     }
 
     async fn send(
         &self,
         method: Method,
         url: &Url,
-        form: String,
+        typed_body: Option<(&str, String)>,
+        bytes_max: usize,
     ) -> Result<Response<Vec<u8>>, HttpError> {
         let mut request = Request::builder()
             .method(method)
@@ -205,10 +228,11 @@ impl HttpClient {
         if let Some(authorization) = &url.authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
-        if !form.is_empty() {
-            request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let (content_type, body) = typed_body.unwrap_or_default();
+        if !body.is_empty() {
+            request = request.header(CONTENT_TYPE, content_type);
         }
-        let request = request.body(form).map_err(|_| HttpError::InvalidUrl)?;
+        let request = request.body(body).map_err(|_| HttpError::InvalidUrl)?;
         let connecting = if url.origin.is_https {
             // Loaded for each request, so that a replaced truststore takes effect.
             TlsNetwork::new(Arc::clone(&self.network), self.tls.clone())?
@@ -222,7 +246,10 @@ impl HttpClient {
             .await?;
         let mut exchange = pin!(async move {
             let (head, body) = sender.send_request(request).await?.into_parts();
-            Ok::<_, HttpError>(Response::from_parts(head, read_body(body).await?))
+            Ok::<_, HttpError>(Response::from_parts(
+                head,
+                read_body(body, bytes_max).await?,
+            ))
         });
         tokio::select! {
             biased;
@@ -235,19 +262,20 @@ impl HttpClient {
 }
 
 async fn with_deadline<T>(
+    timeout: Duration,
     request: impl Future<Output = Result<T, HttpError>>,
 ) -> Result<T, HttpError> {
-    tokio::time::timeout(TIMEOUT, request)
+    tokio::time::timeout(timeout, request)
         .await
-        .unwrap_or(Err(HttpError::Timeout))
+        .unwrap_or(Err(HttpError::Timeout(timeout)))
 }
 
-async fn read_body(mut body: Incoming) -> Result<Vec<u8>, HttpError> {
+async fn read_body(mut body: Incoming, bytes_max: usize) -> Result<Vec<u8>, HttpError> {
     let mut bytes = Vec::new();
     while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
         let data = frame?.into_data().unwrap_or_default();
-        if bytes.len() + data.len() > BODY_BYTES_MAX {
-            return Err(HttpError::TooLarge);
+        if bytes.len() + data.len() > bytes_max {
+            return Err(HttpError::TooLarge(bytes_max));
         }
         bytes.extend_from_slice(&data);
     }

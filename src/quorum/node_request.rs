@@ -32,12 +32,23 @@ pub trait NodeRequestHandler: QuorumClient {
     fn handle(&self, request: Bytes) -> LocalBoxFuture<'static, Result<Vec<u8>, Refused>>;
 }
 
+/// Whether a frame, without its size, has this API key and version.
+pub fn is_frame_of((key, version): (i16, i16), frame: &[u8]) -> bool {
+    let rest = frame.strip_prefix(&key.to_be_bytes());
+    rest.is_some_and(|rest| rest.starts_with(&version.to_be_bytes()))
+}
+
 /// Encodes a response to [`NODE_REQUEST`]: an error code, followed by the body or the error
 /// message.
 pub fn respond(correlation_id: i32, response: Result<Vec<u8>, Refused>) -> Reply {
+    respond_with_bytes(correlation_id, response.map(Bytes::from))
+}
+
+/// Like [`respond`], for a body that holds its memory until it has been written.
+pub fn respond_with_bytes(correlation_id: i32, response: Result<Bytes, Refused>) -> Reply {
     let (code, body) = match response {
         Ok(body) => (ErrorCode::None, body),
-        Err(refused) => (refused.code, refused.reason.into_bytes()),
+        Err(refused) => (refused.code, refused.reason.into()),
     };
     let Ok(size) = i32::try_from(body.len().saturating_add(6)) else {
         return Reply::Close("the response to a node request is too large".to_owned());
@@ -46,7 +57,7 @@ pub fn respond(correlation_id: i32, response: Result<Vec<u8>, Refused>) -> Reply
     head.put_i32(size);
     head.put_i32(correlation_id);
     head.put_i16(code.code());
-    let body = vec![Segment::Bytes(body.into())];
+    let body = vec![Segment::Bytes(body)];
     Reply::Respond(Response::from_parts(head.freeze(), body))
 }
 

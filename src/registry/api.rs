@@ -4,13 +4,14 @@
 //! directly after those from which the state was replayed.
 
 mod compatibility;
+mod contracts;
 mod deletion;
 mod queries;
 mod registration;
 mod request;
 mod settings;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use serde::Serialize;
 use serde_json::json;
@@ -39,6 +40,8 @@ pub enum Action {
 pub struct Environment<'a> {
     /// Decides an action on a subject, or with `None` on a context or the whole registry.
     pub permits: &'a dyn Fn(Action, Option<&str>) -> bool,
+    /// Returns `milena.registry.id.min`.
+    pub id_min: &'a dyn Fn() -> i32,
     pub cluster_id: &'a str,
     pub state_bytes_max: usize,
     pub response_bytes_max: usize,
@@ -110,7 +113,7 @@ impl Registry {
     pub fn is_final(&self, request: &Request<'_>) -> bool {
         match request.route {
             Route::Constant(_) | Route::ByGuid(_) => true,
-            Route::ById(..) => !self.has_contexts(),
+            Route::ById(..) => !self.has_contexts() && !request.flag("fetchMaxId"),
             _ => false,
         }
     }
@@ -130,6 +133,7 @@ impl<'a> Planner<'a> {
             Route::Schemas => self.schemas(),
             Route::ById(id, view) => self.show(self.by_id(id, subject)?, view),
             Route::ByGuid(guid) => self.by_guid(guid),
+            Route::IdsOfGuid(guid) => self.ids_of_guid(guid),
             Route::SubjectsOfId(id) => self.uses_of_id(id, subject, false),
             Route::VersionsOfId(id) => self.uses_of_id(id, subject, true),
             Route::Versions => self.version_numbers(subject),
@@ -192,14 +196,22 @@ impl<'a> Planner<'a> {
     }
 
     fn id_floor(&self) -> i32 {
-        match &self.registry.cluster {
-            None => 0,
+        let configured = (self.environment.id_min)().saturating_sub(1);
+        let after_gap = |floor| {
+            self.registry
+                .last_ids
+                .values()
+                .copied()
+                .fold(floor, i32::max)
+                .saturating_add(ID_GAP)
+        };
+        configured.max(match &self.registry.cluster {
             Some(last) if last.cluster_id == self.environment.cluster_id => last.id_floor,
-            Some(last) => {
-                let ids = self.registry.last_ids.values().copied();
-                ids.fold(last.id_floor, i32::max).saturating_add(ID_GAP)
-            }
-        }
+            Some(last) => after_gap(last.id_floor),
+            // A restored snapshot can be older than the first change by Milena.
+            None if configured > 0 && !self.registry.last_ids.is_empty() => after_gap(0),
+            None => 0,
+        })
     }
 
     fn last_id(&self, context: &str) -> i32 {

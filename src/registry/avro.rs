@@ -4,9 +4,12 @@
 //! uses. The GUID of a schema is a digest of its text, so the text must match byte for byte.
 
 mod compatibility;
+mod decoder;
 mod defaults;
+mod encoder;
 mod explanation;
 mod java_json;
+mod logical;
 mod model;
 mod parser;
 mod printer;
@@ -14,12 +17,28 @@ mod printer;
 mod tests;
 
 use crate::format::{Budget, Check, Dependency, Format, Incompatibility, SchemaError, Validation};
+use crate::payload::{self, Output};
 use model::Model;
 use printer::Form;
 
 /// An Avro schema with the named types of its references.
 #[derive(Debug)]
 pub struct AvroSchema(Model);
+
+impl AvroSchema {
+    pub(crate) fn decode(&self, payload: &[u8], out: &mut Output) -> payload::Result<()> {
+        decoder::decode(&self.0, payload, out)
+    }
+
+    pub(crate) fn encode(
+        &self,
+        json: &str,
+        budget: &Budget,
+        out: &mut Vec<u8>,
+    ) -> payload::Result<()> {
+        encoder::encode(&self.0, json, budget, out)
+    }
+}
 
 impl Format for AvroSchema {
     fn parse(

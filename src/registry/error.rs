@@ -40,6 +40,8 @@ pub enum Code {
     UnknownOutcome = 50002,
     /// Nothing was changed.
     Unavailable = 50004,
+    /// The plan has used its slice of time. The next attempt continues it.
+    Unfinished = 50301,
 }
 
 impl Code {

@@ -111,6 +111,10 @@ impl Budget {
         Budget(Cell::new(steps))
     }
 
+    pub(crate) fn remaining(&self) -> usize {
+        self.0.get()
+    }
+
     pub fn spend(&self, steps: usize) -> Result<(), SchemaError> {
         let remaining = self.0.get().checked_sub(steps);
         self.0.set(remaining.unwrap_or(0));

@@ -2,15 +2,19 @@
 //! text of a schema depends. In `serde_json`, those features would apply to the whole workspace.
 
 use std::collections::BTreeMap;
-use std::fmt;
+use std::fmt::{self, Write as _};
 
 use serde::de::IgnoredAny;
 
 use crate::format::SchemaError;
+use milena_wire::model::truncate_utf8;
 
 pub const DEPTH_MAX: usize = 128;
 /// This bounds the memory of a tree, in which `0,` takes about 50 bytes.
 const ELEMENTS_MAX: usize = 200_000;
+/// A value up to this size is printed on one line.
+const LINE_BYTES_MAX: usize = 80;
+const INDENT_DEPTH_MAX: usize = 16;
 
 /// `Display` prints compact JSON.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,6 +83,54 @@ impl Json {
         }
     }
 
+    /// Returns the budget steps for one pass over this value, without its children.
+    pub(crate) fn steps(&self) -> usize {
+        1 + match self {
+            Json::Null | Json::Bool(_) => 0,
+            Json::Number(text) | Json::String(text) => text.len() / 16,
+            Json::Array(elements) => elements.len(),
+            Json::Object(members) => members.iter().map(|(name, _)| 1 + name.len() / 16).sum(),
+        }
+    }
+
+    /// Returns the compact text, or as an error its beginning if it is longer than a line.
+    fn line(&self) -> Result<String, String> {
+        let mut line = Line(String::new());
+        match write!(line, "{self}") {
+            Ok(()) => Ok(line.0),
+            Err(_) => Err(line.0),
+        }
+    }
+
+    /// Returns the beginning of the text, for a message.
+    pub(crate) fn summary(&self) -> String {
+        self.line().unwrap_or_else(|start| start + "…")
+    }
+
+    /// Appends the text with one line for each short value, such as a field of a schema.
+    pub(crate) fn indent(&self, depth: usize, out: &mut String) {
+        let (brackets, children): (_, Vec<_>) = match self {
+            _ if depth >= INDENT_DEPTH_MAX || (depth > 1 && self.line().is_ok()) => {
+                return *out += &self.to_string();
+            }
+            Json::Array(elements) => (['[', ']'], elements.iter().map(|it| (None, it)).collect()),
+            Json::Object(members) => (
+                ['{', '}'],
+                members.iter().map(|(name, it)| (Some(name), it)).collect(),
+            ),
+            _ => return *out += &self.to_string(),
+        };
+        let margin = format!("\n{}", "  ".repeat(depth));
+        out.push(brackets[0]);
+        for (index, (name, child)) in children.iter().enumerate() {
+            out.extend([if index == 0 { "" } else { "," }, &margin, "  "]);
+            out.extend(name.map(|it| format!("{}: ", Quoted(it))));
+            child.indent(depth + 1, out);
+        }
+        out.extend((!children.is_empty()).then_some(margin));
+        out.push(brackets[1]);
+    }
+
     /// Sorts the members of all objects, in the order of Java's strings.
     pub fn sort_members(&mut self) {
         match self {
@@ -89,6 +141,17 @@ impl Json {
             }
             _ => {}
         }
+    }
+}
+
+/// Stops a `Display` at the end of a line.
+struct Line(String);
+
+impl fmt::Write for Line {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        let start = truncate_utf8(text, LINE_BYTES_MAX - self.0.len());
+        self.0 += start;
+        (start.len() == text.len()).then_some(()).ok_or(fmt::Error)
     }
 }
 

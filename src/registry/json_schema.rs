@@ -18,7 +18,9 @@ mod rules;
 mod solver;
 #[cfg(test)]
 mod tests;
+mod validator;
 
+pub(crate) use self::validator::Validator;
 use crate::format::{
     Budget, Check, Dependency, Format, Incompatibility, SCHEMA_BYTES_MAX, SchemaError, Validation,
 };
@@ -48,6 +50,20 @@ fn parse_document(text: &str, budget: &Budget) -> Result<Json, SchemaError> {
     Ok(document)
 }
 
+fn parse_dependencies(
+    dependencies: &[Dependency<'_>],
+    budget: &Budget,
+) -> Result<Vec<(String, Json)>, SchemaError> {
+    let parse = |&Dependency { name, text }| match parse_document(text, budget) {
+        Err(SchemaError::Invalid(cause)) => Err(SchemaError::Invalid(format!(
+            "reference {}: {cause}",
+            model::quote(name)
+        ))),
+        document => Ok((name.to_owned(), document?)),
+    };
+    dependencies.iter().map(parse).collect()
+}
+
 impl Format for JsonSchema {
     fn parse(
         text: &str,
@@ -56,16 +72,7 @@ impl Format for JsonSchema {
         budget: &Budget,
     ) -> Result<Self, SchemaError> {
         let root = parse_document(text, budget)?;
-        let mut documents = Vec::new();
-        for Dependency { name, text } in dependencies {
-            let document = parse_document(text, budget).map_err(|error| match error {
-                SchemaError::Invalid(cause) => {
-                    SchemaError::Invalid(format!("reference {}: {cause}", model::quote(name)))
-                }
-                other => other,
-            })?;
-            documents.push((*name, document));
-        }
+        let documents = parse_dependencies(dependencies, budget)?;
         let resolver = references::Resolver::new(&root, &documents, validation, budget)?;
         Ok(JsonSchema {
             graph: compiler::compile(resolver, budget)?,

@@ -9,10 +9,12 @@
 
 mod builtin;
 mod compatibility;
+mod decoder;
 mod descriptor;
 mod fields;
 mod limits;
 mod linker;
+mod messages;
 mod names;
 mod normalization;
 mod option_codec;

@@ -10,6 +10,7 @@ use serde_json::Value;
 use crate::json::Quoted;
 use crate::schema::{Definition, Digest, Reference, SchemaType};
 use crate::subject;
+use milena_wire::record::schema_id::SchemaId;
 
 /// The key and the value of a record. `None` is a tombstone.
 pub(crate) type Record = (String, Option<String>);
@@ -114,31 +115,34 @@ pub(crate) struct ClusterValue {
 }
 
 /// The JSON form of a schema in a record, a request or a response.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct SchemaFields {
+pub struct SchemaFields {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) subject: Option<String>,
+    pub subject: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) version: Option<i32>,
+    pub version: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) id: Option<i32>,
+    pub id: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) guid: Option<String>,
+    pub guid: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) md5: Option<String>,
+    pub md5: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) schema_type: Option<SchemaType>,
+    pub schema_type: Option<SchemaType>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) references: Option<Vec<Reference>>,
+    pub references: Option<Vec<Reference>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) metadata: Option<Value>,
+    pub metadata: Option<Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) rule_set: Option<Value>,
+    pub rule_set: Option<Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) schema: Option<String>,
+    pub schema: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) deleted: Option<bool>,
+    pub deleted: Option<bool>,
+    /// The highest id of the context, with `fetchMaxId=true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_id: Option<i32>,
 }
 
 impl SchemaFields {
@@ -185,8 +189,5 @@ pub(crate) fn parse_guid(text: &str) -> Option<Digest> {
 }
 
 pub(crate) fn format_guid(guid: Digest) -> String {
-    let hex = format!("{:032x}", u128::from_be_bytes(guid));
-    [0..8, 8..12, 12..16, 16..20, 20..32]
-        .map(|range| &hex[range])
-        .join("-")
+    SchemaId::Guid(guid).to_string()
 }

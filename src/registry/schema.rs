@@ -15,7 +15,7 @@ pub(crate) type Digest = [u8; 16];
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub(crate) enum SchemaType {
+pub enum SchemaType {
     #[default]
     #[serde(alias = "")]
     Avro,
@@ -24,10 +24,10 @@ pub(crate) enum SchemaType {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Reference {
-    pub(crate) name: String,
-    pub(crate) subject: String,
-    pub(crate) version: i32,
+pub struct Reference {
+    pub name: String,
+    pub subject: String,
+    pub version: i32,
 }
 
 /// Everything that distinguishes one schema id from another.
@@ -78,6 +78,12 @@ pub(crate) struct Stored {
     pub(crate) guid: Digest,
     /// Computed at the first lookup that needs them. `None` if the text cannot be parsed.
     pub(crate) forms: OnceLock<Option<Box<Forms>>>,
+}
+
+impl Stored {
+    pub(crate) fn forms(&self) -> Option<&Forms> {
+        self.forms.get()?.as_deref()
+    }
 }
 
 /// The digests of a schema's printed forms. Another registry's text may be in none of them.

@@ -16,11 +16,12 @@ use crate::format::{Budget, Dependency, SCHEMA_BYTES_MAX, SchemaError, Validatio
 use crate::records::{ClusterValue, Key, Record, SchemaFields};
 use crate::schema::{Definition, Digest, Parsed, Stored};
 use crate::subject;
+use milena_wire::record::schema_id::SchemaId;
 
-const DEPENDENCIES_MAX: usize = 500;
+pub(crate) const DEPENDENCIES_MAX: usize = 500;
 const REFERENCE_DEPTH_MAX: usize = 64;
 /// The size of a schema together with all that it references.
-const RESOLVED_BYTES_MAX: usize = 2 * SCHEMA_BYTES_MAX;
+pub(crate) const RESOLVED_BYTES_MAX: usize = 2 * SCHEMA_BYTES_MAX;
 
 /// A subject and a version number.
 type Name = (Arc<str>, i32);
@@ -99,6 +100,20 @@ impl Registry {
         for (context, id) in &earlier.last_ids {
             self.note_id(context, *id);
         }
+    }
+
+    /// Whether a subject has an id, perhaps soft-deleted. `accepts` gets names without their context.
+    pub fn is_registered(&self, id: SchemaId, accepts: impl Fn(&str) -> bool) -> bool {
+        let is_accepted = |it: &Version| accepts(subject::split(&it.subject).1);
+        match id {
+            SchemaId::Number(id) => self.with_id(id).any(is_accepted),
+            SchemaId::Guid(guid) => self.with_guid(guid).any(is_accepted),
+        }
+    }
+
+    pub(crate) fn with_guid(&self, guid: Digest) -> impl Iterator<Item = &Version> {
+        self.with_digest(guid)
+            .filter(move |it| it.schema.guid == guid)
     }
 
     /// Whether there is a context besides the default one.
@@ -193,6 +208,19 @@ impl Registry {
         validation: Validation,
         budget: &Budget,
     ) -> Result<Parsed> {
+        Ok(Parsed::new(
+            definition,
+            &self.dependencies(context, definition)?,
+            validation,
+            budget,
+        )?)
+    }
+
+    pub(crate) fn dependencies<'a>(
+        &'a self,
+        context: &str,
+        definition: &'a Definition,
+    ) -> Result<Vec<Dependency<'a>>> {
         let mut dependencies = Vec::new();
         self.resolve(
             context,
@@ -206,7 +234,7 @@ impl Registry {
         if bytes > RESOLVED_BYTES_MAX {
             return Err(SchemaError::TooComplex("it exceeds 2 MB with its references").into());
         }
-        Ok(Parsed::new(definition, &dependencies, validation, budget)?)
+        Ok(dependencies)
     }
 
     fn resolve<'a>(

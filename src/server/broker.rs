@@ -337,9 +337,11 @@ fn open(
     world: &World,
 ) -> Result<(Arc<Tls>, Vec<Listener>, Monitoring, Sites), StartError> {
     let tls = Tls::load(config, world)?;
+    let registry = registry::load(config, world)?;
     let sites = Sites {
         console: console::load(config, world)?,
-        registry: registry::load(config, world)?,
+        registry_link: registry::link(config, &registry),
+        registry,
     };
     let bound = listeners::bind(&config.listeners.open, config, world.network.as_ref())?;
     let monitoring = Monitoring::open(

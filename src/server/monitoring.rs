@@ -51,6 +51,7 @@ use milena_actors::log_dir::stalled::StalledDirectories;
 use milena_actors::partition::leader_lease::LeaderLease;
 use milena_actors::runtime::clock::Clock;
 use milena_api::client_metrics::ClientMetrics;
+use milena_api::registry_link::RegistryLink;
 use milena_api::sasl::TokenKeys;
 use milena_config::ServerConfig;
 use milena_metadata::{ConfigTables, Image};
@@ -86,6 +87,7 @@ pub(crate) struct BrokerView {
     /// The OAUTHBEARER keys of each listener that accepts tokens.
     pub(crate) token_keys: OnceLock<BTreeMap<String, Arc<TokenKeys>>>,
     pub(crate) peers: Peers,
+    pub(crate) registry: Option<Arc<RegistryLink>>,
     /// The runtime statistics of each data thread, once it runs.
     pub(crate) data_threads: Vec<Arc<OnceLock<RuntimeMetrics>>>,
 }

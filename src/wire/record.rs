@@ -34,6 +34,8 @@ mod record_reader;
 mod record_view;
 mod rewrite;
 mod rules;
+#[doc(hidden)]
+pub mod schema_id;
 mod shared_records;
 mod streamed_records;
 mod validation;

@@ -6,6 +6,7 @@
 //! the batches are sent, so requests take effect in order. While the handler waits for the replicas, it
 //! keeps no part of the frame, whose memory other requests need.
 
+mod schema_ids;
 mod validation;
 
 use std::rc::Rc;
@@ -121,9 +122,13 @@ async fn append_in_slices(
     let mut rejections = Vec::new();
     let mut earlier_slices = Vec::new();
     loop {
-        let (slice, rest) = batches.validate_slice(&gateway.data, context).await?;
+        let (slice, rest) = batches.validate_slice(gateway, context).await?;
+        let defers_batch = slice.defers_batch();
         rejections.extend(slice.rejections);
         let gathered = append(gateway, context, &request, transaction, slice.valid);
+        if defers_batch {
+            context.connection.bars_new_producers.set(true);
+        }
         let Some(rest) = rest else {
             return Ok(PendingProduce {
                 request,
@@ -179,11 +184,12 @@ async fn respond(
 /// Whether the batches of a request may add producers to their partitions.
 ///
 /// A partition accepts any sequence from an unknown producer, so a batch must not overtake a
-/// refused one. The result therefore stays `false` for the rest of a connection.
+/// refused one. After the producer state was full, or the schema registry unavailable, the result
+/// therefore stays `false` for the rest of a connection.
 fn may_add_producers(gateway: &Gateway, context: &RequestContext) -> bool {
-    let has_seen_full = &context.connection.has_seen_producers_full;
-    has_seen_full.set(has_seen_full.get() || gateway.data.producers.is_full());
-    !has_seen_full.get()
+    let is_barred = &context.connection.bars_new_producers;
+    is_barred.set(is_barred.get() || gateway.data.producers.is_full());
+    !is_barred.get()
 }
 
 /// Logs the refusal of a producer. If there is room for it by now, closes the connection, so that
@@ -191,7 +197,7 @@ fn may_add_producers(gateway: &Gateway, context: &RequestContext) -> bool {
 fn after_refused_producer(gateway: &Gateway, context: &RequestContext, reply: Reply) -> Reply {
     match reply {
         Reply::Respond(response) if !gateway.data.producers.is_full() => {
-            let reason = "its write was rejected while milena.producer.state.bytes.max was reached; it can reconnect and retry now";
+            let reason = "its write was rejected while milena.producer.state.bytes.max was reached or the schema registry was unavailable; it can reconnect and retry now";
             Reply::RespondAndClose(response, reason.to_owned())
         }
         reply => {

@@ -341,6 +341,7 @@ impl Fixture {
             changes: None,
             reports: None,
             schema_log: Default::default(),
+            registry: None,
             end_offsets: None,
             log_dirs: Rc::clone(&node) as Rc<dyn LogDirClient>,
             groups: Rc::clone(&groups) as Rc<dyn GroupClient>,

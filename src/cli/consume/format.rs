@@ -6,13 +6,16 @@ use std::io::{self, Write};
 use chrono::{DateTime, SecondsFormat};
 use serde_json::{Value, json};
 
+use super::decoding::{Decoding, Readable};
 use super::template::{self, Part};
+use crate::session::Failure;
 use crate::terminal::escape_json_controls;
 use milena_client::deserializer::Deserializer;
 use milena_client::internal_records::{Decoded, Fields, InternalTopic};
 use milena_client::record_json;
 use milena_wire::model::{LeaderEpoch, shown};
 use milena_wire::record::ConsumerRecord;
+use milena_wire::record::schema_id::Part as RecordPart;
 
 /// The maximum number of characters of a key or value printed to a terminal.
 const CHARS_MAX: usize = 1 << 16;
@@ -21,7 +24,6 @@ const CHARS_MAX: usize = 1 << 16;
 type Internal = (InternalTopic, &'static [i16]);
 
 /// The output format for records.
-#[derive(Debug, Clone)]
 pub(crate) struct Formatter {
     prints: Prints,
     internal: Option<Internal>,
@@ -36,6 +38,7 @@ pub(crate) struct Formatter {
     /// Whether the output is a terminal, in which case control characters are escaped.
     pub(super) is_terminal: bool,
     pub(super) is_json: bool,
+    pub(super) decoding: Option<Decoding>,
 }
 
 /// The record fields to print.
@@ -75,6 +78,7 @@ impl Formatter {
             value: Deserializer::Text,
             is_terminal: false,
             is_json: false,
+            decoding: None,
         };
         for (key, value) in properties {
             formatter.set(key, value)?;
@@ -136,8 +140,29 @@ impl Formatter {
         Ok(())
     }
 
-    pub(super) fn write(&self, record: &ConsumerRecord, to: &mut impl Write) -> io::Result<()> {
-        self.write_delivery(record, None, to)
+    /// Decodes the parts that have no deserializer, if they are printed or searched.
+    pub(crate) async fn decode<'a>(
+        &self,
+        record: &'a ConsumerRecord,
+        is_searched: bool,
+    ) -> Result<Readable<'a>, Failure> {
+        let mut json = [None, None];
+        for (part, json) in RecordPart::BOTH.into_iter().zip(&mut json) {
+            if let Some(decoding) = &self.decoding
+                && matches!(part.select(self.key, self.value), Deserializer::Text)
+                && (is_searched || self.is_printed(part))
+            {
+                *json = decoding.json(record, part).await?;
+            }
+        }
+        Ok(Readable { record, json })
+    }
+
+    fn is_printed(&self, part: RecordPart) -> bool {
+        match &self.template {
+            Some(parts) => parts.contains(&part.select(Part::Key, Part::Value)),
+            None => self.is_json || part.select(self.prints.key, self.prints.value),
+        }
     }
 
     /// JSON escapes only some of the control characters.
@@ -149,22 +174,23 @@ impl Formatter {
     }
 
     /// Writes a record that has a delivery count if it is from a share group.
-    pub(crate) fn write_delivery(
+    pub(crate) fn write(
         &self,
-        record: &ConsumerRecord,
+        readable: &Readable<'_>,
         delivery_count: Option<i16>,
         to: &mut impl Write,
     ) -> io::Result<()> {
+        let record = readable.record;
         if let Some(internal) = self.internal {
             return decoded(internal, record).map_or(Ok(()), |line| self.write_line(&line, to));
         }
         if self.is_json {
-            return self.write_line(&self.json(record), to);
+            return self.write_line(&json_line(readable), to);
         }
         if let Some(parts) = &self.template {
             return parts
                 .iter()
-                .try_for_each(|part| self.write_part(*part, record, to));
+                .try_for_each(|part| self.write_part(*part, readable, to));
         }
         let mut is_first = true;
         let mut field = |to: &mut dyn Write, bytes: &[u8]| {
@@ -202,10 +228,13 @@ impl Formatter {
             field(to, &self.headers(record))?;
         }
         if prints.key {
-            field(to, &self.bytes(record.key.as_deref(), self.key))?;
+            field(to, &self.bytes(readable.bytes(RecordPart::Key), self.key))?;
         }
         if prints.value {
-            field(to, &self.bytes(record.value.as_deref(), self.value))?;
+            field(
+                to,
+                &self.bytes(readable.bytes(RecordPart::Value), self.value),
+            )?;
         }
         to.write_all(self.line_separator.as_bytes())
     }
@@ -213,9 +242,10 @@ impl Formatter {
     fn write_part(
         &self,
         part: Part,
-        record: &ConsumerRecord,
+        readable: &Readable<'_>,
         to: &mut impl Write,
     ) -> io::Result<()> {
+        let record = readable.record;
         let length =
             |bytes: Option<&[u8]>| bytes.map_or("-1".to_owned(), |bytes| bytes.len().to_string());
         match part {
@@ -223,9 +253,9 @@ impl Formatter {
             Part::Topic => write!(to, "{}", record.topic),
             Part::Partition => write!(to, "{}", record.partition),
             Part::Offset => write!(to, "{}", record.offset),
-            Part::Key => to.write_all(&self.bytes(record.key.as_deref(), self.key)),
+            Part::Key => to.write_all(&self.bytes(readable.bytes(RecordPart::Key), self.key)),
             Part::KeyLength => write!(to, "{}", length(record.key.as_deref())),
-            Part::Value => to.write_all(&self.bytes(record.value.as_deref(), self.value)),
+            Part::Value => to.write_all(&self.bytes(readable.bytes(RecordPart::Value), self.value)),
             Part::ValueLength => write!(to, "{}", length(record.value.as_deref())),
             Part::Headers if record.headers.is_empty() => Ok(()),
             Part::Headers => to.write_all(&self.headers(record)),
@@ -280,23 +310,20 @@ impl Formatter {
             None => bytes.to_vec(),
         }
     }
+}
 
-    fn json(&self, record: &ConsumerRecord) -> Value {
-        let mut json = record_json::to_json(record);
-        let fields = [
-            ("key", &record.key, self.key),
-            ("value", &record.value, self.value),
-        ];
-        for (name, bytes, deserializer) in fields {
-            if let Some(number) = bytes
-                .as_deref()
-                .and_then(|bytes| deserializer.number(bytes))
-            {
-                json[name] = number.into();
-            }
+/// The decoded fields are added as text, which keeps their order and the digits of their numbers.
+fn json_line(readable: &Readable<'_>) -> String {
+    let mut line = record_json::to_json(readable.record).to_string();
+    for (part, json) in RecordPart::BOTH.into_iter().zip(&readable.json) {
+        if let Some(json) = json {
+            line.insert_str(
+                line.len() - 1,
+                &format!(r#","{}":{json}"#, record_json::decoded_field(part)),
+            );
         }
-        json
     }
+    line
 }
 
 fn decoded((topic, types): Internal, record: &ConsumerRecord) -> Option<Value> {

@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
 use super::ProduceArguments;
+use super::encoding::Encoders;
 use super::input::{self, Item, Items};
 use crate::session::{Done, Failure};
 use crate::warn;
@@ -26,16 +27,22 @@ pub(crate) const MILLISECONDS_MIN: i64 = 100_000_000_000;
 pub(super) struct Import<'a> {
     arguments: &'a ProduceArguments,
     admin: &'a Admin,
+    encoders: &'a Encoders,
     /// The number of partitions that the topic is known to have.
     partitions: Cell<i32>,
     has_warned: Cell<bool>,
 }
 
 impl<'a> Import<'a> {
-    pub(super) fn new(arguments: &'a ProduceArguments, admin: &'a Admin) -> Import<'a> {
+    pub(super) fn new(
+        arguments: &'a ProduceArguments,
+        admin: &'a Admin,
+        encoders: &'a Encoders,
+    ) -> Import<'a> {
         Import {
             arguments,
             admin,
+            encoders,
             partitions: Cell::new(1),
             has_warned: Cell::new(false),
         }
@@ -83,7 +90,7 @@ impl<'a> Import<'a> {
             match JsonRecord::parse(&item.bytes) {
                 // The records before it are still imported.
                 Err(JsonError::FailedExport(_)) => {}
-                parsed => drop(self.check(item.line, parsed, OUTCOME).await?),
+                parsed => drop(self.check(item, parsed, OUTCOME).await?),
             }
         }
         Ok(())
@@ -92,19 +99,23 @@ impl<'a> Import<'a> {
     /// Returns a record with the partition to which it goes.
     pub(super) async fn parse(&self, item: &Item) -> Result<Option<JsonRecord>, Failure> {
         let parsed = JsonRecord::parse(&item.bytes);
-        self.check(item.line, parsed, super::REST_NOT_SENT).await
+        self.check(item, parsed, super::REST_NOT_SENT).await
     }
 
     async fn check(
         &self,
-        line: u64,
+        item: &Item,
         parsed: Result<Option<JsonRecord>, JsonError>,
         outcome: &str,
     ) -> Result<Option<JsonRecord>, Failure> {
+        let line = item.line;
         let parsed = parsed.map_err(|error| format!("line {line}: {error}. {outcome}"))?;
         let Some(mut record) = parsed else {
             return Ok(None);
         };
+        self.encoders
+            .encode_record(&mut record, &item.bytes)
+            .map_err(|why| format!("line {line}: {why}. {outcome}"))?;
         let ProduceArguments { topic, .. } = self.arguments;
         if self.arguments.ignore_partitions || self.arguments.partition.is_some() {
             record.partition = self.arguments.partition;

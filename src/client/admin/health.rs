@@ -3,14 +3,13 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use super::call::Call;
-use super::{Admin, Each};
+use super::{Admin, Each, node_request};
 use crate::ClientError;
 use crate::cluster::Purpose;
-use milena_net::connector::{CallError, Connector, EncodedRequest, NODE_STATUS};
+use milena_net::connector::{Connector, NODE_STATUS};
 use milena_wire::model::election::ElectionPlans;
 use milena_wire::model::health::{ClusterHealth, StatusRequest, StrayDirectory};
 use milena_wire::model::{BrokerId, ErrorCode};
@@ -143,47 +142,19 @@ async fn send_to<T: DeserializeOwned>(
     send(&connector, &request, call.timeout()).await
 }
 
-/// Sends a request once. The response is an error code, followed by JSON or by an error message.
 async fn send<T: DeserializeOwned>(
     connector: &Connector,
     request: &StatusRequest,
     timeout: Duration,
 ) -> Result<T, ClientError> {
-    let unknown = |why: String| match request {
-        StatusRequest::RemoveStray(_) => ClientError::Undecided(why),
-        _ => ClientError::Unreachable(why),
+    let unknown = match request {
+        StatusRequest::RemoveStray(_) => ClientError::Undecided,
+        _ => ClientError::Unreachable,
     };
-    let unsupported = || ClientError::Refused {
-        code: ErrorCode::UnsupportedVersion,
-        message: Some("the broker is not Milena, or runs an older release".to_owned()),
-    };
-    let body = serde_json::to_vec(request);
-    let body = Bytes::from(body.map_err(|error| ClientError::Invalid(error.to_string()))?);
-    let (api_key, version) = NODE_STATUS;
-    let encoded = EncodedRequest {
-        api_key,
-        versions: (version, version),
-        bytes: body.len(),
-        body: Box::new(move |_| Ok(vec![body])),
-    };
-    let response = match connector.send_encoded(encoded, timeout).await {
-        Ok(response) => response.body,
-        Err(CallError::UnsupportedVersion { .. }) => return Err(unsupported()),
-        Err(CallError::OutcomeUnknown(why)) => return Err(unknown(why)),
-        Err(error) => return Err(error.into()),
-    };
-    let (code, rest) = response
-        .split_first_chunk()
-        .ok_or_else(|| unknown("the response is truncated".to_owned()))?;
-    let message = || String::from_utf8_lossy(rest).into_owned();
-    match ErrorCode::from_code(i16::from_be_bytes(*code)) {
-        Some(ErrorCode::None) => serde_json::from_slice(rest)
-            .map_err(|error| unknown(format!("the response is invalid: {error}"))),
-        Some(ErrorCode::UnsupportedVersion) => Err(unsupported()),
-        Some(ErrorCode::RequestTimedOut) => Err(unknown(message())),
-        code => Err(ClientError::Refused {
-            code: code.unwrap_or(ErrorCode::UnknownServerError),
-            message: Some(message()),
-        }),
-    }
+    let body =
+        serde_json::to_vec(request).map_err(|error| ClientError::Invalid(error.to_string()))?;
+    let response =
+        node_request::send(connector, NODE_STATUS, body.into(), timeout, unknown).await?;
+    serde_json::from_slice(&response)
+        .map_err(|error| unknown(format!("the response is invalid: {error}")))
 }

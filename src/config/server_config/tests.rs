@@ -661,6 +661,7 @@ fn the_tables_have_as_many_keys_as_a_kafka_4_4_broker_describes() {
             || name == "log.initial.task.delay.ms"
             || name == "producer.id.expiration.check.interval.ms"
             || name.starts_with("internal.")
+            || name.starts_with("confluent.")
             || name == "super.users"
             || name == "allow.everyone.if.no.acl.found"
     };

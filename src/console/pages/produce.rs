@@ -2,7 +2,7 @@
 //!
 //! Invariant: an unedited copy has the same key, value and headers, byte for byte.
 
-use maud::html;
+use maud::{Markup, html};
 
 use super::record;
 use super::topics::{partition_options, subpage, url};
@@ -11,13 +11,15 @@ use crate::error::{PageError, Result};
 use crate::layout::Page;
 use crate::params::link;
 use crate::widgets::{self, field};
-use crate::{REQUEST_BYTES_MAX, record_text, scan};
+use crate::{REQUEST_BYTES_MAX, record_text, registry, scan};
 use milena_client::record_json::{self, Header};
 use milena_client::{Destination, ProducerRecord};
 use milena_security::acl::{AclOperation, ResourceType};
 use milena_wire::model::is_hidden;
 use milena_wire::record::ConsumerRecord;
+use milena_wire::record::schema_id::Part;
 
+const WITH_SCHEMA: &str = "schema";
 const VALUE_FORMATS: [(&str, &str); 5] = [
     ("", "Text"),
     ("crlf", "Text with CRLF"),
@@ -27,23 +29,36 @@ const VALUE_FORMATS: [(&str, &str); 5] = [
 ];
 
 /// The format and the text of a part of the form.
-type Part = (&'static str, String);
+type Input = (&'static str, String);
 
 /// The initial contents of the form.
 #[derive(Default)]
 struct Draft {
-    key: Part,
-    value: Part,
-    headers: Part,
+    key: Input,
+    value: Input,
+    headers: Input,
     partition: String,
 }
 
 impl Draft {
+    /// Selects the topic's schemas, if it has any.
+    async fn blank(cx: &Context) -> Draft {
+        let mut draft = Draft::default();
+        for part in Part::BOTH {
+            if !cx.params.is_submitted()
+                && registry::has_subject(cx, &part.subject(cx.params.get("topic"))).await
+            {
+                part.select(&mut draft.key, &mut draft.value).0 = WITH_SCHEMA;
+            }
+        }
+        draft
+    }
+
     /// Returns the record in the `source` parameter, unless the form has been submitted.
     async fn load(cx: &Context) -> Result<Draft> {
         let source: Vec<_> = scan::parse_cursor(cx.params.get("source"))?;
         let Some((partition, offset)) = source.first().filter(|_| !cx.params.is_submitted()) else {
-            return Ok(Draft::default());
+            return Ok(Draft::blank(cx).await);
         };
         let (record, _) = record::fetch(cx, *partition, *offset).await?;
         record::check_convertible(&record)?;
@@ -74,14 +89,14 @@ fn as_line(bytes: &[u8]) -> Option<&str> {
     record_text::as_text(bytes).filter(|text| !text.contains(is_hidden))
 }
 
-fn key_text(key: &[u8]) -> Part {
+fn key_text(key: &[u8]) -> Input {
     match as_line(key) {
         Some(text) if !text.is_empty() => ("", text.to_owned()),
         _ => ("hex", record_text::hex(key)),
     }
 }
 
-fn value_text(value: &[u8]) -> Part {
+fn value_text(value: &[u8]) -> Input {
     match record_text::as_text(value) {
         Some(text) if !text.contains('\r') => {
             let is_json = text.starts_with(['{', '[']) && check_json(text).is_ok();
@@ -92,7 +107,7 @@ fn value_text(value: &[u8]) -> Part {
     }
 }
 
-fn headers_text(record: &ConsumerRecord) -> Part {
+fn headers_text(record: &ConsumerRecord) -> Input {
     let lines = record.headers.iter().map(|(name, value)| {
         let trimmed = |bytes| as_line(bytes).filter(|text| *text == text.trim());
         let name = trimmed(name.as_bytes()).filter(|name| !name.contains('='))?;
@@ -113,6 +128,11 @@ pub(crate) async fn form(cx: &Context) -> Result<Page> {
         headers,
         partition,
     } = Draft::load(cx).await?;
+    let with_schema = cx
+        .state
+        .settings
+        .has_registry
+        .then_some((WITH_SCHEMA, "JSON, with a schema"));
     let fields = html! {
         @if is_copy { p { "This appends a new record with the current time. The original stays as it is." } }
         div.row.uneven {
@@ -121,12 +141,14 @@ pub(crate) async fn form(cx: &Context) -> Result<Page> {
         }
         div.row.uneven {
             (field(cx, "key", "Key").initial(&key.1).hint("Empty text is a null key.").input("text"))
-            (field(cx, "key-format", "Key format").initial(key.0).select([("", "Text"), ("hex", "Hex")]))
+            (field(cx, "key-format", "Key format").initial(key.0).select([("", "Text"), ("hex", "Hex")].into_iter().chain(with_schema)))
         }
+        (schema_fields(cx, Part::Key))
         div.row.uneven {
             (field(cx, "value", "Value").initial(&value.1).text_area(10))
-            (field(cx, "format", "Value format").initial(value.0).select(VALUE_FORMATS))
+            (field(cx, "format", "Value format").initial(value.0).select(VALUE_FORMATS.into_iter().chain(with_schema)))
         }
+        (schema_fields(cx, Part::Value))
         div.row.uneven {
             (field(cx, "headers", "Headers").initial(&headers.1).hint("Optional. One name=value per line, or JSON as in the export.").text_area(3))
             (field(cx, "header-format", "Header format").initial(headers.0).select([("", "Lines"), ("json", "JSON")]))
@@ -144,6 +166,17 @@ pub(crate) async fn form(cx: &Context) -> Result<Page> {
     ))
 }
 
+/// The style sheet shows these fields only while the format before them needs a schema.
+fn schema_fields(cx: &Context, part: Part) -> Markup {
+    let [subject, version, message] =
+        ["subject", "version", "message"].map(|it| format!("{}-{it}", part.name()));
+    html! { @if cx.state.settings.has_registry { div.row.schema-fields {
+        (field(cx, &subject, "Subject").example(&part.subject(cx.params.get("topic"))).input("text"))
+        (field(cx, &version, "Version").example("Latest").input("number"))
+        (field(cx, &message, "Protobuf message").example("The first").input("text"))
+    } } }
+}
+
 pub(crate) async fn send(cx: &Context) -> Result<String> {
     let name = if cx.params.has("destination") {
         "destination"
@@ -154,8 +187,18 @@ pub(crate) async fn send(cx: &Context) -> Result<String> {
     cx.audit("topic", &topic);
     // Describing the topic first keeps the producer from creating it.
     let partitions = cx.describe_topic(&topic).await?.partitions;
-    let headers = headers(cx)?;
-    let mut record = ProducerRecord::new(value(cx)?).key(key(cx)?);
+    let mut headers = headers(cx)?;
+    let mut parts = [key(cx)?, value(cx)?];
+    for (part, bytes) in Part::BOTH.into_iter().zip(&mut parts) {
+        if let Some(bytes) = bytes
+            && cx.params.get(part.select("key-format", "format")) == WITH_SCHEMA
+        {
+            *bytes = registry::encode(cx, &topic, part, bytes).await?;
+            headers.retain(|(name, _)| name != part.id_header());
+        }
+    }
+    let [key, value] = parts;
+    let mut record = ProducerRecord::new(value).key(key);
     for (name, value) in &headers {
         record = record.header(name, value.as_deref());
     }

@@ -10,12 +10,13 @@ use maud::{Markup, html};
 use super::records::{describe, preview, record_url};
 use super::topics::url;
 use crate::context::Context;
+use crate::displayed::{Content, Displayed};
 use crate::error::{PageError, Result};
 use crate::format;
 use crate::layout::Page;
 use crate::params::link;
 use crate::range_reader::{RangeReader, Ranges, Status, log_ranges};
-use crate::record_text::{self, Displayed, Token};
+use crate::record_text::{self, Token};
 use crate::response::{self, Body};
 use crate::scan::{self, Direction};
 use crate::widgets;
@@ -111,7 +112,10 @@ pub(crate) async fn neighbour(cx: &Context, direction: Direction) -> Result<Resp
         partition,
         direction.rest_of(&log_range(cx, partition).await?, position),
     )];
-    let scan = scan::scan(cx, topic, ranges.into(), direction, 1, |it, _| it.offset.0).await?;
+    let scan = scan::scan(cx, topic, ranges.into(), direction, 1, async |_, it, _| {
+        it.offset.0
+    })
+    .await?;
     let page = |offset| record_url("/topic/record", topic, partition, offset);
     Ok(response::redirect(
         &match (scan.items.first(), &scan.next) {
@@ -148,7 +152,7 @@ fn actions(cx: &Context, record: &ConsumerRecord) -> Markup {
 /// The record browser shows the `div.record` of this page in an expanded row.
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let (record, status) = requested(cx).await?;
-    let displayed = Displayed::of(&record);
+    let displayed = Displayed::of(cx, &record).await;
     let headers = html! { dl.headers { @for (name, value) in record.headers.iter().take(SHOWN_HEADERS_MAX) {
         dt { code { (shown(name)) } }
         dd { (preview(value.as_deref(), 2_000)) }
@@ -174,22 +178,25 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
 }
 
 /// Shows a key or value in the view that the parameter `name` selects.
-fn part(
-    cx: &Context,
-    title: &str,
-    name: &str,
-    bytes: Option<&[u8]>,
-    displayed: Option<Bytes>,
-) -> Markup {
+fn part(cx: &Context, title: &str, name: &str, bytes: Option<&[u8]>, displayed: Content) -> Markup {
     let Some(bytes) = bytes else {
         return widgets::card(title, &html! { pre.muted { "null" } });
     };
     let start = &bytes[..bytes.len().min(SHOWN_BYTES_MAX)];
-    let json = displayed
-        .as_deref()
-        .filter(|_| start.len() == bytes.len())
-        .and_then(record_text::as_text)
-        .and_then(record_text::indent_json);
+    let text = displayed.bytes.as_deref().and_then(record_text::as_text);
+    let is_long = text.is_some_and(|it| it.len() > SHOWN_BYTES_MAX);
+    let json = text.and_then(|text| {
+        if is_long {
+            (text.as_bytes() != bytes).then(|| {
+                vec![(
+                    Token::Punctuation,
+                    record_text::preview(text, SHOWN_BYTES_MAX),
+                )]
+            })
+        } else {
+            record_text::indent_json(text)
+        }
+    });
     let is_text = record_text::as_text(bytes).is_some();
     let numbers: Vec<_> = NUMBERS
         .into_iter()
@@ -215,12 +222,14 @@ fn part(
     html! { section.card #(name) {
         header {
             h2 { (title) " " span.muted { (format::bytes(bytes.len() as u64)) } }
+            @if let Some((kind, target)) = &displayed.schema { a.button.small href=(target) title="Show the schema" { (kind) } }
             nav.segments aria-label={ (title) " format" } { @for option in &views {
                 a href=(cx.link_with(&[(name, option)])) aria-current=[(*option == view).then_some("true")] { (option) }
             } }
             button.small.copy type="button" data-url=(cx.params.link_with("/topic/record/text", &[("part", name)])) { "Copy" }
             a.button.small href=(cx.params.link_with("/topic/record/download", &[("part", name)])) { "Download" }
         }
+        @if let Some(problem) = &displayed.problem { p.notice.warn { "Shown as bytes: " (shown(problem).up_to(2_000)) } }
         pre.hex[view == "Hex"] tabindex="0" { "\n" @match view {
             "JSON" => @for (token, text) in json.iter().flatten() { @match token {
                 Token::Key => span.json-key { (text) },
@@ -232,8 +241,8 @@ fn part(
             "Number" => @for (kind, number) in &numbers { (format!("{kind:?}: {number}\n")) },
             _ => (record_text::hex_dump(start)),
         } }
-        @if start.len() < bytes.len() {
-            p.notice.plain { "Only the first " (format::bytes(start.len() as u64)) " are shown. The download is complete." }
+        @if (view == "JSON" && is_long) || (view != "JSON" && start.len() < bytes.len()) {
+            p.notice.plain { "Only the first " (format::bytes(SHOWN_BYTES_MAX as u64)) " are shown. The download is complete." }
         }
     } }
 }
@@ -249,8 +258,8 @@ pub(crate) async fn text(cx: &Context) -> Result<Response<Body>> {
             .unwrap_or_else(|| record_text::hex(stored.as_deref().unwrap_or_default()).into())
     };
     let text = match part {
-        "key" => convert(Displayed::of(&record).key, &record.key),
-        "value" => convert(Displayed::of(&record).value, &record.value),
+        "key" => convert(Displayed::of(cx, &record).await.key.bytes, &record.key),
+        "value" => convert(Displayed::of(cx, &record).await.value.bytes, &record.value),
         _ => record_json::export_line(&record).into(),
     };
     Ok(response::new(

@@ -127,6 +127,7 @@ struct Tail {
 impl Tail {
     async fn next_events(&mut self, cx: &Context) -> Result<String> {
         check_session(cx)?;
+        cx.schemas.forget_failures();
         let events = self.decided_rows(cx).await? + &self.new_rows(cx).await?;
         Ok(proxy::prefix_links(&cx.state.settings.base_path, events))
     }
@@ -150,7 +151,7 @@ impl Tail {
         while !self.reader.is_done() {
             for (record, status) in self.reader.poll().await? {
                 if undecided.contains(&(record.partition, record.offset.0)) {
-                    let row = records::row(&record, status).into_string();
+                    let row = records::row(cx, &record, status).await.into_string();
                     let _ = writeln!(events, "event: decided\ndata: {row}\n");
                 }
             }
@@ -173,9 +174,9 @@ impl Tail {
         let mut rows = VecDeque::new();
         while !self.reader.is_done() {
             for (record, status) in self.reader.poll().await? {
-                if self.filter.matches(&record, status) {
+                if self.filter.matches(cx, &record, status).await? {
                     // The row is short, while the record keeps its batch in memory.
-                    let row = records::row(&record, status).into_string();
+                    let row = records::row(cx, &record, status).await.into_string();
                     let undecided =
                         (!status.is_final()).then_some((record.partition, record.offset.0));
                     rows.push_back((record.timestamp.0, row, undecided));
@@ -267,12 +268,12 @@ async fn write_records(
     while !reader.is_done() {
         check_session(cx)?;
         let records = reader.poll().await?;
-        let matching = records
-            .iter()
-            .filter(|(record, status)| filter.matches(record, *status));
-        let lines: String = matching
-            .map(|(record, _)| record_json::export_line(record))
-            .collect();
+        let mut lines = String::new();
+        for (record, status) in &records {
+            if filter.matches(cx, record, *status).await? {
+                lines += &record_json::export_line(record);
+            }
+        }
         // A slow link empties the socket's buffer in bursts, so only the export's time limit applies.
         if sender.is_closed() || !(lines.is_empty() || sender.send(lines.into()).await.is_ok()) {
             return Err(PageError::Unavailable(

@@ -4,17 +4,17 @@ use maud::{Markup, html};
 
 use super::topics::{available, partition_options, tabbed};
 use crate::context::Context;
+use crate::displayed::{Content, Displayed};
 use crate::error::{PageError, Result};
 use crate::layout::Page;
 use crate::params::link;
 use crate::range_reader::{Ranges, Status, log_ranges};
-use crate::record_text::{self, Displayed};
 use crate::scan::{self, Cursor, Direction, PAGE_RECORDS, Scan};
 use crate::widgets::{self, Tone, badge, field, table};
-use crate::{format, record_filter};
+use crate::{format, record_filter, record_text};
 use milena_client::{OffsetSpec, TopicDescription};
 use milena_security::acl::{AclOperation, ResourceType};
-use milena_wire::model::TopicPartition;
+use milena_wire::model::{TopicPartition, shown};
 use milena_wire::record::ConsumerRecord;
 
 /// The offsets that the parameters of a request select.
@@ -296,14 +296,14 @@ pub(super) fn describe(status: Status) -> Option<(Tone, &'static str, &'static s
 }
 
 /// Renders a record as a table row without line breaks, which the live tail relies on.
-pub(super) fn row(record: &ConsumerRecord, status: Status) -> Markup {
+pub(super) async fn row(cx: &Context, record: &ConsumerRecord, status: Status) -> Markup {
     let target = record_url(
         "/topic/record",
         &record.topic,
         record.partition,
         record.offset.0,
     );
-    let Displayed { key, value } = Displayed::of(record);
+    let Displayed { key, value } = Displayed::of(cx, record).await;
     html! { tr.aborted[status == Status::Aborted].undecided[!status.is_final()] data-record={ (record.partition) "." (record.offset) } {
         td {
             button.expand type="button" aria-expanded="false" aria-label="Details" {}
@@ -311,12 +311,19 @@ pub(super) fn row(record: &ConsumerRecord, status: Status) -> Markup {
         }
         td.number data-label="Partition" { (record.partition) }
         td.number data-label="Offset" { (record.offset) }
-        td.key { (preview(key.as_deref(), 80)) }
+        td.key { (cell(&key, 80)) }
         td.value {
             @if let Some((tone, label, meaning)) = describe(status) { span title=(meaning) { (badge(tone, label)) } " " }
-            (preview(value.as_deref(), 300))
+            (cell(&value, 300))
         }
     } }
+}
+
+fn cell(content: &Content, bytes_max: usize) -> Markup {
+    html! {
+        @if let Some(problem) = &content.problem { span title=(shown(problem)) { (badge(Tone::Plain, "Not decoded")) } " " }
+        (preview(content.bytes.as_deref(), bytes_max))
+    }
 }
 
 pub(super) fn preview(bytes: Option<&[u8]>, bytes_max: usize) -> Markup {

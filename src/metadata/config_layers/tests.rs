@@ -125,6 +125,7 @@ fn every_topic_key_reaches_its_setting() {
             ("message.timestamp.type", _) => "LogAppendTime".to_owned(),
             ("min.cleanable.dirty.ratio", _) => "0.25".to_owned(),
             ("internal.segment.bytes", _) => "8".to_owned(),
+            _ if key.ends_with(".strategy") => default.replace("Topic", "Record"),
             (_, "") => "0:1".to_owned(),
             (_, "false") => "true".to_owned(),
             _ => "8".to_owned(),

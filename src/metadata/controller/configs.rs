@@ -239,6 +239,7 @@ impl Planner<'_, '_> {
                 let layers = self.topic_layers(&resource.name);
                 check_topic(tables, &layers, after)
                     .map_err(|error| Refusal::InvalidConfig(error.0))?;
+                self.validate_registry_keys(&resource.name, after)?;
                 self.validate_tiering(&resource.name, after)
             }
             ResourceKind::Group => check_group(tables, &self.topic_layers(""), after)

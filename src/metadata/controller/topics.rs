@@ -128,6 +128,7 @@ impl Planner<'_, '_> {
         check_amount(&values)
             .and_then(|()| check_topic(&self.config().tables, &layers, &values))
             .map_err(|error| Refusal::InvalidConfig(error.0))?;
+        self.validate_registry_keys(&topic.name, &values)?;
         self.validate_tiering(&topic.name, &values)?;
         Ok(values)
     }

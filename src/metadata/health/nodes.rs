@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::status::{BrokerStatus, DirectoryState, DirectoryStatus};
 use super::{Facts, problem};
 use crate::image::BrokerImage;
+use crate::internal_topics::{SCHEMAS, is_owned_by_registry};
 use milena_wire::model::health::{Problem, Severity, kind};
 use milena_wire::model::{BrokerId, shown};
 
@@ -21,7 +22,8 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     let mut problems = Vec::new();
     for broker in facts.image.brokers.values() {
         let status = facts.brokers.get(&broker.id);
-        problems.extend(broker_problem(broker, status));
+        problems
+            .extend(broker_problem(broker, status).or_else(|| registry_problem(facts, broker.id)));
         if facts.image.operations.is_in_maintenance(broker.id) {
             let message = format!("broker {} is in maintenance mode", broker.id);
             let advice = format!(
@@ -97,6 +99,38 @@ fn broker_problem(broker: &BrokerImage, status: Option<&BrokerStatus>) -> Option
         Some(None) => return None,
     };
     Some(node_problem(id, severity, kind, message, advice))
+}
+
+fn registry_problem(facts: &Facts<'_>, id: BrokerId) -> Option<Problem> {
+    let (message, advice) = match &facts.brokers.get(&id)?.registry {
+        Some(Err(reason)) => (
+            format!(
+                "the schema registry of broker {id} is unavailable: {}",
+                shown(reason).up_to(500)
+            ),
+            "see the broker's log",
+        ),
+        None if facts.brokers.values().any(|it| it.registry.is_some()) => (
+            format!("broker {id} has no schema registry, unlike other brokers"),
+            "set milena.registry.enable to the same value on all brokers",
+        ),
+        _ => return None,
+    };
+    // A rolling restart that enables the registry waits for a healthy cluster after each broker.
+    let is_everywhere = facts.brokers.values().all(|it| it.registry.is_some());
+    let is_in_use = is_owned_by_registry(facts.image, SCHEMAS);
+    let severity = if is_everywhere || is_in_use {
+        Severity::Warning
+    } else {
+        Severity::Notice
+    };
+    Some(node_problem(
+        id,
+        severity,
+        kind::SCHEMA_REGISTRY,
+        message,
+        advice,
+    ))
 }
 
 fn directory_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<Problem> {

@@ -13,9 +13,7 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     let weaknesses = match pending_replicas(facts.image) {
         Some(pending) => vec![pending],
         None => Vec::from_iter(
-            internal_topics::NAMES
-                .into_iter()
-                .filter_map(|name| weakness(facts, name)),
+            internal_topics::names(facts.image).filter_map(|name| weakness(facts, name)),
         ),
     };
     let problems = weaknesses

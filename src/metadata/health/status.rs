@@ -83,6 +83,8 @@ pub struct BrokerStatus {
     pub replica: Option<ReplicaStatus>,
     /// The other brokers that have not fetched from this one recently.
     pub silent_followers: Vec<BrokerId>,
+    /// The state of its schema registry, if that is enabled. An error has the reason for an outage.
+    pub registry: Option<Result<(), String>>,
 }
 
 /// The state of one log directory, or of a stalled metadata directory.

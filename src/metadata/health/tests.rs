@@ -74,6 +74,7 @@ impl Cluster {
                 log_end_offset: Offset(900),
             }),
             silent_followers: Vec::new(),
+            registry: None,
         };
         self.brokers.insert(id, status);
         self.set_voter(id.0, 0, 0);
@@ -359,4 +360,17 @@ fn internal_topics_that_are_weaker_than_those_of_a_new_cluster_are_a_problem() {
                 .is_none_or(|(it, part)| it.contains(part))
         );
     }
+}
+
+#[test]
+fn a_registry_outage_is_a_problem_but_a_rolling_start_is_not() {
+    let mut cluster = Cluster::new(&[(ALL, ALL)]);
+    cluster.status(1).registry = Some(Ok(()));
+    cluster.status(2).registry = Some(Ok(()));
+    assert_eq!(cluster.problems(), ["schema-registry"]);
+    assert!(cluster.health().is_healthy());
+    cluster.status(3).registry = Some(Err("no memory".to_owned()));
+    assert!(!cluster.health().is_healthy());
+    cluster.status(3).registry = Some(Ok(()));
+    assert!(cluster.problems().is_empty());
 }

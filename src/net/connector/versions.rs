@@ -28,6 +28,8 @@ pub const NODE_REPORT: (i16, i16) = (20_000, 1001);
 pub const NODE_STATUS: (i16, i16) = (20_000, 1002);
 /// The API key and version with which a broker reads or appends to the log of the schema registry.
 pub const SCHEMA_LOG: (i16, i16) = (20_000, 1003);
+/// The API key and version with which a client sends a REST request to the schema registry.
+pub const SCHEMA_REGISTRY: (i16, i16) = (20_000, 1004);
 
 /// The version range that the peer supports, by API key.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -61,7 +63,7 @@ impl From<ApiVersionsResponse> for Versions {
         // A broker that does not know a report or status request rejects it and keeps the connection.
         let (key, version) = NODE_REPORT;
         let is_listed = response.api_keys.iter().any(|api| api.api_key == key);
-        let report = (is_ours && !is_listed).then_some((key, (version, SCHEMA_LOG.1)));
+        let report = (is_ours && !is_listed).then_some((key, (version, SCHEMA_REGISTRY.1)));
         Versions(apis.chain(ours).chain(report).chain(operations).collect())
     }
 }

@@ -6,7 +6,7 @@ use super::queries::property;
 use super::request::Selector;
 use super::settings::Config;
 use super::{Action, Plan, Planner};
-use crate::error::{Code, Result};
+use crate::error::{ApiError, Code, Result};
 use crate::format::{Check, Direction, Incompatibility, Validation};
 use crate::schema::{Definition, Parsed};
 use crate::state::Version;
@@ -44,26 +44,35 @@ impl<'a> Planner<'a> {
         let mut messages = Vec::new();
         for version in versions {
             let number = version.number;
+            let explain = |error: ApiError| {
+                let advice = match error.code {
+                    Code::TooLarge if versions.len() > 1 => {
+                        ". Delete old versions, or use a level that is not transitive."
+                    }
+                    _ => "",
+                };
+                error.code.because(format!(
+                    "Version {number} cannot be compared. {error}{advice}"
+                ))
+            };
             let old = self
                 .parse(
                     &version.subject,
                     &version.schema.definition,
                     Validation::Stored,
                 )
-                .map_err(|error| {
-                    error
-                        .code
-                        .because(format!("Version {number} cannot be compared. {error}"))
-                })?;
+                .map_err(explain)?;
             for &direction in directions {
-                let found = new.check(
-                    &old,
-                    Check {
-                        direction,
-                        is_lenient: config.is_lenient,
-                    },
-                    &self.budget,
-                )?;
+                let found = new
+                    .check(
+                        &old,
+                        Check {
+                            direction,
+                            is_lenient: config.is_lenient,
+                        },
+                        &self.budget,
+                    )
+                    .map_err(|it| explain(it.into()))?;
                 messages.extend(found.iter().map(|Incompatibility { kind, path, reason, remedy }| {
                     format!("{path}: {reason} ({kind}, against version {number}). To fix it, {remedy}.")
                 }));

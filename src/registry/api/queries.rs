@@ -88,6 +88,10 @@ impl<'a> Planner<'a> {
                 version: None,
                 id: None,
                 deleted: None,
+                max_id: self
+                    .request
+                    .flag("fetchMaxId")
+                    .then(|| self.last_id(version.context()).max(self.id_floor())),
                 ..fields
             }),
             View::Version => Plan::reply(fields),
@@ -207,13 +211,17 @@ impl<'a> Planner<'a> {
     }
 
     pub(super) fn by_guid(&self, guid: Digest) -> Result<Plan> {
-        let versions = self
-            .registry
-            .with_digest(guid)
-            .filter(|it| it.schema.guid == guid);
         self.show(
-            self.first_visible(versions, &format_guid(guid))?,
+            self.first_visible(self.registry.with_guid(guid), &format_guid(guid))?,
             View::Definition,
+        )
+    }
+
+    pub(super) fn ids_of_guid(&self, guid: Digest) -> Result<Plan> {
+        let versions = self.registry.with_guid(guid).filter(|it| self.sees(it));
+        self.page(
+            BTreeSet::from_iter(versions.map(|it| (it.context(), it.id))),
+            |(context, id)| json!({ "context": subject::context_name(context), "id": id }),
         )
     }
 

@@ -9,18 +9,22 @@ use serde_json::json;
 
 use super::request::View;
 use super::settings::{Config, Mode};
-use super::{Action, Plan, Planner};
+use super::{Action, Plan, Planner, contracts};
 use crate::error::{Code, Result};
 use crate::format::{Budget, SCHEMA_BYTES_MAX, SchemaError, Validation};
 use crate::records::{Key, SchemaFields};
-use crate::schema::{Definition, Forms, Parsed, SchemaType, Stored};
+use crate::schema::{Definition, Digest, Parsed, SchemaType, Stored};
 use crate::state::{Version, missing_reference};
 use crate::subject;
+
+/// The work on stored versions after which other requests get their turn.
+const SLICE_STEPS: usize = 500_000;
 
 /// The schema of a request.
 pub(super) struct Submission {
     pub(super) definition: Definition,
     id: Option<i32>,
+    guid: Option<Digest>,
     version: Option<i32>,
 }
 
@@ -28,6 +32,8 @@ impl<'a> Planner<'a> {
     /// Reads the body, and replaces the version -1 in references with the latest one.
     pub(super) fn submission(&self, subject: &str) -> Result<Submission> {
         let fields: SchemaFields = self.request.body(Code::InvalidSchema)?;
+        contracts::validate(&fields)?;
+        let guid = fields.stated_guid();
         let id = fields.id.filter(|id| *id > 0);
         let version = fields.version.filter(|version| *version > 0);
         let mut definition = fields.into_definition();
@@ -48,6 +54,7 @@ impl<'a> Planner<'a> {
         Ok(Submission {
             definition,
             id,
+            guid,
             version,
         })
     }
@@ -85,19 +92,27 @@ impl<'a> Planner<'a> {
                     && (wanted.metadata.is_none() || wanted.metadata == stored.metadata)
                     && (wanted.rule_set.is_none() || wanted.rule_set == stored.rule_set)
             });
-        let is_identical = |it: &&Version| {
-            it.schema.definition.text == wanted.text
-                && it.schema.definition.references == wanted.references
+        let with_text = |text: &str| {
+            candidates.clone().find(|it| {
+                *it.schema.definition.text == *text
+                    && it.schema.definition.references == wanted.references
+            })
         };
-        let identical = candidates.clone().find(is_identical);
+        let identical = with_text(&wanted.text);
         if identical.is_some() || candidates.clone().next().is_none() {
             return Ok(identical);
         }
-        let forms = self.parse(subject, wanted, Validation::Stored)?.forms()?;
+        let parsed = self.parse(subject, wanted, Validation::Stored)?;
+        if let Some(printed) = with_text(&parsed.print(false)?) {
+            return Ok(Some(printed));
+        }
+        let forms = parsed.forms()?;
+        drop(parsed);
+        self.compute_forms(candidates.clone())?;
         let references = BTreeSet::from_iter(&wanted.references);
         let is_equivalent = |version: &&Version| {
             let stored = &version.schema.definition;
-            self.forms(version).is_some_and(|it| {
+            version.schema.forms().is_some_and(|it| {
                 if BTreeSet::from_iter(&stored.references) == references {
                     it.canonical == forms.canonical
                         || (config.normalizes && it.normalized == forms.normalized)
@@ -110,7 +125,7 @@ impl<'a> Planner<'a> {
         let is_reordered = |version: &&Version| {
             let stored = &version.schema.definition;
             stored.references == wanted.references
-                && self.forms(version).is_some_and(|it| {
+                && version.schema.forms().is_some_and(|it| {
                     it.normalized == forms.normalized && it.may_be_reordered(stored)
                 })
         };
@@ -120,20 +135,24 @@ impl<'a> Planner<'a> {
 
     /// Each version is parsed once, with a budget of its own, so that a subject with many versions
     /// stays usable.
-    fn forms(&self, version: &'a Version) -> Option<&'a Forms> {
-        let Stored {
-            definition, forms, ..
-        } = &*version.schema;
-        let compute = || {
-            let parsed = self.registry.parse(
-                version.context(),
-                definition,
-                Validation::Stored,
-                &Budget::default(),
-            );
-            parsed.ok()?.forms().ok().map(Box::new)
-        };
-        forms.get_or_init(compute).as_deref()
+    fn compute_forms(&self, versions: impl Iterator<Item = &'a Version>) -> Result<()> {
+        let mut steps = 0;
+        for version in versions.filter(|it| it.schema.forms.get().is_none()) {
+            if steps > SLICE_STEPS {
+                return Err(Code::Unfinished.because("The registry is still parsing the versions of the subject. Repeat the request."));
+            }
+            let definition = &version.schema.definition;
+            let budget = Budget::default();
+            let parsed =
+                self.registry
+                    .parse(version.context(), definition, Validation::Stored, &budget);
+            version
+                .schema
+                .forms
+                .get_or_init(|| parsed.ok()?.forms().ok().map(Box::new));
+            steps += Budget::default().remaining() - budget.remaining() + definition.text.len();
+        }
+        Ok(())
     }
 
     pub(super) fn lookup(&self, subject: &str) -> Result<Plan> {
@@ -244,7 +263,7 @@ impl<'a> Planner<'a> {
         }
         let id = self.last_id(context).max(self.id_floor()).checked_add(1);
         let id = id.ok_or_else(|| Code::NotPermitted.because("The context has no more ids."))?;
-        Ok((id, stored(printed)))
+        Ok((id, stored(printed, None)))
     }
 
     /// Stores the text as it is, because its GUID must not change. Ids belong to the whole context, so
@@ -271,7 +290,15 @@ impl<'a> Planner<'a> {
                     Code::NotPermitted.because(format!("The id {id} belongs to another schema."))
                 );
             }
-            None => stored(definition),
+            None => {
+                let is_free = |guid: &Digest| {
+                    self.registry
+                        .with_guid(*guid)
+                        .all(|it| it.schema.definition == definition)
+                };
+                let guid = submission.guid.filter(is_free);
+                stored(definition, guid)
+            }
         };
         let imported = holders
             .find(|it| *it.subject == *subject && !it.is_deleted)
@@ -313,9 +340,9 @@ impl<'a> Planner<'a> {
     }
 }
 
-fn stored(definition: Definition) -> Arc<Stored> {
+fn stored(definition: Definition, guid: Option<Digest>) -> Arc<Stored> {
     Arc::new(Stored {
-        guid: definition.digest(),
+        guid: guid.unwrap_or_else(|| definition.digest()),
         definition,
         forms: OnceLock::new(),
     })

@@ -41,6 +41,7 @@ pub(super) enum Route {
     Schemas,
     ById(i32, View),
     ByGuid(Digest),
+    IdsOfGuid(Digest),
     SubjectsOfId(i32),
     VersionsOfId(i32),
     Versions,
@@ -177,6 +178,7 @@ impl<'a> Request<'a> {
 fn route(method: &str, segments: &[&str]) -> Result<Option<Route>> {
     let not_found = |id: &str| Code::SchemaNotFound.because(format!("Schema {id} not found."));
     let id = |text: &str| text.parse().map_err(|_| not_found(text));
+    let guid = |text: &str| parse_guid(text).ok_or_else(|| not_found(text));
     Ok(Some(match (method, segments) {
         ("GET" | "POST", []) => Route::Constant("{}"),
         ("GET", ["contexts"]) => Route::Contexts,
@@ -187,9 +189,8 @@ fn route(method: &str, segments: &[&str]) -> Result<Option<Route>> {
         ("GET", ["schemas", "ids", it, "schema"]) => Route::ById(id(it)?, View::Text),
         ("GET", ["schemas", "ids", it, "subjects"]) => Route::SubjectsOfId(id(it)?),
         ("GET", ["schemas", "ids", it, "versions"]) => Route::VersionsOfId(id(it)?),
-        ("GET", ["schemas", "guids", it]) => {
-            Route::ByGuid(parse_guid(it).ok_or_else(|| not_found(it))?)
-        }
+        ("GET", ["schemas", "guids", it]) => Route::ByGuid(guid(it)?),
+        ("GET", ["schemas", "guids", it, "ids"]) => Route::IdsOfGuid(guid(it)?),
         ("POST", ["subjects", _]) => Route::Lookup,
         ("DELETE", ["subjects", _]) => Route::DeleteSubject,
         ("GET", ["subjects", _, "metadata"]) => Route::WithMetadata,

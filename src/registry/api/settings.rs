@@ -195,6 +195,17 @@ impl Planner<'_> {
             Setting::Config => config_changes(self.request.body(Code::InvalidConfig)?)?,
             Setting::Mode => self.mode_change(subject)?,
         };
+        // The subject's producers would register their schemas under the target.
+        if let Some(alias) = changes
+            .get("alias")
+            .and_then(Value::as_str)
+            .filter(|it| !it.is_empty())
+        {
+            self.authorize(
+                Action::Write,
+                &subject::qualify(subject::context(subject), alias),
+            )?;
+        }
         let own = self.own(setting, subject);
         let mut values = own.cloned().unwrap_or_default();
         for (name, value) in &changes {

@@ -1,5 +1,7 @@
 //! Tests the API against a log in memory. After each change, the compacted log must give the same state.
 
+mod reported_bugs;
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
@@ -8,13 +10,14 @@ use serde_json::Value;
 use super::*;
 
 #[derive(Default)]
-struct Fixture {
+pub(crate) struct Fixture {
     log: Vec<Record>,
     registry: Registry,
     cluster_id: &'static str,
     /// The only subject on which the caller has rights.
     permitted: Option<&'static str>,
     is_full: bool,
+    id_min: i32,
 }
 
 impl Fixture {
@@ -26,27 +29,33 @@ impl Fixture {
     }
 
     /// Returns the response, or the error's code as `{"error": code}`.
-    fn send(&mut self, line: &str, body: &Value) -> Value {
+    pub(crate) fn send(&mut self, line: &str, body: &Value) -> Value {
+        self.respond(line, &body.to_string()).map_or_else(
+            |it| error(it.code as u16),
+            |it| serde_json::from_str(&it).unwrap(),
+        )
+    }
+
+    pub(crate) fn respond(&mut self, line: &str, body: &str) -> Result<String> {
         let (method, target) = line.split_once(' ').unwrap();
         let environment = Environment {
             permits: &|_, subject| self.permitted.is_none() || subject == self.permitted,
+            id_min: &|| self.id_min,
             cluster_id: self.cluster_id,
             state_bytes_max: if self.is_full { 0 } else { usize::MAX },
             response_bytes_max: 1 << 20,
         };
-        let body = body.to_string();
-        let request = Request::parse(method, target, body.as_bytes());
-        let plan = match request.and_then(|it| self.registry.plan(&it, &environment)) {
-            Ok(plan) => plan,
-            Err(failure) => return error(failure.code as u16),
-        };
+        let plan = self.registry.plan(
+            &Request::parse(method, target, body.as_bytes())?,
+            &environment,
+        )?;
         for (key, value) in &plan.records {
             self.append(key, value.as_deref()).unwrap();
         }
         if !plan.records.is_empty() {
             self.compact();
         }
-        serde_json::from_str(&plan.response).unwrap()
+        Ok(plan.response)
     }
 
     fn compact(&mut self) {
@@ -73,12 +82,12 @@ impl Fixture {
         assert_eq!(describe(&self.registry), expected);
     }
 
-    fn call(&mut self, line: &str) -> Value {
+    pub(crate) fn call(&mut self, line: &str) -> Value {
         self.send(line, &Value::Null)
     }
 
     /// Returns `[id, version]` or the error.
-    fn register(&mut self, subject: &str, body: &Value) -> Value {
+    pub(crate) fn register(&mut self, subject: &str, body: &Value) -> Value {
         let response = self.send(&format!("POST /subjects/{subject}/versions"), body);
         response
             .get("id")
@@ -96,19 +105,19 @@ fn error(code: u16) -> Value {
     json!({ "error": code })
 }
 
-fn record(name: &str, fields: Value) -> Value {
+pub(crate) fn record(name: &str, fields: Value) -> Value {
     json!({ "schema": json!({ "type": "record", "name": name, "fields": fields }).to_string() })
 }
 
 /// All these schemas are compatible with each other.
-fn schema(number: u8) -> Value {
+pub(crate) fn schema(number: u8) -> Value {
     record(
         "R",
         json!([{ "name": format!("f{number}"), "type": "int", "default": 0 }]),
     )
 }
 
-fn with(mut body: Value, name: &str, value: Value) -> Value {
+pub(crate) fn with(mut body: Value, name: &str, value: Value) -> Value {
     body[name] = value;
     body
 }
@@ -329,7 +338,11 @@ fn a_caller_reaches_only_permitted_subjects() {
     );
     assert_eq!(it.call("GET /subjects"), json!(["own"]));
     assert_eq!(it.call("GET /schemas").as_array().unwrap().len(), 1);
-    it.send("PUT /config/own", &json!({"alias": "secret"}));
+    let alias = json!({"alias": "secret"});
+    assert_eq!(it.send("PUT /config/own", &alias), error(40301));
+    it.permitted = None;
+    it.send("PUT /config/own", &alias);
+    it.permitted = Some("own");
     for line in [
         "GET /schemas/ids/1",
         "GET /subjects/own/versions/1",
@@ -422,5 +435,63 @@ proptest! {
                 }
             }
         }
+    }
+}
+
+#[test]
+fn the_lowest_id_also_skips_the_ids_of_a_topic_that_milena_never_wrote() {
+    let mut it = Fixture {
+        id_min: 50,
+        ..Fixture::default()
+    };
+    it.append(
+        r#"{"keytype":"SCHEMA","subject":"a","version":1}"#,
+        Some(r#"{"id":70,"schema":"\"int\""}"#),
+    )
+    .unwrap();
+    assert_eq!(it.register("b", &schema(1)), json!([100_071, 1]));
+    assert_eq!(it.register("b", &schema(2)), json!([100_072, 2]));
+    it.id_min = 200_000;
+    assert_eq!(it.register("b", &schema(3)), json!([200_000, 3]));
+}
+
+#[test]
+fn the_versions_of_a_large_subject_are_parsed_in_slices() {
+    let mut it = Fixture::default();
+    for id in 1..=4 {
+        let text = format!(
+            r#"{{"type":"int","doc":"{}"}}"#,
+            id.to_string().repeat(600_000)
+        );
+        it.append(
+            &Key::Schema("a".to_owned(), id).encode(),
+            Some(&json!({ "id": id, "schema": text }).to_string()),
+        )
+        .unwrap();
+    }
+    let responses = [(); 4].map(|()| it.send("POST /subjects/a", &schema(1)));
+    assert_eq!(responses, [50301, 50301, 50301, 40403].map(error));
+}
+
+#[test]
+fn metadata_and_rules_that_clients_cannot_read_are_rejected() {
+    for (name, value, fault) in [
+        ("metadata", json!(1), "metadata must be an object"),
+        (
+            "metadata",
+            json!({"tags": {"f": [1]}}),
+            "metadata.tags.f[] must be a string",
+        ),
+        (
+            "ruleSet",
+            json!({"domainRules": [{"kind": "X"}]}),
+            "kind must be TRANSFORM or",
+        ),
+    ] {
+        let result = Fixture::default().respond(
+            "POST /subjects/a/versions",
+            &with(schema(1), name, value).to_string(),
+        );
+        assert!(result.unwrap_err().message.contains(fault), "{fault}");
     }
 }

@@ -34,7 +34,16 @@ pub(super) enum Type {
     Named(DefinitionId),
 }
 
+/// Whether a union has several branches besides null.
+pub(super) fn needs_branch_name(branches: &[Type]) -> bool {
+    branches.iter().filter(|it| !it.is_null()).nth(1).is_some()
+}
+
 impl Type {
+    pub(super) fn is_null(&self) -> bool {
+        matches!(self, Type::Primitive(Primitive::Null, _))
+    }
+
     /// Returns the branches of a union, or any other type as its only branch.
     pub(super) fn branches(&self) -> &[Type] {
         match self {
@@ -204,15 +213,30 @@ impl<T: AsRef<str>> Members<T> {
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&T> {
+        self.position(name).map(|index| &self.items[index])
+    }
+
+    pub(super) fn position(&self, name: &str) -> Option<usize> {
         let rank = self
             .by_name
             .binary_search_by_key(&name, |&index| self.items[index].as_ref())
             .ok()?;
-        Some(&self.items[self.by_name[rank]])
+        Some(self.by_name[rank])
     }
 }
 
 impl Model {
+    /// Returns the name of a union's branch in Avro's JSON encoding.
+    pub(super) fn branch_name(&self, branch: &Type) -> Cow<'_, str> {
+        match branch {
+            Type::Primitive(primitive, _) => primitive.keyword().into(),
+            Type::Array(..) => "array".into(),
+            Type::Map(..) => "map".into(),
+            Type::Union(_) => "union".into(),
+            Type::Named(id) => self.definitions[*id].name.relative_to(""),
+        }
+    }
+
     /// Describes a type for a message, such as `array<record shop.Item>`.
     pub(super) fn describe(&self, schema: &Type) -> String {
         let text = match schema {

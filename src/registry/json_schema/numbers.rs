@@ -2,6 +2,7 @@
 //!
 //! Invariant: the work depends on the number of digits, and not on the exponent's value.
 
+use std::cmp::Ordering;
 use std::fmt;
 
 use crate::json::Json;
@@ -138,4 +139,31 @@ fn remainder(number: &str, divisor: &str) -> Option<u128> {
     let start = number.digits.parse::<u128>().ok()?.checked_rem(modulus)?;
     // The modulus has fewer than 128 factors of 2 or 5, so more zeros cannot make it a divisor.
     (0..shift.min(128)).try_fold(start, |rest, _| Some(rest.checked_mul(10)? % modulus))
+}
+
+pub(super) fn is_zero(number: &str) -> bool {
+    Decimal::parse(number).is_some_and(|it| it.digits.is_empty())
+}
+
+pub(super) fn is_integer(number: &str) -> bool {
+    Decimal::parse(number).is_some_and(|it| it.reduced().exponent >= 0)
+}
+
+/// Compares two numbers exactly.
+pub(super) fn compare(a: &str, b: &str) -> Option<Ordering> {
+    let [a, b] = [Decimal::parse(a)?, Decimal::parse(b)?];
+    let magnitude = |it: &Decimal| {
+        (!it.digits.is_empty()).then(|| {
+            (
+                it.digits.len() as i64 + it.exponent,
+                it.digits.trim_end_matches('0').to_owned(),
+            )
+        })
+    };
+    let order = magnitude(&a).cmp(&magnitude(&b));
+    Some(b.is_negative.cmp(&a.is_negative).then(if a.is_negative {
+        order.reverse()
+    } else {
+        order
+    }))
 }

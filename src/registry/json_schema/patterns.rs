@@ -1,4 +1,4 @@
-//! Matches property names against `patternProperties`, in Java's dialect as Confluent's registry
+//! Matches text against `pattern` and `patternProperties`, in Java's dialect as Confluent's registry
 //! does. A pattern is compiled only when a check needs it.
 //!
 //! Invariant: the budget is charged for the worst case before compiling or matching.
@@ -25,16 +25,16 @@ pub(super) fn syntax_error(pattern: &str) -> Option<&'static str> {
 
 /// The compiled patterns of one check, with their estimated sizes.
 #[derive(Default)]
-pub(super) struct PatternCache<'a> {
-    programs: BTreeMap<&'a str, (Regex, usize)>,
+pub(super) struct PatternCache {
+    programs: BTreeMap<Box<str>, (Regex, usize)>,
     bytes: usize,
 }
 
-impl<'a> PatternCache<'a> {
+impl PatternCache {
     /// Returns `None` if the pattern is too large or uses a feature such as look-ahead.
     pub(super) fn is_match(
         &mut self,
-        pattern: &'a str,
+        pattern: &str,
         name: &str,
         budget: &Budget,
     ) -> Result<Option<bool>, SchemaError> {
@@ -46,7 +46,7 @@ impl<'a> PatternCache<'a> {
                 *self = PatternCache::default();
             }
             self.bytes += bytes;
-            self.programs.insert(pattern, (regex, bytes));
+            self.programs.insert(pattern.into(), (regex, bytes));
         }
         let (regex, bytes) = &self.programs[pattern];
         budget.spend((name.len() + 1).saturating_mul(bytes / 256))?;

@@ -67,7 +67,7 @@ pub(super) struct Resolver<'a> {
 impl<'a> Resolver<'a> {
     pub(super) fn new(
         root: &'a Json,
-        dependencies: &'a [(&'a str, Json)],
+        dependencies: &'a [(String, Json)],
         validation: Validation,
         budget: &'a Budget,
     ) -> Result<Self, SchemaError> {

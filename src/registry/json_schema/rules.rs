@@ -39,7 +39,7 @@ pub(super) struct Checker<'a> {
     is_lenient: bool,
     budget: &'a Budget,
     solver: Solver,
-    patterns: PatternCache<'a>,
+    patterns: PatternCache,
     findings: Vec<(Step<'a>, Finding<'a>)>,
 }
 

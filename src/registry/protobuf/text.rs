@@ -102,7 +102,8 @@ impl<'a> Scan<'a> {
         let bytes = match token {
             "." => 0,
             "map" | "group" => 5 * TOKEN_BYTES,
-            "{" => 3 * TOKEN_BYTES,
+            // The parser records up to three locations for each element of a list.
+            "{" | "," => 3 * TOKEN_BYTES,
             // A letter can cause an error, or be an exponent that is expanded to 308 digits.
             _ if is_number => TOKEN_BYTES * (1 + 3 * token.matches(char::is_alphabetic).count()),
             _ if self.previous[0] == "." && token.starts_with(is_word) => TOKEN_BYTES / 3,

@@ -135,24 +135,37 @@ impl Registry {
         }
     }
 
-    fn insert_version(&mut self, subject: &str, number: i32, id: i32, fields: SchemaFields) {
+    pub(crate) fn insert_version(
+        &mut self,
+        subject: &str,
+        number: i32,
+        id: i32,
+        fields: SchemaFields,
+    ) {
         let context = subject::context(subject);
         let is_deleted = fields.deleted.unwrap_or(false);
         let stated_guid = fields.stated_guid();
         let definition = fields.into_definition();
         let digest = definition.digest();
         let guid = stated_guid.unwrap_or(digest);
-        let shared = self
-            .with_id(id)
-            .find(|it| {
-                it.schema.guid == guid
-                    && it.context() == context
-                    && it.schema.definition == definition
-            })
-            .map(|it| Arc::clone(&it.schema));
         let known = self.subjects.get_key_value(subject);
+        let subject: Arc<str> = known.map_or_else(|| subject.into(), |(name, _)| Arc::clone(name));
+        // The subjects of a context are adjacent in the index, so other contexts are not searched.
+        let entry = (id, (Arc::clone(&subject), number));
+        let shared = [
+            self.by_id.range(..&entry).next_back(),
+            self.by_id.range(&entry..).next(),
+        ]
+        .into_iter()
+        .flatten()
+        .filter(|(other, _)| *other == id)
+        .filter_map(|(_, (subject, number))| self.version(subject, *number))
+        .find(|it| {
+            it.schema.guid == guid && it.context() == context && it.schema.definition == definition
+        })
+        .map(|it| Arc::clone(&it.schema));
         let version = Version {
-            subject: known.map_or_else(|| subject.into(), |(name, _)| Arc::clone(name)),
+            subject,
             number,
             id,
             is_deleted,
@@ -166,7 +179,7 @@ impl Registry {
         };
         self.note_id(context, id);
         self.bytes += version.bytes();
-        self.by_id.insert((id, version.name()));
+        self.by_id.insert(entry);
         self.by_digest.extend([(digest, id), (guid, id)]);
         self.referrers.extend(version.references());
         let versions = self

@@ -47,6 +47,7 @@ use milena_api::gateway::{
     StaticConfig, Transactions,
 };
 use milena_api::growth_memory::GrowthMemory;
+use milena_api::registry_link::RegistryLink;
 use milena_api::sasl::{Authenticated, Authenticator, ClusterUsers, MovedLogin, TokenKeys};
 use milena_api::table::request_times;
 use milena_api::throttling::ClientQuotas;
@@ -93,6 +94,7 @@ pub(super) struct AcceptorParts {
     pub(super) transactions: TransactionRouter,
     pub(super) share_state: ShareStateAccess,
     pub(super) schema_log: SchemaLog,
+    pub(super) registry: Option<Arc<RegistryLink>>,
     pub(super) shares: ShareDelivery,
     pub(super) clock: Clock,
     pub(super) limits: DataLimits,
@@ -253,6 +255,7 @@ impl ConnectionAcceptor {
             transactions: Rc::new(transactions),
             share_state: parts.share_state,
             schema_log: parts.schema_log,
+            registry: parts.registry,
             shares: parts.shares,
             loggers: Rc::new(Levels(parts.log_levels)),
             listeners: Rc::new(listeners),

@@ -56,7 +56,8 @@ pub(super) fn start(
         keep_alive: true,
         ..ServerOptions::default()
     };
-    server.start(options, in_process.shutdown.clone(), move |address| {
+    let shutdown = in_process.shutdown.clone();
+    let site = move |address| -> Rc<dyn Site> {
         milena_platform::process::lower_thread_priority();
         log::info!("the web console is served at {}", config.url(address));
         let (public_origin, base_path) = config
@@ -66,6 +67,7 @@ pub(super) fn start(
         let settings = Settings {
             node_id: in_process.broker.0,
             cluster_id: parts.facts.cluster_id.clone(),
+            has_registry: parts.registry.is_some(),
             public_origin,
             base_path: base_path.unwrap_or_default(),
             trusted_proxies: config.trusted_proxies,
@@ -83,7 +85,8 @@ pub(super) fn start(
         );
         tokio::task::spawn_local(console.clone().run());
         Rc::new(ConsoleSite(console))
-    });
+    };
+    server.start(options, shutdown, || site);
 }
 
 struct ConsoleSite(Console);

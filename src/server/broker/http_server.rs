@@ -15,6 +15,7 @@ use tokio::task::LocalSet;
 use super::StartError;
 use super::world::World;
 use crate::monitoring::HttpPort;
+use milena_api::registry_link::RegistryLink;
 use milena_config::console::Https;
 use milena_config::{Address, ServerConfig};
 use milena_net::Shutdown;
@@ -39,6 +40,7 @@ pub(super) struct Names {
 pub(super) struct Sites {
     pub(super) console: HttpServer,
     pub(super) registry: HttpServer,
+    pub(super) registry_link: Option<Arc<RegistryLink>>,
 }
 
 impl Sites {
@@ -106,20 +108,20 @@ impl HttpServer {
         })
     }
 
-    /// Binds the port and starts the thread, which runs until `shutdown` begins. `site` is called on
-    /// that thread with the bound address.
-    pub(super) fn start(
+    /// Binds the port and starts the thread, which runs until `shutdown` begins. `prepare` is called
+    /// on that thread at once, and its result with the address once the port is open.
+    pub(super) fn start<S: FnOnce(SocketAddr) -> Rc<dyn Site> + 'static>(
         &mut self,
         options: ServerOptions,
         shutdown: Shutdown,
-        site: impl FnOnce(SocketAddr) -> Rc<dyn Site> + Send + 'static,
+        prepare: impl FnOnce() -> S + Send + 'static,
     ) {
         let Some(endpoint) = self.endpoint.take() else {
             return;
         };
         let listener = endpoint.port.bind();
         if endpoint.is_simulated {
-            actix_rt::spawn(endpoint.serve(listener, options, shutdown, site));
+            actix_rt::spawn(endpoint.serve(listener, options, shutdown, prepare));
             return;
         }
         let Names { short, purpose, .. } = endpoint.names;
@@ -132,7 +134,10 @@ impl HttpServer {
             {
                 Ok(runtime) => {
                     let tasks = LocalSet::new();
-                    tasks.block_on(&runtime, endpoint.serve(listener, options, shutdown, site));
+                    tasks.block_on(
+                        &runtime,
+                        endpoint.serve(listener, options, shutdown, prepare),
+                    );
                     // The tasks may use the runtime while they are dropped.
                     let _context = runtime.enter();
                     drop(tasks);
@@ -159,13 +164,14 @@ impl HttpServer {
 }
 
 impl Endpoint {
-    async fn serve(
+    async fn serve<S: FnOnce(SocketAddr) -> Rc<dyn Site>>(
         self,
         listener: Option<Listener>,
         mut options: ServerOptions,
         shutdown: Shutdown,
-        site: impl FnOnce(SocketAddr) -> Rc<dyn Site>,
+        prepare: impl FnOnce() -> S,
     ) {
+        let site = prepare();
         let Some(listener) = self.port.or_retry(listener, &shutdown).await else {
             return;
         };

@@ -6,6 +6,8 @@
 #[cfg(any(test, feature = "registry"))]
 pub(super) mod service;
 
+use std::sync::Arc;
+
 use actix::Recipient;
 
 use super::StartError;
@@ -17,6 +19,7 @@ use milena_actors::partition::host::{HostIndex, PartitionRouter};
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::placement::Placement;
 use milena_actors::schema_log::SchemaLog;
+use milena_api::registry_link::RegistryLink;
 use milena_config::ServerConfig;
 use milena_config::registry::{ENABLE, LISTENER, TLS_NAME};
 use milena_net::NetError;
@@ -43,6 +46,12 @@ pub(super) fn load(config: &ServerConfig, world: &World) -> Result<HttpServer, S
             },
         }),
     }
+}
+
+pub(super) fn link(config: &ServerConfig, server: &HttpServer) -> Option<Arc<RegistryLink>> {
+    config
+        .registry()
+        .map(|_| Arc::new(RegistryLink::new(Arc::clone(&server.address))))
 }
 
 /// Starts one host per arbiter, and returns their metadata listeners.

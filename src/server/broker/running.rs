@@ -245,6 +245,7 @@ impl Running {
             controller: self.quorum.controller.downgrade(),
             clock: world.clock,
             token_keys: Default::default(),
+            registry: self.sites.registry_link.clone(),
             peers: Peers {
                 cluster_id: self.disks.cluster_id.clone(),
                 network: world.to_brokers(config, environment),
@@ -293,6 +294,7 @@ impl Running {
             transactions: self.transactions.clone(),
             share_state: self.share_state.clone(),
             schema_log: self.schema_log.clone(),
+            registry: self.sites.registry_link.clone(),
             shares: self.shares.clone(),
             clock,
             limits: connection_acceptor::data_limits(config),

@@ -264,7 +264,12 @@ impl PartitionHandle {
             let why = "only the broker can write to an internal topic".to_owned();
             return Err(AppendError::Refused(why));
         }
-        Ok((key, self.settings(&image, topic)))
+        let settings = self.settings(&image, topic);
+        if settings.validates_schemas() {
+            let why = "a PartitionHandle cannot append to a topic that validates schema ids; use a producer";
+            return Err(AppendError::Refused(why.to_owned()));
+        }
+        Ok((key, settings))
     }
 
     /// Returns the topic's `max.message.bytes`.

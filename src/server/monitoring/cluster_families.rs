@@ -53,6 +53,14 @@ pub(super) fn of_controller(
         text.family(name, Kind::Gauge, help);
         text.value("", value);
     };
+    if let Some(registry) = &view.registry {
+        let help = "1 if this broker's schema registry is current and its port is open";
+        gauge(
+            "milena_schema_registry_up",
+            help,
+            registry.status().is_ok().into(),
+        );
+    }
     if let Some(quorum) = quorum {
         let leads = quorum.leader == Some(view.broker);
         let counts = if leads {

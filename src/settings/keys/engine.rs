@@ -171,6 +171,11 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(0)
         .doc("The memory for the schema registry's schemas and settings, in bytes; 0 is a sixteenth of `milena.memory.bytes`. Above it, the registry accepts only deletions.")
         .deviates(MILENA_SPECIFIC),
+    int("milena.registry.id.min", "1")
+        .at_least(1)
+        .cluster_wide()
+        .doc("The lowest id that the schema registry gives to a new schema. Raise it if schemas were lost whose ids may be in records. `milena storage restore` does so.")
+        .deviates(MILENA_SPECIFIC),
     int("milena.lag.interval.ms", "10000")
         .at_least(10)
         .doc("How often consumer group lag is sampled for the metrics and the web console, in milliseconds. Whether a group is reported as stopped or stalled is decided from the last ten commits that were observed.")

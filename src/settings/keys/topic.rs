@@ -6,6 +6,14 @@
 use super::entry::{PRODUCED_ONLY, boolean, double, int, list, long, string, unset};
 use crate::config_key::{ConfigKey, ConfigType};
 
+const CONFLUENT_SPECIFIC: &str =
+    "Apache Kafka does not have this key, so DescribeConfigs returns it only if it is set.";
+const STRATEGIES: &[&str] = &[
+    "io.confluent.kafka.serializers.subject.TopicNameStrategy",
+    "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy",
+    "io.confluent.kafka.serializers.subject.RecordNameStrategy",
+];
+
 pub(super) const KEYS: &[ConfigKey] = &[
     list("cleanup.policy", "delete")
         .list_of(&["compact", "delete"])
@@ -28,6 +36,20 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .between(-131_072, 22)
         .synonym("compression.zstd.level")
         .doc("The level at which the broker compresses if `compression.type=zstd`. Higher levels give smaller batches and cost more CPU."),
+    boolean("confluent.key.schema.validation", "false")
+        .doc("Whether a produced batch is rejected unless each key is null or has the id of a schema in Milena's registry. The data after the id is not checked.")
+        .deviates(CONFLUENT_SPECIFIC),
+    string("confluent.key.subject.name.strategy", STRATEGIES[0])
+        .one_of(STRATEGIES)
+        .doc("The subjects whose ids `confluent.key.schema.validation` accepts: `TOPIC-key` with `TopicNameStrategy`, those that start with `TOPIC-` with `TopicRecordNameStrategy`, and all with `RecordNameStrategy`.")
+        .deviates(CONFLUENT_SPECIFIC),
+    boolean("confluent.value.schema.validation", "false")
+        .doc("Whether a produced batch is rejected unless each value is null or has the id of a schema in Milena's registry. The data after the id is not checked.")
+        .deviates(CONFLUENT_SPECIFIC),
+    string("confluent.value.subject.name.strategy", STRATEGIES[0])
+        .one_of(STRATEGIES)
+        .doc("The subjects whose ids `confluent.value.schema.validation` accepts: `TOPIC-value` with `TopicNameStrategy`, those that start with `TOPIC-` with `TopicRecordNameStrategy`, and all with `RecordNameStrategy`.")
+        .deviates(CONFLUENT_SPECIFIC),
     long("delete.retention.ms", "86400000")
         .at_least(0)
         .synonym("log.cleaner.delete.retention.ms")

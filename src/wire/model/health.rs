@@ -41,11 +41,12 @@ pub mod kind {
     pub const NO_REDUNDANCY: &str = "no-redundancy";
     pub const RECORDS_TRUNCATED: &str = "records-truncated";
     pub const WEAK_SETTINGS: &str = "weak-settings";
+    pub const SCHEMA_REGISTRY: &str = "schema-registry";
     pub const REASSIGNMENT: &str = "reassignment";
     pub const MAINTENANCE: &str = "maintenance";
 
     /// The kinds that a check may ignore. A stale view invalidates every other result.
-    pub const IGNORABLE: [&str; 14] = [
+    pub const IGNORABLE: [&str; 15] = [
         BROKER_FENCED,
         BROKER_UNRESPONSIVE,
         BROKER_NOT_READY,
@@ -60,6 +61,7 @@ pub mod kind {
         NO_REDUNDANCY,
         RECORDS_TRUNCATED,
         WEAK_SETTINGS,
+        SCHEMA_REGISTRY,
     ];
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::schema_ids::{self, Rejection, Uses};
 use crate::data::partition_queries::find_permitted;
 use crate::data_path::{DataPath, find_led_partition};
 use crate::errors;
@@ -51,6 +52,7 @@ struct Batch {
     rules: ProduceRules,
     record_bytes_max: usize,
     in_transaction: bool,
+    schemas: Option<Arc<schema_ids::Rules>>,
 }
 
 /// The result of a validation.
@@ -62,6 +64,8 @@ pub(super) struct Validated {
     sources: Vec<(usize, Bytes)>,
     /// The bytes that recompression has added.
     growth: usize,
+    /// The schema ids of the batches in `valid`, up to the last one that has any.
+    schema_uses: Vec<Uses>,
 }
 
 /// Why a slice was not validated. Earlier slices may have been written.
@@ -76,6 +80,39 @@ pub(super) enum SliceError {
 }
 
 impl Validated {
+    /// Turns the batches of `valid` that have a verdict into rejections.
+    fn reject(&mut self, verdicts: Vec<Option<Rejection>>) {
+        let results = self.rejections.iter_mut().filter(|it| it.is_none());
+        let mut verdicts = results.zip(verdicts);
+        self.valid.retain(|((_, index), _)| {
+            let Some((result, Some(verdict))) = verdicts.next() else {
+                return true;
+            };
+            *result = Some(match verdict {
+                Rejection::Invalid(invalid) => refuse(*index, &invalid),
+                // Clients retry this code without refreshing their metadata.
+                Rejection::RegistryUnavailable => {
+                    let message =
+                        "the schema registry is unavailable, so a schema id cannot be validated";
+                    PartitionResult::failed(
+                        *index,
+                        ErrorCode::NotEnoughReplicas,
+                        Some(message.to_owned()),
+                    )
+                }
+            });
+            false
+        });
+    }
+
+    /// Whether the client will send a rejected batch again.
+    pub(super) fn defers_batch(&self) -> bool {
+        self.rejections
+            .iter()
+            .flatten()
+            .any(|it| it.error_code == ErrorCode::NotEnoughReplicas)
+    }
+
     /// Passes `memory` to the rewritten batches, which hold it until the logs drop them. Like the
     /// memory of a frame, it does not wait for replicas.
     fn charge(&mut self, mut memory: Reserved) {
@@ -95,7 +132,12 @@ impl Admission<'_> {
             let topic = self.topic(&image, key).map(|topic| {
                 let settings = data.settings(&image, topic);
                 let rules = data.produce_rules(&settings, self.api_version);
-                (topic, rules, settings.record_bytes_max())
+                (
+                    topic,
+                    rules,
+                    settings.record_bytes_max(),
+                    schema_ids::Rules::of(&topic.name, &settings),
+                )
             });
             batches.extend(
                 partitions
@@ -106,7 +148,7 @@ impl Admission<'_> {
                             current_leader,
                             ..PartitionResult::failed(partition.index, error, None)
                         };
-                        let (topic, rules, record_bytes_max) =
+                        let (topic, rules, record_bytes_max, schemas) =
                             topic.clone().map_err(|error| failed((error, None)))?;
                         find_led_partition(topic, partition.index, self.gateway.config.broker_id)
                             .map_err(failed)?;
@@ -116,6 +158,7 @@ impl Admission<'_> {
                             rules,
                             record_bytes_max,
                             in_transaction: self.in_transaction == Ok(true),
+                            schemas,
                         })
                     }),
             );
@@ -143,7 +186,7 @@ impl Batches {
     pub(super) fn validate_if_quick(&self, data: &DataPath) -> Option<Validated> {
         let work = self.0.iter().flatten().map(Batch::usual_work);
         let work = work.fold(0, usize::saturating_add);
-        if work > QUICK_WORK_MAX {
+        if work > QUICK_WORK_MAX || self.0.iter().flatten().any(|it| it.schemas.is_some()) {
             return None;
         }
         // Only decompression shows the real ratio, so it stops where the work would be too much.
@@ -163,9 +206,10 @@ impl Batches {
     /// that remain, if any.
     pub(super) async fn validate_slice(
         mut self,
-        data: &DataPath,
+        gateway: &Gateway,
         context: &RequestContext,
     ) -> Result<(Validated, Option<Batches>), SliceError> {
+        let data = &gateway.data;
         let mut reserved = None;
         let (mut validated, memory) = loop {
             let validated;
@@ -184,12 +228,14 @@ impl Batches {
             );
         };
         self.0.drain(..validated.rejections.len());
+        let verdicts = schema_ids::check(gateway.registry.as_deref(), &validated.schema_uses).await;
         // Other batches may have been appended meanwhile, with later times.
         let now = data.clock.wall();
         for (_, batch) in &mut validated.valid {
             batch.renew_log_append_time(now);
         }
         validated.charge(memory);
+        validated.reject(verdicts);
         Ok((validated, Some(self).filter(|rest| !rest.0.is_empty())))
     }
 
@@ -232,9 +278,19 @@ impl Batches {
         let mut rejections = Vec::with_capacity(self.0.len());
         let mut sources = Vec::new();
         let mut growth = 0;
+        let mut schema_uses = Vec::new();
+        let mut id_count = 0;
         for batch in &self.0 {
             let result = batch.as_ref().map_err(Clone::clone).and_then(|batch| {
                 let stored = batch.validate(ratio_max, scratch)?;
+                if let Some(rules) = &batch.schemas {
+                    let uses = rules
+                        .collect(&stored, scratch)
+                        .map_err(|invalid| refuse(batch.key.1, &invalid))?;
+                    id_count += uses.len();
+                    schema_uses.resize_with(valid.len(), Uses::new);
+                    schema_uses.push(uses);
+                }
                 if stored.bytes.as_ptr() != batch.bytes.as_ptr() {
                     sources.push((valid.len(), batch.bytes.clone()));
                     growth += stored.bytes.len().saturating_sub(batch.bytes.len());
@@ -243,7 +299,7 @@ impl Batches {
                 Ok(())
             });
             rejections.push(result.err());
-            if is_enough(growth) {
+            if is_enough(growth) || id_count >= schema_ids::IDS_MAX {
                 break;
             }
         }
@@ -252,6 +308,7 @@ impl Batches {
             rejections,
             sources,
             growth,
+            schema_uses,
         }
     }
 }

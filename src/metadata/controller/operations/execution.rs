@@ -144,7 +144,7 @@ impl Planner<'_, '_> {
     /// which a new cluster would create them at their present replication factor.
     fn raise_internal_min_isr(&mut self, topics: Option<&[String]>) {
         let is_selected = |name: &&str| topics.is_none_or(|all| all.iter().any(|it| it == name));
-        for name in internal_topics::NAMES.into_iter().filter(is_selected) {
+        for name in internal_topics::names(self.image()).filter(is_selected) {
             let Some(topic) = self.image().topic(name) else {
                 continue;
             };

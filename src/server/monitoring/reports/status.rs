@@ -173,6 +173,7 @@ impl Reporter {
                 .silent_followers(&view.image.load(), fetch_timeout),
             problem: self.health.ready(Some(view)).err(),
             directories: view.directories().await,
+            registry: view.registry.as_ref().map(|it| it.status()),
             replica,
         }
     }

@@ -9,17 +9,19 @@ use bytes::Bytes;
 
 use crate::broker::connection_acceptor::AcceptorParts;
 use crate::monitoring::{ClusterReports, Reporter};
-use milena_actors::partition::settings::SettingsSource;
 use milena_actors::schema_log::{
     Chunk, Position, REQUEST_BYTES_MAX, Record, Request, Response, SchemaLog, TIMEOUT,
 };
 use milena_api::gateway::{Controller, StaticConfig};
 use milena_api::internal_topics;
 use milena_api::node_report::read_node_response;
+use milena_config::registry::ID_MIN;
 use milena_metadata::Image;
+use milena_metadata::effective_config::EffectiveConfig;
 use milena_metadata::internal_topics::{REGISTRY_OWNS, SCHEMAS, is_owned_by_registry};
 use milena_net::connector::{CallError, EncodedRequest, SCHEMA_LOG};
 use milena_registry::{ApiError, Code};
+use milena_settings::key;
 use milena_wire::codec;
 use milena_wire::model::{BrokerId, Offset};
 
@@ -28,7 +30,6 @@ const RESPONSE_TIMEOUT: Duration = TIMEOUT.saturating_add(Duration::from_secs(1)
 pub(super) struct Leader {
     image: Arc<ArcSwap<Image>>,
     facts: Arc<StaticConfig>,
-    settings: SettingsSource,
     controller: Controller,
     reporter: Reporter,
     local: SchemaLog,
@@ -42,7 +43,7 @@ impl Leader {
         Leader {
             image: Arc::clone(&parts.image),
             facts: Arc::clone(&parts.facts),
-            settings: Arc::clone(&parts.settings),
+
             controller: Controller(parts.controller.clone()),
             reporter: parts.reporter.clone(),
             local: parts.schema_log.clone(),
@@ -97,30 +98,23 @@ impl Leader {
                 },
             );
         };
-        let alter =
-            format!("milena configs --alter --topic {SCHEMAS} --add-config cleanup.policy=compact");
-        let message = if !is_owned_by_registry(&image, SCHEMAS) {
-            format!(
-                "This registry is read-only, because another one may own {SCHEMAS}. Stop that, and run: {alter},flush.messages=1,{REGISTRY_OWNS}=true"
-            )
-        } else if (self.settings)(&image, SCHEMAS).deletes {
-            format!(
-                "This registry is read-only, because retention could delete schemas. Run: {alter}"
-            )
-        } else {
-            let writer = self.facts.broker_id;
-            return Ok(self
-                .call(
-                    &self.writers,
-                    Request::Append {
-                        writer,
-                        end,
-                        records,
-                    },
-                )
-                .await);
+        if !is_owned_by_registry(&image, SCHEMAS) {
+            return Err(Code::NotPermitted.because(format!(
+                "This registry is read-only, because another one may own {SCHEMAS}. Stop that, and run: milena configs --alter --topic {SCHEMAS} --add-config cleanup.policy=compact,flush.messages=1,{REGISTRY_OWNS}=true"
+            )));
+        }
+        let writer = self.facts.broker_id;
+        let request = Request::Append {
+            writer,
+            end,
+            records,
         };
-        Err(Code::NotPermitted.because(message))
+        Ok(self.call(&self.writers, request).await)
+    }
+
+    pub(super) fn id_min(&self) -> i32 {
+        EffectiveConfig::of_broker(&self.image.load(), &self.facts.tables, self.facts.broker_id)
+            .read(key!(ID_MIN))
     }
 
     async fn call(&self, peers: &ClusterReports, request: Request) -> Response {

@@ -13,11 +13,15 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::leader::Leader;
 use super::unavailable;
 use milena_actors::schema_log::{Chunk, Position};
+use milena_api::registry_link::RegistryLink;
 use milena_metadata::internal_topics::SCHEMAS;
 use milena_registry::{ApiError, Registry};
 use milena_wire::model::{TopicPartition, shown};
 use milena_wire::record::ConsumerRecords;
 
+const LOADING: &str = "it is still reading its topic";
+/// How long the log must have been unavailable before the last known state is served.
+pub(super) const STALE_AFTER: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// An outage is logged after this time, which a failover does not reach.
@@ -122,7 +126,7 @@ impl Replica {
         self.state.borrow()
     }
 
-    pub(super) fn unavailable_since(&self) -> Option<Instant> {
+    fn unavailable_since(&self) -> Option<Instant> {
         self.outage.borrow().as_ref().map(|(since, _)| *since)
     }
 
@@ -139,21 +143,30 @@ impl Replica {
         }
         let outage = self.outage.borrow();
         Err(unavailable(
-            outage
-                .as_ref()
-                .map_or("it is still reading its topic", |(_, reason)| reason),
+            outage.as_ref().map_or(LOADING, |(_, reason)| reason),
         ))
     }
 
+    /// Like [`Replica::sync`], but returns `false` once an outage has lasted for [`STALE_AFTER`].
+    pub(super) async fn try_sync(&self) -> bool {
+        self.sync(self.unavailable_since().unwrap_or_else(Instant::now) + STALE_AFTER)
+            .await
+            .is_ok()
+    }
+
     /// Keeps the state current. Never returns.
-    pub(super) async fn follow(&self, leader: &Leader) {
+    pub(super) async fn follow(&self, leader: &Leader, link: &RegistryLink) {
         let mut has_warned = false;
+        link.set_outage(Some(LOADING.to_owned()));
         loop {
             self.started.set(self.started.get() + 1);
             let since = self.unavailable_since().unwrap_or_else(Instant::now);
             let result = self.catch_up(leader).await;
             self.outage
                 .replace(result.clone().err().map(|reason| (since, reason)));
+            if result.is_ok() || since.elapsed() >= STALE_AFTER {
+                link.set_outage(result.clone().err());
+            }
             match result {
                 Ok(()) => {
                     self.confirmed.send_replace(self.started.get());

@@ -1,0 +1,150 @@
+//! Reaches the schema registry with the caller's rights, and decodes and encodes records with it.
+
+use std::cell::{OnceCell, RefCell};
+use std::rc::Rc;
+
+use crate::context::Context;
+use crate::displayed::Content;
+use crate::error::{PageError, Result};
+use crate::params::link;
+use milena_client::{Admin, ClientError};
+use milena_registry::client::{self, Client, Decoded, Decoder, Error, Response, Transport};
+use milena_wire::model::ErrorCode;
+use milena_wire::record::ConsumerRecord;
+use milena_wire::record::schema_id::{Part, SchemaId};
+
+/// Carries the requests of a registry client over the connections to the brokers.
+#[derive(Clone)]
+pub struct BrokerTransport(pub Admin);
+
+impl Transport for BrokerTransport {
+    async fn send(&self, line: &str, body: &str, may_change: bool) -> client::Result<Response> {
+        self.0
+            .call_registry(line, body, may_change)
+            .await
+            .map_err(|error| match error {
+                ClientError::Undecided(_) => Error::UnknownOutcome(error.to_string()),
+                ClientError::Refused {
+                    code: ErrorCode::UnsupportedVersion,
+                    message,
+                } => Error::Absent(message.unwrap_or_default()),
+                _ => Error::Unavailable(format!("the schema registry is unavailable: {error}")),
+            })
+    }
+}
+
+impl From<Error> for PageError {
+    fn from(error: Error) -> PageError {
+        let kind = match (&error, error.status()) {
+            (Error::UnknownOutcome(_), _) => PageError::UnknownOutcome,
+            (_, None) => PageError::Unavailable,
+            (_, Some(403)) => PageError::Denied,
+            (_, Some(404)) => PageError::NotFound,
+            _ => PageError::Invalid,
+        };
+        kind(error.to_string())
+    }
+}
+
+pub(crate) fn client(cx: &Context) -> Result<Client<BrokerTransport>> {
+    if !cx.state.settings.has_registry {
+        let message = "The schema registry is off. Start the brokers with --registry, or with milena.registry.enable=true.";
+        return Err(PageError::NotFound(message.to_owned()));
+    }
+    Ok(Client(BrokerTransport(cx.admin()?)))
+}
+
+/// The schemas that one request has looked up.
+#[derive(Default)]
+pub(crate) struct Schemas {
+    decoder: OnceCell<Option<Decoder<BrokerTransport>>>,
+    /// After one failure, the other records of the request do not wait for the registry.
+    outage: RefCell<Option<Error>>,
+}
+
+impl Schemas {
+    /// Returns `None` if the part has no schema id.
+    pub(crate) async fn decode(
+        &self,
+        cx: &Context,
+        record: &ConsumerRecord,
+        part: Part,
+    ) -> Option<Content> {
+        let stored = part.select(&record.key, &record.value);
+        SchemaId::split(
+            record.header(part.id_header()).map(|it| &**it),
+            stored.as_ref()?,
+        )?;
+        let create = || Some(Decoder::new(client(cx).ok()?, Rc::clone(&cx.state.codecs)));
+        let decoder = self.decoder.get_or_init(create).as_ref()?;
+        // A record can take long, and all requests share this thread.
+        tokio::task::yield_now().await;
+        let outage = self.outage.borrow().clone();
+        let result = match outage {
+            Some(error) => Err(error),
+            None => Box::pin(decoder.decode(record, part)).await,
+        };
+        let mut content = Content::from(stored.clone());
+        match result.transpose()? {
+            Ok(Decoded { id, kind, json }) => {
+                let target = link(
+                    "/schema",
+                    &[
+                        ("id", &id.to_string()),
+                        ("subject", &part.subject(&record.topic)),
+                    ],
+                );
+                content.schema = kind.map(|kind| (kind.name(), target));
+                match json {
+                    Ok(json) => content.bytes = Some(json.into()),
+                    Err(reason) => content.problem = Some(reason),
+                }
+            }
+            Err(error) => {
+                content.problem = Some(error.to_string());
+                self.outage.replace(Some(error));
+            }
+        }
+        Some(content)
+    }
+
+    /// Fails if a record was not decoded because of an outage.
+    pub(crate) fn check_available(&self) -> Result<()> {
+        self.outage.borrow().as_ref().map_or(Ok(()), |error| {
+            Err(PageError::Unavailable(format!(
+                "Records cannot be searched without their schemas: {error}"
+            )))
+        })
+    }
+
+    pub(crate) fn forget_failures(&self) {
+        self.outage.take();
+        if let Some(Some(decoder)) = self.decoder.get() {
+            decoder.forget_failures();
+        }
+    }
+}
+
+pub(crate) async fn has_subject(cx: &Context, subject: &str) -> bool {
+    match client(cx) {
+        Ok(client) => client.versions(subject, false).await.is_ok(),
+        Err(_) => false,
+    }
+}
+
+/// Encodes a part with the schema that the produce form selects.
+pub(crate) async fn encode(cx: &Context, topic: &str, part: Part, json: &[u8]) -> Result<Vec<u8>> {
+    let name = part.name();
+    let text =
+        |field| Some(cx.params.get(&format!("{name}-{field}")).trim()).filter(|it| !it.is_empty());
+    let subject = text("subject").map_or_else(|| part.subject(topic), str::to_owned);
+    let version = cx.params.optional_number(&format!("{name}-version"))?;
+    let encoder = client(cx)?
+        .encoder(&subject, version, text("message"))
+        .await?;
+    encoder.encode(json).map_err(|error| {
+        PageError::invalid(format!(
+            "The {name} does not match the schema of {subject}: {error}."
+        ))
+    })
+}

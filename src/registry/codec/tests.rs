@@ -1,0 +1,164 @@
+//! Tests the conversions. The client suite `registry` compares them with real serializers.
+
+use proptest::prelude::*;
+use prost_reflect::prost::encoding::bytes::encode as encode_field;
+
+use super::*;
+use crate::parser_checks::{self, definition};
+use crate::schema::SchemaType::{self, Avro, Json, Protobuf};
+
+const SEEDS: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../tests/fixtures/parsers/schemas"
+);
+
+fn codec(kind: SchemaType, text: &str) -> Codec {
+    Codec::new(&definition(kind, text), &[]).unwrap()
+}
+
+/// Returns the schema and the record of a seed input.
+fn example(kind: SchemaType, name: &str) -> (Codec, String) {
+    let text = std::fs::read_to_string(format!("{SEEDS}/{name}")).unwrap();
+    let (schema, record) = text.trim().split_once('\n').unwrap();
+    (codec(kind, schema), record.to_owned())
+}
+
+fn encode(codec: &Codec, json: &str) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    codec
+        .encode(json.as_bytes(), None, &mut bytes)
+        .map(|()| bytes)
+}
+
+#[test]
+fn a_record_survives_the_round_trip_and_a_wrong_one_gets_the_path_and_the_reason() {
+    #[rustfmt::skip]
+    let cases: [(_, _, &[_]); 4] = [
+        (Avro, "avro", &[
+            (r#""id""#, r#""Id""#, "Id: the schema has no such field, but id, note"),
+            (r#""state":"PAID","#, "", "state: the field is missing"),
+            ("PAID", "paid", r#"state: "paid" is not one of NEW, PAID"#),
+            ("12.50", "12.505", "total: expected a decimal of at most 9 digits, 2"),
+            ("999Z", "9991Z", "at: expected an integer, or text such as"),
+            ("1.5", "1e999", "weights[0]: expected double"),
+            (":null", r#":{"id":1.5}"#, "next.id: expected long, but found 1.5"),
+        ]),
+        (Protobuf, "protobuf", &[("zero", "one", "message shop.Order: unrecognized field name 'one'")]),
+        (Protobuf, "proto2", &[(r#""a":0,"#, "", "a: the required field is missing")]),
+        (Json, "json", &[
+            (r#""id":1.0"#, r#""id":9007199254740993"#, r#"id: 9007199254740993 violates "maximum""#),
+            (r#""id":1.0,"#, "", "id: the required property is missing"),
+            (r#""b""#, r#""B""#, r#"tags[1]: "B" violates "pattern""#),
+            (r#""b""#, r#""a""#, r#"tags: ["a","a"] violates "uniqueItems""#),
+            ("12.50", "12.505", "total: "),
+            (r#""state":1.0,"#, "", "x-a: the schema does not allow it"),
+        ]),
+    ];
+    for (kind, name, faults) in cases {
+        let (codec, record) = example(kind, name);
+        let bytes = encode(&codec, &record).unwrap();
+        assert_eq!(codec.decode(None, &bytes).unwrap(), record);
+        codec.decode(None, &bytes[..bytes.len() - 1]).unwrap_err();
+        codec
+            .decode(None, &[&bytes[..], &[0]].concat())
+            .unwrap_err();
+        for (right, wrong, expected) in faults {
+            let error = encode(&codec, &record.replace(right, wrong))
+                .unwrap_err()
+                .to_string();
+            assert!(error.starts_with(expected), "{error}");
+        }
+    }
+}
+
+#[test]
+fn avro_values_have_the_bytes_of_the_specification() {
+    let decimal = r#"{"type":"bytes","logicalType":"decimal","precision":4,"scale":1}"#;
+    let fixed = r#"{"type":"fixed","name":"F","size":2,"logicalType":"decimal","precision":4}"#;
+    let defaults =
+        r#"{"type":"record","name":"R","fields":[{"name":"a","type":"int","default":-2}]}"#;
+    for (schema, json, bytes) in [
+        (r#""string""#, "12", &b"\x0412"[..]),
+        (r#"["null","int"]"#, r#"{"int":64}"#, &[2, 0x80, 1]),
+        (r#"["string","int"]"#, "1", &[2, 2]),
+        (defaults, "{}", &[3]),
+        (decimal, "-0.00", &[2, 0]),
+        (decimal, "12.8", &[4, 0, 0x80]),
+        (decimal, r#""-1.28e1""#, &[2, 0x80]),
+        (fixed, "-1", &[0xff, 0xff]),
+        (fixed, "1e3", &[3, 0xe8]),
+    ] {
+        assert_eq!(encode(&codec(Avro, schema), json).unwrap(), bytes, "{json}");
+    }
+    let blocks = codec(Avro, r#"{"type":"array","items":"int"}"#).decode(None, &[1, 2, 2, 2, 4, 0]);
+    assert_eq!(blocks.unwrap(), "[1,2]");
+}
+
+#[test]
+fn protobuf_messages_are_selected_by_indexes_and_merged() {
+    let codec = codec(
+        Protobuf,
+        "syntax = 'proto3'; message A {} message B { message C { C c = 1; oneof o { int32 x = 2; int32 y = 3; } } }",
+    );
+    let mut bytes = Vec::new();
+    codec
+        .encode(br#"{"x":1}"#, Some("B.C"), &mut bytes)
+        .unwrap();
+    assert_eq!(bytes, [4, 2, 0, 0x10, 1]);
+    let payload = [0x0a, 2, 0x18, 1, 0x0a, 2, 0x20, 9, 0x18, 1, 0x10, 2];
+    assert_eq!(
+        codec.decode(Some(&bytes[..3]), &payload).unwrap(),
+        r#"{"c":{"y":1,"@unknownFields":[4]},"x":2}"#
+    );
+    codec.decode(None, &[2, 4]).unwrap_err();
+}
+
+#[test]
+fn endless_and_deep_records_reach_a_limit() {
+    let field = |number, bytes: &[u8]| {
+        let mut out = Vec::new();
+        encode_field(number, &bytes.to_vec(), &mut out);
+        out
+    };
+    let (order, _) = example(Protobuf, "protobuf");
+    let any = (0..500).fold(Vec::new(), |inner, _| {
+        [field(1, b"/google.protobuf.Any"), field(2, &inner)].concat()
+    });
+    let endless = codec(
+        Avro,
+        r#"{"type":"record","name":"R","fields":[{"name":"r","type":["R"],"default":{}}]}"#,
+    );
+    let doubling = codec(Json, r##"{"items":{"allOf":[{"$ref":"#"},{"$ref":"#"}]}}"##);
+    for error in [
+        codec(Avro, r#"{"type":"array","items":"null"}"#)
+            .decode(None, b"\xfe\xff\xff\xff\xff\x01")
+            .err(),
+        endless.decode(None, &[0; 500]).err(),
+        encode(&endless, "{}").err(),
+        order.decode(Some(&[0]), &field(10, &any)).err(),
+        order
+            .decode(
+                Some(&[0]),
+                &(0..500).fold(Vec::new(), |it, _| field(11, &it)),
+            )
+            .err(),
+        order.decode(Some(&[0]), &[8, 1].repeat(400_000)).err(),
+        encode(&codec(Json, r##"{"anyOf":[{"$ref":"#"},{}]}"##), "1").err(),
+        encode(&doubling, &("[".repeat(30) + &"]".repeat(30))).err(),
+    ] {
+        assert!(matches!(error, Some(PayloadError::Limit(_))), "{error:?}");
+    }
+}
+
+#[test]
+fn mutations_of_the_fuzzers_seeds_keep_its_properties() {
+    for file in std::fs::read_dir(SEEDS).unwrap() {
+        let seed = std::fs::read(file.unwrap().path()).unwrap();
+        parser_checks::schemas(&seed);
+        proptest!(ProptestConfig::with_cases(40), |(to in 0..seed.len(), from in 0..seed.len(), noise in 0..60_usize)| {
+            let mut input = [&seed[..], &vec![0; noise], &[seed[from]]].concat();
+            input[to] = seed[from];
+            parser_checks::schemas(&input);
+        });
+    }
+}

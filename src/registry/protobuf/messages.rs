@@ -1,0 +1,104 @@
+//! Decodes and encodes records, whose id is followed by the indexes of their message in the file.
+
+use prost_reflect::prost::Message as _;
+use prost_reflect::{DynamicMessage, MessageDescriptor};
+
+use super::{ProtobufSchema, decoder};
+use crate::json::elements;
+use crate::payload::{Output, PayloadError, Result, mismatch, read_zigzag, write_zigzag};
+
+/// The library takes up to 800 bytes for each.
+const ELEMENTS_MAX: usize = 30_000;
+
+impl ProtobufSchema {
+    fn message_at(&self, indexes: &mut &[u8]) -> Result<MessageDescriptor> {
+        let missing = || mismatch("the schema has no message at the record's indexes");
+        let count = read_zigzag(indexes)?;
+        let mut next = || usize::try_from(read_zigzag(indexes)?).map_err(|_| missing());
+        let first = match count {
+            ..0 => return Err(missing()),
+            0 => 0,
+            _ => next()?,
+        };
+        let outermost = self.linked.messages().nth(first).ok_or_else(missing)?;
+        (1..count).try_fold(outermost, |parent, _| {
+            let index = next()?;
+            // A map entry is never a record's type, so such a writer has not counted them.
+            let counted = parent
+                .child_messages()
+                .nth(index)
+                .filter(|it| !it.is_map_entry());
+            counted
+                .or_else(|| {
+                    parent
+                        .child_messages()
+                        .filter(|it| !it.is_map_entry())
+                        .nth(index)
+                })
+                .ok_or_else(missing)
+        })
+    }
+
+    fn message_named(&self, name: Option<&str>) -> Result<MessageDescriptor> {
+        let Some(name) = name else {
+            return self
+                .linked
+                .messages()
+                .next()
+                .ok_or_else(|| mismatch("the schema has no message"));
+        };
+        [name, &format!("{}.{name}", self.linked.package_name())]
+            .into_iter()
+            .filter_map(|it| self.linked.parent_pool().get_message_by_name(it))
+            .find(|it| it.parent_file() == self.linked && !it.is_map_entry())
+            .ok_or_else(|| {
+                let names = Vec::from_iter(
+                    self.linked
+                        .messages()
+                        .take(20)
+                        .map(|it| it.name().to_owned()),
+                );
+                mismatch(format_args!(
+                    "the schema has no message {name}, but {}",
+                    names.join(", ")
+                ))
+            })
+    }
+
+    pub(crate) fn decode<'a>(
+        &self,
+        mut header: Option<&'a [u8]>,
+        mut payload: &'a [u8],
+        out: &mut Output,
+    ) -> Result<()> {
+        let message = self.message_at(header.as_mut().unwrap_or(&mut payload))?;
+        decoder::decode(&message, payload, out)
+    }
+
+    pub(crate) fn encode(&self, json: &str, name: Option<&str>, out: &mut Vec<u8>) -> Result<()> {
+        if elements(json.as_bytes()) > ELEMENTS_MAX {
+            return Err(PayloadError::Limit(
+                "its JSON has more than 30,000 elements",
+            ));
+        }
+        let message = self.message_named(name)?;
+        let mut parser = serde_json::Deserializer::from_str(json);
+        let bytes = DynamicMessage::deserialize(message.clone(), &mut parser)
+            .and_then(|value| parser.end().map(|()| value.encode_to_vec()))
+            .map_err(|error| mismatch(format_args!("message {}: {error}", message.full_name())))?;
+        // The library does not check required fields.
+        decoder::decode(&message, &bytes, &mut Output::for_payload(&bytes))?;
+        // A path has a field number of `descriptor.proto` before each index.
+        let path = if matches!(message.path(), [_, 0]) {
+            &[]
+        } else {
+            message.path()
+        };
+        write_zigzag(path.len() as i64 / 2, out);
+        for index in path.iter().skip(1).step_by(2) {
+            write_zigzag((*index).into(), out);
+        }
+        out.extend(bytes);
+        Ok(())
+    }
+}
