@@ -7,58 +7,34 @@ import itertools
 import json
 import os
 import pathlib
+import shutil
 import ssl
 import subprocess
 import sys
 import threading
+import time
 from typing import Any
 
 import harness
+import readable
 import serializers
+import validation
 from checks import check, equal, finish, true
 from harness import milena, wait_until
 from issuer import Issuer
+from registry_node import Node, fixed
 
 HERE = pathlib.Path(__file__).parent
 MANUAL = (harness.ROOT / "docs/schema-registry.md").read_text()
 
 
-class Node(harness.Milena):
-    def __init__(self, directory: pathlib.Path | str, overrides: Any = ()) -> None:
-        self.registry_port = harness.free_port()
-        self.url = f"http://127.0.0.1:{self.registry_port}"
-        super().__init__(directory, ["milena.registry.enable=true", f"milena.registry.listener=127.0.0.1:{self.registry_port}",
-                                     "offsets.topic.num.partitions=1", *overrides])
-
-    def await_registry(self) -> None:
-        wait_until("the ready line names the registry", lambda: "schema registry at http" in self.output())
-
-    def __enter__(self) -> "Node":
-        self.start()
-        self.await_registry()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.kill()
-
-    def call(self, line: str, body: object = None, tls: ssl.SSLContext | None = None, **headers: str) -> Any:
-        address = ("127.0.0.1", self.registry_port)
-        connection = http.client.HTTPSConnection(*address, timeout=60, context=tls) if tls else http.client.HTTPConnection(*address, 60)
-        with contextlib.closing(connection):
-            connection.request(*line.split(), body and json.dumps(body), headers)
-            return json.load(connection.getresponse())
-
-    def register(self, subject: object, size: int, **options: Any) -> Any:
-        return self.call(f"POST /subjects/{subject}/versions", {"schema": fixed(size)}, **options)
-
-
-def fixed(size: int) -> str:
-    return f'{{"type":"fixed","name":"F","size":{size}}}'
-
-
 def clients(name: str, writer: Node, reader: Node) -> None:
     with check(f"{name}: Python's serializers, with the id in the payload or in a header"):
         serializers.round_trips(writer.bootstrap, writer.url, reader.url)
+    with check(f"{name}: the commands and the console decode, search and encode those records"):
+        readable.records(reader)
+    with check(f"{name}: a topic accepts only the ids of its subjects"):
+        validation.verdicts(writer)
     with check(f"{name}: Confluent's JavaScript client and KafkaJS's"):
         harness.run("node", HERE / "clients.js", writer.url, reader.url, seconds=180)
     with check(f"{name}: franz-go"):
@@ -123,6 +99,17 @@ def takeover(node: Node) -> None:
     equal(node.register("new", 3)["id"], 43)
     write_as_other_registry(3, status=1)
     true("registry owns" in milena("topics", "--delete", "--topic", "_schemas", "-b", node.bootstrap, status=1).text, "no reason is given")
+    for change in ["--add-config=cleanup.policy=[compact,delete]", "--delete-config=cleanup.policy"]:
+        true("retention would delete" in node.milena("configs", "--topic", "_schemas", change, status=1).text, change)
+
+
+def copy(source: Node, target: Node) -> None:
+    for _ in range(2):
+        target.milena("schemas", "copy", "--from", source.url, seconds=300)
+    everything = "GET /schemas?deleted=true&subjectPrefix=:*:"
+    equal(target.call(everything), source.call(everything))
+    equal(target.register("own", 1)["id"], source.register("other", 2)["id"], "the next id")
+    true("Nothing was copied" in target.milena("schemas", "copy", "--from", source.url, status=1, seconds=300).text, "no conflict is reported")
 
 
 def restore() -> None:
@@ -137,10 +124,20 @@ def restore() -> None:
         wait_until("the snapshot is complete", lambda: max(it.stat().st_mtime for it in pathlib.Path("tier").glob("**/parts/*"))
                    <= max((it.stat().st_mtime for it in pathlib.Path("tier").glob("**/indexes/*")), default=0))
         last = lost.register("recent", 2)["id"]
+    shutil.copytree("tier", "saved-tier")
     milena(*command, "--execute")
     with restored:
         equal(restored.call("GET /schemas/ids/1")["schema"], fixed(1))
-        true(restored.register("new", 3)["id"] > last + 1000, "an id that the lost cluster may have issued was used again")
+        first = restored.register("new", 3)["id"]
+        true(first > last + 1000, "an id that the lost cluster may have issued was used again")
+    shutil.rmtree("tier")
+    shutil.move("saved-tier", "tier")
+    shutil.rmtree(restored.data_dir)
+    time.sleep(1)  # The first id of a restore grows by one per second.
+    milena(*command, "--execute")
+    restored.log.unlink()
+    with restored:
+        true(restored.register("new", 4)["id"] > first, "a second restore of the snapshot issued the same id")
 
 
 def logins() -> None:
@@ -175,6 +172,11 @@ def logins() -> None:
             equal(node.call("GET /subjects", **bob), ["orders-value"])
             for line in ["GET /schemas/ids/1", "POST /subjects/secret-value/versions", "DELETE /subjects/orders-value", "PUT /config"]:
                 equal(node.call(line, **bob)["error_code"], 40301, line)
+        pathlib.Path("bob.properties").write_text(pathlib.Path("admin.properties").read_text().replace('"root"', '"bob"').replace('"r"', '"b"'))
+        pathlib.Path("url.properties").write_text(f"basic.auth.user.info=bob:b\nssl.truststore.type=PEM\nssl.truststore.location={certificate}")
+        for login in [["--command-config=bob.properties"], ["--registry", node.url.replace("http", "https"), "--registry-config=url.properties"]]:
+            equal(node.milena("schemas", "list", *login).stdout, "orders-value\n")
+            true("permission Describe" in node.milena("schemas", "show", "--id", 1, *login, status=1).text, "no permission is named")
 
 
 def manual() -> None:
@@ -190,6 +192,12 @@ def manual() -> None:
 
 with Node("one") as one:
     clients("one node", one, one)
+    with check("milena schemas checks, registers, compares and deletes, and the console shows the result"):
+        readable.subjects(one)
+    with check("Avro's logical types and unions have the bytes of Python's serializer"):
+        readable.avro_types(one)
+    with check("a copy keeps ids, versions and GUIDs"), Node("copy") as duplicate:
+        copy(one, duplicate)
     with check("one node: acknowledged schemas survive kill -9"):
         kills([one])
     with check("an oversized request and one from a web page get errors in Confluent's form"):
@@ -202,6 +210,8 @@ for member in cluster.nodes:
 clients("three nodes", *cluster.nodes[:2])
 with check("three nodes: no id is reused and no schema is denied while each node is killed"):
     kills(cluster.nodes)
+with check("three nodes: an outage is reported, and delays validated records without losing or reordering them"):
+    validation.outage(cluster.nodes)
 cluster.kill()
 with check("another registry's topic is only read until it is handed over"), Node("takeover") as successor:
     takeover(successor)
