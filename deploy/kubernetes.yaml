@@ -100,7 +100,7 @@ spec:
       containers:
         - name: milena
           # Build the Containerfile and push the image to your registry.
-          image: registry.example.com/milena:0.1.0
+          image: registry.example.com/milena:0.2.0
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: controller, containerPort: 9093}
