@@ -1,0 +1,157 @@
+{{- include "milena.checkValues" . }}
+{{- include "milena.checkChanges" . -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ .Release.Name }}
+  {{- include "milena.metadata" . | nindent 2 }}
+spec:
+  serviceName: {{ .Release.Name }}-nodes
+  replicas: {{ .Values.nodes }}
+  # New nodes wait for each other, so they must start together.
+  podManagementPolicy: Parallel
+  # A pod is ready once its replicas are in sync, so a rollout stops the next one only then.
+  updateStrategy:
+    type: RollingUpdate
+  minReadySeconds: 10
+  selector:
+    matchLabels:
+      {{- include "milena.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "milena.selector" . | nindent 8 }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
+    spec:
+      # The broker would read the variables of a Service named kafka, such as KAFKA_PORT, as settings.
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 300
+      securityContext: {{ toJson .Values.podSecurityContext }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ quote . }}
+        {{- end }}
+      {{- end }}
+      {{- if .Values.separateWorkers }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels:
+                  {{- include "milena.selector" . | nindent 18 }}
+      {{- end }}
+      {{- if .Values.racks }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels:
+              {{- include "milena.selector" . | nindent 14 }}
+      {{- end }}
+      containers:
+        - name: milena
+          {{- $repository := required "set image.repository to the repository to which you pushed the image" .Values.image.repository }}
+          image: "{{ $repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          command: [milena, --env]
+          ports:
+            - {name: replication, containerPort: 9091}
+            - {name: kafka, containerPort: 9092}
+            - {name: controller, containerPort: 9093}
+            - {name: http, containerPort: 9404}
+            {{- if .Values.external.type }}
+            - {name: external, containerPort: 9094}
+            {{- end }}
+            {{- if .Values.console.service }}
+            - {name: console, containerPort: 9555}
+            {{- end }}
+            {{- if .Values.registry.enabled }}
+            - {name: registry, containerPort: 8081}
+            {{- end }}
+          env:
+            - name: NODE_ID
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
+            - name: ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            - name: POD_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - name: HOST_IP
+              valueFrom: {fieldRef: {fieldPath: status.hostIP}}
+            - name: POD_HOST
+              value: {{ .Release.Name }}-$(NODE_ID).{{ include "milena.domain" . }}
+            - name: BIND
+              value: {{ quote .Values.bindAddress }}
+            # Commands in the pod find their profile in /etc/milena/profiles.
+            - name: XDG_CONFIG_HOME
+              value: /etc
+            {{- range .Values.env }}
+            - {{ toJson . }}
+            {{- end }}
+            {{- include "milena.variables" . | trim | nindent 12 }}
+          # The HTTP endpoint opens before log recovery, so a long start needs no startup probe.
+          livenessProbe:
+            httpGet: {path: /health/live, port: http}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /health/synced, port: http}
+            timeoutSeconds: 5
+            periodSeconds: 5
+          resources: {{ toJson .Values.resources }}
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/kafka/data}
+            - {name: tmp, mountPath: /tmp}
+            - {name: profile, mountPath: /etc/milena/profiles, readOnly: true}
+            {{- if .Values.tls.secret }}
+            - {name: tls, mountPath: /etc/milena/tls, readOnly: true}
+            {{- end }}
+            {{- if .Values.sasl.secret }}
+            - {name: sasl, mountPath: /etc/milena/sasl, readOnly: true}
+            {{- end }}
+      volumes:
+        - name: tmp
+          emptyDir: {}
+        - name: profile
+          configMap:
+            name: {{ .Release.Name }}-profile
+        {{- with .Values.tls.secret }}
+        - name: tls
+          secret:
+            secretName: {{ quote . }}
+        {{- end }}
+        {{- with .Values.sasl.secret }}
+        - name: sasl
+          secret:
+            secretName: {{ quote . }}
+        {{- end }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+        # _checks.tpl reads these. This template is immutable, so the API server rejects a change even without Helm.
+        annotations:
+          milena/nodes: {{ quote .Values.nodes }}
+          milena/initial-protocol: {{ include "milena.protocol" . }}
+          milena/initial-size: {{ .Values.storage.size }}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.storage.size }}

@@ -1,0 +1,98 @@
+# docs/kubernetes.md explains these values, and which of them are fixed after the installation.
+
+image:
+  # Required: the repository to which you pushed the image.
+  repository: ""
+  # The default is the chart's appVersion.
+  tag: ""
+  # The names of Secrets.
+  pullSecrets: []
+
+# 1 or 3. Each node is a broker and a controller.
+nodes: 3
+
+storage:
+  # The size of each node's volume.
+  size: 100Gi
+  # Empty selects the default storage class.
+  className: ""
+
+# Further keys of config/reference.md, such as `log.retention.hours: 72`.
+config: {}
+# Further variables of the container, in Kubernetes' format. `config` can refer to them as ${env:NAME}.
+env: []
+
+# A memory limit also limits the page cache. See docs/production.md.
+resources:
+  requests:
+    cpu: "1"
+    memory: 1Gi
+
+# Gives each pod a worker of its own. Turn it off only for development.
+separateWorkers: true
+# Spreads the pods over zones, and sets broker.rack to the zone. The latter needs Kubernetes 1.35.
+racks: false
+nodeSelector: {}
+tolerations: []
+podAnnotations: {}
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+
+# The address that the listeners bind: 0.0.0.0, "[::]" for IPv6, or $(POD_IP).
+bindAddress: 0.0.0.0
+# Restricts the replication and controller ports to the pods of this release.
+networkPolicy: true
+# Permits an upgrade that stops a second node while one is not ready.
+allowDegradedUpgrade: false
+
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt. It enables TLS on all Kafka listeners.
+  secret: ""
+  # An entry of that Secret with both the private key and the certificate. Unlike tls.crt, it is reloaded when it changes.
+  keystore: ""
+
+sasl:
+  # A Secret with the password of each user, and of the user `node`. It enables logins and ACLs.
+  secret: ""
+  # PLAIN users who bypass the ACLs.
+  admins: []
+  # PLAIN users who need ACLs.
+  users: []
+
+external:
+  # LoadBalancer or NodePort adds a listener for clients outside Kubernetes, with one Service per node.
+  type: ""
+  # The name that those clients use. {id} stands for the node id. With NodePort, the default is the worker's IP address.
+  host: ""
+  # With NodePort, the port of node 0, which must be a multiple of 10. The other nodes use the next two.
+  firstNodePort: 30090
+  # The annotations of each Service. {id} stands for the node id.
+  annotations: {}
+  # Permits this listener without TLS or without SASL.
+  allowInsecure: false
+
+console:
+  # "on", "read-only" or "off", with the quotes.
+  mode: "on"
+  # Adds the Service RELEASE-console. Without it, the console is reachable only with kubectl port-forward.
+  service: false
+  # The URL of your ingress or proxy in front of that Service.
+  url: ""
+
+registry:
+  # Serves the schema registry on port 8081 of the Service RELEASE.
+  enabled: false
+
+monitoring:
+  # Adds a PodMonitor for the Prometheus Operator.
+  podMonitor: false
+  # Adds a PrometheusRule: --set-file monitoring.rules=config/prometheus-alerts.yaml
+  rules: ""
+  # The labels by which your Prometheus selects both.
+  labels: {}
