@@ -9,9 +9,11 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 
 from . import kafka
+from .commands import milena
 from .network import API_VERSIONS, free_port
 from .paths import milena_binary
 from .processes import Process
+from .waiting import wait_until
 
 
 def write_properties(path: pathlib.Path, settings: Mapping[str, object]) -> None:
@@ -149,6 +151,13 @@ class Cluster:
         else:
             for node in self.nodes:
                 node.start()
+
+    def wait_until_formed(self) -> None:
+        """Wait until each node lists all brokers. An open port does not show that its broker has registered."""
+        def is_formed() -> bool:
+            listings = (milena("brokers", "list-endpoints", "-b", node.bootstrap, status=None).stdout for node in self.nodes)
+            return all(listing.count("unfenced") == len(self.nodes) for listing in listings)
+        wait_until("all brokers are unfenced", is_formed)
 
     def stop(self) -> None:
         for node in self.nodes:
