@@ -37,7 +37,7 @@ pub(super) fn run(arguments: &ServeArguments) -> ExitCode {
         return fail(&message);
     }
     host::end_with_parent();
-    if host::is_orphaned() {
+    if milena_platform::process::is_orphaned() {
         return fail(
             "an ephemeral broker ends with the process that started it, which has already exited; keep that process running, or run milena without --ephemeral",
         );

@@ -2,8 +2,6 @@
 
 use std::ffi::OsString;
 
-use rustix::process::{getpid, getppid, getsid};
-
 /// Returns the host name, which is advertised for a listener bound to all addresses.
 pub(super) fn name() -> String {
     let uname = rustix::system::uname();
@@ -18,16 +16,6 @@ pub(super) fn end_with_parent() {
     if let Err(error) = milena_platform::process::end_with_parent() {
         log::warn!("cannot watch the parent process; this process may outlive it: {error}");
     }
-}
-
-/// Returns whether the process that started this one has already exited. The parent is then the
-/// process that adopts orphans, which shows by its session.
-pub(super) fn is_orphaned() -> bool {
-    let (Ok(session), Some(parent)) = (getsid(None), getppid()) else {
-        return false;
-    };
-    // A process that leads its session has left that of its parent on purpose.
-    session != getpid() && getsid(Some(parent)).is_ok_and(|other| other != session)
 }
 
 /// Returns the environment variables that are valid UTF-8.

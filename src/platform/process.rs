@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use rustix::process::{
-    Resource, Rlimit, Signal, getpid, getppid, getrlimit, kill_process, setrlimit,
+    Pid, Resource, Rlimit, Signal, getpid, getppid, getrlimit, kill_process, setrlimit,
 };
 
 /// The highest soft limit on open files that every macOS accepts (`OPEN_MAX`).
@@ -58,6 +58,23 @@ pub fn end_with_parent() -> io::Result<()> {
     };
     let builder = std::thread::Builder::new().name("parent-watch".to_owned());
     builder.spawn(watch).map(drop)
+}
+
+/// Returns whether the process that started this one has already exited. The parent is then the
+/// process that adopts orphans, which shows by its session.
+pub fn is_orphaned() -> bool {
+    let (Some(own), Some(parents)) = (session_of(getpid()), getppid().and_then(session_of)) else {
+        return false;
+    };
+    // A process that leads its session has left that of its parent on purpose.
+    own != getpid().as_raw_pid() && own != parents
+}
+
+/// The session is 0 if it has no leader in this PID namespace.
+#[allow(unsafe_code, reason = "rustix assumes that a session is never 0")]
+fn session_of(process: Pid) -> Option<i32> {
+    // SAFETY: the call has no pointer arguments and changes nothing.
+    Some(unsafe { libc::getsid(process.as_raw_pid()) }).filter(|session| *session >= 0)
 }
 
 #[cfg(test)]
