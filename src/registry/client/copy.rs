@@ -11,8 +11,8 @@ use super::{Client, Error, Result, Schema, Transport, optional, path};
 use crate::error::Code;
 use crate::subject;
 
-/// It holds the source's highest id for a moment, so that the target never issues it.
-const PLACEHOLDER: &str = "milena.copy";
+/// This schema holds the source's highest id for a moment, so that the target never issues it.
+const PLACEHOLDER: &str = r#"{"type":"record","name":"MilenaCopyPlaceholder","fields":[]}"#;
 
 /// A subject and a version number.
 type Name = (String, i32);
@@ -76,6 +76,13 @@ impl Contents {
             }
         }
         ordered
+    }
+
+    /// Whether a subject has a schema other than the placeholder.
+    fn uses(&self, subject: &str) -> bool {
+        self.versions
+            .range((subject.to_owned(), 0)..=(subject.to_owned(), i32::MAX))
+            .any(|(_, it)| it.schema.as_deref() != Some(PLACEHOLDER))
     }
 
     fn check_conflicts(&self, target: &Contents) -> Result<()> {
@@ -214,11 +221,16 @@ impl<T: Transport> Client<T> {
         self.set_mode("", &importing).await?;
         let mut modes = own.modes.clone();
         let global = modes.remove("").filter(|it| *it != importing);
-        // Their own modes would override the global one.
+        let writable = json!({ "mode": "READWRITE" });
+        // Their own modes would override the global one. A restriction stays unless a repeated
+        // copy would restore it.
+        let may_lift = |scope| {
+            source.modes.contains_key(scope) || modes.get(scope).is_none_or(|it| *it == writable)
+        };
         for scope in subjects
             .into_iter()
             .chain(source.last_ids.keys())
-            .filter(|it| !it.is_empty())
+            .filter(|it| !it.is_empty() && may_lift(*it))
         {
             optional(self.call::<Value>(&path("DELETE /mode/", scope)).await)?;
         }
@@ -242,8 +254,7 @@ impl<T: Transport> Client<T> {
             copied.note(format!("the mode of {scope}"), result)?;
         }
         if copied.failures.is_empty() {
-            self.set_mode("", &global.unwrap_or(json!({ "mode": "READWRITE" })))
-                .await?;
+            self.set_mode("", &global.unwrap_or(writable)).await?;
         }
         Ok(copied)
     }
@@ -285,7 +296,10 @@ impl<T: Transport> Client<T> {
     /// Keeps the target from issuing the ids of schemas that were permanently deleted or not copied.
     async fn reserve_ids(&self, source: &Contents, own: &Contents) -> Result<()> {
         for (context, id) in &source.last_ids {
-            let subject = format!("{context}{PLACEHOLDER}");
+            let mut subject = format!("{context}milena.copy");
+            while source.uses(&subject) || own.uses(&subject) {
+                subject.push('_');
+            }
             let line = path(&format!("GET /schemas/ids/{id}?subject="), context);
             if own.last_ids.get(context) < Some(id)
                 && optional(self.call::<Value>(&line).await)?.is_none()
@@ -294,7 +308,7 @@ impl<T: Transport> Client<T> {
                     &subject,
                     &Schema {
                         id: Some(*id),
-                        schema: Some(r#""null""#.to_owned()),
+                        schema: Some(PLACEHOLDER.to_owned()),
                         ..Schema::default()
                     },
                 )

@@ -115,6 +115,36 @@ fn a_copy_that_is_interrupted_anywhere_issues_no_id_and_can_be_repeated() {
 }
 
 #[test]
+fn a_copy_keeps_a_subject_with_the_name_of_its_placeholder() {
+    let source = source();
+    source
+        .0
+        .fixture
+        .borrow_mut()
+        .register("milena.copy", &schema(1));
+    let target = Client(Memory::default());
+    now(target.import(&now(source.contents()).unwrap(), false)).unwrap();
+    assert_eq!(now(target.subjects(true)), now(source.subjects(true)));
+    assert_eq!(
+        target.0.fixture.borrow_mut().register("new", &schema(9)),
+        json!([6, 1])
+    );
+}
+
+#[test]
+fn an_interrupted_copy_keeps_a_restriction_of_the_target() {
+    let contents = now(source().contents()).unwrap();
+    let target = source();
+    let mode = json!({"mode": "READONLY"});
+    target.0.fixture.borrow_mut().send("PUT /mode/a", &mode);
+    for changes in 0..20 {
+        target.0.fails_after.set(Some(changes));
+        let _ = now(target.import(&contents, false));
+        assert_eq!(now(target.call("GET /mode/a")), Ok(mode.clone()));
+    }
+}
+
+#[test]
 fn a_conflict_and_a_dry_run_change_nothing() {
     let contents = now(source().contents()).unwrap();
     let target = Client(Memory::default());
