@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
 """Measures the schema registry with 100,000 schemas: the time and the memory of their replay, and look-ups by 2,000 connections.
 
-It needs `wrk`, and a limit of at least 16,384 open files.
+It also measures the CPU time of topic validation. It needs `wrk`, `kcat`, and a limit of at least 16,384 open files.
 """
 import json
 import pathlib
 import re
 import resource
+import statistics
 import sys
 import tempfile
 import time
@@ -60,8 +61,30 @@ def measure(directory: pathlib.Path) -> None:
     node.stop()
 
 
+def measure_validation(directory: pathlib.Path) -> None:
+    """Print the broker's median CPU time per record for topics without and with validation, in alternating runs."""
+    node = harness.Milena(directory, ["milena.registry.enable=true", "milena.registry.listener=127.0.0.1:0"])
+    node.start()
+    file = directory / "true-value.avsc"
+    file.write_text(schema(1))
+    harness.milena("schemas", "register", file, "-b", node.bootstrap)
+    for topic in ("false", "true"):
+        harness.milena("topics", "create", topic, f"--config=confluent.value.schema.validation={topic}", "-b", node.bootstrap)
+    for batch, count in [(1, 50_000), (1000, 1_000_000)]:
+        file.write_bytes((b"\0\0\0\0\1" + b"x" * 95 + b"\n") * count)
+        times: dict[str, list[int]] = {"false": [], "true": []}
+        for topic in [*times] * 5:
+            before = node.cpu_ns()
+            harness.run("kcat", "-P", "-b", node.bootstrap, "-t", topic, "-X", f"batch.num.messages={batch}", "-l", file)
+            times[topic].append((node.cpu_ns() - before) // count)
+        plain, validated = map(statistics.median, times.values())
+        print(f"batches of {batch}: {plain:,} ns per record, and {validated:,} ns with validation")
+    node.stop()
+
+
 if __name__ == "__main__":
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     with tempfile.TemporaryDirectory() as scratch:
         measure(pathlib.Path(scratch))
+        measure_validation(pathlib.Path(scratch, "validation"))

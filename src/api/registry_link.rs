@@ -3,8 +3,9 @@
 //! Invariant: every call has a deadline. A connection has one call at a time, which bounds their
 //! number.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, RwLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -16,6 +17,7 @@ use milena_security::Principal;
 use milena_wire::record::schema_id::{Part, SchemaId};
 
 const QUEUED_CALLS_MAX: usize = 256;
+const CONFIRMED_MAX: usize = 4_096;
 
 /// A principal and its host.
 pub type Identity = (Principal, Arc<str>);
@@ -67,6 +69,8 @@ pub enum Call {
 pub struct RegistryLink {
     calls: OnceLock<mpsc::Sender<Call>>,
     outage: ArcSwapOption<String>,
+    /// The ids that the registry has found since its last change. Their batches need no call.
+    confirmed: RwLock<BTreeSet<SchemaUse>>,
     /// The address of the REST API, once its port is open.
     address: Arc<OnceLock<SocketAddr>>,
 }
@@ -84,6 +88,25 @@ impl RegistryLink {
         let (sender, calls) = mpsc::channel(QUEUED_CALLS_MAX);
         self.calls.get_or_init(|| sender);
         calls
+    }
+
+    pub fn confirm(&self, found: &SchemaUse) {
+        if let Ok(mut confirmed) = self.confirmed.write() {
+            if confirmed.len() >= CONFIRMED_MAX {
+                confirmed.clear();
+            }
+            confirmed.insert(found.clone());
+        }
+    }
+
+    pub fn forget_confirmed(&self) {
+        if let Ok(mut confirmed) = self.confirmed.write() {
+            confirmed.clear();
+        }
+    }
+
+    pub(crate) fn is_confirmed(&self, schema: &SchemaUse) -> bool {
+        self.confirmed.read().is_ok_and(|it| it.contains(schema))
     }
 
     pub fn set_outage(&self, reason: Option<String>) {

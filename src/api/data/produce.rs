@@ -83,7 +83,7 @@ pub(crate) fn handle(
     let batches = admission.take_batches(&mut request);
     let transaction = transaction.ok().flatten();
     context.client_id = None;
-    if let Some(validated) = batches.validate_if_quick(&gateway.data) {
+    if let Some(validated) = batches.validate_if_quick(&gateway) {
         let (valid, rejections) = (validated.valid, validated.rejections);
         let begun = PendingProduce {
             gathered: append(&gateway, &context, &request, transaction.as_ref(), valid),

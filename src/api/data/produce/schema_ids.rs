@@ -1,6 +1,6 @@
 //! Rejects the batches without registered schema ids, for the topics that require them.
 //!
-//! A compute thread collects the ids, and the registry's thread looks them up. Invariant: an id is
+//! The registry's thread looks up each id once, and again after a change. Invariant: an id is
 //! rejected for good only if the registry's state was current.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,13 +100,24 @@ pub(super) enum Rejection {
     RegistryUnavailable,
 }
 
+/// Returns the ids that the registry has to look up.
+pub(super) fn unconfirmed<'a>(
+    registry: Option<&RegistryLink>,
+    batches: &'a [Uses],
+) -> impl Iterator<Item = &'a SchemaUse> {
+    batches
+        .iter()
+        .flat_map(Uses::keys)
+        .filter(move |schema| !registry.is_some_and(|it| it.is_confirmed(schema)))
+}
+
 /// Returns the verdict on each batch.
 pub(super) async fn check(
     registry: Option<&RegistryLink>,
     batches: &[Uses],
 ) -> Vec<Option<Rejection>> {
     let uses = Vec::from_iter(
-        BTreeSet::from_iter(batches.iter().flat_map(Uses::keys))
+        BTreeSet::from_iter(unconfirmed(registry, batches))
             .into_iter()
             .cloned(),
     );

@@ -181,12 +181,13 @@ impl Admission<'_> {
 }
 
 impl Batches {
-    /// Validates the batches on this thread. Returns `None` if that would take too long, or if
-    /// there is no memory for their growth.
-    pub(super) fn validate_if_quick(&self, data: &DataPath) -> Option<Validated> {
+    /// Validates the batches on this thread. Returns `None` if that would take too long, if a
+    /// schema id needs a lookup, or if there is no memory for their growth.
+    pub(super) fn validate_if_quick(&self, gateway: &Gateway) -> Option<Validated> {
+        let data = &gateway.data;
         let work = self.0.iter().flatten().map(Batch::usual_work);
         let work = work.fold(0, usize::saturating_add);
-        if work > QUICK_WORK_MAX || self.0.iter().flatten().any(|it| it.schemas.is_some()) {
+        if work > QUICK_WORK_MAX {
             return None;
         }
         // Only decompression shows the real ratio, so it stops where the work would be too much.
@@ -194,6 +195,13 @@ impl Batches {
         let mut validated =
             self.validate(ratio_max, &mut data.codec_scratch.borrow_mut(), |_| false);
         if work > 0 && validated.valid.len() < self.0.iter().flatten().count() {
+            return None;
+        }
+        if validated.rejections.len() < self.0.len()
+            || schema_ids::unconfirmed(gateway.registry.as_deref(), &validated.schema_uses)
+                .next()
+                .is_some()
+        {
             return None;
         }
         if !validated.sources.is_empty() {
@@ -331,9 +339,11 @@ impl Batch {
             // Their highest levels are this slow.
             Codec::Gzip | Codec::Zstd => 1024,
         };
+        // Schema ids take another pass over the records.
+        let schema_ids = self.schemas.as_ref().map_or(0, |_| decompression + 1);
         self.bytes
             .len()
-            .saturating_mul(ratio * (decompression + recompression))
+            .saturating_mul(ratio * (decompression + recompression + schema_ids))
     }
 
     /// Also fails if the batch decompresses to more than `ratio_max` times its size.

@@ -23,7 +23,7 @@ use self::leader::Leader;
 use self::replica::Replica;
 use crate::broker::connection_acceptor::AcceptorParts;
 use crate::broker::http_server::HttpServer;
-use milena_api::registry_link::Identity;
+use milena_api::registry_link::{Identity, RegistryLink};
 use milena_config::ServerConfig;
 use milena_config::registry::RegistryConfig;
 use milena_net::http::header::{HeaderValue, WWW_AUTHENTICATE};
@@ -67,13 +67,14 @@ pub(in crate::broker) fn start(
             response_memory: Arc::new(Semaphore::new(config.buffer_bytes)),
             cluster_id: parts.facts.cluster_id.clone(),
             config,
+            link,
         });
         let site = Rc::clone(&service);
         tokio::task::spawn_local(async move {
             tokio::select! {
                 biased;
                 () = shutdown.begun() => {}
-                () = service.replica.follow(&service.leader, &link) => {}
+                () = service.replica.follow(&service.leader, &service.link) => {}
                 () = calls::serve(&service, calls) => {}
             }
         });
@@ -93,6 +94,7 @@ struct Service {
     access: Access,
     leader: Leader,
     replica: Replica,
+    link: Arc<RegistryLink>,
     /// Concurrent changes of one broker would only conflict with each other.
     writing: Mutex<()>,
     response_memory: Arc<Semaphore>,

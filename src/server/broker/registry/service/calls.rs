@@ -77,11 +77,12 @@ impl Service {
     /// Only an unknown id makes the producer wait for the leader of `_schemas`.
     async fn find(&self, mut uses: Vec<SchemaUse>) -> Missing {
         let is_missing = |it: &SchemaUse| {
-            !self
-                .replica
-                .state()
-                .registry
-                .is_registered(it.id, |subject| it.accepts(subject))
+            let registry = &self.replica.state().registry;
+            let is_registered = registry.is_registered(it.id, |subject| it.accepts(subject));
+            if is_registered {
+                self.link.confirm(it);
+            }
+            !is_registered
         };
         uses.retain(is_missing);
         let is_certain = uses.is_empty() || self.replica.try_sync().await;

@@ -161,7 +161,11 @@ impl Replica {
         loop {
             self.started.set(self.started.get() + 1);
             let since = self.unavailable_since().unwrap_or_else(Instant::now);
+            let position = self.state().position;
             let result = self.catch_up(leader).await;
+            if self.state().position != position {
+                link.forget_confirmed();
+            }
             self.outage
                 .replace(result.clone().err().map(|reason| (since, reason)));
             if result.is_ok() || since.elapsed() >= STALE_AFTER {
