@@ -72,7 +72,10 @@ fn admit(context: &RequestContext, body: &[u8]) -> Result<StatusRequest, Refused
     let (operation, reason) = match request {
         // It qualifies the metadata, which every client may read.
         StatusRequest::Staleness => return Ok(request),
-        StatusRequest::Health | StatusRequest::ListStrays | StatusRequest::PlanElections(_) => (
+        StatusRequest::Health
+        | StatusRequest::Versions
+        | StatusRequest::ListStrays
+        | StatusRequest::PlanElections(_) => (
             Operation::Describe,
             "the request needs Describe on the cluster",
         ),
@@ -125,6 +128,7 @@ mod tests {
         for (user, request, code) in [
             ("eve", r#""Staleness""#, admitted),
             ("eve", r#""Health""#, denied),
+            ("eve", r#""Versions""#, denied),
             ("eve", r#""ListStrays""#, denied),
             ("eve", r#"{"PlanElections":null}"#, denied),
             ("ada", r#""Health""#, admitted),

@@ -10,6 +10,7 @@ use super::session::{self, Done, Session, SessionArguments};
 use super::table::Table;
 use super::{terminal, warn};
 use milena_wire::model::BrokerId;
+use milena_wire::model::health::NodeVersions;
 use milena_wire::model::operations::{Goal, Operation};
 
 /// The arguments of `milena brokers`. Without a subcommand it lists the brokers.
@@ -25,7 +26,9 @@ pub(super) struct BrokersArguments {
 enum Action {
     /// Print the cluster ID.
     ClusterId,
-    /// List the brokers and their addresses (default).
+    /// List the version of every node, including dedicated controllers.
+    Versions,
+    /// List the brokers and their addresses. Without a subcommand, their versions are added.
     ListEndpoints {
         /// Include fenced brokers, which are starting, stopped or unresponsive
         #[arg(long)]
@@ -82,10 +85,11 @@ struct BrokerArgument {
 pub(super) fn run(arguments: &BrokersArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         match arguments.action {
-            None => list(session, false).await?,
+            None => list(session, false, !session.is_to_controllers()).await?,
+            Some(Action::Versions) => list_versions(session).await?,
             Some(Action::ListEndpoints {
                 include_fenced_brokers,
-            }) => list(session, include_fenced_brokers).await?,
+            }) => list(session, include_fenced_brokers, false).await?,
             Some(Action::UnregisterController { id }) => unregister_controller(session, id).await?,
             Some(Action::ClusterId) => {
                 let id = session.admin.describe_cluster(false).await?.cluster_id;
@@ -184,31 +188,62 @@ async fn warn_if_in_use(session: &Session, broker: BrokerId) -> bool {
     true
 }
 
-async fn list(session: &Session, with_fenced: bool) -> Done {
-    let mut table = Table::new(
-        &["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"].map(|name| (name, 10)),
-    );
+fn version_of(versions: &NodeVersions, node: BrokerId) -> String {
+    versions
+        .get(&node)
+        .cloned()
+        .flatten()
+        .unwrap_or_else(|| "unknown".to_owned())
+}
+
+async fn list_versions(session: &Session) -> Done {
+    let versions = session.admin.node_versions().await?;
+    let mut table = Table::new(&[("ID", 10), ("VERSION", 10)]);
+    for node in versions.keys() {
+        table.row([node.to_string(), version_of(&versions, *node)]);
+    }
+    print(session, &table).await
+}
+
+async fn list(session: &Session, with_fenced: bool, with_versions: bool) -> Done {
+    let nodes = session.admin.describe_cluster(with_fenced).await?.nodes;
+    // Kafka reports no versions, and Milena only with Describe on the cluster.
+    let versions = if with_versions {
+        session.admin.node_versions().await.ok()
+    } else {
+        None
+    };
+    let columns = ["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"]
+        .into_iter()
+        .chain(versions.is_some().then_some("VERSION"));
+    let mut table = Table::new(&Vec::from_iter(columns.map(|name| (name, 10))));
     let endpoint_type = if session.is_to_controllers() {
         "controller"
     } else {
         "broker"
     };
     let no_rack = if session.is_json() { "" } else { "null" };
-    for node in session.admin.describe_cluster(with_fenced).await?.nodes {
+    for node in nodes {
         let state = if node.is_fenced { "fenced" } else { "unfenced" };
-        table.row([
+        let cells = [
             node.id.to_string(),
             node.host,
             node.port.to_string(),
             node.rack.unwrap_or_else(|| no_rack.to_owned()),
             state.to_owned(),
             endpoint_type.to_owned(),
-        ]);
+        ];
+        let version = versions.as_ref().map(|all| version_of(all, node.id));
+        table.row(cells.into_iter().chain(version));
     }
+    print(session, &table).await
+}
+
+async fn print(session: &Session, table: &Table) -> Done {
     if session.is_json() {
         session.print_json(&table.json(&["ID", "PORT"]))
     } else {
-        session.print_table(&table)
+        session.print_table(table)
     }
     session.warn_if_stale().await;
     Ok(())

@@ -411,6 +411,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_registry_is_enabled_once_and_keeps_a_configured_address() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("broker-2.properties");
+        for (text, address) in [
+            ("node.id=2", "127.0.0.1:8082"),
+            ("milena.registry.listener=:7", ":7"),
+        ] {
+            std::fs::write(&file, text).unwrap();
+            enable_registry(2, &file).unwrap();
+            enable_registry(2, &file).unwrap();
+            let settings = properties_of(Some(&file), &[]).unwrap();
+            assert_eq!(last_value(&settings, LISTENER), Some(address));
+            assert_eq!(
+                std::fs::read_to_string(&file)
+                    .unwrap()
+                    .matches(ENABLE)
+                    .count(),
+                1
+            );
+        }
+    }
+
+    #[test]
     fn generated_files_match_the_examples_in_config() {
         let shipped = [
             include_str!("../../config/broker-1.properties"),

@@ -80,7 +80,7 @@ use milena_config::{Notice, Place, StaticValues};
 #[derive(Debug, Parser)]
 #[command(
     name = "milena",
-    version,
+    version = milena_wire::release::description(),
     args_conflicts_with_subcommands = true,
     infer_long_args = true
 )]

@@ -56,7 +56,7 @@ pub(super) fn run(mut arguments: ServeArguments) -> ExitCode {
     if arguments.with_parent {
         host::end_with_parent();
     }
-    log::info!("milena {} is starting", env!("CARGO_PKG_VERSION"));
+    log::info!("milena {} is starting", milena_wire::release::description());
     // The configuration derives defaults from the limit.
     milena_platform::process::raise_open_files();
     let mut config = match arguments.sources.read() {

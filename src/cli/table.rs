@@ -29,7 +29,7 @@ impl Table {
     }
 
     /// Adds a row with one cell per column.
-    pub(super) fn row<const N: usize>(&mut self, cells: [String; N]) {
+    pub(super) fn row(&mut self, cells: impl IntoIterator<Item = String>) {
         // Escape control characters, because cells can contain names that clients chose.
         let cells = cells.into_iter().map(|text| shown(text).to_string());
         self.rows.push(cells.collect());

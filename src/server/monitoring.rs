@@ -26,7 +26,7 @@ mod voter_check;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use actix::{Recipient, WeakRecipient};
@@ -57,6 +57,7 @@ use milena_config::ServerConfig;
 use milena_metadata::{ConfigTables, Image};
 use milena_net::http::{self, ServerOptions};
 use milena_net::{Network, Shutdown};
+use milena_quorum::cluster::QuorumNode;
 use milena_quorum::raft::QuorumStatus;
 use milena_telemetry::metrics::Metrics;
 use milena_tier::reader::TierReader;
@@ -81,6 +82,8 @@ pub(crate) struct BrokerView {
     pub(crate) quorum: Recipient<QuorumStatus>,
     /// Forwards to the leader of the quorum.
     pub(crate) leader_quorum: Recipient<QuorumStatus>,
+    /// Reaches the other controllers. A single node has none.
+    pub(crate) quorum_node: Weak<QuorumNode>,
     /// Forwards to the active controller.
     pub(crate) controller: WeakRecipient<ControllerRequest>,
     pub(crate) clock: Clock,

@@ -11,13 +11,15 @@ use crate::ClientError;
 use crate::cluster::Purpose;
 use milena_net::connector::{Connector, NODE_STATUS};
 use milena_wire::model::election::ElectionPlans;
-use milena_wire::model::health::{ClusterHealth, StatusRequest, StrayDirectory};
+use milena_wire::model::health::{ClusterHealth, NodeVersions, StatusRequest, StrayDirectory};
 use milena_wire::model::{BrokerId, ErrorCode};
 
 /// The timeout for one broker's health check, which in turn waits for the other nodes.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(7);
 /// The timeout for the staleness of a broker, which waits a second for the active controller.
 const STALENESS_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout for the versions, for which a broker waits 1.5 seconds.
+const VERSIONS_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Admin {
     /// Returns the health of the cluster according to the first broker whose view is current, or
@@ -47,6 +49,33 @@ impl Admin {
                 Err(_) => 1,
             });
             best.unwrap_or_else(|| Err(ClientError::Unreachable("no known brokers".to_owned())))
+        })
+        .await
+    }
+
+    /// Returns the version of each node, according to the first broker that reports them.
+    ///
+    /// # Errors
+    /// Fails if no broker responds, or if none supports or permits the request.
+    #[doc(hidden)]
+    pub async fn node_versions(&self) -> Result<NodeVersions, ClientError> {
+        self.call(async move |call: Call| {
+            let mut result = Err(ClientError::Unreachable("no known brokers".to_owned()));
+            for (host, port) in call.cluster().candidates() {
+                let connector = call.cluster().connector_to(Purpose::General, &host, port);
+                result = send(&connector, &StatusRequest::Versions, VERSIONS_TIMEOUT).await;
+                if let Err(ClientError::Refused {
+                    code: ErrorCode::InvalidRequest,
+                    ..
+                }) = result
+                {
+                    result = Err(node_request::unsupported());
+                }
+                if result.is_ok() || call.timeout().is_zero() {
+                    break;
+                }
+            }
+            result
         })
         .await
     }

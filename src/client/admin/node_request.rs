@@ -8,6 +8,13 @@ use crate::ClientError;
 use milena_net::connector::{CallError, Connector, EncodedRequest};
 use milena_wire::model::ErrorCode;
 
+pub(super) fn unsupported() -> ClientError {
+    ClientError::Refused {
+        code: ErrorCode::UnsupportedVersion,
+        message: Some("the broker is not Milena, or runs an older release".to_owned()),
+    }
+}
+
 /// Sends a request once. `unknown` builds the error for a request that may have been executed.
 pub(super) async fn send(
     connector: &Connector,
@@ -16,10 +23,6 @@ pub(super) async fn send(
     timeout: Duration,
     unknown: fn(String) -> ClientError,
 ) -> Result<Bytes, ClientError> {
-    let unsupported = || ClientError::Refused {
-        code: ErrorCode::UnsupportedVersion,
-        message: Some("the broker is not Milena, or runs an older release".to_owned()),
-    };
     let encoded = EncodedRequest {
         api_key,
         versions: (version, version),

@@ -11,9 +11,10 @@ use crate::format;
 use crate::layout::Page;
 use crate::widgets::{self, Tone, badge, table};
 use milena_client::{ClusterDescription, Each, LogDirDescription, Node, QuorumInfo};
+use milena_wire::model::health::NodeVersions;
 use milena_wire::model::{BrokerId, shown};
 
-/// The page is shown without the quorum if it takes longer than this.
+/// The page is shown without the quorum or the versions if they take longer than this.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The state of the cluster's nodes, as far as the caller may see it.
@@ -128,7 +129,14 @@ impl Cluster {
 }
 
 pub(crate) async fn list(cx: &Context) -> Result<Page> {
-    let cluster = Cluster::load(cx).await?;
+    let versions = async {
+        timeout(QUORUM_TIMEOUT, cx.admin().ok()?.node_versions())
+            .await
+            .ok()?
+            .ok()
+    };
+    let (cluster, versions) = tokio::join!(Cluster::load(cx), versions);
+    let cluster = cluster?;
     let directories = html! { @for (broker, directory) in cluster.directories() { tr {
         td { (broker) }
         td.wrap { code { (shown(&directory.path)) } }
@@ -150,12 +158,21 @@ pub(crate) async fn list(cx: &Context) -> Result<Page> {
                 Some(quorum) => (quorum_table(quorum)),
                 None => p.notice.bad { "The metadata quorum did not respond. A majority of its voters must be running and connected." },
             }
+            @if let Some(versions) = &versions { (version_table(versions)) }
             (widgets::card("Log directories", &table(&["Broker", "Path", "Status", "#Stored", "#Free", "Disk used"], &directories)))
         } @else {
             p.notice.plain { "The quorum and the disks are shown to users with the Describe permission on the cluster." }
         }
     };
     Ok(Page::new("Brokers", body).live())
+}
+
+fn version_table(versions: &NodeVersions) -> Markup {
+    let rows = html! { @for (node, version) in versions { tr {
+        td { (node) }
+        td { (shown(version.as_deref().unwrap_or("No response"))) }
+    } } };
+    widgets::card("Versions", &table(&["Node", "Version"], &rows))
 }
 
 fn quorum_table(quorum: &QuorumInfo) -> Markup {

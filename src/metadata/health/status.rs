@@ -85,6 +85,8 @@ pub struct BrokerStatus {
     pub silent_followers: Vec<BrokerId>,
     /// The state of its schema registry, if that is enabled. An error has the reason for an outage.
     pub registry: Option<Result<(), String>>,
+    /// Its version and commit.
+    pub version: Option<String>,
 }
 
 /// The state of one log directory, or of a stalled metadata directory.

@@ -33,11 +33,13 @@ pub(super) enum RequestKind {
     ObserverPoll,
     /// Reports the highest feature levels that the sender supports.
     Features,
+    /// Returns the node's version as text.
+    Version,
 }
 
 impl RequestKind {
     /// All kinds, indexed by their number on the wire.
-    const ALL: [RequestKind; 8] = [
+    const ALL: [RequestKind; 9] = [
         RequestKind::Introduce,
         RequestKind::Raft,
         RequestKind::Controller,
@@ -46,6 +48,7 @@ impl RequestKind {
         RequestKind::Membership,
         RequestKind::ObserverPoll,
         RequestKind::Features,
+        RequestKind::Version,
     ];
 }
 
@@ -66,9 +69,10 @@ pub(super) enum Purpose {
 impl Purpose {
     pub(super) fn of(request_kind: RequestKind, bytes: usize) -> Purpose {
         match request_kind {
-            RequestKind::Introduce | RequestKind::Describe | RequestKind::Features => {
-                Purpose::Votes
-            }
+            RequestKind::Introduce
+            | RequestKind::Describe
+            | RequestKind::Features
+            | RequestKind::Version => Purpose::Votes,
             RequestKind::Raft if bytes <= SMALL_BYTES_MAX => Purpose::Votes,
             RequestKind::Raft => Purpose::LargeEntries,
             RequestKind::Controller | RequestKind::Membership => Purpose::Changes,

@@ -5,9 +5,11 @@
 //! as not sent.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::task::JoinSet;
 
 use super::connectors::CONNECT_TIMEOUT;
 use super::controller_messages::{Message, Outcome};
@@ -22,7 +24,9 @@ use milena_metadata::controller::Request;
 use milena_net::connector::{CallError, EncodedRequest};
 use milena_wire::codec::{decode, encode};
 use milena_wire::model::BrokerId;
+use milena_wire::model::health::NodeVersions;
 use milena_wire::protocol::ProtocolError;
+use milena_wire::release;
 
 /// A voter that has not responded to its leader for this long does not count towards the majority,
 /// as in Kafka's quorum check.
@@ -131,6 +135,31 @@ impl QuorumNode {
         status
     }
 
+    /// Returns the versions of the controllers that are not among `brokers`.
+    pub async fn controller_versions(
+        self: Arc<Self>,
+        brokers: &[BrokerId],
+        limit: Duration,
+    ) -> NodeVersions {
+        let mut requests = JoinSet::new();
+        for (id, address) in self.quorum_status().await.addresses {
+            if !address.is_empty() && !brokers.contains(&id) {
+                let node = Arc::clone(&self);
+                requests.spawn_local(async move { (id, node.version_of(id, limit).await) });
+            }
+        }
+        requests.join_all().await.into_iter().collect()
+    }
+
+    async fn version_of(&self, node: BrokerId, limit: Duration) -> Option<String> {
+        let request = self.send_request(node, RequestKind::Version, Bytes::new());
+        match tokio::time::timeout(limit, request).await.ok()? {
+            Ok(text) => String::from_utf8(text.into()).ok(),
+            Err(PeerError::Unsupported(_)) => Some(release::UNREPORTED.to_owned()),
+            Err(_) => None,
+        }
+    }
+
     /// Whether this node is the leader of a quorum whose majority has stopped responding.
     pub(super) async fn leads_without_majority(&self) -> bool {
         let status = self.quorum_status().await;
@@ -202,7 +231,9 @@ impl QuorumNode {
         {
             Ok(response) => decode(&response).unwrap_or(Err(MemberError::Undecided)),
             // The node may be gone, and another may have become the leader.
-            Err(PeerError::NotSent(_) | PeerError::OtherCluster(_)) => Err(not_leader),
+            Err(PeerError::NotSent(_) | PeerError::Unsupported(_) | PeerError::OtherCluster(_)) => {
+                Err(not_leader)
+            }
             Err(PeerError::Refused(reason)) => Err(not_done(reason)),
             Err(PeerError::Unknown(_)) => Err(MemberError::Undecided),
         }

@@ -26,6 +26,7 @@ use milena_metadata::controller::{Reply, Request};
 use milena_net::LocalBoxFuture;
 use milena_wire::codec::{decode, encode};
 use milena_wire::model::{BrokerId, ClusterId, ErrorCode};
+use milena_wire::release;
 
 fn unavailable(reason: impl ToString) -> Refused {
     Refused {
@@ -168,6 +169,7 @@ impl QuorumNode {
                 self.handle_member_change(&local_actors, &sender, &bytes)
                     .await
             }
+            RequestKind::Version => Ok(release::description().into()),
             RequestKind::Features => {
                 let recorded = self.state().feature_reports.record(&sender, &bytes);
                 recorded.map(|()| Vec::new()).map_err(invalid)

@@ -41,6 +41,9 @@ pub(super) enum PeerError {
     /// The request was not sent, or was rejected without effect.
     #[error("{0}")]
     NotSent(String),
+    /// The peer cannot decode the request, as an older release cannot decode a new kind.
+    #[error("{0}")]
+    Unsupported(String),
     /// The request may have taken effect.
     #[error("{0}")]
     Unknown(String),
@@ -106,6 +109,7 @@ impl Rejections {
             ErrorCode::InconsistentClusterId
             | ErrorCode::InconsistentVoterSet
             | ErrorCode::DuplicateBrokerRegistration => PeerError::Refused(reason),
+            ErrorCode::InvalidRequest => return Err(PeerError::Unsupported(reason)),
             _ => return Err(PeerError::NotSent(reason)),
         };
         if since.is_none() {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use actix::prelude::*;
@@ -256,6 +256,12 @@ impl Quorum {
     /// Returns the recipient for the local view of the quorum.
     pub(super) fn own_status(&self) -> Recipient<QuorumStatus> {
         self.quorum.clone().recipient()
+    }
+
+    pub(super) fn node(&self) -> Weak<QuorumNode> {
+        self.cluster
+            .as_ref()
+            .map_or_else(Weak::new, |it| Arc::downgrade(&it.node))
     }
 
     /// Waits until the quorum has a leader.

@@ -241,6 +241,7 @@ impl Running {
             lease: Arc::clone(self.router.lease()),
             stalled: self.disks.watchdog.stalled.clone(),
             quorum: self.quorum.own_status(),
+            quorum_node: self.quorum.node(),
             leader_quorum: self.quorum.status.clone(),
             controller: self.quorum.controller.downgrade(),
             clock: world.clock,

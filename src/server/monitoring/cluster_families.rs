@@ -6,6 +6,7 @@ use milena_metadata::{Image, PartitionImage};
 use milena_quorum::raft::QuorumDescription;
 use milena_telemetry::exposition::{Exposition, Kind, labels};
 use milena_wire::model::BrokerId;
+use milena_wire::release;
 
 /// The cluster-wide totals.
 #[derive(Default)]
@@ -49,6 +50,7 @@ pub(super) fn of_controller(
     image: &Image,
     quorum: Option<&QuorumDescription>,
 ) {
+    build_info(text);
     let mut gauge = |name: &str, help: &str, value: u64| {
         text.family(name, Kind::Gauge, help);
         text.value("", value);
@@ -170,4 +172,16 @@ fn of_quorum(text: &mut Exposition, node: BrokerId, quorum: &QuorumDescription) 
         "The role of this node in the metadata quorum",
     );
     text.value(&labels(&[("current_state", state)]), 1);
+}
+
+fn build_info(text: &mut Exposition) {
+    text.family(
+        "milena_build_info",
+        Kind::Gauge,
+        "1, with this node's version and commit as labels",
+    );
+    text.value(
+        &labels(&[("version", release::VERSION), ("commit", release::COMMIT)]),
+        1,
+    );
 }

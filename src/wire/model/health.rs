@@ -5,6 +5,8 @@
 
 use std::fmt;
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::{BrokerId, Timestamp};
@@ -22,7 +24,12 @@ pub enum StatusRequest {
     RemoveStray(String),
     /// Returns the [`ElectionPlans`](super::election::ElectionPlans) of one topic, or of all.
     PlanElections(Option<String>),
+    /// Returns the [`NodeVersions`].
+    Versions,
 }
+
+/// The version of each broker and controller, or `None` for one that has not responded.
+pub type NodeVersions = BTreeMap<BrokerId, Option<String>>;
 
 /// The values of [`Problem::kind`]. Scripts depend on them.
 pub mod kind {

@@ -7,7 +7,7 @@ import os
 import pathlib
 
 from checks import check, equal, finish, has, true
-from harness import Node, form, start, wait_until
+from harness import CONSOLE, MONITORING, Node, form, http, milena, start, wait_for_value, wait_until
 from kafka_tools import TOOLS, tool
 from operator_tools import milena_text
 
@@ -49,7 +49,6 @@ def at_broker(line: str) -> str:
 
 host, port = BROKERS.split(",")[0].split(":")
 combined = Target(f"{host}:{int(port) + 1}")
-wait_until("all brokers are unfenced", lambda: milena_text("brokers", "--bootstrap-server", BROKERS, status=None).count("unfenced") == 3)
 
 with check("combined: features are described and changed"):
     combined.both("features", "describe", "Feature: metadata.version", "FinalizedVersionLevel: 4.4-IV2")
@@ -92,6 +91,17 @@ SECURED = {"listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEX
 nodes = form("dedicated", ["controller"] * 3 + ["broker"], SECURED)
 root = Target(nodes[0].controller, "root")
 alice = Target(nodes[0].controller, "alice")
+
+with check("every node reports its version, and a silent one is listed without it"):
+    version = milena_text("--version").removeprefix("milena ").strip()
+    wait_for_value("the listed versions", lambda: at_broker("brokers").count(f" {version}\n"), 3)
+    has(http(f"{host}:{port}", MONITORING, "/metrics")[1], f'milena_build_info{{version="{version.split()[0]}",commit="')
+    wait_for_value("the console's versions", lambda: http(f"{host}:{port}", CONSOLE, "/brokers")[1].count(f"<td>{version}</td>"), 3)
+    listing = ["brokers", "versions", "-b", nodes[3].bootstrap, "--command-config=root.properties", "--output=json"]
+    for action, third in [(nodes[2].pause, "unknown"), (nodes[2].resume, version)]:
+        action()
+        wait_for_value("the versions", lambda: [it["VERSION"] for it in json.loads(milena(*listing).stdout)], [version, version, third, version])
+
 # Everything below works without a broker.
 nodes[3].stop()
 

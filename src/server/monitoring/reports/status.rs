@@ -23,8 +23,9 @@ use milena_metadata::{EffectiveConfig, Image, min_isr};
 use milena_quorum::raft::{QuorumDescription, QuorumReplica, QuorumStatus};
 use milena_settings::key;
 use milena_storage::log_dir::truncated;
-use milena_wire::model::health::ClusterHealth;
+use milena_wire::model::health::{ClusterHealth, NodeVersions};
 use milena_wire::model::{BrokerId, TopicPartition};
+use milena_wire::release;
 
 /// The timeout for the response of the quorum's leader.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
@@ -95,6 +96,28 @@ impl Reporter {
             voter_check::stalled_voters(&view)
         );
         self.assess(view, statuses?, stalled).await
+    }
+
+    /// Returns the versions of all nodes, or `None` if this node is overloaded.
+    pub(super) async fn versions(&self, view: &BrokerView) -> Option<NodeVersions> {
+        let brokers = Vec::from_iter(view.image.load().brokers.keys().copied());
+        let controllers = async {
+            match view.quorum_node.upgrade() {
+                Some(node) => node.controller_versions(&brokers, STATUS_TIMEOUT).await,
+                None => NodeVersions::new(),
+            }
+        };
+        let (statuses, mut versions) =
+            tokio::join!(self.statuses(brokers.clone(), None), controllers);
+        let mut statuses = statuses?;
+        let version =
+            |it: BrokerStatus| it.version.unwrap_or_else(|| release::UNREPORTED.to_owned());
+        versions.extend(
+            brokers
+                .iter()
+                .map(|id| (*id, statuses.remove(id).map(version))),
+        );
+        Some(versions)
     }
 
     /// Returns why this node's metadata may be outdated, if it may.
@@ -174,6 +197,7 @@ impl Reporter {
             problem: self.health.ready(Some(view)).err(),
             directories: view.directories().await,
             registry: view.registry.as_ref().map(|it| it.status()),
+            version: Some(release::description().to_owned()),
             replica,
         }
     }

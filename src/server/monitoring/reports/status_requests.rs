@@ -22,12 +22,11 @@ pub(super) async fn execute(node: Reporter, request: StatusRequest) -> Result<Ve
     let unavailable = |reason| refused(ErrorCode::BrokerNotAvailable, reason);
     let view = node.view.load_full();
     let view = view.ok_or_else(|| unavailable("the broker is not running"))?;
+    let busy = || unavailable("too many health checks are in progress");
     match request {
         StatusRequest::Staleness => encode(&node.staleness().await),
-        StatusRequest::Health => {
-            let health = node.cluster_health().await;
-            encode(&health.ok_or_else(|| unavailable("too many health checks are in progress"))?)
-        }
+        StatusRequest::Health => encode(&node.cluster_health().await.ok_or_else(busy)?),
+        StatusRequest::Versions => encode(&node.versions(&view).await.ok_or_else(busy)?),
         StatusRequest::ListStrays => encode(&list_strays(&view).await?),
         StatusRequest::RemoveStray(path) => encode(&remove_stray(&view, path.into()).await?),
         StatusRequest::PlanElections(_) => Err(refused(

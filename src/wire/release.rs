@@ -1,0 +1,24 @@
+//! The version of this build, which nodes report to each other and to operators.
+
+use std::sync::LazyLock;
+
+/// The version number.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// The value of `MILENA_COMMIT` during the build. It is empty if the commit is unknown.
+pub const COMMIT: &str = match option_env!("MILENA_COMMIT") {
+    Some(commit) => commit,
+    None => "",
+};
+
+/// The version of all releases that do not report one.
+pub const UNREPORTED: &str = "0.1.0";
+
+/// Returns the version, followed by the commit in parentheses if that is known.
+pub fn description() -> &'static str {
+    static TEXT: LazyLock<String> = LazyLock::new(|| match COMMIT {
+        "" => VERSION.to_owned(),
+        commit => format!("{VERSION} ({commit})"),
+    });
+    &TEXT
+}
