@@ -283,3 +283,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: "milena", instance: "a"}
             exp_annotations: {summary: "a has tiered records that are older than a day and not uploaded"}
+  - interval: 1m
+    input_series:
+      - series: milena_schema_registry_up{job="milena",instance="a"}
+        values: 1 0 1 1 0x5
+    alert_rule_test:
+      - {alertname: MilenaSchemaRegistryDown, eval_time: 5m}
+      - alertname: MilenaSchemaRegistryDown
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "milena", instance: "a"}
+            exp_annotations: {summary: "The schema registry of a is unavailable or outdated"}

@@ -138,3 +138,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Retention is about to delete records of {{ $labels.topic }} that group {{ $labels.consumer_group }} has not read"
+      - alert: MilenaSchemaRegistryDown
+        expr: milena_schema_registry_up == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The schema registry of {{ $labels.instance }} is unavailable or outdated"

@@ -247,6 +247,8 @@ async fn group_lag_is_exported_and_every_dashboard_query_finds_its_metrics() {
     let often = [
         ("milena.lag.interval.ms", "10"),
         ("log.flush.interval.messages", "1"),
+        ("milena.registry.enable", "true"),
+        ("milena.registry.listener", "127.0.0.1:0"),
     ];
     let environment = Environment::in_memory();
     // The metrics of tiered storage appear with the first tiered partition.
