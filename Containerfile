@@ -5,26 +5,39 @@
 #
 # Configure it with the KAFKA_* variables of Apache Kafka's image. For clients on other machines, add
 # -e KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://HOST:9092. See docs/deployment.md.
-FROM debian:trixie-slim AS build
+ARG BASE=docker.io/library/debian:trixie-slim
+
+FROM $BASE AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends \
-        ca-certificates gcc libc6-dev make rustup \
+        ca-certificates gcc libc6-dev make python3 rustup \
     && rustup toolchain install --profile minimal stable
 WORKDIR /milena
 COPY . .
-RUN cargo build --locked --profile dist && strip target/dist/milena
+ARG MILENA_COMMIT
+RUN mkdir --parents /files/bin /files/share/doc/milena \
+    && packaging/licenses.py "$(rustc --print host-tuple)" /files/share/doc/milena \
+    && CARGO_PROFILE_DIST_DEBUG=false cargo build --locked --profile dist \
+    && install --strip target/dist/milena /files/bin
 
-FROM debian:trixie-slim
-COPY --from=build /milena/target/dist/milena /usr/local/bin/milena
+# `--build-context files=DIRECTORY` replaces this stage with an unpacked archive, so that nothing is compiled.
+FROM scratch AS files
+COPY --from=build /files /
+
+FROM $BASE
+LABEL org.opencontainers.image.title=Milena org.opencontainers.image.licenses=Apache-2.0
+# CA certificates verify an OAuth issuer or an object store.
+RUN test -f /etc/ssl/certs/ca-certificates.crt \
+    || (apt-get update && apt-get install --yes --no-install-recommends ca-certificates && rm -r /var/lib/apt/lists/*)
+COPY --from=files /bin/milena /usr/local/bin/milena
+COPY --from=files /share/doc/milena /usr/local/share/doc/milena
 COPY config/container/run /etc/kafka/docker/run
-# CA certificates verify an OAuth issuer. Health checks and init containers call Kafka's scripts by name.
-RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates \
-    && rm -r /var/lib/apt/lists/* \
-    && mkdir --parents /opt/kafka/bin /etc/kafka/secrets \
-    && milena link-scripts /opt/kafka/bin
+# Health checks and init containers call Kafka's scripts by name.
+RUN mkdir --parents /opt/kafka/bin /etc/kafka/secrets && milena link-scripts /opt/kafka/bin
 # The user of Apache Kafka's image, so that volumes created by that image are writable.
 RUN useradd --uid 1000 --no-create-home appuser \
     && install --directory --owner=appuser /var/lib/kafka/data /bitnami/kafka /bitnami/kafka/data
-USER appuser
+# Kubernetes can verify runAsNonRoot only for a numeric id.
+USER 1000
 WORKDIR /var/lib/kafka
 VOLUME /var/lib/kafka/data
 EXPOSE 8081 9092 9404

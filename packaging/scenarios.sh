@@ -1,0 +1,72 @@
+# What packaging/check does with an installed package: bash scenarios.sh FUNCTION [BROKER_ARGUMENT...]
+#
+# It runs in a network namespace with `milena` on the PATH, and uses only tools that the container image has.
+set -euo pipefail
+here=$(dirname "$0")
+server=(milena "${@:2}")
+log=$(mktemp)
+trap '(($? == 0)) || { echo "failed: $BASH_COMMAND"; cat "$log"; }; rm "$log"' EXIT
+
+# Repeats a command until it succeeds, for up to a minute.
+eventually() {
+    local deadline=$((SECONDS + 60))
+    until "$@" &>/dev/null; do
+        kill -0 "$broker"
+        ((SECONDS < deadline)) || { echo "timed out: $*"; return 1; }
+        sleep 0.2
+    done
+}
+
+start() {
+    "${server[@]}" &>>"$log" &
+    broker=$!
+    eventually milena topics list
+}
+
+stop() {
+    kill "$broker"
+    wait "$broker"
+}
+
+# expect OUTPUT COMMAND...
+expect() {
+    local output
+    output=$(timeout 120 "${@:2}")
+    [[ $output == "$1" ]] || { echo "${*:2}: expected '$1', but got '$output'"; return 1; }
+}
+
+first_example() {
+    start
+    expect 'dear Milena' bash -ec "$(grep -m 2 -E 'milena (produce|consume) ' "$here/README.md")"
+    stop
+}
+
+record_is_kept() {
+    start
+    expect 'dear Milena' milena consume letters --until-end
+    stop
+}
+
+container() {
+    source "$here/image.sh"
+    expect 1000 id -u
+    if "${health_check[@]}" 2>/dev/null; then
+        echo "the health check passes without a broker"
+        return 1
+    fi
+    first_example
+    test -f /var/lib/kafka/data/meta.properties
+
+    KAFKA_MILENA_REGISTRY_ENABLE=true start
+    eventually "${health_check[@]}"
+    kafka-topics.sh --bootstrap-server localhost:9092 --create --topic replies
+    expect 'dear Milena' /opt/kafka/bin/kafka-console-consumer.sh --bootstrap-server localhost:9092 \
+        --topic letters --from-beginning --max-messages 1
+    echo '"string"' >/tmp/reply.avsc
+    eventually milena schemas register --subject replies-value /tmp/reply.avsc --registry http://127.0.0.1:8081
+    milena schemas list --registry http://127.0.0.1:8081 | grep replies-value
+    stop
+}
+
+"$1"
+echo "ok: $1 with $(milena --version)"
