@@ -1,0 +1,100 @@
+# The checks of every commit, and the packages. Check a change to this file with actionlint.
+name: CI
+
+on:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  pull_request:
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+defaults:
+  run:
+    shell: bash
+
+env:
+  # A fixed version, because a new clippy can fail unchanged code.
+  RUSTUP_TOOLCHAIN: "1.95"
+  # The runners have little disk space.
+  CARGO_INCREMENTAL: "0"
+  CARGO_PROFILE_DEV_DEBUG: "false"
+
+jobs:
+  checks:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: "17"
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          cache: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: "20"
+      - uses: mamba-org/setup-micromamba@v2
+      # The runner's image has Maven and Chromium.
+      - name: Install the tools
+        run: |
+          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+          sudo apt-get update
+          sudo apt-get install --yes kcat nginx tmux
+      - name: Allow user namespaces, in which the tests mount small disks
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - run: .ci/run
+
+  minimum-rust:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+      - name: Allow user namespaces, in which the tests mount small disks
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - name: Test with the rust-version of Cargo.toml
+        run: |
+          RUSTUP_TOOLCHAIN=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+          cargo test --locked --no-fail-fast
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: ulimit -n 10240 && cargo test --locked --no-fail-fast
+
+  packages:
+    if: github.event_name != 'pull_request'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    steps:
+      - uses: actions/checkout@v5
+      # The runner's image has Helm.
+      - name: Install the tools
+        run: |
+          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target aarch64-unknown-linux-gnu
+          sudo apt-get update
+          sudo apt-get install --yes build-essential python3-venv unzip qemu-user libc6-arm64-cross debhelper buildah
+      - run: packaging/build
+        env:
+          MILENA_BASE_IMAGE: docker.io/library/debian:trixie-slim
+      - uses: actions/upload-artifact@v6
+        with:
+          name: packages
+          path: target/packages
+          if-no-files-found: error
