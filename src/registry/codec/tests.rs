@@ -162,3 +162,28 @@ fn mutations_of_the_fuzzers_seeds_keep_its_properties() {
         });
     }
 }
+
+#[test]
+fn a_dynamic_reference_resolves_to_the_outermost_schema_with_its_anchor() {
+    for (draft, anchor, reference) in [
+        (
+            "2019-09",
+            r#""$recursiveAnchor":true"#,
+            r##""$recursiveRef":"#""##,
+        ),
+        (
+            "2020-12",
+            r#""$dynamicAnchor":"a""#,
+            r##""$dynamicRef":"#a""##,
+        ),
+    ] {
+        let list = format!(r#"{{"$id":"list",{anchor},"items":{{{reference}}}}}"#);
+        let dialect = format!(r#""$schema":"https://json-schema.org/draft/{draft}/schema""#);
+        let codec = codec(
+            Json,
+            &format!(r#"{{{dialect},{anchor},"maxItems":1,"allOf":[{list}]}}"#),
+        );
+        encode(&codec, "[[1]]").unwrap();
+        encode(&codec, "[[1,2]]").unwrap_err();
+    }
+}

@@ -228,6 +228,33 @@ impl<'a> Resolver<'a> {
         Err(self.invalid(at.json, &format!("$ref {} {cause}", quote(reference))))
     }
 
+    /// Returns the outermost schema in the resources of `scope` that overrides the `target` of a
+    /// `$dynamicRef` or `$recursiveRef`.
+    pub(super) fn overriding(
+        &mut self,
+        target: Location<'a>,
+        reference: &str,
+        scope: &[Location<'a>],
+    ) -> Result<Option<Location<'a>>, SchemaError> {
+        let (_, anchor) = split_fragment(reference);
+        let is_dynamic = |at: &Location<'a>| match anchor {
+            "" => at.json.get("$recursiveAnchor") == Some(&Json::Bool(true)),
+            _ => at.text("$dynamicAnchor") == Some(anchor),
+        };
+        if !is_dynamic(&target) {
+            return Ok(None);
+        }
+        for at in scope {
+            let found = self.find(self.resource(*at).root, anchor);
+            self.budget
+                .spend(1 + anchor.len() + found.map_or(0, |it| it.json.steps()))?;
+            if found.as_ref().is_some_and(is_dynamic) {
+                return Ok(found);
+            }
+        }
+        Ok(None)
+    }
+
     fn find(&mut self, root: Location<'a>, fragment: &str) -> Option<Location<'a>> {
         if !fragment.is_empty() && !fragment.starts_with('/') {
             return self.anchors.get(&(root.resource, fragment.into())).copied();

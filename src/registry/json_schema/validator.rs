@@ -1,7 +1,7 @@
 //! Checks a record against a JSON Schema, within a budget.
 //!
 //! What cannot be checked passes: `format`, a reference that does not resolve, and a pattern with a
-//! feature such as look-ahead. `$dynamicRef` and `$recursiveRef` count as `$ref`.
+//! feature such as look-ahead.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,7 +45,7 @@ impl Validator {
             resolver,
             patterns,
             budget,
-            depth: 0,
+            scope: Vec::new(),
         }
         .check(root, root.json, value)
         .map(drop)
@@ -135,7 +135,8 @@ struct Walk<'a> {
     resolver: Resolver<'a>,
     patterns: &'a mut PatternCache,
     budget: &'a Budget,
-    depth: usize,
+    /// The schemas that are being evaluated, the outermost first.
+    scope: Vec<Location<'a>>,
 }
 
 impl<'a> Walk<'a> {
@@ -146,9 +147,11 @@ impl<'a> Walk<'a> {
         if *schema == Json::Bool(false) {
             return Err(mismatch("the schema does not allow it"));
         }
-        self.depth = deeper(self.depth)?;
-        let result = self.keywords(self.resolver.enter(parent, schema), value);
-        self.depth -= 1;
+        deeper(self.scope.len())?;
+        let at = self.resolver.enter(parent, schema);
+        self.scope.push(at);
+        let result = self.keywords(at, value);
+        self.scope.pop();
         result
     }
 
@@ -167,11 +170,16 @@ impl<'a> Walk<'a> {
 
     fn keywords(&mut self, at: Location<'a>, value: &Json) -> Result<Evaluated> {
         let mut evaluated = Evaluated::new();
-        for reference in ["$ref", "$dynamicRef", "$recursiveRef"]
-            .into_iter()
-            .filter_map(|it| at.text(it))
-        {
-            if let Some(target) = self.resolver.resolve(at, reference)? {
+        for keyword in ["$ref", "$dynamicRef", "$recursiveRef"] {
+            if let Some(reference) = at.text(keyword)
+                && let Some(mut target) = self.resolver.resolve(at, reference)?
+            {
+                if keyword != "$ref" {
+                    target = self
+                        .resolver
+                        .overriding(target, reference, &self.scope)?
+                        .unwrap_or(target);
+                }
                 evaluated.extend(self.check(target, target.json, value)?);
             }
         }
