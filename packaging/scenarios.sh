@@ -5,7 +5,7 @@ set -euo pipefail
 here=$(dirname "$0")
 server=(milena "${@:2}")
 log=$(mktemp)
-trap '(($? == 0)) || { echo "failed: $BASH_COMMAND"; cat "$log"; }; rm "$log"' EXIT
+trap '(($? == 0)) || { echo "failed; the log ends with:"; tail "$log"; }; rm "$log"' EXIT
 
 # Repeats a command until it succeeds, for up to a minute.
 eventually() {
