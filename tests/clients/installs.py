@@ -9,6 +9,7 @@ import pathlib
 import shutil
 import subprocess
 import sys
+import tempfile
 
 from harness import CACHE, kafka, stores
 
@@ -20,6 +21,7 @@ PYTHONPATH = f"{SUITES_DIR}:{HERE}"
 PYTHON_PACKAGES = ["confluent-kafka==2.16.1", "kafka-python==3.0.12", "aiokafka==0.14.0", "lz4==4.4.5", "python-snappy==0.7.3",
                    "zstandard==0.25.0", "cramjam==2.14.0"]
 KAFKAJS = "2.2.4"
+PREVIOUS_RELEASE = "41ceba59"
 
 # Server settings that suites need; all others keep their defaults. {data} expands to the server's DATA_DIR.
 # Session timeouts are short enough for a check to wait for them.
@@ -345,6 +347,21 @@ def connect():
     """The source folder holds the service file through which the worker discovers the connector."""
     command, environment = with_jars("connect")()
     return command, {**environment, "CONNECT_CLASSES": f"{SUITES_DIR / 'connect'}:{java_classes('suites/connect')}"}
+
+
+def upgrade() -> tuple[list[str], dict[str, str]]:
+    """Build the previous release from the repository's history, without optimization."""
+    binary = CACHE / f"milena-{PREVIOUS_RELEASE}"
+    # A current librdkafka can hang when its group coordinator restarts; see docs/upgrading.md.
+    interpreter = python("upgrade-python", ["confluent-kafka==2.8.2"])
+    if not binary.exists():
+        with tempfile.TemporaryDirectory() as source:
+            quiet(["git", "archive", "--output", f"{source}/source.tar", PREVIOUS_RELEASE], cwd=HERE.parents[1])
+            quiet(["tar", "-xf", "source.tar"], cwd=source)
+            build(["cargo", "build", "--locked", "--target-dir=target", "--config=profile.dev.debug=false",
+                   "--config=profile.dev.incremental=false"], cwd=source)
+            shutil.move(f"{source}/target/debug/milena", binary)
+    return [interpreter, str(SUITES_DIR / "upgrade.py")], {"PREVIOUS_BIN": str(binary), "SHARE_PYTHON": python()}
 
 
 # The longest suites come first, so that concurrent runs end together.
