@@ -10,7 +10,7 @@ version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 host=$(uname -m)
 declare -A debian_arch=([x86_64]=amd64 [aarch64]=arm64)
 
-wheel_file() { echo "$packages/milena-$version-py3-none-manylinux_2_17_$1.manylinux2014_$1.whl"; }
+wheel_file() { echo "$packages/milena-$version-py3-none-manylinux2014_$1.manylinux_2_17_$1.whl"; }
 archive_file() { echo "$packages/milena-$version-linux-$1.tar.gz"; }
 deb_file() { echo "$packages/milena_${version}_${debian_arch[$1]}.deb"; }
 image_file=$packages/milena-$version-image-$host.tar.gz
