@@ -21,6 +21,7 @@ mod docs;
 mod dynamic_config;
 mod embedded;
 mod embedded_host;
+#[cfg(target_os = "linux")]
 mod embedded_leaks;
 mod embedded_records;
 mod embedded_security;

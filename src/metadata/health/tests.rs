@@ -61,6 +61,7 @@ impl Cluster {
             directories: Vec::new(),
         });
         let status = BrokerStatus {
+            version: None,
             problem: None,
             directories: vec![DirectoryStatus {
                 path: "/data".to_owned(),
