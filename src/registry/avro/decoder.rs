@@ -10,6 +10,10 @@ use crate::payload::{Output, Result, deeper, mismatch, read_zigzag, truncated, u
 
 pub(super) fn decode(model: &Model, input: &[u8], out: &mut Output) -> Result<()> {
     let mut decoder = Decoder { model, input, out };
+    // Confluent's serializers omit the length if the whole schema is `bytes`.
+    if let Type::Primitive(Primitive::Bytes, properties) = &model.root {
+        return decoder.bytes(input, properties);
+    }
     decoder.value(&model.root, 0)?;
     match decoder.input.len() {
         0 => Ok(()),

@@ -21,13 +21,19 @@ pub(super) fn encode(model: &Model, text: &str, budget: &Budget, out: &mut Vec<u
         }
         _ => Json::parse(text)?,
     };
-    Encoder {
+    let mut encoder = Encoder {
         model,
         budget,
         out,
         is_default: false,
+    };
+    match &model.root {
+        // It has no length, as `decoder` explains.
+        Type::Primitive(Primitive::Bytes, properties) => encoder
+            .bytes(&json, properties, None)
+            .map(|bytes| out.extend(bytes)),
+        root => encoder.value(root, &json, 0),
     }
-    .value(&model.root, &json, 0)
 }
 
 struct Encoder<'a> {
@@ -157,13 +163,21 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// Writes the branch that the value names, or else the first one that accepts it.
+    /// Writes the branch that the value names, or else the first one that accepts it. Those that can
+    /// round a number come last.
     fn union(&mut self, schema: &Type, json: &Json, depth: usize) -> Result<()> {
         let branches = schema.branches();
         self.budget.spend(3 * branches.len())?;
         let plain =
             (0..branches.len()).filter(|it| branches[*it].is_null() == (*json == Json::Null));
         let mut attempts = Vec::from_iter(plain.map(|index| (index, json)));
+        if !self.is_default {
+            attempts.sort_by_key(|(index, _)| match branches[*index] {
+                Type::Primitive(Primitive::Float, _) => 2,
+                Type::Primitive(Primitive::Double, _) => 1,
+                _ => 0,
+            });
+        }
         if let Some([(name, inner)]) = json.as_object()
             && let Some(index) = branches
                 .iter()
