@@ -59,7 +59,7 @@ enum Action {
     /// Check whether a schema could become the next version of a subject, and explain why not.
     ///
     /// Changes nothing. The exit status is 0 if the schema is compatible, 1 if it is incompatible or
-    /// invalid, and 2 if the registry is unavailable.
+    /// invalid, and 2 if it could not be checked.
     Check(files::FileArguments),
     /// Register a schema as the next version of a subject.
     Register(files::FileArguments),

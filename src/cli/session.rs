@@ -130,6 +130,10 @@ impl Failure {
         Failure { message, status }
     }
 
+    pub(super) fn with_status(self, status: u8) -> Failure {
+        Failure { status, ..self }
+    }
+
     /// Returns whether this failure came from [`Failure::stopped`].
     pub(super) fn is_stop(&self) -> bool {
         self.message.is_empty()

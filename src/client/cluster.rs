@@ -67,6 +67,8 @@ pub(crate) enum Purpose {
     Fetch,
     /// Group membership requests, which can wait for other members.
     Group,
+    /// Requests to the schema registry, which can wait for the leader of its topic.
+    Registry,
 }
 
 /// The key type of a FindCoordinator request.

@@ -159,17 +159,25 @@ impl JsonRecord {
     }
 
     /// Replaces a key or value that is not null with the encoding of its JSON, which is the decoded
-    /// field if `line` has one. The header with its previous schema id is removed.
+    /// field if `line` has one. The header with its previous schema id is removed. `encode` receives
+    /// that header, unless the JSON is the decoded field.
     pub fn encode<E>(
         &mut self,
         line: &[u8],
         part: Part,
-        encode: impl FnOnce(&[u8]) -> Result<Vec<u8>, E>,
+        encode: impl FnOnce(Option<&[u8]>, &[u8]) -> Result<Vec<u8>, E>,
     ) -> Result<(), E> {
         let object = &line[line.iter().position(|it| *it == b'{').unwrap_or(0)..];
         let decoded = members(object).find(|(name, _)| name == decoded_field(part));
         if let Some(bytes) = part.select(&mut self.key, &mut self.value) {
-            *bytes = encode(decoded.map_or(bytes, |(_, json)| json))?;
+            let header = self
+                .headers
+                .iter()
+                .rfind(|(name, _)| name == part.id_header());
+            *bytes = match decoded {
+                Some((_, json)) => encode(None, json)?,
+                None => encode(header.and_then(|(_, id)| id.as_deref()), bytes)?,
+            };
         }
         self.headers.retain(|(name, _)| name != part.id_header());
         Ok(())

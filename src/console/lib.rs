@@ -94,7 +94,9 @@ impl Console {
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             scans: Semaphore::new(SCANS_MAX),
             #[cfg(feature = "registry")]
-            codecs: Rc::default(),
+            codecs: Rc::new(milena_registry::client::CodecCache::new(
+                registry::CACHE_BYTES_MAX,
+            )),
         }))
     }
 

@@ -14,6 +14,8 @@ impl Schemas {
         None
     }
 
+    pub(crate) fn set_deadline(&self, _: Option<tokio::time::Instant>) {}
+
     pub(crate) fn check_available(&self) -> Result<()> {
         Ok(())
     }

@@ -4,6 +4,8 @@
 mod condition;
 mod json_path;
 
+use std::cell::Cell;
+
 use self::condition::Condition;
 use self::json_path::JsonPath;
 use crate::context::Context;
@@ -13,6 +15,7 @@ use crate::range_reader::Status;
 use crate::text_search::TextSearch;
 use milena_client::IsolationLevel;
 use milena_wire::record::ConsumerRecord;
+use milena_wire::record::schema_id::SchemaId;
 
 const PARAMETER_BYTES_MAX: usize = 256;
 
@@ -28,6 +31,8 @@ pub(crate) struct Filter {
     content: ContentFilter,
     header: Option<(String, Condition)>,
     is_committed_only: bool,
+    /// The number of records that it has searched although their decoding failed.
+    pub(crate) undecoded: Cell<usize>,
 }
 
 /// Whether the request has a filter.
@@ -79,6 +84,8 @@ impl ContentFilter {
             });
         has_text
             && self.field.as_ref().is_none_or(|(path, condition)| {
+                // JSON that violates its schema is not decoded, but still has fields.
+                let value = SchemaId::split(None, value).map_or(value, |(_, rest)| rest);
                 path.any(value, &|json| condition.holds_for_json(json))
             })
     }
@@ -100,6 +107,7 @@ impl Filter {
                 .map_err(PageError::Invalid)?,
             header: Condition::parse(header)?.map(|(name, it)| (condition::unquote(name), it)),
             is_committed_only: isolation(cx) == IsolationLevel::ReadCommitted,
+            undecoded: Cell::new(0),
         })
     }
 
@@ -117,6 +125,8 @@ impl Filter {
         }
         let Displayed { key, value } = Displayed::of(cx, record).await;
         cx.schemas.check_available()?;
+        self.undecoded
+            .update(|count| count + usize::from(key.problem.is_some() || value.problem.is_some()));
         Ok(self
             .content
             .matches(record, [key.bytes.as_deref(), value.bytes.as_deref()]))

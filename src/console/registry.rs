@@ -1,7 +1,10 @@
 //! Reaches the schema registry with the caller's rights, and decodes and encodes records with it.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::context::Context;
 use crate::displayed::Content;
@@ -12,6 +15,13 @@ use milena_registry::client::{self, Client, Decoded, Decoder, Error, Response, T
 use milena_wire::model::ErrorCode;
 use milena_wire::record::ConsumerRecord;
 use milena_wire::record::schema_id::{Part, SchemaId};
+
+/// The memory for parsed schemas.
+pub(crate) const CACHE_BYTES_MAX: usize = 16 << 20;
+/// How long the produce form waits to learn whether its topic has a schema.
+const SUBJECT_TIMEOUT: Duration = Duration::from_secs(3);
+const TOO_SLOW: &str =
+    "the schema registry or the decoding is too slow for this page; select one partition or record";
 
 /// Carries the requests of a registry client over the connections to the brokers.
 #[derive(Clone)]
@@ -60,6 +70,7 @@ pub(crate) struct Schemas {
     decoder: OnceCell<Option<Decoder<BrokerTransport>>>,
     /// After one failure, the other records of the request do not wait for the registry.
     outage: RefCell<Option<Error>>,
+    deadline: Cell<Option<Instant>>,
 }
 
 impl Schemas {
@@ -80,9 +91,15 @@ impl Schemas {
         // A record can take long, and all requests share this thread.
         tokio::task::yield_now().await;
         let outage = self.outage.borrow().clone();
-        let result = match outage {
-            Some(error) => Err(error),
-            None => Box::pin(decoder.decode(record, part)).await,
+        let decoding = Box::pin(decoder.decode(record, part));
+        let too_slow = || Err(Error::Unavailable(TOO_SLOW.to_owned()));
+        let result = match (outage, self.deadline.get()) {
+            (Some(error), _) => Err(error),
+            (None, None) => decoding.await,
+            (None, Some(deadline)) if deadline <= Instant::now() => too_slow(),
+            (None, Some(deadline)) => timeout_at(deadline, decoding)
+                .await
+                .unwrap_or_else(|_| too_slow()),
         };
         let mut content = Content::from(stored.clone());
         match result.transpose()? {
@@ -108,6 +125,11 @@ impl Schemas {
         Some(content)
     }
 
+    /// After the deadline, records stay undecoded, as during an outage.
+    pub(crate) fn set_deadline(&self, deadline: Option<Instant>) {
+        self.deadline.set(deadline);
+    }
+
     /// Fails if a record was not decoded because of an outage.
     pub(crate) fn check_available(&self) -> Result<()> {
         self.outage.borrow().as_ref().map_or(Ok(()), |error| {
@@ -127,7 +149,10 @@ impl Schemas {
 
 pub(crate) async fn has_subject(cx: &Context, subject: &str) -> bool {
     match client(cx) {
-        Ok(client) => client.versions(subject, false).await.is_ok(),
+        Ok(client) => matches!(
+            timeout(SUBJECT_TIMEOUT, client.versions(subject, false)).await,
+            Ok(Ok(_))
+        ),
         Err(_) => false,
     }
 }

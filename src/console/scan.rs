@@ -23,6 +23,8 @@ const SEARCH_TIME: Duration = Duration::from_secs(2);
 const SEARCH_BYTES: usize = 64 << 20;
 /// A window that is incomplete after this time is abandoned.
 const READ_TIME: Duration = Duration::from_secs(8);
+/// Decoding ends earlier, so that the window can still be completed.
+const DECODE_TIME: Duration = Duration::from_secs(6);
 /// The limits of the sum of all windows, in the first round and in later rounds.
 const FIRST_ROUND_RECORDS: i64 = 2_000;
 const ROUND_RECORDS: i64 = 20_000;
@@ -113,6 +115,8 @@ pub(crate) struct Scan<T> {
     pub(crate) next: Option<Cursor>,
     pub(crate) records_read: usize,
     pub(crate) bytes_read: usize,
+    /// The records that have a schema id, but were searched as bytes.
+    pub(crate) undecoded: usize,
     /// The partitions that did not return their window in time.
     pub(crate) timed_out: Vec<i32>,
 }
@@ -130,19 +134,14 @@ pub(crate) async fn scan<T>(
     let _permit = cx.state.scans.acquire().await;
     let mut reader = RangeReader::new(cx, topic)?;
     let started = Instant::now();
+    cx.schemas.set_deadline(Some(started + DECODE_TIME));
     let count = ranges.values().filter(|it| !it.is_empty()).count().max(1) as i64;
     let mut width = (FIRST_ROUND_RECORDS / count).clamp(1, limit as i64);
     let mut partitions: BTreeMap<i32, PartitionScan<T>> = ranges
         .into_iter()
         .map(|(index, unread)| (index, PartitionScan::new(unread)))
         .collect();
-    let mut scan = Scan {
-        items: Vec::new(),
-        next: None,
-        records_read: 0,
-        bytes_read: 0,
-        timed_out: Vec::new(),
-    };
+    let mut scan = Scan::new();
     let mut wanted = Vec::from_iter(partitions.keys().copied());
     loop {
         let windows: Ranges = wanted
@@ -179,11 +178,13 @@ pub(crate) async fn scan<T>(
         let is_over_budget = scan.bytes_read >= SEARCH_BYTES || started.elapsed() >= SEARCH_TIME;
         if wanted.is_empty() || is_over_budget {
             (scan.items, scan.next) = take_page(partitions, direction, limit);
+            scan.undecoded = filter.undecoded.get();
+            cx.schemas.set_deadline(None);
             return Ok(scan);
         }
         width = width
             .saturating_mul(4)
-            .min(scan.round_records_max() / wanted.len() as i64)
+            .min(scan.round_records_max(started.elapsed()) / wanted.len() as i64)
             .max(1);
     }
 }
@@ -226,11 +227,26 @@ fn keep_match<T>(
 }
 
 impl<T> Scan<T> {
-    /// Limits the next round by the average record size. Gaps from compaction cost nothing.
-    fn round_records_max(&self) -> i64 {
+    fn new() -> Self {
+        Scan {
+            items: Vec::new(),
+            next: None,
+            records_read: 0,
+            bytes_read: 0,
+            undecoded: 0,
+            timed_out: Vec::new(),
+        }
+    }
+
+    /// Limits the next round by the average size and time of a record. Gaps from compaction cost
+    /// nothing.
+    fn round_records_max(&self, elapsed: Duration) -> i64 {
+        let in_time = self.records_read as f64 * SEARCH_TIME.div_duration_f64(elapsed);
         let average = self.bytes_read.checked_div(self.records_read);
         average.map_or(i64::MAX, |bytes| {
-            ROUND_RECORDS.min((SEARCH_BYTES / 4 / bytes.max(1)) as i64)
+            ROUND_RECORDS
+                .min((SEARCH_BYTES / 4 / bytes.max(1)) as i64)
+                .min(FIRST_ROUND_RECORDS.max(in_time as i64))
         })
     }
 }

@@ -196,15 +196,26 @@ impl<T: Transport> Client<T> {
 
     /// Returns the compatibility level and the mode that apply to a subject, or globally.
     pub async fn settings(&self, subject: &str) -> Result<[String; 2]> {
-        let get = async |prefix, field| {
-            let values: Value = self
-                .call(&(path(prefix, subject) + "?defaultToGlobal=true"))
-                .await?;
-            Result::Ok(values[field].as_str().unwrap_or("unknown").to_owned())
-        };
         Ok([
-            get("GET /config/", "compatibilityLevel").await?,
-            get("GET /mode/", "mode").await?,
+            self.level(subject).await?,
+            self.setting("GET /mode/", subject, "mode").await?,
         ])
+    }
+
+    pub async fn level(&self, subject: &str) -> Result<String> {
+        self.setting("GET /config/", subject, "compatibilityLevel")
+            .await
+    }
+
+    /// Some registries have no settings for an unknown subject.
+    async fn setting(&self, prefix: &str, subject: &str, field: &str) -> Result<String> {
+        let values: Value = match optional(
+            self.call(&(path(prefix, subject) + "?defaultToGlobal=true"))
+                .await,
+        )? {
+            Some(values) => values,
+            None => self.call(&path(prefix, "")).await?,
+        };
+        Ok(values[field].as_str().unwrap_or("unknown").to_owned())
     }
 }

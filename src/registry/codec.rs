@@ -7,7 +7,7 @@ mod tests;
 
 use crate::avro::AvroSchema;
 use crate::format::{Budget, Dependency, SchemaError, Validation};
-use crate::json::Json;
+use crate::json::{Json, elements};
 use crate::json_schema::Validator;
 use crate::payload::{Output, PayloadError, Result, mismatch, utf8};
 use crate::protobuf::ProtobufSchema;
@@ -15,9 +15,18 @@ use crate::schema::{Definition, Parsed};
 
 /// The work for one record.
 const STEPS_MAX: usize = 5_000_000;
+/// The memory of a parsed schema: at least, for each byte of its text, and for each JSON element.
+const BYTES_MIN: usize = 16 << 10;
+const BYTES_PER_TEXT_BYTE: usize = 4;
+const BYTES_PER_ELEMENT: usize = 128;
 
 /// A schema that is ready for records.
-pub(crate) enum Codec {
+pub(crate) struct Codec {
+    schema: Compiled,
+    bytes: usize,
+}
+
+enum Compiled {
     Avro(Box<AvroSchema>),
     Json(Validator),
     Protobuf(Box<ProtobufSchema>),
@@ -29,24 +38,42 @@ impl Codec {
         dependencies: &[Dependency<'_>],
     ) -> std::result::Result<Codec, SchemaError> {
         let budget = Budget::default();
-        Ok(
-            match Parsed::new(definition, dependencies, Validation::Stored, &budget)? {
-                Parsed::Avro(schema) => Codec::Avro(schema),
-                Parsed::Json(_) => {
-                    Codec::Json(Validator::new(&definition.text, dependencies, &budget)?)
-                }
-                Parsed::Protobuf(schema) => Codec::Protobuf(schema),
-            },
-        )
+        let texts = dependencies
+            .iter()
+            .map(|it| it.text)
+            .chain([&*definition.text]);
+        let mut bytes = texts
+            .map(|it| it.len() * BYTES_PER_TEXT_BYTE + elements(it.as_bytes()) * BYTES_PER_ELEMENT)
+            .sum();
+        let schema = match Parsed::new(definition, dependencies, Validation::Stored, &budget)? {
+            Parsed::Avro(schema) => Compiled::Avro(schema),
+            Parsed::Json(_) => {
+                Compiled::Json(Validator::new(&definition.text, dependencies, &budget)?)
+            }
+            Parsed::Protobuf(mut schema) => {
+                bytes += schema.shrink();
+                Compiled::Protobuf(schema)
+            }
+        };
+        Ok(Codec { schema, bytes })
+    }
+
+    /// Returns an estimate of its memory, which grows as records need patterns.
+    pub(crate) fn bytes(&self) -> usize {
+        let patterns = match &self.schema {
+            Compiled::Json(validator) => validator.pattern_bytes(),
+            _ => 0,
+        };
+        BYTES_MIN + self.bytes + patterns
     }
 
     /// Returns one line of JSON. `header` is what follows the id, if that is in a header.
     pub(crate) fn decode(&self, header: Option<&[u8]>, payload: &[u8]) -> Result<String> {
         let mut output = Output::for_payload(payload);
-        match self {
-            Codec::Avro(schema) => schema.decode(payload, &mut output)?,
-            Codec::Protobuf(schema) => schema.decode(header, payload, &mut output)?,
-            Codec::Json(validator) => {
+        match &self.schema {
+            Compiled::Avro(schema) => schema.decode(payload, &mut output)?,
+            Compiled::Protobuf(schema) => schema.decode(header, payload, &mut output)?,
+            Compiled::Json(validator) => {
                 let json = Json::parse(utf8(payload)?)?;
                 match validator.check(&json, &Budget::new(STEPS_MAX)) {
                     Ok(()) | Err(PayloadError::Limit(_)) => output.write(json)?,
@@ -66,11 +93,11 @@ impl Codec {
     ) -> Result<()> {
         let text = utf8(json)?.trim_start_matches('\u{feff}');
         let budget = Budget::new(STEPS_MAX);
-        match self {
-            Codec::Protobuf(schema) => schema.encode(text, message, out),
+        match &self.schema {
+            Compiled::Protobuf(schema) => schema.encode(text, message, out),
             _ if message.is_some() => Err(mismatch("only a Protobuf schema has messages")),
-            Codec::Avro(schema) => schema.encode(text, &budget, out),
-            Codec::Json(validator) => {
+            Compiled::Avro(schema) => schema.encode(text, &budget, out),
+            Compiled::Json(validator) => {
                 let json = Json::parse(text)?;
                 validator.check(&json, &budget)?;
                 out.extend(json.to_string().as_bytes());

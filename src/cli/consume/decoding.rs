@@ -11,11 +11,13 @@ use tokio::time::{Instant, sleep};
 use crate::registry::{Connection, Registry};
 use crate::session::Failure;
 use crate::warn;
-use milena_registry::client::{Decoded, Decoder, Error};
+use milena_registry::client::{CodecCache, Decoded, Decoder, Error};
 use milena_wire::model::is_internal;
 use milena_wire::record::ConsumerRecord;
 use milena_wire::record::schema_id::Part;
 
+/// The memory for parsed schemas.
+const CACHE_BYTES_MAX: usize = 128 << 20;
 const WARNINGS_MAX: usize = 20;
 /// How long a command that must decode waits for an unavailable registry.
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
@@ -58,7 +60,7 @@ pub(super) struct Decoding {
 impl Decoding {
     pub(super) fn new(registry: Registry, need: Need) -> Decoding {
         Decoding {
-            decoder: Decoder::new(registry, Rc::default()),
+            decoder: Decoder::new(registry, Rc::new(CodecCache::new(CACHE_BYTES_MAX))),
             need,
             has_failed: Cell::new(false),
             warnings: Cell::new(0),

@@ -8,7 +8,7 @@ use crate::registry::RegistryArguments;
 use crate::session::{Failure, Session};
 use milena_client::record_json::JsonRecord;
 use milena_registry::client::Encoder;
-use milena_wire::record::schema_id::Part;
+use milena_wire::record::schema_id::{Part, SchemaId};
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Schema options")]
@@ -63,12 +63,20 @@ impl SchemaArguments {
     }
 }
 
+/// An Avro string would accept the encoded bytes as its text.
+fn check_unencoded(part: Part, header: Option<&[u8]>, bytes: &[u8]) -> Result<(), String> {
+    SchemaId::split(header, bytes).map_or(Ok(()), |(id, _)| {
+        Err(format!("the {0} is already encoded with schema {id}; omit --{0}-schema, or export it with --decode", part.name()))
+    })
+}
+
 impl Encoders {
     /// Returns the bytes unchanged if the part has no schema.
     pub(super) fn encode<'a>(&self, part: Part, json: &'a [u8]) -> Result<Cow<'a, [u8]>, String> {
         let Some((subject, encoder)) = &self.0[part as usize] else {
             return Ok(json.into());
         };
+        check_unencoded(part, None, json)?;
         let invalid = |error| {
             format!(
                 "the {} does not match the schema of {subject}: {error}",
@@ -82,7 +90,8 @@ impl Encoders {
     pub(super) fn encode_record(&self, record: &mut JsonRecord, line: &[u8]) -> Result<(), String> {
         let mut parts = Part::BOTH.into_iter().filter(|it| self.applies_to(*it));
         parts.try_for_each(|part| {
-            record.encode(line, part, |json| {
+            record.encode(line, part, |header, json| {
+                check_unencoded(part, header, json)?;
                 self.encode(part, json).map(Cow::into_owned)
             })
         })

@@ -9,7 +9,11 @@ use super::Command;
 use crate::selection::missing;
 use crate::session::{Done, Failure, read_text};
 use crate::warn;
-use milena_registry::client::{Reference, Schema, SchemaType, optional, path};
+use milena_registry::client::{self, Reference, Schema, SchemaType, optional, path};
+
+/// The exit statuses of `check`.
+const REJECTED: u8 = 1;
+const NO_VERDICT: u8 = 2;
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Kind {
@@ -103,9 +107,54 @@ impl FileArguments {
 
 impl Command<'_> {
     pub(super) async fn check(&self, arguments: &FileArguments) -> Done {
+        let is_compatible = self
+            .print_verdict(arguments)
+            .await
+            .map_err(|it| it.with_status(NO_VERDICT))?;
+        is_compatible
+            .then_some(())
+            .ok_or(Failure::stopped(REJECTED))
+    }
+
+    /// Returns the registry's response, or one of the same form.
+    async fn verdict(
+        &self,
+        subject: &str,
+        schema: &Schema,
+        compared: &[i32],
+    ) -> client::Result<Value> {
+        let send = async |version: &str| {
+            let line = path("POST /compatibility/subjects/", subject);
+            self.registry
+                .send(&format!("{line}/versions{version}?verbose=true"), schema)
+                .await
+        };
+        let mut verdict = optional(send("").await)?;
+        // Karapace compares with one version at a time.
+        for number in compared {
+            if verdict.is_none() {
+                verdict = Some(send(&format!("/{number}")).await?)
+                    .filter(|it| it["is_compatible"] != true);
+            }
+        }
+        let Some(rejection) = verdict.filter(|it| it["is_compatible"] != true) else {
+            return Ok(json!({ "is_compatible": true }));
+        };
+        // Registering an existing version succeeds, whatever came after it.
+        let known = optional(
+            self.registry
+                .send(&path("POST /subjects/", subject), schema)
+                .await,
+        )?;
+        Ok(known.map_or(rejection, |it| json!({ "is_compatible": true, "messages": [format!("It is already version {}.", it["version"])] })))
+    }
+
+    async fn print_verdict(&self, arguments: &FileArguments) -> Result<bool, Failure> {
         let schema = arguments.schema()?;
         let subject = arguments.subject();
-        let is_new = optional(self.registry.versions(&subject, false).await)?.is_none();
+        let mut versions =
+            optional(self.registry.versions(&subject, false).await)?.unwrap_or_default();
+        let is_new = versions.is_empty();
         if is_new {
             let message = missing("subject", &subject, &self.registry.subjects(false).await?);
             // A check against a guessed subject could never fail.
@@ -114,12 +163,19 @@ impl Command<'_> {
             }
             warn(&message);
         }
-        let line = path("POST /compatibility/subjects/", &subject) + "/versions?verbose=true";
-        let verdict = self.registry.send(&line, &schema).await?;
+        let level = self.registry.level(&subject).await?;
+        if !level.ends_with("TRANSITIVE") {
+            versions = Vec::from_iter(versions.pop());
+        }
+        let verdict = match self.verdict(&subject, &schema, &versions).await {
+            Err(invalid) if invalid.status() == Some(422) => {
+                json!({ "messages": [invalid.to_string()] })
+            }
+            result => result?,
+        };
         let is_compatible = verdict["is_compatible"] == true;
-        let [level, _] = self.registry.settings(&subject).await?;
         let result = match (is_compatible, is_new) {
-            (true, true) => "is valid, and would be the first version of",
+            (true, true) => "would be the first version of",
             (true, false) => "is compatible with",
             (false, _) => "is not compatible with",
         };
@@ -133,7 +189,7 @@ impl Command<'_> {
         let mut text = format!("{} {result} {subject} ({level}).", arguments.file.display());
         text.extend(reasons.iter().map(|it| format!("\n- {it}")));
         self.session.print_result(&text, &json!({ "subject": subject, "compatibility": level, "isCompatible": is_compatible, "reasons": reasons }));
-        is_compatible.then_some(()).ok_or(Failure::stopped(1))
+        Ok(is_compatible)
     }
 
     pub(super) async fn register(&self, arguments: &FileArguments) -> Done {

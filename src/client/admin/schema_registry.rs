@@ -32,7 +32,7 @@ impl Admin {
         self.call(async move |call: Call| {
             let mut failure = None;
             for (host, port) in call.cluster().candidates() {
-                let connector = call.cluster().connector_to(Purpose::General, &host, port);
+                let connector = call.cluster().connector_to(Purpose::Registry, &host, port);
                 match node_request::send(&connector, SCHEMA_REGISTRY, request.clone(), call.timeout(), unknown).await {
                     Ok(body) => return Ok(Ok(body.into())),
                     Err(ClientError::Refused { code: ErrorCode::PolicyViolation, message }) => {

@@ -132,7 +132,7 @@ pub(crate) async fn form(cx: &Context) -> Result<Page> {
         .state
         .settings
         .has_registry
-        .then_some((WITH_SCHEMA, "JSON, with a schema"));
+        .then_some((WITH_SCHEMA, "With a schema"));
     let fields = html! {
         @if is_copy { p { "This appends a new record with the current time. The original stays as it is." } }
         div.row.uneven {

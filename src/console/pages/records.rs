@@ -205,6 +205,9 @@ async fn results(cx: &Context, topic: &TopicDescription) -> Result<Markup> {
         @if !missing.is_empty() {
             p.notice.warn { "The records of " (format::numbered("partition", &missing)) " are not shown, because no leader responded." }
         }
+        @if scan.undecoded > 0 {
+            p.notice.warn { "The search read " (format::plural(scan.undecoded, "record")) " as bytes, because the schema is unknown, not permitted or does not match." }
+        }
         div.records hidden[scan.items.is_empty()] {
             (table(&["Time (UTC)", "#Partition", "#Offset", "Key", "Value"], &rows))
         }

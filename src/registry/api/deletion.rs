@@ -115,7 +115,7 @@ fn check_stage(
             "{name} is already soft-deleted. Add permanent=true to remove it."
         ))),
         (false, true) => Err(skipped.because(format!(
-            "{name} must be deleted without permanent=true first."
+            "{name} must be soft-deleted before it is deleted permanently."
         ))),
         _ => Ok(()),
     }

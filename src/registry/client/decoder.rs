@@ -3,12 +3,13 @@
 //! Invariant: a decoder uses only schemas that its own client was permitted to fetch.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use serde_json::Value;
 
+use super::schemas::Resolved;
 use super::{Client, Result, Schema, SchemaType, Transport, optional, path};
 use crate::codec::Codec;
 use crate::schema::Digest;
@@ -16,30 +17,50 @@ use crate::subject;
 use milena_wire::record::ConsumerRecord;
 use milena_wire::record::schema_id::{Part, SchemaId};
 
-/// The size of the cached schemas as text. Each counts with a minimum, and two always fit.
-const CACHED_BYTES_MAX: usize = 1 << 20;
-const CACHED_BYTES_MIN: usize = 4 << 10;
 const IDS_MAX: usize = 2_000;
 
-/// The parsed schemas that decoders share, the most recently used first.
-#[derive(Default)]
-pub struct CodecCache(RefCell<VecDeque<(Digest, usize, Rc<Codec>)>>);
+/// The parsed schemas that decoders share.
+pub struct CodecCache {
+    /// The most recently used first.
+    entries: RefCell<VecDeque<(Digest, Rc<Codec>)>>,
+    bytes_max: usize,
+}
 
 impl CodecCache {
+    /// Two schemas always fit, for a key and a value.
+    pub fn new(bytes_max: usize) -> CodecCache {
+        CodecCache {
+            entries: RefCell::default(),
+            bytes_max,
+        }
+    }
+
     fn get(&self, digest: Digest) -> Option<Rc<Codec>> {
-        let mut entries = self.0.borrow_mut();
+        let mut entries = self.entries.borrow_mut();
         let index = entries.iter().position(|it| it.0 == digest)?;
         let entry = entries.remove(index)?;
         entries.push_front(entry);
-        Some(Rc::clone(&entries[0].2))
+        Some(Rc::clone(&entries[0].1))
     }
 
-    fn insert(&self, digest: Digest, bytes: usize, codec: Codec) {
-        let mut entries = self.0.borrow_mut();
-        entries.push_front((digest, bytes.max(CACHED_BYTES_MIN), Rc::new(codec)));
-        while entries.len() > 2 && entries.iter().map(|it| it.1).sum::<usize>() > CACHED_BYTES_MAX {
-            entries.pop_back();
-        }
+    fn insert(&self, resolved: &Resolved) -> Result<()> {
+        self.evict(1);
+        self.entries
+            .borrow_mut()
+            .push_front((resolved.digest, Rc::new(resolved.compile()?)));
+        self.evict(2);
+        Ok(())
+    }
+
+    /// Removes the entries that exceed the limit, except for the first `count_min`.
+    fn evict(&self, count_min: usize) {
+        let mut entries = self.entries.borrow_mut();
+        let fitting = entries.iter().scan(self.bytes_max, |left, (_, codec)| {
+            *left = left.checked_sub(codec.bytes())?;
+            Some(())
+        });
+        let count = fitting.count().max(count_min);
+        entries.truncate(count);
     }
 }
 
@@ -56,12 +77,14 @@ pub struct Decoded {
 /// The part and the topic select the context of an id.
 type Key = (SchemaId, Part, Arc<str>);
 /// The schema of an id, or why the registry does not provide it.
-type Lookup = std::result::Result<(SchemaType, Digest), String>;
+type Lookup<S> = std::result::Result<(SchemaType, S), String>;
 
 pub struct Decoder<T> {
     client: Client<T>,
     codecs: Rc<CodecCache>,
-    lookups: RefCell<BTreeMap<Key, Lookup>>,
+    lookups: RefCell<BTreeMap<Key, Lookup<Digest>>>,
+    /// The topics whose keys of 8 bytes are numbers, many of which begin like a schema id.
+    numeric_keys: RefCell<BTreeSet<Arc<str>>>,
 }
 
 impl<T: Transport> Client<T> {
@@ -99,12 +122,14 @@ impl<T: Transport> Decoder<T> {
             client,
             codecs,
             lookups: RefCell::default(),
+            numeric_keys: RefCell::default(),
         }
     }
 
     /// Makes the decoder look up the ids again that were unknown or denied.
     pub fn forget_failures(&self) {
         self.lookups.borrow_mut().retain(|_, lookup| lookup.is_ok());
+        self.numeric_keys.take();
     }
 
     /// Returns `None` if the part has no schema id.
@@ -118,37 +143,27 @@ impl<T: Transport> Decoder<T> {
         else {
             return Ok(None);
         };
+        let may_be_number = part == Part::Key && header.is_none() && data.len() == size_of::<i64>();
         let key = (id, part, Arc::clone(&record.topic));
-        let (kind, codec) = loop {
-            match self.lookups.borrow().get(&key) {
-                Some(Err(reason)) => {
-                    return Ok(Some(Decoded {
-                        id,
-                        kind: None,
-                        json: Err(reason.clone()),
-                    }));
-                }
-                Some(Ok((kind, digest))) => {
-                    if let Some(codec) = self.codecs.get(*digest) {
-                        break (*kind, codec);
-                    }
-                }
-                None => {}
+        let (kind, codec) = match self.codec(key, may_be_number).await? {
+            None => return Ok(None),
+            Some(Err(reason)) => {
+                return Ok(Some(Decoded {
+                    id,
+                    kind: None,
+                    json: Err(reason),
+                }));
             }
-            let lookup = match self.load(id, &part.subject(&record.topic)).await {
-                Err(error) if matches!(error.status(), None | Some(401)) => return Err(error),
-                result => result.map_err(|error| format!("schema {id} is not available: {error}")),
-            };
-            let mut lookups = self.lookups.borrow_mut();
-            if lookups.len() >= IDS_MAX {
-                lookups.clear();
-            }
-            lookups.insert(key.clone(), lookup);
+            Some(Ok(found)) => found,
         };
+        let bytes = codec.bytes();
         let json = codec.decode(
             header.and(Some(rest)),
             if header.is_some() { data } else { rest },
         );
+        if codec.bytes() > bytes {
+            self.codecs.evict(2);
+        }
         let json = json.map_err(|error| {
             format!(
                 "it cannot be read with schema {id} ({}): {error}",
@@ -160,6 +175,47 @@ impl<T: Transport> Decoder<T> {
             kind: Some(kind),
             json,
         }))
+    }
+
+    /// Returns `None` if the id turns out to be part of a number.
+    async fn codec(&self, key: Key, may_be_number: bool) -> Result<Option<Lookup<Rc<Codec>>>> {
+        let (id, part, ref topic) = key;
+        loop {
+            match self.lookups.borrow().get(&key) {
+                Some(Err(reason)) => return Ok(Some(Err(reason.clone()))),
+                Some(Ok((kind, digest))) => {
+                    if let Some(codec) = self.codecs.get(*digest) {
+                        return Ok(Some(Ok((*kind, codec))));
+                    }
+                }
+                None if may_be_number && self.numeric_keys.borrow().contains(topic) => {
+                    return Ok(None);
+                }
+                None => {}
+            }
+            let subject = part.subject(topic);
+            let lookup = match self.load(id, &subject).await {
+                Err(error)
+                    if may_be_number
+                        && error.status() == Some(404)
+                        && self.lacks(&subject).await =>
+                {
+                    self.numeric_keys.borrow_mut().insert(Arc::clone(topic));
+                    return Ok(None);
+                }
+                Err(error) if matches!(error.status(), None | Some(401)) => return Err(error),
+                result => result.map_err(|error| format!("schema {id} is not available: {error}")),
+            };
+            let mut lookups = self.lookups.borrow_mut();
+            if lookups.len() >= IDS_MAX {
+                lookups.clear();
+            }
+            lookups.insert(key.clone(), lookup);
+        }
+    }
+
+    async fn lacks(&self, subject: &str) -> bool {
+        optional(self.client.versions(subject, true).await) == Ok(None)
     }
 
     /// Fetches a schema into the cache.
@@ -187,8 +243,7 @@ impl<T: Transport> Decoder<T> {
         let kind = schema.kind();
         let resolved = self.client.resolve(&subject, schema).await?;
         if self.codecs.get(resolved.digest).is_none() {
-            self.codecs
-                .insert(resolved.digest, resolved.bytes(), resolved.compile()?);
+            self.codecs.insert(&resolved)?;
         }
         Ok((kind, resolved.digest))
     }

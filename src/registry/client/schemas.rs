@@ -90,10 +90,6 @@ pub(super) struct Resolved {
 }
 
 impl Resolved {
-    pub(super) fn bytes(&self) -> usize {
-        self.definition.bytes() + self.referenced.bytes()
-    }
-
     pub(super) fn compile(&self) -> Result<Codec> {
         let dependencies = self
             .referenced

@@ -72,7 +72,7 @@ fn a_record_survives_the_round_trip_and_a_wrong_one_gets_the_path_and_the_reason
 }
 
 #[test]
-fn avro_values_have_the_bytes_of_the_specification() {
+fn avro_values_have_the_bytes_of_the_serializers() {
     let decimal = r#"{"type":"bytes","logicalType":"decimal","precision":4,"scale":1}"#;
     let fixed = r#"{"type":"fixed","name":"F","size":2,"logicalType":"decimal","precision":4}"#;
     let defaults =
@@ -81,10 +81,18 @@ fn avro_values_have_the_bytes_of_the_specification() {
         (r#""string""#, "12", &b"\x0412"[..]),
         (r#"["null","int"]"#, r#"{"int":64}"#, &[2, 0x80, 1]),
         (r#"["string","int"]"#, "1", &[2, 2]),
+        (r#"["double","long"]"#, "1", &[2, 2]),
+        (
+            r#"["float","double"]"#,
+            "2",
+            &[2, 0, 0, 0, 0, 0, 0, 0, 0x40],
+        ),
+        (r#""bytes""#, r#""abc""#, b"abc"),
+        (r#"["bytes"]"#, r#""abc""#, b"\0\x06abc"),
         (defaults, "{}", &[3]),
-        (decimal, "-0.00", &[2, 0]),
-        (decimal, "12.8", &[4, 0, 0x80]),
-        (decimal, r#""-1.28e1""#, &[2, 0x80]),
+        (decimal, "-0.00", &[0]),
+        (decimal, "12.8", &[0, 0x80]),
+        (decimal, r#""-1.28e1""#, &[0x80]),
         (fixed, "-1", &[0xff, 0xff]),
         (fixed, "1e3", &[3, 0xe8]),
     ] {
@@ -186,4 +194,63 @@ fn a_dynamic_reference_resolves_to_the_outermost_schema_with_its_anchor() {
         encode(&codec, "[[1]]").unwrap();
         encode(&codec, "[[1,2]]").unwrap_err();
     }
+}
+
+#[test]
+fn protobuf_numbers_and_well_known_types_keep_their_values() {
+    let imports = ["struct", "wrappers", "timestamp"]
+        .map(|it| format!("import 'google/protobuf/{it}.proto';"))
+        .concat();
+    let fields =
+        "Struct s = 1; DoubleValue d = 2; FloatValue f = 3; Int64Value i = 4; Timestamp t = 5;";
+    let codec = codec(
+        Protobuf,
+        &format!("syntax = 'proto3'; package google.protobuf; {imports} message M {{ {fields} }}"),
+    );
+    for json in [
+        r#"{"d":95.19673727056211,"f":0.1,"i":-9007199254740993}"#,
+        r#"{"s":{},"d":0.0}"#,
+        &format!(
+            r#"{{"s":{{"a":[null,true,1.5,"{}"]}}}}"#,
+            "x".repeat(200_000)
+        ),
+    ] {
+        assert!(
+            codec.decode(None, &encode(&codec, json).unwrap()).unwrap() == json,
+            "{json:.80}"
+        );
+    }
+    let late = codec.decode(None, b"\0\x2a\x08\x08\x80\x80\x80\x80\x80\x80\x01");
+    assert_eq!(
+        late.unwrap(),
+        r#"{"t":{"seconds":4398046511104,"nanos":0}}"#
+    );
+}
+
+#[test]
+fn an_unchecked_pattern_rejects_no_record() {
+    for schema in [
+        r#"{"not":P}"#,
+        r#"{"oneOf":[P,{}]}"#,
+        r#"{"if":P,"then":false}"#,
+    ] {
+        let with = |pattern| {
+            codec(
+                Json,
+                &schema.replace('P', &format!(r#"{{"pattern":"{pattern}"}}"#)),
+            )
+        };
+        encode(&with("^(?=x)"), r#""b""#).unwrap();
+        encode(&with("^b"), r#""b""#).unwrap_err();
+    }
+}
+
+#[test]
+fn large_patterns_stay_compiled_and_count_as_memory() {
+    let patterns =
+        Vec::from_iter((250..270).map(|it| format!(r#"{{"pattern":"^[^<>]{{1,{it}}}$"}}"#)));
+    let codec = codec(Json, &format!(r#"{{"allOf":[{}]}}"#, patterns.join(",")));
+    let before = codec.bytes();
+    encode(&codec, r#""a""#).unwrap();
+    assert_eq!(codec.bytes() - before, 20 * (512 << 10));
 }

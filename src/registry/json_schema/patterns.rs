@@ -13,7 +13,7 @@ use crate::format::{Budget, SchemaError};
 const PATTERN_BYTES_MAX: usize = 1_000;
 /// The size limits to try. The `regex` crate does not report sizes, so the limit is the estimate.
 const PROGRAM_BYTES: [usize; 3] = [8 << 10, 64 << 10, 512 << 10];
-const CACHE_BYTES_MAX: usize = 1 << 20;
+const CACHE_BYTES_MAX: usize = 12 << 20;
 
 /// Returns why Java would reject a pattern, as far as that is known without compiling it.
 pub(super) fn syntax_error(pattern: &str) -> Option<&'static str> {
@@ -23,7 +23,7 @@ pub(super) fn syntax_error(pattern: &str) -> Option<&'static str> {
     }
 }
 
-/// The compiled patterns of one check, with their estimated sizes.
+/// The compiled patterns of one check or validator, with their estimated sizes.
 #[derive(Default)]
 pub(super) struct PatternCache {
     programs: BTreeMap<Box<str>, (Regex, usize)>,
@@ -31,6 +31,10 @@ pub(super) struct PatternCache {
 }
 
 impl PatternCache {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Returns `None` if the pattern is too large or uses a feature such as look-ahead.
     pub(super) fn is_match(
         &mut self,

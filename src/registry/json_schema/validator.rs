@@ -15,6 +15,9 @@ use crate::format::{Budget, Dependency, SchemaError, Validation};
 use crate::json::Json;
 use crate::payload::{PayloadError, Result, deeper, mismatch};
 
+/// The work for the patterns of one record, which is charged for their worst case.
+const PATTERN_STEPS_MAX: usize = 40_000_000;
+
 /// The positions of the members or elements that a schema has described.
 type Evaluated = BTreeSet<usize>;
 
@@ -37,6 +40,10 @@ impl Validator {
         })
     }
 
+    pub(crate) fn pattern_bytes(&self) -> usize {
+        self.patterns.borrow().bytes()
+    }
+
     pub(crate) fn check(&self, value: &Json, budget: &Budget) -> Result<()> {
         let resolver = Resolver::new(&self.root, &self.dependencies, Validation::Stored, budget)?;
         let root = resolver.root();
@@ -45,6 +52,8 @@ impl Validator {
             resolver,
             patterns,
             budget,
+            pattern_budget: Budget::new(PATTERN_STEPS_MAX),
+            unchecked_patterns: 0,
             scope: Vec::new(),
         }
         .check(root, root.json, value)
@@ -135,6 +144,9 @@ struct Walk<'a> {
     resolver: Resolver<'a>,
     patterns: &'a mut PatternCache,
     budget: &'a Budget,
+    pattern_budget: Budget,
+    /// While this count grows, a match is uncertain, and must not cause a rejection.
+    unchecked_patterns: usize,
     /// The schemas that are being evaluated, the outermost first.
     scope: Vec<Location<'a>>,
 }
@@ -199,6 +211,14 @@ impl<'a> Walk<'a> {
         Ok(evaluated)
     }
 
+    fn is_match(&mut self, pattern: &str, text: &str) -> Result<Option<bool>> {
+        let result = self
+            .patterns
+            .is_match(pattern, text, &self.pattern_budget)?;
+        self.unchecked_patterns += usize::from(result.is_none());
+        Ok(result)
+    }
+
     fn distinct(&self, values: &[Json]) -> Result<BTreeSet<String>> {
         let texts = values.iter().map(|it| Comparable(it).to_string());
         texts
@@ -233,7 +253,7 @@ impl<'a> Walk<'a> {
             Json::String(text) => {
                 if let Some(pattern) = at.text("pattern") {
                     require(
-                        self.patterns.is_match(pattern, text, self.budget)? != Some(false),
+                        self.is_match(pattern, text)? != Some(false),
                         at,
                         "pattern",
                         value,
@@ -270,6 +290,7 @@ impl<'a> Walk<'a> {
             evaluated.extend(self.check(at, schema, value)?);
         }
         for (keyword, allowed) in [("anyOf", 1..=usize::MAX), ("oneOf", 1..=1), ("not", 0..=0)] {
+            let unchecked = self.unchecked_patterns;
             let mut matches = 0;
             for schema in schemas(keyword) {
                 if let Some(found) = self.attempt(at, schema, value)? {
@@ -277,11 +298,20 @@ impl<'a> Walk<'a> {
                     evaluated.extend(found);
                 }
             }
-            require(allowed.contains(&matches), at, keyword, value)?;
+            let is_uncertain = matches > 0 && self.unchecked_patterns > unchecked;
+            require(
+                allowed.contains(&matches) || is_uncertain,
+                at,
+                keyword,
+                value,
+            )?;
         }
         if let Some(condition) = at.get("if") {
+            let unchecked = self.unchecked_patterns;
             let found = self.attempt(at, condition, value)?;
-            if let Some(schema) = at.get(if found.is_some() { "then" } else { "else" }) {
+            if let Some(schema) = at.get(if found.is_some() { "then" } else { "else" })
+                && self.unchecked_patterns == unchecked
+            {
                 evaluated.extend(self.check(at, schema, value)?);
             }
             evaluated.extend(found.unwrap_or_default());
@@ -386,7 +416,7 @@ impl<'a> Walk<'a> {
             }
             let mut schemas = Vec::from_iter(declared.get(&**name).copied());
             for (pattern, schema) in members(patterns) {
-                match self.patterns.is_match(pattern, name, self.budget)? {
+                match self.is_match(pattern, name)? {
                     Some(is_match) => schemas.extend(is_match.then_some(schema)),
                     None => schemas.push(&Json::Bool(true)),
                 }

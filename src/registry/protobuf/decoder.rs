@@ -1,8 +1,8 @@
 //! Converts a Protobuf message to JSON.
 //!
 //! The result is Protobuf's JSON mapping with the declared field names, 64-bit integers as numbers,
-//! and the fields that have their implicit default. The library's decoder is used only for small
-//! well-known types: its tree can take 200 times the input, and nested `Any` escapes its depth limit.
+//! and the fields that have their implicit default. The library's decoder is used only for times and
+//! field masks: its tree can take 200 times the input, and nested `Any` escapes its depth limit.
 
 use std::collections::BTreeMap;
 
@@ -23,10 +23,12 @@ use crate::payload::{
 /// The limit on the work, which also bounds the memory: a step is charged for every 2 bytes or less.
 const STEPS_MAX: usize = 8_000_000;
 const FIELD_STEPS: usize = 24;
-const WELL_KNOWN_BYTES_MAX: usize = 128 << 10;
-/// The types whose JSON is not an object of their fields, besides `Any`.
-const WELL_KNOWN: &str = "Timestamp Duration FieldMask Struct Value ListValue Empty BoolValue BytesValue StringValue \
-    FloatValue DoubleValue Int32Value Int64Value UInt32Value UInt64Value";
+const TEXTUAL_BYTES_MAX: usize = 128 << 10;
+/// The well-known types whose JSON is a string.
+const TEXTUAL: &str = "Timestamp Duration FieldMask";
+/// Those whose JSON is that of one of their fields.
+const WRAPPERS: &str = "Struct Value ListValue BoolValue BytesValue StringValue FloatValue DoubleValue \
+    Int32Value Int64Value UInt32Value UInt64Value";
 
 /// The occurrences of each field, by its number.
 type Fields<'a> = BTreeMap<u32, Vec<Payload<'a>>>;
@@ -39,9 +41,15 @@ pub(super) fn decode(message: &MessageDescriptor, bytes: &[u8], out: &mut Output
     .message(message, bytes, 0)
 }
 
-fn is_well_known(message: &MessageDescriptor) -> bool {
+fn is_among(names: &str, message: &MessageDescriptor) -> bool {
     let name = message.full_name().strip_prefix("google.protobuf.");
-    name.is_some_and(|name| name == "Any" || WELL_KNOWN.split(' ').any(|it| it == name))
+    name.is_some_and(|name| names.split(' ').any(|it| it == name))
+}
+
+fn is_well_known(message: &MessageDescriptor) -> bool {
+    [TEXTUAL, WRAPPERS, "Any Empty"]
+        .iter()
+        .any(|names| is_among(names, message))
 }
 
 fn wrong_type() -> PayloadError {
@@ -86,21 +94,38 @@ impl Decoder<'_> {
     }
 
     fn message(&mut self, message: &MessageDescriptor, bytes: &[u8], depth: usize) -> Result<()> {
-        let is_any = message.full_name() == "google.protobuf.Any";
-        if !is_any && is_well_known(message) && bytes.len() <= WELL_KNOWN_BYTES_MAX {
+        if is_among(WRAPPERS, message) {
+            return self.wrapped(message, bytes, deeper(depth)?);
+        }
+        if is_among(TEXTUAL, message) && bytes.len() <= TEXTUAL_BYTES_MAX {
             self.budget.spend(4 * bytes.len())?;
             let value = DynamicMessage::decode(message.clone(), bytes).map_err(mismatch)?;
-            return self
-                .out
-                .write(serde_json::to_value(value).map_err(mismatch)?);
+            // A value without a text, such as a time after the year 9999, shows its fields.
+            if let Ok(text) = serde_json::to_value(value) {
+                return self.out.write(text);
+            }
         }
         self.out.write('{')?;
-        if is_any {
+        if is_among("Any", message) {
             self.any(message, bytes, deeper(depth)?)?;
         } else {
             self.members(message, bytes, deeper(depth)?)?;
         }
         self.out.write('}')
+    }
+
+    /// Writes the field that is set, or else the default of the first.
+    fn wrapped(&mut self, message: &MessageDescriptor, bytes: &[u8], depth: usize) -> Result<()> {
+        let (number, values) = self
+            .split(message, bytes)?
+            .pop_first()
+            .unwrap_or((1, Vec::new()));
+        let field = message.get_field(number).ok_or_else(wrong_type)?;
+        match field.kind() {
+            // The only enumeration in these types is `NullValue`.
+            Kind::Enum(_) => self.out.write("null"),
+            _ => self.contents(&field, &values, depth),
+        }
     }
 
     /// A type that the schema does not import stays in Base64.
@@ -153,6 +178,15 @@ impl Decoder<'_> {
             return Ok(());
         }
         self.out.member(field.name())?;
+        self.contents(field, values, depth)
+    }
+
+    fn contents(
+        &mut self,
+        field: &FieldDescriptor,
+        values: &[Payload<'_>],
+        depth: usize,
+    ) -> Result<()> {
         match field.kind() {
             Kind::Message(entry) if field.is_map() => self.map(&entry, values, deeper(depth)?),
             kind if field.is_list() => self.list(&kind, values, deeper(depth)?),

@@ -2,15 +2,63 @@
 
 use prost_reflect::prost::Message as _;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
+use serde_json::{Number, Value};
 
 use super::{ProtobufSchema, decoder};
-use crate::json::elements;
+use crate::json::{Json, elements};
 use crate::payload::{Output, PayloadError, Result, mismatch, read_zigzag, write_zigzag};
 
 /// The library takes up to 800 bytes for each.
 const ELEMENTS_MAX: usize = 30_000;
+/// The memory of a declaration in the pool, besides its names.
+const DECLARATION_BYTES: usize = 1_000;
+
+/// Converts each number to the nearest double, which `serde_json`'s parser can miss.
+fn exact_value(json: Json) -> Result<Value> {
+    Ok(match json {
+        Json::Null => Value::Null,
+        Json::Bool(value) => value.into(),
+        Json::String(text) => text.into(),
+        Json::Number(digits) => digits
+            .parse()
+            .ok()
+            .and_then(Number::from_i128)
+            .or_else(|| Number::from_f64(digits.parse().ok()?))
+            .ok_or_else(|| mismatch(format_args!("{digits} is out of range")))?
+            .into(),
+        Json::Array(elements) => elements
+            .into_iter()
+            .map(exact_value)
+            .collect::<Result<_>>()?,
+        Json::Object(members) => members
+            .into_iter()
+            .map(|(name, it)| Ok((name, exact_value(it)?)))
+            .collect::<Result<_>>()?,
+    })
+}
 
 impl ProtobufSchema {
+    /// Frees the source, which records do not need, and returns an estimate of the memory that stays.
+    pub(crate) fn shrink(&mut self) -> usize {
+        self.source = Default::default();
+        let pool = self.linked.parent_pool();
+        // Each member has its qualified name twice.
+        let bytes =
+            |name: &str, members: usize| (1 + members) * (DECLARATION_BYTES + 2 * name.len());
+        pool.all_messages()
+            .map(|it| bytes(it.full_name(), it.fields().len() + it.oneofs().len()))
+            .chain(
+                pool.all_enums()
+                    .map(|it| bytes(it.full_name(), it.values().len())),
+            )
+            .chain(
+                pool.services()
+                    .map(|it| bytes(it.full_name(), it.methods().len())),
+            )
+            .chain(pool.all_extensions().map(|it| bytes(it.full_name(), 0)))
+            .sum()
+    }
+
     fn message_at(&self, indexes: &mut &[u8]) -> Result<MessageDescriptor> {
         let missing = || mismatch("the schema has no message at the record's indexes");
         let count = read_zigzag(indexes)?;
@@ -82,9 +130,8 @@ impl ProtobufSchema {
             ));
         }
         let message = self.message_named(name)?;
-        let mut parser = serde_json::Deserializer::from_str(json);
-        let bytes = DynamicMessage::deserialize(message.clone(), &mut parser)
-            .and_then(|value| parser.end().map(|()| value.encode_to_vec()))
+        let bytes = DynamicMessage::deserialize(message.clone(), exact_value(Json::parse(json)?)?)
+            .map(|value| value.encode_to_vec())
             .map_err(|error| mismatch(format_args!("message {}: {error}", message.full_name())))?;
         // The library does not check required fields.
         decoder::decode(&message, &bytes, &mut Output::for_payload(&bytes))?;

@@ -83,6 +83,27 @@ def kills(nodes: list[Node]) -> None:
         equal(node.call(f"GET /schemas/ids/{number}").get("schema"), fixed(size), f"schema {number}")
 
 
+def disconnect(nodes: list[Node]) -> None:
+    """Close the connection of a change that waits for a paused follower."""
+    def describe() -> list[int]:
+        words = nodes[0].milena("topics", "--describe", "--topic", "_schemas").stdout.split()
+        return [int(it) for name in ("Leader:", "Isr:") for it in words[words.index(name) + 1].split(",")]
+
+    wait_until("all replicas are in sync", lambda: len(describe()) == 4)
+    leader = nodes[describe()[0] - 1]
+    controller = nodes[int(leader.milena("quorum", "describe", "--status").stdout.partition("LeaderId:")[2].split()[0]) - 1]
+    follower = next(it for it in nodes if it not in (leader, controller))
+    follower.pause()
+    try:
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", leader.registry_port)) as connection:
+            connection.request("POST", "/subjects/abandoned/versions", json.dumps({"schema": fixed(1)}))
+            wait_until("it is appended", lambda: any(b"abandoned" in it.read_bytes() for it in leader.data_dir.glob("_schemas-0/*.log")))
+        wait_until("it is logged", lambda: "requested POST /subjects/abandoned/versions" in leader.output())
+    finally:
+        follower.resume()
+    wait_until("it takes effect", lambda: leader.call("GET /subjects/abandoned/versions") == [1])
+
+
 def takeover(node: Node) -> None:
     def write_as_other_registry(number: int, status: int = 0) -> None:
         key = {"subject": "old", "version": number, "magic": 0, "keytype": "SCHEMA"}
@@ -196,6 +217,10 @@ with Node("one") as one:
         readable.subjects(one)
     with check("Avro's logical types and unions have the bytes of Python's serializer"):
         readable.avro_types(one)
+    with check("a search finds JSON that violates its schema, and numeric keys have no schema"):
+        readable.undecoded(one)
+    with check("a decoding group member that is interrupted skips no record"):
+        readable.interruption(one)
     with check("a copy keeps ids, versions and GUIDs"), Node("copy") as duplicate:
         copy(one, duplicate)
     with check("one node: acknowledged schemas survive kill -9"):
@@ -203,13 +228,18 @@ with Node("one") as one:
     with check("an oversized request and one from a web page get errors in Confluent's form"):
         equal(one.call("POST /subjects/a/versions", **{"Content-Length": "3000000"})["error_code"], 42209)
         equal(one.register("a", 1, Origin="http://localhost")["error_code"], 40301)
+with check("the console decodes with many large schemas in 128 MiB"), Node("small", [f"milena.memory.bytes={128 << 20}"]) as small:
+    readable.large_schemas(small)
 cluster = harness.Cluster("three", new_node=Node)
 cluster.start()
 for member in cluster.nodes:
     member.await_registry()
+cluster.wait_until_formed()
 clients("three nodes", *cluster.nodes[:2])
 with check("three nodes: no id is reused and no schema is denied while each node is killed"):
     kills(cluster.nodes)
+with check("three nodes: a change is logged although its client has disconnected"):
+    disconnect(cluster.nodes)
 with check("three nodes: an outage is reported, and delays validated records without losing or reordering them"):
     validation.outage(cluster.nodes)
 cluster.kill()

@@ -3,8 +3,9 @@ import datetime
 import decimal
 import json
 import pathlib
+import subprocess
 import sys
-from base64 import b64decode
+from base64 import b64decode, b64encode
 from typing import Any
 
 import harness
@@ -12,7 +13,7 @@ from checks import equal, true
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
-from registry_node import Node
+from registry_node import Node, fixed
 
 LETTER = '{"to":{"name":"Milena"},"sent":"1970-01-01T00:00:01Z","pages":{"a":2}}'
 IN_TERMINAL = "import pty, sys; pty.spawn(sys.argv[1:])"
@@ -26,6 +27,16 @@ def has(text: str, *parts: str) -> None:
 def stored(node: Node, topic: str) -> list[bytes]:
     values = [json.loads(line)["value"] for line in node.milena("consume", topic, "--until-end", "--output=json").stdout.split("\n")[:-1]]
     return [it.encode() if isinstance(it, str) else b64decode(it["base64"]) for it in values]
+
+
+def store(node: Node, topic: str, values: list[bytes], part: str = "value") -> None:
+    lines = (json.dumps({"value": "", part: {"base64": b64encode(it).decode()}}) for it in values)
+    node.milena("produce", topic, "--input=json", stdin="\n".join(lines))
+
+
+def prefix(node: Node, subject: str, kind: str, schema: str) -> bytes:
+    """Register a schema, and return the bytes that precede its records."""
+    return node.call(f"POST /subjects/{subject}/versions", {"schemaType": kind, "schema": schema})["id"].to_bytes(5, "big")
 
 
 def records(node: Node) -> None:
@@ -81,6 +92,45 @@ def avro_types(node: Node) -> None:
     node.milena("produce", "types", "--value-schema", "--key-schema", "--key", "7", stdin=text)
     equal(stored(node, "types"), [expected])
     equal(node.milena("consume", "types", "--until-end", "--decode", "--format=%k %s").stdout, f'"7" {text}')
+    export = node.milena("consume", "types", "--until-end", "--output=json").stdout
+    has(node.milena("produce", "types", "--input=json", "--key-schema", stdin=export, status=1).text, "key is already encoded")
+    expected = AvroSerializer(SchemaRegistryClient({"url": node.url}), '"bytes"')(b"abc", SerializationContext("raw", MessageField.VALUE))
+    node.milena("produce", "raw", "--value-schema", stdin='"abc"')
+    equal((stored(node, "raw"), node.milena("consume", "raw", "--until-end", "--decode").stdout), ([expected], '"abc"\n'))
+
+
+def undecoded(node: Node) -> None:
+    store(node, "loose", [prefix(node, "loose-value", "JSON", '{"required":["a"]}') + b'{"id":7}'])
+    has(node.milena("consume", "loose", "--until-end", "--where=id=7", "--output=json").stdout, '"offset":0')
+    has(node.page("/topic/records", topic="loose", field="id=7"), "1 record shown", "read 1 record as bytes")
+    store(node, "micros", [(1_790_000_000_000_000 + it * 20_000_000).to_bytes(8, "big") for it in range(30)], "key")
+    page = node.page("/topic/records", topic="micros")
+    true("30 records shown" in page and "Not decoded" not in page, "a number was taken for a schema id")
+
+
+def large_schemas(node: Node) -> None:
+    fields = "".join(f"int32 f{it} = {it};" for it in range(1, 90))
+    texts = ['syntax = "proto3";' + "".join(f"message M{number}_{it} {{{fields}}}" for it in range(100)) for number in range(12)]
+    store(node, "large", [prefix(node, f"large-{number}", "PROTOBUF", text) + b"\0" for number, text in enumerate(texts)] * 4)
+    has(node.page("/topic/records", topic="large"), "48 records shown")
+    for offset in range(len(texts)):
+        has(node.page("/topic/record", topic="large", partition=0, offset=offset), '"f89"')
+    kib = harness.proc_status(node.child.pid)["RssAnon"]
+    true(kib < 96 << 10, f"the broker has {kib} KiB")
+
+
+def interruption(node: Node) -> None:
+    """Each record has a schema of its own, so that the signal is likely to arrive during a lookup."""
+    node.call("PUT /config/many-value", {"compatibility": "NONE"})
+    sizes = range(400, 700)
+    store(node, "many", [prefix(node, "many-value", "AVRO", fixed(size)) + b"x" * size for size in sizes])
+    consume = ["consume", "many", "--group=interrupted", "--from-beginning", "--decode"]
+    with subprocess.Popen([harness.milena_binary(), *consume, "-b", node.bootstrap], stdout=subprocess.PIPE, text=True) as process:
+        printed = process.stdout.readline()
+        process.terminate()
+        printed += process.stdout.read()
+    printed += node.milena(*consume, "--until-end").stdout
+    equal({len(json.loads(line)) for line in printed.split()}, set(sizes))
 
 
 def subjects(node: Node) -> None:
@@ -92,7 +142,7 @@ def subjects(node: Node) -> None:
 
     file = pathlib.Path("cards-value.avsc")
     save()
-    has(schemas("check", file, status=1), "--subject")
+    has(schemas("check", file, status=2), "--subject")
     has(schemas("check", file, "-s", "cards-value"), "first version")
     has(schemas("register", file), "version 1 of cards-value")
     save({"name": "to", "type": "string"}, encoding="utf-16")
@@ -111,3 +161,9 @@ def subjects(node: Node) -> None:
     equal([it["STATE"] for it in json.loads(schemas("list", "cards-value", "--deleted", "--output=json"))], ["live", "deleted"])
     has(node.page("/schema", subject="other", id=number), "cards-value", "2 (deleted)", "FULL", added)
     has(node.page("/schemas", q="cards"), "cards-valueAvro1")
+    for kind, action in [("int", "register"), ("long", "register"), ("int", "check")]:
+        save({"name": "n", "type": kind})
+        text = schemas(action, file, "-s", "widened")
+    has(text, "already version 1")
+    save({"name": "n", "type": "nothing"})
+    equal(json.loads(node.milena("schemas", "check", file, "--output=json", status=1).stdout)["isCompatible"], False)

@@ -1,13 +1,15 @@
 """Topics that accept only records with a registered schema id."""
+import base64
 import json
 import pathlib
+import re
 import uuid
 from typing import Any
 
 from checks import equal, true
 from confluent_kafka import KafkaError, Producer
-from harness import wait_until
-from readable import has
+from harness import MONITORING, http, wait_for_value, wait_until
+from readable import has, store
 from registry_node import Node
 
 VALIDATION = "confluent.value.schema.validation=true"
@@ -15,6 +17,14 @@ VALIDATION = "confluent.value.schema.validation=true"
 
 def framed(schema: dict[str, Any]) -> bytes:
     return b"\0" + schema["id"].to_bytes(4, "big") + b"x" * 300
+
+
+def json_line(schema: dict[str, Any]) -> str:
+    return json.dumps({"value": {"base64": base64.b64encode(framed(schema)).decode()}})
+
+
+def is_up(node: Node) -> list[str]:
+    return re.findall(r"^milena_schema_registry_up (.*)", http(node.bootstrap, MONITORING, "/metrics")[1], re.MULTILINE)
 
 
 def verdicts(node: Node) -> None:
@@ -46,6 +56,11 @@ def verdicts(node: Node) -> None:
     lines = [json.dumps({"partition": index, "value": text}) for index, text in enumerate([None, "\0\0\1\0\0", None])]
     has(node.milena("produce", "strict", "--input=json", "--timeout=500", stdin="\n".join(lines), status=1).text, "line 2", "subject strict-value")
     equal(node.milena("offsets", "strict").stdout.split(), ["strict:0:4", "strict:1:3", "strict:2:4"])
+    for query in ["", "?permanent=true"]:
+        node.milena("produce", "mixed", "--input=json", stdin=json_line(key))
+        node.call(f"DELETE /subjects/strict-key{query}")
+    wait_until("a permanently deleted id is rejected",
+               lambda: "not registered" in node.milena("produce", "mixed", "--input=json", stdin=json_line(key), status=None).text)
 
 
 def outage(nodes: list[Node]) -> None:
@@ -56,10 +71,14 @@ def outage(nodes: list[Node]) -> None:
     leader.milena("topics", "create", "delayed", "--replica-assignment=1", "--config", VALIDATION, "--config=min.insync.replicas=1")
     leader.milena("reassign", "--execute", "--reassignment-json-file=move.json")
     wait_until("_schemas has one replica", lambda: "_schemas has replication factor 1" in leader.milena("cluster", "health", status=None).text)
+    leader.milena("topics", "create", "listed", "--replica-assignment=1", "--config=min.insync.replicas=1")
+    store(leader, "listed", [value])
     holder.stop()
     leader.kill()
     leader.start()
     wait_until("the outage is reported", lambda: "registry of broker 1 is unavailable" in leader.milena("cluster", "health", status=None).text)
+    equal(is_up(leader), ["0"], "the metric")
+    wait_until("the console lists undecoded records", lambda: "Not decoded" in leader.page("/topic/records", topic="listed"))
     retries: list[int] = []
     results: list[object] = []
     producer = Producer({"bootstrap.servers": leader.bootstrap, "enable.idempotence": True, "batch.num.messages": 1, "log_level": 0,
@@ -73,3 +92,4 @@ def outage(nodes: list[Node]) -> None:
     holder.start()
     true(producer.flush(120) == 0, "records are still unsent")
     equal(results, [0, 1, 2, 3])
+    wait_for_value("the metric", lambda: is_up(leader), ["1"])
