@@ -414,6 +414,35 @@ fn an_isolated_leader_commits_nothing_and_catches_up_after_healing() {
 }
 
 #[test]
+fn an_isolated_leader_does_not_confirm_a_value_that_others_have_replaced() {
+    for seed in seeds(2) {
+        Simulation::run(seed, async |simulation| {
+            let cluster = Cluster::form(simulation.clone()).await;
+            let isolated = cluster.leader().await;
+            let set = async |id, value| {
+                let change = [("retention.ms", Some(value))];
+                cluster.broker(id).alter_topic("letters", &change).await
+            };
+            cluster.create_topic(isolated, "letters").await;
+            set(isolated, "1000").await.unwrap();
+            simulation.pass(RETRY * simulation.below(100) as u32).await;
+            for other in (1..=3).filter(|id| *id != isolated) {
+                simulation
+                    .network()
+                    .cut(&format!("broker-{isolated}"), &format!("broker-{other}"));
+            }
+            while set(Cluster::other_than(isolated), "2000").await.is_err() {
+                simulation.pass(RETRY).await;
+            }
+            assert!(
+                set(isolated, "1000").await.is_err(),
+                "seed {seed}: an outdated value was confirmed"
+            );
+        });
+    }
+}
+
+#[test]
 fn a_cluster_recovers_after_all_nodes_were_killed() {
     Simulation::run(5, async |simulation| {
         let mut cluster = Cluster::form(simulation).await;

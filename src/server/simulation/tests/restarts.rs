@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::client::{Client, Topic, read};
 use super::cluster::config_with;
-use super::reassignment::{admin, create};
+use super::reassignment::{admin, create, move_to};
 use super::*;
 use crate::broker::BrokerHandle;
 use milena_tier::SeededStore;
@@ -79,6 +79,43 @@ fn a_power_loss_after_retention_leaves_no_gap_and_keeps_the_end_offset() {
             assert_eq!(kept.end, Offset(RECORDS), "seed {seed}");
             let found = consume(&simulation, topic, kept.start.0, RECORDS).await;
             assert_eq!(found, Vec::from_iter(kept.start.0..RECORDS), "seed {seed}");
+        });
+    }
+}
+
+#[test]
+fn a_new_replica_of_an_emptied_log_keeps_its_offsets_through_a_restart() {
+    for seed in seeds(4) {
+        Simulation::run(seed, async |simulation| {
+            let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
+            let more = [
+                ("log.retention.ms", "1000"),
+                ("log.flush.interval.messages", "1"),
+                ("unclean.leader.election.enable", "true"),
+            ];
+            let settings = [SETTINGS, &more].concat();
+            let brokers = cluster::start_three(&mut nodes, &settings).await;
+            create(&admin(&simulation), &[1]).await;
+            simulation.pass(Duration::from_secs(1)).await;
+            write_segments(&simulation, &brokers[0]).await;
+            simulation.pass(Duration::from_secs(20)).await;
+            move_to(&simulation, &admin(&simulation), &[1, 2]).await;
+            simulation
+                .pass(Duration::from_millis(simulation.below(2_000)))
+                .await;
+            // The leader fails too, so the replica cannot fetch the offsets again.
+            match simulation.below(2) {
+                0 => nodes[1].kill().await,
+                _ => nodes[1].lose_power().await,
+            }
+            nodes[0].kill().await;
+            let broker = nodes[1]
+                .start(config_with("broker-2", 2, &settings))
+                .await
+                .unwrap();
+            simulation.pass(Duration::from_secs(60)).await;
+            let offsets = broker.partition("letters", 0).offsets().await.unwrap();
+            assert_eq!(offsets, Offset(RECORDS)..Offset(RECORDS), "seed {seed}");
         });
     }
 }
