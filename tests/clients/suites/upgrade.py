@@ -1,4 +1,4 @@
-"""A cluster of the previous release is upgraded node by node, with rollbacks, under transactions and a share group on a tiered topic."""
+"""A cluster of the previous release is upgraded and rolled back, under transactions and a share group on a tiered topic."""
 import itertools
 import os
 import pathlib
@@ -96,7 +96,8 @@ def replace(number: int, binary: str) -> None:
     wait_until("the node is in sync", lambda: harness.http(node.bootstrap, harness.MONITORING, "/health/synced")[0] == 200)
     wait_until("the node leads its partitions",
                lambda: milena(ALL, "elect-leaders", "--election-type", "preferred", "--all-topic-partitions", status=None).returncode == 0)
-    wait_for_value("the versions", lambda: [it.get("VERSION") for it in milena_json(ALL, "brokers")], [version(it.binary) for it in cluster.nodes])
+    versions = [version(it.binary) for it in cluster.nodes]
+    wait_for_value("the versions", lambda: [it.get("VERSION") for it in milena_json(ALL, "brokers")], versions)
     await_progress()
 
 
@@ -106,12 +107,14 @@ cluster.start()
 cluster.wait_until_formed()
 milena(ALL, "topics", "create", "events", "--partitions", len(PARTITIONS), "--config=remote.storage.enable=true",
        "--config=segment.bytes=1048576", "--config=local.retention.bytes=1")
-milena(ALL, "configs", "--alter", "--group", "workers", "--add-config", "share.auto.offset.reset=earliest,share.isolation.level=read_committed")
+milena(ALL, "configs", "--alter", "--group", "workers",
+       "--add-config", "share.auto.offset.reset=earliest,share.isolation.level=read_committed")
 committed: list[str] = []
 ending = threading.Event()
 group = Consumer({"bootstrap.servers": ALL, "group.id": "positions", "log_level": 0})
 worker = harness.Process("the share consumer", pathlib.Path("worker.log"))
-worker.launch(["env", f"BROKERS={ALL}", os.environ["SHARE_PYTHON"], pathlib.Path(__file__).with_name("share_worker.py"), "workers", "events"])
+worker.launch(["env", f"BROKERS={ALL}", os.environ["SHARE_PYTHON"],
+               pathlib.Path(__file__).with_name("share_worker.py"), "workers", "events"])
 writer = threading.Thread(target=write, daemon=True)
 writer.start()
 
@@ -130,7 +133,8 @@ stored: set[tuple[int, int]] = set()
 with check("each partition has exactly the committed records, in order, and the group has the last committed offset"):
     wait_for_value("the offset", lambda: group.committed([TopicPartition("events", 0)], 30)[0].offset, int(committed[-1].split(".")[0]))
     for partition in PARTITIONS:
-        words = milena(ALL, "consume", "events", "-p", partition, "--until-end", "--isolation-level=read_committed", "--format=%o %k ").stdout.split()
+        words = milena(ALL, "consume", "events", "-p", partition, "--until-end",
+                       "--isolation-level=read_committed", "--format=%o %k ").stdout.split()
         equal(words[1::2], committed, f"the keys of partition {partition}")
         stored |= {(partition, int(offset)) for offset in words[::2]}
 with check("the share group has received exactly those records, and none after its confirmation"):
