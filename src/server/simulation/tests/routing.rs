@@ -138,6 +138,8 @@ impl Router {
         });
         let request = message!(MetadataRequest {
             topics: Some(vec![topic]),
+            // A delayed lookup would create a deleted topic again.
+            allow_auto_topic_creation: false,
         });
         let response = self.connections[self.current.get()]
             .send_within(request, LOOKUP_TIMEOUT)

@@ -130,6 +130,7 @@ async fn find(client: &Client, name: &'static str) -> Option<Topic> {
     });
     let request = message!(MetadataRequest {
         topics: Some(vec![topic]),
+        allow_auto_topic_creation: false,
     });
     let response = client.send(request).await.ok()?;
     let found = response
