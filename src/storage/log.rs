@@ -119,6 +119,8 @@ pub struct Log {
     latest_epoch: LeaderEpoch,
     /// Whether the epochs in memory are newer than their checkpoint.
     epochs_changed: bool,
+    /// Whether the checkpoint may lack an epoch that recovery has found in the batches.
+    epochs_incomplete: bool,
     /// Whether the latest epoch has no batch yet and exists only in memory.
     epoch_unwritten: bool,
     topic_id: Option<TopicId>,
@@ -257,6 +259,7 @@ impl Log {
             recovery_point: recovered.recovery_point,
             latest_epoch: latest.map_or(LeaderEpoch::NONE, |latest| latest.epoch),
             epochs_changed: recovered.epochs_changed,
+            epochs_incomplete: recovered.epochs_changed && !input.clean_shutdown,
             epoch_unwritten: false,
             topic_id: input.topic_id,
             random,
@@ -401,7 +404,26 @@ impl Log {
         let result = self.replace_file(&path, text.as_bytes());
         self.note_failure(result)?;
         self.epochs_changed = false;
+        self.epochs_incomplete = false;
         self.epoch_unwritten = false;
+        Ok(())
+    }
+
+    /// Updates the epoch checkpoint before a flush or a shutdown, after which recovery trusts it.
+    /// On a full disk, an incomplete one is deleted, so that it is rebuilt from the batches.
+    fn write_changed_epochs(&mut self) -> Result<(), StorageError> {
+        if self.epochs_changed {
+            unless_transient(self.write_epochs())?;
+        }
+        if self.epochs_incomplete {
+            let path = self.directory().join(LEADER_EPOCH_CHECKPOINT);
+            match self.shared.disk.remove_file(&path) {
+                Err(error) if error.is_not_found() => {}
+                result => self.note_failure(result)?,
+            }
+            self.epochs_incomplete = false;
+            self.directory_dirty = true;
+        }
         Ok(())
     }
 
@@ -513,16 +535,12 @@ impl Log {
     fn finish(&mut self) -> Result<(), StorageError> {
         self.refuse_if_poisoned()?;
         if self.active.is_some() && !self.is_untouched() {
-            // A full disk is tolerated here. Short indexes only slow down the next startup, and
-            // every leader epoch that has batches is already in the checkpoint.
+            // A full disk is tolerated here. Short indexes only slow down the next startup.
             let finished = self.finish_active();
             if unless_transient(finished)?.is_none() {
                 self.shared.view().tail.restart(0);
             }
-            if self.epochs_changed {
-                let written = self.write_epochs();
-                unless_transient(written)?;
-            }
+            self.write_changed_epochs()?;
             self.write_snapshot()?;
         }
         Ok(())

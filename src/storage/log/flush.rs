@@ -13,8 +13,8 @@ use crate::producer_state::snapshot_path;
 use crate::segment::names::FileKind;
 use milena_wire::model::{Offset, Timestamp};
 
+use super::Log;
 use super::flush_job::{FlushJob, Flushed, InFlightFlush};
-use super::{Log, unless_transient};
 
 impl Log {
     /// Returns the number of records above the recovery point, which `flush.messages` limits.
@@ -114,14 +114,6 @@ impl Log {
                 self.unflushed_files.push(name);
             }
         }
-    }
-
-    fn write_changed_epochs(&mut self) -> Result<(), StorageError> {
-        if self.epochs_changed {
-            let written = self.write_epochs();
-            unless_transient(written)?;
-        }
-        Ok(())
     }
 
     /// Opens the log files of all dirty segments. For closed segments it adds the indexes and the

@@ -262,3 +262,9 @@ fn abort_without_a_marker_does_not_return_in_a_closed_segment() {
 fn torn_segment_that_was_set_aside_does_not_return_after_a_power_loss() {
     assert_eq!(run(&script(211_451_681_222), InjectedBug::Nothing), Ok(()));
 }
+
+/// In this seed, a power loss reverts the epoch checkpoint, and a full disk prevents its repair.
+#[test]
+fn recovered_leader_epoch_survives_a_clean_shutdown_on_a_full_disk() {
+    assert_eq!(run(&script(375_636_980_783), InjectedBug::Nothing), Ok(()));
+}
