@@ -64,8 +64,8 @@ def verdicts(node: Node) -> None:
 
 
 def outage(nodes: list[Node]) -> None:
-    """Restart a topic's leader while `_schemas` is offline, so that it knows no schema."""
-    leader, _, holder = nodes
+    """Restart the other brokers while `_schemas` is offline, so that none knows a schema. The console asks each of them."""
+    leader, other, holder = nodes
     pathlib.Path("move.json").write_text(json.dumps({"version": 1, "partitions": [{"topic": "_schemas", "partition": 0, "replicas": [3]}]}))
     value = framed(leader.register("delayed-value", 300))
     leader.milena("topics", "create", "delayed", "--replica-assignment=1", "--config", VALIDATION, "--config=min.insync.replicas=1")
@@ -74,8 +74,9 @@ def outage(nodes: list[Node]) -> None:
     leader.milena("topics", "create", "listed", "--replica-assignment=1", "--config=min.insync.replicas=1")
     store(leader, "listed", [value])
     holder.stop()
-    leader.kill()
-    leader.start()
+    for node in [other, leader]:
+        node.kill()
+        node.start()
     wait_until("the outage is reported", lambda: "registry of broker 1 is unavailable" in leader.milena("cluster", "health", status=None).text)
     equal(is_up(leader), ["0"], "the metric")
     wait_until("the console lists undecoded records", lambda: "Not decoded" in leader.page("/topic/records", topic="listed"))
