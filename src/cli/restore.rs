@@ -13,6 +13,7 @@ mod contents;
 mod controller;
 mod logs;
 mod records;
+mod schema_ids;
 #[cfg(test)]
 mod tests;
 
@@ -249,10 +250,7 @@ impl Bucket {
         if self.config.registry().is_some()
             || contents.topics.iter().any(|it| it.topic.name == SCHEMAS)
         {
-            records.extend(records::skip_schema_ids(
-                &contents.backup.broker_defaults,
-                Clock::system().wall(),
-            ));
+            records.extend(schema_ids::skip(&self.tier, contents, Clock::system().wall()).await?);
         }
         let broker = spawn_with_metadata(config, Environment::system(), records).await?;
         let committed = commit_offsets(&broker, contents).await;

@@ -197,19 +197,12 @@ impl<'a> Planner<'a> {
 
     fn id_floor(&self) -> i32 {
         let configured = (self.environment.id_min)().saturating_sub(1);
-        let after_gap = |floor| {
-            self.registry
-                .last_ids
-                .values()
-                .copied()
-                .fold(floor, i32::max)
-                .saturating_add(ID_GAP)
-        };
+        let after_gap = || self.registry.highest_id().saturating_add(ID_GAP);
         configured.max(match &self.registry.cluster {
             Some(last) if last.cluster_id == self.environment.cluster_id => last.id_floor,
-            Some(last) => after_gap(last.id_floor),
+            Some(_) => after_gap(),
             // A restored snapshot can be older than the first change by Milena.
-            None if configured > 0 && !self.registry.last_ids.is_empty() => after_gap(0),
+            None if configured > 0 && !self.registry.last_ids.is_empty() => after_gap(),
             None => 0,
         })
     }

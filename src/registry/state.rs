@@ -102,6 +102,12 @@ impl Registry {
         }
     }
 
+    /// Returns the highest id that any context has used or skipped.
+    pub fn highest_id(&self) -> i32 {
+        let floor = self.cluster.as_ref().map_or(0, |it| it.id_floor);
+        self.last_ids.values().copied().fold(floor, i32::max)
+    }
+
     /// Whether a subject has an id, perhaps soft-deleted. `accepts` gets names without their context.
     pub fn is_registered(&self, id: SchemaId, accepts: impl Fn(&str) -> bool) -> bool {
         let is_accepted = |it: &Version| accepts(subject::split(&it.subject).1);

@@ -5,21 +5,15 @@ use std::collections::BTreeMap;
 use super::{Contents, TopicContents};
 use milena_actors::tiering::remote_log_of;
 use milena_client::OffsetAndMetadata;
-use milena_config::registry::ID_MIN;
 use milena_metadata::controller::PENDING_FACTOR;
 use milena_metadata::{ConfigResource, MetadataRecord, ResourceKind};
 use milena_server::backup::{GroupBackup, OffsetBackup};
-use milena_wire::model::{
-    BrokerId, Offset, Timestamp, TopicPartition, UNASSIGNED_DIRECTORY, is_internal,
-};
+use milena_wire::model::{BrokerId, Offset, TopicPartition, UNASSIGNED_DIRECTORY, is_internal};
 
 /// The leader epochs and producer ids that are skipped, because the old cluster may have used them
 /// after its last backup.
 const LEADER_EPOCH_MARGIN: i32 = 1000;
 const PRODUCER_ID_MARGIN: i64 = 1_000_000_000;
-const SCHEMA_ID_MARGIN: i64 = 100_000;
-/// The start of 2026, in seconds.
-const SCHEMA_ID_EPOCH: i64 = 1_767_225_600;
 
 /// Returns the first records of a cluster in which `node` holds every partition.
 pub(super) fn metadata_records(contents: &Contents, node: BrokerId) -> Vec<MetadataRecord> {
@@ -58,27 +52,6 @@ pub(super) fn metadata_records(contents: &Contents, node: BrokerId) -> Vec<Metad
     records
 }
 
-/// Raises the lowest new schema id. It grows with the time, so that two restores of one backup start
-/// at different ids.
-pub(super) fn skip_schema_ids(
-    broker_defaults: &BTreeMap<String, String>,
-    now: Timestamp,
-) -> Vec<MetadataRecord> {
-    let previous: i32 = broker_defaults
-        .get(ID_MIN)
-        .and_then(|it| it.trim().parse().ok())
-        .unwrap_or(0);
-    let id = (now.0 / 1_000 - SCHEMA_ID_EPOCH)
-        .max(i64::from(previous) + SCHEMA_ID_MARGIN)
-        .min(i32::MAX.into());
-    configs(
-        ResourceKind::Broker,
-        "",
-        &[(ID_MIN.to_owned(), id.to_string())].into(),
-    )
-    .collect()
-}
-
 fn add_topic(contents: &TopicContents, node: BrokerId, records: &mut Vec<MetadataRecord>) {
     let topic = &contents.topic;
     records.push(MetadataRecord::Topic {
@@ -110,7 +83,7 @@ fn add_topic(contents: &TopicContents, node: BrokerId, records: &mut Vec<Metadat
     }
 }
 
-fn configs(
+pub(super) fn configs(
     kind: ResourceKind,
     name: &str,
     values: &BTreeMap<String, String>,

@@ -138,7 +138,7 @@ def restore() -> None:
                 "milena.tier.snapshot.interval.ms=1000", "milena.tier.backup.interval.ms=1000"]
     restored = Node("restored", settings)
     command = ["storage", "restore", *restored.command()[2:]]
-    with Node("lost", settings) as lost:
+    with Node("lost", [*settings, f"milena.registry.id.min={10**9}"]) as lost:
         lost.register("kept", 1)
         wait_until("the store has the schema",
                    lambda: any(pathlib.Path("tier").glob("**/snapshots/*/0/parts/*")) and "_schemas" in milena(*command, status=None).text)
@@ -148,7 +148,7 @@ def restore() -> None:
     shutil.copytree("tier", "saved-tier")
     milena(*command, "--execute")
     with restored:
-        equal(restored.call("GET /schemas/ids/1")["schema"], fixed(1))
+        equal(restored.call(f"GET /schemas/ids/{10**9}")["schema"], fixed(1))
         first = restored.register("new", 3)["id"]
         true(first > last + 1000, "an id that the lost cluster may have issued was used again")
     shutil.rmtree("tier")
