@@ -24,6 +24,7 @@ mod params;
 mod proxy;
 mod range_reader;
 mod record_filter;
+mod record_memory;
 mod record_text;
 #[cfg_attr(not(feature = "registry"), path = "no_registry.rs")]
 mod registry;
@@ -47,6 +48,7 @@ use tokio::sync::Semaphore;
 use self::activity::Activity;
 use self::context::ClientCache;
 pub use self::login_throttle::LoginThrottle;
+use self::record_memory::RecordMemory;
 use self::sessions::Sessions;
 pub use host::{
     Caller, GroupLag, Host, IdentityProvider, ImpairedPartition, Impairment, LocalFuture, Login,
@@ -77,6 +79,7 @@ struct State {
     activity: RefCell<Activity>,
     streams: Arc<Semaphore>,
     scans: Semaphore,
+    record_memory: RecordMemory,
     #[cfg(feature = "registry")]
     codecs: Rc<milena_registry::client::CodecCache>,
 }
@@ -93,6 +96,7 @@ impl Console {
             activity: RefCell::default(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             scans: Semaphore::new(SCANS_MAX),
+            record_memory: RecordMemory::default(),
             #[cfg(feature = "registry")]
             codecs: Rc::new(milena_registry::client::CodecCache::new(
                 registry::CACHE_BYTES_MAX,

@@ -152,6 +152,7 @@ fn actions(cx: &Context, record: &ConsumerRecord) -> Markup {
 /// The record browser shows the `div.record` of this page in an expanded row.
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let (record, status) = requested(cx).await?;
+    let _memory = cx.state.record_memory.reserve(record.memory_bytes())?;
     let displayed = Displayed::of(cx, &record).await;
     let headers = html! { dl.headers { @for (name, value) in record.headers.iter().take(SHOWN_HEADERS_MAX) {
         dt { code { (shown(name)) } }
@@ -251,6 +252,7 @@ fn part(cx: &Context, title: &str, name: &str, bytes: Option<&[u8]>, displayed: 
 pub(crate) async fn text(cx: &Context) -> Result<Response<Body>> {
     let (record, _) = requested(cx).await?;
     check_convertible(&record)?;
+    let _memory = cx.state.record_memory.reserve(record.memory_bytes())?;
     let part = cx.params.get("part");
     let convert = |displayed: Option<Bytes>, stored: &Option<Bytes>| {
         displayed
@@ -265,7 +267,7 @@ pub(crate) async fn text(cx: &Context) -> Result<Response<Body>> {
     Ok(response::new(
         StatusCode::OK,
         "text/plain; charset=utf-8",
-        Body::Full(text),
+        Body::Full(cx.state.record_memory.charge(text)?),
     ))
 }
 
@@ -281,7 +283,7 @@ pub(crate) async fn download(cx: &Context) -> Result<Response<Body>> {
     let response = response::new(
         StatusCode::OK,
         "application/octet-stream",
-        Body::Full(bytes),
+        Body::Full(cx.state.record_memory.charge(bytes)?),
     );
     let name = format!(
         "{}-{}-{}.{part}",
