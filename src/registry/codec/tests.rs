@@ -252,5 +252,5 @@ fn large_patterns_stay_compiled_and_count_as_memory() {
     let codec = codec(Json, &format!(r#"{{"allOf":[{}]}}"#, patterns.join(",")));
     let before = codec.bytes();
     encode(&codec, r#""a""#).unwrap();
-    assert_eq!(codec.bytes() - before, 20 * (512 << 10));
+    assert_eq!(codec.bytes() - before, 20 * ((512 + 24) << 10));
 }

@@ -13,6 +13,8 @@ use crate::format::{Budget, SchemaError};
 const PATTERN_BYTES_MAX: usize = 1_000;
 /// The size limits to try. The `regex` crate does not report sizes, so the limit is the estimate.
 const PROGRAM_BYTES: [usize; 3] = [8 << 10, 64 << 10, 512 << 10];
+/// The memory of a pattern besides its program, such as the state of its searches.
+const OVERHEAD_BYTES: usize = 24 << 10;
 const CACHE_BYTES_MAX: usize = 12 << 20;
 
 /// Returns why Java would reject a pattern, as far as that is known without compiling it.
@@ -46,10 +48,10 @@ impl PatternCache {
             let Some((regex, bytes)) = compile(pattern, budget)? else {
                 return Ok(None);
             };
-            if self.bytes + bytes > CACHE_BYTES_MAX {
+            if self.bytes + bytes + OVERHEAD_BYTES > CACHE_BYTES_MAX {
                 *self = PatternCache::default();
             }
-            self.bytes += bytes;
+            self.bytes += bytes + OVERHEAD_BYTES;
             self.programs.insert(pattern.into(), (regex, bytes));
         }
         let (regex, bytes) = &self.programs[pattern];
