@@ -228,6 +228,24 @@ fn protobuf_numbers_and_well_known_types_keep_their_values() {
 }
 
 #[test]
+fn protobuf_floats_are_rounded_once() {
+    let codec = codec(
+        Protobuf,
+        "syntax = 'proto3'; import 'google/protobuf/any.proto'; import 'google/protobuf/wrappers.proto';
+        message M { repeated float f = 1; map<string, google.protobuf.FloatValue> m = 2;
+            double d = 3; google.protobuf.Any a = 4; }
+        message N { float f = 1; }",
+    );
+    let record = r#"{"f":[X],"m":{"k":X},"d":X,"a":{"@type":"type.googleapis.com/N","f":X}}"#;
+    for number in ["3.4028235e38", "-3.4028235e38", "7.038531e-26"] {
+        let json = record.replace('X', number);
+        let bytes = encode(&codec, &json).unwrap();
+        assert_eq!(codec.decode(None, &bytes).unwrap(), json);
+    }
+    encode(&codec, r#"{"f":[3.5e38]}"#).unwrap_err();
+}
+
+#[test]
 fn an_unchecked_pattern_rejects_no_record() {
     for schema in [
         r#"{"not":P}"#,

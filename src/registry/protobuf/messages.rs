@@ -1,7 +1,7 @@
 //! Decodes and encodes records, whose id is followed by the indexes of their message in the file.
 
 use prost_reflect::prost::Message as _;
-use prost_reflect::{DynamicMessage, MessageDescriptor};
+use prost_reflect::{DynamicMessage, Kind, MessageDescriptor};
 use serde_json::{Number, Value};
 
 use super::{ProtobufSchema, decoder};
@@ -13,27 +13,69 @@ const ELEMENTS_MAX: usize = 30_000;
 /// The memory of a declaration in the pool, besides its names.
 const DECLARATION_BYTES: usize = 1_000;
 
-/// Converts each number to the nearest double, which `serde_json`'s parser can miss.
-fn exact_value(json: Json) -> Result<Value> {
+/// Parses a number as the nearest value of its type. Parsing a float as a double would round it
+/// twice, and put the largest one out of range.
+fn exact_number(digits: &str, kind: Option<&Kind>) -> Option<Number> {
+    let is_float = match kind {
+        Some(Kind::Message(message)) => message.full_name() == "google.protobuf.FloatValue",
+        other => matches!(other, Some(Kind::Float)),
+    };
+    if is_float {
+        return Number::from_f64(digits.parse::<f32>().ok()?.into());
+    }
+    digits
+        .parse()
+        .ok()
+        .and_then(Number::from_i128)
+        .or_else(|| Number::from_f64(digits.parse().ok()?))
+}
+
+/// Returns the message that describes the members of an object. An `Any` names it in `@type`.
+fn object_type(members: &[(String, Json)], kind: Option<&Kind>) -> Option<MessageDescriptor> {
+    let message = kind?.as_message()?;
+    if message.full_name() != "google.protobuf.Any" {
+        return Some(message.clone());
+    }
+    let (_, url) = members.iter().find(|(name, _)| name == "@type")?;
+    message
+        .parent_pool()
+        .get_message_by_name(url.as_str()?.rsplit('/').next()?)
+}
+
+fn member_kind(message: &MessageDescriptor, name: &str) -> Option<Kind> {
+    let field = if message.is_map_entry() {
+        message.get_field(2)
+    } else {
+        message
+            .get_field_by_json_name(name)
+            .or_else(|| message.get_field_by_name(name))
+    };
+    field.map(|it| it.kind())
+}
+
+/// Converts each number to the nearest value of its type, which `serde_json`'s parser can miss.
+fn exact_value(json: Json, kind: Option<&Kind>) -> Result<Value> {
     Ok(match json {
         Json::Null => Value::Null,
         Json::Bool(value) => value.into(),
         Json::String(text) => text.into(),
-        Json::Number(digits) => digits
-            .parse()
-            .ok()
-            .and_then(Number::from_i128)
-            .or_else(|| Number::from_f64(digits.parse().ok()?))
+        Json::Number(digits) => exact_number(&digits, kind)
             .ok_or_else(|| mismatch(format_args!("{digits} is out of range")))?
             .into(),
         Json::Array(elements) => elements
             .into_iter()
-            .map(exact_value)
+            .map(|it| exact_value(it, kind))
             .collect::<Result<_>>()?,
-        Json::Object(members) => members
-            .into_iter()
-            .map(|(name, it)| Ok((name, exact_value(it)?)))
-            .collect::<Result<_>>()?,
+        Json::Object(members) => {
+            let message = object_type(&members, kind);
+            members
+                .into_iter()
+                .map(|(name, member)| {
+                    let kind = message.as_ref().and_then(|it| member_kind(it, &name));
+                    Ok((name, exact_value(member, kind.as_ref())?))
+                })
+                .collect::<Result<_>>()?
+        }
     })
 }
 
@@ -130,7 +172,8 @@ impl ProtobufSchema {
             ));
         }
         let message = self.message_named(name)?;
-        let bytes = DynamicMessage::deserialize(message.clone(), exact_value(Json::parse(json)?)?)
+        let exact = exact_value(Json::parse(json)?, Some(&Kind::Message(message.clone())))?;
+        let bytes = DynamicMessage::deserialize(message.clone(), exact)
             .map(|value| value.encode_to_vec())
             .map_err(|error| mismatch(format_args!("message {}: {error}", message.full_name())))?;
         // The library does not check required fields.
