@@ -17,6 +17,8 @@ pub const LISTENER: &str = "milena.registry.listener";
 pub const ID_MIN: &str = "milena.registry.id.min";
 /// The name under which `listener.name.NAME.ssl.*` keys apply to the registry.
 pub const TLS_NAME: &str = "registry";
+/// Containers reach their host's loopback address by these names, which public DNS does not have.
+const CONTAINER_HOSTS: [&str; 2] = ["host.docker.internal", "host.containers.internal"];
 const CONNECTIONS_MAX: u64 = 4_096;
 /// The part of the memory budget that allows one connection.
 const BUDGET_PER_CONNECTION: u64 = 1 << 20;
@@ -28,6 +30,8 @@ pub struct RegistryConfig {
     pub address: Address,
     pub https: Https,
     pub requires_login: bool,
+    /// The names that a `Host` header may have besides `localhost` and IP addresses, or `None` for any.
+    pub host_names: Option<Vec<String>>,
     pub state_bytes_max: usize,
     /// The memory for large requests, and as much for large responses.
     pub buffer_bytes: usize,
@@ -62,6 +66,11 @@ pub(super) fn read(
             "clients authenticate by certificate, so the schema registry needs milena.registry.https=on and listener.name.{TLS_NAME}.ssl.client.auth=required"
         ));
     }
+    let requires_login = has_sasl || has_certificates;
+    // Only its address protects such a registry, and DNS rebinding lets a web page reach that.
+    let is_local = !requires_login && https == Https::Off && is_loopback(&address.host);
+    let mut host_names = values.list(key!("milena.console.hosts"));
+    host_names.extend(CONTAINER_HOSTS.map(str::to_owned));
     let budget = values.memory.bytes;
     let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
     // The logs and the Kafka connections keep most file descriptors.
@@ -69,7 +78,8 @@ pub(super) fn read(
     Ok(Some(RegistryConfig {
         address,
         https,
-        requires_login: has_sasl || has_certificates,
+        requires_login,
+        host_names: is_local.then_some(host_names),
         state_bytes_max: match values.number(key!("milena.registry.bytes.max"))? {
             0 => size(budget / 16),
             bytes => bytes,

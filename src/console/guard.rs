@@ -28,7 +28,7 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
 }
 
 /// Whether a `Host` header names `localhost`, an IP address or one of `names`.
-pub(crate) fn is_known_host(host: &str, names: &[String]) -> bool {
+pub fn is_known_host(host: &str, names: &[String]) -> bool {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.parse::<u16>().is_ok() => name,
         _ => host,

@@ -47,6 +47,7 @@ use tokio::sync::Semaphore;
 
 use self::activity::Activity;
 use self::context::ClientCache;
+pub use self::guard::is_known_host;
 pub use self::login_throttle::LoginThrottle;
 use self::record_memory::RecordMemory;
 use self::sessions::Sessions;

@@ -133,7 +133,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .doc("The `host:port` of the web console; empty disables it. By default its port is that of the first listener plus 463. If a listener uses SASL, the console requires a login; otherwise everybody who can reach it acts as `User:ANONYMOUS`. If the port cannot be bound, the broker logs that, keeps running and retries. An embedded broker serves the console only if this key is set.")
         .deviates(MILENA_SPECIFIC),
     list("milena.console.hosts", "")
-        .doc("The host names under which the web console may be opened, in addition to `localhost` and IP addresses. Other names are rejected, which prevents DNS rebinding.")
+        .doc("The host names under which the web console may be opened, in addition to `localhost` and IP addresses. Other names are rejected, which prevents DNS rebinding. The list also applies to a schema registry on a loopback address without logins and HTTPS.")
         .deviates(MILENA_SPECIFIC),
     string("milena.console.https", "off")
         .one_of(&["off", "on", "proxy"])

@@ -60,7 +60,7 @@ pub(in crate::broker) fn start(
     let calls = link.connect();
     server.start(options, shutdown.clone(), move || {
         let service = Rc::new(Service {
-            access: Access::new(&parts, config.requires_login),
+            access: Access::new(&parts, &config),
             leader: Leader::new(&parts),
             replica: Replica::new(config.state_bytes_max),
             writing: Mutex::default(),

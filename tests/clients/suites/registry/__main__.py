@@ -228,6 +228,8 @@ with Node("one") as one:
     with check("an oversized request and one from a web page get errors in Confluent's form"):
         equal(one.call("POST /subjects/a/versions", **{"Content-Length": "3000000"})["error_code"], 42209)
         equal(one.register("a", 1, Origin="http://localhost")["error_code"], 40301)
+        equal(one.call("GET /schemas/ids/1", Host="other.example").get("error_code"), 40301)
+        true("schema" in one.call("GET /schemas/ids/1", Host="host.docker.internal:8081"), "a container was refused")
 with check("the console decodes with many large schemas in 128 MiB"), Node("small", [f"milena.memory.bytes={128 << 20}"]) as small:
     readable.large_schemas(small)
 cluster = harness.Cluster("three", new_node=Node)

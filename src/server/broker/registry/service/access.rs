@@ -9,9 +9,10 @@ use crate::broker::connection_acceptor::{AcceptorParts, authenticators};
 use crate::broker::http_logins::Logins;
 use milena_actors::runtime::clock::Clock;
 use milena_api::authorization::{Authorization, DenialLogging};
-use milena_console::{Login, LoginThrottle};
+use milena_config::registry::RegistryConfig;
+use milena_console::{Login, LoginThrottle, is_known_host};
 use milena_net::http::Request;
-use milena_net::http::header::{AUTHORIZATION, ORIGIN};
+use milena_net::http::header::{AUTHORIZATION, HOST, ORIGIN};
 use milena_registry::{Action, ApiError, Code};
 use milena_security::Principal;
 use milena_security::acl::{self, AclOperation, CLUSTER_NAME, ResourceType};
@@ -21,6 +22,7 @@ const CACHED_LOGINS_MAX: usize = 512;
 
 pub(super) struct Access {
     requires_login: bool,
+    host_names: Option<Vec<String>>,
     logins: Logins,
     /// By address and `Authorization` header, because checking a SCRAM password takes milliseconds.
     /// Without the address, anybody could guess a cached password despite the throttle.
@@ -44,9 +46,10 @@ fn credentials(header: &str) -> Option<(Option<String>, String)> {
 }
 
 impl Access {
-    pub(super) fn new(parts: &AcceptorParts, requires_login: bool) -> Access {
+    pub(super) fn new(parts: &AcceptorParts, config: &RegistryConfig) -> Access {
         Access {
-            requires_login,
+            requires_login: config.requires_login,
+            host_names: config.host_names.clone(),
             logins: Logins(authenticators(parts)),
             cache: RefCell::default(),
             throttle: RefCell::default(),
@@ -64,6 +67,14 @@ impl Access {
         if request.headers().contains_key(ORIGIN) {
             return Err(Code::Denied
                 .because("Requests from web pages, with an Origin header, are not served."));
+        }
+        // After DNS rebinding, a page reads from its own origin, and sends no such header.
+        if let Some((host, names)) = request.headers().get(HOST).zip(self.host_names.as_deref())
+            && !is_known_host(host.to_str().unwrap_or_default(), names)
+        {
+            return Err(Code::Denied.because(
+                "The registry does not accept this host name. Add it to milena.console.hosts.",
+            ));
         }
         let header = request
             .headers()
