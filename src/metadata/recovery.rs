@@ -11,6 +11,18 @@ use milena_wire::model::BrokerId;
 const PRODUCER_ID_GAP: i64 = 1_000_000_000;
 /// The leader epochs and partition epochs that each partition skips.
 const EPOCH_GAP: i32 = 100_000;
+/// The log indexes that a recovery skips, so that no broker epoch is issued twice.
+pub const INDEX_GAP: u64 = 100_000_000;
+
+/// Returns the leader epoch of a new partition, which is 0 until the first recovery.
+///
+/// Lost entries may have created the same partition, and its log can be taken back. Replicas detect
+/// no divergence while the leader epoch is below that of their logs. The log index counts the
+/// recoveries; a count that is too high is harmless.
+pub(crate) fn initial_leader_epoch(image: &Image) -> i32 {
+    let recoveries = i32::try_from(image.version / INDEX_GAP).unwrap_or(i32::MAX);
+    recoveries.saturating_mul(EPOCH_GAP)
+}
 
 /// Returns the records of a snapshot of `image` in which all brokers are fenced and no partition
 /// has a leader.

@@ -8,6 +8,7 @@ use super::requests::{IsrChange, NewPartitions, PartitionState};
 use super::{PARTITIONS_PER_REQUEST_MAX, Planner, placement};
 use crate::image::{Image, PartitionImage, TopicImage};
 use crate::records::MetadataRecord;
+use crate::recovery::initial_leader_epoch;
 use crate::refusal::Refusal;
 use milena_wire::model::{BrokerId, TopicId};
 
@@ -196,7 +197,7 @@ impl Planner<'_, '_> {
                     .unwrap_or(BrokerId::NONE),
                 replicas,
                 isr,
-                leader_epoch: 0,
+                leader_epoch: initial_leader_epoch(image),
                 partition_epoch: 0,
             };
             self.write(record);

@@ -22,7 +22,7 @@ use super::stored::{StateSnapshot, StoredEntry, StoredLogId, StoredVote};
 use super::types::{LogId, Membership, StoredMembership, Vote, broker_id};
 use super::voter_id;
 use milena_metadata::Image;
-use milena_metadata::recovery::recovered_records;
+use milena_metadata::recovery::{INDEX_GAP, recovered_records};
 use milena_storage::StorageError;
 use milena_storage::disk::Disk;
 use milena_storage::log_dir::QUORUM_DIRECTORY;
@@ -32,8 +32,6 @@ use milena_wire::model::BrokerId;
 
 /// The terms that a recovery skips. No quorum holds half as many elections while a node is away.
 const TERM_GAP: u64 = 10_000_000;
-/// The log indexes that a recovery skips, so that no broker epoch is issued twice.
-const INDEX_GAP: u64 = 100_000_000;
 /// The size limit of a file of the log.
 const FILE_BYTES_MAX: usize = 1 << 30;
 

@@ -225,6 +225,18 @@ fn the_only_survivor_of_a_quorum_recovery_leads_again_after_a_clean_restart() {
 }
 
 #[test]
+fn a_partition_created_after_a_quorum_recovery_skips_the_epochs_of_a_lost_one() {
+    let mut cluster = Cluster::of(1);
+    for (recoveries, name, epoch) in [(0, "a", 0), (1, "b", 100_000), (2, "c", 200_000)] {
+        let version = recoveries * crate::recovery::INDEX_GAP + 10;
+        cluster.controller.handle_replayed(version);
+        cluster.topic(topic(name, 1, 1));
+        let partition = &cluster.image().topic(name).unwrap().partitions[0];
+        assert_eq!(partition.leader_epoch, LeaderEpoch(epoch));
+    }
+}
+
+#[test]
 fn a_request_restarts_a_partition_whose_only_disk_is_lost() {
     let mut cluster = on(&[2], 1);
     set(&mut cluster, "unclean.leader.election.enable", "true");
