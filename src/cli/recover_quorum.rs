@@ -469,9 +469,10 @@ fn loss_by_rejoining(
     recovered: Option<LogPosition>,
 ) -> Result<String, Error> {
     match recovered {
-        Some(recovered) if log.position.is_recovered_from(recovered) => {
-            refuse("this node already belongs to the recovered quorum, and can be started as it is")
-        }
+        Some(recovered) if log.position.is_recovered_from(recovered) => refuse(format!(
+            "this node already belongs to a recovered quorum. If that was the latest recovery, start the node as it is. If you have since recovered from another log, set this one aside with --rejoin={}",
+            log.position
+        )),
         Some(recovered) if log.position > recovered => refuse(format!(
             "this log is newer than position {recovered}, from which the quorum was recovered. Recover from this log instead, or accept the loss of its newer entries with --rejoin={}",
             log.position

@@ -140,6 +140,8 @@ with check("the survivor becomes the only voter, and its old log is kept"):
     true(quorum_files(three, "quorum.backup.1") == files, "the backup differs")
     has(recover(three, "--execute", "--force", status=1), "already the only voter")
     has(recover(three, "--rejoin", "--execute", "--force", status=1), "is the only voter")
+    refusal = recover(three, f"--rejoin={position(plan)}", status=1)
+    has(refusal, "recovered from another log", f"--rejoin={position(refusal)}")
     start(three)
     equal(admin(three, "topics --describe --unavailable-partitions").strip(), "", "offline partitions")
 
