@@ -13,7 +13,7 @@ use std::time::Duration;
 use prometheus_client::metrics::gauge::Gauge;
 
 use milena_actors::partition::session_watch::SessionWatch;
-use milena_wire::model::{ErrorCode, Moment};
+use milena_wire::model::{ErrorCode, Moment, Offset};
 
 mod session;
 
@@ -278,6 +278,27 @@ impl FetchSessions {
                 .filter_map(|key| session.mark_changed(key));
             context.partitions.extend(changed);
         }
+    }
+
+    /// Whether the session has yet to send one of `high_watermarks`, which has one entry per
+    /// partition of the context. It is `false` for a full fetch, because a client that gets no
+    /// session would otherwise never wait.
+    pub(crate) fn has_unsent_high_watermark(
+        &self,
+        context: &FetchContext,
+        high_watermarks: impl Iterator<Item = Offset>,
+    ) -> bool {
+        let Kind::Incremental { session_id, .. } = context.kind else {
+            return false;
+        };
+        let Some(session) = self.sessions.get(&session_id) else {
+            return false;
+        };
+        context
+            .partitions
+            .iter()
+            .zip(high_watermarks)
+            .any(|((key, _), current)| session.sent_high_watermark(key) != Some(current))
     }
 
     /// Extends a Fetch to all partitions of its session.

@@ -246,7 +246,14 @@ async fn read_for_follower(
 ) -> Vec<PartitionRead> {
     let data = &reader.gateway.data;
     let found = reader.read(context, &reader.targets(context), None).await;
-    if is_due(&found, 1) && !found.is_empty() || data.clock.now() >= deadline {
+    // The follower's consumers wait for a new high watermark. A partition does not notify the
+    // session of one that this read has already returned.
+    let is_urgent = reader.gateway.config.selects_by_rack
+        && data
+            .sessions
+            .borrow()
+            .has_unsent_high_watermark(context, found.iter().map(|it| it.high_watermark));
+    if is_urgent || is_due(&found, 1) && !found.is_empty() || data.clock.now() >= deadline {
         return found;
     }
     drop(found);

@@ -121,6 +121,12 @@ impl Session {
         }
     }
 
+    /// Returns the high watermark that the client last received for a partition.
+    pub(super) fn sent_high_watermark(&self, key: &PartitionKey) -> Option<Offset> {
+        let entry = self.entries.get(self.places.get(key)?)?;
+        Some(entry.high_watermark)
+    }
+
     /// Starts, continues or ends the watch of a consumer's session at the start of a fetch.
     pub(super) fn update_consumer_watch(&mut self, is_watching: bool, now: Moment) {
         if !is_watching {

@@ -1,7 +1,7 @@
 //! Tests of fetch sessions from the client's point of view.
 
 use super::*;
-use milena_wire::model::{LeaderEpoch, Offset};
+use milena_wire::model::LeaderEpoch;
 use milena_wire::protocol::TopicKey;
 
 fn key(topic: &str, partition: i32) -> PartitionKey {

@@ -26,8 +26,8 @@ fn config_of(id: usize) -> ServerConfig {
     config_with(&format!("broker-{id}"), id, &settings)
 }
 
-/// Fetches from the leader as a consumer in the rack of broker 2.
-async fn fetch(leader: &Client, topic: TopicId, offset: i64) -> PartitionData {
+/// Fetches as a consumer in the rack of broker 2.
+async fn fetch(broker: &Client, topic: TopicId, offset: i64) -> PartitionData {
     let request = message!(FetchRequest {
         replica_id: -1,
         max_bytes: 1 << 20,
@@ -43,7 +43,7 @@ async fn fetch(leader: &Client, topic: TopicId, offset: i64) -> PartitionData {
             })],
         })],
     });
-    let mut response = leader.send(request).await.unwrap();
+    let mut response = broker.send(request).await.unwrap();
     response.responses.remove(0).partitions.remove(0)
 }
 
@@ -72,5 +72,31 @@ fn the_leader_serves_offsets_that_retention_has_deleted_on_an_idle_follower() {
         assert!(fetched.records.is_some_and(|records| !records.is_empty()));
         assert_eq!(fetch(&leader, topic, 10).await.preferred_read_replica, 2);
         letters.send("still replicated").await.unwrap();
+    });
+}
+
+#[test]
+fn a_follower_serves_a_committed_record_before_its_fetch_times_out() {
+    Simulation::run(1, async |simulation| {
+        let [mut one, mut two, mut three] =
+            [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
+        let started = tokio::join!(
+            one.start(config_of(1)),
+            two.start(config_of(2)),
+            three.start(config_of(3)),
+        );
+        let brokers = [started.0, started.1, started.2].map(Result::unwrap);
+        create(&admin(&simulation), &[1, 2]).await;
+        simulation.pass(Duration::from_secs(1)).await;
+        let letters = brokers[0].partition("letters", 0);
+        let topic = brokers[0].image().topic("letters").unwrap().id;
+        let follower = Client::of(&simulation, "consumer", "broker-2", 9092);
+        for offset in 0..3 {
+            letters.send("letter").await.unwrap();
+            // Half of replica.fetch.wait.max.ms.
+            simulation.pass(Duration::from_millis(250)).await;
+            let fetched = fetch(&follower, topic, offset).await;
+            assert_eq!(fetched.high_watermark, offset + 1);
+        }
     });
 }
