@@ -7,6 +7,7 @@
 
 use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -215,6 +216,11 @@ impl Service for Dispatcher {
 
     fn pauses_reading(&self) -> bool {
         self.current().is_validating.get()
+    }
+
+    fn throttle_time(&self) -> Duration {
+        let end = self.current().throttle.throttled_until.get();
+        self.gateway.data.clock.until(end)
     }
 
     fn wants_to_move(&self) -> bool {

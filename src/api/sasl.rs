@@ -12,6 +12,7 @@ mod token_keys;
 mod users;
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -86,6 +87,10 @@ impl<S: Service> Service for Authenticated<S> {
 
     fn pauses_reading(&self) -> bool {
         self.inner.pauses_reading()
+    }
+
+    fn throttle_time(&self) -> Duration {
+        self.inner.throttle_time()
     }
 
     fn wants_to_move(&self) -> bool {

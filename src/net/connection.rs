@@ -33,7 +33,7 @@ use self::deadlines::{Deadlines, Timeout};
 use self::requests::{Options, Requests, SlowRequest, Timer};
 pub use self::suspended::{Served, Suspended};
 use super::Service;
-use super::credits::Credits;
+use super::credits::{Charge, Credits};
 use super::frame::{Cut, FrameReader, is_tls};
 use super::limits::ConnectionLimits;
 use super::quota::ConnectionSlot;
@@ -360,6 +360,7 @@ impl<S: Service> Connection<S> {
     /// Reads from the transport. Reading pauses while a complete frame is waiting, or while a large
     /// frame could not start or has no memory. The bytes then stay in the socket as backpressure.
     fn fill(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<io::Result<()>> {
+        self.pause_if_throttled(now);
         if !self.may_read() || !self.reader.has_room(cx, &self.transport) {
             self.deadlines.stop_frame_timeout();
             return Poll::Pending;
@@ -385,6 +386,17 @@ impl<S: Service> Connection<S> {
                 Poll::Ready(Ok(()))
             }
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
+        }
+    }
+
+    /// Leaves a large frame in the socket until the client's throttle ends. A frame that has already
+    /// requested memory is read to its end, because other requests may be queued behind it.
+    fn pause_if_throttled(&mut self, now: Instant) {
+        if self.reader.large().is_some_and(Charge::is_new) && !self.deadlines.is_paused() {
+            let time = self.service.throttle_time();
+            if let Some(end) = now.checked_add(time).filter(|end| *end > now) {
+                self.deadlines.pause(end);
+            }
         }
     }
 

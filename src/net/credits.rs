@@ -228,6 +228,11 @@ impl Charge {
         self.has_room
     }
 
+    /// Whether the request is neither admitted nor in the wait queue.
+    pub(crate) fn is_new(&self) -> bool {
+        !self.has_room && self.ticket.is_none()
+    }
+
     /// The bytes that are charged once the request is admitted.
     pub(crate) fn needed(&self) -> usize {
         self.bytes.saturating_add(self.planned)

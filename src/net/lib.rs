@@ -132,6 +132,12 @@ pub trait Service: 'static {
         false
     }
 
+    /// The time for which the client is still throttled. A request that needs memory to be read
+    /// stays in the socket meanwhile.
+    fn throttle_time(&self) -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
+
     /// Whether the connection should continue on another thread. No further request starts then,
     /// and the connection is [suspended](Served::Suspended) once those in flight have completed.
     fn wants_to_move(&self) -> bool {

@@ -142,7 +142,9 @@ async fn a_throttled_connection_does_not_pipeline_or_delay_shutdown() {
     let reply = service.call(large.clone()).await;
     assert!(matches!(reply, Reply::Respond(_)));
     assert_eq!(may(&service), (false, true));
+    assert_eq!(service.throttle_time().as_secs(), 10);
     tokio::time::sleep(Duration::from_secs(11)).await;
+    assert_eq!(service.throttle_time(), Duration::ZERO);
     assert_eq!(may(&service), (true, false));
 }
 

@@ -30,6 +30,7 @@ pub(super) struct Script {
     waiting: Rc<RefCell<HashMap<String, oneshot::Sender<()>>>>,
     dropped: Rc<Cell<usize>>,
     big: Rc<RefCell<Option<FileRange>>>,
+    throttled_until: Rc<Cell<Option<Instant>>>,
 }
 
 struct OnDrop(Rc<Cell<usize>>);
@@ -71,6 +72,13 @@ impl Service for Script {
         begun
             .last()
             .is_some_and(|it| self.may_abandon(it.as_bytes()))
+    }
+
+    fn throttle_time(&self) -> Duration {
+        let end = self.throttled_until.get();
+        end.map_or(Duration::ZERO, |end| {
+            end.saturating_duration_since(Instant::now())
+        })
     }
 
     fn ends_with_client(&self, frame: &[u8]) -> bool {

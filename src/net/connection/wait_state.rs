@@ -31,7 +31,10 @@ impl<S: Service> Connection<S> {
         let next = self.next.as_ref();
         let request = next.map(|next| &next.charge).or(self.reader.large());
         let is_behind_own_requests = next.is_some_and(|next| !self.is_in_turn(&next.frame));
-        let has_room = is_behind_own_requests || request.is_none_or(Charge::has_room);
+        // A frame that a pause keeps in the socket is not waiting for memory.
+        let is_left_unread = next.is_none() && self.deadlines.is_paused();
+        let has_room =
+            is_behind_own_requests || is_left_unread || request.is_none_or(Charge::has_room);
         let is_held_back = self.is_held_back
             || !is_behind_own_requests && next.is_some_and(|next| !self.has_response_room(next));
         let read_ahead = Some(self.reader.read_ahead()).filter(|charge| charge.bytes() > 0);

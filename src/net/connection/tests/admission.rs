@@ -157,6 +157,23 @@ fn a_pause_leaves_the_next_request_in_the_socket() {
     });
 }
 
+#[test]
+fn a_large_request_of_a_throttled_client_takes_no_memory_until_the_throttle_ends() {
+    run(async {
+        let mut client = start_in(scarce(), PIPE_BYTES);
+        // Longer than a request may wait for memory.
+        let end = tokio::time::Instant::now() + Duration::from_secs(60);
+        client.script.throttled_until.set(Some(end));
+        client.send(&[&padded("p", 100_000)]).await;
+        tokio::time::sleep(Duration::from_secs(59)).await;
+        assert_eq!(
+            (client.begun().len(), client.context.credits.held()),
+            (0, 0)
+        );
+        assert_eq!(client.receive().await, padded("p", 20));
+    });
+}
+
 fn quota(total: usize, per_address: usize) -> ConnectionQuota {
     let limits = QuotaLimits {
         total,
