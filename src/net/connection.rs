@@ -243,7 +243,7 @@ impl<S: Service> Connection<S> {
                 return false;
             };
             let options = self.options_of(&next);
-            let (frame, charge) = next.into_parts();
+            let (frame, charge) = next.into_parts(options.pipelined);
             let timer = self.service.times(&frame).map(|times| Timer {
                 begun: now,
                 times,

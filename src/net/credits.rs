@@ -194,6 +194,21 @@ impl Charge {
         part
     }
 
+    /// Makes `part` the head of the queue in place of this charge, if releasing `part` brings the
+    /// pool back within its limit.
+    pub(crate) fn pass_head_to(&mut self, part: &mut Charge) {
+        if self.ticket.is_some()
+            && let Some(budget) = &self.budget
+            && budget
+                .held
+                .load(Ordering::SeqCst)
+                .saturating_sub(part.bytes)
+                < budget.max
+        {
+            part.ticket = self.ticket.take();
+        }
+    }
+
     /// Ready when the request is admitted and may proceed.
     pub fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let needed = self.needed();

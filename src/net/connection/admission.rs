@@ -45,13 +45,19 @@ impl NextRequest {
     }
 
     /// Returns the frame, and the charge that lasts until the request completes.
-    pub(super) fn into_parts(mut self) -> (Bytes, Charge) {
+    pub(super) fn into_parts(mut self, is_pipelined: bool) -> (Bytes, Charge) {
         // A small frame is not worth the allocation.
         if !self.memory.drops_frame || self.frame.len() <= FREE_BYTES {
             return (self.frame, self.charge);
         }
+        let mut frame_charge = self.charge.split_off(self.frame.len());
+        // A write must not block the queue while it waits for replicas. One that is not pipelined
+        // may be throttled, and then keeps its frame longer than its other charge.
+        if is_pipelined {
+            self.charge.pass_head_to(&mut frame_charge);
+        }
         let owner = ChargedFrame {
-            _charge: self.charge.split_off(self.frame.len()),
+            _charge: frame_charge,
             frame: self.frame,
         };
         (Bytes::from_owner(owner), self.charge)

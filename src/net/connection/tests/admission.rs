@@ -67,6 +67,18 @@ fn a_waiting_request_is_not_charged_for_a_frame_that_it_has_dropped() {
 }
 
 #[test]
+fn a_waiting_request_gives_up_the_head_of_the_queue_with_its_frame() {
+    run(async {
+        // Only the head of the queue has room for a request of this size.
+        let request = padded("pw drop +", 250_000);
+        let context = scarce();
+        let crowd = crowd(&context, &request).await;
+        // The twentieth keeps the head, because their working memory fills the pool.
+        assert_eq!(begun(&crowd), 20);
+    });
+}
+
+#[test]
 fn small_requests_that_need_much_memory_run_a_few_at_a_time() {
     run(async {
         let context = scarce();
