@@ -24,7 +24,8 @@ pub(super) fn recompress(
     let failed = |reason: String| InvalidBatch::UnsupportedCompression {
         message: format!("the batch cannot be stored as {}: {reason}", target.name()),
     };
-    let mut compressor = Compressor::new(target, level, vec![0; HEADER_SIZE]).map_err(failed)?;
+    let mut compressor =
+        Compressor::bounded(target, level, vec![0; HEADER_SIZE]).map_err(failed)?;
     match open(source, batch, rules.decompressed_bytes_max, scratch) {
         RecordBytes::Plain(records) => compressor.write(records).map_err(failed)?,
         RecordBytes::Stream(mut window) => {

@@ -8,9 +8,19 @@ use std::io::Write;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
+use zstd::zstd_safe::CParameter;
 
 use super::super::attributes::Codec;
 use super::snappy::SnappyWriter;
+
+/// The highest zstd level whose own parameters are within [`ZSTD_MEMORY_LIMITS`].
+const ZSTD_SMALL_LEVEL_MAX: i32 = 8;
+/// A window of 2 MiB, and two tables of 4 MiB.
+const ZSTD_MEMORY_LIMITS: [CParameter; 3] = [
+    CParameter::WindowLog(21),
+    CParameter::HashLog(20),
+    CParameter::ChainLog(20),
+];
 
 /// A streaming compressor that appends to a buffer.
 #[allow(
@@ -58,6 +68,20 @@ impl Compressor {
                 Compressor::Zstd(encoder.map_err(describe)?)
             }
         })
+    }
+
+    /// Like [`Compressor::new`], but uses at most about 12 MiB. The highest zstd level otherwise
+    /// takes 700 MiB, even for one small record.
+    pub(crate) fn bounded(codec: Codec, level: Option<i32>, out: Vec<u8>) -> Result<Self, String> {
+        let mut compressor = Compressor::new(codec, level, out)?;
+        if let Compressor::Zstd(encoder) = &mut compressor
+            && level.is_some_and(|level| level > ZSTD_SMALL_LEVEL_MAX)
+        {
+            for limit in ZSTD_MEMORY_LIMITS {
+                encoder.set_parameter(limit).map_err(describe)?;
+            }
+        }
+        Ok(compressor)
     }
 
     /// Returns the current length of the buffer. The codec may still hold unflushed output.

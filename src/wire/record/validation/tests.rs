@@ -151,6 +151,23 @@ fn batch_is_recompressed_to_the_topic_codec() {
 }
 
 #[test]
+fn recompression_at_the_highest_zstd_level_uses_a_small_window() {
+    let sent = batch(Codec::None, &[1, 2]);
+    let topic_rules = ProduceRules {
+        compression: TopicCompression::Codec {
+            codec: Codec::Zstd,
+            level: 22,
+        },
+        ..rules()
+    };
+    let valid = validate(&sent, &topic_rules).unwrap();
+    assert_eq!(read_all(&valid.bytes), read_all(&sent));
+    // The window descriptor follows the frame's magic number and header descriptor.
+    let window_log = 10 + (valid.bytes[super::super::HEADER_SIZE + 5] >> 3);
+    assert_eq!(window_log, 21);
+}
+
+#[test]
 fn batch_too_large_before_or_after_recompression_is_rejected() {
     let sent = batch(Codec::Zstd, &[0; 100]);
     let limit = |max_message_bytes, compression| ProduceRules {
