@@ -32,6 +32,9 @@ const ADMIN_CLIENT_ID: &str = "__admin_client";
 const QUICK_WORK_MAX: usize = 4 << 20;
 /// Compressed batches are tried on the arbiter if they would fit its limit at this ratio.
 const USUAL_COMPRESSION_RATIO: usize = 8;
+/// The batches of a request share this many record errors, and each may report at least one. An
+/// error takes far more memory than its record, and request memory does not cover it.
+const RECORD_ERRORS_MAX: usize = 1_000;
 
 /// The facts about a request that decide which of its partitions accept a batch.
 pub(super) struct Admission<'a> {
@@ -51,6 +54,7 @@ struct Batch {
     bytes: Bytes,
     rules: ProduceRules,
     record_bytes_max: usize,
+    record_errors_max: usize,
     in_transaction: bool,
     schemas: Option<Arc<schema_ids::Rules>>,
 }
@@ -89,7 +93,7 @@ impl Validated {
                 return true;
             };
             *result = Some(match verdict {
-                Rejection::Invalid(invalid) => refuse(*index, &invalid),
+                Rejection::Invalid(invalid) => refuse(*index, &invalid, 1),
                 // Clients retry this code without refreshing their metadata.
                 Rejection::RegistryUnavailable => {
                     let message =
@@ -128,6 +132,7 @@ impl Admission<'_> {
         let data = &self.gateway.data;
         let mut records = Vec::from_iter(request.take_records()).into_iter();
         let mut batches = Vec::with_capacity(records.len());
+        let record_errors_max = RECORD_ERRORS_MAX.div_ceil(records.len().max(1));
         for (key, partitions) in request.topics() {
             let topic = self.topic(&image, key).map(|topic| {
                 let settings = data.settings(&image, topic);
@@ -157,6 +162,7 @@ impl Admission<'_> {
                             bytes: bytes.unwrap_or_default(),
                             rules,
                             record_bytes_max,
+                            record_errors_max,
                             in_transaction: self.in_transaction == Ok(true),
                             schemas,
                         })
@@ -294,7 +300,7 @@ impl Batches {
                 if let Some(rules) = &batch.schemas {
                     let uses = rules
                         .collect(&stored, scratch)
-                        .map_err(|invalid| refuse(batch.key.1, &invalid))?;
+                        .map_err(|invalid| refuse(batch.key.1, &invalid, 1))?;
                     id_count += uses.len();
                     schema_uses.resize_with(valid.len(), Uses::new);
                     schema_uses.push(uses);
@@ -360,7 +366,7 @@ impl Batch {
         };
         let batch =
             validate_produce_within(self.bytes.clone(), &rules, self.record_bytes_max, scratch)
-                .map_err(|invalid| refuse(index, &invalid))?;
+                .map_err(|invalid| refuse(index, &invalid, self.record_errors_max))?;
         if batch.header.is_transactional() && !self.in_transaction {
             let error = ErrorCode::TransactionalIdAuthorizationFailed;
             return Err(PartitionResult::failed(index, error, None));
@@ -369,13 +375,13 @@ impl Batch {
     }
 }
 
-fn refuse(index: i32, invalid: &InvalidBatch) -> PartitionResult {
+fn refuse(index: i32, invalid: &InvalidBatch, record_errors_max: usize) -> PartitionResult {
     let record_errors = invalid.record_errors().iter().map(|error| RecordError {
         batch_index: error.index,
         message: Some(error.message.clone()),
     });
     PartitionResult {
-        record_errors: record_errors.collect(),
+        record_errors: record_errors.take(record_errors_max).collect(),
         ..PartitionResult::failed(
             index,
             errors::batch_code(invalid),

@@ -22,7 +22,10 @@ use milena_wire::model::{BrokerId, ErrorCode};
 use milena_wire::protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use milena_wire::protocol::messages::{DeleteGroupsRequest, OffsetCommitRequest, wire_uuid};
+use milena_wire::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use milena_wire::protocol::messages::{
+    DeleteGroupsRequest, OffsetCommitRequest, ProduceRequest, wire_uuid,
+};
 use milena_wire::record::BatchBuilder;
 
 /// The topic that the bursts of a trial write to.
@@ -315,5 +318,45 @@ fn large_groups_cannot_use_up_the_memory_of_all_groups() {
         });
         assert_eq!(client.send(delete).await.unwrap().results[0].error_code, 0);
         assert_eq!(commit("d", 20).await, 0);
+    });
+}
+
+#[test]
+fn the_batches_of_a_request_share_a_limit_of_record_errors() {
+    Simulation::run(1, async |simulation| {
+        let config = ServerConfig::of(&[
+            ("listeners", "PLAINTEXT://broker-1:9092"),
+            ("log.cleanup.policy", "compact"),
+        ]);
+        let mut node = simulation.node("broker-1");
+        let broker = node.start(config.unwrap()).await.unwrap();
+        broker.create_topic("letters", 20, &[]).await.unwrap();
+        let topic = topic_of(&broker, "letters").unwrap();
+        let mut builder = BatchBuilder::new();
+        for _ in 0..100 {
+            builder.append(simulation.now(), None, None, &[]);
+        }
+        let without_keys = builder.build().unwrap();
+        let partition = |index| {
+            message!(PartitionProduceData {
+                index: index,
+                records: Some(without_keys.clone()),
+            })
+        };
+        let data = message!(TopicProduceData {
+            name: topic.name.into(),
+            topic_id: wire_uuid(topic.id),
+            partition_data: (0..20).map(partition).collect(),
+        });
+        let request = message!(ProduceRequest {
+            acks: 1,
+            topic_data: vec![data],
+        });
+
+        let client = Client::new(&simulation, "producer", 1);
+        let response = client.send(request).await.unwrap();
+        let results = &response.responses[0].partition_responses;
+        let counts = Vec::from_iter(results.iter().map(|it| it.record_errors.len()));
+        assert_eq!(counts, [50; 20]);
     });
 }
