@@ -178,6 +178,12 @@ mod tests {
     }
 
     #[test]
+    fn a_small_budget_allows_few_compute_jobs() {
+        let config = ServerConfig::of(&[(KEY, "134217728")]).unwrap();
+        assert_eq!(config.memory().compute_jobs(), 1);
+    }
+
+    #[test]
     fn a_tls_listener_lowers_the_number_of_connections() {
         let lowered = lowered(&[
             (KEY, "134217728"),

@@ -45,6 +45,13 @@ impl MemoryBudget {
         self.part(32 * 256, 1_000_000)
     }
 
+    /// The maximum number of Produce requests that compute threads validate at once. Each has a
+    /// codec window and a decompressed record, which are in no pool.
+    #[doc(hidden)]
+    pub fn compute_jobs(self) -> usize {
+        self.part(128 * MIB, u64::MAX).max(1)
+    }
+
     /// The memory for the indexes of remote segments.
     #[doc(hidden)]
     pub fn tier_index_bytes(self) -> u64 {

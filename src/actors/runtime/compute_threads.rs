@@ -26,17 +26,17 @@ impl Default for ComputeThreads {
 }
 
 impl ComputeThreads {
-    /// Starts one thread per data thread, and one more. A broker in memory gets none.
+    /// Starts `jobs` threads, and one more. A broker in memory gets none.
     ///
     /// # Errors
     /// If a thread cannot be spawned.
     pub fn start(
         source: &ThreadSource,
         disk: &dyn Disk,
-        data_threads: usize,
+        jobs: usize,
     ) -> std::io::Result<ComputeThreads> {
-        let pool = source.start(disk, "compute", data_threads + 1)?;
-        Ok(ComputeThreads::over(&pool, data_threads))
+        let pool = source.start(disk, "compute", jobs + 1)?;
+        Ok(ComputeThreads::over(&pool, jobs))
     }
 
     /// Uses `pool` for up to `jobs` jobs of each kind at a time.

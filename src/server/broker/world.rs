@@ -151,7 +151,7 @@ impl World {
         environment: &Environment,
     ) -> Result<DataThreads, StartError> {
         let mut threads = self.data_threads(config.engine.data_threads);
-        let count = threads.list().len();
+        let count = threads.list().len().min(config.memory().compute_jobs());
         threads.compute = ComputeThreads::start(&self.threads, &*environment.disk, count)
             .map_err(StartError::Threads)?;
         Ok(threads)
