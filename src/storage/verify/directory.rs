@@ -59,6 +59,10 @@ pub fn list_directory(
             (KRAFT_DIRECTORY, _) => {
                 report(Finding::note(&path, "Kafka's metadata log; not verified"))
             }
+            (log_dir::truncated::TRUNCATED_DIRECTORY, _) => report(Finding::note(
+                &path,
+                "the saved copies of truncated records; not verified",
+            )),
             (_, None) => report(Finding::note(
                 &path,
                 "not recognised; the broker ignores it",
