@@ -2,7 +2,8 @@
 //!
 //! The records stay in the Archiving state meanwhile, so a new leader writes them again: a dead
 //! letter can be duplicated. An unavailable topic is retried without limit. If the topic can never
-//! take the letters, they are dropped with a warning, as in Kafka.
+//! take the letters, they are dropped with a warning, as in Kafka. A letter that it rejects does not
+//! affect the others.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,6 +58,8 @@ enum LetterError {
     NotCreated(Refusal),
     #[error("it does not have {ENABLE_KEY}=true")]
     NotEnabled,
+    #[error("it denies Write to the brokers' principal")]
+    Denied,
     #[error("it rejects the records: {0}")]
     Rejected(String),
 }
@@ -96,16 +99,24 @@ pub(super) async fn write(context: &ShareContext, identity: &Identity, letters: 
     });
     let mut letters: Vec<Letter> = letters.collect();
     let metrics = &context.parts.metrics;
+    // A rejected batch is halved until one letter remains, which is then tried without its record.
+    let mut count_max = letters.len();
+    let mut uncopied: Option<Offset> = None;
     while !letters.is_empty() {
         let image = context.image();
         let config = context.group_config(&image, &identity.key.group);
         let topic: String = config.read(key!("errors.deadletterqueue.topic.name"));
-        let copies = config.read(key!("errors.deadletterqueue.copy.record.enable"));
-        match write_batch(context, identity, &topic, copies, &letters).await {
+        let copies = config.read::<bool>(key!("errors.deadletterqueue.copy.record.enable"))
+            && uncopied != Some(letters[0].offset);
+        let count = count_max.min(letters.len());
+        match write_batch(context, identity, &topic, copies, &letters[..count]).await {
             Ok(written) => {
                 metrics.dead_letters.inc_by(written as u64);
                 letters.drain(..written);
+                count_max = 2 * count;
             }
+            Err(LetterError::Rejected(_)) if count > 1 => count_max = count / 2,
+            Err(LetterError::Rejected(_)) if copies => uncopied = Some(letters[0].offset),
             Err(error) if error.is_retriable() => {
                 context.warnings.warn(format_args!(
                     "cannot write the dead letters of {identity} to {}: {error}; retrying",
@@ -114,14 +125,18 @@ pub(super) async fn write(context: &ShareContext, identity: &Identity, letters: 
                 tokio::time::sleep(RETRY_BACKOFF).await;
             }
             Err(error) => {
-                metrics.dead_letters_dropped.inc_by(letters.len() as u64);
-                return context.warnings.warn(format_args!(
-                    "{} records of {identity} from offset {} on are archived without dead letters, \
+                let dropped = match error {
+                    LetterError::Rejected(_) => 1,
+                    _ => letters.len(),
+                };
+                metrics.dead_letters_dropped.inc_by(dropped as u64);
+                context.warnings.warn(format_args!(
+                    "{dropped} records of {identity} from offset {} on are archived without dead letters, \
                      because the topic '{}' cannot be used: {error}",
-                    letters.len(),
                     letters[0].offset,
                     shown(&topic)
                 ));
+                letters.drain(..dropped);
             }
         }
     }
@@ -362,11 +377,11 @@ async fn produce_remotely(
     });
     match code {
         Some(ErrorCode::None) => Ok(()),
+        Some(ErrorCode::TopicAuthorizationFailed) => Err(LetterError::Denied),
         Some(
             code @ (ErrorCode::CorruptMessage
             | ErrorCode::InvalidRecord
-            | ErrorCode::MessageTooLarge
-            | ErrorCode::TopicAuthorizationFailed),
+            | ErrorCode::MessageTooLarge),
         ) => Err(LetterError::Rejected(code.to_string())),
         _ => Err(LetterError::TopicUnavailable),
     }

@@ -24,7 +24,9 @@ use milena_storage::disk::MemoryDisk;
 use milena_telemetry::share_metrics::ShareMetrics;
 use milena_wire::model::share::SharePartitionKey;
 use milena_wire::model::{BrokerId, LeaderEpoch, Offset};
-use milena_wire::record::{ProduceRules, TimestampType, TopicCompression};
+use milena_wire::record::{
+    BatchBuilder, ProduceRules, Scratch, TimestampType, TopicCompression, ValidBatch,
+};
 
 const JOBS: u8 = 1;
 const LETTERS: u8 = 2;
@@ -117,7 +119,10 @@ impl ShareFixture {
                 listener: Arc::from("PLAINTEXT"),
                 timeout: Duration::from_secs(30),
             },
-            produce_rules: Arc::new(|_| RULES),
+            produce_rules: Arc::new(|settings| ProduceRules {
+                key_required: settings.compacts,
+                ..RULES
+            }),
             metrics: ShareMetrics::default(),
             on_panic: Arc::new(|_| {}),
         };
@@ -386,4 +391,34 @@ async fn a_topic_that_does_not_permit_dead_letters_receives_none() {
     assert_eq!(fixture.stored_start().await, Some(Offset(1)));
     assert_eq!(fixture.partitions.read_all(LETTERS).await, []);
     assert_eq!(fixture.metrics.dead_letters_dropped.get(), 1);
+}
+
+#[actix::test]
+async fn a_dead_letter_that_the_topic_rejects_does_not_drop_the_others() {
+    let mut fixture = ShareFixture::start(&[]).await;
+    let mut builder = BatchBuilder::new();
+    for key in [Some("a"), None, Some("c")] {
+        let key = key.map(str::as_bytes);
+        builder.append(EPOCH, key, key, &[]);
+    }
+    let batch = ValidBatch::from_builder(builder.build().unwrap(), &mut Scratch::new()).unwrap();
+    fixture.partitions.append(JOBS, batch).all().await;
+    let compacted = [
+        ("errors.deadletterqueue.group.enable", "true"),
+        ("cleanup.policy", "compact"),
+    ];
+    let configs = vec![
+        group_config("errors.deadletterqueue.topic.name", "dlq.jobs"),
+        group_config("errors.deadletterqueue.copy.record.enable", "true"),
+    ];
+    fixture
+        .change(&[topic("dlq.jobs", LETTERS, &compacted), configs].concat())
+        .await;
+    fixture.fetch("a").ranges().await;
+    fixture.acknowledge("a", &[REJECT; 3]).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let expected = [(0, "a".to_owned()), (1, "c".to_owned())];
+    assert_eq!(fixture.partitions.read_all(LETTERS).await, expected);
+    assert_eq!(fixture.metrics.dead_letters_dropped.get(), 1);
+    assert_eq!(fixture.stored_start().await, Some(Offset(3)));
 }
