@@ -335,6 +335,18 @@ fn a_dry_run_deletes_no_group_and_no_offset() {
 }
 
 #[test]
+fn a_reset_that_fails_for_one_group_shows_the_groups_that_it_has_changed() {
+    let cluster = Cluster::start();
+    cluster.output("topics --create --topic t");
+    let reset = "--reset-offsets --topic t --to-earliest --execute --export";
+    cluster.output(&format!("groups --group b {reset}"));
+    let (status, output, errors) =
+        cluster.run(&format!("share-groups --group a --group b {reset}"));
+    assert_eq!((status, output.as_str()), (Some(1), "a,t,0,0\n"));
+    assert!(errors.contains("group b: "), "{errors}");
+}
+
+#[test]
 fn a_command_that_would_ignore_a_selection_changes_nothing() {
     let cluster = Cluster::start();
     cluster.output("topics --create --topic a");

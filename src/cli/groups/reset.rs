@@ -13,7 +13,7 @@ use crate::client_properties::read_file;
 use crate::session::{Done, Failure, Session};
 use crate::table::Table;
 use milena_client::offset_reset::{Offsets, ResetError, ResetPlan, ResetTarget};
-use milena_client::{OffsetAndMetadata, OffsetSpec};
+use milena_client::{ClientError, OffsetAndMetadata, OffsetSpec};
 use milena_wire::model::parse_iso_duration;
 use milena_wire::model::{ErrorCode, Offset, Timestamp, shown};
 
@@ -82,11 +82,18 @@ impl GroupCommand<'_> {
         }
         if reset.execute {
             session.name_cluster();
-            for (id, plan) in &plans {
-                self.commit(id, plan).await?;
+            for (id, plan) in std::mem::take(&mut plans) {
+                match self.commit(&id, &plan).await {
+                    Ok(()) => {
+                        plans.insert(id, plan);
+                    }
+                    Err(error) if ids.len() == 1 => return Err(error.into()),
+                    // The output must still show the groups that were reset.
+                    Err(error) => session.failed(format!("group {id}"), &error),
+                }
             }
         }
-        print(session, reset, &plans);
+        print(session, reset, &plans, ids.len() == 1);
         if !reset.execute && !reset.dry_run {
             session.note("dry run: nothing was changed; add --execute to commit these offsets");
         }
@@ -187,7 +194,7 @@ impl GroupCommand<'_> {
         report(session, plan.await)
     }
 
-    async fn commit(&self, id: &str, plan: &Offsets) -> Done {
+    async fn commit(&self, id: &str, plan: &Offsets) -> Result<(), ClientError> {
         let admin = &self.session.admin;
         let results = if self.kind == Kind::Share {
             admin.alter_share_group_offsets(id, plan.clone()).await?
@@ -201,14 +208,19 @@ impl GroupCommand<'_> {
         };
         for (tp, result) in results {
             if let Err(error) = result {
-                self.session.failed(tp.to_string(), &error);
+                self.session.failed(format!("group {id}, {tp}"), &error);
             }
         }
         Ok(())
     }
 }
 
-fn print(session: &Session, reset: &ResetArguments, plans: &BTreeMap<String, Offsets>) {
+fn print(
+    session: &Session,
+    reset: &ResetArguments,
+    plans: &BTreeMap<String, Offsets>,
+    is_only_group: bool,
+) {
     let rows = plans.iter().flat_map(|(id, plan)| {
         plan.iter()
             .map(move |(tp, offset)| (id, &*tp.topic, tp.partition, offset.0))
@@ -227,10 +239,10 @@ fn print(session: &Session, reset: &ResetArguments, plans: &BTreeMap<String, Off
                 &offset.to_string(),
             ];
             // A file for one group omits the group.
-            offsets_csv::line(&fields[usize::from(plans.len() == 1)..])
+            offsets_csv::line(&fields[usize::from(is_only_group)..])
         });
         session.print(&lines.collect::<String>());
-        let is_defused = |id: &&String| plans.len() > 1 && offsets_csv::defused(id) != **id;
+        let is_defused = |id: &&String| !is_only_group && offsets_csv::defused(id) != **id;
         for id in plans.keys().filter(is_defused) {
             session.note(&format!(
                 "note: group {} is exported after an apostrophe, so that spreadsheets do not evaluate it; for Kafka's tool, export it alone",
