@@ -54,6 +54,8 @@ impl Target {
 /// The state of a partition on its leader.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct LogState {
+    /// `None` if the leader runs an earlier release.
+    pub(crate) topic_id: Option<TopicId>,
     pub(crate) bounds: LogBounds,
     /// The log end offset. A new leader's high watermark can still be below a valid commit.
     pub(crate) log_end: Offset,
@@ -73,6 +75,7 @@ impl LogState {
                 stable_end: end,
                 end,
             },
+            topic_id: None,
             log_end: end,
             bytes: 0,
             retention_ms: None,
@@ -127,6 +130,7 @@ impl LedLog {
                 stable_end,
                 end,
             },
+            topic_id: Some(self.topic_id),
             log_end: log_end.max(end),
             bytes,
             retention_ms: config.retention_ms.filter(|_| config.deletes),

@@ -12,7 +12,7 @@ use super::trend::{Totals, Trend};
 use milena_actors::groups::commits::{GroupCommits, Progress};
 use milena_client::lag::{Backlog, Estimate, Lag, LogBounds, NextRecord, Verdict};
 use milena_coordination::lag::{LagStatus, LagWindow};
-use milena_wire::model::{Offset, Timestamp, TopicPartition};
+use milena_wire::model::{Offset, Timestamp, TopicId, TopicPartition};
 
 /// A transaction blocks a group once it has been open for this many intervals.
 const BLOCKED_INTERVALS: u32 = 3;
@@ -36,6 +36,7 @@ struct GroupHistory {
 /// The history of a group on one partition.
 #[derive(Default)]
 struct History {
+    topic_id: Option<TopicId>,
     window: LagWindow,
     /// The bounds in the previous measurement.
     bounds: Option<LogBounds>,
@@ -74,7 +75,9 @@ impl Tracker {
             let known = self.groups.get(&group.group);
             group.partitions.iter().filter_map(move |(name, progress)| {
                 let history = known.and_then(|known| known.partitions.get(name));
-                Some((name, *progress, history, logs.get(name)?.bounds))
+                let log = logs.get(name)?;
+                let history = history.filter(|history| !history.is_of_other_topic(log));
+                Some((name, *progress, history, log.bounds))
             })
         })
     }
@@ -174,6 +177,15 @@ impl GroupHistory {
         let mut overdue_rows = Vec::new();
         for (name, progress) in partitions {
             let mut history = before.remove(&name).unwrap_or_default();
+            if logs
+                .get(&name)
+                .is_some_and(|log| history.is_of_other_topic(log))
+            {
+                history = History {
+                    deleted: history.deleted,
+                    ..History::default()
+                };
+            }
             let previous = history.bounds;
             let lag = match logs.get(&name) {
                 Some(log) if progress != Progress::Unavailable => {
@@ -219,6 +231,13 @@ impl GroupHistory {
 }
 
 impl History {
+    /// Whether the topic was deleted and created again since the previous measurement.
+    fn is_of_other_topic(&self, log: &LogState) -> bool {
+        self.topic_id
+            .zip(log.topic_id)
+            .is_some_and(|(known, current)| known != current)
+    }
+
     /// Returns `offset`, or the end of the range without records that is known to follow it.
     fn skip(&self, offset: Offset) -> Offset {
         self.search
@@ -271,6 +290,7 @@ impl History {
     }
 
     fn record_bounds(&mut self, log: &LogState) {
+        self.topic_id = log.topic_id.or(self.topic_id);
         let previous = self.bounds.replace(log.bounds);
         if previous.is_some_and(|previous| log.log_end < previous.end) {
             // The log was truncated or recreated, so its offsets will hold other records.

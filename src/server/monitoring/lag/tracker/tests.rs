@@ -1,6 +1,7 @@
 //! Drives the tracker with a model of one group and its logs.
 
 use super::*;
+use milena_wire::model::Uuid;
 
 const INTERVAL_MS: i64 = 10_000;
 
@@ -358,4 +359,15 @@ fn finished_records_of_a_share_group_do_not_hide_the_deletion_of_earlier_ones() 
     let lag = model.measure_often();
     assert_eq!((lag.verdict, lag.deleted), (Verdict::Deleted, 1));
     assert_eq!(lag.records, Estimate::at_most(9));
+}
+
+#[test]
+fn a_recreated_topic_does_not_inherit_the_searches_of_the_deleted_one() {
+    let mut model = Model::new(&[Some(0)], 50);
+    model.logs[0].topic_id = Some(Uuid([1; 16]));
+    model.markers = (0..50).collect();
+    assert_eq!(model.measure().age_ms, Estimate::exact(0));
+    model.logs[0].topic_id = Some(Uuid([2; 16]));
+    model.markers.clear();
+    assert_eq!(model.measure().age_ms, Estimate::exact(110_000));
 }
