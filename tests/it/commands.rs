@@ -347,6 +347,20 @@ fn a_reset_that_fails_for_one_group_shows_the_groups_that_it_has_changed() {
 }
 
 #[test]
+fn a_reset_to_a_time_before_1970_selects_the_first_record() {
+    let cluster = Cluster::start();
+    cluster.output("topics --create --topic t");
+    cluster.feed("produce --topic t", "one\n");
+    for target in [
+        "--to-datetime 1969-12-31T23:59:59.999",
+        "--by-duration P99999D",
+    ] {
+        let reset = format!("groups --reset-offsets --group g --topic t --export {target}");
+        assert_eq!(cluster.output(&reset), "t,0,0\n");
+    }
+}
+
+#[test]
 fn a_command_that_would_ignore_a_selection_changes_nothing() {
     let cluster = Cluster::start();
     cluster.output("topics --create --topic a");

@@ -275,7 +275,8 @@ impl ResetArguments {
         let ago = |ms: i64| Timestamp(Utc::now().timestamp_millis().saturating_sub(ms));
         let since = self.to_datetime.or(self.by_duration.map(ago));
         let lookup = since
-            .map(OffsetSpec::ForTimestamp)
+            // Negative timestamps have special meanings in ListOffsets.
+            .map(|time| OffsetSpec::ForTimestamp(Timestamp(time.0.max(0))))
             .or(self.to_earliest.then_some(OffsetSpec::Earliest))
             .or(self.to_latest.then_some(OffsetSpec::Latest));
         lookup
