@@ -304,10 +304,12 @@ async fn commit_offsets(broker: &BrokerHandle, contents: &Contents) -> Result<()
             })
     };
     for (group, offsets) in records::group_offsets(contents, |group| &group.offsets) {
-        check(
-            group,
-            admin.alter_consumer_group_offsets(group, offsets).await,
-        )?;
+        for offsets in records::split_commit(group, offsets) {
+            check(
+                group,
+                admin.alter_consumer_group_offsets(group, offsets).await,
+            )?;
+        }
     }
     for (group, offsets) in records::group_offsets(contents, |group| &group.start_offsets) {
         let offsets = offsets

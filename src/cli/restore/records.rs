@@ -14,6 +14,10 @@ use milena_wire::model::{BrokerId, Offset, TopicPartition, UNASSIGNED_DIRECTORY,
 /// after its last backup.
 const LEADER_EPOCH_MARGIN: i32 = 1000;
 const PRODUCER_ID_MARGIN: i64 = 1_000_000_000;
+/// The size of one offset commit. Its records must fit into one batch of `__consumer_offsets`.
+const COMMIT_BYTES_MAX: usize = 32 << 10;
+/// An upper bound of the size of an offset's record, without its strings.
+const OFFSET_RECORD_BYTES: usize = 96;
 
 /// Returns the first records of a cluster in which `node` holds every partition.
 pub(super) fn metadata_records(contents: &Contents, node: BrokerId) -> Vec<MetadataRecord> {
@@ -126,4 +130,26 @@ pub(super) fn group_offsets(
         }
     }
     groups
+}
+
+/// Splits the offsets of a group into commits of at most [`COMMIT_BYTES_MAX`], or of one offset.
+pub(super) fn split_commit(
+    group: &str,
+    offsets: BTreeMap<TopicPartition, OffsetAndMetadata>,
+) -> Vec<BTreeMap<TopicPartition, OffsetAndMetadata>> {
+    let mut commits = Vec::new();
+    let mut commit = BTreeMap::new();
+    let mut commit_bytes = 0;
+    for (partition, offset) in offsets {
+        let bytes =
+            OFFSET_RECORD_BYTES + group.len() + partition.topic.len() + offset.metadata.len();
+        if commit_bytes > 0 && commit_bytes + bytes > COMMIT_BYTES_MAX {
+            commits.push(std::mem::take(&mut commit));
+            commit_bytes = 0;
+        }
+        commit.insert(partition, offset);
+        commit_bytes += bytes;
+    }
+    commits.push(commit);
+    commits
 }

@@ -377,3 +377,36 @@ async fn damaged_snapshot_fails_the_restore_and_leaves_nothing_behind() {
     assert!(matches!(refused, Err(RestoreError::Snapshot(_))));
     assert_eq!(entries(&root.join("new")).unwrap(), []);
 }
+
+#[actix::test]
+async fn group_whose_offsets_exceed_one_batch_is_restored() {
+    const PARTITIONS: usize = 20;
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    fill_store(root).await;
+    let bucket = Bucket::open(config(root, "new")).unwrap();
+    let mut contents = Contents::read(&bucket.tier).await.unwrap();
+    let defaults = &mut contents.backup.broker_defaults;
+    defaults.insert("message.max.bytes".to_owned(), "50000".to_owned());
+    let partitions = &mut contents.topics[0].topic.partitions;
+    partitions.resize(PARTITIONS, backup::PartitionBackup::default());
+    contents.groups.retain(|it| it.group == "behind");
+    let first = contents.groups[0].offsets[0].clone();
+    let offsets = (0..)
+        .take(PARTITIONS)
+        .map(|partition| backup::OffsetBackup {
+            partition,
+            metadata: "x".repeat(4000),
+            ..first.clone()
+        });
+    contents.groups[0].offsets = offsets.collect();
+    bucket.restore(&contents).await.unwrap();
+
+    let broker = Broker::spawn(config(root, "new"), Environment::system());
+    let broker = broker.await.unwrap();
+    let admin = broker.client(&[]).unwrap().admin().unwrap();
+    let offsets = admin.list_consumer_group_offsets(vec!["behind".to_owned()]);
+    let offsets = offsets.await.unwrap().remove("behind").unwrap().unwrap();
+    assert_eq!(offsets.len(), PARTITIONS);
+    broker.stop().await.unwrap();
+}
