@@ -288,6 +288,9 @@ impl Bucket {
         // Retention must not run, because the records may have outlived it.
         pairs.push(("log.initial.task.delay.ms", "2000000000"));
         pairs.push(("log.retention.check.interval.ms", "2000000000"));
+        // This node receives the groups of all former brokers, whatever their limits were.
+        pairs.push(("milena.groups.max", "2000000000"));
+        pairs.push(("milena.group.state.bytes.max", "1000000000000"));
         ServerConfig::embedded(&pairs)
     }
 }

@@ -410,3 +410,18 @@ async fn group_whose_offsets_exceed_one_batch_is_restored() {
     assert_eq!(offsets.len(), PARTITIONS);
     broker.stop().await.unwrap();
 }
+
+#[actix::test]
+async fn restore_admits_more_groups_than_one_broker() {
+    let root = tempfile::tempdir().unwrap();
+    let bucket = Bucket::open(config(root.path(), "new")).unwrap();
+    let temporary = bucket.temporary_config().unwrap();
+    for key in [
+        key!("milena.groups.max"),
+        key!("milena.group.state.bytes.max"),
+    ] {
+        let limit =
+            |config: &ServerConfig| EffectiveConfig::of_file(&config.tables()).read::<usize>(key);
+        assert!(limit(&temporary) > 100 * limit(&bucket.config));
+    }
+}
