@@ -94,6 +94,9 @@ pub struct GroupBackup {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct OffsetBackup {
     pub topic: String,
+    /// Distinguishes the topic from a later one with the same name.
+    #[serde(default)]
+    pub topic_id: Option<TopicId>,
     pub partition: i32,
     pub offset: i64,
     pub metadata: String,
@@ -230,9 +233,10 @@ impl PartitionBackup {
 }
 
 impl GroupBackup {
-    fn of_shard(shard: &ShardOffsets) -> Vec<GroupBackup> {
+    fn of_shard(shard: &ShardOffsets, image: &Image) -> Vec<GroupBackup> {
         let backup = |partition: &TopicPartition, offset: &Offset, metadata: &str| OffsetBackup {
             topic: partition.topic.to_string(),
+            topic_id: image.topic(&partition.topic).map(|topic| topic.id),
             partition: partition.partition,
             offset: offset.0,
             metadata: metadata.to_owned(),

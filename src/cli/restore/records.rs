@@ -119,6 +119,7 @@ pub(super) fn group_offsets(
         for committed in select(group) {
             let index = committed.partition;
             if let Some(topic) = topics.get(committed.topic.as_str())
+                && committed.topic_id.is_none_or(|id| id == topic.topic.id)
                 && index < topic.partition_count()
             {
                 let offset = Offset(committed.offset).min(topic.offsets(index).end);

@@ -425,3 +425,16 @@ async fn restore_admits_more_groups_than_one_broker() {
         assert!(limit(&temporary) > 100 * limit(&bucket.config));
     }
 }
+
+#[actix::test]
+async fn offsets_of_an_earlier_topic_with_the_same_name_are_not_restored() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    fill_store(root).await;
+    let bucket = Bucket::open(config(root, "new")).unwrap();
+    let mut contents = Contents::read(&bucket.tier).await.unwrap();
+    let other_id = contents.topics[1].topic.id;
+    contents.topics[0].topic.id = other_id;
+    assert!(records::group_offsets(&contents, |group| &group.offsets).is_empty());
+    assert!(records::group_offsets(&contents, |group| &group.start_offsets).is_empty());
+}

@@ -163,6 +163,8 @@ impl BackupWriter {
     async fn write_groups(&self, written: &mut BTreeMap<i32, u64>) -> Result<(), BackupError> {
         let mut previous = std::mem::take(written);
         for shard in self.groups.shards() {
+            // A later image could give the offsets of a deleted topic the id of its successor.
+            let image = self.image.load_full();
             let (slots, replies) = gather(1);
             for slot in slots {
                 shard.do_send(ExportOffsets(slot));
@@ -173,7 +175,7 @@ impl BackupWriter {
                 continue;
             };
             let partition = offsets.partition;
-            let encode = move || serde_json::to_vec(&GroupBackup::of_shard(&offsets));
+            let encode = move || serde_json::to_vec(&GroupBackup::of_shard(&offsets, &image));
             let content = self.tier.blocking().run(encode).await??;
             let mut hasher = DefaultHasher::new();
             content.hash(&mut hasher);
