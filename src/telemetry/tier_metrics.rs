@@ -137,7 +137,7 @@ struct Values {
     prune_at: usize,
     topics: BTreeMap<Arc<str>, Counts>,
     totals: Counts,
-    /// The time of the newest backup, if this broker writes the backups.
+    /// When this broker's part of the backup was last complete, if it writes backups.
     backup_time: Option<Timestamp>,
     /// The time up to which the compacted partitions have snapshots, if this broker writes any.
     snapshot_time: Option<Timestamp>,
@@ -146,8 +146,8 @@ struct Values {
 impl Values {
     fn write_backup_times(&self, text: &mut Exposition) {
         if let Some(time) = self.backup_time {
-            let help =
-                "The time of the newest metadata backup in the remote store; 0 if none is known";
+            let help = "When the broker last completed its part of the backup of metadata and \
+                        group offsets; 0 if no backup is known";
             text.family("milena_tier_backup_timestamp_seconds", Kind::Gauge, help);
             text.value("", time.0 / 1000);
         }
@@ -208,7 +208,7 @@ impl TierMetrics {
         lock(&self.0).totals[count as usize]
     }
 
-    /// Sets the time of the newest metadata backup, or `None` if another broker writes them.
+    /// Sets the time of this broker's last complete backup, or `None` if backups are disabled.
     pub fn set_backup_time(&self, time: Option<Timestamp>) {
         lock(&self.0).backup_time = time;
     }

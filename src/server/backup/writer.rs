@@ -49,8 +49,9 @@ struct Progress {
     is_store_checked: bool,
     /// The time of the last complete backup.
     written_at: Option<Instant>,
-    /// The time of the newest backup of the metadata that this broker knows of.
-    cluster_time: Timestamp,
+    /// When this broker's part of the backup was last complete. Until then, the time of the
+    /// metadata backup that it found at its start.
+    complete_time: Timestamp,
     /// The [`topics_hash`] of the last complete backup.
     topics: u64,
     /// The hash of the last backup of each shard that this broker still coordinates.
@@ -63,9 +64,8 @@ impl BackupWriter {
         let mut progress = Progress::default();
         let mut logged_at: Option<Instant> = None;
         loop {
-            let is_responsible = self.interval.is_some() && self.writes_cluster(&self.image.load());
             self.metrics
-                .set_backup_time(is_responsible.then_some(progress.cluster_time));
+                .set_backup_time(self.interval.map(|_| progress.complete_time));
             match self.poll(&mut progress).await {
                 Err(BackupError::Tier(TierError::CheckingWriters | TierError::Stopped)) => {
                     tokio::time::sleep(PERMISSION_INTERVAL).await;
@@ -94,7 +94,7 @@ impl BackupWriter {
         if !progress.is_store_checked {
             self.tier.check_owner().await?;
             if self.interval.is_some() {
-                progress.cluster_time = self.check_previous_backup().await?;
+                progress.complete_time = self.check_previous_backup().await?;
             }
             log::info!("tiered storage uses {}", self.tier.location());
             progress.is_store_checked = true;
@@ -111,10 +111,18 @@ impl BackupWriter {
             return Ok(());
         }
         let started = Instant::now();
-        self.write_groups(&mut progress.shards).await?;
+        let now = self.clock.wall();
+        let skipped = self.write_groups(&mut progress.shards).await?;
         if self.writes_cluster(&image) {
-            progress.cluster_time = self.write_cluster(image).await?;
-            self.metrics.set_backup_time(Some(progress.cluster_time));
+            self.write_cluster(image).await?;
+        }
+        if skipped == 0 {
+            progress.complete_time = now;
+            self.metrics.set_backup_time(Some(now));
+        } else {
+            log::info!(
+                "{skipped} partitions of __consumer_offsets keep their previous backup, because their groups or share state are unavailable"
+            );
         }
         progress.written_at = Some(started);
         progress.topics = topics;
@@ -149,18 +157,19 @@ impl BackupWriter {
         Ok(Timestamp(time_ms))
     }
 
-    /// Returns the time of the backup.
-    async fn write_cluster(&self, image: Arc<Image>) -> Result<Timestamp, BackupError> {
+    async fn write_cluster(&self, image: Arc<Image>) -> Result<(), BackupError> {
         let tables = self.tables.clone();
         let writer = (self.cluster_id.clone(), self.broker);
         let now = self.clock.wall();
         let encode = move || serde_json::to_vec(&ClusterBackup::of(&image, &tables, writer, now));
         let content = self.tier.blocking().run(encode).await??;
         self.tier.write_backup(BackupKind::Cluster, content).await?;
-        Ok(now)
+        Ok(())
     }
 
-    async fn write_groups(&self, written: &mut BTreeMap<i32, u64>) -> Result<(), BackupError> {
+    /// Returns the number of shards whose offsets could not be read.
+    async fn write_groups(&self, written: &mut BTreeMap<i32, u64>) -> Result<usize, BackupError> {
+        let mut skipped = 0;
         let mut previous = std::mem::take(written);
         for shard in self.groups.shards() {
             // A later image could give the offsets of a deleted topic the id of its successor.
@@ -172,6 +181,7 @@ impl BackupWriter {
             let replies = tokio::time::timeout(EXPORT_TIMEOUT, replies.all()).await;
             // A shard that is loading or moving keeps its previous backup until the next round.
             let Some(offsets) = replies.ok().and_then(|mut it| it.pop().flatten()) else {
+                skipped += 1;
                 continue;
             };
             let partition = offsets.partition;
@@ -185,7 +195,7 @@ impl BackupWriter {
             }
             written.insert(partition, hasher.finish());
         }
-        Ok(())
+        Ok(skipped)
     }
 }
 

@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use super::machines::Machines;
 use super::plan::{Plan, choose};
+use super::scenario::{BROKERS, Scenario, VOTERS, host, node_config};
 use super::seeds::try_seeds;
 use super::snapshots::stored_table;
 use super::trial::{PARTITIONS, ReadMode, Trial, UNCLEAN_TOPIC, consume};
 use super::{CLUSTER_MINUTES, transactions};
 use crate::broker::BrokerHandle;
+use crate::simulation::Simulation;
 use milena_tier::StoreFaults;
 
 /// The trial's store replaces the directory.
@@ -154,4 +156,28 @@ fn tiered_records_survive_faults_on_one_broker() {
 #[test]
 fn tiered_records_survive_faults_in_a_cluster() {
     try_seeds(|it| Plan::for_cluster(it).tiered(it), 3, CLUSTER_MINUTES);
+}
+
+#[test]
+fn every_broker_reports_the_time_of_its_backup() {
+    const METRIC: &str = "milena_tier_backup_timestamp_seconds ";
+    Simulation::run(1, async |simulation| {
+        let mut scenario = Scenario::new(&simulation, "broker");
+        let settings = [
+            ("controller.quorum.voters", VOTERS),
+            ("remote.log.storage.system.enable", "true"),
+            ("milena.tier.directory", "/tier"),
+            ("milena.tier.backup.interval.ms", "1000"),
+        ];
+        scenario
+            .start(|id| node_config(&host(id), id, &settings))
+            .await;
+        let started = simulation.now().0 / 1000;
+        simulation.pass(Duration::from_secs(10)).await;
+        for id in BROKERS {
+            let (_, text) = scenario.get(id, "/metrics").await;
+            let time = text.lines().find_map(|line| line.strip_prefix(METRIC));
+            assert!(time.unwrap().parse::<i64>().unwrap() > started);
+        }
+    });
 }
