@@ -50,13 +50,14 @@ impl Planner<'_, '_> {
             || topic.partitions.iter().any(|it| it.remote().is_some())
     }
 
-    /// Whether the leaders of this topic copy it to the object store because it is compacted.
+    /// Whether the object store may have snapshots of this topic. Its current cleanup policy does
+    /// not show that, because snapshots outlive a change of the policy.
     pub(super) fn may_have_snapshots(&self, topic: &TopicImage) -> bool {
         let tables = &self.config().tables;
         let file = EffectiveConfig::of_file(tables);
         file.get(key!("remote.log.storage.system.enable")) == Some(true)
             && records_level(self.image()) >= REMOTE_LOGS_LEVEL
-            && TopicSettings::from_layers(&self.topic_layers(&topic.name), tables).compacts
+            && !topic.is_internal()
     }
 
     pub(super) fn alter_remote_log(&mut self, update: &RemoteLogUpdate) -> Result<(), Refusal> {

@@ -187,3 +187,14 @@ fn a_deleted_topic_is_listed_and_holds_the_feature_level_until_its_objects_are_g
     cluster.submit(Request::FinishRemoteDeletion { topic_id });
     assert!(!refuses_downgrade(&mut cluster));
 }
+
+#[test]
+fn a_deleted_topic_that_was_once_compacted_is_listed() {
+    let mut cluster = with_store();
+    let compacted = [("cleanup.policy", "compact")];
+    let topic_id = create(&mut cluster, &compacted).unwrap().id;
+    alter(&mut cluster, &[("cleanup.policy", "delete")]).unwrap();
+    let topics = vec![TopicRef::Id(topic_id)];
+    cluster.submit(Request::DeleteTopics { topics });
+    assert!(cluster.image().remote_deletions.contains(&topic_id));
+}
