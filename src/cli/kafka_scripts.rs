@@ -245,6 +245,9 @@ fn script(program: &Path) -> Result<&'static [&'static str], String> {
 
 /// Creates a link to this binary for each supported script. Existing files are not replaced.
 pub(super) fn link_scripts(directory: &Path) -> ExitCode {
+    if let Err(error) = std::fs::create_dir_all(directory) {
+        return super::fail(&format!("cannot create {}: {error}", directory.display()));
+    }
     let linked = SCRIPTS.iter().try_for_each(|(script, _)| {
         let binary = std::env::current_exe().map_err(|error| error.to_string())?;
         let link = directory.join(format!("{script}.sh"));

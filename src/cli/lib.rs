@@ -184,13 +184,13 @@ enum Command {
     },
     /// Generate man pages for all commands.
     ManPages {
-        /// Existing output directory, such as /usr/local/share/man/man1
+        /// Output directory, such as /usr/local/share/man/man1
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
     /// Create symbolic links named after Kafka's scripts, such as kafka-topics.sh.
     LinkScripts {
-        /// Existing directory for the links, such as /opt/kafka/bin
+        /// Directory for the links, such as /opt/kafka/bin
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
@@ -428,7 +428,9 @@ fn complete(shell: clap_complete::Shell) -> ExitCode {
 }
 
 fn write_man_pages(directory: &Path) -> ExitCode {
-    match clap_mangen::generate_to(Arguments::command(), directory) {
+    let written = std::fs::create_dir_all(directory)
+        .and_then(|()| clap_mangen::generate_to(Arguments::command(), directory));
+    match written {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(&format!(
             "cannot write man pages to {}: {error}",

@@ -14,7 +14,6 @@ const ID: &str = "4L6g3nShT-eMCtK--X86sw";
 /// Returns a workspace with Kafka's script names in `bin`.
 fn installation() -> Workspace {
     let workspace = Workspace::new();
-    std::fs::create_dir(workspace.path("bin")).expect("a directory");
     workspace.run("link-scripts bin").expect(0, &[]);
     workspace.run("link-scripts bin").expect(0, &[]);
     workspace
@@ -65,6 +64,14 @@ fn the_stop_script_stops_only_the_selected_brokers_of_its_directory() {
     bystander.connect().call(18, 0, &[]);
     script(&other, "kafka-server-stop.sh", "").expect(0, &[]);
     assert!(bystander.wait().0.success());
+}
+
+#[test]
+fn man_pages_and_links_are_written_into_new_directories() {
+    let workspace = installation();
+    assert!(workspace.path("bin/kafka-topics.sh").is_symlink());
+    workspace.run("man-pages man/man1").expect(0, &[]);
+    assert!(workspace.path("man/man1/milena.1").is_file());
 }
 
 #[test]
