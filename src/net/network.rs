@@ -5,11 +5,11 @@
 
 use std::future::Future;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::pin::Pin;
 use std::time::Duration;
 
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 
 use super::error::NetError;
 use super::listener::{ListenOptions, Listener};
@@ -49,8 +49,8 @@ pub struct SystemNetwork;
 
 impl Network for SystemNetwork {
     fn resolve(&self, host: &str, port: u16) -> io::Result<SocketAddr> {
-        (host, port)
-            .to_socket_addrs()?
+        or_loopback((host, port).to_socket_addrs(), host, port)?
+            .into_iter()
             .next()
             .ok_or_else(|| io::Error::other("the name resolves to no address"))
     }
@@ -62,10 +62,27 @@ impl Network for SystemNetwork {
     fn connect(&self, host: &str, port: u16) -> Connecting {
         let host = host.to_owned();
         Box::pin(async move {
-            let stream = TcpStream::connect((host, port)).await?;
+            let addresses = or_loopback(lookup_host((host.clone(), port)).await, &host, port)?;
+            let stream = TcpStream::connect(addresses.as_slice()).await?;
             stream.set_nodelay(true)?;
             Ok(Transport::Tcp(stream))
         })
+    }
+}
+
+/// Returns the addresses of a lookup, or 127.0.0.1 if the lookup of `localhost` failed. That name is
+/// a default, and a chroot or a minimal container may have no `/etc/hosts`.
+fn or_loopback(
+    lookup: io::Result<impl Iterator<Item = SocketAddr>>,
+    host: &str,
+    port: u16,
+) -> io::Result<Vec<SocketAddr>> {
+    match lookup {
+        Ok(addresses) => Ok(addresses.collect()),
+        Err(_) if host.eq_ignore_ascii_case("localhost") => {
+            Ok(vec![SocketAddr::from((Ipv4Addr::LOCALHOST, port))])
+        }
+        Err(error) => Err(error),
     }
 }
 
@@ -74,6 +91,16 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
+
+    #[test]
+    fn only_localhost_has_an_address_after_a_failed_lookup() {
+        let failed = || Err::<std::iter::Empty<SocketAddr>, _>(io::Error::other("unknown name"));
+        assert_eq!(
+            or_loopback(failed(), "localhost", 7).unwrap(),
+            [SocketAddr::from((Ipv4Addr::LOCALHOST, 7))]
+        );
+        assert!(or_loopback(failed(), "localhost.example", 7).is_err());
+    }
 
     #[tokio::test]
     async fn the_system_network_resolves_and_connects_by_name() {
