@@ -1,8 +1,8 @@
 //! The system calls that only Linux has, each with a fallback for other Unix systems.
 //!
-//! Invariant: no other crate contains code that is conditional on the operating system. In a debug
-//! build, the environment variable `MILENA_TEST_PORTABLE` selects the fallbacks on Linux too, so
-//! that the tests can run against them.
+//! Invariant: outside tests, no other crate contains code that is conditional on the operating
+//! system. In a debug build, the environment variable `MILENA_TEST_PORTABLE` selects the fallbacks
+//! on Linux too, so that the tests can run against them.
 
 /// Returns the value of the block from the enclosing function, unless the fallbacks are in use.
 macro_rules! on_linux {

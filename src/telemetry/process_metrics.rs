@@ -74,6 +74,7 @@ mod tests {
     use crate::exposition::Format;
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
     fn this_process_has_memory_files_and_a_start() {
         let mut text = Exposition::new(Format::Plain);
         write(&mut text);

@@ -36,8 +36,10 @@ fn run_shell_blocks(page: &str) -> Outcome {
     let workspace = Workspace::new();
     let server = workspace
         .start("--override listeners=PLAINTEXT://127.0.0.1:0 --override milena.http.listener=");
+    // macOS has no timeout(1).
     let mut script = String::from(
         "set -euo pipefail\n\
+         type timeout &>/dev/null || timeout() { shift; \"$@\"; }\n\
          milena() { timeout \"$SECONDS_MAX\" \"$BINARY\" \"$@\" --bootstrap-server \"$ADDRESS\"; }\n",
     );
     for (block, line) in lines(&read(page)) {

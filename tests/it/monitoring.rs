@@ -318,6 +318,10 @@ fn assert_queries_find_their_metrics(text: &str) {
             .collect();
         assert!(!names.is_empty(), "{query}");
         for name in names {
+            let needs_proc = name.starts_with("process_") || name.contains("_linux_");
+            if needs_proc && !cfg!(target_os = "linux") {
+                continue;
+            }
             let is_there = text.lines().any(|line| {
                 let rest = line.strip_prefix(name);
                 rest.is_some_and(|rest| rest.starts_with(['{', ' ']))

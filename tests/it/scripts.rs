@@ -35,6 +35,7 @@ impl Drop for Daemon {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn the_stop_script_stops_only_the_selected_brokers_of_its_directory() {
     let workspace = installation();
     let other = installation();

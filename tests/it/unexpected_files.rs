@@ -159,15 +159,18 @@ fn unexpected_files_are_logged_and_left_untouched_and_their_partitions_are_serve
         run_broker(dir.path(), &[&format!("t{}", how.as_raw())], how);
         let topic = format!("t{}", how.as_raw());
         let partition = data.join(format!("{topic}-0"));
-        let put = [
+        let mut put = vec![
             data.join(format!("notes-{topic}.txt")),
             partition.join("README"),
             partition.join("1.log"),
             partition.join("99999999999999999999.log"),
             partition.join("00000000000000000000.log.bak"),
-            partition.join(std::ffi::OsStr::from_bytes(b"not \xff utf-8")),
-            data.join(std::ffi::OsStr::from_bytes(b"\xfe-0")),
         ];
+        // APFS rejects names that are not UTF-8.
+        if !cfg!(target_os = "macos") {
+            put.push(partition.join(std::ffi::OsStr::from_bytes(b"not \xff utf-8")));
+            put.push(data.join(std::ffi::OsStr::from_bytes(b"\xfe-0")));
+        }
         for path in &put {
             fs::write(path, "a person's").unwrap();
         }
