@@ -150,15 +150,18 @@ def alerts() -> tuple[list[str], dict[str, str]]:
     """Unpack promtool from Debian's package. Installing the package would start a Prometheus server."""
     home = CACHE / "prometheus"
     promtool = shutil.which("promtool") or str(home / "usr/bin/promtool")
-    if not os.path.exists(promtool):
+    # Debian 13 has moved it to a package of its own.
+    for package in ("prometheus", "promtool"):
+        if os.path.exists(promtool):
+            break
         needs("apt-get")
         home.mkdir(parents=True, exist_ok=True)
         try:
-            quiet(["apt-get", "download", "prometheus"], cwd=home)
+            quiet(["apt-get", "download", package], cwd=home)
         except subprocess.CalledProcessError:
             quiet(["apt-get", "update", "-qq"])
-            quiet(["apt-get", "download", "prometheus"], cwd=home)
-        quiet(["dpkg-deb", "--extract", str(max(home.glob("prometheus_*.deb"))), str(home)])
+            quiet(["apt-get", "download", package], cwd=home)
+        quiet(["dpkg-deb", "--extract", str(max(home.glob(f"{package}_*.deb"))), str(home)])
     return [sys.executable, str(SUITES_DIR / "alerts.py")], {"PROMTOOL": promtool}
 
 
