@@ -204,6 +204,36 @@ def single(workers: Workers) -> None:
         contains(fetch("http://milena-console.shop.svc:9555/kafka/login", headers={"Host": "ops.test"})[1], "password")
 
 
+def growth(workers: Workers) -> None:
+    with check("the steps from one node to three keep and replicate the records, offsets and schemas"):
+        install(workers, OWN_ADDRESS, "--set=nodes=1,registry.enabled=true")
+        versions = "http://milena.shop.svc:8081/subjects/letters-value/versions"
+        assert fetch(versions, json.dumps({"schema": '"string"'}), {"Content-Type": "application/json"})[0] == 200
+        consume = ["kcat", BOOTSTRAP, "-Greaders", "-Xauto.offset.reset=earliest", "-c1", "letters"]
+        run("kcat", BOOTSTRAP, "-P", "-tletters", "-K:", stdin="dear:Milena\n")
+        run(*consume)
+
+        saved = workers.api.home / "milena.yaml"
+        saved.write_text(run(HELM, "get", "values", "milena", "--output=yaml").stdout)
+        run(HELM, "uninstall", "milena")
+        kubectl("wait", "--for=delete", "pod/milena-0", "--timeout=6m")
+        contains(helm("install", "--set=nodes=3", status=1), "nodes cannot change from 1 to 3")
+        kubectl("annotate", "pvc", "data-milena-0", "--overwrite", "milena/nodes=3")
+        helm("install", f"--values={saved}", "--set=nodes=3")
+        settle()
+        pod = workers.pods["milena-0"]
+        run("kcat", BOOTSTRAP, "-P", "-tletters", "-K:", stdin="yours:Franz\n")
+        pod.execute("milena replicate --replication-factor 3 --all-topics --execute")
+
+        contains(pod.execute("milena cluster health --wait 60"), "3 of 3 voters")
+        contains(pod.execute("milena configs --describe --entity-type brokers --entity-default"), "min.insync.replicas=2")
+        assert pod.get({"port": "http", "path": "/health/safe-to-stop"})[0] == 200
+        assert "ReplicationFactor: 1" not in pod.execute("milena topics --describe")
+        assert read(BOOTSTRAP) == ["dear", "yours"]
+        contains(run(*consume).stdout, "Franz")
+        assert fetch(versions) == (200, "[1]")
+
+
 def cluster(workers: Workers) -> None:
     def evict(name: str, status: int) -> str:
         eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}
@@ -306,7 +336,7 @@ def abort(failure: threading.ExceptHookArgs) -> None:
 
 
 def main() -> None:
-    scenarios = {scenario.__name__: scenario for scenario in (values, single, cluster, secure)}
+    scenarios = {scenario.__name__: scenario for scenario in (values, single, growth, cluster, secure)}
     names = sys.argv[1:] or list(scenarios)
     if os.getpid() != 1 or not set(names) <= scenarios.keys():
         sys.exit(f"usage: tests/chart/run [{'|'.join(scenarios)}]...")

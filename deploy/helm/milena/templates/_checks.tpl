@@ -68,7 +68,7 @@
   {{- with lookup "v1" "PersistentVolumeClaim" $namespace (printf "data-%s-%d" $name $id) }}
     {{- $nodes := dig "annotations" "milena/nodes" (ternary $.Values.nodes 3 (eq $id 0)) .metadata }}
     {{- if ne (int $nodes) (int $.Values.nodes) }}
-      {{- fail (printf "nodes cannot change from %v to %v, because the claim %s holds the voters and replicas of that cluster; install another release and mirror the data" $nodes $.Values.nodes .metadata.name) }}
+      {{- fail (printf "nodes cannot change from %v to %v, because the claim %s holds the voters and replicas of that cluster; docs/kubernetes.md describes how to grow one node to three, or to mirror the data" $nodes $.Values.nodes .metadata.name) }}
     {{- end }}
   {{- end }}
 {{- end }}
