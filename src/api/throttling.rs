@@ -50,7 +50,29 @@ impl RequestContext {
 
     /// Charges fetched bytes to the consumer quota.
     pub(super) fn charge_fetched(&self, bytes: usize, clock: Clock) {
-        self.charge(|quotas| &quotas.fetched, bytes as f64, clock);
+        if bytes > 0 {
+            self.charge(|quotas| &quotas.fetched, bytes as f64, clock);
+        }
+    }
+
+    /// Throttles the connection and returns `true` if the consumer quota is exceeded by more than
+    /// a burst. The response must then have no records. Otherwise the throttle time would grow with
+    /// the number of consumers, until they time out and fetch more on new connections.
+    pub(super) fn throttle_if_overdrawn(&self, clock: Clock) -> bool {
+        let Some(quotas) = &self.quotas else {
+            return false;
+        };
+        let Some(limit) = &quotas.fetched else {
+            return false;
+        };
+        let now = clock.now();
+        let excess = limit.bucket.debt(now).saturating_sub(quotas.windows.all);
+        if excess.is_zero() {
+            return false;
+        }
+        // This consumer retries before the one that received the last records.
+        self.throttle(limit.key, excess.max(quotas.windows.sample), now);
+        true
     }
 
     /// The maximum record bytes in one Fetch response under the consumer quota.

@@ -146,6 +146,7 @@ async fn fetch(
     mut session: FetchContext,
     identity: response::Identity,
 ) -> Result<Reply, milena_wire::protocol::ProtocolError> {
+    let bytes_min = usize::try_from(request.min_bytes).unwrap_or(0);
     let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0);
     let quota = match request.replica_id {
         CONSUMER => context.fetched_bytes_max(),
@@ -177,7 +178,6 @@ async fn fetch(
         }
     } else if gateway.data.clock.now() < deadline {
         let targets = reader.targets(&session);
-        let bytes_min = usize::try_from(request.min_bytes).unwrap_or(0);
         let limits = session
             .partitions
             .iter()
@@ -187,11 +187,9 @@ async fn fetch(
         let bytes = bytes_awaited(bytes_min, reader.bytes_max, limits);
         read_when_due(&reader, &session, &targets, bytes, deadline).await
     } else {
-        let targets = reader.targets(&session);
-        reader.read(&session, &targets, None).await
+        reader.read(&session, &reader.targets(&session), None).await
     };
     if needs_tier(&found) {
-        let bytes_min = usize::try_from(request.min_bytes).unwrap_or(0);
         // Boxed, so that the future of an untiered fetch does not grow.
         found = Box::pin(tiered::complete(&reader, &mut session, found, bytes_min)).await;
     }
@@ -199,16 +197,17 @@ async fn fetch(
         Box::pin(cold::load(&reader, &mut found, session.watch.as_ref())).await;
     }
     reader.mask_stale_high_watermark(&mut found);
+    if reader.replica.is_none() && context.throttle_if_overdrawn(gateway.data.clock) {
+        found.iter_mut().for_each(|found| found.plan = None);
+    }
     // Applied in session order, which rotates so that no partition is starved.
     apply_response_limit(&mut found, reader.bytes_max);
     reader.correct_throttles(&found);
     let needs_pause = !pause.is_zero() && found.iter().all(|found| found.bytes() == 0);
-    Ok(
-        match response::encode(&reader, &session, &found, identity)? {
-            Reply::Respond(response) if needs_pause => Reply::RespondAndPause(response, pause),
-            reply => reply,
-        },
-    )
+    match response::encode(&reader, &session, &found, identity)? {
+        Reply::Respond(response) if needs_pause => Ok(Reply::RespondAndPause(response, pause)),
+        reply => Ok(reply),
+    }
 }
 
 fn needs_tier(found: &[PartitionRead]) -> bool {

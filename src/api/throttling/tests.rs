@@ -242,3 +242,25 @@ async fn inter_broker_requests_are_neither_charged_nor_throttled() {
         send(&fixture, "app", 1, WriteTxnMarkersRequest::default()).await;
     assert_eq!(begun.elapsed(), Duration::ZERO);
 }
+
+#[actix::test]
+async fn a_consumer_of_an_overdrawn_quota_waits_only_for_the_excess() {
+    tokio::time::pause();
+    let fixture = with_quota("consumer_byte_rate", 1000.0);
+    let gateway = &fixture.gateway;
+    let image = gateway.image.load_full();
+    let clock = gateway.data.clock;
+    let throttle = &fixture.connection.throttle;
+    let quotas = gateway
+        .quotas
+        .of(&image, throttle, "ANONYMOUS", "app", clock)
+        .unwrap();
+    // Other consumers have fetched the burst, and 25 seconds of the quota.
+    let bucket = &quotas.fetched.as_ref().unwrap().bucket;
+    bucket.take(35_000.0, 1000.0, quotas.windows.all, clock.now());
+    for seconds in [15, 0] {
+        let request = message!(FetchRequest { replica_id: -1 });
+        let response: FetchResponse = send(&fixture, "app", 12, request).await;
+        assert_eq!(response.throttle_time_ms / 1000, seconds);
+    }
+}
