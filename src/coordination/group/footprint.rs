@@ -13,7 +13,7 @@ use super::share::messages::ShareRequest;
 use super::sizes::{ENTRY_BYTES, RECORD_BYTES, classic_member_bytes, protocols_bytes, texts};
 use crate::GroupStep;
 use crate::messages::{Join, Request};
-use milena_wire::protocol::consumer_offsets::share::{ShareRecord, StateTopics};
+use milena_wire::protocol::consumer_offsets::share::{ShareRecord, StatePartitionsValue};
 use milena_wire::protocol::consumer_offsets::streams::{self, Entry, Pairs, Subtopology};
 use milena_wire::protocol::consumer_offsets::{
     Assignment, ClassicMemberValue, GroupRecord, MemberValue, Record,
@@ -21,6 +21,9 @@ use milena_wire::protocol::consumer_offsets::{
 
 /// A group without members, including its actor.
 const GROUP_BYTES: usize = 2048;
+/// A share-partition. Its coordinator and its leader hold the memory, but only the group can refuse
+/// a new one.
+const SHARE_PARTITION_BYTES: usize = 1024;
 
 /// The sender of a request, which decides how much memory its group may take for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -221,21 +224,26 @@ fn measure_share(record: &ShareRecord) -> Measured<'_> {
             value.as_ref().map(|it| assignment(&it.assigned)),
         ),
         ShareRecord::StatePartitions { value, .. } => {
-            let bytes = |it: &StateTopics| -> usize {
-                let topics = it.values();
-                topics
-                    .map(|it| RECORD_BYTES + 8 * it.partitions.len())
-                    .sum()
-            };
-            let value = value.as_ref();
-            (
-                13,
-                None,
-                value.map(|it| bytes(&it.initializing) + bytes(&it.initialized)),
-            )
+            (13, None, value.as_ref().map(share_partitions))
         }
         ShareRecord::Group { .. } | ShareRecord::TargetEpoch { .. } => (14, None, None),
     }
+}
+
+/// A partition whose offset is being reset is in both lists, and counts once.
+fn share_partitions(value: &StatePartitionsValue) -> usize {
+    let initialized = value.initialized.values().map(|it| it.partitions.len());
+    let new = value
+        .initializing
+        .iter()
+        .map(|(id, topic)| match value.initialized.get(id) {
+            Some(known) => topic.partitions.difference(&known.partitions).count(),
+            None => topic.partitions.len(),
+        });
+    initialized
+        .chain(new)
+        .map(|count| RECORD_BYTES + SHARE_PARTITION_BYTES * count)
+        .sum()
 }
 
 fn measure_streams(entry: &Entry) -> Measured<'_> {

@@ -554,3 +554,15 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_memory_of_a_group_includes_the_state_of_its_partitions() {
+    let mut group = group();
+    group.cluster.put("jobs", 1, 500);
+    let expected = 500_000..550_000;
+    beat(&mut group, "a", 0, Some(&["jobs"]));
+    assert!(expected.contains(&group.group.memory_bytes()));
+    succeed(&mut group);
+    beat(&mut group, "a", -1, None);
+    assert!(expected.contains(&group.group.memory_bytes()));
+}
