@@ -9,10 +9,12 @@ use crate::gateway::Gateway;
 use crate::request_context::{
     Operation, RequestContext, Resource, authorize, authorize_for_any, authorize_quietly,
 };
-use milena_coordination::transaction::messages::{InitProducerId, NO_TIMEOUT, Reply, Request};
+use milena_coordination::transaction::messages::{
+    InitProducerId, NO_TIMEOUT, Reply, Request, TransactionError,
+};
 use milena_security::ResourceType;
 use milena_wire::message;
-use milena_wire::model::{ErrorCode, ProducerEpoch, ProducerId};
+use milena_wire::model::{ErrorCode, ProducerEpoch, ProducerId, shown};
 use milena_wire::protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
 const FIRST_FENCED: i16 = 4;
@@ -95,7 +97,17 @@ async fn of_transactional_id(
     match send_to_coordinator(gateway, id, request, CLIENT_WAIT).await {
         Reply::InitProducerId(id, epoch) => Ok(((id, epoch), NO_PRODUCER)),
         Reply::Kept { producer, open } => Ok((producer, open)),
-        reply => Err(code_for(failure(reply), version, FIRST_FENCED)),
+        reply => {
+            let error = failure(reply);
+            // The response has no field for a message.
+            if matches!(error, TransactionError::TooManyIds) {
+                gateway.warnings.warn(format_args!(
+                    "transactional id {} is rejected: {error}; raise it, or lower transactional.id.expiration.ms",
+                    shown(id)
+                ));
+            }
+            Err(code_for(error, version, FIRST_FENCED))
+        }
     }
 }
 
