@@ -30,7 +30,7 @@ use milena_coordination::share_partition::{AcquireMode, AcquireRequest};
 use milena_net::{LocalBoxFuture, Reply};
 use milena_storage::{ReadPlan, StorageError};
 use milena_telemetry::topic_metrics::TopicCount;
-use milena_wire::model::{ErrorCode, Moment};
+use milena_wire::model::{ErrorCode, Moment, shown};
 use milena_wire::protocol::messages::{ShareFetchRequest, model_uuid};
 use milena_wire::protocol::share_fetch::{ShareFetchOutput, SharePartitionResponse};
 use milena_wire::protocol::{RequestHead, Segment};
@@ -86,6 +86,11 @@ async fn serve(
     let deadline = gateway.data.clock.now() + timeout(request.max_wait_ms).min(WAIT_MAX);
     let updated = update_session(gateway, context, &session, request);
     if let Err(ShareSessionError::LimitReached) = updated {
+        gateway.warnings.warn(format_args!(
+            "a member of share group {} cannot fetch: {}; raise group.share.max.share.sessions for more sessions, or milena.memory.bytes for more partitions",
+            shown(&session.group),
+            ShareSessionError::LimitReached
+        ));
         // Clients retry immediately.
         gateway.data.alarm.at(deadline).await;
     }
