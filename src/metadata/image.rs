@@ -92,6 +92,32 @@ impl PartitionImage {
         }
     }
 
+    /// Returns the records that create or replace a partition with this state.
+    pub(crate) fn to_records(
+        &self,
+        topic_id: TopicId,
+        partition: i32,
+    ) -> impl Iterator<Item = MetadataRecord> {
+        let whole = MetadataRecord::Partition {
+            topic_id,
+            partition,
+            replicas: self.replicas.to_vec(),
+            directories: self.directories.to_vec(),
+            isr: self.isr.to_vec(),
+            leader: self.leader,
+            leader_epoch: self.leader_epoch.0,
+            partition_epoch: self.partition_epoch,
+        };
+        let special = self.special();
+        let special = special.records_since(&SpecialReplicas::default(), (topic_id, partition));
+        let remote = self.remote().map(|log| MetadataRecord::RemoteLog {
+            topic_id,
+            partition,
+            log: *log,
+        });
+        std::iter::once(whole).chain(special).chain(remote)
+    }
+
     /// Replays a `PartitionReassignment` or `EligibleLeaders` record.
     fn replay_special(&mut self, record: &MetadataRecord) {
         let mut special = self.special().clone();
@@ -161,26 +187,9 @@ impl TopicImage {
             id: self.id,
         };
         let partitions = self.partitions.iter().zip(0..);
-        std::iter::once(topic).chain(partitions.flat_map(|(partition, index)| {
-            let whole = MetadataRecord::Partition {
-                topic_id: self.id,
-                partition: index,
-                replicas: partition.replicas.to_vec(),
-                directories: partition.directories.to_vec(),
-                isr: partition.isr.to_vec(),
-                leader: partition.leader,
-                leader_epoch: partition.leader_epoch.0,
-                partition_epoch: partition.partition_epoch,
-            };
-            let special = partition.special();
-            let special = special.records_since(&SpecialReplicas::default(), (self.id, index));
-            let remote = partition.remote().map(|log| MetadataRecord::RemoteLog {
-                topic_id: self.id,
-                partition: index,
-                log: *log,
-            });
-            std::iter::once(whole).chain(special).chain(remote)
-        }))
+        let records =
+            partitions.flat_map(|(partition, index)| partition.to_records(self.id, index));
+        std::iter::once(topic).chain(records)
     }
 }
 

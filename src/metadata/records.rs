@@ -91,7 +91,7 @@ pub enum MetadataRecord {
     Topic { name: String, id: TopicId },
     /// Deletes a topic with its partitions and its configuration.
     RemoveTopic { id: TopicId },
-    /// Creates a partition with its full state. A topic's partitions are written in index order.
+    /// Creates or replaces a partition. A topic's partitions are created in index order.
     Partition {
         topic_id: TopicId,
         partition: i32,

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::image::ConfigValues;
-use milena_wire::model::{LeaderEpoch, Offset, RemoteLog, RemoteLogChange};
+use milena_wire::model::{LeaderEpoch, ManifestId, Offset, RemoteLog, RemoteLogChange};
 
 const TIERED: (&str, &str) = ("remote.storage.enable", "true");
 
@@ -104,6 +104,35 @@ fn only_the_current_leader_commits() {
         Image::of_records(&cluster.image().to_records()),
         *cluster.image()
     );
+}
+
+#[test]
+fn a_manifest_from_after_a_quorum_recovery_raises_the_leader_epoch_to_its_own() {
+    let mut cluster = with_store();
+    create(&mut cluster, &[TIERED]).unwrap();
+    let before = cluster.image().topic("t").unwrap().partitions[0].clone();
+    let next = ManifestId {
+        leader_epoch: LeaderEpoch(100_001),
+        sequence: 1,
+        nonce: 0,
+        checksum: 0,
+    };
+    let update = RemoteLogUpdate {
+        change: RemoteLogChange::Manifest {
+            previous: None,
+            next,
+            size_bytes: 0,
+            segments: 0,
+            copied: None,
+        },
+        ..advance(&cluster, 0)
+    };
+    assert!(is_accepted(&mut cluster, update));
+    let after = cluster.image().topic("t").unwrap().partitions[0].clone();
+    assert_eq!(after.leader_epoch, next.leader_epoch);
+    assert_eq!(after.partition_epoch, before.partition_epoch + 1);
+    assert_eq!((after.leader, after.isr), (before.leader, before.isr));
+    assert_eq!(remote(&cluster).manifest, Some(next));
 }
 
 #[test]
