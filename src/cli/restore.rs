@@ -52,6 +52,8 @@ const INHERITED_KEYS: &[&str] = &[
     "offsets.topic.num.partitions",
     "offsets.topic.segment.bytes",
     "offset.metadata.max.bytes",
+    "share.coordinator.state.topic.num.partitions",
+    "share.coordinator.state.topic.segment.bytes",
     "remote.log.storage.system.enable",
     "rsm.config.",
     "milena.tier.",

@@ -25,6 +25,7 @@ fn config(root: &Path, log_dir: &str) -> ServerConfig {
         ("milena.tier.snapshot.interval.ms", "50"),
         ("remote.log.manager.task.interval.ms", "20"),
         ("offsets.topic.num.partitions", "2"),
+        ("share.coordinator.state.topic.num.partitions", "2"),
         ("log.initial.task.delay.ms", "3600000"),
         ("log.retention.check.interval.ms", "3600000"),
     ])
@@ -132,6 +133,9 @@ async fn restored_cluster_has_topics_records_and_offsets_and_fences_the_old_one(
         (restored.start_offset, restored.lag),
         (Some(Offset(2)), Some(RECORDS - 2))
     );
+    let image = broker.image();
+    let share_state = image.topic("__share_group_state").unwrap();
+    assert_eq!(share_state.partitions.len(), 2);
     broker.stop().await.unwrap();
 }
 
