@@ -175,6 +175,16 @@ impl DataPath {
         }
     }
 
+    /// Returns the most record bytes that a consumer's next response may have. It is small while
+    /// all records are copied.
+    pub(crate) fn consumed_bytes_max(&self) -> usize {
+        if self.cold_reads.files.are_scarce() {
+            COPIED_BYTES_MAX
+        } else {
+            usize::MAX
+        }
+    }
+
     /// Returns a random number, for session and token ids.
     pub fn random_u32(&self) -> u32 {
         (self.random)()

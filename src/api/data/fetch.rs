@@ -147,11 +147,6 @@ async fn fetch(
     identity: response::Identity,
 ) -> Result<Reply, milena_wire::protocol::ProtocolError> {
     let bytes_min = usize::try_from(request.min_bytes).unwrap_or(0);
-    let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0);
-    let quota = match request.replica_id {
-        CONSUMER => context.fetched_bytes_max(),
-        _ => usize::MAX,
-    };
     let reader = FetchReader {
         gateway,
         context,
@@ -165,9 +160,7 @@ async fn fetch(
             let is_consumer = request.replica_id == CONSUMER;
             is_consumer && !rack.is_empty() && gateway.config.selects_by_rack
         }),
-        bytes_max: bytes_max
-            .min(gateway.data.limits.fetch_bytes_max)
-            .min(quota),
+        bytes_max: response_bytes_max(gateway, context, request),
     };
     let (wait, pause) = wait_or_pause(gateway, context, request);
     let deadline = gateway.data.clock.now() + wait;
@@ -208,6 +201,23 @@ async fn fetch(
         Reply::Respond(response) if needs_pause => Ok(Reply::RespondAndPause(response, pause)),
         reply => Ok(reply),
     }
+}
+
+fn response_bytes_max(
+    gateway: &Gateway,
+    context: &RequestContext,
+    request: &FetchRequest,
+) -> usize {
+    let requested = usize::try_from(request.max_bytes).unwrap_or(0);
+    let allowed = match request.replica_id {
+        CONSUMER => context
+            .fetched_bytes_max()
+            .min(gateway.data.consumed_bytes_max()),
+        _ => usize::MAX,
+    };
+    requested
+        .min(gateway.data.limits.fetch_bytes_max)
+        .min(allowed)
 }
 
 fn needs_tier(found: &[PartitionRead]) -> bool {
