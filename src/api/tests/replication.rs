@@ -101,10 +101,20 @@ impl Cluster {
         replicas: i32,
         configs: &[(&str, &str)],
     ) -> Cluster {
+        Cluster::with_selector(simulation, replicas, configs, true).await
+    }
+
+    async fn with_selector(
+        simulation: Simulation,
+        replicas: i32,
+        configs: &[(&str, &str)],
+        selects_by_rack: bool,
+    ) -> Cluster {
         let controller = TestController::new(BROKERS);
         let mut brokers = Vec::new();
         for id in 1..=BROKERS {
             let mut broker = Broker::new(id, simulation.number());
+            broker.selects_by_rack = selects_by_rack;
             broker.start(&simulation, &controller).await;
             brokers.push(broker);
         }
@@ -431,8 +441,17 @@ fn followers_fetch_from_a_new_leader_within_milliseconds() {
 
 #[test]
 fn idle_partitions_cause_little_traffic_and_a_batch_one_fetch_per_follower() {
-    Simulation::run(11, async |simulation| {
-        let mut cluster = Cluster::start(simulation, &[]).await;
+    assert_fetches_per_batch(false, 1);
+}
+
+#[test]
+fn a_follower_that_serves_consumers_fetches_once_more_for_the_high_watermark() {
+    assert_fetches_per_batch(true, 2);
+}
+
+fn assert_fetches_per_batch(selects_by_rack: bool, fetches: u64) {
+    Simulation::run(11, async move |simulation| {
+        let mut cluster = Cluster::with_selector(simulation, BROKERS, &[], selects_by_rack).await;
         let replicas: Vec<_> = (1..=BROKERS).map(BrokerId).collect();
         let idle = NewTopic {
             name: "idle".to_owned(),
@@ -458,7 +477,8 @@ fn idle_partitions_cause_little_traffic_and_a_batch_one_fetch_per_follower() {
         assert_eq!(cluster.acknowledged.borrow().len(), 50);
         let writes = cluster.simulation.network().sent().0 - writes;
         println!("{writes} writes to sockets for 50 batches");
-        assert!(writes <= 50 * 8, "{writes}");
+        // Each fetch has a response. The two idle fetchers time out three times meanwhile.
+        assert!(writes <= 2 * (2 * 50 * fetches + 2 * 3), "{writes}");
     });
 }
 

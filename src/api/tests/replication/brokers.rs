@@ -160,6 +160,7 @@ pub(super) struct Broker {
     disk: SeededDisk,
     random: Arc<Mutex<SplitMix64>>,
     pub(super) throttles: Arc<Throttles>,
+    pub(super) selects_by_rack: bool,
     process: Option<(JoinHandle<()>, PartitionRouter, Addr<ReplicaFetchers>)>,
 }
 
@@ -170,6 +171,7 @@ impl Broker {
             disk: SeededDisk::new(seed),
             random: Arc::new(Mutex::new(SplitMix64::new(seed))),
             throttles: Arc::default(),
+            selects_by_rack: true,
             process: None,
         }
     }
@@ -194,6 +196,7 @@ impl Broker {
             disk: Arc::new(self.disk.clone()),
             random: Arc::clone(&self.random),
             network: simulation.network().host(&name_of(self.id)),
+            selects_by_rack: self.selects_by_rack,
             clock: controller.clock,
             throttles: Arc::clone(&self.throttles),
             controller: Rc::clone(controller),
@@ -229,6 +232,7 @@ struct BrokerProcess {
     disk: Arc<dyn Disk>,
     random: Arc<Mutex<SplitMix64>>,
     network: SimulatedHost,
+    selects_by_rack: bool,
     clock: Clock,
     throttles: Arc<Throttles>,
     controller: Rc<TestController>,
@@ -399,7 +403,7 @@ impl BrokerProcess {
         );
         let static_config = StaticConfig {
             broker_id: self.id,
-            selects_by_rack: true,
+            selects_by_rack: self.selects_by_rack,
             ..(*self.controller.fixture.gateway.config).clone()
         };
         Gateway {
