@@ -14,6 +14,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::sources::SourceArguments;
+use milena_actors::runtime::clock::Clock;
 use milena_config::{ConfigError, QuorumNodes, ServerConfig};
 use milena_metadata::Image;
 use milena_quorum::raft::recovery::{
@@ -173,7 +174,13 @@ fn recover(node: &Node, arguments: &RecoverQuorumArguments) -> Result<String, Er
         copy_log(&*node.disk, &node.metadata, &node.backup)?;
     }
     node.format(cluster_id)?;
-    log.recover(&node.disk, &node.metadata, node.id, &address.to_string())?;
+    log.recover(
+        &node.disk,
+        &node.metadata,
+        node.id,
+        &address.to_string(),
+        Clock::system().wall(),
+    )?;
     Ok(format!(
         "Node {} is now the only voter. Next:\n  \
          1. Start this node.\n  \

@@ -2,26 +2,45 @@
 //!
 //! The surviving log may lack the newest committed entries. Invariant: the result reuses no producer
 //! id, leader epoch or partition epoch that those entries may have issued.
+//!
+//! The lost entries may include another recovery from the same log. Leader epochs and producer ids
+//! therefore also grow with the time of the recovery, by one epoch per second.
 
 use crate::image::Image;
 use crate::records::MetadataRecord;
-use milena_wire::model::BrokerId;
+use milena_wire::model::{BrokerId, Timestamp};
 
-/// The producer ids that are skipped: a million blocks.
-const PRODUCER_ID_GAP: i64 = 1_000_000_000;
-/// The leader epochs and partition epochs that each partition skips.
+/// The leader epochs and partition epochs that each partition skips at least.
 const EPOCH_GAP: i32 = 100_000;
+/// The producer ids that are skipped at least: a million blocks.
+const PRODUCER_ID_GAP: i64 = 1_000_000_000;
 /// The log indexes that a recovery skips, so that no broker epoch is issued twice.
 pub const INDEX_GAP: u64 = 100_000_000;
+/// The next producer id is at least the epoch floor times this number, and so stores that floor.
+const PRODUCER_IDS_PER_EPOCH: i64 = 1_000_000;
+/// A wrong clock must not use up the leader epochs.
+const EPOCH_FLOOR_MAX: i64 = 2_000_000_000;
+
+/// Returns the seconds since the start of 2026, or 0 for an earlier time.
+pub fn seconds_since_2026(time: Timestamp) -> i64 {
+    (time.0 / 1_000 - 1_767_225_600).max(0)
+}
+
+/// Returns the lowest leader epoch after a recovery at `now`.
+fn epoch_floor(image: &Image, now: Timestamp) -> i32 {
+    let recoveries = (image.version / INDEX_GAP + 1) as i64;
+    (recoveries * i64::from(EPOCH_GAP) + seconds_since_2026(now)).min(EPOCH_FLOOR_MAX) as i32
+}
 
 /// Returns the leader epoch of a new partition, which is 0 until the first recovery.
 ///
 /// Lost entries may have created the same partition, and its log can be taken back. Replicas detect
-/// no divergence while the leader epoch is below that of their logs. The log index counts the
-/// recoveries; a count that is too high is harmless.
+/// no divergence while the leader epoch is below that of their logs.
 pub(crate) fn initial_leader_epoch(image: &Image) -> i32 {
-    let recoveries = i32::try_from(image.version / INDEX_GAP).unwrap_or(i32::MAX);
-    recoveries.saturating_mul(EPOCH_GAP)
+    if image.version < INDEX_GAP {
+        return 0;
+    }
+    (image.next_producer_id / PRODUCER_IDS_PER_EPOCH).clamp(0, EPOCH_FLOOR_MAX) as i32
 }
 
 /// Returns the records of a snapshot of `image` in which all brokers are fenced and no partition
@@ -30,11 +49,16 @@ pub(crate) fn initial_leader_epoch(image: &Image) -> i32 {
 /// Each ISR is kept whole, so that the first of its members to return with its data is elected.
 /// Otherwise the new controller would fence the brokers one by one, and could remove the only
 /// surviving replica from the ISR first.
-pub fn recovered_records(image: &Image) -> Vec<MetadataRecord> {
+pub fn recovered_records(image: &Image, now: Timestamp) -> Vec<MetadataRecord> {
+    let floor = epoch_floor(image, now);
     let mut records = image.to_records();
     for record in &mut records {
         match record {
-            MetadataRecord::ProducerIds { next } => *next = next.saturating_add(PRODUCER_ID_GAP),
+            MetadataRecord::ProducerIds { next } => {
+                *next = next
+                    .saturating_add(PRODUCER_ID_GAP)
+                    .max(i64::from(floor) * PRODUCER_IDS_PER_EPOCH);
+            }
             MetadataRecord::Partition {
                 leader,
                 leader_epoch,
@@ -42,7 +66,7 @@ pub fn recovered_records(image: &Image) -> Vec<MetadataRecord> {
                 ..
             } => {
                 *leader = BrokerId::NONE;
-                *leader_epoch = leader_epoch.saturating_add(EPOCH_GAP);
+                *leader_epoch = leader_epoch.saturating_add(EPOCH_GAP).max(floor);
                 *partition_epoch = partition_epoch.saturating_add(EPOCH_GAP);
             }
             _ => {}

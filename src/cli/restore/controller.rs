@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::RestoreError;
+use milena_actors::runtime::clock::Clock;
 use milena_config::ServerConfig;
 use milena_quorum::raft::recovery::{SurvivingLog, backup_path, set_log_aside};
 use milena_storage::StorageError;
@@ -61,7 +62,13 @@ impl Controller {
         };
         disk.create_dir_all(&self.directory.join(QUORUM_DIRECTORY))?;
         write_meta_properties(&*disk, &self.directory, &properties)?;
-        log.recover(&disk, &self.directory, self.id, &self.address)?;
+        log.recover(
+            &disk,
+            &self.directory,
+            self.id,
+            &self.address,
+            Clock::system().wall(),
+        )?;
         let obsolete = backup_path(&*disk, metadata)?;
         set_log_aside(&*disk, metadata, &obsolete)?;
         Ok(disk.remove_dir_all(&obsolete)?)

@@ -6,6 +6,7 @@ use super::records::configs;
 use super::{Contents, RestoreError};
 use milena_config::registry::ID_MIN;
 use milena_metadata::internal_topics::SCHEMAS;
+use milena_metadata::recovery::seconds_since_2026;
 use milena_metadata::{MetadataRecord, ResourceKind};
 use milena_registry::Registry;
 use milena_tier::Tier;
@@ -14,8 +15,6 @@ use milena_wire::record::ConsumerRecords;
 
 /// It must cover the gap that the registry itself leaves, which is the same for every restore.
 const MARGIN: i64 = 100_000;
-/// The start of 2026, in seconds.
-const EPOCH: i64 = 1_767_225_600;
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
 /// Returns the records that raise the lowest new schema id.
@@ -37,9 +36,8 @@ pub(super) async fn skip(
 }
 
 fn first_id(highest: i32, backup_time: Timestamp, now: Timestamp) -> i64 {
-    let seconds = |time: Timestamp| (time.0 / 1_000 - EPOCH).max(0);
-    let age = (seconds(now) - seconds(backup_time)).max(0);
-    seconds(now)
+    let age = (seconds_since_2026(now) - seconds_since_2026(backup_time)).max(0);
+    seconds_since_2026(now)
         .max(i64::from(highest) + 1 + MARGIN + age)
         .min(i32::MAX.into())
 }
@@ -81,7 +79,7 @@ mod tests {
 
     #[test]
     fn a_later_restore_starts_higher_whatever_the_ids_in_the_backup() {
-        let time = |seconds: i64| Timestamp((EPOCH + 30_000_000 + seconds) * 1_000);
+        let time = |seconds: i64| Timestamp((1_797_225_600 + seconds) * 1_000);
         for highest in [0, 7, 29_999_000, 1_000_000_000] {
             let first = first_id(highest, time(0), time(10));
             assert!(first > i64::from(highest) + MARGIN);

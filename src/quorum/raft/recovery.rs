@@ -28,7 +28,7 @@ use milena_storage::disk::Disk;
 use milena_storage::log_dir::QUORUM_DIRECTORY;
 use milena_storage::quorum_log::QuorumLog;
 use milena_wire::codec::{CodecError, decode, encode};
-use milena_wire::model::BrokerId;
+use milena_wire::model::{BrokerId, Timestamp};
 
 /// The terms that a recovery skips. No quorum holds half as many elections while a node is away.
 const TERM_GAP: u64 = 10_000_000;
@@ -169,6 +169,7 @@ impl SurvivingLog {
             term: last.leader_id.term,
             index: last.index,
         };
+        found.image.version = last.index;
         found.term = voted_term(&log)?.max(found.position.term);
         Ok(Some(found))
     }
@@ -193,6 +194,7 @@ impl SurvivingLog {
         metadata: &Path,
         node: BrokerId,
         address: &str,
+        now: Timestamp,
     ) -> Result<(), RecoveryError> {
         let mut log = open(disk, metadata)?;
         let own_id = voter_id(node);
@@ -209,7 +211,8 @@ impl SurvivingLog {
         let members = Membership::new(vec![BTreeSet::from([own_id])], nodes)
             .map_err(|error| DiskFailure(error.to_string()))?;
         let members = StoredMembership::new(Some(last), members);
-        let snapshot = StateSnapshot::new(Some(last), &members, recovered_records(&self.image));
+        let snapshot =
+            StateSnapshot::new(Some(last), &members, recovered_records(&self.image, now));
         // The vote comes first, because it must never be lower than the term of the last entry.
         log.save_vote(&encode(&StoredVote::from(vote))?)?;
         log.save_snapshot(last.index, &snapshot.write()?)?;

@@ -3,6 +3,7 @@
 use super::elections::fence;
 use super::unclean_recovery::report;
 use super::*;
+use milena_wire::model::Timestamp;
 
 /// Creates five brokers and a single-partition topic `t` with these replicas and
 /// `min.insync.replicas`.
@@ -165,7 +166,7 @@ fn cancelling_needs_a_live_original_replica() {
 fn after_a_quorum_recovery_a_lost_broker_does_not_keep_others_out_of_the_isr() {
     let mut cluster = on(&[1, 2, 3], 2);
     alter_isr(&mut cluster, &[1, 2]);
-    let recovered = crate::recovery::recovered_records(cluster.image());
+    let recovered = crate::recovery::recovered_records(cluster.image(), Timestamp(0));
     cluster
         .controller
         .handle_loaded(Image::of_records(&recovered));

@@ -4,7 +4,7 @@ use super::elections::{elect, fence};
 use super::reassignments::{alter_isr, describe, on, set};
 use super::*;
 use milena_wire::model::election::{ElectionPlan, LogEnd, ReplicaState};
-use milena_wire::model::{LeaderEpoch, Offset};
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
 
 /// Reports the last epoch and the end offset of all replicas of a broker, or that they are lost.
 pub(super) fn report(cluster: &mut Cluster, broker: i32, end: Option<(i32, i64)>) {
@@ -213,7 +213,7 @@ fn that_election_needs_the_last_isr_member_which_stays_unverified_through_clean_
 fn the_only_survivor_of_a_quorum_recovery_leads_again_after_a_clean_restart() {
     for min_isr in [1, 2] {
         let mut cluster = on(&[1, 2, 3], min_isr);
-        let recovered = crate::recovery::recovered_records(cluster.image());
+        let recovered = crate::recovery::recovered_records(cluster.image(), Timestamp(0));
         cluster
             .controller
             .handle_loaded(Image::of_records(&recovered));
@@ -225,14 +225,37 @@ fn the_only_survivor_of_a_quorum_recovery_leads_again_after_a_clean_restart() {
 }
 
 #[test]
-fn a_partition_created_after_a_quorum_recovery_skips_the_epochs_of_a_lost_one() {
-    let mut cluster = Cluster::of(1);
-    for (recoveries, name, epoch) in [(0, "a", 0), (1, "b", 100_000), (2, "c", 200_000)] {
-        let version = recoveries * crate::recovery::INDEX_GAP + 10;
+fn a_quorum_recovery_repeats_no_epoch_or_producer_id_of_another_from_the_same_log() {
+    // Returns the image after the recovery, in which a topic has then been created.
+    let recover = |image: &Image, minute: i64, name: &str| {
+        let now = Timestamp(1_800_000_000_000 + minute * 60_000);
+        let mut cluster = Cluster::of(1);
+        // The new topic must not get the id of an existing one.
+        cluster.counter = 1_000 * image.topics.values().count() as u64;
+        let records = crate::recovery::recovered_records(image, now);
+        cluster
+            .controller
+            .handle_loaded(Image::of_records(&records));
+        let version = image.version + crate::recovery::INDEX_GAP;
+        fence(&mut cluster, 1, false);
         cluster.controller.handle_replayed(version);
         cluster.topic(topic(name, 1, 1));
-        let partition = &cluster.image().topic(name).unwrap().partitions[0];
-        assert_eq!(partition.leader_epoch, LeaderEpoch(epoch));
+        Image {
+            version,
+            ..cluster.image().clone()
+        }
+    };
+    let epoch = |image: &Image, name| image.topic(name).unwrap().partitions[0].leader_epoch.0;
+    let mut log = on(&[1], 1).image().clone();
+    assert_eq!(epoch(&log, "t"), 0);
+    for (minute, new) in [(0, "a"), (2, "b")] {
+        let [lost, repeated] = [minute, minute + 1].map(|minute| recover(&log, minute, new));
+        for name in ["t", new] {
+            assert!(epoch(&lost, name) >= epoch(&log, "t") + 100_000);
+            assert_eq!(epoch(&repeated, name), epoch(&lost, name) + 60);
+        }
+        assert!(repeated.next_producer_id > lost.next_producer_id + 1_000_000);
+        log = repeated;
     }
 }
 

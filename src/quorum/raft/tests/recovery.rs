@@ -8,11 +8,12 @@ use super::cluster::{Cluster, seeds, simulate, wait};
 use crate::raft::recovery::{MUST_REJOIN, SurvivingLog, backup_path, copy_log, set_log_aside};
 use milena_storage::disk::{Disk, MemoryDisk};
 use milena_storage::quorum_log::crashing_disk::CrashingDisk;
-use milena_wire::model::BrokerId;
+use milena_wire::model::{BrokerId, Timestamp};
 
 const LAST_NUMBER: i64 = 19;
-/// [`LAST_NUMBER`] as the next producer id of the recovered metadata.
-const RECOVERED_NUMBER: i64 = LAST_NUMBER + 1_000_000_000;
+const NOW: Timestamp = Timestamp(0);
+/// The next producer id after exactly one recovery at [`NOW`].
+const RECOVERED_NUMBER: i64 = 100_000_000_000;
 
 fn root() -> &'static Path {
     Path::new("/")
@@ -39,7 +40,7 @@ async fn lose_quorum(cluster: &mut Cluster) {
 async fn recover(cluster: &mut Cluster) {
     let disk = cluster.disk(1);
     let log = read(&disk);
-    log.recover(&disk, root(), BrokerId(1), &log.members[&BrokerId(1)])
+    log.recover(&disk, root(), BrokerId(1), &log.members[&BrokerId(1)], NOW)
         .unwrap();
     cluster.expect_snapshot(read(&disk).image.next_producer_id);
     cluster.start(1);
@@ -122,13 +123,15 @@ fn an_interrupted_recovery_leaves_the_old_or_the_new_log_and_can_be_repeated() {
             // Opening the log allocates its reserve, which is not part of the recovery.
             read(&failing(usize::MAX));
             let is_complete = log
-                .recover(&failing(steps), root(), BrokerId(1), "")
+                .recover(&failing(steps), root(), BrokerId(1), "", NOW)
                 .is_ok();
             memory.lose_power(&mut |_, _| 0);
             let disk: Arc<dyn Disk> = Arc::new(memory);
             if read(&disk).voters.len() == 3 {
                 assert!(!is_complete, "step {steps}");
-                read(&disk).recover(&disk, root(), BrokerId(1), "").unwrap();
+                read(&disk)
+                    .recover(&disk, root(), BrokerId(1), "", NOW)
+                    .unwrap();
             }
             let recovered = read(&disk);
             assert_eq!(recovered.voters.len(), 1, "step {steps}");

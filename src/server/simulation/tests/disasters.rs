@@ -194,7 +194,8 @@ impl Cluster {
         let log = SurvivingLog::read(&disk, metadata).unwrap().unwrap();
         let node = BrokerId(id.try_into().unwrap());
         let address = format!("{}:9093", host(id));
-        log.recover(&disk, metadata, node, &address).unwrap();
+        log.recover(&disk, metadata, node, &address, self.simulation.now())
+            .unwrap();
         for _ in 0..self.simulation.below(3) {
             if let Some(handle) = self.running.remove(&id) {
                 handle.stop().await.unwrap();
