@@ -55,7 +55,7 @@ const COPIED_BYTES_MAX: usize = 1 << 20;
 
 /// Decides which record ranges of a response are copied into it. The others stay in their files,
 /// so that a client that does not read holds little memory.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct CopyBudget {
     sendfile_bytes_min: usize,
     left: usize,

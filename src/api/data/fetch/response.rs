@@ -22,6 +22,8 @@ use milena_wire::record::batches;
 
 /// The first version whose clients know KAFKA_STORAGE_ERROR (KIP-112).
 const STORAGE_ERROR_FROM: i16 = 6;
+/// The usual size of the fields of a response, or of one of its partitions.
+const HEADER_BYTES: usize = 64;
 
 /// The header fields of the request that the response depends on.
 #[derive(Debug, Clone, Copy)]
@@ -92,11 +94,8 @@ pub(super) fn encode(
         .filter(|(_, include)| **include)
         .map(|(((key, _), found), _)| (&key.topic, key.partition, found))
         .collect();
-    let bytes: usize = included
-        .iter()
-        .filter_map(|(_, _, found)| found.plan.as_ref())
-        .map(ReadPlan::length)
-        .sum();
+    let plans = included.iter().filter_map(|(.., it)| it.plan.as_ref());
+    let bytes: usize = plans.map(ReadPlan::length).sum();
     reader.gateway.records.fetched_bytes.inc_by(bytes as u64);
     let codes = included.iter().map(|(_, _, found)| found.error);
     reader.gateway.outcomes.count_errors("Fetch", codes);
@@ -113,7 +112,10 @@ pub(super) fn encode(
     let endpoints = endpoints(reader.gateway, &reader.context.connection.listener, leaders);
     let throttle_time_ms = charge_quotas(reader, &included);
     let topics = runs(&included);
+    let mut copies = data.copy_budget();
     let mut scratch = data.scratch.borrow_mut();
+    // Growing the buffer in steps would leave up to twice the memory that the response is charged.
+    scratch.reserve(buffer_bytes(&included, copies.clone()));
     let mut encoder = FetchEncoder::new(
         &mut scratch,
         identity.correlation_id,
@@ -122,7 +124,6 @@ pub(super) fn encode(
         throttle_time_ms,
         topics.len(),
     )?;
-    let mut copies = data.copy_budget();
     for run in topics {
         encoder.topic(run[0].0, run.len())?;
         for (_, index, found) in run {
@@ -130,6 +131,13 @@ pub(super) fn encode(
         }
     }
     Ok(Reply::Respond(encoder.finish(&endpoints)?))
+}
+
+/// Estimates the size of the response without its file ranges.
+fn buffer_bytes(included: &[(&TopicKey, i32, &PartitionRead)], mut copies: CopyBudget) -> usize {
+    let lengths = included.iter().map(|(_, _, found)| found.bytes());
+    let copied: usize = lengths.filter(|length| copies.take(*length)).sum();
+    copied + HEADER_BYTES * (included.len() + 2)
 }
 
 /// Charges the response to the client's quotas and returns its throttle time.
