@@ -4,7 +4,6 @@ import json
 import os
 import pathlib
 import threading
-import time
 
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
@@ -18,6 +17,7 @@ BROKERS = os.environ["BROKERS"]
 TOPIC = "rolling"
 admin = AdminClient({"bootstrap.servers": BROKERS, "socket.timeout.ms": 5000})
 ending = threading.Event()
+may_restart = threading.Event()
 
 
 # Errors that Kafka's tools print while a broker is restarting.
@@ -25,13 +25,19 @@ AWAY = ("Unknown broker id", "preferred leader was not available")
 
 
 def tool(name, *arguments, **options):
-    deadline = time.monotonic() + 120
-    while True:
-        try:
-            return run_tool(TOOLS + name, *arguments, bootstrap=BROKERS, seconds=240, **options)
-        except AssertionError as error:
-            if time.monotonic() > deadline or not any(said in str(error) for said in AWAY):
-                raise
+    """Run a tool. One that needs all brokers can miss every gap between two restarts, so its later attempts delay the next restart."""
+    try:
+        for attempt in range(1, 11):
+            try:
+                return run_tool(TOOLS + name, *arguments, bootstrap=BROKERS, seconds=240, **options)
+            except AssertionError as error:
+                if attempt == 10 or not any(said in str(error) for said in AWAY):
+                    raise
+            if attempt >= 4:
+                may_restart.clear()
+                wait_until("all replicas in sync", is_whole)
+    finally:
+        may_restart.set()
 
 
 def partitions_of(topic):
@@ -60,6 +66,7 @@ class Restarts(threading.Thread):
     def run(self):
         try:
             while not ending.is_set():
+                may_restart.wait()
                 number = self.count % 3 + 1
                 control(f"stop {number}")
                 control(f"start {number}")
