@@ -210,6 +210,7 @@ impl Cluster {
         R: RequestResponsePair,
     {
         let mut retry = self.retry(deadline);
+        let mut tried = String::new();
         loop {
             let mut failures = Vec::new();
             let mut candidates = self.candidates().into_iter();
@@ -235,8 +236,11 @@ impl Cluster {
                 }
             }
             self.check_authentication()?;
+            // An attempt that the deadline cut short would hide the cause of the earlier failures.
+            if tried.is_empty() || !retry.remaining().is_zero() {
+                tried = failures.join("; ");
+            }
             if !retry.wait().await {
-                let tried = failures.join("; ");
                 let reason = format!("timed out waiting for a response from any broker ({tried})");
                 return Err(ClientError::Unreachable(reason));
             }
