@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use openraft::EntryPayload;
 
-use super::cluster::{seeds, simulate, wait};
+use super::cluster::{Cluster, seeds, simulate, wait};
 use crate::raft::peer_messages::{Append, PeerRequest};
 use crate::raft::stored::StoredEntry;
 use crate::raft::types::{Entry, LogId, Vote};
@@ -66,25 +66,58 @@ fn a_voter_with_an_empty_disk_does_not_elect_a_stale_leader() {
     }
 }
 
+/// Returns the leader, the voter that saw another one empty, and that one, which has caught up.
+async fn empty_a_voter_during_an_election(cluster: &mut Cluster) -> [i32; 3] {
+    let first = cluster.form(3).await;
+    let behind = first % 3 + 1;
+    let emptied = (first + 1) % 3 + 1;
+    cluster.network.cut_off(behind);
+    cluster.commit(0).await;
+    cluster.crash(first).await;
+    cluster.crash(emptied).await;
+    cluster.network.heal();
+    cluster.replace_disk(emptied);
+    cluster.config.is_new_cluster = false;
+    cluster.start(emptied);
+    // Meanwhile, the lagging voter requests its vote and cannot win.
+    wait(3_000).await;
+    cluster.start(first);
+    wait(5_000).await;
+    [first, behind, emptied]
+}
+
+#[test]
+fn a_new_leader_does_not_demote_an_absent_voter_that_it_once_saw_empty() {
+    for seed in seeds(2) {
+        simulate(seed, async |mut cluster| {
+            let [first, behind, emptied] = empty_a_voter_during_an_election(&mut cluster).await;
+            // Any response would show the next leader that this voter has a log again.
+            cluster.crash(emptied).await;
+            for round in 0.. {
+                assert!(round < 50, "seed {seed}: node {behind} is never elected");
+                cluster.crash(first).await;
+                wait(2_000).await;
+                cluster.start(first);
+                wait(3_000).await;
+                if cluster.leader(Duration::from_secs(10)).await == behind {
+                    break;
+                }
+            }
+            wait(1_000).await;
+            assert_eq!(
+                cluster.describe(behind).await.voters.len(),
+                3,
+                "seed {seed}"
+            );
+        });
+    }
+}
+
 #[test]
 fn a_voter_that_was_empty_at_an_election_keeps_its_vote_under_the_next_leader() {
     for seed in seeds(10) {
         simulate(seed, async |mut cluster| {
-            let first = cluster.form(3).await;
-            let behind = first % 3 + 1;
-            let emptied = (first + 1) % 3 + 1;
-            cluster.network.cut_off(behind);
-            cluster.commit(0).await;
-            cluster.crash(first).await;
-            cluster.crash(emptied).await;
-            cluster.network.heal();
-            cluster.replace_disk(emptied);
-            cluster.config.is_new_cluster = false;
-            cluster.start(emptied);
-            // Meanwhile, the lagging voter requests its vote and cannot win.
-            wait(3_000).await;
-            cluster.start(first);
-            wait(5_000).await;
+            empty_a_voter_during_an_election(&mut cluster).await;
             cluster.crash(cluster.leader(Duration::ZERO).await).await;
             wait(3_000).await;
             let committed = tokio::time::timeout(Duration::from_secs(5), cluster.commit(1));
