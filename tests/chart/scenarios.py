@@ -208,7 +208,9 @@ def growth(workers: Workers) -> None:
     with check("the steps from one node to three keep and replicate the records, offsets and schemas"):
         install(workers, OWN_ADDRESS, "--set=nodes=1,registry.enabled=true")
         versions = "http://milena.shop.svc:8081/subjects/letters-value/versions"
-        assert fetch(versions, json.dumps({"schema": '"string"'}), {"Content-Type": "application/json"})[0] == 200
+        # These pods have loopback addresses, on which the registry checks the host name.
+        headers = {"Host": "localhost", "Content-Type": "application/json"}
+        assert fetch(versions, json.dumps({"schema": '"string"'}), headers)[0] == 200
         consume = ["kcat", BOOTSTRAP, "-Greaders", "-Xauto.offset.reset=earliest", "-c1", "letters"]
         run("kcat", BOOTSTRAP, "-P", "-tletters", "-K:", stdin="dear:Milena\n")
         run(*consume)
@@ -231,7 +233,7 @@ def growth(workers: Workers) -> None:
         assert "ReplicationFactor: 1" not in pod.execute("milena topics --describe")
         assert read(BOOTSTRAP) == ["dear", "yours"]
         contains(run(*consume).stdout, "Franz")
-        assert fetch(versions) == (200, "[1]")
+        assert fetch(versions, headers=headers) == (200, "[1]")
 
 
 def cluster(workers: Workers) -> None:
