@@ -129,9 +129,20 @@ with check("that continues at the highest feature levels"):
 ending.set()
 writer.join(120)
 
+
+def committed_offset() -> int | None:
+    """Return None if the client has yet to learn that the coordinator has moved."""
+    try:
+        return int(group.committed([TopicPartition("events", 0)], 30)[0].offset)
+    except KafkaException as error:
+        if error.args[0].name() != "NOT_COORDINATOR":
+            raise
+        return None
+
+
 stored: set[tuple[int, int]] = set()
 with check("each partition has exactly the committed records, in order, and the group has the last committed offset"):
-    wait_for_value("the offset", lambda: group.committed([TopicPartition("events", 0)], 30)[0].offset, int(committed[-1].split(".")[0]))
+    wait_for_value("the offset", committed_offset, int(committed[-1].split(".")[0]))
     for partition in PARTITIONS:
         words = milena(ALL, "consume", "events", "-p", partition, "--until-end",
                        "--isolation-level=read_committed", "--format=%o %k ").stdout.split()
