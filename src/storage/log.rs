@@ -119,8 +119,8 @@ pub struct Log {
     latest_epoch: LeaderEpoch,
     /// Whether the epochs in memory are newer than their checkpoint.
     epochs_changed: bool,
-    /// Whether the checkpoint may lack an epoch that recovery has found in the batches.
-    epochs_incomplete: bool,
+    /// Whether the checkpoint may lack an epoch of the batches, or have one that was truncated.
+    epochs_untrusted: bool,
     /// Whether the latest epoch has no batch yet and exists only in memory.
     epoch_unwritten: bool,
     topic_id: Option<TopicId>,
@@ -259,7 +259,7 @@ impl Log {
             recovery_point: recovered.recovery_point,
             latest_epoch: latest.map_or(LeaderEpoch::NONE, |latest| latest.epoch),
             epochs_changed: recovered.epochs_changed,
-            epochs_incomplete: recovered.epochs_changed && !input.clean_shutdown,
+            epochs_untrusted: recovered.epochs_changed && !input.clean_shutdown,
             epoch_unwritten: false,
             topic_id: input.topic_id,
             random,
@@ -404,24 +404,24 @@ impl Log {
         let result = self.replace_file(&path, text.as_bytes());
         self.note_failure(result)?;
         self.epochs_changed = false;
-        self.epochs_incomplete = false;
+        self.epochs_untrusted = false;
         self.epoch_unwritten = false;
         Ok(())
     }
 
     /// Updates the epoch checkpoint before a flush or a shutdown, after which recovery trusts it.
-    /// On a full disk, an incomplete one is deleted, so that it is rebuilt from the batches.
+    /// On a full disk, an untrusted one is deleted, so that it is rebuilt from the batches.
     fn write_changed_epochs(&mut self) -> Result<(), StorageError> {
         if self.epochs_changed {
             unless_transient(self.write_epochs())?;
         }
-        if self.epochs_incomplete {
+        if self.epochs_untrusted {
             let path = self.directory().join(LEADER_EPOCH_CHECKPOINT);
             match self.shared.disk.remove_file(&path) {
                 Err(error) if error.is_not_found() => {}
                 result => self.note_failure(result)?,
             }
-            self.epochs_incomplete = false;
+            self.epochs_untrusted = false;
             self.directory_dirty = true;
         }
         Ok(())
@@ -463,6 +463,19 @@ impl Log {
             && !error.is_passing()
         {
             self.poisoned = true;
+        }
+        result
+    }
+
+    /// Poisons the log on any error of a change that is half done, which only recovery can finish.
+    /// The returned error is never transient, because a retry would not help.
+    fn note_interruption<T>(&mut self, result: Result<T, StorageError>) -> Result<T, StorageError> {
+        if let Err(error) = &result {
+            self.poisoned = true;
+            if error.is_passing() {
+                log::error!("a change of segments was interrupted: {error}");
+                self.refuse_if_poisoned()?;
+            }
         }
         result
     }

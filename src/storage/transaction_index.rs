@@ -208,6 +208,33 @@ impl TransactionIndex {
         base_offset: Offset,
         from: Offset,
     ) -> Result<TransactionIndex, StorageError> {
+        TransactionIndex::open_while(disk, path, base_offset, |entry| entry.last_offset < from)
+    }
+
+    /// Like [`Self::open_below`], and appends `entries`. Those that the file already has stay in
+    /// place, so that an intact index needs no space.
+    pub(crate) fn replace_from(
+        disk: &dyn Disk,
+        path: PathBuf,
+        base_offset: Offset,
+        from: Offset,
+        entries: &[AbortedTransaction],
+    ) -> Result<TransactionIndex, StorageError> {
+        let mut missing = entries.iter().peekable();
+        let mut index = TransactionIndex::open_while(disk, path, base_offset, |entry| {
+            entry.last_offset < from || missing.next_if(|next| *next == entry).is_some()
+        })?;
+        missing.try_for_each(|entry| index.append(disk, *entry))?;
+        Ok(index)
+    }
+
+    /// Opens the index, and truncates it at the first entry that is invalid or not kept.
+    fn open_while(
+        disk: &dyn Disk,
+        path: PathBuf,
+        base_offset: Offset,
+        mut is_kept: impl FnMut(&AbortedTransaction) -> bool,
+    ) -> Result<TransactionIndex, StorageError> {
         let mut index = TransactionIndex::empty(path);
         let bytes = match disk.read_file(&index.path, LENGTH_MAX) {
             Ok(bytes) => bytes,
@@ -218,7 +245,7 @@ impl TransactionIndex {
         for entry in entries.iter().map_while(AbortedTransaction::decode) {
             let last = index.entries.last().map(|last| last.last_offset);
             let rises = entry.last_offset >= base_offset && Some(entry.last_offset) > last;
-            if !rises || entry.last_offset >= from {
+            if !rises || !is_kept(&entry) {
                 break;
             }
             index.entries.push(entry);

@@ -32,6 +32,7 @@ pub(super) enum StepResult {
     /// The log ends at this offset.
     Position(Offset, Slot<FollowerReply>),
     Refused(NotFollowed, Slot<FollowerReply>),
+    Failed(StorageError, Slot<FollowerReply>),
     Replicated {
         result: Result<milena_storage::Replicated, AppendError>,
         replicated: Replicated,
@@ -116,7 +117,8 @@ impl LogActor {
                 self.notify_partition(FromLog::Replicated(replicated));
                 self.count_for_flush(stored.bytes, owed, stored.rolled, ctx);
             }
-            StepResult::Truncated {
+            StepResult::Failed(error, slot)
+            | StepResult::Truncated {
                 result: Err(error),
                 slot,
                 ..
@@ -148,7 +150,7 @@ impl Handler<ReadPosition> for LogActor {
         }
         let step = move |log: &mut Log| match log.refuse_if_poisoned() {
             Ok(()) => StepResult::Position(log.log_end_offset(), slot),
-            Err(error) => StepResult::Refused(AppendError::Storage(error).into(), slot),
+            Err(error) => StepResult::Failed(error, slot),
         };
         self.take_step(false, Box::new(step), ctx);
     }

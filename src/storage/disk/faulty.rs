@@ -38,6 +38,8 @@ struct Faults {
     /// The kind of call to fail, and how many such calls succeed first.
     failing: Option<(Call, u64)>,
     broken: bool,
+    /// Whether others take all space that is freed, so that not even a longer name fits.
+    stays_full: bool,
     /// Whether each file vanishes just before its removal.
     loses_removals: bool,
     before_open: Option<BeforeOpen>,
@@ -93,7 +95,7 @@ impl Faults {
 
     /// Makes truncated bytes available again.
     fn release_space(&mut self, bytes: u64) {
-        if let Some(left) = &mut self.space_left {
+        if let Some(left) = self.space_left.as_mut().filter(|_| !self.stays_full) {
             *left = left.saturating_add(bytes);
         }
     }
@@ -119,6 +121,13 @@ impl FaultyDisk {
         let mut faults = lock(&self.faults);
         faults.failing = Some((call, calls));
         faults.broken = false;
+    }
+
+    /// Fills the disk, and keeps it full whatever is truncated.
+    #[cfg(test)]
+    pub(crate) fn keep_full(&self) {
+        self.limit_space(Some(0));
+        lock(&self.faults).stays_full = true;
     }
 
     /// Lets each removal find that another thread has just removed the file.
@@ -180,6 +189,10 @@ impl Disk for FaultyDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<(), StorageError> {
+        if lock(&self.faults).stays_full && to.as_os_str().len() > from.as_os_str().len() {
+            let path = to.to_owned();
+            return Err(StorageError::OutOfSpace { path });
+        }
         self.named(from, |disk| disk.rename(from, to))
     }
 

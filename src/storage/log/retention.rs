@@ -44,6 +44,11 @@ pub enum DeletionReason {
 }
 
 impl DeletionReason {
+    /// Whether the segment can stay until a later attempt.
+    fn can_wait(self) -> bool {
+        !matches!(self, Self::Truncation | Self::Compaction)
+    }
+
     /// Returns the reason as text for log messages.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -303,6 +308,7 @@ impl Log {
     }
 
     /// Renames the given files of a segment to `.deleted`. The segment must be out of the view.
+    /// If there is no space for the longer names, a deletion that cannot wait unlinks the files.
     ///
     /// The rename of the log file is flushed at once. Otherwise a power loss could restore that file
     /// without its transaction index, or without a segment that was deleted later.
@@ -321,7 +327,13 @@ impl Log {
                 .shared
                 .directory
                 .join(format!("{name}{DELETED_SUFFIX}"));
-            let result = self.shared.disk.rename(&live, &gone).and_then(|()| {
+            let result = match self.shared.disk.rename(&live, &gone) {
+                Err(error) if error.is_out_of_space() && !reason.can_wait() => {
+                    self.shared.disk.remove_file(&live)
+                }
+                result => result,
+            };
+            let result = result.and_then(|()| {
                 paths.push(gone);
                 renamed.push(live);
                 // The `.swap` file of a compaction already replaces the segment durably.

@@ -109,11 +109,7 @@ impl Log {
         replacement.in_place = true;
         self.publish_replacement(&replacement);
         let ended = self.end_swap(&replacement);
-        if ended.is_err() {
-            // Even after a transient error the swap is half done, and only recovery can finish it.
-            self.poisoned = true;
-        }
-        ended
+        self.note_interruption(ended)
     }
 
     /// Returns whether the old segments are unchanged since the cleaner read them.

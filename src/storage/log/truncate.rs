@@ -24,7 +24,7 @@ impl Log {
     /// reloads the log from disk.
     ///
     /// # Errors
-    /// Fails and poisons the log if a file cannot be read, written or truncated.
+    /// After a transient error the log is unchanged. Any other error poisons it.
     pub fn truncate_to(
         &mut self,
         offset: Offset,
@@ -40,11 +40,10 @@ impl Log {
         if first.is_none_or(|first| offset < first) {
             return self.truncate_fully(offset);
         }
+        // Only this step needs space.
+        self.finish_active()?;
         let cut = self.cut(offset, now);
-        if cut.is_err() {
-            self.poisoned = true;
-        }
-        cut
+        self.note_interruption(cut)
     }
 
     /// Saves the batches that [`Self::truncate_to`] would remove as segment files in `target`, a
@@ -119,14 +118,13 @@ impl Log {
             self.shared.handles.forget(segment.base_offset);
             let renamed = self.rename_deleted(segment, DeletionReason::Truncation);
             // The remaining files are out of the view, and a retry would leave them behind.
-            self.poisoned |= renamed.is_err();
-            deleted.push(renamed?);
+            deleted.push(self.note_interruption(renamed)?);
         }
         if !deleted.is_empty() {
             let directory = &self.shared.directory;
             let flushed = delete_snapshots(&*self.shared.disk, directory, |_| true)
                 .and_then(|()| self.shared.disk.sync_dir(directory));
-            self.note_failure(flushed)?;
+            self.note_interruption(flushed)?;
         }
         self.generation += 1;
         self.active = None;
@@ -164,7 +162,6 @@ impl Log {
     }
 
     fn cut(&mut self, offset: Offset, now: Timestamp) -> Result<Vec<DeletedFiles>, StorageError> {
-        self.finish_active()?;
         let (last, gone) = {
             let mut view = self.shared.view();
             let kept = view.segments.partition_point(|s| s.base_offset <= offset);
@@ -185,7 +182,9 @@ impl Log {
             self.cut_segment(&last, offset)?;
         }
         self.shared.view().epochs.truncate_from_end(offset);
-        self.write_epochs()?;
+        self.epochs_changed = true;
+        self.epochs_untrusted = true;
+        self.write_changed_epochs()?;
         self.shared.disk.sync_dir(&self.shared.directory)?;
         self.generation += 1;
         self.reload(offset, now)?;

@@ -220,10 +220,7 @@ fn write_aborted(
     let disk = &**context.disk;
     let path = context.path(segment.base_offset, FileKind::TransactionIndex);
     // Entries from `from` on may be torn. Earlier ones were flushed and are kept.
-    let mut index = TransactionIndex::open_below(disk, path, segment.base_offset, from)?;
-    for entry in aborted {
-        index.append(disk, *entry)?;
-    }
+    let index = TransactionIndex::replace_from(disk, path, segment.base_offset, from, aborted)?;
     segment.has_aborted = !index.entries().is_empty();
     Ok(index)
 }

@@ -474,6 +474,10 @@ impl TestLog {
                 self.epoch += 1;
                 log.assign_epoch(LeaderEpoch(self.epoch));
             }
+            Err(error) if error.is_passing() && !log.is_poisoned() => self.model.cut = None,
+            Err(error) if !error.is_of_device() && !disk.has_ended() => {
+                return Err(format!("a truncation failed on a working disk: {error}"));
+            }
             _ => self.set_offline(),
         }
         Ok(())

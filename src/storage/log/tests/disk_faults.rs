@@ -2,6 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::disk::{Call, FaultyDisk};
+use milena_wire::record::EndTransactionMarker;
 
 fn failing(config: LogConfig) -> (FaultyDisk, Log) {
     let disk = FaultyDisk::new(Arc::new(MemoryDisk::new()));
@@ -197,4 +198,73 @@ fn truncation_succeeds_while_the_files_of_deleted_segments_are_being_unlinked() 
     log.truncate_to(Offset(1), NOW).unwrap();
     append(&mut log, "d").unwrap();
     assert_eq!(values(&log), ["a", "d"]);
+}
+
+#[test]
+fn truncation_that_lacks_space_for_the_indexes_changes_nothing_and_can_be_repeated() {
+    let (disk, mut log) = failing(small());
+    for value in ["a", "b"] {
+        append(&mut log, value).unwrap();
+    }
+    disk.keep_full();
+    let error = log.truncate_to(Offset(1), NOW).unwrap_err();
+    assert!(error.is_out_of_space());
+    assert_eq!(values(&log), ["a", "b"]);
+    disk.repair();
+    log.truncate_to(Offset(1), NOW).unwrap();
+    append(&mut log, "c").unwrap();
+    assert_eq!(values(&log), ["a", "c"]);
+}
+
+/// Appends a transaction of one record, and aborts it.
+fn append_aborted(log: &mut Log) {
+    let builder = BatchBuilder::new().producer(ProducerId(7), ProducerEpoch(0), 0);
+    let mut builder = builder.transactional();
+    builder.append(NOW, None, Some(b"aborted"), &[]);
+    let marker = EndTransactionMarker {
+        committed: false,
+        coordinator_epoch: 0,
+    };
+    let marker = marker.batch(ProducerId(7), ProducerEpoch(0), NOW).unwrap();
+    for built in [builder.build().unwrap(), marker] {
+        let batch = ValidBatch::from_builder(built, &mut Default::default()).unwrap();
+        log.append_as_leader(&batch, EPOCH, NOW).unwrap();
+    }
+}
+
+fn transaction_index(disk: &FaultyDisk) -> Vec<u8> {
+    let file = path("00000000000000000000.txnindex");
+    disk.read_file(&file, 1000).unwrap().to_vec()
+}
+
+#[test]
+fn truncation_of_segments_and_epochs_completes_on_a_disk_that_stays_full() {
+    let (disk, mut log) = failing(LogConfig::default());
+    append_aborted(&mut log);
+    let index = transaction_index(&disk);
+    let later = LeaderEpoch(EPOCH.0 + 1);
+    for value in ["a", "b"] {
+        log.append_as_leader(&batch(&[value]), later, NOW).unwrap();
+        log.roll(NOW).unwrap();
+    }
+    disk.keep_full();
+    log.truncate_to(Offset(2), NOW).unwrap();
+    assert_eq!(transaction_index(&disk), index);
+    disk.repair();
+    append(&mut log, "c").unwrap();
+    for log in [log, reopen(&disk, &LogConfig::default())] {
+        assert_eq!((log.segments(), log.log_end_offset()), (1, Offset(3)));
+        assert_eq!(log.reader().epoch_for(Offset(2)), Some(EPOCH));
+    }
+}
+
+#[test]
+fn a_log_with_an_aborted_transaction_recovers_on_a_disk_that_stays_full() {
+    let (disk, mut log) = failing(LogConfig::default());
+    append_aborted(&mut log);
+    let index = transaction_index(&disk);
+    disk.keep_full();
+    let log = reopen(&disk, &LogConfig::default());
+    assert_eq!(log.log_end_offset(), Offset(2));
+    assert_eq!(transaction_index(&disk), index);
 }
