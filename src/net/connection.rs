@@ -133,7 +133,7 @@ impl<S: Service> Connection<S> {
         }
         if self.shutdown.poll(cx).is_ready() {
             self.finish(CloseReason::Shutdown, now);
-            self.deadlines.stop();
+            self.deadlines.stop(now);
         }
         self.deadlines.resume(now);
         self.is_held_back = self.is_response_held_back();
@@ -192,12 +192,12 @@ impl<S: Service> Connection<S> {
     }
 
     /// Stops reading and lets the requests in flight complete.
-    fn finish(&mut self, reason: CloseReason, now: Instant) {
+    fn finish(&mut self, reason: CloseReason, grace_start: Instant) {
         if matches!(self.ending, Ending::No) {
             self.ending = Ending::Finishing(reason);
             self.next = None;
             self.reader.forget();
-            self.deadlines.end(now);
+            self.deadlines.end(grace_start);
         }
     }
 
@@ -376,7 +376,9 @@ impl<S: Service> Connection<S> {
                 Poll::Pending
             }
             Poll::Ready(Ok(0)) => {
-                self.finish(CloseReason::Client, now);
+                // A throttled write with `acks=0` has yet to take effect.
+                let throttle_end = now.checked_add(self.service.throttle_time());
+                self.finish(CloseReason::Client, throttle_end.unwrap_or(now));
                 self.requests.client_left();
                 Poll::Ready(Ok(()))
             }

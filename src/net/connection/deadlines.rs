@@ -166,12 +166,14 @@ impl Deadlines {
     }
 
     /// Starts the grace period for the requests in flight on a closing connection.
-    pub(super) fn end(&mut self, now: Instant) {
-        self.ending = Some(now);
+    pub(super) fn end(&mut self, grace_start: Instant) {
+        self.ending = Some(grace_start);
     }
 
-    /// Shortens the write timeout, so that a client that does not read cannot delay shutdown.
-    pub(super) fn stop(&mut self) {
+    /// Shortens the timeouts, so that a client that is throttled or does not read cannot delay
+    /// shutdown.
+    pub(super) fn stop(&mut self, now: Instant) {
+        self.ending = self.ending.map(|start| start.min(now));
         self.stopping = true;
     }
 

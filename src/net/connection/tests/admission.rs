@@ -4,6 +4,8 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use tokio::io::AsyncWriteExt;
+
 use super::{Fixture, context, run, settle, start_in, start_in_slot};
 use crate::connection::*;
 use crate::{ConnectionQuota, QuotaLimits, STANDBY_CONNECTIONS_MAX};
@@ -183,6 +185,22 @@ fn a_large_request_of_a_throttled_client_takes_no_memory_until_the_throttle_ends
             (0, 0)
         );
         assert_eq!(client.receive().await, padded("p", 20));
+    });
+}
+
+#[test]
+fn a_throttled_request_outlasts_its_client_but_not_a_shutdown() {
+    run(async {
+        let mut client = start_in(scarce(), PIPE_BYTES);
+        let end = tokio::time::Instant::now() + Duration::from_secs(60);
+        client.script.throttled_until.set(Some(end));
+        client.send(&["w"]).await;
+        client.client.shutdown().await.unwrap();
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        assert_eq!(client.script.dropped.get(), 0);
+        client.context.shutdown.begin();
+        tokio::time::sleep(Duration::from_secs(11)).await;
+        assert_eq!(client.script.dropped.get(), 1);
     });
 }
 
