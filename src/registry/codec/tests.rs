@@ -246,6 +246,23 @@ fn protobuf_floats_are_rounded_once() {
 }
 
 #[test]
+fn protobuf_integers_just_out_of_range_are_rejected() {
+    let schema = "syntax = 'proto3'; message M { int64 i = 1; uint64 u = 2; }";
+    let codec = codec(Protobuf, schema);
+    for (json, is_valid) in [
+        (r#"{"i":-9223372036854775808}"#, true),
+        (r#"{"i":-9223372036854775809}"#, false),
+        (r#"{"i":9223372036854775808.0}"#, false),
+        (r#"{"u":18446744073709551615}"#, true),
+        (r#"{"u":18446744073709551616}"#, false),
+        (r#"{"u":1e19}"#, true),
+        (r#"{"u":1.5}"#, false),
+    ] {
+        assert_eq!(encode(&codec, json).is_ok(), is_valid, "{json}");
+    }
+}
+
+#[test]
 fn an_unchecked_pattern_rejects_no_record() {
     for schema in [
         r#"{"not":P}"#,

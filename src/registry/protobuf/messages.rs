@@ -16,18 +16,26 @@ const DECLARATION_BYTES: usize = 1_000;
 /// Parses a number as the nearest value of its type. Parsing a float as a double would round it
 /// twice, and put the largest one out of range.
 fn exact_number(digits: &str, kind: Option<&Kind>) -> Option<Number> {
-    let is_float = match kind {
-        Some(Kind::Message(message)) => message.full_name() == "google.protobuf.FloatValue",
-        other => matches!(other, Some(Kind::Float)),
+    let kind = match kind {
+        Some(Kind::Message(it)) if it.parent_file().name() == "google/protobuf/wrappers.proto" => {
+            member_kind(it, "value")
+        }
+        other => other.cloned(),
     };
-    if is_float {
-        return Number::from_f64(digits.parse::<f32>().ok()?.into());
+    let double = || digits.parse::<f64>().ok();
+    let integer = digits.parse().ok();
+    match kind {
+        Some(Kind::Float) => Number::from_f64(digits.parse::<f32>().ok()?.into()),
+        // The library would clamp a double that is just out of range.
+        Some(Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 | Kind::Uint64 | Kind::Fixed64)
+            if double()?.fract() == 0.0 =>
+        {
+            Number::from_i128(integer.unwrap_or(double()? as i128))
+        }
+        _ => integer
+            .and_then(Number::from_i128)
+            .or_else(|| Number::from_f64(double()?)),
     }
-    digits
-        .parse()
-        .ok()
-        .and_then(Number::from_i128)
-        .or_else(|| Number::from_f64(digits.parse().ok()?))
 }
 
 /// Returns the message that describes the members of an object. An `Any` names it in `@type`.
