@@ -133,30 +133,35 @@ fn disks_that_are_replaced_one_by_one_are_re_replicated() {
 
 #[test]
 fn deleted_records_stay_deleted_when_a_killed_follower_becomes_leader() {
-    Simulation::run(3, async |simulation| {
-        let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
-        let brokers = start_all(&mut nodes).await;
-        brokers[0].create_topic("trimmed", 1, &[]).await.unwrap();
-        simulation.pass(Duration::from_secs(2)).await;
-        let leader = brokers[0].image().topic("trimmed").unwrap().partitions[0].leader;
-        let partition = brokers[leader.0 as usize - 1].partition("trimmed", 0);
-        partition.send_all(["a", "b", "c"]).await.unwrap();
-        let client = Client::new(&simulation, "trimmer", 3);
-        assert_eq!(delete_before(&client, ("trimmed", 0), 2).await, Ok((0, 2)));
-        for node in &mut nodes {
-            node.kill().await;
-        }
-        let mut others = nodes
-            .iter_mut()
-            .zip(1..)
-            .filter(|(_, id)| *id != leader.0 as usize)
-            .map(|(node, id)| node.start(config_of(id)));
-        let (one, other) = tokio::join!(others.next().unwrap(), others.next().unwrap());
-        simulation.pass(Duration::from_secs(20)).await;
-        let [one, other] = [&one, &other].map(|it| it.as_ref().unwrap().partition("trimmed", 0));
-        let offsets = one.offsets().await.or(other.offsets().await);
-        assert_eq!(offsets.unwrap(), Offset(2)..Offset(3));
-    });
+    for seed in seeds(2) {
+        Simulation::run(seed, async |simulation| {
+            let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
+            let brokers = start_all(&mut nodes).await;
+            brokers[0].create_topic("trimmed", 1, &[]).await.unwrap();
+            // The deletion falls anywhere between two periodic checkpoints.
+            let delay = Duration::from_millis(2_000 + simulation.below(10_000));
+            simulation.pass(delay).await;
+            let leader = brokers[0].image().topic("trimmed").unwrap().partitions[0].leader;
+            let partition = brokers[leader.0 as usize - 1].partition("trimmed", 0);
+            partition.send_all(["a", "b", "c"]).await.unwrap();
+            let client = Client::new(&simulation, "trimmer", 3);
+            assert_eq!(delete_before(&client, ("trimmed", 0), 2).await, Ok((0, 2)));
+            for node in &mut nodes {
+                node.kill().await;
+            }
+            let mut others = nodes
+                .iter_mut()
+                .zip(1..)
+                .filter(|(_, id)| *id != leader.0 as usize)
+                .map(|(node, id)| node.start(config_of(id)));
+            let (one, other) = tokio::join!(others.next().unwrap(), others.next().unwrap());
+            simulation.pass(Duration::from_secs(20)).await;
+            let [one, other] =
+                [&one, &other].map(|it| it.as_ref().unwrap().partition("trimmed", 0));
+            let offsets = one.offsets().await.or(other.offsets().await);
+            assert_eq!(offsets.unwrap(), Offset(2)..Offset(3), "seed {seed}");
+        });
+    }
 }
 
 #[test]
