@@ -40,6 +40,8 @@ const BATCHES_MAX: usize = 50_000;
 const SHARE_PARTITIONS_MAX: usize = 100_000;
 /// How long a deleted state fences the requests of earlier epochs.
 const DELETED_RETENTION_MS: i64 = 3_600_000;
+/// The approximate memory of a deleted state, without its group id.
+const DELETED_BYTES: usize = 512;
 /// The longest group id that a record key can encode.
 const GROUP_BYTES_MAX: usize = i16::MAX as usize;
 
@@ -86,6 +88,9 @@ pub struct ShareStates {
     entries: BTreeMap<SharePartitionKey, Entry>,
     /// The number of entries whose state is deleted.
     deleted: usize,
+    /// Their memory, which no group accounts for any more.
+    deleted_bytes: usize,
+    deleted_bytes_max: usize,
     updates_per_snapshot: u32,
     upgrade_epochs: UpgradeEpochs,
 }
@@ -96,9 +101,22 @@ impl ShareStates {
         ShareStates {
             entries: BTreeMap::new(),
             deleted: 0,
+            deleted_bytes: 0,
+            deleted_bytes_max: usize::MAX,
             updates_per_snapshot,
             upgrade_epochs: UpgradeEpochs::default(),
         }
+    }
+
+    /// Rejects new share-partitions while deleted ones take more memory than `bytes`.
+    #[must_use]
+    pub fn with_deleted_bytes_max(mut self, bytes: usize) -> ShareStates {
+        self.deleted_bytes_max = bytes;
+        self
+    }
+
+    fn is_full(&self) -> bool {
+        self.entries.len() >= SHARE_PARTITIONS_MAX || self.deleted_bytes > self.deleted_bytes_max
     }
 
     /// Returns the number of share-partitions that have a state.
@@ -152,9 +170,13 @@ impl ShareStates {
 
     /// Applies the record at `offset`.
     pub fn replay(&mut self, Record { key, change }: Record, offset: Offset) {
+        let bytes = DELETED_BYTES + key.group.len();
         let replaced = match change {
             Change::Snapshot(mut state) => {
-                self.deleted += usize::from(state.is_deleted);
+                if state.is_deleted {
+                    self.deleted += 1;
+                    self.deleted_bytes += bytes;
+                }
                 let progress = &mut state.progress;
                 progress.batches = combine(&[], &progress.batches, progress.start_offset);
                 let entry = Entry {
@@ -177,7 +199,10 @@ impl ShareStates {
             }
             Change::Tombstone => self.entries.remove(&key),
         };
-        self.deleted -= usize::from(replaced.is_some_and(|entry| entry.state.is_deleted));
+        if replaced.is_some_and(|entry| entry.state.is_deleted) {
+            self.deleted -= 1;
+            self.deleted_bytes -= bytes;
+        }
     }
 
     /// Plans a request. `exists` is whether the cluster has the key's partition.
@@ -247,9 +272,7 @@ impl ShareStates {
         state: Snapshot,
     ) -> Result<Option<Change>, StateError> {
         match entry.map(|entry| &entry.state) {
-            None if self.entries.len() >= SHARE_PARTITIONS_MAX => {
-                Err(StateError::TooManyPartitions)
-            }
+            None if self.is_full() => Err(StateError::TooManyPartitions),
             Some(stored) if state.state_epoch < stored.state_epoch => {
                 Err(StateError::FencedStateEpoch)
             }
@@ -275,7 +298,7 @@ impl ShareStates {
         now: Timestamp,
     ) -> Result<Option<Change>, StateError> {
         match entry.map(|entry| &entry.state) {
-            None if self.entries.len() >= SHARE_PARTITIONS_MAX => Ok(None),
+            None if self.is_full() => Ok(None),
             Some(stored) if stored.is_deleted && stored.state_epoch >= state_epoch => Ok(None),
             Some(stored) if stored.state_epoch >= state_epoch => Err(StateError::FencedStateEpoch),
             _ => Ok(Some(Change::Snapshot(Snapshot {

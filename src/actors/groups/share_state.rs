@@ -91,8 +91,13 @@ fn report(context: &GroupContext, group: &str, verb: &str, outcome: &ShareStateO
         );
     }
     if let (Some(error), None) = (outcome.error, outcome.fenced_by) {
+        let cause = if error == ErrorCode::InvalidRequest {
+            " (it may be full: partitions that were deleted in the last hour count against milena.group.state.bytes.max)"
+        } else {
+            ""
+        };
         context.warnings.warn(format_args!(
-            "share group {group}: the share coordinator failed to {verb} delivery state: {error}; retrying"
+            "share group {group}: the share coordinator failed to {verb} delivery state: {error}{cause}; retrying"
         ));
     }
 }

@@ -25,6 +25,7 @@ pub struct ShardContext {
     pub(super) codec: Codec,
     pub(super) replay_limits: ReplayLimits,
     pub(super) updates_per_snapshot: u32,
+    pub(super) deleted_bytes_max: usize,
     pub(super) upgrade_epochs: UpgradeEpochs,
     pub(super) write_timeout: Duration,
     pub(super) prune_interval: Duration,

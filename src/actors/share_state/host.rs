@@ -39,6 +39,8 @@ pub struct ShareStateSettings {
     pub decompressed_bytes_max: usize,
     /// `share.coordinator.snapshot.update.records.per.snapshot`.
     pub updates_per_snapshot: u32,
+    /// The memory for the deleted states of one shard.
+    pub deleted_bytes_max: usize,
     /// `share.coordinator.write.timeout.ms`.
     pub write_timeout: Duration,
     /// `milena.share.state.prune.interval.ms`.
@@ -74,6 +76,7 @@ impl ShareStateHost {
                 decompressed_bytes_max: settings.decompressed_bytes_max,
             },
             updates_per_snapshot: settings.updates_per_snapshot,
+            deleted_bytes_max: settings.deleted_bytes_max,
             write_timeout: settings.write_timeout,
             prune_interval: settings.prune_interval,
             upgrade_epochs: settings.upgrade_epochs,

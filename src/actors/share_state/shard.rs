@@ -494,6 +494,7 @@ impl Shard for ShareStateShard {
 
     fn loader(&self) -> (ShareStates, ReplayLimits) {
         let states = ShareStates::new(self.context.updates_per_snapshot)
+            .with_deleted_bytes_max(self.context.deleted_bytes_max)
             .with_upgrade_epochs(self.context.upgrade_epochs.clone());
         (states, self.context.replay_limits)
     }

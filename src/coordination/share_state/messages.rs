@@ -73,7 +73,9 @@ pub enum StateError {
     InvalidBatch,
     #[error("The share partition has too many state batches.")]
     TooManyBatches,
-    #[error("This partition of __share_group_state has too many share partitions.")]
+    #[error(
+        "This partition of __share_group_state has too many share partitions. Deleted ones count for an hour; see milena.group.state.bytes.max."
+    )]
     TooManyPartitions,
     #[error("Read operation on uninitialized share partition not allowed.")]
     ReadUninitialized,

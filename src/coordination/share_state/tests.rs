@@ -440,3 +440,24 @@ fn the_pruned_log_restores_the_same_state() {
         assert_eq!(format!("{loaded:?}"), format!("{:?}", shard.states));
     }
 }
+
+#[test]
+fn deleted_states_beyond_their_memory_keep_only_new_partitions_out_until_they_expire() {
+    let mut shard = Shard::new(10);
+    shard.states = ShareStates::new(10).with_deleted_bytes_max(2 * DELETED_BYTES);
+    shard.send(0, initialize(1, Some(0))).unwrap();
+    for partition in [1, 2] {
+        shard.send(partition, initialize(1, None)).unwrap();
+        shard.send(partition, delete(Some(2))).unwrap();
+    }
+    let rejected = shard.send(3, initialize(1, None));
+    assert_eq!(rejected, Err(StateError::TooManyPartitions));
+    shard.send(3, delete(Some(2))).unwrap();
+    assert_eq!(shard.states.entries.len(), 3);
+    shard.send(0, write(1, 0, 5, &[])).unwrap();
+    let later = Timestamp(NOW.0 + DELETED_RETENTION_MS);
+    for record in shard.states.plan_tombstones(|_| true, later) {
+        shard.append(record);
+    }
+    shard.send(3, initialize(3, None)).unwrap();
+}
