@@ -10,6 +10,7 @@ pub mod config_cache;
 mod consumer_watches;
 pub mod delayed_fetch;
 mod delayed_fetches;
+mod epoch_skip;
 mod follower;
 pub mod host;
 pub mod isr_changes;
@@ -42,6 +43,7 @@ use arc_swap::ArcSwap;
 
 use self::consumer_watches::ConsumerWatches;
 use self::delayed_fetches::DelayedFetches;
+use self::epoch_skip::AwaitedSkip;
 use self::follower::PendingReplies;
 use self::isr_changes::{AlterIsr, IsrChanges};
 use self::messages::{
@@ -124,6 +126,7 @@ pub struct PartitionActor {
     tiering: Arc<Tiering>,
     /// `Some` if the topic is tiered, or may still have objects in the store.
     tiered: Option<Box<Tiered>>,
+    awaited_skip: Option<Box<AwaitedSkip>>,
     timer: DeadlineTimer,
     _watch: PanicWatch,
 }
@@ -186,6 +189,7 @@ impl PartitionActor {
             latest_image: parts.latest_image,
             tiering: parts.tiering,
             tiered: None,
+            awaited_skip: None,
             timer: DeadlineTimer::default(),
             _watch: parts.watch,
         };
@@ -585,13 +589,20 @@ impl Handler<Reassign> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, reassign: Reassign, ctx: &mut Context<Self>) {
-        let before = self.partition.leadership();
         let Reassign {
             assignment,
             config,
             tier,
         } = reassign;
         let assignment = self.assign_tier(tier, assignment, config, ctx);
+        let assignment = self.skip_log_epochs(assignment, config, ctx);
+        self.assign(assignment, config, ctx);
+    }
+}
+
+impl PartitionActor {
+    fn assign(&mut self, assignment: Assignment, config: PartitionConfig, ctx: &mut Context<Self>) {
+        let before = self.partition.leadership();
         self.partition
             .handle_metadata(assignment, config, self.clock.now(), &mut self.effects);
         let leadership = self.partition.leadership();

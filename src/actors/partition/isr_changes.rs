@@ -67,6 +67,7 @@ impl Handler<IsrRefused> for PartitionActor {
         self.partition
             .handle_isr_refused(epoch, now, &mut self.effects);
         self.apply_effects(ctx);
+        self.handle_skip_refused(epoch, ctx);
     }
 }
 
@@ -119,9 +120,12 @@ pub async fn send_isr_changes(
 /// error means that the controller has newer state, which arrives with the metadata.
 fn must_retry(pending: &AlterIsr, refusal: Option<Refusal>) -> bool {
     match refusal {
-        // The controller is behind the leader's metadata.
-        Some(Refusal::NotController(_)) => return true,
-        Some(Refusal::IneligibleReplica(_) | Refusal::InvalidRequest(_)) => {
+        // The controller is behind the leader's metadata. An earlier release also rejects an epoch
+        // skip with this error.
+        Some(Refusal::NotController(_)) if !pending.change.isr.is_empty() => return true,
+        Some(
+            Refusal::NotController(_) | Refusal::IneligibleReplica(_) | Refusal::InvalidRequest(_),
+        ) => {
             let partition_epoch = pending.change.partition_epoch;
             pending.leader.do_send(IsrRefused { partition_epoch });
         }

@@ -10,6 +10,7 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 
 use super::config_cache::{ConfigCache, TopicConfig};
+use super::epoch_skip::epoch_ahead;
 use super::isr_changes::IsrChanges;
 use super::lookup::find;
 use super::messages::PartitionKey;
@@ -426,7 +427,7 @@ impl PartitionOpener {
             dir, name, config, ..
         } = site.log;
         let rules = site.config;
-        let (assignment, reassign) = first_assignment(site.assignment, rules, site.tier);
+        let (assignment, reassign) = first_assignment(&log, site.assignment, rules, site.tier);
         let now = self.clock.now();
         let machine = machine::load(
             &mut log,
@@ -510,14 +511,15 @@ fn config(rules: &TopicConfig, partition: &PartitionImage) -> PartitionConfig {
     config.protecting_eligible_leaders(partition.isr.len(), eligible)
 }
 
-/// Returns the assignment with which a replica starts, and the message that must follow. A tiered
-/// replica takes its role only after it has compared its log with the tier.
+/// Returns the assignment with which a replica starts, and the message that must follow. A replica
+/// takes its role only after it has compared its log with the tier and with the leader epoch.
 fn first_assignment(
+    log: &Log,
     assignment: Assignment,
     config: PartitionConfig,
     tier: Option<Box<TierAssignment>>,
 ) -> (Assignment, Option<Reassign>) {
-    if tier.is_none() {
+    if tier.is_none() && epoch_ahead(&log.reader(), &assignment).is_none() {
         return (assignment, None);
     }
     let first = without_leader(assignment.clone());

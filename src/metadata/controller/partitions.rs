@@ -10,7 +10,10 @@ use crate::image::{Image, PartitionImage, TopicImage};
 use crate::records::MetadataRecord;
 use crate::recovery::initial_leader_epoch;
 use crate::refusal::Refusal;
-use milena_wire::model::{BrokerId, TopicId};
+use milena_wire::model::{BrokerId, LeaderEpoch, TopicId};
+
+/// A damaged log must not use up the leader epochs of its partition.
+const SKIPPED_EPOCH_MAX: LeaderEpoch = LeaderEpoch(2_100_000_000);
 
 /// The replica assignment of a new partition, with the preferred leader first.
 pub(super) type Replicas = Vec<BrokerId>;
@@ -237,15 +240,20 @@ impl Planner<'_, '_> {
                 topic.name, change.partition
             ))
         })?;
-        let rules = self.election_rules(topic);
-        validate_isr_change(self.image(), broker, partition, change)?;
-        if is_self_removal(broker, partition, change) {
-            validate_self_removal(self.image(), broker, partition, rules)?;
+        if change.isr.is_empty() && change.leader_epoch > partition.leader_epoch {
+            validate_epoch_skip(broker, partition, change)?;
+            self.skip_to_epoch(change.topic_id, change.partition, change.leader_epoch);
+        } else {
+            let rules = self.election_rules(topic);
+            validate_isr_change(self.image(), broker, partition, change)?;
+            if is_self_removal(broker, partition, change) {
+                validate_self_removal(self.image(), broker, partition, rules)?;
+            }
+            let mut builder = PartitionChangeBuilder::new(self.image(), partition, rules);
+            builder.isr = change.isr.iter().map(|(id, _)| *id).collect();
+            let records = builder.records((change.topic_id, change.partition));
+            records.into_iter().for_each(|record| self.write(record));
         }
-        let mut builder = PartitionChangeBuilder::new(self.image(), partition, rules);
-        builder.isr = change.isr.iter().map(|(id, _)| *id).collect();
-        let records = builder.records((change.topic_id, change.partition));
-        records.into_iter().for_each(|record| self.write(record));
         let topic = self.image().topic_by_id(&change.topic_id);
         let partition = topic
             .and_then(|topic| topic.partition(change.partition))
@@ -257,6 +265,37 @@ impl Planner<'_, '_> {
             partition_epoch: partition.partition_epoch,
         })
     }
+
+    /// Raises the leader epoch by rewriting the partition. A `PartitionChange` adds only one epoch,
+    /// and each quorum recovery that was rolled back has skipped 100,000.
+    pub(super) fn skip_to_epoch(&mut self, topic_id: TopicId, index: i32, epoch: LeaderEpoch) {
+        let topic = self.image().topic_by_id(&topic_id);
+        let Some(mut partition) = topic.and_then(|it| it.partition(index)).cloned() else {
+            return;
+        };
+        partition.leader_epoch = epoch;
+        partition.partition_epoch = partition.partition_epoch.saturating_add(1);
+        for record in partition.to_records(topic_id, index) {
+            self.write(record);
+        }
+    }
+}
+
+fn validate_epoch_skip(
+    broker: BrokerId,
+    partition: &PartitionImage,
+    change: &IsrChange,
+) -> Result<(), Refusal> {
+    if change.partition_epoch != partition.partition_epoch {
+        let message = format!("The partition epoch is {}.", partition.partition_epoch);
+        return Err(Refusal::InvalidUpdateVersion(message));
+    }
+    if !partition.replicas.contains(&broker) || change.leader_epoch > SKIPPED_EPOCH_MAX {
+        return Err(Refusal::InvalidRequest(format!(
+            "Only a replica can raise the leader epoch, and only up to {SKIPPED_EPOCH_MAX}."
+        )));
+    }
+    Ok(())
 }
 
 fn validate_isr_change(

@@ -17,7 +17,7 @@ use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
 use crate::topic_settings::{TopicSettings, is_tiered};
 use milena_settings::key;
-use milena_wire::model::{BrokerId, LeaderEpoch, Offset, RemoteLogChange, TopicId, is_internal};
+use milena_wire::model::{BrokerId, Offset, RemoteLogChange, TopicId, is_internal};
 
 /// The value of a local retention key that follows the total retention.
 const SAME_AS_TOTAL: i64 = -2;
@@ -115,24 +115,9 @@ impl Planner<'_, '_> {
         if let Some(manifest) = after.manifest
             && manifest.leader_epoch > update.leader_epoch
         {
-            self.skip_to_epoch(update, manifest.leader_epoch);
+            self.skip_to_epoch(update.topic_id, update.partition, manifest.leader_epoch);
         }
         Ok(())
-    }
-
-    /// Raises the leader epoch by rewriting the partition. A `PartitionChange` adds only one epoch,
-    /// and each quorum recovery that was rolled back has skipped 100,000.
-    fn skip_to_epoch(&mut self, update: &RemoteLogUpdate, epoch: LeaderEpoch) {
-        let topic = self.image().topic_by_id(&update.topic_id);
-        let Some(mut partition) = topic.and_then(|it| it.partition(update.partition)).cloned()
-        else {
-            return;
-        };
-        partition.leader_epoch = epoch;
-        partition.partition_epoch = partition.partition_epoch.saturating_add(1);
-        for record in partition.to_records(update.topic_id, update.partition) {
-            self.write(record);
-        }
     }
 
     /// Notes that the leader lacks the `missing` offsets. Returns a replica that may have them, or

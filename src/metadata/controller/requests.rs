@@ -316,7 +316,8 @@ pub struct Heartbeat {
     pub wants_to_stop: bool,
 }
 
-/// A requested ISR change for one partition.
+/// A requested ISR change for one partition. With an empty ISR, a replica instead asks to raise the
+/// leader epoch to `leader_epoch`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IsrChange {
     pub topic_id: TopicId,

@@ -471,3 +471,25 @@ fn a_replica_can_leave_the_isr_only_while_min_isr_is_met() {
     assert!(alter_isr(&mut cluster, 2, alone).is_ok());
     assert_eq!(leader(&cluster), BrokerId(2));
 }
+
+#[test]
+fn only_a_replica_with_current_metadata_skips_epochs_and_the_isr_is_kept() {
+    let mut cluster = Cluster::of(3);
+    cluster.topic(assigned_topic("t", &[1, 2], false));
+    let current = isr_change(&cluster, &[]);
+    let skip = |epoch| IsrChange {
+        leader_epoch: LeaderEpoch(epoch),
+        ..current.clone()
+    };
+    for (broker, epoch) in [(3, 500), (1, i32::MAX)] {
+        let result = alter_isr(&mut cluster, broker, skip(epoch));
+        assert!(matches!(result, Err(Refusal::InvalidRequest(_))));
+    }
+    let state = alter_isr(&mut cluster, 1, skip(500)).unwrap();
+    assert_eq!(state, "[BrokerId(1), BrokerId(2)] epoch 1");
+    for epoch in [500, 600] {
+        let result = alter_isr(&mut cluster, 1, skip(epoch));
+        assert!(matches!(result, Err(Refusal::InvalidUpdateVersion(_))));
+    }
+    assert_eq!(isr_change(&cluster, &[]).leader_epoch, LeaderEpoch(500));
+}

@@ -325,3 +325,33 @@ fn a_replica_that_restarts_beyond_its_log_after_an_unclean_election_saves_its_re
         assert!(segment_bytes(&cluster.nodes[0], "/truncated/letters-0.0-101.") > RECORDS * 1000);
     });
 }
+
+/// Gives the first batch and the epoch checkpoint a leader epoch that the metadata has not reached.
+fn raise_log_epoch(node: &Node, epoch: i32) {
+    let (path, _) = logs(node).pop_first().unwrap();
+    let mut content = node.files().remove(&path).unwrap();
+    content[12..16].copy_from_slice(&epoch.to_be_bytes());
+    node.write_file(&path, &content);
+    let checkpoint = path.with_file_name("leader-epoch-checkpoint");
+    node.write_file(&checkpoint, format!("0\n1\n{epoch} 0\n").as_bytes());
+}
+
+#[test]
+fn the_leader_epoch_skips_the_epochs_of_a_log_that_is_ahead_of_the_metadata() {
+    // All replicas, or only a follower. The controller refuses to skip the last epoch.
+    for (changed, epoch) in [(0..3, 700), (2..3, 700), (0..3, i32::MAX)] {
+        Simulation::run(1, async |simulation| {
+            let mut cluster = Cluster::with_replicas(simulation, &[1, 2, 3]).await;
+            for node in &mut cluster.nodes[changed.clone()] {
+                node.kill().await;
+                raise_log_epoch(node, epoch);
+            }
+            cluster.restart_after(|_| {}).await;
+            let partition = cluster.partition();
+            assert_eq!(cluster.served().await, Some(RECORDS));
+            assert_eq!(partition.leader_epoch.0 > 700, epoch == 700);
+            assert_eq!(partition.isr.len(), 3);
+            assert!(logs(&cluster.nodes[0]) == logs(&cluster.nodes[2]));
+        });
+    }
+}
