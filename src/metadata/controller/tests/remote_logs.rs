@@ -107,7 +107,7 @@ fn only_the_current_leader_commits() {
 }
 
 #[test]
-fn a_manifest_from_after_a_quorum_recovery_raises_the_leader_epoch_to_its_own() {
+fn a_manifest_from_after_a_quorum_recovery_raises_the_leader_epoch_beyond_its_own() {
     let mut cluster = with_store();
     create(&mut cluster, &[TIERED]).unwrap();
     let before = cluster.image().topic("t").unwrap().partitions[0].clone();
@@ -129,7 +129,7 @@ fn a_manifest_from_after_a_quorum_recovery_raises_the_leader_epoch_to_its_own() 
     };
     assert!(is_accepted(&mut cluster, update));
     let after = cluster.image().topic("t").unwrap().partitions[0].clone();
-    assert_eq!(after.leader_epoch, next.leader_epoch);
+    assert_eq!(after.leader_epoch, LeaderEpoch(110_001));
     assert_eq!(after.partition_epoch, before.partition_epoch + 1);
     assert_eq!((after.leader, after.isr), (before.leader, before.isr));
     assert_eq!(remote(&cluster).manifest, Some(next));
