@@ -10,7 +10,7 @@ pub mod config_cache;
 mod consumer_watches;
 pub mod delayed_fetch;
 mod delayed_fetches;
-mod epoch_skip;
+pub(crate) mod epoch_skip;
 mod follower;
 pub mod host;
 pub mod isr_changes;
@@ -127,6 +127,8 @@ pub struct PartitionActor {
     /// `Some` if the topic is tiered, or may still have objects in the store.
     tiered: Option<Box<Tiered>>,
     awaited_skip: Option<Box<AwaitedSkip>>,
+    /// The partition epoch in which a higher leader epoch was last requested.
+    skip_requested_in: Option<i32>,
     timer: DeadlineTimer,
     _watch: PanicWatch,
 }
@@ -190,6 +192,7 @@ impl PartitionActor {
             tiering: parts.tiering,
             tiered: None,
             awaited_skip: None,
+            skip_requested_in: None,
             timer: DeadlineTimer::default(),
             _watch: parts.watch,
         };

@@ -8,7 +8,7 @@
 
 use crate::image::Image;
 use crate::records::MetadataRecord;
-use milena_wire::model::{BrokerId, Timestamp};
+use milena_wire::model::{BrokerId, LeaderEpoch, Timestamp};
 
 /// The leader epochs and partition epochs that each partition skips at least.
 const EPOCH_GAP: i32 = 100_000;
@@ -21,6 +21,12 @@ const PRODUCER_IDS_PER_EPOCH: i64 = 1_000_000;
 /// A wrong clock must not use up the leader epochs.
 const EPOCH_FLOOR_MAX: i64 = 2_000_000_000;
 
+/// Returns the epoch to which a partition skips once `found` turns out to have been used. It leaves
+/// a margin, because other replicas may have records of later epochs.
+pub fn epoch_beyond(found: LeaderEpoch) -> LeaderEpoch {
+    LeaderEpoch(found.0.saturating_add(EPOCH_GAP / 10))
+}
+
 /// Returns the seconds since the start of 2026, or 0 for an earlier time.
 pub fn seconds_since_2026(time: Timestamp) -> i64 {
     (time.0 / 1_000 - 1_767_225_600).max(0)
@@ -30,6 +36,14 @@ pub fn seconds_since_2026(time: Timestamp) -> i64 {
 fn epoch_floor(image: &Image, now: Timestamp) -> i32 {
     let recoveries = (image.version / INDEX_GAP + 1) as i64;
     (recoveries * i64::from(EPOCH_GAP) + seconds_since_2026(now)).min(EPOCH_FLOOR_MAX) as i32
+}
+
+/// Returns the leader epoch after a recovery. Above the floor, it still varies with the time.
+fn recovered_epoch(epoch: i32, floor: i32) -> i32 {
+    match epoch.saturating_add(EPOCH_GAP) {
+        skipped if skipped > floor => skipped.saturating_add(floor % EPOCH_GAP),
+        _ => floor,
+    }
 }
 
 /// Returns the leader epoch of a new partition, which is 0 until the first recovery.
@@ -66,7 +80,7 @@ pub fn recovered_records(image: &Image, now: Timestamp) -> Vec<MetadataRecord> {
                 ..
             } => {
                 *leader = BrokerId::NONE;
-                *leader_epoch = leader_epoch.saturating_add(EPOCH_GAP).max(floor);
+                *leader_epoch = recovered_epoch(*leader_epoch, floor);
                 *partition_epoch = partition_epoch.saturating_add(EPOCH_GAP);
             }
             _ => {}
@@ -78,4 +92,15 @@ pub fn recovered_records(image: &Image, now: Timestamp) -> Vec<MetadataRecord> {
     };
     records.extend(image.brokers.keys().map(fence));
     records
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_recoveries_differ_for_a_partition_that_has_skipped_beyond_the_floor() {
+        let [first, second] = [300_000, 300_060].map(|floor| recovered_epoch(900_000, floor));
+        assert_eq!((first, second), (1_000_000, 1_000_060));
+    }
 }

@@ -9,13 +9,37 @@ use actix::prelude::*;
 
 use super::PartitionActor;
 use super::isr_changes::AlterIsr;
+use super::lookup::find;
+use super::messages::PartitionRequest;
 use super::tiered::without_leader;
+use milena_metadata::recovery::epoch_beyond;
 use milena_replication::{Assignment, IsrChange, Leadership, PartitionConfig, Role};
 use milena_storage::LogReader;
 use milena_wire::model::{BrokerId, LeaderEpoch};
 
-/// The epochs that are skipped beyond the log, because other replicas may have later ones.
-const MARGIN: i32 = 10_000;
+/// Reports a leader epoch that is stored outside the log, so that it is skipped too. The controller
+/// ignores the request if this broker's metadata is merely outdated.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct SkipEpoch(pub(crate) LeaderEpoch);
+
+impl PartitionRequest for SkipEpoch {
+    fn refuse(self) {}
+}
+
+impl Handler<SkipEpoch> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, SkipEpoch(used): SkipEpoch, ctx: &mut Context<Self>) {
+        let image = self.latest_image.load_full();
+        if let Some((_, partition)) = find(&image, &self.key)
+            && partition.leader_epoch < used
+            && self.skip_requested_in != Some(partition.partition_epoch)
+        {
+            self.request_skip(used, partition.partition_epoch, ctx);
+        }
+    }
+}
 
 /// A leadership that waits for the controller.
 pub(super) struct AwaitedSkip {
@@ -46,24 +70,29 @@ impl PartitionActor {
         let Some(last) = epoch_ahead(&self.reader, &assignment).filter(|_| may_ask) else {
             return assignment;
         };
-        log::info!(
-            "{}: requesting a higher leader epoch than {epoch}, because the log has epoch {last}",
-            self.name
-        );
-        let change = IsrChange {
-            leader_epoch: LeaderEpoch(last.0.saturating_add(MARGIN)),
-            partition_epoch: assignment.partition_epoch,
-            isr: Vec::new(),
-        };
-        let change = AlterIsr::new(self.key, change, ctx.address().recipient());
-        // The channel closes only when the broker stops.
-        let _ = self.isr_changes.send(change);
+        self.request_skip(last, assignment.partition_epoch, ctx);
         if assignment.leader != self.partition.broker() {
             return assignment;
         }
         let waiting = without_leader(assignment.clone());
         self.awaited_skip = Some(Box::new(AwaitedSkip { assignment, config }));
         waiting
+    }
+
+    fn request_skip(&mut self, used: LeaderEpoch, partition_epoch: i32, ctx: &mut Context<Self>) {
+        log::info!(
+            "{}: requesting a higher leader epoch, because stored data has epoch {used}",
+            self.name
+        );
+        self.skip_requested_in = Some(partition_epoch);
+        let change = IsrChange {
+            leader_epoch: epoch_beyond(used),
+            partition_epoch,
+            isr: Vec::new(),
+        };
+        let change = AlterIsr::new(self.key, change, ctx.address().recipient());
+        // The channel closes only when the broker stops.
+        let _ = self.isr_changes.send(change);
     }
 
     /// Leads without the skip, so that a controller of an earlier release causes no outage.

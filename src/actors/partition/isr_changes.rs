@@ -38,6 +38,8 @@ pub type IsrChanges = mpsc::UnboundedSender<AlterIsr>;
 #[rtype(result = "()")]
 pub struct IsrRefused {
     partition_epoch: i32,
+    /// Whether the request was for a higher leader epoch. An ISR change may be in flight beside it.
+    is_epoch_skip: bool,
 }
 
 impl AlterIsr {
@@ -63,11 +65,13 @@ impl Handler<IsrRefused> for PartitionActor {
 
     fn handle(&mut self, refused: IsrRefused, ctx: &mut Context<Self>) {
         let epoch = refused.partition_epoch;
+        if refused.is_epoch_skip {
+            return self.handle_skip_refused(epoch, ctx);
+        }
         let now = self.clock.now();
         self.partition
             .handle_isr_refused(epoch, now, &mut self.effects);
         self.apply_effects(ctx);
-        self.handle_skip_refused(epoch, ctx);
     }
 }
 
@@ -119,15 +123,19 @@ pub async fn send_isr_changes(
 /// Whether a change must be retried. Notifies the partition of a definite rejection. Any other
 /// error means that the controller has newer state, which arrives with the metadata.
 fn must_retry(pending: &AlterIsr, refusal: Option<Refusal>) -> bool {
+    let is_epoch_skip = pending.change.isr.is_empty();
     match refusal {
         // The controller is behind the leader's metadata. An earlier release also rejects an epoch
         // skip with this error.
-        Some(Refusal::NotController(_)) if !pending.change.isr.is_empty() => return true,
+        Some(Refusal::NotController(_)) if !is_epoch_skip => return true,
         Some(
             Refusal::NotController(_) | Refusal::IneligibleReplica(_) | Refusal::InvalidRequest(_),
         ) => {
             let partition_epoch = pending.change.partition_epoch;
-            pending.leader.do_send(IsrRefused { partition_epoch });
+            pending.leader.do_send(IsrRefused {
+                partition_epoch,
+                is_epoch_skip,
+            });
         }
         _ => {}
     }

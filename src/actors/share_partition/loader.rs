@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::context::{Identity, RETRY_BACKOFF, ShareContext};
+use crate::partition::epoch_skip::SkipEpoch;
 use crate::partition::lookup::{find, tiered_log};
 use crate::partition::messages::View;
 use milena_storage::StorageError;
@@ -60,6 +61,9 @@ pub(super) async fn load(
                 if let LoadError::State(error) = error
                     && let Some(code) = fencing_code(error)
                 {
+                    if code == ErrorCode::FencedLeaderEpoch {
+                        skip_stored_epoch(context, identity).await;
+                    }
                     return Err(code);
                 }
                 context.warnings.warn(format_args!(
@@ -81,6 +85,17 @@ pub(super) async fn load(
             )),
         }
         tokio::time::sleep(RETRY_BACKOFF).await;
+    }
+}
+
+/// Reports the state's leader epoch to the partition. If a quorum recovery has lost that epoch, it
+/// would fence every leader.
+async fn skip_stored_epoch(context: &ShareContext, identity: &Identity) {
+    let parts = &context.parts;
+    // After a failure, the next fetch tries again.
+    if let Ok(stored) = parts.state.read_summary(identity.key.clone()).await {
+        let skip = SkipEpoch(stored.leader_epoch);
+        parts.partitions.send(vec![(identity.partition(), skip)]);
     }
 }
 

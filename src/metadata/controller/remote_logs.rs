@@ -14,16 +14,14 @@ use super::requests::RemoteLogUpdate;
 use crate::effective_config::EffectiveConfig;
 use crate::image::{ConfigValues, PartitionImage, TopicImage};
 use crate::records::MetadataRecord;
+use crate::recovery::epoch_beyond;
 use crate::refusal::Refusal;
 use crate::topic_settings::{TopicSettings, is_tiered};
 use milena_settings::key;
-use milena_wire::model::{BrokerId, LeaderEpoch, Offset, RemoteLogChange, TopicId, is_internal};
+use milena_wire::model::{BrokerId, Offset, RemoteLogChange, TopicId, is_internal};
 
 /// The value of a local retention key that follows the total retention.
 const SAME_AS_TOTAL: i64 = -2;
-/// The leader epochs that are skipped beyond an adopted manifest. Another replica may have records
-/// of the manifest's epoch, or of later ones, that were never uploaded.
-const ADOPTION_EPOCH_MARGIN: i32 = 10_000;
 
 /// The partitions whose leaders lack the records after the end of the tier. It is not persisted.
 #[derive(Debug, Default)]
@@ -118,11 +116,8 @@ impl Planner<'_, '_> {
         if let Some(manifest) = after.manifest
             && manifest.leader_epoch > update.leader_epoch
         {
-            let epoch = manifest
-                .leader_epoch
-                .0
-                .saturating_add(ADOPTION_EPOCH_MARGIN);
-            self.skip_to_epoch(update.topic_id, update.partition, LeaderEpoch(epoch));
+            let epoch = epoch_beyond(manifest.leader_epoch);
+            self.skip_to_epoch(update.topic_id, update.partition, epoch);
         }
         Ok(())
     }

@@ -16,7 +16,11 @@ use crate::simulation::{Node, Simulation};
 use milena_config::ServerConfig;
 use milena_storage::log_dir::UPGRADE_EPOCHS_FILE;
 use milena_tier::{SeededStore, StoreFaults};
+use milena_wire::message;
 use milena_wire::model::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
+use milena_wire::protocol::messages::{
+    ReadShareGroupStateRequest, read_share_group_state_request as read_state, wire_uuid,
+};
 
 /// The broker with the only replica of the topic.
 const LEADER: i32 = 1;
@@ -361,5 +365,28 @@ fn a_group_at_the_end_of_the_tier_continues_without_the_store() {
             ..StoreFaults::default()
         });
         assert_eq!(drain(&scenario, jobs).await, [3]);
+    });
+}
+
+#[test]
+fn delivery_continues_if_the_state_has_a_leader_epoch_that_the_metadata_has_lost() {
+    Simulation::run(1, async |simulation| {
+        let (mut scenario, jobs) = start(&simulation).await;
+        produce(&scenario, jobs, &[1]).await;
+        assert_eq!(drain(&scenario, jobs).await, [1]);
+        let request = message!(ReadShareGroupStateRequest {
+            group_id: requests::GROUP.into(),
+            topics: vec![message!(read_state::ReadStateData {
+                topic_id: wire_uuid(jobs.id),
+                partitions: vec![message!(read_state::PartitionData { leader_epoch: 700 })],
+            })],
+        });
+        let lost_leader = Client::of(&simulation, "leader", &host(COORDINATOR), 9092);
+        let response = lost_leader.send(request).await.unwrap();
+        assert_eq!(response.results[0].partitions[0].error_code, 0);
+        scenario.stop().await;
+        scenario.start(config).await;
+        produce(&scenario, jobs, &[2]).await;
+        assert_eq!(drain(&scenario, jobs).await, [2]);
     });
 }
