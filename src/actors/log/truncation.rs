@@ -24,6 +24,8 @@ pub(super) fn truncate(
     high_watermark: Offset,
     now: Timestamp,
 ) -> Result<Vec<DeletedFiles>, StorageError> {
+    // Otherwise every retry on a full disk would save the records again.
+    log.prepare_truncation(offset)?;
     let is_committed = offset.max(log.log_start_offset()) < high_watermark;
     if let Some(records) = describe(log, device, offset, is_committed, now) {
         save(log, device, offset, records)?;

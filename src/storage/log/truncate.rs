@@ -46,6 +46,20 @@ impl Log {
         self.note_interruption(cut)
     }
 
+    /// Performs the step of [`Self::truncate_to`] that needs space, and removes no records.
+    ///
+    /// # Errors
+    /// See [`Self::truncate_to`].
+    #[doc(hidden)]
+    pub fn prepare_truncation(&mut self, offset: Offset) -> Result<(), StorageError> {
+        self.refuse_if_poisoned()?;
+        let first = self.shared.view().segments.first().map(|s| s.base_offset);
+        if first.is_some_and(|first| (first..self.log_end_offset).contains(&offset)) {
+            self.finish_active()?;
+        }
+        Ok(())
+    }
+
     /// Saves the batches that [`Self::truncate_to`] would remove as segment files in `target`, a
     /// new directory two levels below the log directory. They are durable when this returns.
     ///

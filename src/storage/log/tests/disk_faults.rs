@@ -216,6 +216,19 @@ fn truncation_that_lacks_space_for_the_indexes_changes_nothing_and_can_be_repeat
     assert_eq!(values(&log), ["a", "c"]);
 }
 
+#[test]
+fn a_prepared_truncation_needs_no_space() {
+    let (disk, mut log) = failing(small());
+    for value in ["a", "b"] {
+        append(&mut log, value).unwrap();
+    }
+    log.prepare_truncation(Offset(1)).unwrap();
+    assert_eq!(values(&log), ["a", "b"]);
+    disk.keep_full();
+    log.truncate_to(Offset(1), NOW).unwrap();
+    assert_eq!(values(&log), ["a"]);
+}
+
 /// Appends a transaction of one record, and aborts it.
 fn append_aborted(log: &mut Log) {
     let builder = BatchBuilder::new().producer(ProducerId(7), ProducerEpoch(0), 0);
