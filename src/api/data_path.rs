@@ -62,6 +62,12 @@ pub(crate) struct CopyBudget {
 }
 
 impl CopyBudget {
+    /// Copies every range.
+    pub(crate) const UNLIMITED: CopyBudget = CopyBudget {
+        sendfile_bytes_min: usize::MAX,
+        left: usize::MAX,
+    };
+
     /// Returns whether a range is copied, and counts it if so.
     pub(crate) fn take(&mut self, bytes: usize) -> bool {
         let is_copied = bytes < self.sendfile_bytes_min && bytes <= self.left;
@@ -163,10 +169,7 @@ impl DataPath {
     /// all records, so that it keeps no file open. The limit on unread responses bounds that memory.
     pub(crate) fn copy_budget(&self) -> CopyBudget {
         if self.cold_reads.files.are_scarce() {
-            return CopyBudget {
-                sendfile_bytes_min: usize::MAX,
-                left: usize::MAX,
-            };
+            return CopyBudget::UNLIMITED;
         }
         let is_scarce = self.waiting.is_scarce();
         CopyBudget {

@@ -24,6 +24,8 @@ use milena_wire::record::batches;
 const STORAGE_ERROR_FROM: i16 = 6;
 /// The usual size of the fields of a response, or of one of its partitions.
 const HEADER_BYTES: usize = 64;
+/// The largest encoding of an aborted transaction.
+const ABORTED_BYTES: usize = 17;
 
 /// The header fields of the request that the response depends on.
 #[derive(Debug, Clone, Copy)]
@@ -137,7 +139,16 @@ pub(super) fn encode(
 fn buffer_bytes(included: &[(&TopicKey, i32, &PartitionRead)], mut copies: CopyBudget) -> usize {
     let lengths = included.iter().map(|(_, _, found)| found.bytes());
     let copied: usize = lengths.filter(|length| copies.take(*length)).sum();
-    copied + HEADER_BYTES * (included.len() + 2)
+    let lists = included.iter().filter_map(|(.., it)| it.aborted.as_ref());
+    let aborted: usize = lists.map(Vec::len).sum();
+    let names: usize = included
+        .chunk_by(|a, b| a.0 == b.0)
+        .map(|run| match run[0].0 {
+            TopicKey::Name(name) => name.as_str().len(),
+            TopicKey::Id(_) => 0,
+        })
+        .sum();
+    copied + names + ABORTED_BYTES * aborted + HEADER_BYTES * (included.len() + 2)
 }
 
 /// Charges the response to the client's quotas and returns its throttle time.
@@ -247,6 +258,32 @@ fn read(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use milena_wire::model::{Offset, ProducerId};
+    use milena_wire::protocol::fetch::AbortedTransaction;
+
+    #[test]
+    fn the_buffer_has_room_for_topic_names_and_aborted_transactions() {
+        let topic = TopicKey::Name("t".repeat(249).into());
+        let aborted = AbortedTransaction {
+            producer_id: ProducerId(7),
+            first_offset: Offset(0),
+        };
+        let mut found = PartitionRead::failed(ErrorCode::None);
+        found.aborted = Some(vec![aborted; 1_000]);
+        let mut copies = CopyBudget::UNLIMITED;
+        let estimate = buffer_bytes(&[(&topic, 0, &found)], copies.clone());
+        let identity = Identity {
+            correlation_id: 1,
+            api_version: 12,
+        };
+        let mut buffer = BytesMut::new();
+        let mut encoder =
+            FetchEncoder::new(&mut buffer, 1, 12, (ErrorCode::None, 0), 0, 1).unwrap();
+        encoder.topic(&topic, 1).unwrap();
+        write(&mut encoder, identity, 0, &found, &mut copies).unwrap();
+        let length = encoder.len();
+        assert!((length..length + 3 * HEADER_BYTES).contains(&estimate));
+    }
 
     #[test]
     fn old_clients_get_not_leader_in_place_of_a_storage_error() {
