@@ -8,7 +8,7 @@ mod gauges;
 mod metadata;
 pub mod requests;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use actix::dev::ToEnvelope;
@@ -41,6 +41,8 @@ pub struct PartitionHost {
     pending: HashMap<PartitionKey, PendingPartition>,
     /// The number of deletion batches in progress.
     deletions: usize,
+    /// The offline partitions for which another attempt to open the log is scheduled.
+    retries: HashSet<PartitionKey>,
     opener: PartitionOpener,
     host_index: HostIndex,
     /// The newest image that this host has received.
@@ -94,6 +96,7 @@ impl PartitionHost {
             partitions: HashMap::new(),
             pending: HashMap::new(),
             deletions: 0,
+            retries: HashSet::new(),
             gauges: HostGauges::new(&opener.metrics),
             replicas: ReplicaGauges::new(&opener.metrics.replication),
             opener,

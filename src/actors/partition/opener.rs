@@ -92,6 +92,8 @@ pub(super) struct Opened {
     pub(super) name: TopicPartition,
     /// `None` if the partition is offline.
     pub(super) hosted: Option<HostedPartition>,
+    /// Whether it is offline because of a transient error, such as a full disk.
+    pub(super) is_retriable: bool,
 }
 
 /// The plan for opening a batch of partitions.
@@ -262,11 +264,18 @@ impl PartitionOpener {
         names
             .into_iter()
             .map(|(key, name)| {
-                let hosted = opened.remove(&key);
+                let result = opened.remove(&key);
+                let is_retriable = matches!(&result, Some(Err(error)) if error.is_passing());
+                let hosted = result.and_then(Result::ok);
                 if hosted.is_none() {
                     dirs.release(&name);
                 }
-                Opened { key, name, hosted }
+                Opened {
+                    key,
+                    name,
+                    hosted,
+                    is_retriable,
+                }
             })
             .collect()
     }
@@ -355,12 +364,12 @@ impl PartitionOpener {
         &self,
         dir: Arc<LogDir>,
         sites: Vec<PartitionSite>,
-    ) -> HashMap<PartitionKey, HostedPartition> {
+    ) -> HashMap<PartitionKey, Result<HostedPartition, StorageError>> {
         let job = move || -> Vec<_> {
             let open = |mut site: PartitionSite| {
                 let log = panic::catch_unwind(AssertUnwindSafe(|| {
                     site.log.settle_duplicates()?;
-                    site.log.open()
+                    site.log.open().inspect_err(|it| site.log.defer_check(it))
                 }));
                 site.log.note_done(matches!(log, Ok(Ok(_))));
                 (site, log)
@@ -396,7 +405,7 @@ impl PartitionOpener {
                     if was_lost || site.recorded != directory {
                         placed.push((site.key, directory));
                     }
-                    opened.insert(site.key, self.start_actors(site, log, high_watermark));
+                    opened.insert(site.key, Ok(self.start_actors(site, log, high_watermark)));
                 }
                 Err(error) => {
                     log::error!("{} is offline: {error}", site.log.name);
@@ -410,6 +419,7 @@ impl PartitionOpener {
                     } else if site.assignment.replicas.len() > 1 {
                         placed.push((site.key, LOST_DIRECTORY));
                     }
+                    opened.insert(site.key, Err(error));
                 }
             }
         }

@@ -62,6 +62,14 @@ impl LogLoader {
         }
     }
 
+    /// Keeps the check in force for a later attempt, if a transient error has prevented the opening
+    /// at startup.
+    pub(crate) fn defer_check(&self, error: &StorageError) {
+        if error.is_passing() && !self.dir.startup.has_ended() {
+            self.dir.startup.lost().insert(self.key());
+        }
+    }
+
     /// Returns the checkpointed recovery point and high watermark. For a partition created after
     /// startup they would belong to an earlier topic of the same name, so they are zero.
     fn checkpointed(&self) -> (Offset, Offset) {

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix::prelude::*;
 
@@ -22,6 +23,9 @@ use crate::partition::replica_gauges::ReplicaState;
 use crate::runtime::unfinished::Unfinished;
 use milena_metadata::{Delta, Image, PartitionImage, ResourceKind, TopicImage};
 use milena_wire::model::{DirectoryId, TopicPartition, Uuid};
+
+/// The delay before a log is opened again after a transient error. Each attempt repeats recovery.
+const OPEN_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// A partition whose log is being opened, or is waiting for its name to become free.
 pub(super) struct PendingPartition {
@@ -54,6 +58,30 @@ impl Handler<MetadataChanged> for PartitionHost {
         let new = self.update_partitions(self.changed(delta, image), image);
         self.open(new, image, std::slice::from_ref(&changed.unfinished), ctx);
         self.gauges.publish(self.partitions.len());
+    }
+}
+
+/// Opens a partition again, if it is still assigned and offline.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct RetryOpen(PartitionKey);
+
+impl Handler<RetryOpen> for PartitionHost {
+    type Result = ();
+
+    fn handle(&mut self, RetryOpen(key): RetryOpen, ctx: &mut Context<Self>) {
+        self.retries.remove(&key);
+        if !self.partitions.contains_key(&key) && !self.pending.contains_key(&key) {
+            self.open_if_wanted(key, &[], ctx);
+        }
+    }
+}
+
+/// Sends [`RetryOpen`] after a delay. A timer of the host would keep it alive at shutdown.
+async fn retry_later(host: actix::WeakAddr<PartitionHost>, key: PartitionKey) {
+    tokio::time::sleep(OPEN_RETRY_DELAY).await;
+    if let Some(host) = host.upgrade() {
+        host.do_send(RetryOpen(key));
     }
 }
 
@@ -226,7 +254,12 @@ impl PartitionHost {
 
     /// Handles the result of opening a partition's log.
     fn handle_opened(&mut self, opened: Opened, ctx: &mut Context<Self>) {
-        let Opened { key, name, hosted } = opened;
+        let Opened {
+            key,
+            name,
+            hosted,
+            is_retriable,
+        } = opened;
         let Some(PendingPartition { change, awaited }) = self.pending.remove(&key) else {
             return;
         };
@@ -238,6 +271,9 @@ impl PartitionHost {
             return self.open_if_wanted(key, &awaited, ctx);
         }
         let Some(mut hosted) = hosted else {
+            if is_retriable && self.retries.insert(key) {
+                actix_rt::spawn(retry_later(ctx.address().downgrade(), key));
+            }
             return self.gauges.add_offline([key]);
         };
         if hosted.dir().device.is_offline() {

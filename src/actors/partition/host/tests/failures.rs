@@ -12,7 +12,7 @@ use crate::log::LogActor;
 use crate::log::device::DirectoryFailed;
 use crate::log_dir::assignment::ReplicasPlaced;
 use milena_metadata::MetadataRecord;
-use milena_storage::disk::{Call, FaultyDisk, MemoryDisk};
+use milena_storage::disk::{Call, FaultyDisk, MemoryDisk, OpenMode};
 use milena_wire::model::{BrokerId, DirectoryId, LOST_DIRECTORY, Offset};
 
 fn faulty() -> FaultyDisk {
@@ -85,6 +85,28 @@ async fn a_log_opens_after_a_crash_without_any_space_and_serves_its_readers() {
     let path = format!("{DIRECTORY}/t-0/leader-epoch-checkpoint");
     let epochs = fixture.disk.read_file(Path::new(&path), 1000).unwrap();
     assert_eq!(String::from_utf8(epochs).unwrap(), "0\n2\n0 0\n1 1\n");
+}
+
+#[actix::test]
+async fn a_log_whose_recovery_needs_space_opens_once_there_is_some() {
+    tokio::time::pause();
+    let disk = faulty();
+    let records = topic("t", 1, &[("flush.messages", "1")]);
+    let fixture = Fixture::start(Arc::new(disk.clone()), &records).await;
+    assert_eq!(fixture.write(1, "a").await, Ok(0));
+    fixture.dir.logs.write_checkpoints(false).unwrap();
+    // A log that ends below its recovery point must rewrite the checkpoint.
+    let path = format!("{DIRECTORY}/t-0/00000000000000000000.log");
+    let segment = fixture.disk.open(Path::new(&path), OpenMode::Write);
+    drop(fixture);
+    segment.unwrap().truncate(0).unwrap();
+    disk.limit_space(Some(0));
+    let fixture = Fixture::start(Arc::new(disk.clone()), &records).await;
+    assert_eq!(fixture.metrics.partitions_offline.get(), 1);
+    disk.limit_space(None);
+    tokio::time::sleep(std::time::Duration::from_secs(31)).await;
+    assert_eq!(fixture.metrics.partitions_offline.get(), 0);
+    fixture.write(1, "b").await.unwrap();
 }
 
 /// Writes `count` records, simulates a power failure, and returns the records after a restart.
