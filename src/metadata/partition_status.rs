@@ -22,6 +22,7 @@ enum Fault {
     Unresponsive,
     OfflineDirectory,
     Full,
+    Unopened,
     Unregistered,
     Unverified,
     Lagging,
@@ -35,6 +36,7 @@ impl Fault {
             Fault::Unresponsive => "does not respond",
             Fault::OfflineDirectory => "has its replica in an offline log directory",
             Fault::Full => "has its replica on a full disk",
+            Fault::Unopened => "could not open its log",
             Fault::Unregistered => "is not registered",
             Fault::Unverified => "may have lost records in a power loss or a disk failure",
             Fault::Lagging => "is lagging",
@@ -58,6 +60,9 @@ impl Fault {
             Fault::Full => format!(
                 "free space on the disk of {brokers}, or enlarge it; writes resume automatically"
             ),
+            Fault::Unopened => {
+                format!("search the log of {brokers} for `is offline`, which gives the reason")
+            }
             Fault::Unregistered => format!("start {brokers}, or reassign the partition"),
             Fault::Unverified => format!(
                 "the controller compares the log of {brokers} with the other replicas and elects the most complete, when all are up or after milena.unclean.recovery.wait.ms"
@@ -151,6 +156,10 @@ fn fault(
     });
     if let Some(full) = full {
         return Some((Fault::Full, format!(" ({})", shown(&full.path))));
+    }
+    let is_unopened = |it: &BrokerStatus| it.replica.is_none() && !it.unopened.is_empty();
+    if id == partition.leader && status_of(id).is_some_and(is_unopened) {
+        return plain(Fault::Unopened);
     }
     if partition.unverified_isr_member() == Some(id) {
         return plain(Fault::Unverified);

@@ -116,6 +116,10 @@ impl PartitionCounts {
             for (index, partition) in topic.partitions.iter().enumerate() {
                 let min_isr = partition.required_isr(min_isr).max(1);
                 let name = (&*topic.name, index);
+                let leader = facts.brokers.get(&partition.leader);
+                if leader.is_some_and(|it| it.has_not_opened(name)) {
+                    counts.offline.add(name);
+                }
                 counts.add(name, partition, min_isr);
                 if partition.leader != BrokerId::NONE {
                     counts.add_dependencies(facts, name, partition, min_isr);

@@ -87,6 +87,16 @@ pub struct BrokerStatus {
     pub registry: Option<Result<(), String>>,
     /// Its version and commit.
     pub version: Option<String>,
+    /// The partitions that it should lead but could not open, by topic. The list is limited.
+    pub unopened: BTreeMap<String, Vec<i32>>,
+}
+
+impl BrokerStatus {
+    /// Whether the broker should lead this partition, but could not open its log.
+    pub fn has_not_opened(&self, (topic, index): (&str, usize)) -> bool {
+        let mut indexes = self.unopened.get(topic).into_iter().flatten();
+        indexes.any(|it| usize::try_from(*it) == Ok(index))
+    }
 }
 
 /// The state of one log directory, or of a stalled metadata directory.

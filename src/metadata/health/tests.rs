@@ -76,6 +76,7 @@ impl Cluster {
             }),
             silent_followers: Vec::new(),
             registry: None,
+            unopened: BTreeMap::new(),
         };
         self.brokers.insert(id, status);
         self.set_voter(id.0, 0, 0);
@@ -315,6 +316,19 @@ fn an_isr_member_that_does_not_fetch_does_not_make_another_safe_to_stop() {
     let mut cluster = Cluster::new(&[(ALL, ALL)]);
     cluster.status(1).silent_followers = ids(&[3]);
     assert_eq!(cluster.blockers(), ["under-min-isr", "under-min-isr", ""]);
+}
+
+#[test]
+fn a_partition_whose_leader_could_not_open_its_log_is_offline() {
+    let mut cluster = Cluster::new(&[(ALL, ALL)]);
+    cluster.status(1).replica = None;
+    cluster.status(1).unopened.insert("t".to_owned(), vec![0]);
+    assert_eq!(cluster.problems(), ["offline"]);
+    assert!(
+        cluster
+            .explain()
+            .contains("broker 1 could not open its log")
+    );
 }
 
 #[test]
