@@ -23,7 +23,8 @@ fn exact_number(digits: &str, kind: Option<&Kind>) -> Option<Number> {
         other => other.cloned(),
     };
     let double = || digits.parse::<f64>().ok();
-    let integer = digits.parse().ok();
+    let whole = digits.trim_end_matches('0').strip_suffix('.');
+    let integer = whole.unwrap_or(digits).parse().ok();
     match kind {
         Some(Kind::Float) => Number::from_f64(digits.parse::<f32>().ok()?.into()),
         // The library would clamp a double that is just out of range.
@@ -32,7 +33,9 @@ fn exact_number(digits: &str, kind: Option<&Kind>) -> Option<Number> {
         {
             Number::from_i128(integer.unwrap_or(double()? as i128))
         }
-        _ => integer
+        _ => digits
+            .parse()
+            .ok()
             .and_then(Number::from_i128)
             .or_else(|| Number::from_f64(double()?)),
     }
