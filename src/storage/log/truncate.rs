@@ -30,7 +30,7 @@ impl Log {
         offset: Offset,
         now: Timestamp,
     ) -> Result<Vec<DeletedFiles>, StorageError> {
-        self.refuse_if_poisoned()?;
+        self.prepare_truncation(offset)?;
         if offset >= self.log_end_offset {
             // The next leader does not know an epoch in which this broker led but wrote nothing.
             self.forget_epochs_without_batches();
@@ -40,8 +40,6 @@ impl Log {
         if first.is_none_or(|first| offset < first) {
             return self.truncate_fully(offset);
         }
-        // Only this step needs space.
-        self.finish_active()?;
         let cut = self.cut(offset, now);
         self.note_interruption(cut)
     }
