@@ -8,7 +8,7 @@
 //! time. Invariants:
 //! - Within a state epoch, the start offset never decreases and a finished record never becomes
 //!   available again, unless the partition's log was truncated.
-//! - A deletion leaves its state epoch behind for an hour, so that a recreated group cannot reuse an
+//! - A deletion leaves its state epoch behind for a while, so that a recreated group cannot reuse an
 //!   epoch. After that, the group's clock ensures it (`group::share::state_work`).
 
 mod batches;
@@ -40,6 +40,8 @@ const BATCHES_MAX: usize = 50_000;
 const SHARE_PARTITIONS_MAX: usize = 100_000;
 /// How long a deleted state fences the requests of earlier epochs.
 const DELETED_RETENTION_MS: i64 = 3_600_000;
+/// The same, while deleted states take more than half of their memory.
+const SCARCE_RETENTION_MS: i64 = 300_000;
 /// The approximate memory of a deleted state, without its group id.
 const DELETED_BYTES: usize = 512;
 /// The longest group id that a record key can encode.
@@ -133,8 +135,13 @@ impl ShareStates {
     ) -> Vec<Record> {
         let deleted = self.entries.values().filter(|entry| entry.state.is_deleted);
         debug_assert_eq!(self.deleted, deleted.count());
+        let retention_ms = if self.deleted_bytes > self.deleted_bytes_max / 2 {
+            SCARCE_RETENTION_MS
+        } else {
+            DELETED_RETENTION_MS
+        };
         let is_expired = |state: &Snapshot| {
-            state.is_deleted && now.0.saturating_sub(state.created.0) >= DELETED_RETENTION_MS
+            state.is_deleted && now.0.saturating_sub(state.created.0) >= retention_ms
         };
         self.entries
             .iter()

@@ -92,7 +92,7 @@ fn report(context: &GroupContext, group: &str, verb: &str, outcome: &ShareStateO
     }
     if let (Some(error), None) = (outcome.error, outcome.fenced_by) {
         let cause = if error == ErrorCode::InvalidRequest {
-            " (it may be full: partitions that were deleted in the last hour count against milena.group.state.bytes.max)"
+            " (it may be full: recently deleted partitions count against milena.group.state.bytes.max)"
         } else {
             ""
         };

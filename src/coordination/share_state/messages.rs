@@ -74,7 +74,7 @@ pub enum StateError {
     #[error("The share partition has too many state batches.")]
     TooManyBatches,
     #[error(
-        "This partition of __share_group_state has too many share partitions. Deleted ones count for an hour; see milena.group.state.bytes.max."
+        "This partition of __share_group_state has too many share partitions. Recently deleted ones count too; see milena.group.state.bytes.max."
     )]
     TooManyPartitions,
     #[error("Read operation on uninitialized share partition not allowed.")]

@@ -455,7 +455,7 @@ fn deleted_states_beyond_their_memory_keep_only_new_partitions_out_until_they_ex
     shard.send(3, delete(Some(2))).unwrap();
     assert_eq!(shard.states.entries.len(), 3);
     shard.send(0, write(1, 0, 5, &[])).unwrap();
-    let later = Timestamp(NOW.0 + DELETED_RETENTION_MS);
+    let later = Timestamp(NOW.0 + SCARCE_RETENTION_MS);
     for record in shard.states.plan_tombstones(|_| true, later) {
         shard.append(record);
     }
