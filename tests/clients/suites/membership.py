@@ -6,7 +6,7 @@ import json
 import os
 import pathlib
 
-from confluent_kafka import Producer
+from confluent_kafka import KafkaException, Producer
 from confluent_kafka.admin import AdminClient
 
 from checks import check, control, equal, finish, has, true
@@ -43,7 +43,12 @@ def replicas(topic=TOPIC):
 
 
 def partition(topic):
-    return admin.list_topics(topic, 10).topics[topic].partitions[0]
+    try:
+        metadata = admin.list_topics(topic, 10)
+    except KafkaException:
+        # librdkafka keeps a request at the broker that it chose, even if that has just been killed.
+        metadata = admin.list_topics(topic, 10)
+    return metadata.topics[topic].partitions[0]
 
 
 def write(topic, count):
