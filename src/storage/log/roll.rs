@@ -213,6 +213,19 @@ impl Log {
             )
         };
         let base = info.base_offset;
+        // These come first, because recovery assumes that they cover the offset index.
+        if !times.is_empty() {
+            let written = self
+                .shared
+                .handle(base, FileKind::TimeIndex)
+                .and_then(|file| TimeEntry::write_entries(&*file, info.time_entries, base, &times));
+            self.note_failure(written)?;
+            let mut view = self.shared.view();
+            view.tail.pending_times.clear();
+            if let Some(info) = view.segments.last_mut() {
+                info.time_entries += u32::try_from(times.len()).unwrap_or(0);
+            }
+        }
         if !offsets.is_empty() {
             let written = self
                 .shared
@@ -225,18 +238,6 @@ impl Log {
             view.tail.pending_offsets.clear();
             if let Some(info) = view.segments.last_mut() {
                 info.offset_entries += u32::try_from(offsets.len()).unwrap_or(0);
-            }
-        }
-        if !times.is_empty() {
-            let written = self
-                .shared
-                .handle(base, FileKind::TimeIndex)
-                .and_then(|file| TimeEntry::write_entries(&*file, info.time_entries, base, &times));
-            self.note_failure(written)?;
-            let mut view = self.shared.view();
-            view.tail.pending_times.clear();
-            if let Some(info) = view.segments.last_mut() {
-                info.time_entries += u32::try_from(times.len()).unwrap_or(0);
             }
         }
         Ok(())

@@ -15,6 +15,7 @@ use crate::time_index::{self, TimeEntry};
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
 
 use super::active_segment::ActiveSegment;
+use super::damaged_ranges::IntactRange;
 use super::producers::cut_transaction_index;
 use super::retention::{DeletedFiles, DeletionReason};
 use super::{Log, first_unflushed_segment};
@@ -250,6 +251,25 @@ impl Log {
         log.sync_data()
     }
 
+    /// Returns a segment's largest timestamp, given the last entry of its time index. Recovery reads
+    /// only from the last offset index entry, but a full disk or a crash can leave gaps in the time
+    /// index, and a truncation can end in one.
+    fn max_timestamp_from(
+        &self,
+        segment: &SegmentInfo,
+        mut max: TimeEntry,
+    ) -> Result<TimeEntry, StorageError> {
+        let search = self
+            .shared
+            .search(*segment, Vec::new(), &IntactRange::WHOLE)?;
+        let first = search.batch_reaching(max.offset)?;
+        let mut scan = search.scan(first.map_or(0, |first| first.position));
+        while let Some(located) = scan.next()? {
+            max = recovery::later(max, &located);
+        }
+        Ok(max)
+    }
+
     /// Reloads the log's state from disk.
     fn reload(&mut self, offset: Offset, now: Timestamp) -> Result<(), StorageError> {
         let config = Arc::clone(&self.config);
@@ -265,8 +285,16 @@ impl Log {
             topic_id: self.topic_id,
             random: self.random,
         };
-        let recovered = recovery::recover(&context, &input, now)?;
+        let mut recovered = recovery::recover(&context, &input, now)?;
         self.shared.handles.clear();
+        let indexed = recovered.active.as_ref().and_then(|it| it.last_time_entry);
+        if let Some((last, indexed)) = recovered.segments.last_mut().zip(indexed) {
+            match self.max_timestamp_from(last, indexed) {
+                // Reads find the damage, and report it.
+                Err(StorageError::Corrupt { .. }) => {}
+                max => last.max_timestamp = Some(max?),
+            }
+        }
         let active = recovered.active.zip(recovered.segments.last());
         self.active = active.map(|(facts, info)| {
             ActiveSegment::opened(info, &facts, &config, &mut self.random, now)

@@ -13,7 +13,7 @@ use crate::segment::names::FileKind;
 use crate::segment::scan::{BatchScan, HeaderScan, Located, Torn};
 use crate::segment::search::SegmentSearch;
 use crate::time_index::{self, TimeEntry};
-use milena_wire::model::{Offset, Timestamp};
+use milena_wire::model::Offset;
 
 use super::context::RecoveryContext;
 use super::damaged_segment::{index_valid_batches, walk_over_damage};
@@ -218,8 +218,8 @@ impl Loader<'_> {
         let Some((max, next_offset)) = walk_end(&search, last_entry, max)? else {
             return Ok(None);
         };
-        let timeless = max.timestamp == Timestamp::NONE && info.time_entries == 0;
-        if timeless && last_entry.is_some() {
+        // A recovery on a full disk leaves the time index empty, so earlier batches are unknown.
+        if info.time_entries == 0 && last_entry.is_some() {
             return Ok(None);
         }
         info.max_timestamp = Some(max);

@@ -281,3 +281,51 @@ fn a_log_with_an_aborted_transaction_recovers_on_a_disk_that_stays_full() {
     assert_eq!(log.log_end_offset(), Offset(2));
     assert_eq!(transaction_index(&disk), index);
 }
+
+#[test]
+fn the_largest_timestamp_survives_a_clean_shutdown_with_space_for_only_some_index_entries() {
+    let config = Arc::new(LogConfig {
+        index_interval_bytes: 1,
+        ..LogConfig::default()
+    });
+    let input = RecoveryInput {
+        clean_shutdown: true,
+        ..RecoveryInput::unknown()
+    };
+    for space in 0..40 {
+        let (disk, mut log) = failing(LogConfig::clone(&config));
+        for timestamps in [[10, 20], [90, 30]] {
+            log.close_idle().unwrap();
+            for timestamp in timestamps {
+                let batch = batch_at(&["a"], timestamp);
+                log.append_as_leader(&batch, EPOCH, NOW).unwrap();
+            }
+        }
+        disk.limit_space(Some(space));
+        log.close().unwrap();
+        let (log, _) = Log::open(Arc::new(disk), directory(), config.clone(), &input, NOW).unwrap();
+        let found = log.reader().offset_for_timestamp(Timestamp(50)).unwrap();
+        assert_eq!(found.map(|it| it.offset), Some(Offset(2)), "{space} bytes");
+    }
+}
+
+#[test]
+fn truncation_into_a_gap_of_the_time_index_keeps_the_largest_timestamp() {
+    let (disk, mut log) = failing(LogConfig::default());
+    // Only a close adds a time entry here. The recovery then adds an offset entry for each batch.
+    for timestamps in [&[10][..], &[90, 30, 100]] {
+        for timestamp in timestamps {
+            let batch = batch_at(&["a"], *timestamp);
+            log.append_as_leader(&batch, EPOCH, NOW).unwrap();
+        }
+        log.close().unwrap();
+    }
+    let dense = LogConfig {
+        index_interval_bytes: 1,
+        ..LogConfig::default()
+    };
+    let mut log = reopen(&disk, &dense);
+    log.truncate_to(Offset(3), NOW).unwrap();
+    let found = log.reader().offset_for_timestamp(Timestamp(50)).unwrap();
+    assert_eq!(found.map(|it| it.offset), Some(Offset(1)));
+}

@@ -268,3 +268,8 @@ fn torn_segment_that_was_set_aside_does_not_return_after_a_power_loss() {
 fn recovered_leader_epoch_survives_a_clean_shutdown_on_a_full_disk() {
     assert_eq!(run(&script(375_636_980_783), InjectedBug::Nothing), Ok(()));
 }
+
+#[test]
+fn largest_timestamp_is_found_after_a_full_disk_has_emptied_the_time_index() {
+    assert_eq!(run(&script(946_060_680_600), InjectedBug::Nothing), Ok(()));
+}
