@@ -16,7 +16,7 @@ use crate::segment::search::SegmentSearch;
 use crate::time_index::{self, TimeEntry};
 use crate::transaction_index::{AbortedTransaction, TransactionIndex};
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
-use milena_wire::record::{Scratch, TimestampType, records};
+use milena_wire::record::{Scratch, records};
 
 use super::LogReader;
 use super::damaged_ranges::IntactRange;
@@ -416,19 +416,9 @@ fn find_in_batch(
     let mut scratch = Scratch::new();
     let mut reader = records(header, &bytes, DECOMPRESSED_BYTES_MAX, &mut scratch)
         .map_err(|error| damaged(&error))?;
-    let appended = header.timestamp_type() == TimestampType::LogAppendTime;
     while let Some(record) = reader.next().map_err(|error| damaged(&error))? {
         let offset = header.base_offset + i64::from(record.offset_delta);
-        let timestamp = if appended {
-            header.max_timestamp
-        } else {
-            Timestamp(
-                header
-                    .base_timestamp
-                    .0
-                    .saturating_add(record.timestamp_delta),
-            )
-        };
+        let timestamp = header.record_timestamp(record.timestamp_delta);
         if timestamp >= target && offset >= start {
             return Ok(Some(found(timestamp, offset)));
         }

@@ -162,7 +162,8 @@ impl BatchHeader {
     pub fn record_timestamp(&self, timestamp_delta: i64) -> Timestamp {
         match self.timestamp_type() {
             TimestampType::CreateTime => {
-                Timestamp(self.base_timestamp.0.saturating_add(timestamp_delta))
+                // The delta from a delete horizon can wrap, here and in Kafka's clients.
+                Timestamp(self.base_timestamp.0.wrapping_add(timestamp_delta))
             }
             TimestampType::LogAppendTime => self.max_timestamp,
         }

@@ -119,6 +119,17 @@ fn existing_delete_horizon_survives_another_rewrite() {
 }
 
 #[test]
+fn a_delete_horizon_keeps_the_lowest_timestamp() {
+    let mut builder = BatchBuilder::new();
+    builder.append(Timestamp(i64::MIN), Some(b"key"), None, &[]);
+    let original = builder.build().unwrap();
+    let (first, _) = rewritten(&original, |_| true, Some(Timestamp(77)));
+    let (second, header) = rewritten(&first, |_| true, None);
+    assert_eq!(read(&second).1, read(&original).1);
+    assert_eq!(header.max_timestamp, Timestamp::NONE);
+}
+
+#[test]
 fn retaining_all_uncompressed_records_gives_identical_bytes() {
     let original = batch(Codec::None, None);
     assert_eq!(rewritten(&original, |_| true, None).0, original);
