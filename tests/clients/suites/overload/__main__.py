@@ -43,6 +43,7 @@ SCENARIOS: dict[str, tuple[Scenario, tuple[int, ...]]] = {
     "stalled-small": (crowds.stall_within_requests(2000, 60_000, 50_000), BOTH),
     "stalled-large": (crowds.stall_within_requests(500, 200_000, 150_000), BOTH),
     "long-polls": (crowds.long_polls, BOTH),
+    "burst": (crowds.burst, (1,)),
     "tls-crowd": (crowds.tls_crowd, (1,)),
     "descriptions": (crowds.unread_descriptions, BOTH),
     "transactional-ids": (much_state.long_transactional_ids, BOTH),

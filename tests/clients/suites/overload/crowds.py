@@ -7,6 +7,7 @@ import subprocess
 import time
 from collections.abc import Callable
 
+import harness
 import wire
 from checks import equal, true
 
@@ -15,6 +16,7 @@ from .deployment import BOUNDED, Deployment
 from .flood import API_VERSIONS, Flood
 from .large_requests import coordinator_of
 from .load import Load
+from .memory import MIB
 from .producers import SMALL_BYTES
 from .small_memory import SMALL_MIB
 from .workers import GroupConsumer, Transactions
@@ -54,6 +56,35 @@ def long_polls(cluster: Deployment) -> None:
         consumer.fetch(asks, 60_000, 1)
     equal({sum(size for *_, size in consumer.fetched()[2]) for consumer in early} | {100}, {100}, "the bytes of the second fetches")
     load.finish()
+
+
+def burst(cluster: Deployment) -> None:
+    """160 producers are each within a request of 90 to 500 KB at once. The memory returns while one of them goes on writing."""
+    cluster.limit_memory(SMALL_MIB)
+    cluster.start(f"queued.max.request.bytes={64 * MIB}")
+    cluster.create("burst", 1, BOUNDED)
+    broker = cluster.nodes[0]
+    batches = [wire.record_batch(int(90_000 * 1.12 ** step), int(time.time() * 1000)) for step in range(16)]
+    requests = [wire.produce_frame("burst", 0, batch, 1, 30_000) for batch in batches]
+    producers = connect(broker.bootstrap, 10 * len(requests))
+
+    def resident_mib() -> float:
+        return harness.proc_status(broker.child.pid)["RssAnon"] / 1024
+
+    def has_returned() -> bool:
+        for request in requests:
+            producers[0].socket.sendall(request)
+            equal(producers[0].produced()[0], 0, "the error code")
+        return resident_mib() < before + 12
+    before = resident_mib()
+    for producer, request in zip(producers, requests * 10, strict=True):
+        producer.socket.sendall(request[:-1])
+    cluster.wait("the burst takes 30 MiB", lambda: resident_mib() > before + 30)
+    for producer, request in zip(producers, requests * 10, strict=True):
+        producer.socket.sendall(request[-1:])
+    equal({producer.produced()[0] for producer in producers}, {0}, "the error codes")
+    cluster.wait("most of the memory has returned", has_returned)
+    cluster.note(f"{before:.0f} MiB before, {resident_mib():.0f} MiB after")
 
 
 def tls_crowd(cluster: Deployment) -> None:
