@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use milena::net::{
+use milena_net::{
     ConnectionContext, ConnectionLimits, Credits, LocalBoxFuture, Reply, Service, Shutdown,
     Transport, WaitingBytes, serve,
 };
-use milena::protocol::{Response, parse_request};
-use milena::telemetry::warnings::RateLimitedWarnings;
+use milena_telemetry::warnings::RateLimitedWarnings;
+use milena_wire::protocol::{Response, parse_request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 struct Echo;

@@ -39,6 +39,7 @@ pub mod request_context;
 pub mod sasl;
 mod schema_registry;
 mod security;
+mod served_requests;
 pub mod table;
 pub mod throttling;
 mod transactions;
