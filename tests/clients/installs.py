@@ -32,10 +32,15 @@ QUICK_LAG = [*QUICK_GROUPS, "milena.lag.interval.ms=300", "log.retention.check.i
              "group.share.min.heartbeat.interval.ms=200", "group.share.heartbeat.interval.ms=200", "offsets.topic.num.partitions=3",
              "transaction.state.log.num.partitions=1", "share.coordinator.state.topic.num.partitions=1"]
 OPEN_AUTHORIZER = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found=true"]
+# Short delays, so that timers and the cleaner also meet the odd values.
+RANDOM_REQUESTS = [*OPEN_AUTHORIZER, *QUICK_LAG, "super.users=User:ANONYMOUS", "log.dirs={data},{data}-more", "log.roll.ms=1000",
+                   "log.cleaner.backoff.ms=300", "group.min.session.timeout.ms=1000", "offsets.retention.check.interval.ms=500",
+                   "transaction.abort.timed.out.transaction.cleanup.interval.ms=500", "producer.id.expiration.check.interval.ms=500",
+                   "milena.memory.bytes=134217728"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
-FOR_CLUSTERS = ["health", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster"]
+FOR_CLUSTERS = ["health", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster", "random-requests-cluster"]
 FOR_ONE_BROKER = ["lag", "operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering",
-                  "tier-stores", "tier-recovery", "console-access", "registry"]
+                  "tier-stores", "tier-recovery", "console-access", "registry", "random-requests"]
 # Checks that assume a single broker, by suite. They are skipped on a cluster.
 CHECKS_FOR_ONE_BROKER = {
     "kcat": ["metadata of the cluster lists this broker as controller"],
@@ -64,6 +69,10 @@ OVERRIDES = {
         "group.streams.initial.rebalance.delay.ms=0", "transaction.abort.timed.out.transaction.cleanup.interval.ms=500"],
     "tools": ["log.dirs={data},{data}-more"],
     "acls": OPEN_AUTHORIZER,
+    "random-requests": [*RANDOM_REQUESTS, "remote.log.storage.system.enable=true", "milena.tier.directory={data}-tier",
+                        "remote.log.manager.task.interval.ms=500", "milena.tier.backup.interval.ms=1000",
+                        "milena.tier.snapshot.interval.ms=1000"],
+    "random-requests-cluster": [*RANDOM_REQUESTS, "milena.data.threads=2"],
     "lag": [*QUICK_LAG, "remote.log.storage.system.enable=true", "milena.tier.directory={data}-tier",
             "remote.log.manager.task.interval.ms=500"],
     "lag-cluster": QUICK_LAG,
@@ -282,6 +291,11 @@ def with_jars(name):
     return suite
 
 
+def random_requests() -> tuple[list[str], dict[str, str]]:
+    jars_of_kafka()
+    return [sys.executable, str(SUITES_DIR / "random_requests")], {}
+
+
 def transactions():
     command, environment = with_jars("transactions")()
     return command, {**environment, "SUITE_CLASSES": java_classes("suites/java")}
@@ -403,6 +417,8 @@ SUITES = {
     "runbooks": script("runbooks"),
     "importing": with_jars("importing"),
     "ask": ask,
+    "random-requests-cluster": random_requests,
+    "random-requests": random_requests,
     "transactions": transactions,
     "streams": streams,
     "streams-groups": streams_groups,
