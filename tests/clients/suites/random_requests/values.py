@@ -15,7 +15,7 @@ TOPICS = ["t0", "t1", "t2", "t3"]
 INTERNAL_TOPICS = ["__consumer_offsets", "__transaction_state", "__share_group_state"]
 TOPIC, BROKER, CLIENT_METRICS, GROUP = 2, 4, 16, 32
 UNKNOWN_TOPIC, OUT_OF_ORDER_SEQUENCE, MEMBER_ID_REQUIRED, UNKNOWN_TOPIC_ID = 3, 45, 79, 100
-# By request and error code.
+# The requests that a client sends next, by its last request and that request's error code.
 REACTIONS = {
     ("JoinGroup", MEMBER_ID_REQUIRED): ["JoinGroup"], ("JoinGroup", 0): ["SyncGroup"], ("SyncGroup", 0): ["Heartbeat", "OffsetCommit"],
     ("Produce", UNKNOWN_TOPIC): ["CreateTopics"], ("Produce", UNKNOWN_TOPIC_ID): ["CreateTopics", "Metadata"],
@@ -130,7 +130,7 @@ class Client:
         if field.type in BITS:
             return extreme_integer(self.chance, BITS[field.type], usual)
         if field.type == "string":
-            # A broker's name or key could change how it is reached.
+            # An arbitrary broker id or configuration key could change the listeners that the suite uses.
             is_fixed = self.resource == BROKER and field.name != "Value"
             return usual if is_fixed else self.chance.choice([*STRINGS, *self.other_names(api, field)])
         if field.type == "uuid":
