@@ -225,13 +225,15 @@ class Deployment:
         def why() -> str:
             return self.milena("why", "--bootstrap-server", leader.bootstrap, "partition", "kills-0")
 
+        # A broker that has just started knows of no backup until it has read the store.
+        wait_until("all brokers report a backup", lambda: all(self.metric(node, "backup_timestamp_seconds") for node in self.nodes))
         self.store.kill()
         try:
             for client in self.clients:
                 client.write(self.kills, RECORDS, ["plain"])
             wait_until("the metrics count a failed upload", lambda: self.metric(leader, "remotecopyerrors") > errors)
             true(self.metric(leader, "remotecopylagbytes") > 0, "the metrics show no upload lag")
-            for node, name in [(leader, "oldest_pending"), (self.nodes[0], "backup")]:
+            for node, name in [(leader, "oldest_pending"), *((node, "backup") for node in self.nodes)]:
                 true(BEGAN <= self.metric(node, f"{name}_timestamp_seconds") <= time.time(), f"the metric of the {name} time is wrong")
             text = why()
             true("cannot upload" in text and "is unavailable" in text, f"milena why does not name the failure: {text}")
