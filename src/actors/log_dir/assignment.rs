@@ -56,7 +56,7 @@ struct Locations {
     by_name: BTreeMap<TopicPartition, Place>,
     /// Guards that are dropped when a claimed name becomes free.
     awaited: BTreeMap<TopicPartition, Vec<Unfinished>>,
-    /// Additional directories in which a partition was found.
+    /// Additional directories in which a partition was found, until those copies are set aside.
     duplicates: BTreeMap<TopicPartition, Vec<usize>>,
     /// The number of partitions in each directory.
     counts: Vec<usize>,
@@ -317,7 +317,6 @@ impl LogDirs {
             others.push(awaited);
             return Err(NotLocated::Taken(free));
         }
-        locations.duplicates.remove(name);
         if let Some(place) = locations.by_name.get_mut(name) {
             place.is_taken = true;
         }
@@ -465,6 +464,17 @@ impl LogDirs {
             locations.counts[before.dir()] -= 1;
         }
         locations.counts[index] += 1;
+    }
+
+    /// Records the other directories that still have a log of this partition.
+    pub(crate) fn set_duplicates(&self, name: &TopicPartition, dirs: &[Arc<LogDir>]) {
+        let duplicates = &mut self.locations().duplicates;
+        if dirs.is_empty() {
+            duplicates.remove(name);
+        } else {
+            let indexes = dirs.iter().filter_map(|it| self.index_of(it.device.id()));
+            duplicates.insert(name.clone(), indexes.collect());
+        }
     }
 
     /// Records the preferred directory of a future partition (Kafka's

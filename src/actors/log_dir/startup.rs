@@ -117,7 +117,7 @@ impl Startup {
             .collect()
     }
 
-    /// The replicas that are offline because they have lost records.
+    /// The replicas that are offline because they have lost records, or failed to open at startup.
     pub(crate) fn lost(&self) -> MutexGuard<'_, BTreeSet<PartitionKey>> {
         lock(&self.lost)
     }

@@ -369,9 +369,13 @@ impl PartitionOpener {
             let open = |mut site: PartitionSite| {
                 let log = panic::catch_unwind(AssertUnwindSafe(|| {
                     site.log.settle_duplicates()?;
-                    site.log.open().inspect_err(|it| site.log.defer_check(it))
+                    site.log.open()
                 }));
-                site.log.note_done(matches!(log, Ok(Ok(_))));
+                let is_open = matches!(log, Ok(Ok(_)));
+                if !is_open {
+                    site.log.defer_check();
+                }
+                site.log.note_done(is_open);
                 (site, log)
             };
             sites.into_iter().map(open).collect()
@@ -386,6 +390,9 @@ impl PartitionOpener {
             if !Arc::ptr_eq(&site.log.dir, &dir) {
                 self.dirs.relocate(&site.log.name, &site.log.dir);
             }
+            self.dirs
+                .set_duplicates(&site.log.name, &site.log.duplicates);
+            let dir = Arc::clone(&site.log.dir);
             let log = log.unwrap_or_else(|_| {
                 (self.on_panic)("log");
                 let path = dir.device.path().clone();
@@ -393,7 +400,7 @@ impl PartitionOpener {
             });
             match log {
                 Ok((log, high_watermark)) => {
-                    let directory = site.log.dir.device.id();
+                    let directory = dir.device.id();
                     if site.log.others.rely_on_local_replica() {
                         let replica = (site.key.0, &site.log.name);
                         probe::report(Event::OpenedElectable(replica, log.log_end_offset()));

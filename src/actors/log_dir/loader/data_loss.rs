@@ -62,26 +62,32 @@ impl LogLoader {
         }
     }
 
-    /// Keeps the check in force for a later attempt, if a transient error has prevented the opening
-    /// at startup.
-    pub(crate) fn defer_check(&self, error: &StorageError) {
-        if error.is_passing() && !self.dir.startup.has_ended() {
-            self.dir.startup.lost().insert(self.key());
+    /// Keeps the checks of startup in force for a later attempt, after the opening has failed.
+    pub(crate) fn defer_check(&self) {
+        for dir in self.duplicates.iter().chain([&self.dir]) {
+            if !dir.startup.has_ended() {
+                dir.startup.lost().insert(self.key());
+            }
         }
+    }
+
+    /// Whether the partition was assigned to this broker at startup, as opposed to created since.
+    pub(super) fn is_of_last_run(&self) -> bool {
+        let startup = &self.dir.startup;
+        !startup.has_ended() || startup.lost().contains(&self.key())
     }
 
     /// Returns the checkpointed recovery point and high watermark. For a partition created after
     /// startup they would belong to an earlier topic of the same name, so they are zero.
     fn checkpointed(&self) -> (Offset, Offset) {
-        let startup = &self.dir.startup;
-        let is_of_last_run = !startup.has_ended() || startup.lost().contains(&self.key());
+        let is_of_last_run = self.is_of_last_run();
         let of_last_run = |offset: Option<&Offset>| {
             offset
                 .filter(|_| is_of_last_run)
                 .copied()
                 .unwrap_or(Offset::ZERO)
         };
-        let checkpoints = startup.checkpoints();
+        let checkpoints = self.dir.startup.checkpoints();
         (
             of_last_run(checkpoints.recovery_points.get(&self.name)),
             of_last_run(checkpoints.high_watermarks.get(&self.name)),
@@ -104,7 +110,7 @@ impl LogLoader {
         StorageError::corrupt(path, what)
     }
 
-    fn key(&self) -> PartitionKey {
+    pub(super) fn key(&self) -> PartitionKey {
         (self.topic_id, self.name.partition)
     }
 }

@@ -19,26 +19,41 @@ use milena_wire::model::{LeaderEpoch, Offset, Uuid};
 type LogEnd = Option<(LeaderEpoch, Offset)>;
 
 impl LogLoader {
-    /// Selects the directory with the most recent log, and sets the other logs aside.
+    /// Selects the directory with the most recent log, and sets the other logs aside. After an
+    /// error, `duplicates` has those that remain.
     pub(crate) fn settle_duplicates(&mut self) -> Result<(), StorageError> {
         if self.duplicates.is_empty() {
             return Ok(());
         }
-        let mut candidates = vec![Arc::clone(&self.dir)];
-        candidates.append(&mut self.duplicates);
-        let mut best: (LogEnd, usize) = (None, 0);
-        for (index, dir) in candidates.iter().enumerate() {
-            let log_end = self.log_end(dir)?;
-            if log_end > best.0 {
-                best = (log_end, index);
+        let mut latest = self.log_end(&self.dir)?;
+        for index in 0..self.duplicates.len() {
+            let dir = &self.duplicates[index];
+            let log_end = self
+                .log_end(dir)
+                .map_err(|it| self.error_of_copy(dir, it))?;
+            if log_end > latest {
+                latest = log_end;
+                std::mem::swap(&mut self.dir, &mut self.duplicates[index]);
             }
         }
-        let chosen = candidates.swap_remove(best.1);
-        for dir in candidates {
-            self.set_aside(&dir, &chosen)?;
+        while let Some(dir) = self.duplicates.last().cloned() {
+            self.set_aside(&dir)
+                .map_err(|it| self.error_of_copy(&dir, it))?;
+            self.duplicates.pop();
+            dir.startup.lost().remove(&self.key());
+            let synced = dir.device.disk().sync_dir(dir.device.path());
+            synced.map_err(|it| self.error_of_copy(&dir, it))?;
         }
-        self.dir = chosen;
         Ok(())
+    }
+
+    /// Applies a device error to the directory of the copy. The result fails no other directory.
+    fn error_of_copy(&self, dir: &LogDir, error: StorageError) -> StorageError {
+        dir.device.fail_if_device(&error);
+        if error.is_of_device() {
+            return StorageError::corrupt(&self.path_in(dir), error.to_string());
+        }
+        error
     }
 
     fn path_in(&self, dir: &LogDir) -> PathBuf {
@@ -69,19 +84,17 @@ impl LogLoader {
         Ok(Some((last.unwrap_or(LeaderEpoch::NONE), end)))
     }
 
-    fn set_aside(&self, dir: &LogDir, chosen: &LogDir) -> Result<(), StorageError> {
+    fn set_aside(&self, dir: &LogDir) -> Result<(), StorageError> {
         let name = current_directory_name(&self.name);
         let unique = Uuid(self.random);
         let role = DirectoryRole::Stray;
         let disk = dir.device.disk().as_ref();
         let aside = rename_partition(disk, dir.device.path(), &name, &self.name, role, unique)?;
-        disk.sync_dir(dir.device.path())?;
+        let chosen = self.dir.device.path().display();
         log::warn!(
-            "{} exists in both {} and {}; using the more recent log in {}, the other was set aside as {aside}",
+            "{} exists in both {} and {chosen}; using the more recent log in {chosen}, the other was set aside as {aside}",
             self.name,
             dir.device.path().display(),
-            chosen.device.path().display(),
-            chosen.device.path().display()
         );
         Ok(())
     }

@@ -20,6 +20,7 @@ use milena_replication::data_loss::OtherReplicas;
 use milena_storage::checkpoint::{LOG_START_CHECKPOINT, read_offsets};
 use milena_storage::disk::{Disk, MemoryDisk};
 use milena_storage::log_dir::truncated::TruncatedRetention;
+use milena_storage::partition_metadata::write_partition_metadata;
 use milena_storage::{CleaningHold, Log, OpenFiles};
 use milena_wire::model::{DirectoryId, Offset, TopicPartition, Uuid};
 
@@ -248,4 +249,42 @@ async fn new_replicas_avoid_a_directory_that_their_copies_would_fill() {
         assert!(located.is_ok());
     }
     assert_eq!(dirs.counts(), [17, 3]);
+}
+
+#[actix::test]
+async fn an_outdated_copy_is_not_opened_after_a_failed_comparison() {
+    tokio::time::pause();
+    let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+    let (to, _jobs) = other(&disk);
+    let records = topic("t", 1, FLUSHED);
+    let complete = Path::new(OTHER).join("t-0");
+    let fixture = Fixture::start(Arc::clone(&disk), &records).await;
+    fixture.write(1, "a").await.unwrap();
+    fixture.write(1, "b").await.unwrap();
+    drop(fixture);
+    let outdated = Path::new(DIRECTORY).join("t-0");
+    disk.rename(&outdated, &complete).unwrap();
+    let fixture = Fixture::start(Arc::clone(&disk), &records).await;
+    fixture.write(1, "a").await.unwrap();
+    drop(fixture);
+    let id_file = complete.join("partition.metadata");
+    let id_file = disk.open(&id_file, milena_storage::disk::OpenMode::Write);
+    id_file.unwrap().truncate(0).unwrap();
+
+    let mut fixture = Fixture::beside(vec![to], Arc::clone(&disk), &records).await;
+    let name = TopicPartition::new("t", 0);
+    assert!(fixture.dirs.open_log(&name).is_none());
+    write_partition_metadata(disk.as_ref(), &complete, topic_id(1)).unwrap();
+    let applied = fixture.send_change(&[milena_metadata::MetadataRecord::PartitionChange {
+        topic_id: topic_id(1),
+        partition: 0,
+        isr: None,
+        leader: Some(NODE),
+        replicas: None,
+    }]);
+    fixture.work_all().await;
+    applied.wait().await;
+    let (_, log) = fixture.dirs.open_log(&name).unwrap();
+    assert_eq!(log.reader.log_end_offset(), Offset(2));
+    assert_eq!(disk.look(&outdated).unwrap(), None);
 }

@@ -12,7 +12,7 @@ use crate::log::LogActor;
 use crate::log::device::DirectoryFailed;
 use crate::log_dir::assignment::ReplicasPlaced;
 use milena_metadata::MetadataRecord;
-use milena_storage::disk::{Call, FaultyDisk, MemoryDisk, OpenMode};
+use milena_storage::disk::{Call, Disk, FaultyDisk, MemoryDisk, OpenMode};
 use milena_wire::model::{BrokerId, DirectoryId, LOST_DIRECTORY, Offset};
 
 fn faulty() -> FaultyDisk {
@@ -94,19 +94,26 @@ async fn a_log_whose_recovery_needs_space_opens_once_there_is_some() {
     let records = topic("t", 1, &[("flush.messages", "1")]);
     let fixture = Fixture::start(Arc::new(disk.clone()), &records).await;
     assert_eq!(fixture.write(1, "a").await, Ok(0));
+    let open = |name: &str| disk.open(&Path::new(DIRECTORY).join(name), OpenMode::Write);
+    let segment = open("t-0/00000000000000000000.log").unwrap();
+    let length = segment.length().unwrap();
+    assert_eq!(fixture.write(1, "lost").await, Ok(1));
     fixture.dir.logs.write_checkpoints(false).unwrap();
-    // A log that ends below its recovery point must rewrite the checkpoint.
-    let path = format!("{DIRECTORY}/t-0/00000000000000000000.log");
-    let segment = fixture.disk.open(Path::new(&path), OpenMode::Write);
     drop(fixture);
-    segment.unwrap().truncate(0).unwrap();
+    // A log that ends below its recovery point must rewrite the checkpoint.
+    segment.truncate(length).unwrap();
+    // Without its topic id, the directory must not be taken for that of a deleted topic.
+    for name in ["t-0/partition.metadata", "milena-checkpoint-topics"] {
+        open(name).unwrap().truncate(0).unwrap();
+    }
     disk.limit_space(Some(0));
     let fixture = Fixture::start(Arc::new(disk.clone()), &records).await;
+    fixture.dir.startup.end();
     assert_eq!(fixture.metrics.partitions_offline.get(), 1);
     disk.limit_space(None);
     tokio::time::sleep(std::time::Duration::from_secs(31)).await;
     assert_eq!(fixture.metrics.partitions_offline.get(), 0);
-    fixture.write(1, "b").await.unwrap();
+    assert_eq!(fixture.write(1, "b").await, Ok(1));
 }
 
 /// Writes `count` records, simulates a power failure, and returns the records after a restart.

@@ -40,7 +40,8 @@ use milena_storage::log_dir::truncated::TruncatedRetention;
 use milena_storage::log_dir::write_clean_shutdown;
 use milena_telemetry::metrics::Metrics;
 use milena_wire::model::{
-    BrokerId, DirectoryId, Offset, ProducerEpoch, ProducerId, Timestamp, TopicId, Uuid,
+    BrokerId, DirectoryId, Offset, ProducerEpoch, ProducerId, Timestamp, TopicId, TopicPartition,
+    Uuid,
 };
 use milena_wire::record::{BatchBuilder, Scratch, ValidBatch, batches, records};
 
@@ -176,6 +177,21 @@ fn open_directory(disk: &dyn Disk, random: &dyn Fn() -> [u8; 16]) -> OpenedDirec
     opened.unwrap().taken.pop().unwrap()
 }
 
+/// Places the partitions that were found in `dir`. They may have copies in `others`.
+fn place(dir: &Arc<LogDir>, others: &[Arc<LogDir>], found: &[TopicPartition]) -> LogDirs {
+    let all = [&[Arc::clone(dir)], others].concat();
+    let dirs = LogDirs::new(all, found.iter().map(|name| (name.clone(), 0)).collect());
+    for name in found {
+        let mut copies = others.to_vec();
+        copies.retain(|it| {
+            let path = it.device.path().join(name.to_string());
+            it.device.disk().look(&path).unwrap().is_some()
+        });
+        dirs.set_duplicates(name, &copies);
+    }
+    dirs
+}
+
 impl Fixture {
     /// Starts a host with these topics, whose disk jobs run inline.
     pub(crate) async fn start(disk: Arc<dyn Disk>, records: &[MetadataRecord]) -> Fixture {
@@ -212,11 +228,6 @@ impl Fixture {
         let count = AtomicU8::new(1);
         let random = Arc::new(move || [count.fetch_add(1, Ordering::Relaxed); 16]);
         let taken = open_directory(disk.as_ref(), &*random);
-        let found = taken
-            .partitions
-            .iter()
-            .map(|name| (name.clone(), 0))
-            .collect();
         let parts = DeviceParts {
             id: taken.id,
             path: taken.path,
@@ -235,8 +246,7 @@ impl Fixture {
         };
         let dir = Arc::new(LogDir::new(parts, last_run));
         let clock = Clock::simulated(EPOCH);
-        let all = [vec![Arc::clone(&dir)], others].concat();
-        let dirs = Arc::new(LogDirs::new(all, found));
+        let dirs = Arc::new(place(&dir, &others, &taken.partitions));
         let panics = Arc::new(AtomicUsize::new(0));
         let seen = Arc::clone(&panics);
         let latest_image: Arc<ArcSwap<Image>> = Arc::default();
