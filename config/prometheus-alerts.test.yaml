@@ -38,6 +38,17 @@ tests:
             exp_annotations: {summary: "Partitions of milena have no leader"}
   - interval: 1m
     input_series:
+      - series: kafka_server_replicamanager_offlinereplicacount{job="milena",instance="a"}
+        values: 0x59 1x60
+    alert_rule_test:
+      - {alertname: MilenaOfflineReplicas, eval_time: 54m}
+      - alertname: MilenaOfflineReplicas
+        eval_time: 90m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: "milena", instance: "a"}
+            exp_annotations: {summary: "Logs on a have failed or could not be opened"}
+  - interval: 1m
+    input_series:
       - series: kafka_server_replicamanager_underminisrpartitioncount{job="milena",instance="a"}
         values: 0x59 1x60
     alert_rule_test:

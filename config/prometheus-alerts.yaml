@@ -21,6 +21,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Partitions of {{ $labels.job }} have no leader"
+      - alert: MilenaOfflineReplicas
+        expr: kafka_server_replicamanager_offlinereplicacount > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Logs on {{ $labels.instance }} have failed or could not be opened"
       - alert: MilenaUnderMinIsr
         expr: kafka_server_replicamanager_underminisrpartitioncount > 0
         for: 2m

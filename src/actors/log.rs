@@ -104,8 +104,6 @@ pub struct LogActor {
     hanging: Arc<HangingTransaction>,
     /// The log was closed or deleted, and accepts no more writes.
     pub(crate) retired: bool,
-    /// The log has failed, and the failure was reported.
-    pub(crate) failed: bool,
     watch: PanicWatch,
 }
 
@@ -142,7 +140,6 @@ impl LogActor {
             dirty: DirtyShare::default(),
             written_to: true,
             retired: false,
-            failed: false,
             watch,
         }
     }
@@ -231,7 +228,7 @@ impl LogActor {
     pub(crate) fn handle_job_failure(&mut self, failure: JobFailure, ctx: &mut Context<Self>) {
         self.device.mark_unclean();
         if failure == JobFailure::Panicked {
-            self.notify_partition(FromLog::Broken);
+            self.report_broken();
             self.watch.report();
         }
         ctx.stop();
@@ -364,13 +361,20 @@ impl LogActor {
     /// Takes the log offline until a restart, because the state on disk is unknown after a failed
     /// write or flush.
     fn fail(&mut self, error: &StorageError) {
-        if std::mem::replace(&mut self.failed, true) {
+        if self.gauges.has_failed() {
             return;
         }
         log::error!("{error}; the partition rejects writes until the broker is restarted");
         self.device.mark_unclean();
         self.device.fail_if_device(error);
         self.notify_partition(FromLog::Failed);
+        self.report_broken();
+    }
+
+    /// Reports that the log rejects writes until the broker restarts.
+    fn report_broken(&self) {
+        self.gauges
+            .set_failed(&self.device.metrics().partitions_offline);
         self.notify_partition(FromLog::Broken);
     }
 
@@ -509,7 +513,7 @@ impl Drop for LogActor {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.device.mark_unclean();
-            self.notify_partition(FromLog::Broken);
+            self.report_broken();
         }
         if let Some(partition) = &self.partition {
             partition.do_send(FromLog::Failed);
@@ -546,7 +550,7 @@ impl LogActor {
     /// otherwise.
     fn accept(&self, append: AppendToLog) -> Option<AppendToLog> {
         // A log that has failed itself rejects the append with its own error.
-        if self.retired || (self.device.is_offline() && !self.failed) {
+        if self.retired || (self.device.is_offline() && !self.gauges.has_failed()) {
             // The partition is gone, or is about to be stopped. Dropping the slot notifies the
             // caller.
             return None;

@@ -23,6 +23,7 @@ enum Fault {
     OfflineDirectory,
     Full,
     Unopened,
+    FailedLog,
     Unregistered,
     Unverified,
     Lagging,
@@ -37,6 +38,7 @@ impl Fault {
             Fault::OfflineDirectory => "has its replica in an offline log directory",
             Fault::Full => "has its replica on a full disk",
             Fault::Unopened => "could not open its log",
+            Fault::FailedLog => "has a log that has failed",
             Fault::Unregistered => "is not registered",
             Fault::Unverified => "may have lost records in a power loss or a disk failure",
             Fault::Lagging => "is lagging",
@@ -63,6 +65,9 @@ impl Fault {
             Fault::Unopened => {
                 format!("search the log of {brokers} for `is offline`, which gives the reason")
             }
+            Fault::FailedLog => format!(
+                "search the log of {brokers} for `rejects writes`, remove the cause, and restart the broker"
+            ),
             Fault::Unregistered => format!("start {brokers}, or reassign the partition"),
             Fault::Unverified => format!(
                 "the controller compares the log of {brokers} with the other replicas and elects the most complete, when all are up or after milena.unclean.recovery.wait.ms"
@@ -143,21 +148,26 @@ fn fault(
     if broker.fenced {
         return plain(Fault::Fenced);
     }
-    if image.is_in_offline_directory(partition, id) {
+    if replica_of(id).is_some_and(|it| it.has_failed) {
+        return plain(Fault::FailedLog);
+    }
+    // A full disk can also prevent the creation or the recovery of the log.
+    let full = directories().find(|it| {
+        it.state == DirectoryState::Full
+            && replica_of(id).is_none_or(|replica| replica.directory == it.path)
+    });
+    // The metadata has the same mark for a log that did not open and for a failed directory.
+    let has_failed_directory = directories().any(|it| it.state == DirectoryState::Failed);
+    if image.is_in_offline_directory(partition, id) && (full.is_none() || has_failed_directory) {
         return plain(Fault::OfflineDirectory);
     }
     if statuses.is_some() && status_of(id).is_none() {
         return plain(Fault::Unresponsive);
     }
-    // A full disk can also prevent the creation of the log.
-    let full = directories().find(|it| {
-        it.state == DirectoryState::Full
-            && replica_of(id).is_none_or(|replica| replica.directory == it.path)
-    });
     if let Some(full) = full {
         return Some((Fault::Full, format!(" ({})", shown(&full.path))));
     }
-    let is_unopened = |it: &BrokerStatus| it.replica.is_none() && !it.unopened.is_empty();
+    let is_unopened = |it: &BrokerStatus| it.replica.is_none() && !it.offline_logs.is_empty();
     if id == partition.leader && status_of(id).is_some_and(is_unopened) {
         return plain(Fault::Unopened);
     }

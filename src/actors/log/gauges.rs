@@ -3,8 +3,10 @@
 //!
 //! Invariant: each offset has a single writer.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use prometheus_client::metrics::gauge::Gauge;
 
 use milena_telemetry::topic_metrics::TopicCounters;
 use milena_wire::model::Offset;
@@ -16,13 +18,34 @@ pub struct PartitionGauges {
     last_stable_offset: AtomicI64,
     recovery_point: AtomicI64,
     topic: Arc<TopicCounters>,
+    /// Once the log has failed: the gauge that counts the partition as offline.
+    counted_offline: OnceLock<Gauge>,
+}
+
+impl Drop for PartitionGauges {
+    fn drop(&mut self) {
+        if let Some(offline) = self.counted_offline.get() {
+            offline.dec();
+        }
+    }
 }
 
 impl PartitionGauges {
     pub fn new(topic: Arc<TopicCounters>) -> PartitionGauges {
-        PartitionGauges {
-            topic,
-            ..PartitionGauges::default()
+        let mut gauges = PartitionGauges::default();
+        gauges.topic = topic;
+        gauges
+    }
+
+    /// Whether the log has failed, and rejects writes until the broker restarts.
+    pub fn has_failed(&self) -> bool {
+        self.counted_offline.get().is_some()
+    }
+
+    /// Marks the log as failed, and counts it in `offline` for as long as the partition is hosted.
+    pub(crate) fn set_failed(&self, offline: &Gauge) {
+        if self.counted_offline.set(offline.clone()).is_ok() {
+            offline.inc();
         }
     }
 

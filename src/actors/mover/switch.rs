@@ -85,7 +85,7 @@ struct Finalizer {
 impl LogActor {
     /// Runs the switch. The actor must hold the log.
     fn switch(&mut self, switch: Switch, reply: SwitchReply, ctx: &mut Context<Self>) {
-        if self.retired || self.failed {
+        if self.retired || self.gauges.has_failed() {
             let _ = reply.send(Err(NotSwitched::Gone));
             return self.resume(ctx);
         }

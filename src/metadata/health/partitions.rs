@@ -97,6 +97,8 @@ impl BrokerReplicas {
 pub(super) struct PartitionCounts {
     pub(super) total: usize,
     pub(super) offline: Affected,
+    /// Whether some of those have a leader, whose log is offline.
+    has_offline_logs: bool,
     pub(super) under_min_isr: Affected,
     pub(super) under_replicated: Affected,
     reassigning: Affected,
@@ -117,7 +119,8 @@ impl PartitionCounts {
                 let min_isr = partition.required_isr(min_isr).max(1);
                 let name = (&*topic.name, index);
                 let leader = facts.brokers.get(&partition.leader);
-                if leader.is_some_and(|it| it.has_not_opened(name)) {
+                if leader.is_some_and(|it| it.has_offline_log(name)) {
+                    counts.has_offline_logs = true;
                     counts.offline.add(name);
                 }
                 counts.add(name, partition, min_isr);
@@ -187,13 +190,14 @@ impl PartitionCounts {
     }
 
     pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
+        let offline = if self.has_offline_logs {
+            "without a leader whose log accepts writes"
+        } else {
+            "without a leader"
+        };
         [
-            self.offline.problem(
-                Severity::Critical,
-                kind::OFFLINE,
-                "without a leader",
-                EXPLAIN,
-            ),
+            self.offline
+                .problem(Severity::Critical, kind::OFFLINE, offline, EXPLAIN),
             self.under_min_isr.problem(
                 Severity::Critical,
                 kind::UNDER_MIN_ISR,

@@ -87,14 +87,15 @@ pub struct BrokerStatus {
     pub registry: Option<Result<(), String>>,
     /// Its version and commit.
     pub version: Option<String>,
-    /// The partitions that it should lead but could not open, by topic. The list is limited.
-    pub unopened: BTreeMap<String, Vec<i32>>,
+    /// The partitions that it leads, but whose log is not open or has failed, by topic. The list is
+    /// limited.
+    pub offline_logs: BTreeMap<String, Vec<i32>>,
 }
 
 impl BrokerStatus {
-    /// Whether the broker should lead this partition, but could not open its log.
-    pub fn has_not_opened(&self, (topic, index): (&str, usize)) -> bool {
-        let mut indexes = self.unopened.get(topic).into_iter().flatten();
+    /// Whether the broker leads this partition, but its log is not open or has failed.
+    pub fn has_offline_log(&self, (topic, index): (&str, usize)) -> bool {
+        let mut indexes = self.offline_logs.get(topic).into_iter().flatten();
         indexes.any(|it| usize::try_from(*it) == Ok(index))
     }
 }
@@ -140,4 +141,6 @@ pub struct ReplicaStatus {
     /// The path of its log directory.
     pub directory: String,
     pub log_end_offset: Offset,
+    /// Whether the log rejects writes until the broker restarts.
+    pub has_failed: bool,
 }

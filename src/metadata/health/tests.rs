@@ -5,7 +5,7 @@ use expect_test::expect;
 use super::*;
 use crate::MetadataRecord;
 use crate::partition_status::describe_status;
-use milena_wire::model::{Offset, Uuid};
+use milena_wire::model::{DirectoryId, LOST_DIRECTORY, Offset, Uuid};
 
 const TOPIC: Uuid = Uuid([7; 16]);
 
@@ -71,12 +71,13 @@ impl Cluster {
                 committed_truncations: 0,
             }],
             replica: Some(ReplicaStatus {
+                has_failed: false,
                 directory: "/data".to_owned(),
                 log_end_offset: Offset(900),
             }),
             silent_followers: Vec::new(),
             registry: None,
-            unopened: BTreeMap::new(),
+            offline_logs: BTreeMap::new(),
         };
         self.brokers.insert(id, status);
         self.set_voter(id.0, 0, 0);
@@ -322,12 +323,43 @@ fn an_isr_member_that_does_not_fetch_does_not_make_another_safe_to_stop() {
 fn a_partition_whose_leader_could_not_open_its_log_is_offline() {
     let mut cluster = Cluster::new(&[(ALL, ALL)]);
     cluster.status(1).replica = None;
-    cluster.status(1).unopened.insert("t".to_owned(), vec![0]);
+    cluster
+        .status(1)
+        .offline_logs
+        .insert("t".to_owned(), vec![0]);
     assert_eq!(cluster.problems(), ["offline"]);
     assert!(
         cluster
             .explain()
             .contains("broker 1 could not open its log")
+    );
+}
+
+#[test]
+fn a_log_that_did_not_open_on_a_full_disk_is_not_taken_for_a_failed_directory() {
+    let mut cluster = Cluster::new(&[(ALL, &[1, 2])]);
+    let directories = vec![DirectoryId::ZERO, DirectoryId::ZERO, LOST_DIRECTORY];
+    cluster.image.replay(&MetadataRecord::PartitionChange {
+        topic_id: TOPIC,
+        partition: 0,
+        isr: None,
+        leader: None,
+        replicas: Some((ids(ALL), directories)),
+    });
+    cluster.status(3).replica = None;
+    assert!(cluster.explain().contains("in an offline log directory"));
+    cluster.status(3).directories[0].state = DirectoryState::Full;
+    assert!(cluster.explain().contains("on a full disk"));
+}
+
+#[test]
+fn a_failed_log_is_explained() {
+    let mut cluster = Cluster::new(&[(ALL, ALL)]);
+    cluster.status(1).replica.as_mut().unwrap().has_failed = true;
+    let text = cluster.explain();
+    assert!(
+        text.contains("broker 1 has a log that has failed"),
+        "{text}"
     );
 }
 

@@ -41,8 +41,8 @@ const SPACE_TIMEOUT: Duration = Duration::from_millis(300);
 const FETCH_DELAY_MAX: Duration = Duration::from_secs(1);
 /// A disk with less free space counts as full even if no write has been attempted.
 const FREE_BYTES_MIN: u64 = 64 << 10;
-/// The maximum number of unopened partitions that a status lists.
-const UNOPENED_MAX: usize = 1_000;
+/// The maximum number of offline logs that a status lists.
+const OFFLINE_LOGS_MAX: usize = 1_000;
 /// The maximum number of collections that run, and that wait.
 pub(in crate::monitoring) const COLLECTIONS_MAX: usize = 16;
 
@@ -187,6 +187,7 @@ impl Reporter {
             Some(ReplicaStatus {
                 directory: dir.device.path().display().to_string(),
                 log_end_offset: log.reader.log_end_offset(),
+                has_failed: log.gauges.has_failed(),
             })
         });
         let fetch_wait =
@@ -200,14 +201,14 @@ impl Reporter {
             directories: view.directories().await,
             registry: view.registry.as_ref().map(|it| it.status()),
             version: Some(release::description().to_owned()),
-            unopened: self.unopened(view),
+            offline_logs: self.offline_logs(view),
             replica,
         }
     }
 
-    /// Returns the partitions that this broker should lead but could not open. The metadata does not
-    /// show that for a sole replica.
-    fn unopened(&self, view: &BrokerView) -> BTreeMap<String, Vec<i32>> {
+    /// Returns the partitions that this broker leads, but whose log is not open or has failed. The
+    /// metadata does not show that for the last member of an ISR.
+    fn offline_logs(&self, view: &BrokerView) -> BTreeMap<String, Vec<i32>> {
         let offline = usize::try_from(self.metrics.partitions_offline.get()).unwrap_or(0);
         let image = view.image.load();
         let led = image.topics.values().flat_map(|topic| {
@@ -216,13 +217,16 @@ impl Reporter {
                 .filter(|(_, partition)| partition.leader == view.broker)
                 .map(|(index, _)| TopicPartition::new(Arc::clone(&topic.name), index))
         });
-        let missing = led.filter(|name| view.log_dirs.open_log(name).is_none());
-        let mut unopened: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-        for name in missing.take(offline.min(UNOPENED_MAX)) {
-            let indexes = unopened.entry(name.topic.to_string()).or_default();
+        let missing = led.filter(|name| {
+            let open = view.log_dirs.open_log(name);
+            open.is_none_or(|(_, log)| log.gauges.has_failed())
+        });
+        let mut by_topic: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+        for name in missing.take(offline.min(OFFLINE_LOGS_MAX)) {
+            let indexes = by_topic.entry(name.topic.to_string()).or_default();
             indexes.push(name.partition);
         }
-        unopened
+        by_topic
     }
 }
 

@@ -37,6 +37,8 @@ async fn a_failed_flush_rejects_writes_and_keeps_committed_records_readable() {
     assert!(refused.contains("offline"), "{refused}");
     assert_eq!(fixture.read_all(1).await, [(0, "safe".to_owned())]);
     assert!(fixture.dir.device.is_unclean(), "the next start recovers");
+    let offline = fixture.dir.device.metrics().partitions_offline.clone();
+    assert_eq!(offline.get(), 1);
     assert_eq!(
         fixture.clock.now().0,
         0,
@@ -294,7 +296,7 @@ async fn a_failed_log_is_reported_as_lost_only_if_the_isr_has_other_members() {
         leader: None,
         replicas: Some((vec![NODE, BrokerId(2)], vec![DirectoryId::ZERO; 2])),
     });
-    let fixture = Fixture::start(Arc::new(MemoryDisk::new()), &records).await;
+    let mut fixture = Fixture::start(Arc::new(MemoryDisk::new()), &records).await;
     let reported = Arc::default();
     let reporter = Reporter(Arc::clone(&reported)).start();
     let placed = reporter.clone().recipient();
@@ -308,4 +310,10 @@ async fn a_failed_log_is_reported_as_lost_only_if_the_isr_has_other_members() {
         *reported.lock().unwrap(),
         [((topic_id(1), 0), LOST_DIRECTORY)]
     );
+    let offline = fixture.dir.device.metrics().partitions_offline.clone();
+    assert_eq!(offline.get(), 2);
+    let removal = MetadataRecord::RemoveTopic { id: topic_id(2) };
+    fixture.change(&[removal]).await;
+    fixture.settle().await;
+    assert_eq!(offline.get(), 1);
 }
