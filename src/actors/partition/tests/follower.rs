@@ -13,7 +13,7 @@ use crate::partition::messages::{GetView, ListProducers, View};
 use crate::runtime::gather::{Gathered, gather};
 use milena_replication::Truncation;
 use milena_storage::checkpoint::{RECOVERY_POINT_CHECKPOINT, read_offsets};
-use milena_storage::disk::{Disk, MemoryDisk};
+use milena_storage::disk::{Disk, FaultyDisk, MemoryDisk};
 use milena_wire::model::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use milena_wire::record::{BatchBuilder, BatchHeader};
 
@@ -255,6 +255,34 @@ async fn a_truncation_completes_after_the_recovery_point_is_checkpointed() {
     fixture.work_all().await;
     assert_eq!(end(cut).await, Ok(1));
     assert_eq!(flushed(), [Offset(1)]);
+}
+
+#[actix::test]
+async fn no_position_is_reported_until_a_truncation_is_checkpointed() {
+    tokio::time::pause();
+    let disk = FaultyDisk::new(memory());
+    let fixture = follower(Arc::new(disk.clone()), &[("flush.messages", "1")]).await;
+    let _taken = replicate(&fixture, 1, sent(0, &["a", "b", "c"]), 0);
+    fixture.work_all().await;
+    fixture.dir.logs.write_checkpoints(false).unwrap();
+    let cut = truncate(&fixture, 1, Truncation::To(Offset(1)));
+    while fixture.dir.logs.list()[0].1.reader.log_end_offset() > Offset(1) {
+        assert_eq!(fixture.work().await, 1);
+    }
+    disk.limit_space(Some(0));
+    fixture.work_all().await;
+    end(cut).await.unwrap_err();
+    let position = async || {
+        let position = read_position(&fixture, 1);
+        fixture.work_all().await;
+        end(position).await
+    };
+    position().await.unwrap_err();
+    disk.limit_space(None);
+    assert_eq!(position().await, Ok(1));
+    let path = Path::new(DIRECTORY).join(RECOVERY_POINT_CHECKPOINT);
+    let points = read_offsets(&disk, &path).unwrap();
+    assert_eq!(Vec::from_iter(points.into_values()), [Offset(1)]);
 }
 
 #[actix::test]
