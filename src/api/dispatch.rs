@@ -29,6 +29,7 @@ use milena_net::{LocalBoxFuture, NodeIdentity, Peer, Reply, RequestMemory, Servi
 use milena_quorum::node_request;
 use milena_telemetry::request_metrics::RequestTimes;
 use milena_wire::protocol::ELEMENT_BYTES;
+use milena_wire::protocol::produce::ProduceRequest;
 use milena_wire::protocol::{
     RequestHead, STRING_BYTES_MAX, api_key, count_elements, parse_request,
 };
@@ -273,6 +274,15 @@ impl Service for Dispatcher {
     /// that is gone.
     fn ends_with_client(&self, frame: &[u8]) -> bool {
         key_of(frame) == Some(api_key::SHARE_FETCH)
+    }
+
+    /// Only a Produce request with `acks=0` does.
+    fn outlasts_client(&self, frame: &Bytes) -> bool {
+        key_of(frame) == Some(api_key::PRODUCE)
+            && self.is_throttled()
+            && parse_request(frame.clone())
+                .and_then(|head| ProduceRequest::decode_acks(&head.body, head.api_version))
+                .is_ok_and(|acks| acks == 0)
     }
 
     fn on_request_blocked(&self) {

@@ -105,6 +105,10 @@ impl<S: Service> Service for Authenticated<S> {
         self.is_authenticated() && self.inner.ends_with_client(frame)
     }
 
+    fn outlasts_client(&self, frame: &Bytes) -> bool {
+        self.is_authenticated() && self.inner.outlasts_client(frame)
+    }
+
     fn times(&self, frame: &[u8]) -> Option<RequestTimes> {
         let speaks = self.session.as_ref().is_none_or(Session::speaks_kafka);
         self.inner.times(frame).filter(|_| speaks)

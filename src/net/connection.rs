@@ -265,6 +265,7 @@ impl<S: Service> Connection<S> {
             pipelined,
             abandonable: self.service.may_abandon(&next.frame),
             ends_with_client: self.service.ends_with_client(&next.frame),
+            outlasts_client: self.service.outlasts_client(&next.frame),
             working_bytes: next.working_bytes(),
             needs_response_room: !(self.is_node || pipelined || next.has_small_response()),
         }
@@ -376,9 +377,9 @@ impl<S: Service> Connection<S> {
                 Poll::Pending
             }
             Poll::Ready(Ok(0)) => {
-                // A throttled write with `acks=0` has yet to take effect.
                 let throttle_end = now.checked_add(self.service.throttle_time());
-                self.finish(CloseReason::Client, throttle_end.unwrap_or(now));
+                let grace_start = throttle_end.filter(|_| self.requests.outlast_client());
+                self.finish(CloseReason::Client, grace_start.unwrap_or(now));
                 self.requests.client_left();
                 Poll::Ready(Ok(()))
             }

@@ -106,6 +106,12 @@ pub trait Service: 'static {
         false
     }
 
+    /// Whether the request waits for the end of a throttle even if the client disconnects, because
+    /// the client expects no response and considers it complete.
+    fn outlasts_client(&self, _frame: &Bytes) -> bool {
+        false
+    }
+
     /// Returns the histogram that records the latency of the request.
     fn times(&self, _frame: &[u8]) -> Option<RequestTimes> {
         None

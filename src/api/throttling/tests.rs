@@ -143,6 +143,12 @@ async fn a_throttled_connection_does_not_pipeline_or_delay_shutdown() {
     assert!(matches!(reply, Reply::Respond(_)));
     assert_eq!(may(&service), (false, true));
     assert_eq!(service.throttle_time().as_secs(), 10);
+    let mut unanswered = produce(1);
+    unanswered.acks = 0;
+    for version in [3, 9] {
+        assert!(service.outlasts_client(&frame("app", version, &unanswered)));
+        assert!(!service.outlasts_client(&frame("app", version, &produce(1))));
+    }
     tokio::time::sleep(Duration::from_secs(11)).await;
     assert_eq!(service.throttle_time(), Duration::ZERO);
     assert_eq!(may(&service), (true, false));

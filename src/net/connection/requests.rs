@@ -37,6 +37,8 @@ pub(super) struct Options {
     pub(super) abandonable: bool,
     /// It may be dropped when the client closes its sending side.
     pub(super) ends_with_client: bool,
+    /// It waits for the end of a throttle even then.
+    pub(super) outlasts_client: bool,
     /// The memory that it uses in addition to its frame.
     pub(super) working_bytes: usize,
     /// Its response may be large.
@@ -174,6 +176,11 @@ impl Requests {
         }
     }
 
+    /// Whether a request must take effect although its client has disconnected.
+    pub(super) fn outlast_client(&self) -> bool {
+        self.slots.iter().any(|slot| slot.options.outlasts_client)
+    }
+
     /// Handles end of stream: drops the requests if all of them end with the client.
     pub(super) fn client_left(&mut self) {
         if self.slots.iter().all(|slot| slot.options.ends_with_client) {
@@ -245,6 +252,7 @@ mod tests {
                     pipelined: false,
                     abandonable,
                     ends_with_client: false,
+                    outlasts_client: false,
                     working_bytes: 0,
                     needs_response_room: false,
                 };

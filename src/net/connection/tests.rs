@@ -81,6 +81,10 @@ impl Service for Script {
         })
     }
 
+    fn outlasts_client(&self, frame: &Bytes) -> bool {
+        frame.starts_with(b"w without response")
+    }
+
     fn ends_with_client(&self, frame: &[u8]) -> bool {
         frame.starts_with(b"pw heartbeat")
     }

@@ -188,15 +188,29 @@ fn a_large_request_of_a_throttled_client_takes_no_memory_until_the_throttle_ends
     });
 }
 
+/// Sends a request, disconnects, and waits for half of a throttle of one minute.
+async fn leave_while_throttled(request: &str) -> Fixture {
+    let mut client = start_in(scarce(), PIPE_BYTES);
+    let end = tokio::time::Instant::now() + Duration::from_secs(60);
+    client.script.throttled_until.set(Some(end));
+    client.send(&[request]).await;
+    client.client.shutdown().await.unwrap();
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    client
+}
+
 #[test]
-fn a_throttled_request_outlasts_its_client_but_not_a_shutdown() {
+fn a_throttle_does_not_keep_a_closed_connection() {
     run(async {
-        let mut client = start_in(scarce(), PIPE_BYTES);
-        let end = tokio::time::Instant::now() + Duration::from_secs(60);
-        client.script.throttled_until.set(Some(end));
-        client.send(&["w"]).await;
-        client.client.shutdown().await.unwrap();
-        tokio::time::sleep(Duration::from_secs(30)).await;
+        let client = leave_while_throttled("w").await;
+        assert_eq!(client.script.dropped.get(), 1);
+    });
+}
+
+#[test]
+fn a_throttled_write_without_a_response_outlasts_its_client_but_not_a_shutdown() {
+    run(async {
+        let client = leave_while_throttled("w without response").await;
         assert_eq!(client.script.dropped.get(), 0);
         client.context.shutdown.begin();
         tokio::time::sleep(Duration::from_secs(11)).await;

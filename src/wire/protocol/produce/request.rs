@@ -82,6 +82,16 @@ impl ProduceRequest {
         })
     }
 
+    /// Decodes only `acks` from the body of a request.
+    ///
+    /// # Errors
+    /// [`ProtocolError::Malformed`] if the body ends before that field.
+    pub fn decode_acks(body: &Bytes, api_version: i16) -> Result<i16, ProtocolError> {
+        let mut reader = Reader::for_frame(body);
+        reader.nullable_string(api_version >= FLEXIBLE_FROM)?;
+        reader.i16()
+    }
+
     /// Returns the topics in request order, each with its partitions.
     pub fn topics(&self) -> impl ExactSizeIterator<Item = (&TopicKey, &[PartitionData])> {
         self.topics
