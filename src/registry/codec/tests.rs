@@ -258,8 +258,20 @@ fn protobuf_integers_just_out_of_range_are_rejected() {
         (r#"{"i":-9223372036854775809.0}"#, false),
         (r#"{"u":1e19}"#, true),
         (r#"{"u":1.5}"#, false),
+        (r#"{"i":9007199254740993.5}"#, false),
+        (r#"{"i":-9.223372036854775809e18}"#, false),
+        (r#"{"i":1e99999999999999999999}"#, false),
     ] {
         assert_eq!(encode(&codec, json).is_ok(), is_valid, "{json}");
+    }
+    let encoded = |number| encode(&codec, &format!(r#"{{"i":{number}}}"#)).unwrap();
+    for (number, plain) in [
+        ("9.007199254740993e15", "9007199254740993"),
+        ("-1200E-2", "-12"),
+        ("0.050e+3", "50"),
+        ("-0.0", "0"),
+    ] {
+        assert_eq!(encoded(number), encoded(plain), "{number}");
     }
 }
 

@@ -22,23 +22,33 @@ fn exact_number(digits: &str, kind: Option<&Kind>) -> Option<Number> {
         }
         other => other.cloned(),
     };
-    let double = || digits.parse::<f64>().ok();
-    let whole = digits.trim_end_matches('0').strip_suffix('.');
-    let integer = whole.unwrap_or(digits).parse().ok();
     match kind {
         Some(Kind::Float) => Number::from_f64(digits.parse::<f32>().ok()?.into()),
-        // The library would clamp a double that is just out of range.
-        Some(Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 | Kind::Uint64 | Kind::Fixed64)
-            if double()?.fract() == 0.0 =>
-        {
-            Number::from_i128(integer.unwrap_or(double()? as i128))
+        // The library would round a double, or clamp one that is just out of range.
+        Some(Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 | Kind::Uint64 | Kind::Fixed64) => {
+            Number::from_i128(exact_integer(digits)?)
         }
         _ => digits
             .parse()
             .ok()
             .and_then(Number::from_i128)
-            .or_else(|| Number::from_f64(double()?)),
+            .or_else(|| Number::from_f64(digits.parse().ok()?)),
     }
+}
+
+/// Parses a JSON number, which may have a decimal point and an exponent, if it is an integer.
+fn exact_integer(number: &str) -> Option<i128> {
+    let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let digits = format!("{whole}{fraction}");
+    let significant = digits.trim_end_matches('0');
+    if matches!(significant, "" | "-") {
+        return Some(0);
+    }
+    let shift = i64::try_from(whole.len()).ok()? - i64::try_from(significant.len()).ok()?;
+    let zeros = u32::try_from(exponent.parse::<i64>().ok()?.checked_add(shift)?).ok()?;
+    let significant: i128 = significant.parse().ok()?;
+    significant.checked_mul(10_i128.checked_pow(zeros)?)
 }
 
 /// Returns the message that describes the members of an object. An `Any` names it in `@type`.
@@ -71,7 +81,7 @@ fn exact_value(json: Json, kind: Option<&Kind>) -> Result<Value> {
         Json::Bool(value) => value.into(),
         Json::String(text) => text.into(),
         Json::Number(digits) => exact_number(&digits, kind)
-            .ok_or_else(|| mismatch(format_args!("{digits} is out of range")))?
+            .ok_or_else(|| mismatch(format_args!("{digits} is not a value of its field's type")))?
             .into(),
         Json::Array(elements) => elements
             .into_iter()
