@@ -102,7 +102,7 @@ impl PartitionActor {
             .take_if(|it| it.assignment.partition_epoch == partition_epoch)
         {
             log::warn!(
-                "{}: the controller did not raise the leader epoch above that of the log, so replicas can diverge; upgrade the controllers, and then restart this broker",
+                "{}: the controller did not raise the leader epoch above that of the log, so replicas can diverge; if the controllers run an earlier release, upgrade them, and then restart this broker",
                 self.name
             );
             self.assign(awaited.assignment, awaited.config, ctx);

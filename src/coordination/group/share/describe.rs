@@ -7,10 +7,12 @@ use super::messages::{ShareDescription, ShareMemberDescription};
 use crate::group::decisions::{MemberLabel, MemberList, counted};
 use crate::group::history::CurrentStatus;
 use crate::member::Client;
+use milena_wire::model::ErrorCode;
 use milena_wire::protocol::consumer_offsets::share::ShareMemberValue;
 
 const STATE_ADVICE: &str =
     "check that every partition of __share_group_state has a leader and enough in-sync replicas";
+const FULL_ADVICE: &str = "the share coordinator may be full; deleted share groups count against milena.group.state.bytes.max for at least five minutes, so wait or raise it";
 
 impl ShareGroup {
     pub(super) fn state_name(&self) -> &'static str {
@@ -44,7 +46,10 @@ impl ShareGroup {
     /// Returns a description of the current state, and advice if there is any.
     pub(super) fn status(&self) -> CurrentStatus {
         let state = &self.state;
-        let advice = self.work.error.map(|_| STATE_ADVICE);
+        let advice = self.work.error.map(|error| match error {
+            ErrorCode::InvalidRequest => FULL_ADVICE,
+            _ => STATE_ADVICE,
+        });
         if !state.partitions.deleting.is_empty() {
             let sentence = "waiting for the share coordinator to delete offsets";
             return (sentence.to_owned(), advice);

@@ -218,6 +218,21 @@ fn a_partition_is_assigned_only_after_its_state_is_initialized() {
 }
 
 #[test]
+fn a_group_that_the_share_coordinator_rejects_names_the_memory_limit() {
+    let mut group = group();
+    beat(&mut group, "a", 0, Some(&["jobs"]));
+    take_work(&mut group).unwrap();
+    group.finish(Outcome::ShareState(ShareStateOutcome {
+        done: Vec::new(),
+        error: Some(ErrorCode::InvalidRequest),
+        fenced_by: None,
+        lost: Vec::new(),
+    }));
+    let advice = group.group.explain(group.now()).unwrap().advice.unwrap();
+    assert!(advice.contains("milena.group.state.bytes.max"), "{advice}");
+}
+
+#[test]
 fn a_new_coordinator_resumes_unfinished_work_with_a_higher_state_epoch() {
     let mut group = group();
     beat(&mut group, "a", 0, Some(&["jobs"]));
