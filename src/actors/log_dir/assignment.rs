@@ -269,6 +269,16 @@ impl LogDirs {
     ) -> Result<Location, NotLocated> {
         let mut locations = self.locations();
         if let Some(place) = locations.by_name.get(name).copied() {
+            // The mark has replaced the record of the directory. Unless this log was in use, it may
+            // be a stale copy of one in the unusable directory.
+            let checkpoints = self.dirs[place.dir()].startup.checkpoints();
+            if recorded == LOST_DIRECTORY
+                && other_replicas.rely_on_local_replica()
+                && !self.unusable.is_empty()
+                && !checkpoints.high_watermarks.contains_key(name)
+            {
+                return Err(OfflineReason::Missing.into());
+            }
             return self.take_found(&mut locations, name, place, recorded);
         }
         let can_be_lost = self.index_of(recorded).is_none()

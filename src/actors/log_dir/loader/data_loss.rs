@@ -12,6 +12,7 @@ use super::LogLoader;
 use milena_replication::PartitionKey;
 use milena_replication::data_loss::{OpeningReplica, Verdict};
 use milena_storage::StorageError;
+use milena_storage::disk::Disk;
 use milena_storage::partition_metadata::read_partition_metadata;
 use milena_wire::model::Offset;
 
@@ -101,8 +102,7 @@ impl LogLoader {
         if !read_partition_metadata(disk, copy).is_ok_and(|id| id == Some(self.topic_id)) {
             return Ok(false);
         }
-        let mut files = disk.list(copy)?.into_iter();
-        Ok(files.any(|file| file.name.ends_with(".log") && file.length > 0))
+        has_segments(disk, copy)
     }
 
     fn refusal(&self, path: &Path, what: &str) -> StorageError {
@@ -113,4 +113,10 @@ impl LogLoader {
     pub(super) fn key(&self) -> PartitionKey {
         (self.topic_id, self.name.partition)
     }
+}
+
+/// Whether a partition directory has a segment that is not empty.
+pub(super) fn has_segments(disk: &dyn Disk, path: &Path) -> Result<bool, StorageError> {
+    let mut files = disk.list(path)?.into_iter();
+    Ok(files.any(|file| file.name.ends_with(".log") && file.length > 0))
 }

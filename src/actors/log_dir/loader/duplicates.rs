@@ -9,13 +9,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::LogLoader;
+use super::data_loss::has_segments;
 use crate::log_dir::LogDir;
 use milena_storage::log_dir::{DirectoryRole, current_directory_name, rename_partition};
 use milena_storage::partition_metadata::read_partition_metadata;
 use milena_storage::{Log, StorageError};
 use milena_wire::model::{LeaderEpoch, Offset, Uuid};
 
-/// The last leader epoch and the end offset of a log. `None` if it belongs to another topic id.
+/// The last leader epoch and the end offset of a log. `None` if it is no candidate.
 type LogEnd = Option<(LeaderEpoch, Offset)>;
 
 impl LogLoader {
@@ -60,10 +61,39 @@ impl LogLoader {
         dir.device.path().join(current_directory_name(&self.name))
     }
 
+    /// Whether the log in `dir` is known to belong to this topic. Fails if that is unknown, and no
+    /// other replica could restore its records.
+    fn is_candidate(&self, dir: &LogDir) -> Result<bool, StorageError> {
+        if dir.device.is_offline() {
+            return Err(dir.device.poisoned());
+        }
+        let path = self.path_in(dir);
+        let disk = dir.device.disk().as_ref();
+        if disk.look(&path)?.is_none() {
+            return Ok(false);
+        }
+        match read_partition_metadata(disk, &path) {
+            Ok(Some(id)) => return Ok(id == self.topic_id),
+            Ok(None) | Err(StorageError::Corrupt { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        if dir.startup.has_checkpoints_of(&self.name, self.topic_id) {
+            return Ok(true);
+        }
+        let is_foreign = dir
+            .startup
+            .has_checkpoints_of_other_topic(&self.name, self.topic_id);
+        if is_foreign || !self.others.rely_on_local_replica() || !has_segments(disk, &path)? {
+            return Ok(false);
+        }
+        let what = "it has no readable topic id, and the partition exists in another log directory too; move the outdated copy away, and restart the broker";
+        Err(StorageError::corrupt(&path, what))
+    }
+
     fn log_end(&self, dir: &Arc<LogDir>) -> Result<LogEnd, StorageError> {
         let path = self.path_in(dir);
         let disk = dir.device.disk();
-        if read_partition_metadata(disk.as_ref(), &path)?.is_some_and(|id| id != self.topic_id) {
+        if !self.is_candidate(dir)? {
             return Ok(None);
         }
         let site = LogLoader {
@@ -89,6 +119,9 @@ impl LogLoader {
         let unique = Uuid(self.random);
         let role = DirectoryRole::Stray;
         let disk = dir.device.disk().as_ref();
+        if disk.look(&self.path_in(dir))?.is_none() {
+            return Ok(());
+        }
         let aside = rename_partition(disk, dir.device.path(), &name, &self.name, role, unique)?;
         let chosen = self.dir.device.path().display();
         log::warn!(

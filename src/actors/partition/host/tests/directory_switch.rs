@@ -22,7 +22,7 @@ use milena_storage::disk::{Disk, MemoryDisk};
 use milena_storage::log_dir::truncated::TruncatedRetention;
 use milena_storage::partition_metadata::write_partition_metadata;
 use milena_storage::{CleaningHold, Log, OpenFiles};
-use milena_wire::model::{DirectoryId, Offset, TopicPartition, Uuid};
+use milena_wire::model::{BrokerId, DirectoryId, LOST_DIRECTORY, Offset, TopicPartition, Uuid};
 
 const FLUSHED: &[(&str, &str)] = &[("flush.messages", "1")];
 const OTHER: &str = "/other";
@@ -267,9 +267,9 @@ async fn an_outdated_copy_is_not_opened_after_a_failed_comparison() {
     let fixture = Fixture::start(Arc::clone(&disk), &records).await;
     fixture.write(1, "a").await.unwrap();
     drop(fixture);
-    let id_file = complete.join("partition.metadata");
-    let id_file = disk.open(&id_file, milena_storage::disk::OpenMode::Write);
-    id_file.unwrap().truncate(0).unwrap();
+    // The copy could now be of a deleted topic, so neither may be chosen.
+    disk.remove_file(&complete.join("partition.metadata"))
+        .unwrap();
 
     let mut fixture = Fixture::beside(vec![to], Arc::clone(&disk), &records).await;
     let name = TopicPartition::new("t", 0);
@@ -287,4 +287,26 @@ async fn an_outdated_copy_is_not_opened_after_a_failed_comparison() {
     let (_, log) = fixture.dirs.open_log(&name).unwrap();
     assert_eq!(log.reader.log_end_offset(), Offset(2));
     assert_eq!(disk.look(&outdated).unwrap(), None);
+}
+
+#[test]
+fn the_last_in_sync_replica_that_was_marked_as_lost_waits_for_an_unusable_directory() {
+    let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+    let name = TopicPartition::new("t", 0);
+    let replicas = [NODE, BrokerId(2)];
+    let is_located = |unusable: &[&str], isr: &[BrokerId]| {
+        let found = BTreeMap::from([(name.clone(), 0)]);
+        let unusable = unusable.iter().map(Into::into).collect();
+        let dirs = LogDirs::new(vec![other(&disk).0], found).with_faults(
+            unusable,
+            Vec::new(),
+            BTreeMap::new(),
+            Default::default(),
+        );
+        let others = OtherReplicas::of(NODE, &replicas, isr, &[]);
+        dirs.locate(&name, LOST_DIRECTORY, &[], others, 0).is_ok()
+    };
+    assert!(!is_located(&["/gone"], &[NODE]));
+    assert!(is_located(&[], &[NODE]));
+    assert!(is_located(&["/gone"], &[BrokerId(2)]));
 }
