@@ -247,7 +247,8 @@ fn protobuf_floats_are_rounded_once() {
 
 #[test]
 fn protobuf_integers_just_out_of_range_are_rejected() {
-    let schema = "syntax = 'proto3'; message M { int64 i = 1; uint64 u = 2; }";
+    let schema = "syntax = 'proto2'; message M { optional int64 i = 1; optional uint64 u = 2;
+        optional int32 s = 3; extensions 9; } extend M { optional int64 x = 9; }";
     let codec = codec(Protobuf, schema);
     for (json, is_valid) in [
         (r#"{"i":-9223372036854775808}"#, true),
@@ -258,6 +259,9 @@ fn protobuf_integers_just_out_of_range_are_rejected() {
         (r#"{"i":-9223372036854775809.0}"#, false),
         (r#"{"u":1e19}"#, true),
         (r#"{"u":1.5}"#, false),
+        (r#"{"s":1e-400}"#, false),
+        (r#"{"[x]":1e18}"#, true),
+        (r#"{"[x]":9223372036854775808.0}"#, false),
         (r#"{"i":9007199254740993.5}"#, false),
         (r#"{"i":-9.223372036854775809e18}"#, false),
         (r#"{"i":1e99999999999999999999}"#, false),

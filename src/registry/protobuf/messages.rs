@@ -25,9 +25,18 @@ fn exact_number(digits: &str, kind: Option<&Kind>) -> Option<Number> {
     match kind {
         Some(Kind::Float) => Number::from_f64(digits.parse::<f32>().ok()?.into()),
         // The library would round a double, or clamp one that is just out of range.
-        Some(Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 | Kind::Uint64 | Kind::Fixed64) => {
-            Number::from_i128(exact_integer(digits)?)
-        }
+        Some(
+            Kind::Int32
+            | Kind::Sint32
+            | Kind::Sfixed32
+            | Kind::Uint32
+            | Kind::Fixed32
+            | Kind::Int64
+            | Kind::Sint64
+            | Kind::Sfixed64
+            | Kind::Uint64
+            | Kind::Fixed64,
+        ) => Number::from_i128(exact_integer(digits)?),
         _ => digits
             .parse()
             .ok()
@@ -71,7 +80,8 @@ fn member_kind(message: &MessageDescriptor, name: &str) -> Option<Kind> {
             .get_field_by_json_name(name)
             .or_else(|| message.get_field_by_name(name))
     };
-    field.map(|it| it.kind())
+    let extension = || Some(message.get_extension_by_json_name(name)?.kind());
+    field.map(|it| it.kind()).or_else(extension)
 }
 
 /// Converts each number to the nearest value of its type, which `serde_json`'s parser can miss.
