@@ -104,6 +104,8 @@ pub struct LogActor {
     hanging: Arc<HangingTransaction>,
     /// The log was closed or deleted, and accepts no more writes.
     pub(crate) retired: bool,
+    /// After [`messages::CheckpointFailed`]: the device's count of checkpoints at that time.
+    stale_checkpoint: Option<u64>,
     watch: PanicWatch,
 }
 
@@ -140,6 +142,7 @@ impl LogActor {
             dirty: DirtyShare::default(),
             written_to: true,
             retired: false,
+            stale_checkpoint: None,
             watch,
         }
     }
@@ -536,6 +539,9 @@ impl Handler<AppendToLog> for LogActor {
         let Some(append) = self.accept(append) else {
             return;
         };
+        if let Err(error) = self.check_checkpoint() {
+            return self.refuse(append.append, error);
+        }
         let size = append.append.batch.bytes.len();
         self.enqueue(Queued::Append(append));
         match self.ownership {

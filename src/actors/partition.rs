@@ -116,8 +116,6 @@ pub struct PartitionActor {
     pending_replies: PendingReplies,
     /// On a follower: the log start offset for which a checkpoint was last requested.
     checkpointed_start: Offset,
-    /// Whether the checkpoint may have a recovery point from before the last truncation.
-    is_truncation_unsaved: bool,
     /// The fetcher that followed this partition most recently.
     fetcher: Option<WeakRecipient<messages::LogStartMoved>>,
     /// View requests that wait for the log to switch to the current leader epoch.
@@ -165,7 +163,6 @@ impl PartitionActor {
     pub fn new(parts: PartitionParts) -> PartitionActor {
         let actor = PartitionActor {
             checkpointed_start: parts.reader.log_start_offset(),
-            is_truncation_unsaved: false,
             key: parts.key,
             name: parts.name,
             dirs: parts.dirs,
@@ -253,7 +250,7 @@ impl PartitionActor {
             self.partition
                 .handle_isr_refused(partition_epoch, now, &mut self.effects);
         }
-        self.send_stored_replies(ctx);
+        self.send_stored_replies();
         self.wake_fetches();
         self.timer
             .fire_by(self.partition.next_timeout(), self.clock, ctx);
@@ -393,7 +390,7 @@ impl Handler<FromLog> for PartitionActor {
                 self.apply_effects(ctx);
             }
             FromLog::SegmentsDeleted => {
-                self.report_log_start(ctx);
+                self.report_log_start();
                 self.apply_effects(ctx);
             }
             FromLog::Moved { reader, threads } => {

@@ -5,7 +5,7 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
@@ -74,6 +74,7 @@ pub struct Device {
     full: Mutex<Option<FullSince>>,
     /// Mirrors `full.is_some()`, so that appends need no lock.
     is_full: AtomicBool,
+    checkpoints: AtomicU64,
 }
 
 /// The state of a directory while it is full.
@@ -96,6 +97,7 @@ impl Device {
             unclean: AtomicBool::new(false),
             full: Mutex::default(),
             is_full: AtomicBool::new(false),
+            checkpoints: AtomicU64::new(0),
         }
     }
 
@@ -110,6 +112,15 @@ impl Device {
 
     pub fn disk(&self) -> &Arc<dyn Disk> {
         &self.parts.disk
+    }
+
+    /// How often the checkpoint files have been brought up to date.
+    pub(crate) fn checkpoints(&self) -> u64 {
+        self.checkpoints.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn note_checkpoint(&self) {
+        self.checkpoints.fetch_add(1, Ordering::AcqRel);
     }
 
     /// The pool for blocking I/O.

@@ -10,13 +10,14 @@ use actix::prelude::*;
 
 use super::lifecycle::unlink_later;
 use super::messages::{
-    FollowerReply, FromLog, NotFollowed, ReadPosition, Replicate, Replicated, Truncate,
-    transactions_of,
+    CheckpointFailed, FollowerReply, FromLog, NotFollowed, ReadPosition, Replicate, Replicated,
+    Truncate, transactions_of,
 };
 use super::{Done, LogActor, Ownership, Queued, Written, publish_gauges, truncation};
 use crate::runtime::gather::Slot;
 
 use milena_replication::{Leadership, Role, Transactions, Truncation};
+use milena_storage::checkpoint::RECOVERY_POINT_CHECKPOINT;
 use milena_storage::{AppendError, DeletedFiles, Log, StorageError};
 use milena_telemetry::topic_metrics::TopicCount;
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
@@ -156,6 +157,28 @@ impl Handler<ReadPosition> for LogActor {
     }
 }
 
+impl Handler<CheckpointFailed> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, _: CheckpointFailed, _: &mut Context<Self>) {
+        self.stale_checkpoint = Some(self.device.checkpoints());
+    }
+}
+
+impl LogActor {
+    /// Fails like a write to a full disk while the checkpoint predates a truncation. After a power
+    /// loss, recovery would otherwise trust batches that were never flushed.
+    pub(super) fn check_checkpoint(&mut self) -> Result<(), AppendError> {
+        self.stale_checkpoint
+            .take_if(|count| *count != self.device.checkpoints());
+        if self.stale_checkpoint.is_none() {
+            return Ok(());
+        }
+        let path = self.device.path().join(RECOVERY_POINT_CHECKPOINT);
+        Err(StorageError::OutOfSpace { path }.into())
+    }
+}
+
 impl Handler<Replicate> for LogActor {
     type Result = ();
 
@@ -169,6 +192,12 @@ impl Handler<Replicate> for LogActor {
         } = replicate;
         if !self.follows_in(epoch) {
             return slot.reply(Err(NotFollowed::OtherEpoch));
+        }
+        if !bytes.is_empty()
+            && let Err(error) = self.check_checkpoint()
+        {
+            self.handle_append_error(&error);
+            return slot.reply(Err(error.into()));
         }
         let now = self.clock.wall();
         let gauges = Arc::clone(&self.gauges);

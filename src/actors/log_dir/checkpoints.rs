@@ -30,6 +30,7 @@ impl OpenLogs {
             current.write(before, device.disk().as_ref(), device.path())?;
             *written = current;
         }
+        self.device().note_checkpoint();
         self.write_topics(&written)
     }
 

@@ -9,7 +9,7 @@ use actix::prelude::*;
 use super::PartitionActor;
 use super::messages::{FetchedBy, LogStartMoved};
 use crate::log::messages::{
-    FollowerReply, MoveLogStart, ReadPosition, Replicate, Replicated, Truncate,
+    CheckpointFailed, FollowerReply, MoveLogStart, ReadPosition, Replicate, Replicated, Truncate,
 };
 use crate::runtime::gather::Slot;
 use crate::runtime::probe::{self, Event, Point};
@@ -131,14 +131,22 @@ impl PartitionActor {
         }
         // Checkpoint the lowered recovery point first, or recovery would skip the records appended
         // next.
-        self.is_truncation_unsaved = true;
-        self.reply_after_checkpoint(self.position(end), slot, ctx);
+        let log = self.log.clone();
+        let checkpointed = Slot::calling(move |reply: Option<FollowerReply>| {
+            if !matches!(reply, Some(Ok(_))) {
+                log.do_send(CheckpointFailed);
+            }
+            if let Some(reply) = reply {
+                slot.reply(reply);
+            }
+        });
+        self.reply_after_checkpoint(self.position(end), checkpointed);
         self.apply_effects(ctx);
     }
 
     /// Notifies the fetcher of a new log start offset, once the checkpoints contain it: the leader
     /// relies on the reported offset to complete DeleteRecords.
-    pub(super) fn report_log_start(&mut self, ctx: &mut Context<Self>) {
+    pub(super) fn report_log_start(&mut self) {
         let is_leader = self.partition.check_leader(None).is_ok();
         let Some(fetcher) = self.fetcher.clone().filter(|_| !is_leader) else {
             return;
@@ -149,37 +157,25 @@ impl PartitionActor {
                 fetcher.do_send(LogStartMoved(key));
             }
         });
-        let position = self.position(self.partition.log_end_offset());
-        self.reply_after_checkpoint(position, notify, ctx);
+        self.reply_after_checkpoint(self.position(self.partition.log_end_offset()), notify);
     }
 
     /// Replies once the log's start offset and recovery point are checkpointed.
-    fn reply_after_checkpoint(
-        &mut self,
-        position: Position,
-        slot: Slot<FollowerReply>,
-        ctx: &mut Context<Self>,
-    ) {
+    fn reply_after_checkpoint(&mut self, position: Position, slot: Slot<FollowerReply>) {
         self.checkpointed_start = position.log_start;
         let dir = self.dirs.directory_of(&self.name);
-        let saves_truncation = self.is_truncation_unsaved;
-        let checkpoint = async move {
-            match dir {
+        actix_rt::spawn(async move {
+            let kept = match dir {
                 Some(dir) => dir.logs.checkpoint_bounds().await,
                 None => Ok(()),
-            }
-        };
-        ctx.spawn(checkpoint.into_actor(self).map(move |kept, actor, _| {
-            if saves_truncation {
-                actor.is_truncation_unsaved = kept.is_err();
-            }
+            };
             let kept = kept.map_err(|error| AppendError::Storage(error).into());
             slot.reply(kept.map(|()| position));
-        }));
+        });
     }
 
     /// Sends the replies whose batches satisfy the flush policy.
-    pub(super) fn send_stored_replies(&mut self, ctx: &mut Context<Self>) {
+    pub(super) fn send_stored_replies(&mut self) {
         while let Some((end, slot)) = self
             .pending_replies
             .next(self.partition.stored_end_offset())
@@ -188,10 +184,7 @@ impl PartitionActor {
                 // The leader completes DeleteRecords on this offset, so the deleted records must
                 // not reappear after a restart.
                 moved if moved.log_start > self.checkpointed_start => {
-                    self.reply_after_checkpoint(moved, slot, ctx)
-                }
-                position if self.is_truncation_unsaved => {
-                    self.reply_after_checkpoint(position, slot, ctx)
+                    self.reply_after_checkpoint(moved, slot)
                 }
                 position => slot.reply(Ok(position)),
             }

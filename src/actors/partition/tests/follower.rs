@@ -258,10 +258,10 @@ async fn a_truncation_completes_after_the_recovery_point_is_checkpointed() {
 }
 
 #[actix::test]
-async fn no_position_is_reported_until_a_truncation_is_checkpointed() {
+async fn nothing_is_appended_until_a_truncation_is_checkpointed() {
     tokio::time::pause();
     let disk = FaultyDisk::new(memory());
-    let fixture = follower(Arc::new(disk.clone()), &[("flush.messages", "1")]).await;
+    let mut fixture = follower(Arc::new(disk.clone()), &[("flush.messages", "1")]).await;
     let _taken = replicate(&fixture, 1, sent(0, &["a", "b", "c"]), 0);
     fixture.work_all().await;
     fixture.dir.logs.write_checkpoints(false).unwrap();
@@ -272,17 +272,24 @@ async fn no_position_is_reported_until_a_truncation_is_checkpointed() {
     disk.limit_space(Some(0));
     fixture.work_all().await;
     end(cut).await.unwrap_err();
-    let position = async || {
-        let position = read_position(&fixture, 1);
-        fixture.work_all().await;
-        end(position).await
-    };
-    position().await.unwrap_err();
     disk.limit_space(None);
-    assert_eq!(position().await, Ok(1));
-    let path = Path::new(DIRECTORY).join(RECOVERY_POINT_CHECKPOINT);
-    let points = read_offsets(&disk, &path).unwrap();
-    assert_eq!(Vec::from_iter(points.into_values()), [Offset(1)]);
+    // The follower must keep fetching, to learn of deleted records.
+    let position = read_position(&fixture, 1);
+    let copied = replicate(&fixture, 1, sent(1, &["B"]), 0);
+    fixture.work_all().await;
+    assert_eq!(end(position).await, Ok(1));
+    end(copied).await.unwrap_err();
+    let _elected = fixture.send_change(&[elect(NODE)]);
+    fixture.work_all().await;
+    let write = async || {
+        let written = fixture.append(1, batch("B", EPOCH));
+        fixture.work_all().await;
+        outcome(written).await
+    };
+    let refused = write().await.unwrap_err();
+    assert!(refused.contains(RECOVERY_POINT_CHECKPOINT), "{refused}");
+    fixture.dir.logs.write_checkpoints(false).unwrap();
+    assert_eq!(write().await, Ok(1));
 }
 
 #[actix::test]
