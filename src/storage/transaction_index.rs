@@ -245,7 +245,9 @@ impl TransactionIndex {
         for entry in entries.iter().map_while(AbortedTransaction::decode) {
             let last = index.entries.last().map(|last| last.last_offset);
             let rises = entry.last_offset >= base_offset && Some(entry.last_offset) > last;
-            if !rises || !is_kept(&entry) {
+            // A power loss can leave zeros, which are in order at the start of the first segment.
+            let is_zeroed = [entry.last_offset, entry.last_stable_offset] == [Offset::ZERO; 2];
+            if !rises || is_zeroed || !is_kept(&entry) {
                 break;
             }
             index.entries.push(entry);

@@ -273,3 +273,9 @@ fn recovered_leader_epoch_survives_a_clean_shutdown_on_a_full_disk() {
 fn largest_timestamp_is_found_after_a_full_disk_has_emptied_the_time_index() {
     assert_eq!(run(&script(946_060_680_600), InjectedBug::Nothing), Ok(()));
 }
+
+/// In this seed, a power loss leaves zeros in the transaction index of the first segment.
+#[test]
+fn zeros_are_not_taken_for_an_aborted_transaction_of_producer_0() {
+    assert_eq!(run(&script(673_783_289_156), InjectedBug::Nothing), Ok(()));
+}
