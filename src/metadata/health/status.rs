@@ -89,6 +89,7 @@ pub struct BrokerStatus {
     pub version: Option<String>,
     /// The partitions that it leads, but whose log is not open or has failed, by topic. The list is
     /// limited.
+    #[serde(rename = "unopened")]
     pub offline_logs: BTreeMap<String, Vec<i32>>,
 }
 
