@@ -269,8 +269,8 @@ impl LogDirs {
     ) -> Result<Location, NotLocated> {
         let mut locations = self.locations();
         if let Some(place) = locations.by_name.get(name).copied() {
-            // The mark has replaced the record of the directory. Unless this log was in use, it may
-            // be a stale copy of one in the unusable directory.
+            // With `LOST_DIRECTORY`, the metadata no longer says where the log was. One without
+            // checkpoints may be a stale copy of a log in the unusable directory.
             let checkpoints = self.dirs[place.dir()].startup.checkpoints();
             if recorded == LOST_DIRECTORY
                 && other_replicas.rely_on_local_replica()

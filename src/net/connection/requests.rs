@@ -37,7 +37,7 @@ pub(super) struct Options {
     pub(super) abandonable: bool,
     /// It may be dropped when the client closes its sending side.
     pub(super) ends_with_client: bool,
-    /// It waits for the end of a throttle even then.
+    /// It waits for the end of a throttle even if the client has disconnected.
     pub(super) outlasts_client: bool,
     /// The memory that it uses in addition to its frame.
     pub(super) working_bytes: usize,

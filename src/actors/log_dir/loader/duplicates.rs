@@ -16,7 +16,7 @@ use milena_storage::partition_metadata::read_partition_metadata;
 use milena_storage::{Log, StorageError};
 use milena_wire::model::{LeaderEpoch, Offset, Uuid};
 
-/// The last leader epoch and the end offset of a log. `None` if it is no candidate.
+/// The last leader epoch and the end offset of a log. `None` if it may be of another topic.
 type LogEnd = Option<(LeaderEpoch, Offset)>;
 
 impl LogLoader {
