@@ -47,6 +47,11 @@ impl AbortedTransaction {
         }
     }
 
+    /// Whether a power loss may have zeroed the entry up to or from a byte of its marker offset.
+    fn may_be_torn(&self) -> bool {
+        self.first_offset == Offset::ZERO || self.last_stable_offset == Offset::ZERO
+    }
+
     /// Encodes the entry in Kafka's format: a version and four big-endian integers.
     pub fn encode(&self) -> [u8; ENTRY_SIZE] {
         let mut bytes = [0; ENTRY_SIZE];
@@ -208,32 +213,46 @@ impl TransactionIndex {
         base_offset: Offset,
         from: Offset,
     ) -> Result<TransactionIndex, StorageError> {
-        TransactionIndex::open_while(disk, path, base_offset, |entry| entry.last_offset < from)
+        let mut index = TransactionIndex::open_ordered(disk, path, base_offset)?;
+        index.truncate_to(from)?;
+        Ok(index)
     }
 
     /// Like [`Self::open_below`], and appends `entries`. Those that the file already has stay in
     /// place, so that an intact index needs no space.
+    ///
+    /// A torn entry can have a marker offset below `from`, so the last entries below it are removed
+    /// if they contain zeros and the log `contradicts` them.
     pub(crate) fn replace_from(
         disk: &dyn Disk,
         path: PathBuf,
         base_offset: Offset,
         from: Offset,
         entries: &[AbortedTransaction],
+        contradicts: impl Fn(&AbortedTransaction) -> Result<bool, StorageError>,
     ) -> Result<TransactionIndex, StorageError> {
-        let mut missing = entries.iter().peekable();
-        let mut index = TransactionIndex::open_while(disk, path, base_offset, |entry| {
-            entry.last_offset < from || missing.next_if(|next| *next == entry).is_some()
-        })?;
-        missing.try_for_each(|entry| index.append(disk, *entry))?;
+        let mut index = TransactionIndex::open_ordered(disk, path, base_offset)?;
+        let mut kept = index.entries.partition_point(|e| e.last_offset < from);
+        while let Some(last) = index.entries[..kept].last()
+            && last.may_be_torn()
+            && contradicts(last)?
+        {
+            kept -= 1;
+        }
+        let pairs = index.entries[kept..].iter().zip(entries);
+        let present = pairs.take_while(|(found, entry)| found == entry).count();
+        index.truncate(kept + present)?;
+        for entry in &entries[present..] {
+            index.append(disk, *entry)?;
+        }
         Ok(index)
     }
 
-    /// Opens the index, and truncates it at the first entry that is invalid or not kept.
-    fn open_while(
+    /// Opens the index, and truncates it at the first entry that is invalid or out of order.
+    fn open_ordered(
         disk: &dyn Disk,
         path: PathBuf,
         base_offset: Offset,
-        mut is_kept: impl FnMut(&AbortedTransaction) -> bool,
     ) -> Result<TransactionIndex, StorageError> {
         let mut index = TransactionIndex::empty(path);
         let bytes = match disk.read_file(&index.path, LENGTH_MAX) {
@@ -244,10 +263,7 @@ impl TransactionIndex {
         let entries = bytes.as_chunks::<ENTRY_SIZE>().0;
         for entry in entries.iter().map_while(AbortedTransaction::decode) {
             let last = index.entries.last().map(|last| last.last_offset);
-            let rises = entry.last_offset >= base_offset && Some(entry.last_offset) > last;
-            // A power loss can leave zeros, which are in order at the start of the first segment.
-            let is_zeroed = [entry.last_offset, entry.last_stable_offset] == [Offset::ZERO; 2];
-            if !rises || is_zeroed || !is_kept(&entry) {
+            if entry.last_offset < base_offset || Some(entry.last_offset) <= last {
                 break;
             }
             index.entries.push(entry);
@@ -292,7 +308,9 @@ impl TransactionIndex {
         found: &mut Vec<AbortedTransaction>,
     ) -> bool {
         for entry in &self.entries {
-            if entry.last_offset >= from && entry.first_offset < upper_bound {
+            // A marker at offset 0 aborts nothing. Earlier releases kept a zeroed entry as one.
+            let is_zeroed = entry.last_offset == Offset::ZERO;
+            if !is_zeroed && entry.last_offset >= from && entry.first_offset < upper_bound {
                 found.push(*entry);
             }
             if entry.last_stable_offset >= upper_bound {
@@ -304,7 +322,10 @@ impl TransactionIndex {
 
     /// Removes the entries whose markers are at or above `offset`, after a log truncation.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<(), StorageError> {
-        let kept = self.entries.partition_point(|e| e.last_offset < offset);
+        self.truncate(self.entries.partition_point(|e| e.last_offset < offset))
+    }
+
+    fn truncate(&mut self, kept: usize) -> Result<(), StorageError> {
         if kept == self.entries.len() {
             return Ok(());
         }

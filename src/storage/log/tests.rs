@@ -16,6 +16,7 @@ mod recovery;
 mod replication;
 mod retention;
 mod tiering;
+mod torn_aborts;
 mod unlink_check;
 
 use std::path::{Path, PathBuf};

@@ -53,10 +53,15 @@ pub(crate) fn note_batch(
     located: &Located,
     file: &dyn DiskFile,
 ) -> Result<Option<CompletedTransaction>, StorageError> {
+    Ok(note(states, &located.header, &read_marker(located, file)?))
+}
+
+/// Returns the bytes of a batch that may be a marker, and none for any other batch.
+pub(crate) fn read_marker(located: &Located, file: &dyn DiskFile) -> Result<Vec<u8>, StorageError> {
     let mut bytes = Vec::new();
     if located.header.is_control() && located.header.size() <= MARKER_BYTES_MAX {
         bytes.resize(located.header.size(), 0);
         file.read_exact_at(&mut bytes, located.position)?;
     }
-    Ok(note(states, &located.header, &bytes))
+    Ok(bytes)
 }

@@ -4,7 +4,7 @@
 
 use crate::StorageError;
 use crate::disk::OpenMode;
-use crate::producer_state::batches::note_batch;
+use crate::producer_state::batches::{marker_of, note_batch, read_marker};
 use crate::producer_state::{ProducerShare, ProducerStates, load_newest_of, snapshot_path};
 use crate::segment::SegmentInfo;
 use crate::segment::names::{FileKind, FileName};
@@ -139,6 +139,24 @@ struct Replayed {
     aborted: Vec<AbortedTransaction>,
 }
 
+fn open_search(
+    context: &RecoveryContext<'_>,
+    segment: &SegmentInfo,
+) -> Result<SegmentSearch, StorageError> {
+    let open = |kind| {
+        let path = context.path(segment.base_offset, kind);
+        context.disk.open(&path, OpenMode::Read)
+    };
+    Ok(SegmentSearch {
+        begins_at: 0,
+        info: *segment,
+        log: open(FileKind::Log)?,
+        index: open(FileKind::OffsetIndex).ok(),
+        pending: Vec::new(),
+        suspects: None,
+    })
+}
+
 fn replay_segment(
     context: &RecoveryContext<'_>,
     segment: &SegmentInfo,
@@ -146,18 +164,7 @@ fn replay_segment(
     states: &mut ProducerStates,
     after_batch: &mut dyn FnMut(&mut ProducerStates),
 ) -> Result<Replayed, StorageError> {
-    let open = |kind| {
-        let path = context.path(segment.base_offset, kind);
-        context.disk.open(&path, OpenMode::Read)
-    };
-    let search = SegmentSearch {
-        begins_at: 0,
-        info: *segment,
-        log: open(FileKind::Log)?,
-        index: open(FileKind::OffsetIndex).ok(),
-        pending: Vec::new(),
-        suspects: None,
-    };
+    let search = open_search(context, segment)?;
     // If the search hits damage, scan the segment from its start and skip the damage.
     let first = match search.batch_reaching(from) {
         Err(StorageError::Corrupt { .. }) => None,
@@ -219,10 +226,28 @@ fn write_aborted(
 ) -> Result<TransactionIndex, StorageError> {
     let disk = &**context.disk;
     let path = context.path(segment.base_offset, FileKind::TransactionIndex);
-    // Entries from `from` on may be torn. Earlier ones were flushed and are kept.
-    let index = TransactionIndex::replace_from(disk, path, segment.base_offset, from, aborted)?;
+    let index =
+        TransactionIndex::replace_from(disk, path, segment.base_offset, from, aborted, |entry| {
+            contradicts(&open_search(context, segment)?, entry)
+        })?;
     segment.has_aborted = !index.entries().is_empty();
     Ok(index)
+}
+
+/// Whether the segment has another batch in the place of the entry's abort marker. A marker that
+/// is damaged, or that compaction has removed or emptied, contradicts nothing.
+fn contradicts(search: &SegmentSearch, entry: &AbortedTransaction) -> Result<bool, StorageError> {
+    let found = match search.batch_reaching(entry.last_offset) {
+        Err(StorageError::Corrupt { .. }) => None,
+        found => found?,
+    };
+    let Some(found) = found.filter(|it| it.header.base_offset <= entry.last_offset) else {
+        return Ok(false);
+    };
+    let marker = marker_of(&found.header, &read_marker(&found, &*search.log)?);
+    Ok(!found.header.is_control()
+        || found.header.producer_id != entry.producer_id
+        || marker.is_some_and(|marker| !marker.aborted))
 }
 
 fn index_name(segment: &SegmentInfo) -> Box<str> {
