@@ -13,7 +13,7 @@ pub(crate) mod writer;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use milena_actors::groups::export::ShardOffsets;
 use milena_metadata::controller::pending_factors;
@@ -24,6 +24,7 @@ use milena_tier::{BackupKind, Manifest, Tier, TierError};
 use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, Offset, Timestamp, TopicId, TopicPartition};
 
 type Configs = BTreeMap<String, String>;
+type Quotas<V> = Vec<(QuotaEntity, BTreeMap<String, V>)>;
 
 /// The metadata of a cluster at one point in time.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -42,7 +43,8 @@ pub struct ClusterBackup {
     #[serde(default)]
     pub client_metrics: BTreeMap<String, Configs>,
     pub acls: Vec<Acl>,
-    pub quotas: Vec<(QuotaEntity, BTreeMap<String, QuotaValue>)>,
+    #[serde(deserialize_with = "read_quotas")]
+    pub quotas: Quotas<QuotaValue>,
     /// The number of SCRAM credentials, which are not part of the backup.
     pub scram_credentials: usize,
     /// The number of delegation tokens, which are not part of the backup.
@@ -262,6 +264,16 @@ impl GroupBackup {
     }
 }
 
+/// JSON has no infinity, so an infinite quota is written as `null`. No other quota is, because
+/// quotas are greater than zero.
+fn read_quotas<'de, D: Deserializer<'de>>(json: D) -> Result<Quotas<QuotaValue>, D::Error> {
+    let quota = |(key, value): (_, Option<f64>)| (key, QuotaValue(value.unwrap_or(f64::INFINITY)));
+    let quotas = Quotas::deserialize(json)?.into_iter();
+    Ok(quotas
+        .map(|(entity, values)| (entity, values.into_iter().map(quota).collect()))
+        .collect())
+}
+
 /// Returns the replication factor of each topic, or the one that an earlier restore left pending.
 fn replication_factors(image: &Image) -> BTreeMap<String, usize> {
     let pending: BTreeMap<&str, u16> = pending_factors(image).collect();
@@ -312,4 +324,22 @@ pub async fn read<T: DeserializeOwned>(
     Ok(content
         .map(|content| serde_json::from_slice(&content))
         .transpose()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_keeps_each_valid_quota_exactly() {
+        let values = [f64::INFINITY, f64::MAX, 5e-324, 9_007_199_254_740_991.0];
+        let quota = |value| BTreeMap::from([("request_percentage".to_owned(), QuotaValue(value))]);
+        let backup = ClusterBackup {
+            quotas: values.map(|it| (QuotaEntity::default(), quota(it))).into(),
+            ..ClusterBackup::default()
+        };
+        let json = serde_json::to_vec(&backup).unwrap();
+        let read: ClusterBackup = serde_json::from_slice(&json).unwrap();
+        assert_eq!(read.quotas, backup.quotas);
+    }
 }
