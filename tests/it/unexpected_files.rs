@@ -389,7 +389,7 @@ fn partially_created_and_partially_deleted_partitions_are_recovered() {
         assert_eq!(fetch(&mut client, topic, 0), Ok(all), "{topic}");
     }
     let log = server.stop();
-    assert!(log.contains("-stray is not a file of this broker"), "{log}");
+    assert!(log.contains("-stray was set aside"), "{log}");
     assert!(log.contains("torn-0: "), "{log}");
     assert!(stray.join(FIRST).exists());
     assert!(!deleted.exists());

@@ -37,6 +37,8 @@ pub struct OpenedDirectory {
     /// The paths of entries that are neither partitions nor the broker's files. They are left
     /// untouched.
     pub strange: Vec<String>,
+    /// The paths of the logs that were set aside with the suffix `-stray`.
+    pub strays: Vec<String>,
     /// Directories of deleted partitions, still to be removed.
     pub deleted: Vec<PathBuf>,
     /// Future logs left by unfinished moves into this directory.
@@ -299,13 +301,14 @@ fn take(
     let mut deleted = Vec::new();
     let mut copies = Vec::new();
     let listing = log_dir::list(disk, path)?;
-    let mut strange = listing.unknown;
+    let mut strays = Vec::new();
+    let shown = |name: &String| path.join(name).display().to_string();
     for (name, directory) in listing.partitions {
         match directory.role {
             DirectoryRole::Current => partitions.push(directory.partition),
             DirectoryRole::Deleted => deleted.push(path.join(name)),
             DirectoryRole::Future => copies.push((directory.partition, path.join(name))),
-            DirectoryRole::Stray => strange.push(name),
+            DirectoryRole::Stray => strays.push(shown(&name)),
         }
     }
     Ok(OpenedDirectory {
@@ -319,10 +322,8 @@ fn take(
         checkpoints,
         closed_logs: closed_logs.unwrap_or_default(),
         partitions,
-        strange: strange
-            .iter()
-            .map(|name| path.join(name).display().to_string())
-            .collect(),
+        strange: listing.unknown.iter().map(shown).collect(),
+        strays,
         deleted,
         copies,
         lock,

@@ -133,6 +133,10 @@ impl Disks {
                 &taken.strange,
                 "is not a file of this broker and is ignored",
             );
+            warn_about_paths(
+                &taken.strays,
+                "was set aside and is not served; check its records before you remove it",
+            );
             let dir = taken.path.clone();
             let left = taken.copies.clone();
             copies.extend(left.iter().cloned().map(|(name, path)| UnfinishedCopy {
