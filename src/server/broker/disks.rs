@@ -129,14 +129,7 @@ impl Disks {
         let mut found = FoundPartitions::default();
         for (index, taken) in taken.into_iter().enumerate() {
             found.note(index, &taken.partitions);
-            warn_about_paths(
-                &taken.strange,
-                "is not a file of this broker and is ignored",
-            );
-            warn_about_paths(
-                &taken.strays,
-                "was set aside and is not served; check its records before you remove it",
-            );
+            warn_about_unused(&taken);
             let dir = taken.path.clone();
             let left = taken.copies.clone();
             copies.extend(left.iter().cloned().map(|(name, path)| UnfinishedCopy {
@@ -284,6 +277,13 @@ fn log_unusable(unusable: Vec<(PathBuf, StorageError)>) -> Vec<PathBuf> {
         );
     }
     unusable.into_iter().map(|(path, _)| path).collect()
+}
+
+fn warn_about_unused(directory: &OpenedDirectory) {
+    let unknown = "is not a file of this broker and is ignored";
+    warn_about_paths(&directory.strange, unknown);
+    let stray = "was set aside and is not served; check its records before you remove it";
+    warn_about_paths(&directory.strays, stray);
 }
 
 /// Logs a warning for each of the first few paths, and one that counts the rest.
