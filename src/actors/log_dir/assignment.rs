@@ -112,7 +112,7 @@ impl From<OfflineReason> for NotLocated {
 }
 
 /// The reason why a partition is offline.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub(crate) enum OfflineReason {
     /// Its directory has failed.
     #[error("their log directory has failed")]
@@ -120,6 +120,11 @@ pub(crate) enum OfflineReason {
     /// The partition is, or may be, in a directory that is unavailable.
     #[error("their log directory is missing or unusable")]
     Missing,
+    /// Its log was found, but the metadata records this directory, which is not configured.
+    #[error(
+        "their logs may be outdated copies, because their log directory {0} is missing; restore it, or add the line `{0} gone` to the file milena-log-dirs to use the copies"
+    )]
+    FoundOutside(DirectoryId),
 }
 
 /// The directories of replicas, to be reported to the controller.
@@ -269,17 +274,11 @@ impl LogDirs {
     ) -> Result<Location, NotLocated> {
         let mut locations = self.locations();
         if let Some(place) = locations.by_name.get(name).copied() {
-            // With `LOST_DIRECTORY`, the metadata no longer says where the log was. One without
-            // checkpoints may be a stale copy of a log in the unusable directory.
-            let checkpoints = self.dirs[place.dir()].startup.checkpoints();
-            if recorded == LOST_DIRECTORY
-                && other_replicas.rely_on_local_replica()
-                && !self.unusable.is_empty()
-                && !checkpoints.high_watermarks.contains_key(name)
-            {
-                return Err(OfflineReason::Missing.into());
+            if self.dirs[place.dir()].device.is_offline() {
+                return Err(OfflineReason::Failed.into());
             }
-            return self.take_found(&mut locations, name, place, recorded);
+            self.check_not_outdated(recorded, other_replicas)?;
+            return self.take_found(&mut locations, name, place);
         }
         let can_be_lost = self.index_of(recorded).is_none()
             && other_replicas.allow_empty_log(self.missing(recorded));
@@ -311,16 +310,35 @@ impl LogDirs {
         })
     }
 
+    /// Fails if a log that was found may be an outdated copy of one in a missing directory, such as
+    /// the log on a disk that has returned after the partition was replicated to another one.
+    fn check_not_outdated(
+        &self,
+        recorded: DirectoryId,
+        others: OtherReplicas,
+    ) -> Result<(), OfflineReason> {
+        if recorded.is_zero() || self.index_of(recorded).is_some() || self.gone.contains(&recorded)
+        {
+            return Ok(());
+        }
+        let is_relied_on = others.rely_on_local_replica();
+        let is_recorded = recorded != LOST_DIRECTORY;
+        if !self.unusable.is_empty() && (is_recorded || is_relied_on) {
+            Err(OfflineReason::Missing)
+        } else if is_recorded && is_relied_on {
+            Err(OfflineReason::FoundOutside(recorded))
+        } else {
+            Ok(())
+        }
+    }
+
     /// Claims the name of a partition that already has a directory.
     fn take_found(
         &self,
         locations: &mut Locations,
         name: &TopicPartition,
         place: Place,
-        recorded: DirectoryId,
     ) -> Result<Location, NotLocated> {
-        let duplicates = locations.duplicates.get(name).cloned();
-        let location = self.found(place.dir(), &duplicates.unwrap_or_default(), recorded)?;
         if place.is_taken {
             let (awaited, free) = unfinished();
             let others = locations.awaited.entry(name.clone()).or_default();
@@ -330,30 +348,10 @@ impl LogDirs {
         if let Some(place) = locations.by_name.get_mut(name) {
             place.is_taken = true;
         }
-        Ok(location)
-    }
-
-    fn found(
-        &self,
-        index: usize,
-        duplicates: &[usize],
-        recorded: DirectoryId,
-    ) -> Result<Location, OfflineReason> {
-        let dir = &self.dirs[index];
-        if dir.device.is_offline() {
-            return Err(OfflineReason::Failed);
-        }
-        let elsewhere = recorded != LOST_DIRECTORY && !recorded.is_zero();
-        if elsewhere && self.index_of(recorded).is_none() && !self.unusable.is_empty() {
-            // The current log may be in the unusable directory, and this one may be a stale copy.
-            return Err(OfflineReason::Missing);
-        }
+        let duplicates = locations.duplicates.get(name).into_iter().flatten();
         Ok(Location {
-            dir: Arc::clone(dir),
-            duplicates: duplicates
-                .iter()
-                .map(|at| Arc::clone(&self.dirs[*at]))
-                .collect(),
+            dir: Arc::clone(&self.dirs[place.dir()]),
+            duplicates: duplicates.map(|at| Arc::clone(&self.dirs[*at])).collect(),
             starts_empty: false,
         })
     }

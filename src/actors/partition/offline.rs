@@ -3,6 +3,8 @@
 //!
 //! Requests for these partitions fail with `KAFKA_STORAGE_ERROR`.
 
+use std::collections::BTreeMap;
+
 use super::messages::PartitionKey;
 use crate::log_dir::assignment::OfflineReason;
 use milena_metadata::Image;
@@ -15,8 +17,7 @@ const NAMED_MAX: usize = 10;
 pub(super) struct OfflinePartitions {
     /// The directories in this broker's last registration.
     directories: Vec<DirectoryId>,
-    missing: Vec<String>,
-    failed: Vec<String>,
+    names: BTreeMap<OfflineReason, Vec<String>>,
     /// The partitions that were recreated empty.
     recreated: Vec<String>,
     /// The missing replicas that have no directory in the metadata.
@@ -28,8 +29,7 @@ impl OfflinePartitions {
         let registered = image.brokers.get(&broker);
         OfflinePartitions {
             directories: registered.map_or_else(Vec::new, |known| known.directories.clone()),
-            missing: Vec::new(),
-            failed: Vec::new(),
+            names: BTreeMap::new(),
             recreated: Vec::new(),
             unassigned: Vec::new(),
         }
@@ -47,14 +47,9 @@ impl OfflinePartitions {
         recorded: DirectoryId,
         why: OfflineReason,
     ) {
-        match why {
-            OfflineReason::Failed => self.failed.push(name.to_string()),
-            OfflineReason::Missing => {
-                self.missing.push(name.to_string());
-                if recorded.is_zero() {
-                    self.unassigned.push(key);
-                }
-            }
+        self.names.entry(why).or_default().push(name.to_string());
+        if why == OfflineReason::Missing && recorded.is_zero() {
+            self.unassigned.push(key);
         }
     }
 
@@ -66,14 +61,9 @@ impl OfflinePartitions {
     /// Logs the partitions, and returns those to report to the controller as being in the `missing`
     /// directory.
     pub(super) fn finish(self, missing: DirectoryId) -> Vec<(PartitionKey, DirectoryId)> {
-        for (names, why) in [
-            (self.missing, OfflineReason::Missing),
-            (self.failed, OfflineReason::Failed),
-        ] {
-            if !names.is_empty() {
-                let count = names.len();
-                log::error!("{count} partitions are offline, {why}: {}", named(names));
-            }
+        for (why, names) in self.names {
+            let count = names.len();
+            log::error!("{count} partitions are offline, {why}: {}", named(names));
         }
         if !self.recreated.is_empty() {
             log::warn!(

@@ -22,7 +22,7 @@ use milena_storage::disk::{Disk, MemoryDisk};
 use milena_storage::log_dir::truncated::TruncatedRetention;
 use milena_storage::partition_metadata::write_partition_metadata;
 use milena_storage::{CleaningHold, Log, OpenFiles};
-use milena_wire::model::{BrokerId, DirectoryId, LOST_DIRECTORY, Offset, TopicPartition, Uuid};
+use milena_wire::model::{DirectoryId, LOST_DIRECTORY, Offset, TopicPartition, Uuid};
 
 const FLUSHED: &[(&str, &str)] = &[("flush.messages", "1")];
 const OTHER: &str = "/other";
@@ -290,23 +290,32 @@ async fn an_outdated_copy_is_not_opened_after_a_failed_comparison() {
 }
 
 #[test]
-fn the_last_in_sync_replica_that_was_marked_as_lost_waits_for_an_unusable_directory() {
+fn a_log_that_may_be_outdated_waits_for_the_missing_directory() {
     let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
     let name = TopicPartition::new("t", 0);
-    let replicas = [NODE, BrokerId(2)];
-    let is_located = |unusable: &[&str], isr: &[BrokerId]| {
+    let missing = Uuid([0xee; 16]);
+    let (relied_on, follower) = (OtherReplicas::MaybeBehind, OtherReplicas::Complete);
+    for (recorded, others, unusable, gone, is_opened) in [
+        (LOST_DIRECTORY, relied_on, Some("/bad"), None, false),
+        (LOST_DIRECTORY, relied_on, None, None, true),
+        (LOST_DIRECTORY, follower, Some("/bad"), None, true),
+        (missing, follower, Some("/bad"), None, false),
+        (missing, follower, None, None, true),
+        (missing, relied_on, None, None, false),
+        (missing, OtherReplicas::None, None, None, false),
+        (missing, relied_on, None, Some(missing), true),
+    ] {
         let found = BTreeMap::from([(name.clone(), 0)]);
-        let unusable = unusable.iter().map(Into::into).collect();
         let dirs = LogDirs::new(vec![other(&disk).0], found).with_faults(
-            unusable,
+            unusable.into_iter().map(Into::into).collect(),
             Vec::new(),
             BTreeMap::new(),
-            Default::default(),
+            gone.into_iter().collect(),
         );
-        let others = OtherReplicas::of(NODE, &replicas, isr, &[]);
-        dirs.locate(&name, LOST_DIRECTORY, &[], others, 0).is_ok()
-    };
-    assert!(!is_located(&["/gone"], &[NODE]));
-    assert!(is_located(&[], &[NODE]));
-    assert!(is_located(&["/gone"], &[BrokerId(2)]));
+        assert_eq!(
+            dirs.locate(&name, recorded, &[], others, 0).is_ok(),
+            is_opened,
+            "{recorded}, {others:?}, {unusable:?}, {gone:?}"
+        );
+    }
 }
