@@ -86,7 +86,13 @@ impl LogLoader {
         if is_foreign || !self.others.rely_on_local_replica() || !has_segments(disk, &path)? {
             return Ok(false);
         }
-        let what = "it has no readable topic id, and the partition exists in another log directory too; move the outdated copy away, and restart the broker";
+        let copies = self.duplicates.iter().chain([&self.dir]);
+        let others = copies.map(|it| self.path_in(it)).filter(|it| *it != path);
+        let others: Vec<_> = others.map(|it| it.display().to_string()).collect();
+        let what = format!(
+            "it has no readable topic id, and the partition exists in {} too; either may be the newer one, so compare them with `milena dump-log`, move the outdated one away, and restart the broker",
+            others.join(" and ")
+        );
         Err(StorageError::corrupt(&path, what))
     }
 
