@@ -51,7 +51,6 @@ const INHERITED_KEYS: &[&str] = &[
     "metadata.log.dir",
     "offsets.topic.num.partitions",
     "offsets.topic.segment.bytes",
-    "offset.metadata.max.bytes",
     "share.coordinator.state.topic.num.partitions",
     "share.coordinator.state.topic.segment.bytes",
     "remote.log.storage.system.enable",
@@ -254,10 +253,15 @@ impl Bucket {
         {
             records.extend(schema_ids::skip(&self.tier, contents, Clock::system().wall()).await?);
         }
-        let broker = spawn_with_metadata(config, Environment::system(), records).await?;
+        let start = |records| spawn_with_metadata(config.clone(), Environment::system(), records);
+        let broker = start(records).await?;
         let committed = commit_offsets(&broker, contents).await;
         broker.stop().await?;
         committed?;
+        let limits = records::limit_records(contents);
+        if !limits.is_empty() {
+            start(limits).await?.stop().await?;
+        }
         let metadata = self.config.log_dirs.absolute_metadata();
         if let Some(controller) = &self.controller {
             controller.take_metadata(&metadata, &self.cluster_id)?;
@@ -292,6 +296,7 @@ impl Bucket {
         pairs.push(("log.retention.check.interval.ms", "2000000000"));
         // This node receives the groups of all former brokers, whatever their limits were.
         pairs.push(("milena.groups.max", "2000000000"));
+        pairs.push(("offset.metadata.max.bytes", "2000000000"));
         pairs.push(("milena.group.state.bytes.max", "1000000000000"));
         ServerConfig::embedded(&pairs)
     }

@@ -25,7 +25,7 @@ pub(super) fn metadata_records(contents: &Contents, node: BrokerId) -> Vec<Metad
     let mut records = vec![MetadataRecord::ProducerIds {
         next: backup.next_producer_id.saturating_add(PRODUCER_ID_MARGIN),
     }];
-    records.extend(configs(ResourceKind::Broker, "", &backup.broker_defaults));
+    records.extend(broker_defaults(contents, describes_logs));
     for topic in &contents.topics {
         add_topic(topic, node, &mut records);
     }
@@ -44,7 +44,14 @@ pub(super) fn metadata_records(contents: &Contents, node: BrokerId) -> Vec<Metad
     }
     let acls = backup.acls.iter().cloned();
     records.extend(acls.map(|acl| MetadataRecord::Acl { acl }));
-    for (entity, values) in &backup.quotas {
+    records
+}
+
+/// Returns the quotas and the remaining broker defaults. They follow the group offsets, because
+/// they could reject or delay the commits.
+pub(super) fn limit_records(contents: &Contents) -> Vec<MetadataRecord> {
+    let mut records = broker_defaults(contents, |key| !describes_logs(key));
+    for (entity, values) in &contents.backup.quotas {
         for (key, value) in values {
             records.push(MetadataRecord::ClientQuota {
                 entity: entity.clone(),
@@ -54,6 +61,17 @@ pub(super) fn metadata_records(contents: &Contents, node: BrokerId) -> Vec<Metad
         }
     }
     records
+}
+
+/// Whether a broker default is needed to open the restored logs.
+fn describes_logs(key: &str) -> bool {
+    key.starts_with("log.") || key.starts_with("remote.")
+}
+
+fn broker_defaults(contents: &Contents, is_wanted: fn(&str) -> bool) -> Vec<MetadataRecord> {
+    let mut defaults = contents.backup.broker_defaults.clone();
+    defaults.retain(|key, _| is_wanted(key));
+    configs(ResourceKind::Broker, "", &defaults).collect()
 }
 
 fn add_topic(contents: &TopicContents, node: BrokerId, records: &mut Vec<MetadataRecord>) {

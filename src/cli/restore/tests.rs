@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use super::*;
 use milena_client::OffsetAndMetadata;
+use milena_metadata::ResourceKind;
+use milena_security::{QuotaEntity, QuotaName, QuotaValue};
 use milena_server::broker::{Broker, ProducerRecord};
 use milena_wire::model::{Offset, TopicPartition};
 
@@ -383,15 +385,22 @@ async fn damaged_snapshot_fails_the_restore_and_leaves_nothing_behind() {
 }
 
 #[actix::test]
-async fn group_whose_offsets_exceed_one_batch_is_restored() {
-    const PARTITIONS: usize = 20;
+async fn offsets_are_restored_whatever_the_limits_of_the_cluster_are() {
+    // Together, the offsets exceed one batch.
+    const PARTITIONS: usize = 200;
     let root = tempfile::tempdir().unwrap();
     let root = root.path();
     fill_store(root).await;
     let bucket = Bucket::open(config(root, "new")).unwrap();
     let mut contents = Contents::read(&bucket.tier).await.unwrap();
     let defaults = &mut contents.backup.broker_defaults;
-    defaults.insert("message.max.bytes".to_owned(), "50000".to_owned());
+    defaults.insert("message.max.bytes".to_owned(), "10000".to_owned());
+    let everyone = QuotaEntity {
+        client_id: Some(QuotaName::Default),
+        ..QuotaEntity::default()
+    };
+    let quota = ("controller_mutation_rate".to_owned(), QuotaValue(1e-6));
+    contents.backup.quotas = vec![(everyone, [quota].into())];
     let partitions = &mut contents.topics[0].topic.partitions;
     partitions.resize(PARTITIONS, backup::PartitionBackup::default());
     contents.groups.retain(|it| it.group == "behind");
@@ -400,7 +409,7 @@ async fn group_whose_offsets_exceed_one_batch_is_restored() {
         .take(PARTITIONS)
         .map(|partition| backup::OffsetBackup {
             partition,
-            metadata: "x".repeat(4000),
+            metadata: "x".repeat(8000),
             ..first.clone()
         });
     contents.groups[0].offsets = offsets.collect();
@@ -412,6 +421,10 @@ async fn group_whose_offsets_exceed_one_batch_is_restored() {
     let offsets = admin.list_consumer_group_offsets(vec!["behind".to_owned()]);
     let offsets = offsets.await.unwrap().remove("behind").unwrap().unwrap();
     assert_eq!(offsets.len(), PARTITIONS);
+    let image = broker.image();
+    let defaults = image.config(ResourceKind::Broker, "").unwrap();
+    assert_eq!(defaults["message.max.bytes"], "10000");
+    assert_eq!(image.security.quotas.size(), 1);
     broker.stop().await.unwrap();
 }
 
