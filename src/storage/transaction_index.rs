@@ -47,6 +47,14 @@ impl AbortedTransaction {
         }
     }
 
+    /// Whether the transaction overlaps `from..upper_bound`.
+    #[doc(hidden)]
+    pub fn overlaps(&self, from: Offset, upper_bound: Offset) -> bool {
+        // A marker at offset 0 aborts nothing. Earlier releases kept a zeroed entry as one.
+        let is_zeroed = self.last_offset == Offset::ZERO;
+        !is_zeroed && self.last_offset >= from && self.first_offset < upper_bound
+    }
+
     /// Whether a power loss may have zeroed the entry up to or from a byte of its marker offset.
     fn may_be_torn(&self) -> bool {
         self.first_offset == Offset::ZERO || self.last_stable_offset == Offset::ZERO
@@ -308,9 +316,7 @@ impl TransactionIndex {
         found: &mut Vec<AbortedTransaction>,
     ) -> bool {
         for entry in &self.entries {
-            // A marker at offset 0 aborts nothing. Earlier releases kept a zeroed entry as one.
-            let is_zeroed = entry.last_offset == Offset::ZERO;
-            if !is_zeroed && entry.last_offset >= from && entry.first_offset < upper_bound {
+            if entry.overlaps(from, upper_bound) {
                 found.push(*entry);
             }
             if entry.last_stable_offset >= upper_bound {

@@ -228,7 +228,7 @@ impl TierReader {
             };
             let aborted = candidates
                 .iter()
-                .filter(|it| it.last_offset >= read.offset && it.first_offset < plan.next_offset())
+                .filter(|it| it.overlaps(read.offset, plan.next_offset()))
                 .map(|it| AbortedTransaction {
                     producer_id: it.producer_id,
                     first_offset: it.first_offset,
