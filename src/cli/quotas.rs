@@ -112,6 +112,7 @@ pub(super) async fn describe(session: &Session, named: Named) -> Done {
             .map(|(key, value)| format!("{key}={value:?}"))
             .collect();
         text += &format!("Quota configs for {entity} are {}\n", written.join(", "));
+        let values: BTreeMap<_, _> = values.iter().map(|(k, v)| (k, quota_json(*v))).collect();
         all.push(json!({"entity": entity, "quotas": values}));
     }
     if let Some(name) = users {
@@ -126,6 +127,15 @@ pub(super) async fn describe(session: &Session, named: Named) -> Done {
         session.print(&text)
     }
     Ok(())
+}
+
+/// JSON has no infinity, and `null` would look like an unset quota.
+fn quota_json(value: f64) -> Value {
+    if value.is_finite() {
+        value.into()
+    } else {
+        "Infinity".into()
+    }
 }
 
 /// Formats an entity as Kafka's tool does.

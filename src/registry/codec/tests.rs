@@ -243,6 +243,9 @@ fn protobuf_floats_are_rounded_once() {
         assert_eq!(codec.decode(None, &bytes).unwrap(), json);
     }
     encode(&codec, r#"{"f":[3.5e38]}"#).unwrap_err();
+    let nested =
+        r#"{"a":{"@type":"x/google.protobuf.Any","value":{"@type":"x/N","f":3.4028235e38}}}"#;
+    encode(&codec, nested).unwrap();
 }
 
 #[test]

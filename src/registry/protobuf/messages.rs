@@ -12,6 +12,7 @@ use crate::payload::{Output, PayloadError, Result, mismatch, read_zigzag, write_
 const ELEMENTS_MAX: usize = 30_000;
 /// The memory of a declaration in the pool, besides its names.
 const DECLARATION_BYTES: usize = 1_000;
+const ANY: &str = "google.protobuf.Any";
 
 /// Parses a number as the nearest value of its type. Parsing a float as a double would round it
 /// twice, and put the largest one out of range.
@@ -63,7 +64,7 @@ fn exact_integer(number: &str) -> Option<i128> {
 /// Returns the message that describes the members of an object. An `Any` names it in `@type`.
 fn object_type(members: &[(String, Json)], kind: Option<&Kind>) -> Option<MessageDescriptor> {
     let message = kind?.as_message()?;
-    if message.full_name() != "google.protobuf.Any" {
+    if message.full_name() != ANY {
         return Some(message.clone());
     }
     let (_, url) = members.iter().find(|(name, _)| name == "@type")?;
@@ -73,6 +74,10 @@ fn object_type(members: &[(String, Json)], kind: Option<&Kind>) -> Option<Messag
 }
 
 fn member_kind(message: &MessageDescriptor, name: &str) -> Option<Kind> {
+    // An `Any` that holds another one has it as its member `value`.
+    if message.full_name() == ANY {
+        return Some(Kind::Message(message.clone()));
+    }
     let field = if message.is_map_entry() {
         message.get_field(2)
     } else {
