@@ -44,6 +44,8 @@ pub struct LogDirs {
     absent: Vec<DirectoryId>,
     /// Directories that the operator has marked as permanently lost.
     gone: BTreeSet<DirectoryId>,
+    /// Directories of earlier runs that are neither configured nor marked as lost.
+    removed: BTreeSet<DirectoryId>,
     locations: Mutex<Locations>,
     /// Whether the broker has registered. Partitions that appear after that are new.
     is_started: AtomicBool,
@@ -120,9 +122,9 @@ pub(crate) enum OfflineReason {
     /// The partition is, or may be, in a directory that is unavailable.
     #[error("their log directory is missing or unusable")]
     Missing,
-    /// Its log was found, but the metadata records this directory, which is not configured.
+    /// Its log was found, but a newer one may be in this directory, which is not configured.
     #[error(
-        "their logs may be outdated copies, because their log directory {0} is missing; restore it, or add the line `{0} gone` to the file milena-log-dirs to use the copies"
+        "their logs may be outdated copies, because the log directory {0} is missing; restore it, or add the line `{0} gone` to the file milena-log-dirs to use the copies"
     )]
     FoundOutside(DirectoryId),
 }
@@ -153,6 +155,7 @@ impl LogDirs {
             unusable: Vec::new(),
             absent: Vec::new(),
             gone: BTreeSet::new(),
+            removed: BTreeSet::new(),
             locations: Mutex::new(locations),
             is_started: AtomicBool::new(false),
             reporter: OnceLock::new(),
@@ -173,6 +176,11 @@ impl LogDirs {
         self.absent = absent;
         self.locations().duplicates = duplicates;
         self
+    }
+
+    /// Adds the directories of earlier runs that are neither configured nor marked as lost.
+    pub fn with_removed(self, removed: BTreeSet<DirectoryId>) -> LogDirs {
+        LogDirs { removed, ..self }
     }
 
     /// The directories that were opened at startup, including any that have failed since.
@@ -324,11 +332,13 @@ impl LogDirs {
         let is_relied_on = others.rely_on_local_replica();
         let is_recorded = recorded != LOST_DIRECTORY;
         if !self.unusable.is_empty() && (is_recorded || is_relied_on) {
-            Err(OfflineReason::Missing)
-        } else if is_recorded && is_relied_on {
-            Err(OfflineReason::FoundOutside(recorded))
-        } else {
-            Ok(())
+            return Err(OfflineReason::Missing);
+        }
+        // With `LOST_DIRECTORY`, the metadata no longer says where the log was.
+        let missing = is_recorded.then_some(&recorded).or(self.removed.first());
+        match missing {
+            Some(missing) if is_relied_on => Err(OfflineReason::FoundOutside(*missing)),
+            _ => Ok(()),
         }
     }
 

@@ -72,6 +72,8 @@ pub struct FoundDirectories {
     pub absent: Vec<DirectoryId>,
     /// The directories that the operator has marked as permanently lost.
     pub gone: BTreeSet<DirectoryId>,
+    /// The directories of any earlier start that are neither configured nor `gone`.
+    pub removed: BTreeSet<DirectoryId>,
     /// The lock of the metadata directory; held as long as the broker runs.
     pub metadata_lock: Option<Arc<dyn DiskFile>>,
 }
@@ -124,12 +126,10 @@ pub fn open_directories(
         unusable,
     };
     let taken = opener.take_all(check.owners)?;
-    unless_full(record_known_directories(
-        disk,
-        configured,
-        &check.known,
-        &taken,
-    ))?;
+    let known = known_directories(configured, &check.known, &taken);
+    if known != check.known {
+        unless_full(known.write(disk, configured.metadata))?;
+    }
     let is_absent = |id: &DirectoryId| taken.iter().all(|dir| dir.id != *id);
     Ok(FoundDirectories {
         absent: check
@@ -138,7 +138,8 @@ pub fn open_directories(
             .into_values()
             .filter(is_absent)
             .collect(),
-        gone: check.known.gone,
+        gone: known.gone,
+        removed: known.removed,
         cluster: opener.cluster,
         taken,
         unusable: opener.unusable,
@@ -170,14 +171,13 @@ fn lock_all(
     Ok((locks, unusable))
 }
 
-/// Records the ids of the formatted directories. The metadata directory is omitted, because its
+/// Returns the ids of the formatted directories. The metadata directory is omitted, because its
 /// quorum directory identifies it.
-fn record_known_directories(
-    disk: &dyn Disk,
+fn known_directories(
     configured: ConfiguredDirectories<'_>,
     before: &KnownDirectories,
     taken: &[OpenedDirectory],
-) -> Result<(), StorageError> {
+) -> KnownDirectories {
     let mut known = KnownDirectories {
         gone: before.gone.clone(),
         ..KnownDirectories::default()
@@ -194,11 +194,13 @@ fn record_known_directories(
             .or_else(|| before.by_path.get(path).copied());
         known.by_path.extend(id.map(|id| (path.clone(), id)));
     }
-    if known == *before {
-        Ok(())
-    } else {
-        known.write(disk, configured.metadata)
+    known.removed = before.removed.clone();
+    known.removed.extend(before.by_path.values());
+    let opened = taken.iter().map(|dir| &dir.id);
+    for id in opened.chain(known.by_path.values()).chain(&known.gone) {
+        known.removed.remove(id);
     }
+    known
 }
 
 /// Downgrades a full disk to a warning.

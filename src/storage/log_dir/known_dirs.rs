@@ -17,6 +17,8 @@ use milena_wire::model::DirectoryId;
 
 /// Replaces the path of a directory that is permanently lost. Real paths are absolute.
 const GONE: &str = "gone";
+/// Replaces the path of a directory that is no longer configured, but may still hold records.
+const REMOVED: &str = "removed";
 
 /// The name of the file. Each line is a `directory.id`, a space and a path.
 #[doc(hidden)]
@@ -31,6 +33,9 @@ pub struct KnownDirectories {
     /// The directories that are marked as permanently lost.
     #[doc(hidden)]
     pub gone: BTreeSet<DirectoryId>,
+    /// The directories of earlier startups that are neither configured nor marked as lost.
+    #[doc(hidden)]
+    pub removed: BTreeSet<DirectoryId>,
 }
 
 impl KnownDirectories {
@@ -49,6 +54,8 @@ impl KnownDirectories {
             };
             if path.trim() == GONE {
                 known.gone.insert(id);
+            } else if path.trim() == REMOVED {
+                known.removed.insert(id);
             } else {
                 known.by_path.insert(PathBuf::from(path), id);
             }
@@ -66,7 +73,8 @@ impl KnownDirectories {
             .by_path
             .iter()
             .map(|(path, id)| format!("{id} {}\n", path.display()))
-            .chain(self.gone.iter().map(|id| format!("{id} {GONE}\n")));
+            .chain(self.gone.iter().map(|id| format!("{id} {GONE}\n")))
+            .chain(self.removed.iter().map(|id| format!("{id} {REMOVED}\n")));
         let path = metadata.join(KNOWN_DIRECTORIES_FILE);
         disk.write_file_atomically(&path, lines.collect::<String>().as_bytes())
     }

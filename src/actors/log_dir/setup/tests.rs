@@ -155,6 +155,20 @@ fn the_metadata_directory_defines_the_cluster_and_new_disks_may_join() {
 }
 
 #[test]
+fn a_removed_directory_is_remembered_until_it_returns_or_is_marked_as_lost() {
+    let disk = MemoryDisk::new();
+    let id = take_at(&disk, "/a,/b").unwrap().taken[1].id;
+    let is_removed = |log_dirs| take_at(&disk, log_dirs).unwrap().removed.contains(&id);
+    assert_eq!(
+        ["/a", "/a", "/a,/b", "/a"].map(is_removed),
+        [true, true, false, true]
+    );
+    let marked = format!("{id} removed\n{id} gone\n");
+    put(&disk, "/a/milena-log-dirs", &marked);
+    assert!(!is_removed("/a"));
+}
+
+#[test]
 fn an_unmounted_disk_is_offline_and_a_replacement_must_be_admitted_manually() {
     let disk = MemoryDisk::new();
     drop(take_at(&disk, "/a,/b,/c").unwrap());

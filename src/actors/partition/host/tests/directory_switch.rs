@@ -295,27 +295,31 @@ fn a_log_that_may_be_outdated_waits_for_the_missing_directory() {
     let name = TopicPartition::new("t", 0);
     let missing = Uuid([0xee; 16]);
     let (relied_on, follower) = (OtherReplicas::MaybeBehind, OtherReplicas::Complete);
-    for (recorded, others, unusable, gone, is_opened) in [
-        (LOST_DIRECTORY, relied_on, Some("/bad"), None, false),
-        (LOST_DIRECTORY, relied_on, None, None, true),
-        (LOST_DIRECTORY, follower, Some("/bad"), None, true),
-        (missing, follower, Some("/bad"), None, false),
-        (missing, follower, None, None, true),
-        (missing, relied_on, None, None, false),
-        (missing, OtherReplicas::None, None, None, false),
-        (missing, relied_on, None, Some(missing), true),
+    for (recorded, others, state, is_opened) in [
+        (LOST_DIRECTORY, relied_on, "unusable", false),
+        (LOST_DIRECTORY, relied_on, "removed", false),
+        (LOST_DIRECTORY, relied_on, "gone", true),
+        (LOST_DIRECTORY, follower, "unusable", true),
+        (missing, follower, "unusable", false),
+        (missing, follower, "removed", true),
+        (missing, relied_on, "removed", false),
+        (missing, OtherReplicas::None, "removed", false),
+        (missing, relied_on, "gone", true),
     ] {
         let found = BTreeMap::from([(name.clone(), 0)]);
-        let dirs = LogDirs::new(vec![other(&disk).0], found).with_faults(
-            unusable.into_iter().map(Into::into).collect(),
-            Vec::new(),
-            BTreeMap::new(),
-            gone.into_iter().collect(),
-        );
+        let if_state = |it| (state == it).then_some(missing).into_iter().collect();
+        let dirs = LogDirs::new(vec![other(&disk).0], found)
+            .with_faults(
+                Vec::from_iter((state == "unusable").then(|| "/bad".into())),
+                Vec::new(),
+                BTreeMap::new(),
+                if_state("gone"),
+            )
+            .with_removed(if_state("removed"));
         assert_eq!(
             dirs.locate(&name, recorded, &[], others, 0).is_ok(),
             is_opened,
-            "{recorded}, {others:?}, {unusable:?}, {gone:?}"
+            "{recorded}, {others:?}, {state}"
         );
     }
 }
