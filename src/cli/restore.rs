@@ -247,18 +247,18 @@ impl Bucket {
             write_meta_properties(&SystemDisk, directory, &properties)?;
         }
         logs::download(&self.tier, contents, config.log_dirs.absolute()).await?;
-        let mut records = records::metadata_records(contents, config.node.id);
+        let mut limits = records::limit_records(contents);
         if self.config.registry().is_some()
             || contents.topics.iter().any(|it| it.topic.name == SCHEMAS)
         {
-            records.extend(schema_ids::skip(&self.tier, contents, Clock::system().wall()).await?);
+            // This must follow the backup's defaults, which may have a lower value.
+            limits.extend(schema_ids::skip(&self.tier, contents, Clock::system().wall()).await?);
         }
         let start = |records| spawn_with_metadata(config.clone(), Environment::system(), records);
-        let broker = start(records).await?;
+        let broker = start(records::metadata_records(contents, config.node.id)).await?;
         let committed = commit_offsets(&broker, contents).await;
         broker.stop().await?;
         committed?;
-        let limits = records::limit_records(contents);
         if !limits.is_empty() {
             start(limits).await?.stop().await?;
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::*;
 use milena_client::OffsetAndMetadata;
+use milena_config::registry::ID_MIN;
 use milena_metadata::ResourceKind;
 use milena_security::{QuotaEntity, QuotaName, QuotaValue};
 use milena_server::broker::{Broker, ProducerRecord};
@@ -425,6 +426,25 @@ async fn offsets_are_restored_whatever_the_limits_of_the_cluster_are() {
     let defaults = image.config(ResourceKind::Broker, "").unwrap();
     assert_eq!(defaults["message.max.bytes"], "10000");
     assert_eq!(image.security.quotas.size(), 1);
+    broker.stop().await.unwrap();
+}
+
+#[actix::test]
+async fn new_schema_ids_start_above_the_minimum_in_the_backup() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    let mut contents = fill_table(root).await;
+    contents.topics[0].topic.name = SCHEMAS.to_owned();
+    let defaults = &mut contents.backup.broker_defaults;
+    defaults.insert(ID_MIN.to_owned(), "500".to_owned());
+    let bucket = Bucket::open(config(root, "new")).unwrap();
+    bucket.restore(&contents).await.unwrap();
+
+    let broker = Broker::spawn(config(root, "new"), Environment::system());
+    let broker = broker.await.unwrap();
+    let image = broker.image();
+    let first_id = &image.config(ResourceKind::Broker, "").unwrap()[ID_MIN];
+    assert!(first_id.parse::<i32>().unwrap() > 100_500, "{first_id}");
     broker.stop().await.unwrap();
 }
 
