@@ -24,7 +24,7 @@ use milena_metadata::balance::DiskUsage;
 use milena_metadata::{Image, PartitionImage};
 use milena_replication::PartitionKey;
 use milena_replication::data_loss::{MissingDirectory, OtherReplicas};
-use milena_storage::log_dir::current_directory_name;
+use milena_storage::log_dir::{KnownDirectories, current_directory_name};
 use milena_wire::model::{DirectoryId, LOST_DIRECTORY, TopicPartition};
 
 /// The maximum number of preferred directories kept for partitions that do not exist here yet.
@@ -42,10 +42,8 @@ pub struct LogDirs {
     unusable: Vec<PathBuf>,
     /// The ids of the previous run's directories that were not opened and are not marked as lost.
     absent: Vec<DirectoryId>,
-    /// Directories that the operator has marked as permanently lost.
-    gone: BTreeSet<DirectoryId>,
-    /// Directories of earlier runs that are neither configured nor marked as lost.
-    removed: BTreeSet<DirectoryId>,
+    /// The directories that are permanently lost, were removed, or have returned.
+    known: KnownDirectories,
     locations: Mutex<Locations>,
     /// Whether the broker has registered. Partitions that appear after that are new.
     is_started: AtomicBool,
@@ -76,6 +74,8 @@ struct Place {
     dir: u32,
     /// Whether the name is claimed: its log is open, or is being opened or deleted.
     is_taken: bool,
+    /// Whether this run has already chosen the log here, so that it is no outdated copy.
+    is_chosen: bool,
 }
 
 impl Place {
@@ -83,6 +83,15 @@ impl Place {
         Place {
             dir: u32::try_from(dir).expect("a broker has fewer log directories than four billion"),
             is_taken: false,
+            is_chosen: false,
+        }
+    }
+
+    fn claimed(dir: usize) -> Place {
+        Place {
+            is_taken: true,
+            is_chosen: true,
+            ..Place::of(dir)
         }
     }
 
@@ -124,7 +133,7 @@ pub(crate) enum OfflineReason {
     Missing,
     /// Its log was found, but a newer one may be in this directory, which is not configured.
     #[error(
-        "their logs may be outdated copies, because the log directory {0} is missing; restore it, or add the line `{0} gone` to the file milena-log-dirs to use the copies"
+        "their logs may be outdated copies, because the log directory {0} is missing; restore it, or add the line `{0} gone` to the file milena-log-dirs in the metadata directory to use the copies, and restart the broker"
     )]
     FoundOutside(DirectoryId),
 }
@@ -154,8 +163,7 @@ impl LogDirs {
             dirs,
             unusable: Vec::new(),
             absent: Vec::new(),
-            gone: BTreeSet::new(),
-            removed: BTreeSet::new(),
+            known: KnownDirectories::default(),
             locations: Mutex::new(locations),
             is_started: AtomicBool::new(false),
             reporter: OnceLock::new(),
@@ -163,24 +171,19 @@ impl LogDirs {
     }
 
     /// Adds the unusable and the absent directories, the partitions that were found more than once,
-    /// and the permanently lost directories.
+    /// and what is known of earlier directories.
     pub fn with_faults(
         mut self,
         unusable: Vec<PathBuf>,
         absent: Vec<DirectoryId>,
         duplicates: BTreeMap<TopicPartition, Vec<usize>>,
-        gone: BTreeSet<DirectoryId>,
+        known: KnownDirectories,
     ) -> LogDirs {
-        self.gone = gone;
+        self.known = known;
         self.unusable = unusable;
         self.absent = absent;
         self.locations().duplicates = duplicates;
         self
-    }
-
-    /// Adds the directories of earlier runs that are neither configured nor marked as lost.
-    pub fn with_removed(self, removed: BTreeSet<DirectoryId>) -> LogDirs {
-        LogDirs { removed, ..self }
     }
 
     /// The directories that were opened at startup, including any that have failed since.
@@ -282,10 +285,13 @@ impl LogDirs {
     ) -> Result<Location, NotLocated> {
         let mut locations = self.locations();
         if let Some(place) = locations.by_name.get(name).copied() {
-            if self.dirs[place.dir()].device.is_offline() {
+            let dir = &self.dirs[place.dir()];
+            if dir.device.is_offline() {
                 return Err(OfflineReason::Failed.into());
             }
-            self.check_not_outdated(recorded, other_replicas)?;
+            if !place.is_chosen {
+                self.check_not_outdated(name, dir, recorded, other_replicas)?;
+            }
             return self.take_found(&mut locations, name, place);
         }
         let can_be_lost = self.index_of(recorded).is_none()
@@ -302,10 +308,7 @@ impl LogDirs {
         if dir.device.is_offline() {
             return Err(OfflineReason::Failed.into());
         }
-        let place = Place {
-            is_taken: true,
-            ..Place::of(index)
-        };
+        let place = Place::claimed(index);
         locations.by_name.insert(name.clone(), place);
         locations.counts[index] += 1;
         if let Some(usage) = locations.usage.get_mut(&index) {
@@ -318,27 +321,33 @@ impl LogDirs {
         })
     }
 
-    /// Fails if a log that was found may be an outdated copy of one in a missing directory, such as
-    /// the log on a disk that has returned after the partition was replicated to another one.
+    /// Fails if the log in `dir` may be an outdated copy of one in a missing directory, such as the
+    /// log on a disk that has returned after the partition was replicated to another one.
     fn check_not_outdated(
         &self,
+        name: &TopicPartition,
+        dir: &LogDir,
         recorded: DirectoryId,
         others: OtherReplicas,
     ) -> Result<(), OfflineReason> {
-        if recorded.is_zero() || self.index_of(recorded).is_some() || self.gone.contains(&recorded)
-        {
-            return Ok(());
-        }
         let is_relied_on = others.rely_on_local_replica();
-        let is_recorded = recorded != LOST_DIRECTORY;
-        if !self.unusable.is_empty() && (is_recorded || is_relied_on) {
-            return Err(OfflineReason::Missing);
-        }
-        // With `LOST_DIRECTORY`, the metadata no longer says where the log was.
-        let missing = is_recorded.then_some(&recorded).or(self.removed.first());
+        let (is_doubtful, missing) = if recorded == LOST_DIRECTORY {
+            // The metadata no longer says where the log was. A copy that an operator has made has
+            // no checkpoints.
+            let was_in_use = dir.startup.checkpoints().high_watermarks.contains_key(name)
+                && !self.known.returned.contains(&dir.device.id());
+            (is_relied_on && !was_in_use, self.known.removed.first())
+        } else {
+            let is_settled = recorded.is_zero()
+                || self.index_of(recorded).is_some()
+                || self.known.gone.contains(&recorded);
+            (!is_settled, is_relied_on.then_some(&recorded))
+        };
         match missing {
-            Some(missing) if is_relied_on => Err(OfflineReason::FoundOutside(*missing)),
-            _ => Ok(()),
+            _ if !is_doubtful => Ok(()),
+            _ if !self.unusable.is_empty() => Err(OfflineReason::Missing),
+            Some(missing) => Err(OfflineReason::FoundOutside(*missing)),
+            None => Ok(()),
         }
     }
 
@@ -356,7 +365,7 @@ impl LogDirs {
             return Err(NotLocated::Taken(free));
         }
         if let Some(place) = locations.by_name.get_mut(name) {
-            place.is_taken = true;
+            *place = Place::claimed(place.dir());
         }
         let duplicates = locations.duplicates.get(name).into_iter().flatten();
         Ok(Location {
@@ -369,7 +378,8 @@ impl LogDirs {
     /// Whether a partition without a recorded directory can be assumed to have no records yet.
     fn may_be_new(&self, others: &[DirectoryId]) -> bool {
         let all_here = || {
-            let is_here = |other| self.index_of(other).is_some() || self.gone.contains(&other);
+            let is_here =
+                |other| self.index_of(other).is_some() || self.known.gone.contains(&other);
             others.iter().copied().all(is_here)
         };
         self.is_started.load(Ordering::Acquire) || self.unusable.is_empty() && all_here()
@@ -386,7 +396,7 @@ impl LogDirs {
     /// Classifies a recorded directory that is not among the opened ones.
     fn missing(&self, recorded: DirectoryId) -> MissingDirectory {
         let works = |dir: &Arc<LogDir>| !dir.device.is_offline();
-        if self.gone.contains(&recorded) {
+        if self.known.gone.contains(&recorded) {
             MissingDirectory::DeclaredLost
         } else if !self.unusable.is_empty() || !self.dirs.iter().all(works) {
             MissingDirectory::MayReturn
@@ -474,10 +484,7 @@ impl LogDirs {
         let Some(index) = self.index_of(to.device.id()) else {
             return;
         };
-        let place = Place {
-            is_taken: true,
-            ..Place::of(index)
-        };
+        let place = Place::claimed(index);
         if let Some(before) = locations.by_name.insert(name.clone(), place) {
             locations.counts[before.dir()] -= 1;
         }

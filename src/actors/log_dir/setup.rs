@@ -4,7 +4,7 @@
 //! The broker calls this once, before it starts anything else; it may block. `ownership_check`
 //! first checks that the directories belong to this node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -70,10 +70,8 @@ pub struct FoundDirectories {
     pub unusable: Vec<(PathBuf, StorageError)>,
     /// The ids of the previous start's directories that are not among `taken` or `gone`.
     pub absent: Vec<DirectoryId>,
-    /// The directories that the operator has marked as permanently lost.
-    pub gone: BTreeSet<DirectoryId>,
-    /// The directories of any earlier start that are neither configured nor `gone`.
-    pub removed: BTreeSet<DirectoryId>,
+    /// What this start has recorded about its directories and about earlier ones.
+    pub known: KnownDirectories,
     /// The lock of the metadata directory; held as long as the broker runs.
     pub metadata_lock: Option<Arc<dyn DiskFile>>,
 }
@@ -138,8 +136,7 @@ pub fn open_directories(
             .into_values()
             .filter(is_absent)
             .collect(),
-        gone: known.gone,
-        removed: known.removed,
+        known,
         cluster: opener.cluster,
         taken,
         unusable: opener.unusable,
@@ -199,6 +196,16 @@ fn known_directories(
     let opened = taken.iter().map(|dir| &dir.id);
     for id in opened.chain(known.by_path.values()).chain(&known.gone) {
         known.removed.remove(id);
+    }
+    // Once all directories are open together, the copies of each partition are compared.
+    if !known.removed.is_empty() || taken.len() < configured.log_dirs.len() {
+        let was_absent = |dir: &&OpenedDirectory| {
+            !dir.is_new
+                && dir.path != configured.metadata
+                && !before.by_path.values().any(|id| *id == dir.id)
+        };
+        let returned = taken.iter().filter(was_absent).map(|dir| dir.id);
+        known.returned = returned.chain(before.returned.clone()).collect();
     }
     known
 }

@@ -105,8 +105,7 @@ impl Disks {
             taken,
             unusable,
             absent,
-            gone,
-            removed,
+            known,
             metadata_lock,
         } = open_directories(
             disk.as_ref(),
@@ -148,9 +147,8 @@ impl Disks {
         let metrics = &environment.metrics;
         let start = |(index, dir)| start_dir_actor(config, dir, index == 0, metrics, world);
         let dir_actors = dirs.iter().enumerate().map(start).collect();
-        let log_dirs = LogDirs::new(dirs, found.first)
-            .with_faults(unusable, absent, found.duplicates, gone)
-            .with_removed(removed);
+        let log_dirs =
+            LogDirs::new(dirs, found.first).with_faults(unusable, absent, found.duplicates, known);
         Ok(Disks {
             tier,
             producer_memory: shared.producer_memory,

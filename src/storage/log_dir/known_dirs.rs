@@ -19,6 +19,8 @@ use milena_wire::model::DirectoryId;
 const GONE: &str = "gone";
 /// Replaces the path of a directory that is no longer configured, but may still hold records.
 const REMOVED: &str = "removed";
+/// Marks a directory whose logs may be outdated, in addition to the line with its path.
+const RETURNED: &str = "returned";
 
 /// The name of the file. Each line is a `directory.id`, a space and a path.
 #[doc(hidden)]
@@ -36,6 +38,9 @@ pub struct KnownDirectories {
     /// The directories of earlier startups that are neither configured nor marked as lost.
     #[doc(hidden)]
     pub removed: BTreeSet<DirectoryId>,
+    /// The directories that have come back after an absence, while another one is still missing.
+    #[doc(hidden)]
+    pub returned: BTreeSet<DirectoryId>,
 }
 
 impl KnownDirectories {
@@ -56,6 +61,8 @@ impl KnownDirectories {
                 known.gone.insert(id);
             } else if path.trim() == REMOVED {
                 known.removed.insert(id);
+            } else if path.trim() == RETURNED {
+                known.returned.insert(id);
             } else {
                 known.by_path.insert(PathBuf::from(path), id);
             }
@@ -74,7 +81,8 @@ impl KnownDirectories {
             .iter()
             .map(|(path, id)| format!("{id} {}\n", path.display()))
             .chain(self.gone.iter().map(|id| format!("{id} {GONE}\n")))
-            .chain(self.removed.iter().map(|id| format!("{id} {REMOVED}\n")));
+            .chain(self.removed.iter().map(|id| format!("{id} {REMOVED}\n")))
+            .chain(self.returned.iter().map(|id| format!("{id} {RETURNED}\n")));
         let path = metadata.join(KNOWN_DIRECTORIES_FILE);
         disk.write_file_atomically(&path, lines.collect::<String>().as_bytes())
     }

@@ -158,7 +158,13 @@ fn the_metadata_directory_defines_the_cluster_and_new_disks_may_join() {
 fn a_removed_directory_is_remembered_until_it_returns_or_is_marked_as_lost() {
     let disk = MemoryDisk::new();
     let id = take_at(&disk, "/a,/b").unwrap().taken[1].id;
-    let is_removed = |log_dirs| take_at(&disk, log_dirs).unwrap().removed.contains(&id);
+    let is_removed = |log_dirs| {
+        take_at(&disk, log_dirs)
+            .unwrap()
+            .known
+            .removed
+            .contains(&id)
+    };
     assert_eq!(
         ["/a", "/a", "/a,/b", "/a"].map(is_removed),
         [true, true, false, true]
@@ -166,6 +172,17 @@ fn a_removed_directory_is_remembered_until_it_returns_or_is_marked_as_lost() {
     let marked = format!("{id} removed\n{id} gone\n");
     put(&disk, "/a/milena-log-dirs", &marked);
     assert!(!is_removed("/a"));
+}
+
+#[test]
+fn a_directory_counts_as_returned_until_no_other_is_missing() {
+    let disk = MemoryDisk::new();
+    let id = take_at(&disk, "/a,/b,/c").unwrap().taken[1].id;
+    let returned = |log_dirs| Vec::from_iter(take_at(&disk, log_dirs).unwrap().known.returned);
+    assert_eq!(
+        ["/a,/c", "/a,/b", "/a,/b", "/a,/b,/c", "/a,/b"].map(returned),
+        [vec![], vec![id], vec![id], vec![], vec![]]
+    );
 }
 
 #[test]

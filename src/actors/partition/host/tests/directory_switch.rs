@@ -19,9 +19,10 @@ use milena_metadata::balance::DiskUsage;
 use milena_replication::data_loss::OtherReplicas;
 use milena_storage::checkpoint::{LOG_START_CHECKPOINT, read_offsets};
 use milena_storage::disk::{Disk, MemoryDisk};
+use milena_storage::log_dir::KnownDirectories;
 use milena_storage::log_dir::truncated::TruncatedRetention;
 use milena_storage::partition_metadata::write_partition_metadata;
-use milena_storage::{CleaningHold, Log, OpenFiles};
+use milena_storage::{Checkpoints, CleaningHold, Log, OpenFiles};
 use milena_wire::model::{DirectoryId, LOST_DIRECTORY, Offset, TopicPartition, Uuid};
 
 const FLUSHED: &[(&str, &str)] = &[("flush.messages", "1")];
@@ -40,6 +41,10 @@ struct Moving {
 }
 
 fn other(disk: &Arc<dyn Disk>) -> (Arc<LogDir>, ManualJobs) {
+    other_with(disk, Checkpoints::default())
+}
+
+fn other_with(disk: &Arc<dyn Disk>, checkpoints: Checkpoints) -> (Arc<LogDir>, ManualJobs) {
     let (threads, jobs) = DiskThreads::manual();
     disk.create_dir_all(Path::new(OTHER)).unwrap();
     let lock: Arc<dyn milena_storage::disk::DiskFile> = disk
@@ -69,6 +74,7 @@ fn other(disk: &Arc<dyn Disk>) -> (Arc<LogDir>, ManualJobs) {
     };
     let last_run = LastRun {
         stopped_cleanly: true,
+        checkpoints,
         ..LastRun::default()
     };
     (Arc::new(LogDir::new(parts, last_run)), jobs)
@@ -308,18 +314,47 @@ fn a_log_that_may_be_outdated_waits_for_the_missing_directory() {
     ] {
         let found = BTreeMap::from([(name.clone(), 0)]);
         let if_state = |it| (state == it).then_some(missing).into_iter().collect();
-        let dirs = LogDirs::new(vec![other(&disk).0], found)
-            .with_faults(
-                Vec::from_iter((state == "unusable").then(|| "/bad".into())),
-                Vec::new(),
-                BTreeMap::new(),
-                if_state("gone"),
-            )
-            .with_removed(if_state("removed"));
+        let known = KnownDirectories {
+            gone: if_state("gone"),
+            removed: if_state("removed"),
+            ..KnownDirectories::default()
+        };
+        let dirs = LogDirs::new(vec![other(&disk).0], found).with_faults(
+            Vec::from_iter((state == "unusable").then(|| "/bad".into())),
+            Vec::new(),
+            BTreeMap::new(),
+            known,
+        );
         assert_eq!(
             dirs.locate(&name, recorded, &[], others, 0).is_ok(),
             is_opened,
             "{recorded}, {others:?}, {state}"
         );
+        // An attempt that fails, as on a full disk, marks the replica as lost.
+        dirs.release(&name);
+        let retry = dirs.locate(&name, LOST_DIRECTORY, &[], relied_on, 0);
+        assert_eq!(retry.is_ok(), is_opened, "{recorded}, {others:?}, {state}");
+    }
+}
+
+#[test]
+fn a_replica_that_is_marked_as_lost_opens_its_own_log_unless_its_disk_has_returned() {
+    let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+    let name = TopicPartition::new("t", 0);
+    for has_returned in [false, true] {
+        let checkpoints = Checkpoints {
+            high_watermarks: [(name.clone(), Offset(1))].into(),
+            ..Checkpoints::default()
+        };
+        let known = KnownDirectories {
+            removed: [Uuid([0xee; 16])].into(),
+            returned: has_returned.then_some(OTHER_ID).into_iter().collect(),
+            ..KnownDirectories::default()
+        };
+        let found = BTreeMap::from([(name.clone(), 0)]);
+        let dirs = LogDirs::new(vec![other_with(&disk, checkpoints).0], found);
+        let dirs = dirs.with_faults(Vec::new(), Vec::new(), BTreeMap::new(), known);
+        let located = dirs.locate(&name, LOST_DIRECTORY, &[], OtherReplicas::MaybeBehind, 0);
+        assert_eq!(located.is_err(), has_returned);
     }
 }
