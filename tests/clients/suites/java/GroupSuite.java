@@ -32,6 +32,7 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.GroupNotEmptyException;
 import org.apache.kafka.common.errors.GroupSubscribedToTopicException;
 import org.apache.kafka.common.errors.InvalidRegularExpression;
+import org.apache.kafka.common.errors.RebalanceInProgressException;
 
 /** Kafka's own consumer in groups of both protocols, and the administration of groups. */
 final class GroupSuite extends Data {
@@ -108,9 +109,21 @@ final class GroupSuite extends Data {
                     consumer.poll(Duration.ofMillis(50)).forEach(read::add);
                     generation = consumer.groupMetadata().generationId();
                 }
-                consumer.commitSync();
+                commitAfterRebalance(consumer);
             } catch (Throwable error) {
                 failure = error;
+            }
+        }
+
+        /** The client refuses to commit while it rejoins, for example because another member has just left. */
+        private void commitAfterRebalance(KafkaConsumer<byte[], byte[]> consumer) {
+            while (true) {
+                try {
+                    consumer.commitSync();
+                    return;
+                } catch (RebalanceInProgressException rejoining) {
+                    consumer.poll(Duration.ofMillis(50)).forEach(read::add);
+                }
             }
         }
 
