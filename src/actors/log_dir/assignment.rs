@@ -74,7 +74,7 @@ struct Place {
     dir: u32,
     /// Whether the name is claimed: its log is open, or is being opened or deleted.
     is_taken: bool,
-    /// Whether this run has already chosen the log here, so that it is no outdated copy.
+    /// Whether this log was already selected since startup. A retry does not check it again.
     is_chosen: bool,
 }
 
@@ -332,8 +332,8 @@ impl LogDirs {
     ) -> Result<(), OfflineReason> {
         let is_relied_on = others.rely_on_local_replica();
         let (is_doubtful, missing) = if recorded == LOST_DIRECTORY {
-            // The metadata no longer says where the log was. A copy that an operator has made has
-            // no checkpoints.
+            // The metadata no longer records the log's directory. The log was in use if it has a
+            // checkpoint, which a manual copy lacks, and its disk has not been absent.
             let was_in_use = dir.startup.checkpoints().high_watermarks.contains_key(name)
                 && !self.known.returned.contains(&dir.device.id());
             (is_relied_on && !was_in_use, self.known.removed.first())

@@ -168,7 +168,7 @@ fn lock_all(
     Ok((locks, unusable))
 }
 
-/// Returns the ids of the formatted directories. The metadata directory is omitted, because its
+/// Returns the new content of `milena-log-dirs`. The metadata directory is omitted, because its
 /// quorum directory identifies it.
 fn known_directories(
     configured: ConfiguredDirectories<'_>,
@@ -197,7 +197,7 @@ fn known_directories(
     for id in opened.chain(known.by_path.values()).chain(&known.gone) {
         known.removed.remove(id);
     }
-    // Once all directories are open together, the copies of each partition are compared.
+    // A start with all directories compares duplicate logs, so the `returned` marks end there.
     if !known.removed.is_empty() || taken.len() < configured.log_dirs.len() {
         let was_absent = |dir: &&OpenedDirectory| {
             !dir.is_new

@@ -22,7 +22,7 @@ const REMOVED: &str = "removed";
 /// Marks a directory whose logs may be outdated, in addition to the line with its path.
 const RETURNED: &str = "returned";
 
-/// The name of the file. Each line is a `directory.id`, a space and a path.
+/// The name of the file. Each line is a `directory.id`, a space, and a path or a state.
 #[doc(hidden)]
 pub const KNOWN_DIRECTORIES_FILE: &str = "milena-log-dirs";
 

@@ -234,8 +234,8 @@ fn write_aborted(
     Ok(index)
 }
 
-/// Whether the segment has another batch in the place of the entry's abort marker. A marker that
-/// is damaged, or that compaction has removed or emptied, contradicts nothing.
+/// Whether the batch at the entry's marker offset is not its abort marker. Returns `false` if that
+/// batch is damaged, or if compaction has removed or emptied it.
 fn contradicts(search: &SegmentSearch, entry: &AbortedTransaction) -> Result<bool, StorageError> {
     let found = match search.batch_reaching(entry.last_offset) {
         Err(StorageError::Corrupt { .. }) => None,
