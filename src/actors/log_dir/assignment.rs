@@ -58,6 +58,8 @@ struct Locations {
     awaited: BTreeMap<TopicPartition, Vec<Unfinished>>,
     /// Additional directories in which a partition was found, until those copies are set aside.
     duplicates: BTreeMap<TopicPartition, Vec<usize>>,
+    /// The partitions that may be in a missing directory, until the metadata records that.
+    elsewhere: BTreeSet<TopicPartition>,
     /// The number of partitions in each directory.
     counts: Vec<usize>,
     /// The latest usage of each directory's disk, including the bytes that are still to be copied.
@@ -131,6 +133,9 @@ pub(crate) enum OfflineReason {
     /// The partition is, or may be, in a directory that is unavailable.
     #[error("their log directory is missing or unusable")]
     Missing,
+    /// Its log was not found, and the metadata does not say in which unavailable directory it may be.
+    #[error("their logs may be in a log directory that is missing or unusable")]
+    NotFound,
     /// Its log was found, but a newer one may be in this directory, which is not configured.
     #[error(
         "their logs may be outdated copies, because the log directory {0} is missing; restore it, or add the line `{0} gone` to the file milena-log-dirs in the metadata directory to use the copies, and restart the broker"
@@ -294,11 +299,13 @@ impl LogDirs {
             }
             return self.take_found(&mut locations, name, place);
         }
+        self.check_not_elsewhere(&mut locations, name, recorded, other_replicas)?;
         let can_be_lost = self.index_of(recorded).is_none()
             && other_replicas.allow_empty_log(self.missing(recorded));
         let may_begin = can_be_lost || recorded.is_zero() && self.may_be_new(others);
         let index = match self.index_of(recorded) {
             Some(index) => index,
+            None if !may_begin && recorded.is_zero() => return Err(OfflineReason::NotFound.into()),
             None if !may_begin => return Err(OfflineReason::Missing.into()),
             None => self
                 .emptiest(&mut locations, name, incoming_bytes)
@@ -319,6 +326,31 @@ impl LogDirs {
             duplicates: Vec::new(),
             starts_empty: can_be_lost && !recorded.is_zero(),
         })
+    }
+
+    /// Fails if a log that was not in its recorded directory at startup may be in a missing one,
+    /// with records that no other replica has. The controller only assumes the directory of a
+    /// replica that was not reported before one failed.
+    fn check_not_elsewhere(
+        &self,
+        locations: &mut Locations,
+        name: &TopicPartition,
+        recorded: DirectoryId,
+        others: OtherReplicas,
+    ) -> Result<(), OfflineReason> {
+        let was_never_there = self.index_of(recorded).is_some_and(|index| {
+            let checkpoints = self.dirs[index].startup.checkpoints();
+            !checkpoints.high_watermarks.contains_key(name)
+        });
+        let is_of_last_run =
+            locations.elsewhere.remove(name) || !self.is_started.load(Ordering::Acquire);
+        let lacks_directory = !self.unusable.is_empty() || !self.known.removed.is_empty();
+        let is_only_electable = others == OtherReplicas::MaybeBehind;
+        if was_never_there && is_of_last_run && lacks_directory && is_only_electable {
+            locations.elsewhere.insert(name.clone());
+            return Err(OfflineReason::NotFound);
+        }
+        Ok(())
     }
 
     /// Fails if the log in `dir` may be an outdated copy of one in a missing directory, such as the

@@ -320,7 +320,7 @@ impl PartitionOpener {
                     continue;
                 }
                 Err(NotLocated::Offline(why)) => {
-                    offline.add(key, &name, recorded, why);
+                    offline.add(key, &name, why);
                     openings.offline.push(key);
                     continue;
                 }

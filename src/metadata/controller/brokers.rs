@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use super::Planner;
+use super::directories::lost_directory;
 use super::features::records_level;
 use super::requests::{BrokerRegistration, Heartbeat};
 use crate::image::BrokerImage;
 use crate::records::{FencingReason, MetadataRecord};
 use crate::refusal::Refusal;
-use milena_wire::model::BrokerId;
+use milena_wire::model::{BrokerId, LOST_DIRECTORY};
 
 impl Planner<'_, '_> {
     /// Registers a broker and returns its broker epoch. A repeated registration of the same
@@ -47,9 +48,8 @@ impl Planner<'_, '_> {
             _ => registration.fenced && !is_alone,
         };
         // Without a previous registration, the broker may have had any directories.
-        let lacks_directory = known.as_ref().is_none_or(|known| {
-            let is_kept = |directory| registration.directories.contains(directory);
-            !known.directories.iter().all(is_kept)
+        let lost = known.as_ref().map_or(Some(LOST_DIRECTORY), |known| {
+            lost_directory(&known.directories, &registration.directories)
         });
         let epoch = self.epoch_for(&registration)?;
         self.activate(broker);
@@ -65,8 +65,8 @@ impl Planner<'_, '_> {
             self.write(MetadataRecord::FenceBroker { id: broker, fenced });
         }
         self.finalize_features();
-        if lacks_directory {
-            self.lose_unassigned_replicas(broker);
+        if let Some(directory) = lost {
+            self.lose_unassigned_replicas(broker, directory);
         }
         if unclean {
             // This broker may have lost records; the other ISR members have every acknowledged one.

@@ -34,14 +34,14 @@ impl Planner<'_, '_> {
         if online == known.directories && cordoned == known.cordoned {
             return Ok(());
         }
-        let lost = online.len() < known.directories.len();
+        let lost = lost_directory(&known.directories, &online);
         self.write(MetadataRecord::BrokerDirectories {
             id: broker,
             online,
             cordoned,
         });
-        if lost {
-            self.lose_unassigned_replicas(broker);
+        if let Some(directory) = lost {
+            self.lose_unassigned_replicas(broker, directory);
             self.remove_from_offline_directories(broker);
         }
         Ok(())
@@ -93,13 +93,14 @@ impl Planner<'_, '_> {
         Ok(())
     }
 
-    /// A broker has lost a directory, and any replica whose directory it never reported may have
+    /// A broker has lost `directory`, and any replica whose directory it never reported may have
     /// been there.
     ///
-    /// Such a replica would start empty, and as a leader make the others truncate. It counts as
-    /// lost until the broker reports where it is. This is unnecessary for a replica that cannot be
-    /// elected, and for the only one.
-    pub(super) fn lose_unassigned_replicas(&mut self, broker: BrokerId) {
+    /// Such a replica would start empty, and as a leader make the others truncate. It is assigned to
+    /// that directory until the broker reports where it is, and so returns with it even if its log
+    /// was never created. This is unnecessary for a replica that cannot be elected, and for the only
+    /// one.
+    pub(super) fn lose_unassigned_replicas(&mut self, broker: BrokerId, directory: DirectoryId) {
         let is_at_risk = |partition: &PartitionImage| {
             let is_electable =
                 partition.isr.contains(&broker) || partition.special().eligible.contains(&broker);
@@ -116,9 +117,16 @@ impl Planner<'_, '_> {
         if !lost.is_empty() {
             self.write(MetadataRecord::AssignDirectory {
                 broker,
-                directory: LOST_DIRECTORY,
+                directory,
                 partitions: lost.into_iter().collect(),
             });
         }
     }
+}
+
+/// Returns the directory of `before` that is not in `after`, or [`LOST_DIRECTORY`] if there are
+/// several.
+pub(super) fn lost_directory(before: &[DirectoryId], after: &[DirectoryId]) -> Option<DirectoryId> {
+    let lost = before.iter().copied().filter(|id| !after.contains(id));
+    lost.reduce(|_, _| LOST_DIRECTORY)
 }

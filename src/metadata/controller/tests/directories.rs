@@ -116,15 +116,21 @@ fn partitions_in_a_failed_directory_are_leaderless_until_it_returns() {
 
 #[test]
 fn an_unassigned_replica_counts_as_lost_when_its_broker_loses_any_directory() {
-    for loss in [change(1, &[B], &[]), with_directories(1, 2, &[A])] {
+    const C: DirectoryId = Uuid([0xc; 16]);
+    for (loss, assumed) in [
+        (change(1, &[B], &[]), B),
+        (with_directories(1, 2, &[A, C]), B),
+        (change(1, &[B, C], &[]), LOST_DIRECTORY),
+        (with_directories(1, 2, &[A]), LOST_DIRECTORY),
+    ] {
         let mut cluster = Cluster::of(0);
-        cluster.submit(with_directories(1, 1, &[A, B]));
+        cluster.submit(with_directories(1, 1, &[A, B, C]));
         cluster.submit(with_directories(2, 1, &[A, B]));
         let id = cluster.topic(topic("t", 1, 2)).id;
         cluster.submit(loss);
         let partition = |cluster: &Cluster| cluster.image().topics[&id].partitions[0].clone();
         let lost = partition(&cluster);
-        assert_eq!(lost.directory_of(BrokerId(1)), LOST_DIRECTORY);
+        assert_eq!(lost.directory_of(BrokerId(1)), assumed);
         assert_eq!(*lost.isr, [BrokerId(2)]);
         let epoch = cluster.image().brokers[&BrokerId(1)].broker_epoch;
         cluster.submit(assign(epoch, A, id, &[0]));

@@ -1,8 +1,10 @@
 //! Scenarios in which a log directory fails before the controller knows which replicas it holds.
 
 use super::acknowledged::{dedicated, letters, reached};
+use super::admin_workloads::set_config;
+use super::client::Client;
 use super::plan::host;
-use super::reassignment::{connect, create};
+use super::reassignment::{connect, create, create_named};
 use super::*;
 use crate::broker::BrokerHandle;
 use milena_actors::runtime::probe::{self, Point};
@@ -82,5 +84,87 @@ fn an_unreported_replica_returns_with_a_missing_directory_whose_id_was_unknown()
         simulation.pass(SETTLE).await;
         assert_eq!(letters(&broker).directory_of(BrokerId(1)), LOST_DIRECTORY);
         assert_returns(&simulation, &mut node).await;
+    });
+}
+
+/// Starts a controller and broker 1, with delayed reports. Broker 2 is fenced, so that broker 1 is
+/// the only ISR member of a new partition.
+async fn start_without_follower(simulation: &Simulation) -> ([Node; 3], Vec<BrokerHandle>) {
+    init_logging(simulation);
+    let ids = [11, 1, 2];
+    let mut nodes = ids.map(|id| simulation.node(&host(id)));
+    let mut handles = Vec::new();
+    for (node, id) in nodes.iter_mut().zip(ids) {
+        handles.push(node.start(dedicated(id)).await.unwrap());
+    }
+    let client = Client::of(simulation, "admin", "broker-1", 9092);
+    let setting = ("min.insync.replicas", 1);
+    assert_eq!(set_config(&client, None, setting).await, Ok(0));
+    nodes[2].kill().await;
+    simulation.pass(SETTLE).await;
+    probe::set_stalls(|point| (point == Point::DirectoryUnassigned).then_some(REPORT_DELAY));
+    (nodes, handles)
+}
+
+/// Restarts broker 1 with one failed directory or none.
+async fn restart(simulation: &Simulation, node: &mut Node, failed: Option<&str>) -> BrokerHandle {
+    node.kill().await;
+    node.repair_disk();
+    if let Some(directory) = failed {
+        node.fail_directory(directory);
+    }
+    let broker = node.start(dedicated(1)).await.unwrap();
+    simulation.pass(SETTLE).await;
+    broker
+}
+
+#[test]
+fn the_last_isr_member_returns_with_the_directory_in_which_its_log_was_never_created() {
+    for is_failure_reported in [true, false] {
+        Simulation::run(1, async |simulation| {
+            let ([_controller, mut node, mut follower], handles) =
+                start_without_follower(&simulation).await;
+            node.fail_directory("/one");
+            create(&connect(&simulation, "broker-1"), &[1, 2]).await;
+            if is_failure_reported {
+                // The replica is reported after the failure, and the broker does not live that long.
+                simulation.pass(REPORT_DELAY * 3 / 2).await;
+                assert_eq!(letters(&handles[1]).leader, BrokerId::NONE);
+            } else {
+                let broker = restart(&simulation, &mut node, Some("/one")).await;
+                assert_eq!(letters(&broker).leader, BrokerId::NONE);
+            }
+            node.kill().await;
+            let _follower = follower.start(dedicated(2)).await.unwrap();
+            let broker = restart(&simulation, &mut node, None).await;
+            assert_eq!(letters(&broker).isr.len(), 2);
+        });
+    }
+}
+
+#[test]
+fn a_log_is_not_replaced_by_an_empty_one_in_the_directory_that_the_controller_assumed() {
+    Simulation::run(1, async |simulation| {
+        let ([_controller, mut node, mut follower], handles) =
+            start_without_follower(&simulation).await;
+        // While `other` is being reported, `letters` is placed in `/two`, and `/one` fails.
+        let admin = connect(&simulation, "broker-1");
+        create_named(&admin, "other", &[1]).await;
+        create(&admin, &[1, 2]).await;
+        let records = vec!["x"; 100];
+        let partition = |name| handles[1].partition(name, 0);
+        partition("letters").send_all(records).await.unwrap();
+        node.fail_directory("/one");
+        partition("other").send("x").await.unwrap_err();
+        simulation.pass(REPORT_DELAY * 5 / 2).await;
+        assert_eq!(letters(&handles[1]).leader, BrokerId::NONE);
+
+        node.kill().await;
+        let _follower = follower.start(dedicated(2)).await.unwrap();
+        let broker = restart(&simulation, &mut node, Some("/two")).await;
+        assert_eq!(letters(&broker).leader, BrokerId::NONE);
+        let broker = restart(&simulation, &mut node, None).await;
+        let offsets = broker.partition("letters", 0).offsets().await.unwrap();
+        assert_eq!(offsets.end, Offset(100));
     });
 }
