@@ -197,7 +197,7 @@ fn known_directories(
     for id in opened.chain(known.by_path.values()).chain(&known.gone) {
         known.removed.remove(id);
     }
-    // A start with all directories compares duplicate logs, so the `returned` marks end there.
+    // A start with all directories finds every duplicate log, so the earlier marks end there.
     if !known.removed.is_empty() || taken.len() < configured.log_dirs.len() {
         let was_absent = |dir: &&OpenedDirectory| {
             !dir.is_new
@@ -207,7 +207,23 @@ fn known_directories(
         let returned = taken.iter().filter(was_absent).map(|dir| dir.id);
         known.returned = returned.chain(before.returned.clone()).collect();
     }
+    // The comparison of the duplicates may fail, or the broker may not live that long.
+    known.returned.extend(with_duplicates(taken));
     known
+}
+
+/// Returns the directories that have a log of the same partition as another one.
+fn with_duplicates(taken: &[OpenedDirectory]) -> Vec<DirectoryId> {
+    let mut found_in = BTreeMap::new();
+    let mut ids = Vec::new();
+    for dir in taken {
+        for name in &dir.partitions {
+            if let Some(other) = found_in.insert(name, dir.id) {
+                ids.extend([other, dir.id]);
+            }
+        }
+    }
+    ids
 }
 
 /// Downgrades a full disk to a warning.

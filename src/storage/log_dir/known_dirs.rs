@@ -38,7 +38,8 @@ pub struct KnownDirectories {
     /// The directories of earlier startups that are neither configured nor marked as lost.
     #[doc(hidden)]
     pub removed: BTreeSet<DirectoryId>,
-    /// The directories that have come back after an absence, while another one is still missing.
+    /// The directories whose logs may be outdated: they have come back while another one is still
+    /// missing, or had a log of the same partition as another one.
     #[doc(hidden)]
     pub returned: BTreeSet<DirectoryId>,
 }

@@ -186,6 +186,22 @@ fn a_directory_counts_as_returned_until_no_other_is_missing() {
 }
 
 #[test]
+fn a_directory_counts_as_returned_until_its_duplicate_logs_are_set_aside() {
+    let disk = MemoryDisk::new();
+    let id = take_at(&disk, "/a,/b,/c").unwrap().taken[1].id;
+    let is_returned = |log_dirs| {
+        let known = take_at(&disk, log_dirs).unwrap().known;
+        known.returned.contains(&id)
+    };
+    put(&disk, &format!("/b/t-0/{SEGMENT}"), "old");
+    assert!(!is_returned("/a,/c"));
+    put(&disk, &format!("/c/t-0/{SEGMENT}"), "new");
+    assert_eq!(["/a,/b,/c", "/a,/b"].map(is_returned), [true, true]);
+    disk.rename("/b/t-0".as_ref(), "/b/aside".as_ref()).unwrap();
+    assert!(!is_returned("/a,/b,/c"));
+}
+
+#[test]
 fn an_unmounted_disk_is_offline_and_a_replacement_must_be_admitted_manually() {
     let disk = MemoryDisk::new();
     drop(take_at(&disk, "/a,/b,/c").unwrap());
