@@ -12,8 +12,9 @@ use super::operations_image::OperationsImage;
 use super::records::{ConfigResource, EndpointRecord, MetadataRecord, ResourceKind};
 use super::security_image::SecurityImage;
 use super::special_replicas::SpecialReplicas;
+use crate::lost_directory;
 use milena_wire::model::{
-    BrokerId, DirectoryId, LOST_DIRECTORY, LeaderEpoch, RemoteLog, TopicId, Uuid, is_internal,
+    BrokerId, DirectoryId, LeaderEpoch, RemoteLog, TopicId, Uuid, is_internal,
 };
 
 /// An advertised listener of a broker.
@@ -223,7 +224,7 @@ impl BrokerImage {
     /// so does every directory of a broker that registered none.
     pub fn has_online(&self, directory: DirectoryId) -> bool {
         let known = self.directories.is_empty() || self.directories.contains(&directory);
-        directory != LOST_DIRECTORY && (directory.is_zero() || known)
+        !lost_directory::is_lost(directory) && (directory.is_zero() || known)
     }
 
     /// Whether all of the broker's directories are cordoned.

@@ -16,6 +16,7 @@ pub mod health;
 pub mod image;
 pub mod internal_topics;
 pub mod listener_keys;
+pub mod lost_directory;
 pub mod min_isr;
 pub mod operations_image;
 pub mod operations_status;

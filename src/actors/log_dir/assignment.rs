@@ -21,6 +21,7 @@ use crate::log::device::DirectoryFailed;
 
 use crate::runtime::unfinished::{Finished, Unfinished, unfinished};
 use milena_metadata::balance::DiskUsage;
+use milena_metadata::lost_directory::{self, lost_with};
 use milena_metadata::{Image, PartitionImage};
 use milena_replication::PartitionKey;
 use milena_replication::data_loss::{MissingDirectory, OtherReplicas};
@@ -58,8 +59,6 @@ struct Locations {
     awaited: BTreeMap<TopicPartition, Vec<Unfinished>>,
     /// Additional directories in which a partition was found, until those copies are set aside.
     duplicates: BTreeMap<TopicPartition, Vec<usize>>,
-    /// The partitions that may be in a missing directory, until the metadata records that.
-    elsewhere: BTreeSet<TopicPartition>,
     /// The number of partitions in each directory.
     counts: Vec<usize>,
     /// The latest usage of each directory's disk, including the bytes that are still to be copied.
@@ -133,9 +132,6 @@ pub(crate) enum OfflineReason {
     /// The partition is, or may be, in a directory that is unavailable.
     #[error("their log directory is missing or unusable")]
     Missing,
-    /// Its log was not found, and the metadata does not say in which unavailable directory it may be.
-    #[error("their logs may be in a log directory that is missing or unusable")]
-    NotFound,
     /// Its log was found, but a newer one may be in this directory, which is not configured.
     #[error(
         "their logs may be outdated copies, because the log directory {0} is missing; restore it, or add the line `{0} gone` to the file milena-log-dirs in the metadata directory to use the copies, and restart the broker"
@@ -207,6 +203,20 @@ impl LogDirs {
         match *self.absent {
             [only] if self.unusable.len() <= 1 => only,
             _ => LOST_DIRECTORY,
+        }
+    }
+
+    /// Interprets a replica's directory in the metadata. A mark whose directory has returned is void,
+    /// and any other mark is [`LOST_DIRECTORY`].
+    pub(crate) fn recorded(&self, id: DirectoryId) -> DirectoryId {
+        let has_returned =
+            |dir: &Arc<LogDir>| lost_with(dir.device.id()) == id && !dir.device.is_offline();
+        if !lost_directory::is_lost(id) {
+            id
+        } else if self.dirs.iter().any(has_returned) {
+            DirectoryId::ZERO
+        } else {
+            LOST_DIRECTORY
         }
     }
 
@@ -299,13 +309,11 @@ impl LogDirs {
             }
             return self.take_found(&mut locations, name, place);
         }
-        self.check_not_elsewhere(&mut locations, name, recorded, other_replicas)?;
         let can_be_lost = self.index_of(recorded).is_none()
             && other_replicas.allow_empty_log(self.missing(recorded));
         let may_begin = can_be_lost || recorded.is_zero() && self.may_be_new(others);
         let index = match self.index_of(recorded) {
             Some(index) => index,
-            None if !may_begin && recorded.is_zero() => return Err(OfflineReason::NotFound.into()),
             None if !may_begin => return Err(OfflineReason::Missing.into()),
             None => self
                 .emptiest(&mut locations, name, incoming_bytes)
@@ -326,31 +334,6 @@ impl LogDirs {
             duplicates: Vec::new(),
             starts_empty: can_be_lost && !recorded.is_zero(),
         })
-    }
-
-    /// Fails if a log that was not in its recorded directory at startup may be in a missing one,
-    /// with records that no other replica has. The controller only assumes the directory of a
-    /// replica that was not reported before one failed.
-    fn check_not_elsewhere(
-        &self,
-        locations: &mut Locations,
-        name: &TopicPartition,
-        recorded: DirectoryId,
-        others: OtherReplicas,
-    ) -> Result<(), OfflineReason> {
-        let was_never_there = self.index_of(recorded).is_some_and(|index| {
-            let checkpoints = self.dirs[index].startup.checkpoints();
-            !checkpoints.high_watermarks.contains_key(name)
-        });
-        let is_of_last_run =
-            locations.elsewhere.remove(name) || !self.is_started.load(Ordering::Acquire);
-        let lacks_directory = !self.unusable.is_empty() || !self.known.removed.is_empty();
-        let is_only_electable = others == OtherReplicas::MaybeBehind;
-        if was_never_there && is_of_last_run && lacks_directory && is_only_electable {
-            locations.elsewhere.insert(name.clone());
-            return Err(OfflineReason::NotFound);
-        }
-        Ok(())
     }
 
     /// Fails if the log in `dir` may be an outdated copy of one in a missing directory, such as the
@@ -419,6 +402,7 @@ impl LogDirs {
 
     /// Whether a replica is in none of the configured directories, although all of them work.
     pub(super) fn is_lost(&self, name: &TopicPartition, recorded: DirectoryId) -> bool {
+        let recorded = self.recorded(recorded);
         !recorded.is_zero()
             && self.index_of(recorded).is_none()
             && self.directory_of(name).is_none()

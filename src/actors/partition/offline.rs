@@ -20,7 +20,7 @@ pub(super) struct OfflinePartitions {
     names: BTreeMap<OfflineReason, Vec<String>>,
     /// The partitions that were recreated empty.
     recreated: Vec<String>,
-    /// The missing replicas whose directory the metadata does not know.
+    /// The missing replicas that have no directory in the metadata.
     unassigned: Vec<PartitionKey>,
 }
 
@@ -40,9 +40,15 @@ impl OfflinePartitions {
         &self.directories
     }
 
-    pub(super) fn add(&mut self, key: PartitionKey, name: &TopicPartition, why: OfflineReason) {
+    pub(super) fn add(
+        &mut self,
+        key: PartitionKey,
+        name: &TopicPartition,
+        recorded: DirectoryId,
+        why: OfflineReason,
+    ) {
         self.names.entry(why).or_default().push(name.to_string());
-        if why == OfflineReason::NotFound {
+        if why == OfflineReason::Missing && recorded.is_zero() {
             self.unassigned.push(key);
         }
     }

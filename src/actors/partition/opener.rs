@@ -148,6 +148,7 @@ impl HostedPartition {
     /// The report of an aborted move can arrive after its rollback. And a replica that was
     /// reassigned away and back may have stayed open, without a directory in the metadata.
     pub(super) fn correct_directory(&self, key: PartitionKey, recorded: DirectoryId) {
+        let recorded = self.dirs.recorded(recorded);
         let found = self.dirs.settled_directory(&self.name);
         if let Some(found) = found.filter(|found| recorded != LOST_DIRECTORY && *found != recorded)
         {
@@ -298,7 +299,7 @@ impl PartitionOpener {
                 continue;
             }
             let name = TopicPartition::new(Arc::clone(&topic.name), key.1);
-            let recorded = partition.directory_of(self.broker);
+            let recorded = self.dirs.recorded(partition.directory_of(self.broker));
             let others = OtherReplicas::of(
                 self.broker,
                 &partition.replicas,
@@ -320,7 +321,7 @@ impl PartitionOpener {
                     continue;
                 }
                 Err(NotLocated::Offline(why)) => {
-                    offline.add(key, &name, why);
+                    offline.add(key, &name, recorded, why);
                     openings.offline.push(key);
                     continue;
                 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Planner;
-use super::directories::lost_directory;
+use super::directories::mark_for;
 use super::features::records_level;
 use super::requests::{BrokerRegistration, Heartbeat};
 use crate::image::BrokerImage;
@@ -48,8 +48,8 @@ impl Planner<'_, '_> {
             _ => registration.fenced && !is_alone,
         };
         // Without a previous registration, the broker may have had any directories.
-        let lost = known.as_ref().map_or(Some(LOST_DIRECTORY), |known| {
-            lost_directory(&known.directories, &registration.directories)
+        let mark = known.as_ref().map_or(Some(LOST_DIRECTORY), |known| {
+            mark_for(&known.directories, &registration.directories)
         });
         let epoch = self.epoch_for(&registration)?;
         self.activate(broker);
@@ -65,8 +65,8 @@ impl Planner<'_, '_> {
             self.write(MetadataRecord::FenceBroker { id: broker, fenced });
         }
         self.finalize_features();
-        if let Some(directory) = lost {
-            self.lose_unassigned_replicas(broker, directory);
+        if let Some(mark) = mark {
+            self.lose_unassigned_replicas(broker, mark);
         }
         if unclean {
             // This broker may have lost records; the other ISR members have every acknowledged one.

@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 use super::Planner;
 use super::requests::Assignments;
 use crate::image::PartitionImage;
+use crate::lost_directory::{is_lost, lost_with};
 use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
-use milena_wire::model::{BrokerId, DirectoryId, LOST_DIRECTORY, TopicId};
+use milena_wire::model::{BrokerId, DirectoryId, LOST_DIRECTORY, TopicId, UNASSIGNED_DIRECTORY};
 
 impl Planner<'_, '_> {
     /// Records a running broker's offline and cordoned directories, which Kafka reports in
@@ -34,14 +35,14 @@ impl Planner<'_, '_> {
         if online == known.directories && cordoned == known.cordoned {
             return Ok(());
         }
-        let lost = lost_directory(&known.directories, &online);
+        let mark = mark_for(&known.directories, &online);
         self.write(MetadataRecord::BrokerDirectories {
             id: broker,
             online,
             cordoned,
         });
-        if let Some(directory) = lost {
-            self.lose_unassigned_replicas(broker, directory);
+        if let Some(mark) = mark {
+            self.lose_unassigned_replicas(broker, mark);
             self.remove_from_offline_directories(broker);
         }
         Ok(())
@@ -93,40 +94,45 @@ impl Planner<'_, '_> {
         Ok(())
     }
 
-    /// A broker has lost `directory`, and any replica whose directory it never reported may have
+    /// A broker has lost a directory, and any replica whose directory it never reported may have
     /// been there.
     ///
-    /// Such a replica would start empty, and as a leader make the others truncate. It is assigned to
-    /// that directory until the broker reports where it is, and so returns with it even if its log
-    /// was never created. This is unnecessary for a replica that cannot be elected, and for the only
-    /// one.
-    pub(super) fn lose_unassigned_replicas(&mut self, broker: BrokerId, directory: DirectoryId) {
-        let is_at_risk = |partition: &PartitionImage| {
+    /// Such a replica would start empty, and as a leader make the others truncate. It gets `mark`,
+    /// and counts as lost until the broker reports where it is. This is unnecessary for a replica
+    /// that cannot be elected, and for the only one.
+    pub(super) fn lose_unassigned_replicas(&mut self, broker: BrokerId, mark: DirectoryId) {
+        let new_mark = |partition: &PartitionImage| {
             let is_electable =
                 partition.isr.contains(&broker) || partition.special().eligible.contains(&broker);
-            is_electable && partition.replicas.len() > 1 && partition.directory_of(broker).is_zero()
+            match partition.directory_of(broker) {
+                _ if !is_electable || partition.replicas.len() == 1 => None,
+                UNASSIGNED_DIRECTORY => Some(mark),
+                LOST_DIRECTORY => None,
+                // The return of the first directory no longer proves that the replica has no log.
+                earlier => (is_lost(earlier) && earlier != mark).then_some(LOST_DIRECTORY),
+            }
         };
-        let mut lost: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
+        let mut lost: BTreeMap<DirectoryId, BTreeMap<TopicId, Vec<i32>>> = BTreeMap::new();
         for (id, topic) in &self.image().topics {
             for (partition, index) in topic.partitions.iter().zip(0..) {
-                if is_at_risk(partition) {
-                    lost.entry(*id).or_default().push(index);
+                if let Some(mark) = new_mark(partition) {
+                    let topics = lost.entry(mark).or_default();
+                    topics.entry(*id).or_default().push(index);
                 }
             }
         }
-        if !lost.is_empty() {
+        for (directory, topics) in lost {
             self.write(MetadataRecord::AssignDirectory {
                 broker,
                 directory,
-                partitions: lost.into_iter().collect(),
+                partitions: topics.into_iter().collect(),
             });
         }
     }
 }
 
-/// Returns the directory of `before` that is not in `after`, or [`LOST_DIRECTORY`] if there are
-/// several.
-pub(super) fn lost_directory(before: &[DirectoryId], after: &[DirectoryId]) -> Option<DirectoryId> {
-    let lost = before.iter().copied().filter(|id| !after.contains(id));
-    lost.reduce(|_, _| LOST_DIRECTORY)
+/// Returns the mark of a broker's unassigned replicas, if a directory of `before` is not in `after`.
+pub(super) fn mark_for(before: &[DirectoryId], after: &[DirectoryId]) -> Option<DirectoryId> {
+    let lost = before.iter().filter(|id| !after.contains(id));
+    lost.copied().map(lost_with).reduce(|_, _| LOST_DIRECTORY)
 }

@@ -1,5 +1,6 @@
 use super::*;
 use crate::image::PartitionImage;
+use crate::lost_directory::lost_with;
 use milena_wire::model::LeaderEpoch;
 use milena_wire::model::{DirectoryId, LOST_DIRECTORY, TopicId};
 
@@ -116,26 +117,40 @@ fn partitions_in_a_failed_directory_are_leaderless_until_it_returns() {
 
 #[test]
 fn an_unassigned_replica_counts_as_lost_when_its_broker_loses_any_directory() {
-    const C: DirectoryId = Uuid([0xc; 16]);
-    for (loss, assumed) in [
-        (change(1, &[B], &[]), B),
-        (with_directories(1, 2, &[A, C]), B),
-        (change(1, &[B, C], &[]), LOST_DIRECTORY),
-        (with_directories(1, 2, &[A]), LOST_DIRECTORY),
-    ] {
+    for loss in [change(1, &[B], &[]), with_directories(1, 2, &[A])] {
         let mut cluster = Cluster::of(0);
-        cluster.submit(with_directories(1, 1, &[A, B, C]));
+        cluster.submit(with_directories(1, 1, &[A, B]));
         cluster.submit(with_directories(2, 1, &[A, B]));
         let id = cluster.topic(topic("t", 1, 2)).id;
         cluster.submit(loss);
         let partition = |cluster: &Cluster| cluster.image().topics[&id].partitions[0].clone();
         let lost = partition(&cluster);
-        assert_eq!(lost.directory_of(BrokerId(1)), assumed);
+        assert_eq!(lost.directory_of(BrokerId(1)), lost_with(B));
         assert_eq!(*lost.isr, [BrokerId(2)]);
         let epoch = cluster.image().brokers[&BrokerId(1)].broker_epoch;
         cluster.submit(assign(epoch, A, id, &[0]));
         assert_eq!(partition(&cluster).directory_of(BrokerId(1)), A);
     }
+}
+
+#[test]
+fn the_mark_of_an_unassigned_replica_names_a_directory_until_a_second_one_is_lost() {
+    const C: DirectoryId = Uuid([0xc; 16]);
+    let marks_after = |restarts: &[&[DirectoryId]]| {
+        let mut cluster = Cluster::of(0);
+        cluster.submit(with_directories(1, 1, &[A, B, C]));
+        cluster.submit(with_directories(2, 1, &[A]));
+        let id = cluster.topic(topic("t", 1, 2)).id;
+        // Broker 1 is left as the last ISR member.
+        cluster.submit(with_directories(2, 2, &[B]));
+        for (directories, incarnation) in restarts.iter().zip(2..) {
+            cluster.submit(with_directories(1, incarnation, directories));
+        }
+        cluster.image().topics[&id].partitions[0].directory_of(BrokerId(1))
+    };
+    assert_eq!(marks_after(&[&[A, C], &[A, B, C], &[A, C]]), lost_with(B));
+    assert_eq!(marks_after(&[&[A, C], &[A, B]]), LOST_DIRECTORY);
+    assert_eq!(marks_after(&[&[A]]), LOST_DIRECTORY);
 }
 
 #[test]

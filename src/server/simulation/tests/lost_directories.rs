@@ -143,7 +143,7 @@ fn the_last_isr_member_returns_with_the_directory_in_which_its_log_was_never_cre
 }
 
 #[test]
-fn a_log_is_not_replaced_by_an_empty_one_in_the_directory_that_the_controller_assumed() {
+fn an_unreported_log_is_not_replaced_by_an_empty_one_when_a_second_directory_fails() {
     Simulation::run(1, async |simulation| {
         let ([_controller, mut node, mut follower], handles) =
             start_without_follower(&simulation).await;
@@ -166,5 +166,19 @@ fn a_log_is_not_replaced_by_an_empty_one_in_the_directory_that_the_controller_as
         let broker = restart(&simulation, &mut node, None).await;
         let offsets = broker.partition("letters", 0).offsets().await.unwrap();
         assert_eq!(offsets.end, Offset(100));
+    });
+}
+
+#[test]
+fn an_empty_log_stays_online_when_another_directory_is_missing() {
+    Simulation::run(1, async |simulation| {
+        let ([_controller, mut node, _follower], _handles) =
+            start_without_follower(&simulation).await;
+        create(&connect(&simulation, "broker-1"), &[1, 2]).await;
+        simulation.pass(SETTLE).await;
+        let broker = restart(&simulation, &mut node, Some("/two")).await;
+        // After an unclean shutdown, the controller may wait a minute for the follower's log.
+        simulation.pass(SETTLE * 5).await;
+        assert_eq!(letters(&broker).leader, BrokerId(1));
     });
 }
