@@ -287,9 +287,10 @@ impl LogDirs {
     /// [`Self::forget`].
     ///
     /// The order of preference is: the directory that has the log; the `recorded` one from the
-    /// metadata, if it is available; and, only if the log may start empty, the requested directory
-    /// or the emptiest one. `others` are the directories that this broker had in its previous run,
-    /// and `incoming_bytes` is the size that a rebalance expects the log to reach.
+    /// metadata, if it is available; and, only if the log may start empty, the directory that had
+    /// it, the requested one or the emptiest one. `others` are the directories that this broker had
+    /// in its previous run, and `incoming_bytes` is the size that a rebalance expects the log to
+    /// reach.
     pub(crate) fn locate(
         &self,
         name: &TopicPartition,
@@ -316,7 +317,9 @@ impl LogDirs {
             Some(index) => index,
             None if !may_begin => return Err(OfflineReason::Missing.into()),
             None => self
-                .emptiest(&mut locations, name, incoming_bytes)
+                .checkpointed_in(name)
+                .filter(|_| other_replicas.rely_on_local_replica())
+                .or_else(|| self.emptiest(&mut locations, name, incoming_bytes))
                 .ok_or(OfflineReason::Failed)?,
         };
         let dir = &self.dirs[index];
@@ -334,6 +337,15 @@ impl LogDirs {
             duplicates: Vec::new(),
             starts_empty: can_be_lost && !recorded.is_zero(),
         })
+    }
+
+    /// Returns, during startup, the directory that has a checkpoint of this log. Only there does the
+    /// opening detect that records are missing.
+    fn checkpointed_in(&self, name: &TopicPartition) -> Option<usize> {
+        let had_log =
+            |dir: &Arc<LogDir>| dir.startup.checkpoints().high_watermarks.contains_key(name);
+        let index = self.dirs.iter().position(had_log);
+        index.filter(|_| !self.is_started.load(Ordering::Acquire))
     }
 
     /// Fails if the log in `dir` may be an outdated copy of one in a missing directory, such as the

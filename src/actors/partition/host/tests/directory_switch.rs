@@ -358,3 +358,23 @@ fn a_replica_that_is_marked_as_lost_opens_its_own_log_unless_its_disk_has_return
         assert_eq!(located.is_err(), has_returned);
     }
 }
+
+#[test]
+fn an_unreported_log_that_has_vanished_is_opened_in_the_directory_of_its_checkpoint() {
+    let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+    let name = TopicPartition::new("t", 0);
+    for is_new_topic in [false, true] {
+        let checkpoints = Checkpoints {
+            high_watermarks: [(name.clone(), Offset(1))].into(),
+            ..Checkpoints::default()
+        };
+        let previous = other_with(&disk, checkpoints).0;
+        let dirs = LogDirs::new(vec![other(&disk).0, Arc::clone(&previous)], BTreeMap::new());
+        if is_new_topic {
+            dirs.note_started();
+        }
+        let located = dirs.locate(&name, Uuid::ZERO, &[], OtherReplicas::MaybeBehind, 0);
+        let is_in_previous = located.ok().map(|it| Arc::ptr_eq(&it.dir, &previous));
+        assert_eq!(is_in_previous, Some(!is_new_topic));
+    }
+}
