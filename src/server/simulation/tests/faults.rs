@@ -192,10 +192,17 @@ impl Machines {
         let killed = if is_outage { self.ids() } else { vec![id] };
         self.kill(&killed).await;
         if self.plan.voters() != [id] && *self.replaced_disk.get_or_insert(id) == id {
+            self.correct_clock(id);
             *self.machine(id) = Machine::new(&self.simulation, id);
         }
         self.launch(&[id]).await;
         self.sometimes_restart(&killed).await;
+    }
+
+    fn correct_clock(&mut self, id: usize) {
+        if self.machine(id).node.set_clock(0) != 0 {
+            self.state.clocks_right_since.set(self.simulation.now());
+        }
     }
 
     async fn swap_addresses(&mut self, one: usize, other: usize) {
@@ -244,9 +251,7 @@ impl Machines {
                 }
             }
         }
-        if self.machine(id).node.set_clock(0) != 0 {
-            self.state.clocks_right_since.set(self.simulation.now());
-        }
+        self.correct_clock(id);
         let machine = self.machine(id);
         machine.node.resume();
         machine.node.repair_disk();

@@ -342,7 +342,30 @@ impl World {
             self.disk.end_process();
         }
         self.table.reopen(false, self.now);
-        assert_eq!(last_known(self.table.log.producers()), last_known(&before));
+        let after = self.table.log.producers();
+        let mut expected = last_known(&before);
+        for (id, entry) in before.iter() {
+            let found = after.get(id).unwrap().last_timestamp.0;
+            if self.compacted_timestamp(entry) == Some(found) {
+                *expected.get_mut(&id).unwrap().last_mut().unwrap() = found;
+            }
+        }
+        assert_eq!(last_known(after), expected);
+    }
+
+    /// Returns the newest timestamp that compaction has left in a producer's last batch, unless a
+    /// marker has followed. Recovery finds this one if it has no later snapshot.
+    fn compacted_timestamp(&self, entry: &ProducerEntry) -> Option<i64> {
+        let batch = entry.last_batch()?;
+        let offsets = batch.first_offset().0..=batch.last_offset.0;
+        let is_in_batch = |record: &&ReadRecord| offsets.contains(&record.offset);
+        let appended = self.all.iter().map(|it| &it.record);
+        appended
+            .filter(is_in_batch)
+            .find(|record| record.timestamp == entry.last_timestamp.0)?;
+        let retained = self.table.read_all();
+        let left = retained.iter().filter(is_in_batch);
+        left.map(|record| record.timestamp).max()
     }
 
     /// Checks that repeated cleaning reaches a fixed point.
