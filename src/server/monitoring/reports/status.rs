@@ -125,7 +125,12 @@ impl Reporter {
     /// Returns why this node's metadata may be outdated, if it may.
     pub(crate) async fn staleness(&self) -> Option<String> {
         let view = self.view.load_full()?;
-        let (quorum, image) = view.current_metadata().await;
+        let mut quorum = view.describe_quorum().await;
+        // A leader that has just started may not know yet how much of its log is committed.
+        let members = quorum.voters.iter().chain(&quorum.observers);
+        let log_ends = members.filter_map(|member| member.log_end_offset);
+        quorum.high_watermark = log_ends.fold(quorum.high_watermark, u64::max);
+        let (quorum, image) = view.metadata_of(&quorum).await;
         Some(quorum.staleness(&image)?.describe(view.broker))
     }
 
@@ -248,11 +253,21 @@ impl BrokerView {
     /// Returns the state of the quorum, and an image that has all committed entries unless it is
     /// stale.
     pub(in crate::monitoring) async fn current_metadata(&self) -> (QuorumFacts, Arc<Image>) {
+        self.metadata_of(&self.describe_quorum().await).await
+    }
+
+    /// Returns the confirmed leader's view of the quorum, or else this node's without a leader.
+    async fn describe_quorum(&self) -> QuorumDescription {
         let (confirmed, local) = tokio::join!(self.confirmed_quorum(), self.local_quorum());
-        let quorum = quorum_facts(&confirmed.unwrap_or_else(|| QuorumDescription {
+        confirmed.unwrap_or_else(|| QuorumDescription {
             leader: None,
             ..local.unwrap_or_default()
-        }));
+        })
+    }
+
+    /// Waits briefly until the image reaches the high watermark of `quorum`.
+    async fn metadata_of(&self, quorum: &QuorumDescription) -> (QuorumFacts, Arc<Image>) {
+        let quorum = quorum_facts(quorum);
         let applied = async {
             while quorum.leader.is_some() && self.image.load().version < quorum.committed {
                 sleep(APPLY_POLL_INTERVAL).await;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::task::spawn_local;
 
 use super::CLUSTER_MINUTES;
 use super::plan::{Plan, Workload, host};
@@ -16,6 +17,7 @@ use super::scenario::{self, BROKERS, Scenario, VOTERS, node_config};
 use super::seeds::try_seeds;
 use super::trial::Trial;
 use crate::simulation::Simulation;
+use milena_config::ServerConfig;
 
 const UNKNOWN_OUTCOME: u64 = 50002;
 const UNAVAILABLE: u64 = 50004;
@@ -179,30 +181,60 @@ fn schemas_and_ids_survive_faults_on_one_broker() {
     );
 }
 
+fn registry_config(id: i32) -> ServerConfig {
+    let listener = format!("{}:8081", scenario::host(id));
+    let settings = [
+        ("controller.quorum.voters", VOTERS),
+        ("milena.registry.enable", "true"),
+        ("milena.registry.listener", &listener),
+    ];
+    node_config(&scenario::host(id), id, &settings)
+}
+
+/// Starts three nodes and registers schema 1. Returns them with the leader of `_schemas`.
+async fn start_with_schema(simulation: &Simulation) -> (Scenario, i32) {
+    let mut scenario = Scenario::new(simulation, "broker");
+    scenario.start(registry_config).await;
+    assert_eq!(register(simulation, "broker-1", 1).await, Ok(1));
+    scenario.pass_seconds(2).await;
+    let image = scenario.broker(1).image();
+    let leader = image.topic("_schemas").unwrap().partitions[0].leader;
+    (scenario, leader.0)
+}
+
+#[test]
+fn a_deposed_leader_denies_no_schema_when_the_controller_has_just_restarted() {
+    // Either of the other nodes may be the controller.
+    for (seed, step) in (0..3).flat_map(|seed| [(seed, 0), (seed, 1)]) {
+        Simulation::run(seed, async |simulation| {
+            let (mut scenario, leader) = start_with_schema(&simulation).await;
+            let [restarted, absent] = [step, 1 - step].map(|step| (leader + step) % 3 + 1);
+            let [old, new] = [leader, restarted].map(scenario::host);
+            scenario.node(leader).pause();
+            scenario.pass_seconds(20).await;
+            assert_eq!(register(&simulation, &new, 2).await, Ok(2));
+            let world = simulation.clone();
+            let read =
+                spawn_local(async move { call(&world, &old, "GET /schemas/ids/2", "").await });
+            scenario.pass_seconds(1).await;
+            scenario.node(absent).kill().await;
+            let config = registry_config(restarted);
+            scenario.node(restarted).kill().await;
+            let _starting = scenario.node(restarted).launch(config).await;
+            // The controller has a majority again, but its next commit is slow.
+            let latency = Duration::from_millis(300);
+            scenario.node(leader).slow_disk(latency..=latency);
+            scenario.node(leader).resume();
+            let found = read.await.unwrap();
+            assert!(matches!(found, Ok(_) | Err(UNAVAILABLE)), "{found:?}");
+        });
+    }
+}
+
 #[test]
 fn a_leader_that_is_cut_off_serves_known_schemas_and_denies_no_others() {
     Simulation::run(1, async |simulation| {
-        let mut scenario = Scenario::new(&simulation, "broker");
-        let config = |id| {
-            let listener = format!("{}:8081", scenario::host(id));
-            let settings = [
-                ("controller.quorum.voters", VOTERS),
-                ("milena.registry.enable", "true"),
-                ("milena.registry.listener", &listener),
-            ];
-            node_config(&scenario::host(id), id, &settings)
-        };
-        scenario.start(config).await;
-        assert_eq!(register(&simulation, "broker-1", 1).await, Ok(1));
-        scenario.pass_seconds(2).await;
-        let image = scenario.broker(1).image();
-        let leader = image
-            .topic("_schemas")
-            .unwrap()
-            .partition(0)
-            .unwrap()
-            .leader
-            .0;
+        let (scenario, leader) = start_with_schema(&simulation).await;
         let [old, new] = [leader, leader % 3 + 1].map(scenario::host);
         for other in BROKERS.into_iter().filter(|id| *id != leader) {
             simulation.network().cut(&old, &scenario::host(other));
