@@ -6,7 +6,7 @@
 
 use milena_wire::model::{DirectoryId, Uuid};
 
-/// The number of zero bytes with which a mark starts. No real id does, because it has a version.
+/// The number of zero bytes with which a mark starts. A directory's own id has its UUID version there.
 const PREFIX_LENGTH: usize = 8;
 
 /// Returns the mark of the replicas that were not reported when `directory` was lost.

@@ -206,8 +206,9 @@ impl LogDirs {
         }
     }
 
-    /// Interprets a replica's directory in the metadata. A mark whose directory has returned is void,
-    /// and any other mark is [`LOST_DIRECTORY`].
+    /// Interprets a replica's directory in the metadata. A replica that is marked as lost counts as
+    /// unassigned if the directory that its mark names works again, and otherwise as being in
+    /// [`LOST_DIRECTORY`]. See [`lost_directory`].
     pub(crate) fn recorded(&self, id: DirectoryId) -> DirectoryId {
         let has_returned =
             |dir: &Arc<LogDir>| lost_with(dir.device.id()) == id && !dir.device.is_offline();

@@ -131,7 +131,8 @@ impl Planner<'_, '_> {
     }
 }
 
-/// Returns the mark of a broker's unassigned replicas, if a directory of `before` is not in `after`.
+/// Returns the id that marks a broker's unassigned replicas as lost, if a directory of `before` is
+/// not in `after`. It names that directory, unless there are several.
 pub(super) fn mark_for(before: &[DirectoryId], after: &[DirectoryId]) -> Option<DirectoryId> {
     let lost = before.iter().filter(|id| !after.contains(id));
     lost.copied().map(lost_with).reduce(|_, _| LOST_DIRECTORY)
