@@ -94,6 +94,8 @@ def log_in_from(address: str, front: int, user: str, password: str) -> int:
 
 
 def sign_on(site: Site, choice: str, expected: str) -> None:
+    # A live page reloads when its session ends, which would interrupt the next navigation.
+    site.page.goto("about:blank")
     site.page.context.clear_cookies()
     site.open("/topics", q="a&b")
     site.follow("Continue with single sign-on")
@@ -102,8 +104,10 @@ def sign_on(site: Site, choice: str, expected: str) -> None:
 
 
 def is_signed_in(site: Site) -> bool:
-    site.open("/topics")
-    return "/login" not in site.page.url
+    """Check in a new tab, because the open page may be reloading."""
+    with site.page.context.new_page() as tab:
+        tab.goto(f"{site.url}/topics")
+        return "/login" not in tab.url
 
 
 def single_sign_on(site: Site, node: harness.Milena) -> None:
@@ -156,6 +160,7 @@ def single_sign_on(site: Site, node: harness.Milena) -> None:
         true(is_signed_in(site), "the session has ended")
         wait_until("the renewal is rejected", lambda: Provider.grants.clear() or "invalid_grant" in node.output())
         true(not is_signed_in(site), "the session continues")
+        site.page.wait_for_url("**/login?*")
     with check("single sign-on: without the provider, a session ends with its token"):
         sign_on(site, "carol", "carol")
         Provider.is_down = True
