@@ -26,7 +26,7 @@ use milena_metadata::{Image, PartitionImage};
 use milena_replication::PartitionKey;
 use milena_replication::data_loss::{MissingDirectory, OtherReplicas};
 use milena_storage::log_dir::{KnownDirectories, current_directory_name};
-use milena_wire::model::{DirectoryId, LOST_DIRECTORY, TopicPartition};
+use milena_wire::model::{DirectoryId, LOST_DIRECTORY, TopicId, TopicPartition};
 
 /// The maximum number of preferred directories kept for partitions that do not exist here yet.
 /// Further requests are ignored.
@@ -59,6 +59,8 @@ struct Locations {
     awaited: BTreeMap<TopicPartition, Vec<Unfinished>>,
     /// Additional directories in which a partition was found, until those copies are set aside.
     duplicates: BTreeMap<TopicPartition, Vec<usize>>,
+    /// The partitions that were found in another directory than expected, when first selected.
+    unexpected: BTreeMap<TopicPartition, Expected>,
     /// The number of partitions in each directory.
     counts: Vec<usize>,
     /// The latest usage of each directory's disk, including the bytes that are still to be copied.
@@ -108,6 +110,16 @@ pub(crate) struct Location {
     pub(crate) duplicates: Vec<Arc<LogDir>>,
     /// The log starts empty, because its previous directory is permanently lost.
     pub(crate) starts_empty: bool,
+    /// Set if the log was found in another directory than expected. It may then be a leftover.
+    pub(crate) expected: Option<Expected>,
+}
+
+/// The directory that has a log according to the metadata or the checkpoints.
+#[derive(Clone)]
+pub(crate) enum Expected {
+    In(Arc<LogDir>),
+    /// The log is, or may be, in a directory that is unavailable.
+    Missing,
 }
 
 /// The reason why a partition cannot be opened now.
@@ -295,11 +307,21 @@ impl LogDirs {
     pub(crate) fn locate(
         &self,
         name: &TopicPartition,
+        topic: TopicId,
         recorded: DirectoryId,
         others: &[DirectoryId],
         other_replicas: OtherReplicas,
         incoming_bytes: u64,
     ) -> Result<Location, NotLocated> {
+        let can_be_lost = self.index_of(recorded).is_none()
+            && other_replicas.allow_empty_log(self.missing(recorded));
+        let may_begin = can_be_lost || recorded.is_zero() && self.may_be_new(others);
+        let expected = match self.index_of(recorded) {
+            Some(index) => Ok(Some(index)),
+            None if !may_begin => Err(OfflineReason::Missing),
+            None if other_replicas.rely_on_local_replica() => Ok(self.checkpointed_in(name, topic)),
+            None => Ok(None),
+        };
         let mut locations = self.locations();
         if let Some(place) = locations.by_name.get(name).copied() {
             let dir = &self.dirs[place.dir()];
@@ -307,22 +329,21 @@ impl LogDirs {
                 return Err(OfflineReason::Failed.into());
             }
             if !place.is_chosen {
-                self.check_not_outdated(name, dir, recorded, other_replicas)?;
+                self.check_not_outdated(name, topic, dir, recorded, other_replicas)?;
+                let elsewhere = match expected {
+                    Ok(index) => index
+                        .filter(|index| *index != place.dir())
+                        .map(|index| Expected::In(Arc::clone(&self.dirs[index]))),
+                    Err(_) => Some(Expected::Missing),
+                };
+                let entry = elsewhere.map(|it| (name.clone(), it));
+                locations.unexpected.extend(entry);
             }
             return self.take_found(&mut locations, name, place);
         }
-        let can_be_lost = self.index_of(recorded).is_none()
-            && other_replicas.allow_empty_log(self.missing(recorded));
-        let may_begin = can_be_lost || recorded.is_zero() && self.may_be_new(others);
-        let index = match self.index_of(recorded) {
-            Some(index) => index,
-            None if !may_begin => return Err(OfflineReason::Missing.into()),
-            None => self
-                .checkpointed_in(name)
-                .filter(|_| other_replicas.rely_on_local_replica())
-                .or_else(|| self.emptiest(&mut locations, name, incoming_bytes))
-                .ok_or(OfflineReason::Failed)?,
-        };
+        let index = expected?
+            .or_else(|| self.emptiest(&mut locations, name, incoming_bytes))
+            .ok_or(OfflineReason::Failed)?;
         let dir = &self.dirs[index];
         if dir.device.is_offline() {
             return Err(OfflineReason::Failed.into());
@@ -337,16 +358,18 @@ impl LogDirs {
             dir: Arc::clone(dir),
             duplicates: Vec::new(),
             starts_empty: can_be_lost && !recorded.is_zero(),
+            expected: None,
         })
     }
 
-    /// Returns, during startup, the directory that has a checkpoint of this log. Only there does the
-    /// opening detect that records are missing.
-    fn checkpointed_in(&self, name: &TopicPartition) -> Option<usize> {
-        let had_log =
-            |dir: &Arc<LogDir>| dir.startup.checkpoints().high_watermarks.contains_key(name);
-        let index = self.dirs.iter().position(had_log);
-        index.filter(|_| !self.is_started.load(Ordering::Acquire))
+    /// Returns, during startup, the directory that has a checkpoint of this log. The opening needs it
+    /// to detect that records are missing.
+    fn checkpointed_in(&self, name: &TopicPartition, topic: TopicId) -> Option<usize> {
+        let startups = || self.dirs.iter().map(|dir| &dir.startup);
+        startups()
+            .position(|it| it.has_checkpoints_of(name, topic))
+            .or_else(|| startups().position(|it| it.may_have_checkpoints_of(name, topic)))
+            .filter(|_| !self.is_started.load(Ordering::Acquire))
     }
 
     /// Fails if the log in `dir` may be an outdated copy of one in a missing directory, such as the
@@ -354,6 +377,7 @@ impl LogDirs {
     fn check_not_outdated(
         &self,
         name: &TopicPartition,
+        topic: TopicId,
         dir: &LogDir,
         recorded: DirectoryId,
         others: OtherReplicas,
@@ -362,7 +386,7 @@ impl LogDirs {
         let (is_doubtful, missing) = if recorded == LOST_DIRECTORY {
             // The metadata no longer records the log's directory. The log was in use if it has a
             // checkpoint, which a manual copy lacks, and its disk has not been absent.
-            let was_in_use = dir.startup.checkpoints().high_watermarks.contains_key(name)
+            let was_in_use = dir.startup.may_have_checkpoints_of(name, topic)
                 && !self.known.returned.contains(&dir.device.id());
             (is_relied_on && !was_in_use, self.known.removed.first())
         } else {
@@ -400,6 +424,7 @@ impl LogDirs {
             dir: Arc::clone(&self.dirs[place.dir()]),
             duplicates: duplicates.map(|at| Arc::clone(&self.dirs[*at])).collect(),
             starts_empty: false,
+            expected: locations.unexpected.get(name).cloned(),
         })
     }
 
@@ -602,6 +627,7 @@ impl LogDirs {
             locations.counts[place.dir()] -= 1;
         }
         locations.duplicates.remove(name);
+        locations.unexpected.remove(name);
         locations.awaited.remove(name);
         if let Some(stop) = locations.moves.remove(name) {
             stop.store(true, Ordering::Release);

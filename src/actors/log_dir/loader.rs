@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::log_dir::LogDir;
+use crate::log_dir::assignment::Expected;
 use crate::log_dir::recovery_progress::ProgressReporter;
 use crate::runtime::clock::Clock;
 use milena_replication::data_loss::OtherReplicas;
@@ -27,6 +28,8 @@ pub(crate) struct LogLoader {
     pub(crate) dir: Arc<LogDir>,
     /// Other directories that have a log of this name.
     pub(crate) duplicates: Vec<Arc<LogDir>>,
+    /// Set if the log was expected in another directory than the one in which it was found.
+    pub(crate) expected: Option<Expected>,
     pub(crate) name: TopicPartition,
     pub(crate) topic_id: TopicId,
     /// The state of the replicas on other brokers.
@@ -43,28 +46,41 @@ pub(crate) struct LogLoader {
 
 impl LogLoader {
     /// Opens the log and returns it with its checkpointed high watermark.
-    pub(crate) fn open(&self) -> Result<(Log, Offset), StorageError> {
+    ///
+    /// Returns `None` if the log was expected elsewhere, and what was found is not this topic's.
+    /// The partition must then be located again.
+    pub(crate) fn open(&self) -> Result<Option<(Log, Offset)>, StorageError> {
         let path = self
             .dir
             .device
             .path()
             .join(current_directory_name(&self.name));
         let closed = self.dir.startup.take_closed(&self.name);
-        let (mut log, is_known) = match self.reopen(&path, closed.as_ref())? {
-            Some(log) => (log, true),
-            None => self.recover(path, closed.as_ref())?,
+        let (mut log, is_known) = if let Some(log) = self.reopen(&path, closed.as_ref())? {
+            (log, true)
+        } else {
+            let is_known = self.is_known(&path)?;
+            if !is_known {
+                self.drop_stale_checkpoints()?;
+                if self.expected.is_some() {
+                    return Ok(None);
+                }
+            }
+            (self.recover(path, is_known, closed.as_ref())?, is_known)
         };
         log.bound_open_files(Arc::clone(self.dir.device.open_files()));
         log.bound_producers(self.dir.device.producer_memory());
         log.watch_damage(Arc::clone(self.dir.logs.suspects()) as Arc<_>);
         let high_watermarks = &self.dir.startup.checkpoints().high_watermarks;
         let high_watermark = high_watermarks.get(&self.name).filter(|_| is_known);
-        Ok((log, high_watermark.copied().unwrap_or(Offset::ZERO)))
+        let high_watermark = high_watermark.copied().unwrap_or(Offset::ZERO);
+        Ok(Some((log, high_watermark)))
     }
 
     /// Reopens the log from its clean-shutdown state, if there is one and the files are unchanged.
     fn reopen(&self, path: &Path, closed: Option<&ClosedLog>) -> Result<Option<Log>, StorageError> {
-        let Some(closed) = closed else {
+        // A leftover may be intact, and still lack records.
+        let Some(closed) = closed.filter(|_| self.expected.is_none()) else {
             return Ok(None);
         };
         let disk = Arc::clone(self.dir.device.disk());
@@ -80,16 +96,13 @@ impl LogLoader {
         )
     }
 
-    /// Opens the log with full recovery. Also returns whether it already existed.
+    /// Opens the log with full recovery, or creates it unless it `is_known`.
     fn recover(
         &self,
         path: PathBuf,
+        is_known: bool,
         closed: Option<&ClosedLog>,
-    ) -> Result<(Log, bool), StorageError> {
-        let is_known = self.is_known(&path)?;
-        if !is_known {
-            self.drop_stale_checkpoints()?;
-        }
+    ) -> Result<Log, StorageError> {
         let disk = Arc::clone(self.dir.device.disk());
         let config = Arc::clone(&self.config);
         let progress = ProgressReporter {
@@ -117,7 +130,7 @@ impl LogLoader {
             self.dir.logs.write_checkpoints(false)?;
         }
         self.flush_recovered(&mut log)?;
-        Ok((log, is_known))
+        Ok(log)
     }
 
     /// Flushes the records that a killed broker left in the page cache, if the topic's flush policy
@@ -195,6 +208,9 @@ impl LogLoader {
             None => "has no readable topic id".to_owned(),
         };
         log::warn!("{} {reason}; it was set aside as {aside}", path.display());
+        if is_ours {
+            self.refuse_if_missing(path)?;
+        }
         Ok(false)
     }
 

@@ -85,6 +85,13 @@ impl Startup {
         self.checkpoint_topics.get(name) == Some(&id)
     }
 
+    /// Whether this name has checkpoints that are not known to belong to another topic. Earlier
+    /// releases did not record the topic ids.
+    pub(crate) fn may_have_checkpoints_of(&self, name: &TopicPartition, id: TopicId) -> bool {
+        self.checkpoints.high_watermarks.contains_key(name)
+            && !self.has_checkpoints_of_other_topic(name, id)
+    }
+
     /// Whether the previous run shut down after flushing everything.
     pub fn was_stopped_cleanly(&self) -> bool {
         self.stopped_cleanly

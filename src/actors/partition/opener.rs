@@ -90,10 +90,17 @@ pub struct HostedPartition {
 pub(super) struct Opened {
     pub(super) key: PartitionKey,
     pub(super) name: TopicPartition,
-    /// `None` if the partition is offline.
-    pub(super) hosted: Option<HostedPartition>,
-    /// Whether it is offline because of a transient error, such as a full disk.
-    pub(super) is_retriable: bool,
+    pub(super) hosted: Result<HostedPartition, NotOpened>,
+}
+
+/// The reason why a partition was not opened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum NotOpened {
+    /// It is offline because of a transient error, such as a full disk.
+    Transient,
+    Failed,
+    /// The directory had only a leftover, so the partition must be located again.
+    Elsewhere,
 }
 
 /// The plan for opening a batch of partitions.
@@ -265,18 +272,13 @@ impl PartitionOpener {
         names
             .into_iter()
             .map(|(key, name)| {
-                let result = opened.remove(&key);
-                let is_retriable = matches!(&result, Some(Err(error)) if error.is_passing());
-                let hosted = result.and_then(Result::ok);
-                if hosted.is_none() {
-                    dirs.release(&name);
+                let hosted = opened.remove(&key).unwrap_or(Err(NotOpened::Failed));
+                match hosted {
+                    Ok(_) => {}
+                    Err(NotOpened::Elsewhere) => dirs.forget(&name),
+                    Err(NotOpened::Transient | NotOpened::Failed) => dirs.release(&name),
                 }
-                Opened {
-                    key,
-                    name,
-                    hosted,
-                    is_retriable,
-                }
+                Opened { key, name, hosted }
             })
             .collect()
     }
@@ -307,14 +309,16 @@ impl PartitionOpener {
                 &partition.special().eligible,
             );
             let incoming = image.operations.incoming_bytes(&key, self.broker);
+            let previous = offline.directories();
+            let located = self
+                .dirs
+                .locate(&name, key.0, recorded, previous, others, incoming);
             let Location {
                 dir,
                 duplicates,
                 starts_empty,
-            } = match self
-                .dirs
-                .locate(&name, recorded, offline.directories(), others, incoming)
-            {
+                expected,
+            } = match located {
                 Ok(location) => location,
                 Err(NotLocated::Taken(free)) => {
                     openings.later.push((key, free));
@@ -339,6 +343,7 @@ impl PartitionOpener {
                 log: LogLoader {
                     dir: Arc::clone(&dir),
                     duplicates,
+                    expected,
                     name,
                     topic_id: key.0,
                     others,
@@ -365,7 +370,7 @@ impl PartitionOpener {
         &self,
         dir: Arc<LogDir>,
         sites: Vec<PartitionSite>,
-    ) -> HashMap<PartitionKey, Result<HostedPartition, StorageError>> {
+    ) -> HashMap<PartitionKey, Result<HostedPartition, NotOpened>> {
         let job = move || -> Vec<_> {
             let open = |mut site: PartitionSite| {
                 let log = panic::catch_unwind(AssertUnwindSafe(|| {
@@ -400,7 +405,10 @@ impl PartitionOpener {
                 Err(StorageError::Poisoned { path })
             });
             match log {
-                Ok((log, high_watermark)) => {
+                Ok(None) => {
+                    opened.insert(site.key, Err(NotOpened::Elsewhere));
+                }
+                Ok(Some((log, high_watermark))) => {
                     let directory = dir.device.id();
                     if site.log.others.rely_on_local_replica() {
                         let replica = (site.key.0, &site.log.name);
@@ -427,7 +435,12 @@ impl PartitionOpener {
                     } else if site.assignment.replicas.len() > 1 {
                         placed.push((site.key, LOST_DIRECTORY));
                     }
-                    opened.insert(site.key, Err(error));
+                    let why = if error.is_passing() {
+                        NotOpened::Transient
+                    } else {
+                        NotOpened::Failed
+                    };
+                    opened.insert(site.key, Err(why));
                 }
             }
         }

@@ -22,6 +22,7 @@ mod group_workload;
 mod history;
 mod isolation;
 mod large_requests;
+mod leftovers;
 mod lost_directories;
 mod machines;
 mod maintenance;

@@ -9,6 +9,8 @@ use std::ops::Range;
 use std::path::Path;
 
 use super::LogLoader;
+use crate::log_dir::assignment::Expected;
+use crate::log_dir::startup::Startup;
 use milena_replication::PartitionKey;
 use milena_replication::data_loss::{OpeningReplica, Verdict};
 use milena_storage::StorageError;
@@ -31,7 +33,7 @@ impl LogLoader {
         if startup.has_checkpoints_of_other_topic(&self.name, self.topic_id) {
             return Ok(());
         }
-        self.refuse_if_short(path, Offset::ZERO..Offset::ZERO)
+        self.compare_with(startup, path, Offset::ZERO..Offset::ZERO)
     }
 
     /// Fails if the log at `path`, which has the offsets `found`, lacks committed records that
@@ -41,8 +43,23 @@ impl LogLoader {
         path: &Path,
         found: Range<Offset>,
     ) -> Result<(), StorageError> {
-        let startup = &self.dir.startup;
-        let (recovery_point, high_watermark) = self.checkpointed();
+        if let Some(Expected::In(dir)) = &self.expected
+            && dir.device.id() != self.dir.device.id()
+            && dir.startup.has_checkpoints_of(&self.name, self.topic_id)
+        {
+            self.compare_with(&dir.startup, path, found.clone())?;
+        }
+        self.compare_with(&self.dir.startup, path, found)
+    }
+
+    /// Checks the offsets `found` against the checkpoints of one directory.
+    fn compare_with(
+        &self,
+        startup: &Startup,
+        path: &Path,
+        found: Range<Offset>,
+    ) -> Result<(), StorageError> {
+        let (recovery_point, high_watermark) = self.checkpointed(startup);
         let replica = OpeningReplica {
             others: self.others,
             is_unverified: self.is_unverified,
@@ -80,7 +97,7 @@ impl LogLoader {
 
     /// Returns the checkpointed recovery point and high watermark. For a partition created after
     /// startup they would belong to an earlier topic of the same name, so they are zero.
-    fn checkpointed(&self) -> (Offset, Offset) {
+    fn checkpointed(&self, startup: &Startup) -> (Offset, Offset) {
         let is_of_last_run = self.is_of_last_run();
         let of_last_run = |offset: Option<&Offset>| {
             offset
@@ -88,7 +105,7 @@ impl LogLoader {
                 .copied()
                 .unwrap_or(Offset::ZERO)
         };
-        let checkpoints = self.dir.startup.checkpoints();
+        let checkpoints = startup.checkpoints();
         (
             of_last_run(checkpoints.recovery_points.get(&self.name)),
             of_last_run(checkpoints.high_watermarks.get(&self.name)),

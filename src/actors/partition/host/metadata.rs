@@ -18,7 +18,7 @@ use crate::control_plane::MetadataChanged;
 use crate::log_dir::LogDir;
 use crate::partition::lookup::find;
 use crate::partition::messages::PartitionKey;
-use crate::partition::opener::{HostedPartition, Opened, PartitionOpener};
+use crate::partition::opener::{HostedPartition, NotOpened, Opened, PartitionOpener};
 use crate::partition::replica_gauges::ReplicaState;
 use crate::runtime::unfinished::Unfinished;
 use milena_metadata::{Delta, Image, PartitionImage, ResourceKind, TopicImage};
@@ -254,27 +254,26 @@ impl PartitionHost {
 
     /// Handles the result of opening a partition's log.
     fn handle_opened(&mut self, opened: Opened, ctx: &mut Context<Self>) {
-        let Opened {
-            key,
-            name,
-            hosted,
-            is_retriable,
-        } = opened;
+        let Opened { key, name, hosted } = opened;
         let Some(PendingPartition { change, awaited }) = self.pending.remove(&key) else {
             return;
         };
         if change == PendingChange::Gone {
             match hosted {
-                Some(hosted) => self.delete(vec![hosted], awaited.clone(), ctx),
-                None => self.opener.dirs.forget_offline(&name),
+                Ok(hosted) => self.delete(vec![hosted], awaited.clone(), ctx),
+                Err(_) => self.opener.dirs.forget_offline(&name),
             }
             return self.open_if_wanted(key, &awaited, ctx);
         }
-        let Some(mut hosted) = hosted else {
-            if is_retriable && self.retries.insert(key) {
-                actix_rt::spawn(retry_later(ctx.address().downgrade(), key));
+        let mut hosted = match hosted {
+            Ok(hosted) => hosted,
+            Err(NotOpened::Elsewhere) => return self.open_if_wanted(key, &awaited, ctx),
+            Err(why) => {
+                if why == NotOpened::Transient && self.retries.insert(key) {
+                    actix_rt::spawn(retry_later(ctx.address().downgrade(), key));
+                }
+                return self.gauges.add_offline([key]);
             }
-            return self.gauges.add_offline([key]);
         };
         if hosted.dir().device.is_offline() {
             // The directory failed while the log was being opened.

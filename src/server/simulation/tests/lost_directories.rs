@@ -10,7 +10,7 @@ use crate::broker::BrokerHandle;
 use milena_actors::runtime::probe::{self, Point};
 use milena_wire::model::{BrokerId, LOST_DIRECTORY};
 
-const SETTLE: Duration = Duration::from_secs(15);
+pub(super) const SETTLE: Duration = Duration::from_secs(15);
 /// How long each report to the controller is delayed.
 const REPORT_DELAY: Duration = Duration::from_secs(3);
 
@@ -89,7 +89,9 @@ fn an_unreported_replica_returns_with_a_missing_directory_whose_id_was_unknown()
 
 /// Starts a controller and broker 1, with delayed reports. Broker 2 is fenced, so that broker 1 is
 /// the only ISR member of a new partition.
-async fn start_without_follower(simulation: &Simulation) -> ([Node; 3], Vec<BrokerHandle>) {
+pub(super) async fn start_without_follower(
+    simulation: &Simulation,
+) -> ([Node; 3], Vec<BrokerHandle>) {
     init_logging(simulation);
     let ids = [11, 1, 2];
     let mut nodes = ids.map(|id| simulation.node(&host(id)));
@@ -107,7 +109,11 @@ async fn start_without_follower(simulation: &Simulation) -> ([Node; 3], Vec<Brok
 }
 
 /// Restarts broker 1 with one failed directory or none.
-async fn restart(simulation: &Simulation, node: &mut Node, failed: Option<&str>) -> BrokerHandle {
+pub(super) async fn restart(
+    simulation: &Simulation,
+    node: &mut Node,
+    failed: Option<&str>,
+) -> BrokerHandle {
     node.kill().await;
     node.repair_disk();
     if let Some(directory) = failed {

@@ -251,7 +251,14 @@ async fn new_replicas_avoid_a_directory_that_their_copies_would_fill() {
     );
     for index in 0..20 {
         let name = TopicPartition::new("t", index);
-        let located = dirs.locate(&name, DirectoryId::ZERO, &[], OtherReplicas::Complete, 20);
+        let located = dirs.locate(
+            &name,
+            topic_id(1),
+            DirectoryId::ZERO,
+            &[],
+            OtherReplicas::Complete,
+            20,
+        );
         assert!(located.is_ok());
     }
     assert_eq!(dirs.counts(), [17, 3]);
@@ -326,13 +333,14 @@ fn a_log_that_may_be_outdated_waits_for_the_missing_directory() {
             known,
         );
         assert_eq!(
-            dirs.locate(&name, recorded, &[], others, 0).is_ok(),
+            dirs.locate(&name, topic_id(1), recorded, &[], others, 0)
+                .is_ok(),
             is_opened,
             "{recorded}, {others:?}, {state}"
         );
         // An attempt that fails, as on a full disk, marks the replica as lost.
         dirs.release(&name);
-        let retry = dirs.locate(&name, LOST_DIRECTORY, &[], relied_on, 0);
+        let retry = dirs.locate(&name, topic_id(1), LOST_DIRECTORY, &[], relied_on, 0);
         assert_eq!(retry.is_ok(), is_opened, "{recorded}, {others:?}, {state}");
     }
 }
@@ -354,7 +362,14 @@ fn a_replica_that_is_marked_as_lost_opens_its_own_log_unless_its_disk_has_return
         let found = BTreeMap::from([(name.clone(), 0)]);
         let dirs = LogDirs::new(vec![other_with(&disk, checkpoints).0], found);
         let dirs = dirs.with_faults(Vec::new(), Vec::new(), BTreeMap::new(), known);
-        let located = dirs.locate(&name, LOST_DIRECTORY, &[], OtherReplicas::MaybeBehind, 0);
+        let located = dirs.locate(
+            &name,
+            topic_id(1),
+            LOST_DIRECTORY,
+            &[],
+            OtherReplicas::MaybeBehind,
+            0,
+        );
         assert_eq!(located.is_err(), has_returned);
     }
 }
@@ -373,7 +388,14 @@ fn an_unreported_log_that_has_vanished_is_opened_in_the_directory_of_its_checkpo
         if is_new_topic {
             dirs.note_started();
         }
-        let located = dirs.locate(&name, Uuid::ZERO, &[], OtherReplicas::MaybeBehind, 0);
+        let located = dirs.locate(
+            &name,
+            topic_id(1),
+            Uuid::ZERO,
+            &[],
+            OtherReplicas::MaybeBehind,
+            0,
+        );
         let is_in_previous = located.ok().map(|it| Arc::ptr_eq(&it.dir, &previous));
         assert_eq!(is_in_previous, Some(!is_new_topic));
     }

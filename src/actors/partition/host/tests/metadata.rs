@@ -119,9 +119,14 @@ async fn a_name_is_free_when_the_log_that_had_it_is_deleted() {
     let name = TopicPartition::new("t", 0);
     // The new topic id may hash to another host, which would make this call.
     let locate = |fixture: &Fixture| {
-        fixture
-            .dirs
-            .locate(&name, DirectoryId::ZERO, &[], OtherReplicas::None, 0)
+        fixture.dirs.locate(
+            &name,
+            topic_id(1),
+            DirectoryId::ZERO,
+            &[],
+            OtherReplicas::None,
+            0,
+        )
     };
     fixture.send_change(&[deleted(1)]);
     fixture.settle().await;

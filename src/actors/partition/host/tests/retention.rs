@@ -263,7 +263,14 @@ async fn partitions_of_a_new_topic_spread_over_the_log_directories() {
     (0..6)
         .map(|partition| milena_wire::model::TopicPartition::new("t", partition))
         .for_each(|name| {
-            let located = dirs.locate(&name, DirectoryId::ZERO, &[], OtherReplicas::None, 0);
+            let located = dirs.locate(
+                &name,
+                topic_id(1),
+                DirectoryId::ZERO,
+                &[],
+                OtherReplicas::None,
+                0,
+            );
             assert!(located.is_ok());
         });
     assert_eq!(dirs.counts(), [3, 3]);

@@ -1,0 +1,175 @@
+//! Scenarios in which the last ISR member cannot find its log, and another log directory has
+//! leftovers with the same name.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use super::acknowledged::{dedicated, letters};
+use super::lost_directories::{SETTLE, restart, start_without_follower};
+use super::reassignment::{connect, create, create_named};
+use super::*;
+use crate::broker::BrokerHandle;
+use milena_actors::runtime::probe::{self, Point};
+use milena_wire::model::BrokerId;
+
+const RECORDS: i64 = 100;
+const LOG: &str = "/two/letters-0";
+
+type Files = BTreeMap<PathBuf, Vec<u8>>;
+
+/// A cluster whose brokers are down. Broker 1 is the last ISR member of `letters`, and has it in
+/// [`LOG`]. Broker 2 has all records too.
+struct Stopped {
+    nodes: [Node; 3],
+    _handles: Vec<BrokerHandle>,
+    /// The files of broker 1 when it had an earlier topic of that name in `/one`.
+    earlier_topic: Files,
+    /// The files of broker 1 when the log had its first record.
+    earlier_log: Files,
+}
+
+impl Stopped {
+    async fn prepare(simulation: &Simulation, is_reported: bool) -> Stopped {
+        let (mut nodes, mut handles) = start_without_follower(simulation).await;
+        handles.push(nodes[2].start(dedicated(2)).await.unwrap());
+        let admin = connect(simulation, "broker-1");
+        let broker = &handles[1];
+        let write = async |count| {
+            let records = (0..count).map(|_| "x").collect::<Vec<_>>();
+            let partition = broker.partition("letters", 0);
+            partition.send_all(records).await.unwrap();
+            simulation.pass(SETTLE).await;
+        };
+        create(&admin, &[1, 2]).await;
+        write(1).await;
+        let earlier_topic = nodes[1].files();
+        broker.delete_topic("letters").await.unwrap();
+        simulation.pass(SETTLE).await;
+
+        create_named(&admin, "other", &[1]).await;
+        simulation.pass(SETTLE).await;
+        probe::set_stalls(move |point| {
+            (point == Point::DirectoryUnassigned && !is_reported).then_some(SETTLE * 100)
+        });
+        create(&admin, &[1, 2]).await;
+        write(1).await;
+        let earlier_log = nodes[1].files();
+        write(RECORDS - 1).await;
+        nodes[2].kill().await;
+        simulation.pass(SETTLE).await;
+        let directory = letters(broker).directory_of(BrokerId(1));
+        assert_eq!(directory.is_zero(), !is_reported);
+        nodes[1].kill().await;
+        probe::set_stalls(|_| None);
+        Stopped {
+            nodes,
+            _handles: handles,
+            earlier_topic,
+            earlier_log,
+        }
+    }
+
+    /// Writes the files whose path starts with `from` to broker 1, with `to` in its place.
+    fn restore(&self, files: &Files, from: &str, to: &str) {
+        let mut count = 0;
+        for (path, bytes) in files {
+            if let Some(rest) = path.to_str().unwrap().strip_prefix(from) {
+                self.nodes[1].write_file(format!("{to}{rest}").as_ref(), bytes);
+                count += 1;
+            }
+        }
+        assert!(count > 0, "no file in {from}");
+    }
+
+    fn restore_earlier_topic(&self, prefix: &str) {
+        self.restore(&self.earlier_topic, prefix, prefix);
+    }
+
+    /// Restarts both brokers, and returns them when any election has ended.
+    async fn start(&mut self, simulation: &Simulation, failed: Option<&str>) -> [BrokerHandle; 2] {
+        self.nodes[2].kill().await;
+        let follower = self.nodes[2].start(dedicated(2)).await.unwrap();
+        let broker = restart(simulation, &mut self.nodes[1], failed).await;
+        simulation.pass(SETTLE * 5).await;
+        [broker, follower]
+    }
+
+    /// Checks that the partition is offline, and has all records once [`LOG`] is back.
+    async fn assert_waits_for_log(&mut self, simulation: &Simulation, failed: Option<&str>) {
+        let files = self.nodes[1].files();
+        if failed.is_none() {
+            self.nodes[1].remove_directory(LOG.as_ref());
+        }
+        let brokers = self.start(simulation, failed).await;
+        assert_eq!(letters(&brokers[0]).leader, BrokerId::NONE);
+        self.nodes[1].kill().await;
+        self.nodes[1].repair_disk();
+        self.restore(&files, LOG, LOG);
+        self.assert_has_all_records(simulation).await;
+    }
+
+    async fn assert_has_all_records(&mut self, simulation: &Simulation) {
+        let brokers = self.start(simulation, None).await;
+        let leader = letters(&brokers[0]).leader;
+        let leader = &brokers[usize::from(leader == BrokerId(2))];
+        let offsets = leader.partition("letters", 0).offsets().await.unwrap();
+        assert_eq!(offsets.end, Offset(RECORDS));
+    }
+}
+
+#[test]
+fn the_checkpoint_of_an_earlier_topic_does_not_hide_that_an_unreported_log_has_vanished() {
+    Simulation::run(1, async |simulation| {
+        let mut cluster = Stopped::prepare(&simulation, false).await;
+        cluster.restore_earlier_topic("/one/replication-offset-checkpoint");
+        cluster.restore_earlier_topic("/one/milena-checkpoint-topics");
+        cluster.assert_waits_for_log(&simulation, None).await;
+    });
+}
+
+#[test]
+fn the_log_of_an_earlier_topic_does_not_hide_that_a_log_has_vanished() {
+    for is_reported in [true, false] {
+        Simulation::run(1, async |simulation| {
+            let mut cluster = Stopped::prepare(&simulation, is_reported).await;
+            cluster.restore_earlier_topic("/one/letters-0");
+            cluster.assert_waits_for_log(&simulation, None).await;
+        });
+    }
+}
+
+#[test]
+fn the_log_of_an_earlier_topic_does_not_hide_that_a_directory_is_missing() {
+    Simulation::run(1, async |simulation| {
+        let mut cluster = Stopped::prepare(&simulation, false).await;
+        cluster.restore_earlier_topic("/one/letters-0");
+        // Without its topic id, the checkpoint suggests that this log was in use.
+        cluster.restore_earlier_topic("/one/replication-offset-checkpoint");
+        cluster
+            .assert_waits_for_log(&simulation, Some("/two"))
+            .await;
+    });
+}
+
+#[test]
+fn the_log_of_an_earlier_topic_in_place_of_a_log_is_a_loss() {
+    Simulation::run(1, async |simulation| {
+        let mut cluster = Stopped::prepare(&simulation, true).await;
+        cluster.nodes[1].remove_directory(LOG.as_ref());
+        cluster.restore(&cluster.earlier_topic, "/one/letters-0", LOG);
+        let brokers = cluster.start(&simulation, None).await;
+        assert_eq!(letters(&brokers[0]).leader, BrokerId::NONE);
+    });
+}
+
+#[test]
+fn an_outdated_copy_of_a_log_that_has_vanished_is_compared_with_the_other_replicas() {
+    for is_reported in [true, false] {
+        Simulation::run(1, async |simulation| {
+            let mut cluster = Stopped::prepare(&simulation, is_reported).await;
+            cluster.nodes[1].remove_directory(LOG.as_ref());
+            cluster.restore(&cluster.earlier_log, LOG, "/one/letters-0");
+            cluster.assert_has_all_records(&simulation).await;
+        });
+    }
+}
