@@ -59,8 +59,6 @@ struct Locations {
     awaited: BTreeMap<TopicPartition, Vec<Unfinished>>,
     /// Additional directories in which a partition was found, until those copies are set aside.
     duplicates: BTreeMap<TopicPartition, Vec<usize>>,
-    /// The partitions that were found in another directory than expected, when first selected.
-    unexpected: BTreeMap<TopicPartition, Expected>,
     /// The number of partitions in each directory.
     counts: Vec<usize>,
     /// The latest usage of each directory's disk, including the bytes that are still to be copied.
@@ -79,6 +77,8 @@ struct Place {
     is_taken: bool,
     /// Whether this log was already selected since startup. A retry does not check it again.
     is_chosen: bool,
+    /// See [`Location::may_be_elsewhere`]. It is decided when the log is first selected.
+    may_be_elsewhere: bool,
 }
 
 impl Place {
@@ -87,6 +87,7 @@ impl Place {
             dir: u32::try_from(dir).expect("a broker has fewer log directories than four billion"),
             is_taken: false,
             is_chosen: false,
+            may_be_elsewhere: false,
         }
     }
 
@@ -110,16 +111,8 @@ pub(crate) struct Location {
     pub(crate) duplicates: Vec<Arc<LogDir>>,
     /// The log starts empty, because its previous directory is permanently lost.
     pub(crate) starts_empty: bool,
-    /// Set if the log was found in another directory than expected. It may then be a leftover.
-    pub(crate) expected: Option<Expected>,
-}
-
-/// The directory that has a log according to the metadata or the checkpoints.
-#[derive(Clone)]
-pub(crate) enum Expected {
-    In(Arc<LogDir>),
-    /// The log is, or may be, in a directory that is unavailable.
-    Missing,
+    /// The log was found here, but the metadata or a checkpoint points to another directory.
+    pub(crate) may_be_elsewhere: bool,
 }
 
 /// The reason why a partition cannot be opened now.
@@ -323,21 +316,17 @@ impl LogDirs {
             None => Ok(None),
         };
         let mut locations = self.locations();
-        if let Some(place) = locations.by_name.get(name).copied() {
+        if let Some(mut place) = locations.by_name.get(name).copied() {
             let dir = &self.dirs[place.dir()];
             if dir.device.is_offline() {
                 return Err(OfflineReason::Failed.into());
             }
             if !place.is_chosen {
                 self.check_not_outdated(name, topic, dir, recorded, other_replicas)?;
-                let elsewhere = match expected {
-                    Ok(index) => index
-                        .filter(|index| *index != place.dir())
-                        .map(|index| Expected::In(Arc::clone(&self.dirs[index]))),
-                    Err(_) => Some(Expected::Missing),
+                place.may_be_elsewhere = match expected {
+                    Ok(index) => index.is_some_and(|index| index != place.dir()),
+                    Err(_) => other_replicas.rely_on_local_replica(),
                 };
-                let entry = elsewhere.map(|it| (name.clone(), it));
-                locations.unexpected.extend(entry);
             }
             return self.take_found(&mut locations, name, place);
         }
@@ -358,12 +347,11 @@ impl LogDirs {
             dir: Arc::clone(dir),
             duplicates: Vec::new(),
             starts_empty: can_be_lost && !recorded.is_zero(),
-            expected: None,
+            may_be_elsewhere: false,
         })
     }
 
-    /// Returns, during startup, the directory that has a checkpoint of this log. The opening needs it
-    /// to detect that records are missing.
+    /// Returns, during startup, the directory that has a checkpoint of this log.
     fn checkpointed_in(&self, name: &TopicPartition, topic: TopicId) -> Option<usize> {
         let startups = || self.dirs.iter().map(|dir| &dir.startup);
         startups()
@@ -416,15 +404,18 @@ impl LogDirs {
             others.push(awaited);
             return Err(NotLocated::Taken(free));
         }
-        if let Some(place) = locations.by_name.get_mut(name) {
-            *place = Place::claimed(place.dir());
-        }
+        let claimed = Place {
+            is_taken: true,
+            is_chosen: true,
+            ..place
+        };
+        locations.by_name.insert(name.clone(), claimed);
         let duplicates = locations.duplicates.get(name).into_iter().flatten();
         Ok(Location {
             dir: Arc::clone(&self.dirs[place.dir()]),
             duplicates: duplicates.map(|at| Arc::clone(&self.dirs[*at])).collect(),
             starts_empty: false,
-            expected: locations.unexpected.get(name).cloned(),
+            may_be_elsewhere: place.may_be_elsewhere,
         })
     }
 
@@ -435,7 +426,8 @@ impl LogDirs {
                 |other| self.index_of(other).is_some() || self.known.gone.contains(&other);
             others.iter().copied().all(is_here)
         };
-        self.is_started.load(Ordering::Acquire) || self.unusable.is_empty() && all_here()
+        self.is_started.load(Ordering::Acquire)
+            || self.unusable.is_empty() && self.absent.is_empty() && all_here()
     }
 
     /// Whether a replica is in none of the configured directories, although all of them work.
@@ -627,7 +619,6 @@ impl LogDirs {
             locations.counts[place.dir()] -= 1;
         }
         locations.duplicates.remove(name);
-        locations.unexpected.remove(name);
         locations.awaited.remove(name);
         if let Some(stop) = locations.moves.remove(name) {
             stop.store(true, Ordering::Release);

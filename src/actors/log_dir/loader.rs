@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::log_dir::LogDir;
-use crate::log_dir::assignment::Expected;
+use crate::log_dir::assignment::LogDirs;
 use crate::log_dir::recovery_progress::ProgressReporter;
 use crate::runtime::clock::Clock;
 use milena_replication::data_loss::OtherReplicas;
@@ -28,8 +28,10 @@ pub(crate) struct LogLoader {
     pub(crate) dir: Arc<LogDir>,
     /// Other directories that have a log of this name.
     pub(crate) duplicates: Vec<Arc<LogDir>>,
-    /// Set if the log was expected in another directory than the one in which it was found.
-    pub(crate) expected: Option<Expected>,
+    /// All log directories of the broker.
+    pub(crate) dirs: Arc<LogDirs>,
+    /// Whether the metadata or a checkpoint points to another directory than `dir`.
+    pub(crate) may_be_elsewhere: bool,
     pub(crate) name: TopicPartition,
     pub(crate) topic_id: TopicId,
     /// The state of the replicas on other brokers.
@@ -47,7 +49,7 @@ pub(crate) struct LogLoader {
 impl LogLoader {
     /// Opens the log and returns it with its checkpointed high watermark.
     ///
-    /// Returns `None` if the log was expected elsewhere, and what was found is not this topic's.
+    /// Returns `None` if the log may be elsewhere, and what was found is not this topic's.
     /// The partition must then be located again.
     pub(crate) fn open(&self) -> Result<Option<(Log, Offset)>, StorageError> {
         let path = self
@@ -62,12 +64,15 @@ impl LogLoader {
             let is_known = self.is_known(&path)?;
             if !is_known {
                 self.drop_stale_checkpoints()?;
-                if self.expected.is_some() {
+                if self.may_be_elsewhere {
                     return Ok(None);
                 }
             }
             (self.recover(path, is_known, closed.as_ref())?, is_known)
         };
+        for dir in self.earlier_directories() {
+            dir.logs.disown(&self.name);
+        }
         log.bound_open_files(Arc::clone(self.dir.device.open_files()));
         log.bound_producers(self.dir.device.producer_memory());
         log.watch_damage(Arc::clone(self.dir.logs.suspects()) as Arc<_>);
@@ -77,10 +82,18 @@ impl LogLoader {
         Ok(Some((log, high_watermark)))
     }
 
+    /// Returns the other directories that had checkpoints of this log at startup.
+    fn earlier_directories(&self) -> impl Iterator<Item = &Arc<LogDir>> {
+        self.dirs.all().iter().filter(|dir| {
+            !Arc::ptr_eq(dir, &self.dir)
+                && dir.startup.has_checkpoints_of(&self.name, self.topic_id)
+        })
+    }
+
     /// Reopens the log from its clean-shutdown state, if there is one and the files are unchanged.
     fn reopen(&self, path: &Path, closed: Option<&ClosedLog>) -> Result<Option<Log>, StorageError> {
         // A leftover may be intact, and still lack records.
-        let Some(closed) = closed.filter(|_| self.expected.is_none()) else {
+        let Some(closed) = closed.filter(|_| self.earlier_directories().next().is_none()) else {
             return Ok(None);
         };
         let disk = Arc::clone(self.dir.device.disk());
@@ -168,15 +181,18 @@ impl LogLoader {
             }
         }
         // A power loss can take the topic id from the directory, but not from the checkpoints.
-        let is_ours = self
-            .dir
-            .startup
-            .has_checkpoints_of(&self.name, self.topic_id);
+        let startup = &self.dir.startup;
+        let is_ours = startup.has_checkpoints_of(&self.name, self.topic_id);
+        let is_foreign = startup.has_checkpoints_of_other_topic(&self.name, self.topic_id);
         // The topic may have been recreated while this broker was down, and the leader has all its
         // records.
         let can_be_copied = !self.others.rely_on_local_replica() && self.has_leader;
         let other = match read_partition_metadata(disk, path) {
-            Err(StorageError::Corrupt { .. }) | Ok(None) if can_be_copied && !is_ours => None,
+            Err(StorageError::Corrupt { .. }) | Ok(None)
+                if is_foreign || can_be_copied && !is_ours =>
+            {
+                None
+            }
             // No partition claimed it at startup, so it is left from a topic that was deleted while
             // this broker was down.
             Err(StorageError::Corrupt { .. }) if !self.is_of_last_run() && !is_ours => None,

@@ -317,7 +317,7 @@ impl PartitionOpener {
                 dir,
                 duplicates,
                 starts_empty,
-                expected,
+                may_be_elsewhere,
             } = match located {
                 Ok(location) => location,
                 Err(NotLocated::Taken(free)) => {
@@ -343,7 +343,8 @@ impl PartitionOpener {
                 log: LogLoader {
                     dir: Arc::clone(&dir),
                     duplicates,
-                    expected,
+                    dirs: Arc::clone(&self.dirs),
+                    may_be_elsewhere,
                     name,
                     topic_id: key.0,
                     others,

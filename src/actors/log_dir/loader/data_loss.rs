@@ -9,7 +9,6 @@ use std::ops::Range;
 use std::path::Path;
 
 use super::LogLoader;
-use crate::log_dir::assignment::Expected;
 use crate::log_dir::startup::Startup;
 use milena_replication::PartitionKey;
 use milena_replication::data_loss::{OpeningReplica, Verdict};
@@ -29,11 +28,7 @@ impl LogLoader {
                 )));
             }
         }
-        let startup = &self.dir.startup;
-        if startup.has_checkpoints_of_other_topic(&self.name, self.topic_id) {
-            return Ok(());
-        }
-        self.compare_with(startup, path, Offset::ZERO..Offset::ZERO)
+        self.refuse_if_short(path, Offset::ZERO..Offset::ZERO)
     }
 
     /// Fails if the log at `path`, which has the offsets `found`, lacks committed records that
@@ -43,13 +38,10 @@ impl LogLoader {
         path: &Path,
         found: Range<Offset>,
     ) -> Result<(), StorageError> {
-        if let Some(Expected::In(dir)) = &self.expected
-            && dir.device.id() != self.dir.device.id()
-            && dir.startup.has_checkpoints_of(&self.name, self.topic_id)
-        {
+        for dir in self.earlier_directories().chain([&self.dir]) {
             self.compare_with(&dir.startup, path, found.clone())?;
         }
-        self.compare_with(&self.dir.startup, path, found)
+        Ok(())
     }
 
     /// Checks the offsets `found` against the checkpoints of one directory.
@@ -59,6 +51,9 @@ impl LogLoader {
         path: &Path,
         found: Range<Offset>,
     ) -> Result<(), StorageError> {
+        if startup.has_checkpoints_of_other_topic(&self.name, self.topic_id) {
+            return Ok(());
+        }
         let (recovery_point, high_watermark) = self.checkpointed(startup);
         let replica = OpeningReplica {
             others: self.others,

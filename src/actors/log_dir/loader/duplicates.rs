@@ -105,7 +105,7 @@ impl LogLoader {
         let site = LogLoader {
             dir: Arc::clone(dir),
             duplicates: Vec::new(),
-            expected: None,
+            dirs: Arc::clone(&self.dirs),
             name: self.name.clone(),
             config: Arc::clone(&self.config),
             ..*self

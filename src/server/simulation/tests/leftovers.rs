@@ -173,3 +173,36 @@ fn an_outdated_copy_of_a_log_that_has_vanished_is_compared_with_the_other_replic
         });
     }
 }
+
+#[test]
+fn an_empty_directory_in_place_of_a_log_that_has_vanished_does_not_lead_after_a_restart() {
+    Simulation::run(1, async |simulation| {
+        let mut cluster = Stopped::prepare(&simulation, true).await;
+        // A clean shutdown flushes the records, so that no power loss could explain their absence.
+        let broker = restart(&simulation, &mut cluster.nodes[1], None).await;
+        broker.stop().await.unwrap();
+        cluster.nodes[1].remove_directory(LOG.as_ref());
+        let id_file = format!("{LOG}/partition.metadata");
+        cluster.restore(
+            &cluster.earlier_log,
+            &id_file,
+            "/one/letters-0/partition.metadata",
+        );
+        for _ in 0..2 {
+            let broker = restart(&simulation, &mut cluster.nodes[1], None).await;
+            simulation.pass(SETTLE * 5).await;
+            assert_eq!(letters(&broker).leader, BrokerId::NONE);
+        }
+    });
+}
+
+#[test]
+fn a_log_without_a_topic_id_is_not_adopted_if_its_checkpoint_is_of_an_earlier_topic() {
+    Simulation::run(1, async |simulation| {
+        let mut cluster = Stopped::prepare(&simulation, true).await;
+        cluster.restore_earlier_topic("/one/letters-0/0");
+        cluster.restore_earlier_topic("/one/replication-offset-checkpoint");
+        cluster.restore_earlier_topic("/one/milena-checkpoint-topics");
+        cluster.assert_waits_for_log(&simulation, None).await;
+    });
+}

@@ -400,3 +400,23 @@ fn an_unreported_log_that_has_vanished_is_opened_in_the_directory_of_its_checkpo
         assert_eq!(is_in_previous, Some(!is_new_topic));
     }
 }
+
+#[test]
+fn an_unreported_only_replica_does_not_start_empty_if_a_directory_was_just_removed() {
+    let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+    let name = TopicPartition::new("t", 0);
+    for (absent, others, is_opened) in [
+        (None, OtherReplicas::None, true),
+        (Some(Uuid([0xee; 16])), OtherReplicas::None, false),
+        (Some(Uuid([0xee; 16])), OtherReplicas::Complete, true),
+    ] {
+        let dirs = LogDirs::new(vec![other(&disk).0], BTreeMap::new()).with_faults(
+            Vec::new(),
+            Vec::from_iter(absent),
+            BTreeMap::new(),
+            KnownDirectories::default(),
+        );
+        let located = dirs.locate(&name, topic_id(1), Uuid::ZERO, &[OTHER_ID], others, 0);
+        assert_eq!(located.is_ok(), is_opened, "{absent:?}, {others:?}");
+    }
+}
