@@ -26,7 +26,7 @@ use crate::log::gauges::PartitionGauges;
 use crate::log::lifecycle::{Abandon, Close, Delete};
 use crate::log::messages::{FromLog, Reconfigure, ReportTo};
 use crate::log_dir::LogDir;
-use crate::log_dir::assignment::{Location, LogDirs, NotLocated};
+use crate::log_dir::assignment::{LogDirs, NotLocated};
 use crate::log_dir::loader::LogLoader;
 use crate::log_dir::open_logs::OpenLog;
 use crate::runtime::clock::Clock;
@@ -134,6 +134,20 @@ struct PartitionSite {
     /// The replica's directory according to the metadata.
     recorded: DirectoryId,
     log: LogLoader,
+}
+
+impl PartitionSite {
+    /// Returns the directory to report to the controller when the log could not be opened.
+    fn directory_after_failure(&self) -> Option<DirectoryId> {
+        let device = &self.log.dir.device;
+        // A replica keeps its assignment to a failed directory, and returns with it.
+        let is_assigned = [DirectoryId::ZERO, device.id()].contains(&self.recorded);
+        if device.is_offline() && is_assigned {
+            Some(device.id())
+        } else {
+            (self.assignment.replicas.len() > 1).then_some(LOST_DIRECTORY)
+        }
+    }
 }
 
 impl HostedPartition {
@@ -313,12 +327,7 @@ impl PartitionOpener {
             let located = self
                 .dirs
                 .locate(&name, key.0, recorded, previous, others, incoming);
-            let Location {
-                dir,
-                duplicates,
-                starts_empty,
-                may_be_elsewhere,
-            } = match located {
+            let location = match located {
                 Ok(location) => location,
                 Err(NotLocated::Taken(free)) => {
                     openings.later.push((key, free));
@@ -330,7 +339,7 @@ impl PartitionOpener {
                     continue;
                 }
             };
-            if starts_empty {
+            if location.starts_empty {
                 offline.record_recreated(&name);
             }
             let rules = rules.of(topic);
@@ -341,10 +350,10 @@ impl PartitionOpener {
                 tier: tier(rules, partition),
                 recorded,
                 log: LogLoader {
-                    dir: Arc::clone(&dir),
-                    duplicates,
+                    dir: Arc::clone(&location.dir),
+                    duplicates: location.duplicates,
                     dirs: Arc::clone(&self.dirs),
-                    may_be_elsewhere,
+                    may_be_elsewhere: location.may_be_elsewhere,
                     name,
                     topic_id: key.0,
                     others,
@@ -357,8 +366,8 @@ impl PartitionOpener {
                 },
             };
             let (_, sites) = sites
-                .entry(dir.device.id())
-                .or_insert_with(|| (dir, Vec::new()));
+                .entry(location.dir.device.id())
+                .or_insert_with(|| (location.dir, Vec::new()));
             sites.push(site);
         }
         self.dirs
@@ -429,13 +438,7 @@ impl PartitionOpener {
                     // The log was not recovered now, so the next start must do it.
                     dir.device.mark_unclean();
                     dir.device.fail_if_device(&error);
-                    // A replica keeps its assignment to a failed directory, and returns with it.
-                    let is_assigned = [DirectoryId::ZERO, dir.device.id()].contains(&site.recorded);
-                    if dir.device.is_offline() && is_assigned {
-                        placed.push((site.key, dir.device.id()));
-                    } else if site.assignment.replicas.len() > 1 {
-                        placed.push((site.key, LOST_DIRECTORY));
-                    }
+                    placed.extend(site.directory_after_failure().map(|it| (site.key, it)));
                     let why = if error.is_passing() {
                         NotOpened::Transient
                     } else {
