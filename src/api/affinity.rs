@@ -2,7 +2,7 @@
 //! wakes two threads more, so a connection moves to the thread that gets most of its messages.
 //!
 //! Produce and Fetch report their messages. Invariants: a connection moves at most once per
-//! [`WINDOW`], and clients do not stay on a saturated thread that they have moved to.
+//! `WINDOW`, and clients do not stay on a saturated thread that they have moved to.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

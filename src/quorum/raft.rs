@@ -1,10 +1,10 @@
 //! The quorum actor, which replicates the controller's records to a majority of the voters.
 //!
 //! It drives openraft, whose tasks run on the same arbiter. The controller sends [`Propose`];
-//! subscribers receive [`messages::Committed`] in log order, and leadership changes. Proposals that
-//! arrive while an entry is in flight are batched into the next entry and share its write and
-//! flush. Invariant: a proposal returns an index only after its records are committed and sent to
-//! the subscribers.
+//! subscribers receive [`crate::messages::Committed`] in log order, and leadership changes.
+//! Proposals that arrive while an entry is in flight are batched into the next entry and share its
+//! write and flush. Invariant: a proposal returns an index only after its records are committed and
+//! sent to the subscribers.
 
 mod disk;
 mod elections;

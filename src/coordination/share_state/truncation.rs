@@ -1,6 +1,6 @@
 //! Moves a share-partition back when its log has lost records that the group had reached.
 //!
-//! The state is compared with the leader's log before any delivery: by its [`lineage`] if it has
+//! The state is compared with the leader's log before any delivery: by its `lineage` if it has
 //! one, and by the end of its log epoch. The coordinator also makes the second check after each
 //! leader change, so that the lag of an idle group is correct too.
 

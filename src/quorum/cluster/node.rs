@@ -229,7 +229,7 @@ impl QuorumNode {
         self.state().began_alone = self.names_only_itself;
     }
 
-    /// Sets the stall state on which heartbeats and [`Self::withdrawal`] depend.
+    /// Sets the stall state on which heartbeats and `Self::withdrawal` depend.
     pub fn set_stalled_directories(&self, stalled: StalledDirectories) {
         self.state().stalled = stalled;
     }
