@@ -140,9 +140,12 @@ with check("kafka-consumer-groups follows a group"):
     read = tool("consumer.ConsoleConsumer", "--topic", TOPIC, "--group", "rolling", "--from-beginning", "--max-messages", "500")
     has(read, "Processed a total of 500 messages")
     has(tool("consumer.group.ConsumerGroupCommand", "--describe", "--group", "rolling", "--offsets"), TOPIC)
-    # If the coordinator restarts as the consumer leaves, the member stays until its session times out.
-    state = ["consumer.group.ConsumerGroupCommand", "--describe", "--group", "rolling", "--state"]
-    wait_until("the group is empty", lambda: "Empty" in tool(*state), seconds=120)
+    state = ["--describe", "--group", "rolling", "--state"]
+    if "Empty" not in tool("consumer.group.ConsumerGroupCommand", *state):
+        # The coordinator restarted as the consumer left. The member's session must time out, and each new coordinator renews it.
+        may_restart.clear()
+        wait_until("the group is empty", lambda: "Empty" in run_tool(TOOLS + "consumer.group.ConsumerGroupCommand", *state, bootstrap=BROKERS))
+        may_restart.set()
     has(tool("consumer.group.ConsumerGroupCommand", "--reset-offsets", "--group", "rolling", "--topic", TOPIC, "--to-latest",
              "--execute"), TOPIC)
     has(tool("consumer.group.ConsumerGroupCommand", "--delete", "--group", "rolling"), "was successful")
