@@ -133,6 +133,16 @@ def copy(source: Node, target: Node) -> None:
     true("Nothing was copied" in target.milena("schemas", "copy", "--from", source.url, status=1, seconds=300).text, "no conflict is reported")
 
 
+def last_upload(directory: str) -> float:
+    """The time of the newest file in the store's directories of this name, or 0. The broker may be deleting files."""
+    times = [0.0]
+    for parent, _, files in os.walk("tier"):
+        for name in files if os.path.basename(parent) == directory else []:
+            with contextlib.suppress(FileNotFoundError):
+                times.append(os.path.getmtime(os.path.join(parent, name)))
+    return max(times)
+
+
 def restore() -> None:
     settings = ["remote.log.storage.system.enable=true", f"milena.tier.directory={pathlib.Path.cwd() / 'tier'}",
                 "milena.tier.snapshot.interval.ms=1000", "milena.tier.backup.interval.ms=1000"]
@@ -142,8 +152,7 @@ def restore() -> None:
         lost.register("kept", 1)
         wait_until("the store has the schema",
                    lambda: any(pathlib.Path("tier").glob("**/snapshots/*/0/parts/*")) and "_schemas" in milena(*command, status=None).text)
-        wait_until("the snapshot is complete", lambda: max(it.stat().st_mtime for it in pathlib.Path("tier").glob("**/parts/*"))
-                   <= max((it.stat().st_mtime for it in pathlib.Path("tier").glob("**/indexes/*")), default=0))
+        wait_until("the snapshot is complete", lambda: 0 < last_upload("parts") <= last_upload("indexes"))
         last = lost.register("recent", 2)["id"]
     shutil.copytree("tier", "saved-tier")
     milena(*command, "--execute")
