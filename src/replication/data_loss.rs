@@ -73,7 +73,7 @@ pub enum MissingDirectory {
     DeclaredLost,
     /// All configured directories work, so it is none of them.
     NotConfigured,
-    /// All configured directories work, and the metadata does not say which directory it was. The
+    /// All directories work, none was removed, and the metadata does not say which one it was. The
     /// replica had not been reported when a directory failed, and most likely had no records yet.
     Unknown,
     /// It may be one of the configured directories that are unusable or have failed.

@@ -43,7 +43,7 @@ pub struct LogDirs {
     unusable: Vec<PathBuf>,
     /// The ids of the previous run's directories that were not opened and are not marked as lost.
     absent: Vec<DirectoryId>,
-    /// The directories that are permanently lost, were removed, or have returned.
+    /// The directories that are permanently lost, were removed, or may have outdated logs.
     known: KnownDirectories,
     locations: Mutex<Locations>,
     /// Whether the broker has registered. Partitions that appear after that are new.
@@ -137,6 +137,11 @@ pub(crate) enum OfflineReason {
     /// The partition is, or may be, in a directory that is unavailable.
     #[error("their log directory is missing or unusable")]
     Missing,
+    /// Its log was found, but a newer one may be in a directory that could not be opened.
+    #[error(
+        "their logs may be outdated copies of logs in an unusable log directory; mount or replace that disk, and restart the broker"
+    )]
+    FoundBesideUnusable,
     /// Its log was found, but a newer one may be in this directory, which is not configured.
     #[error(
         "their logs may be outdated copies, because the log directory {0} is missing; restore it, or add the line `{0} gone` to the file milena-log-dirs in the metadata directory to use the copies, and restart the broker"
@@ -375,7 +380,7 @@ impl LogDirs {
             // The metadata no longer records the log's directory. The log was in use if it has a
             // checkpoint, which a manual copy lacks, and its disk has not been absent.
             let was_in_use = dir.startup.may_have_checkpoints_of(name, topic)
-                && !self.known.returned.contains(&dir.device.id());
+                && !self.known.stale.contains(&dir.device.id());
             (is_relied_on && !was_in_use, self.known.removed.first())
         } else {
             let is_settled = recorded.is_zero()
@@ -385,7 +390,7 @@ impl LogDirs {
         };
         match missing {
             _ if !is_doubtful => Ok(()),
-            _ if !self.unusable.is_empty() => Err(OfflineReason::Missing),
+            _ if !self.unusable.is_empty() => Err(OfflineReason::FoundBesideUnusable),
             Some(missing) => Err(OfflineReason::FoundOutside(*missing)),
             None => Ok(()),
         }
@@ -446,7 +451,7 @@ impl LogDirs {
             MissingDirectory::DeclaredLost
         } else if !self.unusable.is_empty() || !self.dirs.iter().all(works) {
             MissingDirectory::MayReturn
-        } else if recorded == LOST_DIRECTORY {
+        } else if recorded == LOST_DIRECTORY && self.known.removed.is_empty() {
             MissingDirectory::Unknown
         } else {
             MissingDirectory::NotConfigured

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use actix::prelude::*;
@@ -19,13 +19,14 @@ use tokio::sync::oneshot;
 use super::assignment::{LogDirs, ReplicasPlaced};
 use crate::control_plane::ControllerRequest;
 use crate::control_plane::MetadataChanged;
-use crate::log::device::DirectoryFailed;
+use crate::log::device::{Device, DirectoryFailed, lock};
 use crate::runtime::panic_watch::PanicWatch;
 use crate::runtime::probe::{self, Point};
 use milena_metadata::Image;
 use milena_metadata::ResourceKind;
 use milena_metadata::controller::{Assignments, Reply, Request};
 use milena_replication::PartitionKey;
+use milena_storage::log_dir::KnownDirectories;
 use milena_wire::model::{BrokerId, DirectoryId, TopicId};
 
 /// The delay before a failed request is retried.
@@ -74,6 +75,8 @@ pub struct LogDirReporter {
     failed: BTreeSet<DirectoryId>,
     /// The failed directories that the controller has acknowledged.
     known_failed: BTreeSet<DirectoryId>,
+    /// Held while `milena-log-dirs` is updated.
+    known_file: Arc<Mutex<()>>,
     /// Whether the failed and cordoned directories must be reported again.
     directories_changed: bool,
     in_flight: bool,
@@ -112,6 +115,7 @@ impl LogDirReporter {
             waiting: Vec::new(),
             failed: BTreeSet::new(),
             known_failed: BTreeSet::new(),
+            known_file: Arc::default(),
             directories_changed: false,
             in_flight: false,
             _watch: watch,
@@ -125,6 +129,26 @@ impl LogDirReporter {
             .filter(|dir| dir.device.is_cordoned())
             .map(|dir| dir.device.id())
             .collect()
+    }
+
+    /// Marks a failed directory as stale, because its partitions may be replicated to another one
+    /// before it returns. The file is read again, as the operator may have edited it.
+    fn mark_stale(&self, device: &Device) {
+        let (id, disk) = (device.id(), Arc::clone(device.disk()));
+        let metadata = self.failures.metadata.clone();
+        let file = Arc::clone(&self.known_file);
+        let mark = move || {
+            let _held = lock(&file);
+            let marked = KnownDirectories::read(disk.as_ref(), &metadata).and_then(|mut known| {
+                known.stale.insert(id);
+                known.write(disk.as_ref(), &metadata)
+            });
+            if let Err(error) = marked {
+                log::warn!("could not record that the log directory {id} has failed: {error}");
+            }
+        };
+        let threads = device.threads().clone();
+        actix_rt::spawn(async move { threads.run(mark).await });
     }
 
     /// Sends the next request, if there is something to report and none is in flight.
@@ -326,6 +350,8 @@ impl Handler<DirectoryFailed> for LogDirReporter {
             if *path == self.failures.metadata {
                 let path = path.display();
                 (self.failures.end)(format!("the metadata directory {path} has failed"));
+            } else {
+                self.mark_stale(&dir.device);
             }
         }
         if dirs.iter().all(|dir| dir.device.is_offline()) {

@@ -205,10 +205,15 @@ fn known_directories(
                 && !before.by_path.values().any(|id| *id == dir.id)
         };
         let returned = taken.iter().filter(was_absent).map(|dir| dir.id);
-        known.returned = returned.chain(before.returned.clone()).collect();
+        known.stale = returned.chain(before.stale.clone()).collect();
+        // The partitions of an unusable directory may be replicated to another one during this run.
+        let is_unusable = |id: &&DirectoryId| taken.iter().all(|dir| dir.id != **id);
+        known
+            .stale
+            .extend(known.by_path.values().filter(is_unusable));
     }
     // The comparison of the duplicates may fail, or the broker may not live that long.
-    known.returned.extend(with_duplicates(taken));
+    known.stale.extend(with_duplicates(taken));
     known
 }
 

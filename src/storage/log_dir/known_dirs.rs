@@ -3,8 +3,8 @@
 //!
 //! A directory without `meta.properties` is either a new disk or an empty mount point. The file
 //! distinguishes the two: an empty directory at a previously formatted path is not treated as new.
-//! It is read and written at startup. Without the file, as on a first startup or a full disk, every
-//! empty directory is new.
+//! It is written at startup, and when a directory fails. Without the file, as on a first startup or
+//! a full disk, every empty directory is new.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ const GONE: &str = "gone";
 /// Replaces the path of a directory that is no longer configured, but may still hold records.
 const REMOVED: &str = "removed";
 /// Marks a directory whose logs may be outdated, in addition to the line with its path.
-const RETURNED: &str = "returned";
+const STALE: &str = "stale";
 
 /// The name of the file. Each line is a `directory.id`, a space, and a path or a state.
 #[doc(hidden)]
@@ -38,10 +38,10 @@ pub struct KnownDirectories {
     /// The directories of earlier startups that are neither configured nor marked as lost.
     #[doc(hidden)]
     pub removed: BTreeSet<DirectoryId>,
-    /// The directories whose logs may be outdated: they have come back while another one is still
-    /// missing, or had a log of the same partition as another one.
+    /// The directories whose logs may be outdated: they have failed or been missing since the last
+    /// startup with all directories, or had a log of the same partition as another one.
     #[doc(hidden)]
-    pub returned: BTreeSet<DirectoryId>,
+    pub stale: BTreeSet<DirectoryId>,
 }
 
 impl KnownDirectories {
@@ -62,8 +62,8 @@ impl KnownDirectories {
                 known.gone.insert(id);
             } else if path.trim() == REMOVED {
                 known.removed.insert(id);
-            } else if path.trim() == RETURNED {
-                known.returned.insert(id);
+            } else if path.trim() == STALE {
+                known.stale.insert(id);
             } else {
                 known.by_path.insert(PathBuf::from(path), id);
             }
@@ -83,7 +83,7 @@ impl KnownDirectories {
             .map(|(path, id)| format!("{id} {}\n", path.display()))
             .chain(self.gone.iter().map(|id| format!("{id} {GONE}\n")))
             .chain(self.removed.iter().map(|id| format!("{id} {REMOVED}\n")))
-            .chain(self.returned.iter().map(|id| format!("{id} {RETURNED}\n")));
+            .chain(self.stale.iter().map(|id| format!("{id} {STALE}\n")));
         let path = metadata.join(KNOWN_DIRECTORIES_FILE);
         disk.write_file_atomically(&path, lines.collect::<String>().as_bytes())
     }

@@ -175,30 +175,44 @@ fn a_removed_directory_is_remembered_until_it_returns_or_is_marked_as_lost() {
 }
 
 #[test]
-fn a_directory_counts_as_returned_until_no_other_is_missing() {
+fn a_directory_counts_as_stale_until_no_other_is_missing() {
     let disk = MemoryDisk::new();
     let id = take_at(&disk, "/a,/b,/c").unwrap().taken[1].id;
-    let returned = |log_dirs| Vec::from_iter(take_at(&disk, log_dirs).unwrap().known.returned);
+    let stale = |log_dirs| Vec::from_iter(take_at(&disk, log_dirs).unwrap().known.stale);
     assert_eq!(
-        ["/a,/c", "/a,/b", "/a,/b", "/a,/b,/c", "/a,/b"].map(returned),
+        ["/a,/c", "/a,/b", "/a,/b", "/a,/b,/c", "/a,/b"].map(stale),
         [vec![], vec![id], vec![id], vec![], vec![]]
     );
 }
 
 #[test]
-fn a_directory_counts_as_returned_until_its_duplicate_logs_are_set_aside() {
+fn a_directory_that_was_not_mounted_counts_as_stale_while_another_is_missing() {
     let disk = MemoryDisk::new();
     let id = take_at(&disk, "/a,/b,/c").unwrap().taken[1].id;
-    let is_returned = |log_dirs| {
+    let is_stale = |log_dirs| {
         let known = take_at(&disk, log_dirs).unwrap().known;
-        known.returned.contains(&id)
+        known.stale.contains(&id)
+    };
+    disk.rename("/b".as_ref(), "/unmounted".as_ref()).unwrap();
+    drop(take_at(&disk, "/a,/b,/c").unwrap());
+    disk.rename("/unmounted".as_ref(), "/b".as_ref()).unwrap();
+    assert_eq!(["/a,/b", "/a,/b,/c"].map(is_stale), [true, false]);
+}
+
+#[test]
+fn a_directory_counts_as_stale_until_its_duplicate_logs_are_set_aside() {
+    let disk = MemoryDisk::new();
+    let id = take_at(&disk, "/a,/b,/c").unwrap().taken[1].id;
+    let is_stale = |log_dirs| {
+        let known = take_at(&disk, log_dirs).unwrap().known;
+        known.stale.contains(&id)
     };
     put(&disk, &format!("/b/t-0/{SEGMENT}"), "old");
-    assert!(!is_returned("/a,/c"));
+    assert!(!is_stale("/a,/c"));
     put(&disk, &format!("/c/t-0/{SEGMENT}"), "new");
-    assert_eq!(["/a,/b,/c", "/a,/b"].map(is_returned), [true, true]);
+    assert_eq!(["/a,/b,/c", "/a,/b"].map(is_stale), [true, true]);
     disk.rename("/b/t-0".as_ref(), "/b/aside".as_ref()).unwrap();
-    assert!(!is_returned("/a,/b,/c"));
+    assert!(!is_stale("/a,/b,/c"));
 }
 
 #[test]

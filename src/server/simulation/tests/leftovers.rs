@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use super::acknowledged::{dedicated, letters};
 use super::lost_directories::{SETTLE, restart, start_without_follower};
-use super::reassignment::{connect, create, create_named};
+use super::reassignment::{connect, create, create_named, move_to};
 use super::*;
 use crate::broker::BrokerHandle;
 use milena_actors::runtime::probe::{self, Point};
@@ -172,6 +172,60 @@ fn an_outdated_copy_of_a_log_that_has_vanished_is_compared_with_the_other_replic
             cluster.assert_has_all_records(&simulation).await;
         });
     }
+}
+
+#[test]
+fn the_copy_in_a_directory_that_had_failed_does_not_lead_while_the_newer_log_is_missing() {
+    Simulation::run(1, async |simulation| {
+        let ([_controller, mut node, mut follower], _handles) =
+            start_without_follower(&simulation).await;
+        // If only one directory remained, the controller would know where the new log is.
+        let start = async |node: &mut Node| {
+            let mut config = dedicated(1);
+            config.log_dirs.directories.push("/three".into());
+            let broker = node.start(config).await.unwrap();
+            simulation.pass(SETTLE * 6).await;
+            broker
+        };
+        node.kill().await;
+        let first = start(&mut node).await;
+        let second = follower.start(dedicated(2)).await.unwrap();
+        let admin = connect(&simulation, "broker-1");
+        create(&admin, &[1, 2]).await;
+        first.partition("letters", 0).send("x").await.unwrap();
+        simulation.pass(SETTLE).await;
+        node.fail_directory("/one");
+        simulation.pass(SETTLE).await;
+
+        move_to(&simulation, &admin, &[2]).await;
+        simulation.pass(SETTLE).await;
+        probe::set_stalls(|point| (point == Point::DirectoryUnassigned).then_some(SETTLE * 100));
+        move_to(&simulation, &admin, &[1, 2]).await;
+        let partition = second.partition("letters", 0);
+        partition.send_all(vec!["x"; 99]).await.unwrap();
+        follower.kill().await;
+        simulation.pass(SETTLE).await;
+        let partition = letters(&first);
+        assert_eq!(partition.leader, BrokerId(1));
+        assert!(partition.directory_of(BrokerId(1)).is_zero());
+
+        probe::set_stalls(|_| None);
+        node.kill().await;
+        node.repair_disk();
+        let mut unmounted = node.files();
+        unmounted.retain(|path, _| path.starts_with("/two") || path.starts_with("/three"));
+        node.remove_directory("/two".as_ref());
+        node.remove_directory("/three".as_ref());
+        assert_eq!(letters(&start(&mut node).await).leader, BrokerId::NONE);
+
+        node.kill().await;
+        for (path, bytes) in &unmounted {
+            node.write_file(path, bytes);
+        }
+        let broker = start(&mut node).await;
+        let offsets = broker.partition("letters", 0).offsets().await.unwrap();
+        assert_eq!(offsets.end, Offset(RECORDS));
+    });
 }
 
 #[test]

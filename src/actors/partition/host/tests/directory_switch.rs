@@ -356,7 +356,7 @@ fn a_replica_that_is_marked_as_lost_opens_its_own_log_unless_its_disk_has_return
         };
         let known = KnownDirectories {
             removed: [Uuid([0xee; 16])].into(),
-            returned: has_returned.then_some(OTHER_ID).into_iter().collect(),
+            stale: has_returned.then_some(OTHER_ID).into_iter().collect(),
             ..KnownDirectories::default()
         };
         let found = BTreeMap::from([(name.clone(), 0)]);
@@ -418,5 +418,22 @@ fn an_unreported_only_replica_does_not_start_empty_if_a_directory_was_just_remov
         );
         let located = dirs.locate(&name, topic_id(1), Uuid::ZERO, &[OTHER_ID], others, 0);
         assert_eq!(located.is_ok(), is_opened, "{absent:?}, {others:?}");
+    }
+}
+
+#[test]
+fn an_only_replica_that_is_marked_as_lost_waits_while_a_directory_is_removed() {
+    let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+    let name = TopicPartition::new("t", 0);
+    for removed in [None, Some(Uuid([0xee; 16]))] {
+        let known = KnownDirectories {
+            removed: removed.into_iter().collect(),
+            ..KnownDirectories::default()
+        };
+        let dirs = LogDirs::new(vec![other(&disk).0], BTreeMap::new());
+        let dirs = dirs.with_faults(Vec::new(), Vec::new(), BTreeMap::new(), known);
+        let others = OtherReplicas::None;
+        let located = dirs.locate(&name, topic_id(1), LOST_DIRECTORY, &[], others, 0);
+        assert_eq!(located.is_ok(), removed.is_none());
     }
 }
