@@ -188,7 +188,10 @@ async fn a_listener_commits_before_the_partitions_are_reassigned() {
 
         let second = member(&broker, protocol, &settings);
         second.subscribe(["letters"]).await.expect("valid");
-        let again = settle(&[(&first, 2), (&second, 2)]).await;
+        let members = [(&first, 2), (&second, 2)];
+        let mut again = settle(&members).await;
+        // The assignment can arrive between two polls, and the listener then runs in the next one.
+        again.extend(settle(&members).await);
         assert_eq!(again, [""; 0], "{protocol} {strategy:?}: it was committed");
         assert_eq!(
             *notes.lock().expect("lock is not poisoned"),
