@@ -298,6 +298,28 @@ async fn copy_changes_nothing_until_the_original_has_expired_and_then_neither_de
     assert_eq!(original.poll().await, (true, true));
 }
 
+#[tokio::test(start_paused = true)]
+async fn delayed_announcements_of_a_killed_process_do_not_stop_its_successor() {
+    let store = SeededStore::new(1);
+    let mut killed = Process::start(&store, 1).await;
+    let mut delayed = Vec::new();
+    for _ in 0..20 {
+        killed.poll().await;
+        let objects = store.objects().into_iter();
+        delayed.extend(objects.filter(|(key, _)| key.contains(crate::keys::WRITERS)));
+    }
+    assert_eq!(delayed.len(), 20);
+    let mut successor = Process::start(&store, 2).await;
+    for (key, content) in delayed {
+        assert_eq!(successor.poll().await, (false, false));
+        store.tamper(&key, Some(content));
+        sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(successor.poll().await, (false, false));
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(successor.poll().await, (true, true));
+}
+
 /// Counts the bytes that an upload sends.
 #[derive(Default)]
 struct Sent(AtomicUsize);
