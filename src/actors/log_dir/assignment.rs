@@ -139,7 +139,7 @@ pub(crate) enum OfflineReason {
     Missing,
     /// Its log was found, but a newer one may be in a directory that could not be opened.
     #[error(
-        "their logs may be outdated copies of logs in an unusable log directory; mount or replace that disk, and restart the broker"
+        "their logs may be outdated copies of logs in an unusable log directory; mount that disk, or replace it and mark it as `gone` in the file milena-log-dirs, and restart the broker"
     )]
     FoundBesideUnusable,
     /// Its log was found, but a newer one may be in this directory, which is not configured.
