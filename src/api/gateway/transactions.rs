@@ -60,8 +60,9 @@ impl TransactionClient for Transactions {
             .topic(TRANSACTION_STATE)
             .map_or(0, |topic| topic.partitions.len());
         let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
+        let partition = partition_of(id, partitions);
         let (mut slots, gathered) = gather(1);
-        if let (Some(partition), Some(slot)) = (partition_of(id, partitions), slots.pop())
+        if let (Some(partition), Some(slot)) = (partition, slots.pop())
             && !self
                 .lease
                 .suspends_named(&image, TRANSACTION_STATE, partition)
@@ -75,16 +76,26 @@ impl TransactionClient for Transactions {
             };
             self.router.send(partition, message);
         }
+        let lease = Arc::clone(&self.lease);
+        let image = Arc::clone(&self.image);
         Box::pin(async move {
             let timeout = REPLY_TIMEOUT + call.wait;
-            let failed = |error| Reply::Failed(error);
-            match tokio::time::timeout(timeout, gathered.all()).await {
-                Ok(mut replies) => replies
-                    .pop()
-                    .flatten()
-                    .unwrap_or_else(|| failed(TransactionError::NotCoordinator)),
-                Err(_) => failed(TransactionError::CoordinatorNotAvailable),
+            let Ok(mut replies) = tokio::time::timeout(timeout, gathered.all()).await else {
+                return Reply::Failed(TransactionError::CoordinatorNotAvailable);
+            };
+            let (Some(reply), Some(partition)) = (replies.pop().flatten(), partition) else {
+                return Reply::Failed(TransactionError::NotCoordinator);
+            };
+            if reply.rejects_producer() {
+                lease.wait_for_followers().await;
+                let image = image.load();
+                let topic = image.topic(TRANSACTION_STATE);
+                let partition = topic.and_then(|topic| topic.partition(partition));
+                if partition.is_some_and(|partition| lease.has_lost(partition)) {
+                    return Reply::Failed(TransactionError::NotCoordinator);
+                }
             }
+            reply
         })
     }
 

@@ -90,6 +90,19 @@ pub enum Reply {
     Failed(TransactionError),
 }
 
+impl Reply {
+    /// Whether any error in the reply [rejects the producer](TransactionError::rejects_producer).
+    pub fn rejects_producer(&self) -> bool {
+        match self {
+            Reply::Failed(error) => error.rejects_producer(),
+            Reply::AddPartitions(results) => results
+                .iter()
+                .any(|result| result.is_err_and(TransactionError::rejects_producer)),
+            _ => false,
+        }
+    }
+}
+
 /// A transactional id in a DescribeTransactions response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Description {
@@ -157,4 +170,17 @@ pub enum TransactionError {
     /// The append failed or timed out. The change may still take effect.
     #[error("the coordinator is not available")]
     CoordinatorNotAvailable,
+}
+
+impl TransactionError {
+    /// Whether the error depends on the coordinator's state, and ends the producer's transaction.
+    pub fn rejects_producer(self) -> bool {
+        matches!(
+            self,
+            TransactionError::InvalidProducerIdMapping
+                | TransactionError::ProducerFenced
+                | TransactionError::InvalidTxnState
+                | TransactionError::TransactionAbortable
+        )
+    }
 }

@@ -36,6 +36,7 @@ mod reach;
 mod reassignment;
 mod rebalancing;
 mod registry;
+mod replaced_leader;
 mod replicas;
 mod restarts;
 mod role_changes;

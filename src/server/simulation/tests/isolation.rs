@@ -16,7 +16,7 @@ use milena_wire::protocol::messages::{
 };
 
 /// The default `broker.session.timeout.ms` plus one second, in seconds.
-const SESSION_OVER: u64 = 10;
+pub(super) const SESSION_OVER: u64 = 10;
 /// How long each operation takes on a disk that hangs.
 const HANG: Duration = Duration::from_secs(60);
 
@@ -79,7 +79,7 @@ fn for_controller_and_other(test: impl AsyncFn(Scenario, i32)) {
 }
 
 /// Starts brokers 1 to 3 around one dedicated controller, whose machine is returned as well.
-async fn with_dedicated_controller(
+pub(super) async fn with_dedicated_controller(
     simulation: &Simulation,
 ) -> (Scenario, Node, crate::broker::BrokerHandle) {
     let voters = ("controller.quorum.voters", "9@controller:9093");

@@ -232,7 +232,18 @@ impl Scenario {
         partition: i32,
         acks: i16,
     ) -> ErrorCode {
-        let mut batch = BatchBuilder::new();
+        self.produce_batch(id, (topic, partition), acks, BatchBuilder::new())
+            .await
+    }
+
+    /// Like [`produce`](Scenario::produce), with the header fields of `batch`.
+    pub(super) async fn produce_batch(
+        &self,
+        id: i32,
+        (topic, partition): (&str, i32),
+        acks: i16,
+        mut batch: BatchBuilder,
+    ) -> ErrorCode {
         batch.append(self.simulation.now(), None, Some(b"record"), &[]);
         let partition = message!(PartitionProduceData {
             index: partition,
