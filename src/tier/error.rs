@@ -56,8 +56,8 @@ pub enum TierError {
     /// A broker that has this cluster's id, but is not one of its members, is using the store.
     #[error(
         "a broker with node.id={node} that belongs to a copy of this cluster is using {store}; stop \
-         the copy, or start it with milena.tier.read.only=true. If this broker found that \
-         one running, it changes the store only after its next start"
+         the copy, or start it with milena.tier.read.only=true. This broker may then \
+         need a restart before it changes the store"
     )]
     OtherWriter {
         /// The location of the store.

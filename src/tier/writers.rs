@@ -24,9 +24,11 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// The time that a writer is allowed for its requests, besides three of its intervals.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(2);
-/// A writer is at work once its changes cover this time, at one interval each. Fewer changes could
-/// be delayed requests of a process that has ended.
-const WORK_OF_TWIN: Duration = Duration::from_secs(90);
+/// The number of changes that prove a writer to be at work. Fewer could be delayed requests.
+const CHANGES_OF_TWIN: u32 = 3;
+/// The time that those changes must cover, at one interval each. More requests can be delayed at
+/// once if the interval is short.
+const WORK_OF_TWIN: Duration = Duration::from_secs(10);
 
 /// The changes that a [`Tier`] may make to its store.
 #[derive(Debug)]
@@ -228,8 +230,10 @@ impl WriterWatch {
             let is_alive = listed_at < sighting.since + writer.expiry();
             if is_alive && sighting.changes > 0 {
                 let work = writer.interval.max(self.own.interval) * sighting.changes;
-                self.is_copy |=
-                    !self.is_writing && writer.node == self.own.node && work >= WORK_OF_TWIN;
+                self.is_copy |= !self.is_writing
+                    && writer.node == self.own.node
+                    && sighting.changes >= CHANGES_OF_TWIN
+                    && work >= WORK_OF_TWIN;
                 let store = self.tier.location();
                 result = Err(TierError::OtherWriter {
                     store,

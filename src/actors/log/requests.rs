@@ -77,17 +77,6 @@ pub enum WriteError {
     Ended(WriteOutcome),
 }
 
-impl WriteError {
-    /// Whether the error depends on the producer's recorded state, so that a retry cannot succeed.
-    pub fn rejects_producer(&self) -> bool {
-        match self {
-            WriteError::Log(AppendError::Sequence(_)) => true,
-            WriteError::NotInTransaction(error) => error.rejects_producer(),
-            _ => false,
-        }
-    }
-}
-
 /// The reason why a DeleteRecords request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DeleteRecordsError {

@@ -8,10 +8,6 @@
 //! written with `acks=all` are safe without the lease; it limits the loss of those written with
 //! `acks=1` and moves clients to the new leader. A node without which the quorum has no majority
 //! cannot be replaced unnoticed, and suspends nothing.
-//!
-//! A replaced leader still serves until its followers count as silent, and again after a delayed
-//! fetch. Its log is outdated then, so a rejection that a producer treats as final must wait for
-//! [`LeaderLease::wait_for_followers`], and stands only unless [`LeaderLease::has_lost`].
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -75,23 +71,6 @@ impl LeaderLease {
         expires_at != u64::MAX && expires_at <= self.clock.now().0
     }
 
-    fn may_be_fenced(&self) -> bool {
-        self.is_expired() && !self.is_in_every_majority.load(Ordering::Relaxed)
-    }
-
-    /// If the broker may have been fenced, waits until all earlier fetches have ceased to count.
-    pub async fn wait_for_followers(&self) {
-        if self.may_be_fenced() {
-            tokio::time::sleep(self.fetch_timeout).await;
-        }
-    }
-
-    /// Whether a partition that this broker has led is suspended, or has another leader or none.
-    pub fn has_lost(&self, partition: &PartitionImage) -> bool {
-        self.broker != BrokerId::NONE
-            && (partition.leader != self.broker || self.suspends(partition))
-    }
-
     /// Records a fetch by a follower. Brokers that `image` does not know are ignored.
     pub fn record_fetch(&self, follower: BrokerId, image: &Image) {
         if image.brokers.contains_key(&follower) {
@@ -116,7 +95,10 @@ impl LeaderLease {
     /// Whether the metadata names this broker as the leader of a partition that another broker may
     /// lead by now.
     pub fn suspends(&self, partition: &PartitionImage) -> bool {
-        if partition.leader != self.broker || !self.may_be_fenced() {
+        if partition.leader != self.broker
+            || !self.is_expired()
+            || self.is_in_every_majority.load(Ordering::Relaxed)
+        {
             return false;
         }
         partition

@@ -16,7 +16,7 @@ use std::time::Duration;
 use self::validation::{Admission, Batches, SliceError};
 use super::leader_hints::{endpoints, new_leader};
 use super::partition_queries::{count_traffic, send};
-use crate::data_path::{DataPath, find_topic};
+use crate::data_path::DataPath;
 use crate::errors;
 use crate::gateway::Gateway;
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
@@ -27,7 +27,7 @@ use milena_coordination::transaction::messages::TransactionError;
 use milena_metadata::Image;
 use milena_net::LocalBoxFuture;
 use milena_net::Reply;
-use milena_replication::{Acks, AppendRefusal};
+use milena_replication::Acks;
 use milena_wire::model::{ErrorCode, Moment, shown};
 use milena_wire::protocol::produce::{PartitionResult, ProduceEncoder, ProduceRequest};
 use milena_wire::protocol::{NodeEndpoint, ProtocolError, RequestHead, TopicKey};
@@ -157,9 +157,6 @@ async fn respond(
     }
     let is_full = |reply: &_| matches!(reply, Some(Err(WriteError::ProducerStateFull)));
     let is_refused = replies.iter().any(is_full);
-    if acks != 0 && replies.iter().any(rejects_producer) {
-        gateway.data.router.lease().wait_for_followers().await;
-    }
     let results = merge_results(&gateway, &request, api_version, begun.rejections, replies);
     let codes = results.iter().map(|result| result.error_code);
     gateway.outcomes.count_errors("Produce", codes);
@@ -289,26 +286,10 @@ fn merge_results(
     partitions
         .zip(rejections)
         .map(|((key, index), rejection)| {
-            rejection.unwrap_or_else(|| {
-                let mut reply = replies.next().flatten();
-                // The producer may have continued with another leader, which this log does not show.
-                if rejects_producer(&reply) && has_lost(gateway, &image, key, index) {
-                    reply = Some(Err(AppendRefusal::NotLeader.into()));
-                }
-                partition_result(&image, key, index, api_version, reply)
-            })
+            let mut reply = || replies.next().flatten();
+            rejection.unwrap_or_else(|| partition_result(&image, key, index, api_version, reply()))
         })
         .collect()
-}
-
-fn rejects_producer(reply: &Option<AppendReply>) -> bool {
-    matches!(reply, Some(Err(error)) if error.rejects_producer())
-}
-
-fn has_lost(gateway: &Gateway, image: &Image, key: &TopicKey, index: i32) -> bool {
-    let topic = find_topic(image, key).ok();
-    let partition = topic.and_then(|topic| topic.partition(index));
-    partition.is_some_and(|partition| gateway.data.router.lease().has_lost(partition))
 }
 
 fn partition_result(

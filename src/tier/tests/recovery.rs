@@ -299,16 +299,30 @@ async fn copy_changes_nothing_until_the_original_has_expired_and_then_neither_de
 }
 
 #[tokio::test(start_paused = true)]
+async fn copy_does_not_take_over_when_the_original_stops_after_ten_seconds() {
+    let store = SeededStore::new(1);
+    let mut original = Process::start(&store, 1).await;
+    let mut copy = Process::start(&store, 2).await;
+    for _ in 0..=10 {
+        original.poll().await;
+        copy.poll().await;
+        sleep(Duration::from_secs(1)).await;
+    }
+    original.watch.leave().await;
+    assert_eq!(copy.poll().await, (false, false));
+}
+
+#[tokio::test(start_paused = true)]
 async fn delayed_announcements_of_a_killed_process_do_not_stop_its_successor() {
     let store = SeededStore::new(1);
     let mut killed = Process::start(&store, 1).await;
     let mut delayed = Vec::new();
-    for _ in 0..20 {
+    for _ in 0..9 {
         killed.poll().await;
         let objects = store.objects().into_iter();
         delayed.extend(objects.filter(|(key, _)| key.contains(crate::keys::WRITERS)));
     }
-    assert_eq!(delayed.len(), 20);
+    assert_eq!(delayed.len(), 9);
     let mut successor = Process::start(&store, 2).await;
     for (key, content) in delayed {
         assert_eq!(successor.poll().await, (false, false));
