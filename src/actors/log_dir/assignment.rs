@@ -139,7 +139,7 @@ pub(crate) enum OfflineReason {
     Missing,
     /// Its log was found, but a newer one may be in a directory that could not be opened.
     #[error(
-        "their logs may be outdated copies of logs in an unusable log directory; mount that disk, or replace it and mark it as `gone` in the file milena-log-dirs, and restart the broker"
+        "their logs may be outdated copies of logs in an unusable log directory; mount that disk and restart the broker. If the disk is lost, first start the brokers of the other replicas, so that an outdated copy does not lead, and then replace its path with `gone` in the file milena-log-dirs"
     )]
     FoundBesideUnusable,
     /// Its log was found, but a newer one may be in this directory, which is not configured.
