@@ -8,17 +8,26 @@
 //! written with `acks=all` are safe without the lease; it limits the loss of those written with
 //! `acks=1` and moves clients to the new leader. A node without which the quorum has no majority
 //! cannot be replaced unnoticed, and suspends nothing.
+//!
+//! A replaced leader still serves until its lease has expired and its followers count as silent,
+//! and again after a delayed fetch. Its log is outdated then, so an error that a producer treats as
+//! final is sent only if the lease [confirms](LeaderLease::confirms) the leadership.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
+
 use super::lookup::find;
 use super::messages::PartitionKey;
 use crate::runtime::clock::Clock;
 use milena_metadata::{Image, PartitionImage};
 use milena_wire::model::{BrokerId, Moment};
+
+/// The time between two checks while a leadership is being confirmed.
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The lease of one broker, shared by all its threads. It does not expire before its first renewal.
 #[derive(Debug)]
@@ -28,6 +37,7 @@ pub struct LeaderLease {
     /// How long a follower that is alive may go without a fetch.
     fetch_timeout: Duration,
     expires_at: AtomicU64,
+    is_interrupted: AtomicBool,
     is_in_every_majority: AtomicBool,
     last_fetches: Mutex<BTreeMap<BrokerId, Moment>>,
 }
@@ -48,6 +58,7 @@ impl LeaderLease {
             clock,
             fetch_timeout,
             expires_at: AtomicU64::new(u64::MAX),
+            is_interrupted: AtomicBool::new(false),
             is_in_every_majority: AtomicBool::new(false),
             last_fetches: Mutex::default(),
         }
@@ -57,6 +68,17 @@ impl LeaderLease {
     pub fn renew(&self, remaining: Duration) {
         let expires_at = self.clock.now() + remaining;
         self.expires_at.store(expires_at.0, Ordering::Relaxed);
+    }
+
+    /// Records whether a heartbeat has failed, and the broker has not caught up with the metadata
+    /// since. The controller fences a broker before its lease expires if the connection closes.
+    pub fn set_interrupted(&self, is_interrupted: bool) {
+        self.is_interrupted.store(is_interrupted, Ordering::Relaxed);
+    }
+
+    /// Whether the controller may have fenced the broker without its knowledge.
+    pub fn is_in_doubt(&self) -> bool {
+        self.is_interrupted.load(Ordering::Relaxed) || self.is_expired()
     }
 
     /// Records whether the metadata quorum needs this node for every change.
@@ -88,8 +110,18 @@ impl LeaderLease {
     }
 
     fn is_silent(&self, follower: BrokerId, timeout: Duration) -> bool {
-        let last_fetch = self.last_fetches().get(&follower).copied();
-        last_fetch.is_none_or(|at| self.clock.now().since(at) > timeout)
+        self.last_fetch(follower)
+            .is_none_or(|at| self.clock.now().since(at) > timeout)
+    }
+
+    fn last_fetch(&self, follower: BrokerId) -> Option<Moment> {
+        self.last_fetches().get(&follower).copied()
+    }
+
+    /// Returns the other replicas that the controller could elect.
+    fn successors<'a>(&'a self, partition: &'a PartitionImage) -> impl Iterator<Item = BrokerId> {
+        let electable = partition.isr.iter().chain(&partition.special().eligible);
+        electable.copied().filter(|replica| *replica != self.broker)
     }
 
     /// Whether the metadata names this broker as the leader of a partition that another broker may
@@ -101,12 +133,46 @@ impl LeaderLease {
         {
             return false;
         }
-        partition
-            .isr
-            .iter()
-            .chain(&partition.special().eligible)
-            .filter(|replica| **replica != self.broker)
-            .any(|replica| self.is_silent(*replica, self.fetch_timeout))
+        self.successors(partition)
+            .any(|replica| self.is_silent(replica, self.fetch_timeout))
+    }
+
+    /// Whether this broker still leads a partition. While the lease is in doubt, this waits until
+    /// every possible successor has fetched again, for at most one and a half fetch timeouts.
+    pub async fn confirms(&self, image: &ArcSwap<Image>, topic: &str, index: i32) -> bool {
+        let mut counts_from = self.clock.now();
+        if self.is_expired() {
+            // The first fetches after an isolation may have been sent before it.
+            counts_from = counts_from + self.fetch_timeout / 2;
+        }
+        loop {
+            if let Some(leads) = self.leads(&image.load(), (topic, index), counts_from) {
+                return leads;
+            }
+            if self.clock.now() > counts_from + self.fetch_timeout {
+                return false;
+            }
+            tokio::time::sleep(CONFIRM_INTERVAL).await;
+        }
+    }
+
+    /// Whether this broker leads a partition, if the fetches after `counts_from` show it.
+    fn leads(&self, image: &Image, partition: (&str, i32), counts_from: Moment) -> Option<bool> {
+        if self.broker == BrokerId::NONE {
+            return Some(true);
+        }
+        let partition = image
+            .topic(partition.0)
+            .and_then(|topic| topic.partition(partition.1));
+        let Some(partition) = partition.filter(|it| it.leader == self.broker) else {
+            return Some(false);
+        };
+        let is_certain = !self.is_in_doubt()
+            || self.is_in_every_majority.load(Ordering::Relaxed)
+            || self
+                .successors(partition)
+                .all(|replica| self.last_fetch(replica) > Some(counts_from));
+        is_certain.then_some(true)
     }
 
     /// Like [`suspends`](LeaderLease::suspends), for the partition with this key.

@@ -6,6 +6,7 @@
 //! the batches are sent, so requests take effect in order. While the handler waits for the replicas, it
 //! keeps no part of the frame, whose memory other requests need.
 
+mod rejections;
 mod schema_ids;
 mod validation;
 
@@ -13,6 +14,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::rejections::{confirm_rejections, rejects_producer};
 use self::validation::{Admission, Batches, SliceError};
 use super::leader_hints::{endpoints, new_leader};
 use super::partition_queries::{count_traffic, send};
@@ -157,7 +159,10 @@ async fn respond(
     }
     let is_full = |reply: &_| matches!(reply, Some(Err(WriteError::ProducerStateFull)));
     let is_refused = replies.iter().any(is_full);
-    let results = merge_results(&gateway, &request, api_version, begun.rejections, replies);
+    let mut results = merge_results(&gateway, &request, api_version, begun.rejections, replies);
+    if acks != 0 && results.iter().any(rejects_producer) {
+        Box::pin(confirm_rejections(&gateway, &request, &mut results)).await;
+    }
     let codes = results.iter().map(|result| result.error_code);
     gateway.outcomes.count_errors("Produce", codes);
     if acks == 0 {

@@ -61,9 +61,7 @@ impl Groups {
         requests: impl ExactSizeIterator<Item = (Arc<str>, Request)>,
     ) -> Gathered<Reply> {
         let image = self.image.load();
-        let topic = image.topic(CONSUMER_OFFSETS);
-        let partitions = topic.map_or(0, |topic| topic.partitions.len());
-        let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
+        let partitions = shard_count(&image);
         let (slots, gathered) = gather(requests.len());
         for ((group, request), slot) in requests.zip(slots) {
             if let Some(partition) = partition_of(&group, partitions)
@@ -83,10 +81,23 @@ impl Groups {
     }
 }
 
+fn shard_count(image: &Image) -> i32 {
+    let topic = image.topic(CONSUMER_OFFSETS);
+    let partitions = topic.map_or(0, |topic| topic.partitions.len());
+    i32::try_from(partitions).unwrap_or(i32::MAX)
+}
+
 impl GroupClient for Groups {
     fn send(&self, group: &str, request: Request) -> LocalBoxFuture<'_, Reply> {
         // The group's own timeouts bound a join or sync.
         let waits = matches!(request, Request::Join(_) | Request::Sync(_));
+        // A rejected commit ends the producer's transaction.
+        let shard_to_confirm = match &request {
+            Request::CommitOffsets(commit) if commit.transaction.is_some() => {
+                partition_of(group, shard_count(&self.image.load()))
+            }
+            _ => None,
+        };
         let gathered = self.enqueue(std::iter::once((Arc::from(group), request)));
         Box::pin(async move {
             let mut replies = if waits {
@@ -97,7 +108,17 @@ impl GroupClient for Groups {
                     Err(_) => vec![Some(Reply::Failed(GroupError::CoordinatorNotAvailable))],
                 }
             };
-            or_not_coordinator(replies.pop().flatten())
+            let reply = replies.pop().flatten();
+            if let Some(shard) = shard_to_confirm
+                && let Some(Reply::CommitOffsets(Err(_)) | Reply::Failed(_)) = reply
+                && !self
+                    .lease
+                    .confirms(&self.image, CONSUMER_OFFSETS, shard)
+                    .await
+            {
+                return Reply::Failed(GroupError::NotCoordinator);
+            }
+            or_not_coordinator(reply)
         })
     }
 

@@ -86,14 +86,10 @@ impl TransactionClient for Transactions {
             let (Some(reply), Some(partition)) = (replies.pop().flatten(), partition) else {
                 return Reply::Failed(TransactionError::NotCoordinator);
             };
-            if reply.rejects_producer() {
-                lease.wait_for_followers().await;
-                let image = image.load();
-                let topic = image.topic(TRANSACTION_STATE);
-                let partition = topic.and_then(|topic| topic.partition(partition));
-                if partition.is_some_and(|partition| lease.has_lost(partition)) {
-                    return Reply::Failed(TransactionError::NotCoordinator);
-                }
+            if reply.rejects_producer()
+                && !lease.confirms(&image, TRANSACTION_STATE, partition).await
+            {
+                return Reply::Failed(TransactionError::NotCoordinator);
             }
             reply
         })

@@ -170,7 +170,7 @@ impl HeartbeatSender {
         let (responded, responses) = watch::channel(Instant::now());
         tokio::select! {
             biased;
-            () = self.send_until_fatal(times.interval, &responded, on_fatal) => {}
+            () = self.send_until_fatal(times.interval, &responded, &lease, on_fatal) => {}
             () = self.renew_lease(times, &lease, responses) => {}
         }
     }
@@ -191,11 +191,14 @@ impl HeartbeatSender {
             if let Ok(Ok(())) = timeout(times.timeout / 2, responses.changed()).await {
                 let responded_at = *responses.borrow_and_update();
                 let status = self.controller.node.status_of_leader().await;
-                if let Some(silence) = majority_silence(&status)
-                    && (!lease.is_expired() || self.catches_up(&status, times.interval).await)
-                {
-                    let age = responded_at.elapsed() + silence;
-                    lease.renew(times.timeout.saturating_sub(age));
+                if let Some(silence) = majority_silence(&status) {
+                    let is_current =
+                        !lease.is_in_doubt() || self.catches_up(&status, times.interval).await;
+                    lease.set_interrupted(!is_current);
+                    if is_current || !lease.is_expired() {
+                        let age = responded_at.elapsed() + silence;
+                        lease.renew(times.timeout.saturating_sub(age));
+                    }
                 }
             }
             let is_expired = lease.is_expired();
@@ -217,7 +220,7 @@ impl HeartbeatSender {
     }
 
     /// Whether this broker publishes, within `limit`, all that the leader of `status` has committed.
-    /// A broker whose lease has expired may have been fenced, which a deposed controller's response
+    /// A broker whose lease is in doubt may have been fenced, which a deposed controller's response
     /// does not show.
     async fn catches_up(&self, status: &QuorumDescription, limit: Duration) -> bool {
         let version = status.high_watermark.saturating_sub(1);
@@ -233,6 +236,7 @@ impl HeartbeatSender {
         &self,
         interval: Duration,
         responded: &watch::Sender<Instant>,
+        lease: &LeaderLease,
         on_fatal: OnFatal,
     ) {
         let mut held: Option<LocalBoxFuture<'_, Response>> = None;
@@ -285,7 +289,10 @@ impl HeartbeatSender {
                     }
                     sleep(interval).await;
                 }
-                Err(_) => sleep(RETRY).await,
+                Err(_) => {
+                    lease.set_interrupted(true);
+                    sleep(RETRY).await;
+                }
             }
         }
     }

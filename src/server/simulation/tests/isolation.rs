@@ -50,7 +50,7 @@ async fn fetch_error(scenario: &Scenario, id: i32, partition: i32) -> i16 {
     response.responses[0].partitions[0].error_code
 }
 
-async fn find_coordinator(scenario: &Scenario, id: i32, group: &str) -> i32 {
+pub(super) async fn find_coordinator(scenario: &Scenario, id: i32, group: &str) -> i32 {
     let request = message!(FindCoordinatorRequest {
         coordinator_keys: vec![group.into()]
     });

@@ -1,13 +1,19 @@
 //! A leader that may have been replaced does not reject a producer on the basis of its own log.
 
-use super::isolation::{SESSION_OVER, with_dedicated_controller};
+use super::isolation::{
+    SESSION_OVER, find_coordinator as find_group_coordinator, with_dedicated_controller,
+};
 use super::scenario::{Scenario, host};
 use crate::simulation::Simulation;
 use milena_metadata::Image;
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode, ProducerEpoch, ProducerId, TRANSACTION_STATE};
+use milena_wire::protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
 use milena_wire::protocol::messages::{
-    AddOffsetsToTxnRequest, FindCoordinatorRequest, InitProducerIdRequest,
+    AddOffsetsToTxnRequest, FindCoordinatorRequest, InitProducerIdRequest, TxnOffsetCommitRequest,
+    wire_uuid,
 };
 use milena_wire::record::BatchBuilder;
 
@@ -29,10 +35,7 @@ async fn find_coordinator(scenario: &Scenario, id: i32) -> i32 {
 
 /// Creates the topics of the coordinators, and returns the producer's coordinator.
 async fn start_coordinator(scenario: &Scenario) -> i32 {
-    let of_group = message!(FindCoordinatorRequest {
-        coordinator_keys: vec!["readers".into()]
-    });
-    scenario.connect(1, 9092).send(of_group).await.unwrap();
+    find_group_coordinator(scenario, 1, "readers").await;
     find_coordinator(scenario, 1).await;
     scenario.wait_for_full_isr(TRANSACTION_STATE).await;
     scenario.pass_seconds(1).await;
@@ -63,11 +66,45 @@ async fn begin_transaction(scenario: &Scenario, id: i32, producer: (i64, i16)) -
     ErrorCode::from_code(response.error_code).unwrap()
 }
 
+/// Commits an offset in a transaction, as a member that the group does not have.
+async fn commit_offset(scenario: &Scenario, id: i32, producer: (i64, i16)) -> ErrorCode {
+    let topic = message!(TxnOffsetCommitRequestTopic {
+        name: "letters".into(),
+        topic_id: wire_uuid(scenario.broker(id).image().topic("letters").unwrap().id),
+        partitions: vec![TxnOffsetCommitRequestPartition::default()],
+    });
+    let request = message!(TxnOffsetCommitRequest {
+        transactional_id: "writer".into(),
+        group_id: "readers".into(),
+        producer_id: producer.0,
+        producer_epoch: producer.1,
+        member_id: "member".into(),
+        generation_id_or_member_epoch: 1,
+        topics: vec![topic],
+    });
+    let response = scenario.connect(id, 9092).send(request).await.unwrap();
+    ErrorCode::from_code(response.topics[0].partitions[0].error_code).unwrap()
+}
+
+/// Runs a test twice: the broker's connections to the controller fall silent, or they are closed.
+fn for_both_losses(test: impl AsyncFn(&Scenario, bool)) {
+    for closes in [false, true] {
+        Simulation::run(1, async |simulation| {
+            let (scenario, _node, _controller) = with_dedicated_controller(&simulation).await;
+            test(&scenario, closes).await;
+        });
+    }
+}
+
 /// Cuts a broker off from the controller alone, and returns another one a second after that has
 /// seen it fenced. The broker's followers do not count as silent yet.
-async fn replace(scenario: &Scenario, id: i32) -> i32 {
+async fn replace(scenario: &Scenario, id: i32, closes: bool) -> i32 {
     let other = id % 3 + 1;
-    scenario.simulation.network().cut(&host(id), "controller");
+    let network = scenario.simulation.network();
+    network.cut(&host(id), "controller");
+    if closes {
+        network.reset(&host(id), "controller");
+    }
     let is_fenced = |image: &Image| image.brokers[&BrokerId(id)].fenced;
     scenario.wait_for(other, "the fencing", is_fenced).await;
     scenario.pass_seconds(1).await;
@@ -76,30 +113,41 @@ async fn replace(scenario: &Scenario, id: i32) -> i32 {
 
 #[test]
 fn a_replaced_leader_does_not_report_a_gap_in_the_sequence() {
-    Simulation::run(1, async |simulation| {
-        let (scenario, _node, _controller) = with_dedicated_controller(&simulation).await;
+    for_both_losses(async |scenario, closes| {
         let partition = scenario.partition_led_by(1, "letters");
-        assert_eq!(write(&scenario, 1, partition, 0).await, ErrorCode::None);
-        let image = scenario.broker(replace(&scenario, 1).await).image();
+        assert_eq!(write(scenario, 1, partition, 0).await, ErrorCode::None);
+        let image = scenario.broker(replace(scenario, 1, closes).await).image();
         let leader = image.topic("letters").unwrap().partitions[partition as usize].leader;
-        let error = write(&scenario, leader.0, partition, 1).await;
+        let error = write(scenario, leader.0, partition, 1).await;
         assert_eq!(error, ErrorCode::None);
-        let error = write(&scenario, 1, partition, 2).await;
-        assert_eq!(error, ErrorCode::NotLeaderOrFollower);
+        let error = write(scenario, 1, partition, 2).await;
+        assert_eq!(error, ErrorCode::NotLeaderOrFollower, "closes: {closes}");
     });
 }
 
 #[test]
 fn a_replaced_coordinator_does_not_fence_a_producer() {
-    Simulation::run(2, async |simulation| {
-        let (scenario, _node, _controller) = with_dedicated_controller(&simulation).await;
-        let former = start_coordinator(&scenario).await;
-        init_producer(&scenario, former).await;
-        let other = replace(&scenario, former).await;
-        let current = find_coordinator(&scenario, other).await;
-        let producer = init_producer(&scenario, current).await;
-        let error = begin_transaction(&scenario, former, producer).await;
-        assert_eq!(error, ErrorCode::NotCoordinator);
+    for_both_losses(async |scenario, closes| {
+        let former = start_coordinator(scenario).await;
+        init_producer(scenario, former).await;
+        let other = replace(scenario, former, closes).await;
+        let current = find_coordinator(scenario, other).await;
+        let producer = init_producer(scenario, current).await;
+        let error = begin_transaction(scenario, former, producer).await;
+        assert_eq!(error, ErrorCode::NotCoordinator, "closes: {closes}");
+    });
+}
+
+#[test]
+fn a_replaced_group_coordinator_does_not_reject_the_offsets_of_a_transaction() {
+    for_both_losses(async |scenario, closes| {
+        let producer = init_producer(scenario, start_coordinator(scenario).await).await;
+        let former = find_group_coordinator(scenario, 1, "readers").await;
+        let error = commit_offset(scenario, former, producer).await;
+        assert_eq!(error, ErrorCode::GroupIdNotFound);
+        replace(scenario, former, closes).await;
+        let error = commit_offset(scenario, former, producer).await;
+        assert_eq!(error, ErrorCode::NotCoordinator, "closes: {closes}");
     });
 }
 
