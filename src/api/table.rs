@@ -60,6 +60,10 @@ macro_rules! serve {
     (ShareFetchRequest, $handler:path) => {
         $handler
     };
+    // This one may close the connection after its response.
+    (FindCoordinatorRequest, $handler:path) => {
+        $handler
+    };
     ($request:ident, $handler:path) => {
         |gateway, context, head| {
             Box::pin(async move {

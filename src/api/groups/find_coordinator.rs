@@ -4,19 +4,23 @@
 //! As in Kafka, the first request creates the coordinator's internal topic. Unlike in Kafka, it
 //! waits for the topic, so the client need not retry.
 
+use std::rc::Rc;
+
 use super::common::bounded;
 use crate::cluster_view::ClusterView;
 use crate::errors::ApiError;
 use crate::gateway::Gateway;
+use crate::handler::{decode, respond};
 use crate::internal_topics::ensure_exists;
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_actors::coordinator::router::partition_of;
-use milena_actors::partition::leader_lease::LeaderLease;
-use milena_metadata::{Endpoint, Image};
+use milena_metadata::{Endpoint, Image, PartitionImage};
+use milena_net::{LocalBoxFuture, Reply};
 use milena_wire::message;
 use milena_wire::model::{
     BrokerId, CONSUMER_OFFSETS, ErrorCode, SHARE_GROUP_STATE, TRANSACTION_STATE, TopicId, shown,
 };
+use milena_wire::protocol::RequestHead;
 use milena_wire::protocol::messages::find_coordinator_response::Coordinator;
 use milena_wire::protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse, StrBytes};
 
@@ -28,12 +32,41 @@ const FIRST_WITH_MESSAGE: i16 = 1;
 const FIRST_WITH_SHARE: i16 = 6;
 const NO_NODE: i32 = -1;
 
-pub(crate) async fn handle(
+/// Responds, and closes the connection if this broker has suspended one of the coordinators.
+///
+/// Another broker may know the new coordinator. librdkafka asks the same broker three times, and
+/// then blocks `send_offsets_to_transaction` until one of its connections changes state.
+pub(crate) fn handle(
+    gateway: Rc<Gateway>,
+    context: RequestContext,
+    head: RequestHead,
+) -> LocalBoxFuture<'static, Reply> {
+    Box::pin(async move {
+        let (correlation_id, version) = (head.correlation_id, head.api_version);
+        let request = match decode(head) {
+            Ok(request) => request,
+            Err(refused) => return refused,
+        };
+        let (coordinators, is_suspended) = find_all(&gateway, request, version, &context).await;
+        let mut response = build_response(coordinators, version);
+        response.throttle_time_ms = context.throttle_time_ms(gateway.data.clock);
+        match respond(correlation_id, version, &response) {
+            Reply::Respond(response) if is_suspended => {
+                let reason = "it needs a coordinator that this broker has suspended while no controller responds";
+                Reply::RespondAndClose(response, reason.to_owned())
+            }
+            reply => reply,
+        }
+    })
+}
+
+/// Returns the result for each key, and whether this broker has suspended any of the coordinators.
+async fn find_all(
     gateway: &Gateway,
     request: FindCoordinatorRequest,
     version: i16,
     context: &RequestContext,
-) -> FindCoordinatorResponse {
+) -> (Vec<Coordinator>, bool) {
     let keys = if version < FIRST_WITH_MANY_KEYS {
         vec![request.key]
     } else {
@@ -54,15 +87,22 @@ pub(crate) async fn handle(
     let image = gateway.image.load_full();
     let listener = &*context.connection.listener;
     let lease = gateway.data.router.lease();
-    let coordinators: Vec<Coordinator> = keys
+    let mut is_any_suspended = false;
+    let mut find = |kind, key: &str| {
+        let partition = shard_of(&image, kind, key);
+        let is_suspended = partition.is_some_and(|partition| lease.suspends(partition));
+        is_any_suspended |= is_suspended;
+        leader_of(&image, partition.filter(|_| !is_suspended), listener)
+    };
+    let coordinators = keys
         .into_iter()
         .zip(checked)
         .map(|(key, kind)| {
-            let found = kind.and_then(|kind| find(&image, lease, kind, &key, listener));
+            let found = kind.and_then(|kind| find(kind, &key));
             coordinator(key, found)
         })
         .collect();
-    build_response(coordinators, version)
+    (coordinators, is_any_suspended)
 }
 
 /// The coordinator type.
@@ -138,18 +178,19 @@ fn log_rejection(gateway: &Gateway, context: &RequestContext, error: &ApiError) 
     ));
 }
 
-fn find<'a>(
+/// Returns the partition whose leader coordinates `id`.
+fn shard_of<'a>(image: &'a Image, kind: Kind, id: &str) -> Option<&'a PartitionImage> {
+    let topic = image.topic(kind.topic())?;
+    let count = i32::try_from(topic.partitions.len()).ok()?;
+    topic.partition(partition_of(id, count)?)
+}
+
+fn leader_of<'a>(
     image: &'a Image,
-    lease: &LeaderLease,
-    kind: Kind,
-    id: &str,
+    partition: Option<&PartitionImage>,
     listener: &'a str,
 ) -> Result<(BrokerId, &'a Endpoint), ApiError> {
-    let leader = image.topic(kind.topic()).and_then(|topic| {
-        let count = i32::try_from(topic.partitions.len()).ok()?;
-        let partition = topic.partition(partition_of(id, count)?)?;
-        (!lease.suspends(partition)).then_some(partition.leader)
-    });
+    let leader = partition.map(|partition| partition.leader);
     let mut brokers = ClusterView::new(image, listener).brokers();
     let found = brokers.find(|(broker, _)| Some(broker.id) == leader);
     let (broker, endpoint) = found.ok_or(ApiError::from(ErrorCode::CoordinatorNotAvailable))?;

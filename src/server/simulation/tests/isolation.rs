@@ -174,6 +174,14 @@ fn an_isolated_group_coordinator_redirects_its_members() {
         let response = scenario.connect(id, 9092).send(heartbeat).await.unwrap();
         assert_eq!(response.error_code, ErrorCode::NotCoordinator.code());
         assert_eq!(find_coordinator(&scenario, id, "readers").await, -1);
+        // The broker closes the connection, so that the client asks another one.
+        let request = message!(FindCoordinatorRequest {
+            coordinator_keys: vec!["readers".into()]
+        });
+        let connection = scenario.connect(id, 9092);
+        let (first, second) =
+            tokio::join!(connection.send(request.clone()), connection.send(request));
+        assert!(first.is_ok() && second.is_err(), "{first:?} {second:?}");
     });
 }
 
