@@ -29,7 +29,9 @@ JAVA = ["java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",
 def create(topic, **config):
     admin = AdminClient({"bootstrap.servers": BOOTSTRAP})
     settings = {"cleanup.policy": "compact", "segment.bytes": str(1 << 20), "min.cleanable.dirty.ratio": "0.01", **config}
-    admin.create_topics([NewTopic(topic, 1, 1, config=settings)])[topic].result(20)
+    # DATA_DIR belongs to the first broker.
+    first = min(admin.list_topics(timeout=20).brokers)
+    admin.create_topics([NewTopic(topic, 1, replica_assignment=[[first]], config=settings)])[topic].result(20)
 
 
 def read_all(topic):
