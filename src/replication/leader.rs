@@ -27,8 +27,9 @@ struct Follower {
     /// DeleteRecords does not wait for it.
     is_inactive: bool,
     broker_epoch: i64,
-    /// The time of the last fetch, and the leader's log end offset at that time.
-    last_fetch: (Moment, Offset),
+    /// A time, and the leader's log end offset at that time. A follower that reaches the offset was
+    /// caught up at that time.
+    target: (Moment, Offset),
     /// The number of consecutive fetches of the same offset although records were available.
     repeats: u8,
     /// When the follower last reached the leader's log end offset.
@@ -36,11 +37,16 @@ struct Follower {
 }
 
 impl Follower {
-    fn record_fetch(&mut self, fetch: &FollowerFetch, leader_end: Offset, now: Moment) {
-        let (before, end_before) = self.last_fetch;
-        // A follower that reaches the log end of its previous fetch was caught up at that time.
-        // That says nothing about one that returns after an absence: the high watermark would wait
-        // while it copies everything that it has missed.
+    fn record_fetch(
+        &mut self,
+        fetch: &FollowerFetch,
+        is_in_isr: bool,
+        leader_end: Offset,
+        now: Moment,
+    ) {
+        let (before, end_before) = self.target;
+        // The target says nothing about a follower that returns after an absence: the high
+        // watermark would wait while it copies everything that it has missed.
         let caught_up = match fetch.offset {
             offset if offset >= leader_end => Some(now),
             offset if offset >= end_before && !self.is_inactive => Some(before),
@@ -56,7 +62,11 @@ impl Follower {
         self.log_end = fetch.offset;
         self.is_inactive = false;
         self.broker_epoch = fetch.broker_epoch;
-        self.last_fetch = (now, leader_end);
+        // An ISR member keeps its target until it has reached it. Under overload, more records wait
+        // for replication than one fetch returns, although none of them waits for long.
+        if !is_in_isr || fetch.offset >= end_before {
+            self.target = (now, leader_end);
+        }
         // The leader does not wait for an ineligible follower (Kafka's `isReplicaIsrEligible`).
         if !fetch.may_join {
             self.caught_up_at = None;
@@ -126,7 +136,7 @@ impl Followers {
         self.advance_time(now);
         for follower in self.states.values_mut() {
             follower.caught_up_at = follower.caught_up_at.map(|_| now);
-            follower.last_fetch = (now, log_end);
+            follower.target = (now, log_end);
         }
     }
 
@@ -162,7 +172,7 @@ impl Followers {
                 log_end: Offset::ZERO,
                 is_inactive: !in_sync,
                 broker_epoch: -1,
-                last_fetch: (now, log_end),
+                target: (now, log_end),
                 caught_up_at: in_sync.then_some(now),
                 repeats: 0,
             });
@@ -170,7 +180,7 @@ impl Followers {
             // with the current log end.
             if !in_sync && before.is_some_and(|before| before.isr.contains(&replica)) {
                 follower.caught_up_at = None;
-                follower.last_fetch = (now, log_end);
+                follower.target = (now, log_end);
                 follower.is_inactive = true;
             }
         }
@@ -184,10 +194,17 @@ impl Followers {
     }
 
     /// Records a follower's progress from its fetch request.
-    pub(super) fn record_fetch(&mut self, fetch: &FollowerFetch, log_end: Offset, now: Moment) {
+    pub(super) fn record_fetch(
+        &mut self,
+        assignment: &Assignment,
+        fetch: &FollowerFetch,
+        log_end: Offset,
+        now: Moment,
+    ) {
         self.now = self.now.max(now);
         if let Some(follower) = self.states.get_mut(&fetch.follower) {
-            follower.record_fetch(fetch, log_end, now);
+            let is_in_isr = assignment.isr.contains(&fetch.follower);
+            follower.record_fetch(fetch, is_in_isr, log_end, now);
         }
     }
 
@@ -198,7 +215,7 @@ impl Followers {
         };
         if let Some(follower) = self.states.get_mut(&id).filter(is_caught_up) {
             follower.caught_up_at = follower.caught_up_at.max(Some(at));
-            follower.last_fetch = (at.max(follower.last_fetch.0), log_end);
+            follower.target = (at.max(follower.target.0), log_end);
         }
     }
 

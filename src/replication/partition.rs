@@ -302,7 +302,7 @@ impl Partition {
             return;
         }
         if let Some(followers) = &mut self.followers {
-            followers.record_fetch(fetch, self.log_end, now);
+            followers.record_fetch(&self.assignment, fetch, self.log_end, now);
             self.advance(effects);
             self.maybe_change_isr(effects);
         }

@@ -107,6 +107,37 @@ fn a_caught_up_follower_of_an_idle_partition_never_lags() {
     }
 }
 
+/// Appends a record every second, which follower 2 fetches after `delay_seconds`. Returns the first
+/// ISR change of five minutes.
+fn replicate_with_delay(leader: &mut Partition, delay_seconds: i64) -> Option<IsrChange> {
+    (1..300).find_map(|second: i64| {
+        let (end, now) = (10 + second, second.unsigned_abs() * SECOND);
+        leader.handle_appended(Offset(end - 1), Offset(end), false, None, &mut Vec::new());
+        fetched(leader, 2, (end - delay_seconds).max(10), now).or_else(|| timeout(leader, now))
+    })
+}
+
+#[test]
+fn a_follower_that_is_always_several_fetches_behind_leaves_only_if_its_delay_is_long() {
+    assert_eq!(replicate_with_delay(&mut leader(&[1, 2]), 3), None);
+    assert_eq!(replicate_with_delay(&mut leader(&[1, 2]), 15), None);
+    let left = change(1, &[(1, -1)]);
+    assert_eq!(replicate_with_delay(&mut leader(&[1, 2]), 16), left);
+}
+
+#[test]
+fn the_high_watermark_does_not_wait_for_a_delayed_follower_outside_the_isr() {
+    let mut leader = leader(&[1]);
+    leader.handle_appended(Offset(10), Offset(100), false, None, &mut Vec::new());
+    for second in 1..20_i64 {
+        let end = 100 + 10 * second;
+        leader.handle_appended(Offset(end - 10), Offset(end), false, None, &mut Vec::new());
+        assert_eq!(leader.high_watermark(), Offset(end));
+        let now = second.unsigned_abs() * SECOND;
+        assert_eq!(fetched(&mut leader, 2, end - 30, now), None);
+    }
+}
+
 #[test]
 fn a_follower_that_has_caught_up_joins_and_counts_at_once() {
     let mut leader = leader(&[1]);
