@@ -106,8 +106,9 @@ impl Deadlines {
         self.timer = None;
     }
 
-    /// Resets the idle timeout when a request starts.
+    /// Resets the idle timeout and the wait for memory when a request starts.
     pub(super) fn active(&mut self, now: Instant) {
+        self.room = None;
         self.last_active = now;
     }
 

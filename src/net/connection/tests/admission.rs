@@ -81,6 +81,29 @@ fn a_waiting_request_gives_up_the_head_of_the_queue_with_its_frame() {
 }
 
 #[test]
+fn the_deadline_for_memory_applies_to_each_request_of_a_connection() {
+    run(async {
+        let context = scarce();
+        // Only the head of the queue has room for a request that needs this much.
+        let request = format!("pw{}", "+".repeat(20));
+        let mut clients = [(); 2].map(|()| start_in(context.clone(), PIPE_BYTES));
+        for client in &mut clients {
+            client.send(&[request.as_str(); 6]).await;
+        }
+        // Both connections always have a request that waits, but none waits for 30 s.
+        for completed in 0..8 {
+            tokio::time::sleep(Duration::from_secs(10)).await;
+            assert_eq!(begun(&clients), completed + 1);
+            let is_in_flight = |client: &&Fixture| client.script.is_waiting(&request[..20]);
+            let client = clients.iter().find(is_in_flight).expect("open");
+            client.script.complete(&request[..20]);
+        }
+        let [first, _second] = clients;
+        assert_eq!(first.ended().await, "NoRoom");
+    });
+}
+
+#[test]
 fn small_requests_that_need_much_memory_run_a_few_at_a_time() {
     run(async {
         let context = scarce();
