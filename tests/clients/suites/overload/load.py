@@ -1,4 +1,5 @@
 """Runs floods and workers together, and checks their progress and their record counts."""
+import time
 from collections.abc import Callable, Sequence
 
 from checks import equal, true
@@ -10,6 +11,8 @@ from .workers import Worker
 # Below the request timeout of 30 s, which would end a deadlock.
 SILENCE_SECONDS_MAX = 20
 WORKER_ROUNDS = 3
+# Longer than replica.lag.time.max.ms and milena.frame.stall.ms.
+SUSTAINED_SECONDS = 45
 
 
 class Load:
@@ -48,6 +51,11 @@ class Load:
             self.wait(f"{goal} requests to {flood.topic} are acknowledged", lambda f=flood, g=goal: len(f.responses) >= g, 300)
         for worker, goal in zip(self.workers, worker_goals, strict=True):
             self.wait(f"{worker.name} completes {rounds} rounds under load", lambda w=worker, g=goal: w.rounds >= g)
+
+    def sustain(self) -> None:
+        """At full size, continue until the floods have outlasted the broker's timeouts, however fast the machine is."""
+        end = max(flood.started for flood in self.floods) + self.cluster.size(0, SUSTAINED_SECONDS)
+        self.wait("the load has lasted long enough", lambda: time.monotonic() >= end)
 
     def finish(self) -> None:
         """End the load, and check that exactly the acknowledged records are stored."""

@@ -42,6 +42,7 @@ def small_requests(cluster: Deployment) -> None:
     cluster.start(memory_mib_max=cluster.size(256, 512))
     load = start_load(cluster, ("small", cluster.size(300, 2000), SMALL_BYTES))
     load.advance(cluster.size(6_000, 200_000))
+    load.sustain()
     load.finish()
 
 
@@ -51,6 +52,7 @@ def large_requests(cluster: Deployment) -> None:
     cluster.start()
     load = start_load(cluster, ("large", cluster.size(300, 600), LARGE_BYTES))
     load.advance(cluster.size(1_500, 20_000), rounds=1)
+    load.sustain()
     load.finish()
 
 
@@ -79,6 +81,7 @@ def small_pool(cluster: Deployment) -> None:
     requests = cluster.size(2_000, 20_000), cluster.size(200, 2_000)
     load.advance(*requests, rounds=1)
     pause_followers(cluster, load, *requests)
+    load.sustain()
     load.finish()
 
 

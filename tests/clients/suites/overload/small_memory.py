@@ -52,6 +52,7 @@ def all_features(cluster: Deployment) -> None:
     load.wait("every node has compacted the table", table.is_compacted)
     load.wait("a segment is in the tier", lambda: any(
         any(cluster.series(node, "kafka_server_brokertopicmetrics_remotecopybytes_total").values()) for node in cluster.nodes))
+    load.sustain()
     load.finish()
     check_pools(cluster)
 
