@@ -13,15 +13,18 @@ use arc_swap::ArcSwap;
 use tokio::sync::mpsc;
 
 use super::PartitionActor;
+use super::lookup::find;
 use super::messages::PartitionKey;
 use crate::control_plane::ControllerRequest;
 use crate::runtime::probe::{self, Point};
 use milena_metadata::controller::{IsrChange, Reply, Request};
 use milena_metadata::{Image, Refusal};
+use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::BrokerId;
 
 /// The delay before a failed request is retried.
 const RETRY: Duration = Duration::from_millis(50);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
 
 /// A partition's ISR change, with the address for its rejection.
@@ -83,8 +86,10 @@ pub async fn send_isr_changes(
     controller: WeakRecipient<ControllerRequest>,
     mut submitted: mpsc::UnboundedReceiver<AlterIsr>,
 ) {
+    let warnings = RateLimitedWarnings::new("milena::replication", WARNING_INTERVAL);
     let mut pending = Vec::new();
     loop {
+        let retried = pending.len();
         if pending.is_empty() {
             let Some(first) = submitted.recv().await else {
                 return;
@@ -95,6 +100,9 @@ pub async fn send_isr_changes(
             && let Ok(more) = submitted.try_recv()
         {
             pending.push(more);
+        }
+        for new in pending.iter().skip(retried) {
+            log_removals(broker, &new.change, &image.load(), &warnings);
         }
         let registered = image.load().brokers.get(&broker).cloned();
         let request = Request::AlterPartition {
@@ -117,6 +125,29 @@ pub async fn send_isr_changes(
         if !pending.is_empty() {
             tokio::time::sleep(RETRY).await;
         }
+    }
+}
+
+/// Logs each follower that a change removes from the ISR.
+fn log_removals(
+    broker: BrokerId,
+    change: &IsrChange,
+    image: &Image,
+    warnings: &RateLimitedWarnings,
+) {
+    let Some((topic, partition)) = find(image, &(change.topic_id, change.partition)) else {
+        return;
+    };
+    let stays = |id: &BrokerId| change.isr.iter().any(|(member, _)| member == id);
+    // An epoch skip and a request to leave the ISR do not list this broker.
+    if !stays(&broker) || change.partition_epoch != partition.partition_epoch {
+        return;
+    }
+    for follower in partition.isr.iter().filter(|id| !stays(id)) {
+        warnings.warn(format_args!(
+            "removing broker {follower} from the ISR of {}-{}: it has not caught up within replica.lag.time.max.ms",
+            topic.name, change.partition
+        ));
     }
 }
 

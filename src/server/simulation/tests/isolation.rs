@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::scenario::{BROKERS, Scenario, host, node_config};
+use super::warnings;
 use crate::simulation::{Node, Simulation};
 use milena_metadata::Image;
 use milena_wire::message;
@@ -128,6 +129,26 @@ fn an_isolated_leader_redirects_its_clients() {
         scenario.wait_for_full_isr("letters").await;
         assert_ready(&scenario, id).await;
         scenario.assert_writable("letters").await;
+    });
+}
+
+#[test]
+fn a_leader_logs_the_follower_that_it_removes_from_the_isr() {
+    Simulation::run(1, async |simulation| {
+        warnings::capture();
+        let (scenario, _node, _controller) = with_dedicated_controller(&simulation).await;
+        scenario.wait_for_full_isr("letters").await;
+        let partition = scenario.partition_led_by(1, "letters");
+        simulation.network().cut(&host(1), &host(2));
+        let error = scenario.produce(1, "letters", partition, 1).await;
+        assert_eq!(error, ErrorCode::None);
+        scenario.pass_seconds(40).await;
+        let lines = warnings::containing("from the ISR of letters");
+        let expected = format!("removing broker 2 from the ISR of letters-{partition}:");
+        assert!(
+            lines.len() == 1 && lines[0].contains(&expected),
+            "{lines:?}"
+        );
     });
 }
 
