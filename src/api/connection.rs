@@ -55,7 +55,8 @@ pub struct Connection {
     by_token: Cell<bool>,
     software: RefCell<Option<ClientSoftware>>,
     client_id: RefCell<String>,
-    follows: Cell<bool>,
+    /// Whether the latest Fetch came from a follower. `None` before the first Fetch.
+    follows: Cell<Option<bool>>,
     /// When a follower's fetches began to omit all partitions in which it is catching up.
     pub(super) catch_up_skipped_since: Cell<Option<Moment>>,
     is_node: Cell<bool>,
@@ -89,7 +90,7 @@ impl Connection {
             by_token: Cell::new(false),
             software: RefCell::new(None),
             client_id: RefCell::default(),
-            follows: Cell::new(false),
+            follows: Cell::new(None),
             catch_up_skipped_since: Cell::default(),
             is_node: Cell::new(false),
             is_waiting: Cell::new(false),
@@ -199,12 +200,17 @@ impl Connection {
 
     /// Records whether the latest Fetch came from a follower.
     pub(super) fn note_follower(&self, follows: bool) {
-        self.follows.set(follows);
+        self.follows.set(Some(follows));
     }
 
     /// Whether the latest Fetch came from a follower.
     pub(super) fn follows(&self) -> bool {
-        self.follows.get()
+        self.follows.get() == Some(true)
+    }
+
+    /// Whether the connection has sent a Fetch request or opened a share session.
+    pub(super) fn has_fetched(&self) -> bool {
+        self.follows.get().is_some() || self.share_sessions.get().is_some()
     }
 
     /// Records that the peer has proven to be another broker.

@@ -35,7 +35,8 @@ const NO_NODE: i32 = -1;
 /// Responds, and closes the connection if this broker has suspended one of the coordinators.
 ///
 /// Another broker may know the new coordinator. librdkafka asks the same broker three times, and
-/// then blocks `send_offsets_to_transaction` until one of its connections changes state.
+/// then blocks `send_offsets_to_transaction` until one of its connections changes state. A
+/// consumer's connection stays open, because its reconnect backoff would delay other partitions.
 pub(crate) fn handle(
     gateway: Rc<Gateway>,
     context: RequestContext,
@@ -51,7 +52,7 @@ pub(crate) fn handle(
         let mut response = build_response(coordinators, version);
         response.throttle_time_ms = context.throttle_time_ms(gateway.data.clock);
         match respond(correlation_id, version, &response) {
-            Reply::Respond(response) if is_suspended => {
+            Reply::Respond(response) if is_suspended && !context.connection.has_fetched() => {
                 let reason = "it needs a coordinator that this broker has suspended while no controller responds";
                 Reply::RespondAndClose(response, reason.to_owned())
             }

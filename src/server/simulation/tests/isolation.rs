@@ -200,9 +200,17 @@ fn an_isolated_group_coordinator_redirects_its_members() {
             coordinator_keys: vec!["readers".into()]
         });
         let connection = scenario.connect(id, 9092);
+        let (first, second) = tokio::join!(
+            connection.send(request.clone()),
+            connection.send(request.clone())
+        );
+        assert!(first.is_ok() && second.is_err(), "{first:?} {second:?}");
+        // A consumer keeps its connection, which other partitions may need.
+        let connection = scenario.connect(id, 9092);
+        connection.send(FetchRequest::default()).await.unwrap();
         let (first, second) =
             tokio::join!(connection.send(request.clone()), connection.send(request));
-        assert!(first.is_ok() && second.is_err(), "{first:?} {second:?}");
+        assert!(first.is_ok() && second.is_ok(), "{first:?} {second:?}");
     });
 }
 
