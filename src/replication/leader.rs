@@ -18,6 +18,9 @@ const ISR_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// How often a follower may refetch the same batches before they are suspected to be corrupt.
 const REPEATS_MAX: u8 = 3;
 
+/// A replica is far ahead of a follower if the follower lacks this many times as many records.
+const FAR_AHEAD_FACTOR: i64 = 10;
+
 /// The leader's view of one follower.
 #[derive(Debug, Clone, Copy)]
 struct Follower {
@@ -27,26 +30,22 @@ struct Follower {
     /// DeleteRecords does not wait for it.
     is_inactive: bool,
     broker_epoch: i64,
-    /// A time, and the leader's log end offset at that time. A follower that reaches the offset was
-    /// caught up at that time.
-    target: (Moment, Offset),
+    /// The time of the last fetch, and the leader's log end offset at that time.
+    last_fetch: (Moment, Offset),
     /// The number of consecutive fetches of the same offset although records were available.
     repeats: u8,
-    /// When the follower last reached the leader's log end offset.
+    /// When the follower last reached the leader's log end offset, or the end of its backlog.
     caught_up_at: Option<Moment>,
+    /// An earlier log end offset of the leader, which an ISR member needs several fetches to reach.
+    backlog_end: Option<Offset>,
 }
 
 impl Follower {
-    fn record_fetch(
-        &mut self,
-        fetch: &FollowerFetch,
-        is_in_isr: bool,
-        leader_end: Offset,
-        now: Moment,
-    ) {
-        let (before, end_before) = self.target;
-        // The target says nothing about a follower that returns after an absence: the high
-        // watermark would wait while it copies everything that it has missed.
+    fn record_fetch(&mut self, fetch: &FollowerFetch, leader_end: Offset, now: Moment) {
+        let (before, end_before) = self.last_fetch;
+        // A follower that reaches the log end of its previous fetch was caught up at that time.
+        // That says nothing about one that returns after an absence: the high watermark would wait
+        // while it copies everything that it has missed.
         let caught_up = match fetch.offset {
             offset if offset >= leader_end => Some(now),
             offset if offset >= end_before && !self.is_inactive => Some(before),
@@ -62,11 +61,7 @@ impl Follower {
         self.log_end = fetch.offset;
         self.is_inactive = false;
         self.broker_epoch = fetch.broker_epoch;
-        // An ISR member keeps its target until it has reached it. Under overload, more records wait
-        // for replication than one fetch returns, although none of them waits for long.
-        if !is_in_isr || fetch.offset >= end_before {
-            self.target = (now, leader_end);
-        }
+        self.last_fetch = (now, leader_end);
         // The leader does not wait for an ineligible follower (Kafka's `isReplicaIsrEligible`).
         if !fetch.may_join {
             self.caught_up_at = None;
@@ -136,7 +131,7 @@ impl Followers {
         self.advance_time(now);
         for follower in self.states.values_mut() {
             follower.caught_up_at = follower.caught_up_at.map(|_| now);
-            follower.target = (now, log_end);
+            follower.last_fetch = (now, log_end);
         }
     }
 
@@ -172,15 +167,16 @@ impl Followers {
                 log_end: Offset::ZERO,
                 is_inactive: !in_sync,
                 broker_epoch: -1,
-                target: (now, log_end),
+                last_fetch: (now, log_end),
                 caught_up_at: in_sync.then_some(now),
+                backlog_end: None,
                 repeats: 0,
             });
             // After its removal from the ISR, a follower is not waited for until it has caught up
             // with the current log end.
             if !in_sync && before.is_some_and(|before| before.isr.contains(&replica)) {
                 follower.caught_up_at = None;
-                follower.target = (now, log_end);
+                follower.last_fetch = (now, log_end);
                 follower.is_inactive = true;
             }
         }
@@ -193,18 +189,60 @@ impl Followers {
         Some(fetch.broker_epoch == -1 || fetch.broker_epoch >= follower.broker_epoch)
     }
 
-    /// Records a follower's progress from its fetch request.
-    pub(super) fn record_fetch(
+    /// Records the progress of a follower that is several fetches behind, as all may be under
+    /// overload. Call it before [`record_fetch`](Followers::record_fetch).
+    ///
+    /// An ISR member counts as caught up whenever it has copied its backlog, unless other replicas
+    /// outpace it. Any other follower does when it advances beyond the committed records.
+    pub(super) fn record_backlog(
         &mut self,
         assignment: &Assignment,
         fetch: &FollowerFetch,
-        log_end: Offset,
+        (high_watermark, log_end): (Offset, Offset),
+        min_isr: usize,
         now: Moment,
     ) {
+        let is_member = assignment.isr.contains(&fetch.follower);
+        let keeps_pace = is_member && !self.is_outpaced(assignment, fetch.offset, log_end, min_isr);
+        let Some(follower) = self.states.get_mut(&fetch.follower) else {
+            return;
+        };
+        let target = if is_member {
+            follower.backlog_end
+        } else {
+            self.epoch_start.map(|start| start.max(high_watermark))
+        };
+        let has_advanced = !follower.is_inactive && fetch.offset > follower.log_end;
+        if has_advanced && target.is_some_and(|target| fetch.offset >= target) {
+            follower.caught_up_at = Some(now);
+            follower.backlog_end = None;
+        }
+        if keeps_pace && fetch.offset < follower.last_fetch.1 {
+            follower.backlog_end.get_or_insert(log_end);
+        }
+    }
+
+    /// Whether the replicas that are far ahead of `offset` could continue alone: they are at least
+    /// `min_isr`, and half of the ISR.
+    fn is_outpaced(
+        &self,
+        assignment: &Assignment,
+        offset: Offset,
+        log_end: Offset,
+        min_isr: usize,
+    ) -> bool {
+        let lacking = |end: Offset| log_end.0.saturating_sub(end.0);
+        let followers = assignment.isr.iter().filter_map(|id| self.states.get(id));
+        let ends = followers.map(|follower| follower.log_end).chain([log_end]);
+        let far_ahead = ends.filter(|end| lacking(*end) <= lacking(offset) / FAR_AHEAD_FACTOR);
+        far_ahead.count() >= min_isr.max(assignment.isr.len().div_ceil(2))
+    }
+
+    /// Records a follower's progress from its fetch request.
+    pub(super) fn record_fetch(&mut self, fetch: &FollowerFetch, log_end: Offset, now: Moment) {
         self.now = self.now.max(now);
         if let Some(follower) = self.states.get_mut(&fetch.follower) {
-            let is_in_isr = assignment.isr.contains(&fetch.follower);
-            follower.record_fetch(fetch, is_in_isr, log_end, now);
+            follower.record_fetch(fetch, log_end, now);
         }
     }
 
@@ -215,7 +253,7 @@ impl Followers {
         };
         if let Some(follower) = self.states.get_mut(&id).filter(is_caught_up) {
             follower.caught_up_at = follower.caught_up_at.max(Some(at));
-            follower.target = (at.max(follower.target.0), log_end);
+            follower.last_fetch = (at.max(follower.last_fetch.0), log_end);
         }
     }
 

@@ -301,8 +301,13 @@ impl Partition {
         if self.check_follower(fetch).is_err() {
             return;
         }
+        let (ends, min_isr) = (
+            (self.high_watermark, self.log_end),
+            self.effective_min_isr(),
+        );
         if let Some(followers) = &mut self.followers {
-            followers.record_fetch(&self.assignment, fetch, self.log_end, now);
+            followers.record_backlog(&self.assignment, fetch, ends, min_isr, now);
+            followers.record_fetch(fetch, self.log_end, now);
             self.advance(effects);
             self.maybe_change_isr(effects);
         }

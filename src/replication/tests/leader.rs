@@ -19,8 +19,12 @@ fn assignment(partition_epoch: i32, isr: &[i32]) -> Assignment {
 
 /// Returns a leader with ten records, at time zero.
 fn leader(isr: &[i32]) -> Partition {
+    leader_with_minimum(isr, 1)
+}
+
+fn leader_with_minimum(isr: &[i32], min_insync_replicas: usize) -> Partition {
     let config = PartitionConfig {
-        min_insync_replicas: 1,
+        min_insync_replicas,
         replica_lag_time_max: Duration::from_secs(30),
     };
     let ends = (Offset(0), Offset(0));
@@ -107,22 +111,51 @@ fn a_caught_up_follower_of_an_idle_partition_never_lags() {
     }
 }
 
-/// Appends a record every second, which follower 2 fetches after `delay_seconds`. Returns the first
-/// ISR change of five minutes.
-fn replicate_with_delay(leader: &mut Partition, delay_seconds: i64) -> Option<IsrChange> {
+/// Appends ten records every second, which followers 2 and 3 fetch after these numbers of seconds.
+/// Returns the first ISR change of five minutes.
+fn replicate_with_delays(mut leader: Partition, delays: [i64; 2]) -> Option<IsrChange> {
     (1..300).find_map(|second: i64| {
-        let (end, now) = (10 + second, second.unsigned_abs() * SECOND);
-        leader.handle_appended(Offset(end - 1), Offset(end), false, None, &mut Vec::new());
-        fetched(leader, 2, (end - delay_seconds).max(10), now).or_else(|| timeout(leader, now))
+        let (end, now) = (10 + 10 * second, second.unsigned_abs() * SECOND);
+        leader.handle_appended(Offset(end - 10), Offset(end), false, None, &mut Vec::new());
+        let [two, three] = delays.map(|delay| (end - 10 * delay).max(10));
+        fetched(&mut leader, 2, two, now)
+            .or_else(|| fetched(&mut leader, 3, three, now))
+            .or_else(|| timeout(&mut leader, now))
     })
 }
 
 #[test]
-fn a_follower_that_is_always_several_fetches_behind_leaves_only_if_its_delay_is_long() {
-    assert_eq!(replicate_with_delay(&mut leader(&[1, 2]), 3), None);
-    assert_eq!(replicate_with_delay(&mut leader(&[1, 2]), 15), None);
-    let left = change(1, &[(1, -1)]);
-    assert_eq!(replicate_with_delay(&mut leader(&[1, 2]), 16), left);
+fn followers_with_a_lasting_backlog_stay_unless_their_delay_exceeds_the_limit() {
+    let replicate = |delays| replicate_with_delays(leader(&[1, 2, 3]), delays);
+    assert_eq!(replicate([3, 3]), None);
+    assert_eq!(replicate([3, 25]), None);
+    assert_eq!(replicate([5, 31]), change(1, &[(1, -1), (2, 42)]));
+}
+
+#[test]
+fn an_outpaced_follower_leaves_unless_the_minimum_needs_it() {
+    let left = change(1, &[(1, -1), (2, 42)]);
+    for (min_isr, expected) in [(1, left.clone()), (2, left), (3, None)] {
+        let leader = leader_with_minimum(&[1, 2, 3], min_isr);
+        assert_eq!(replicate_with_delays(leader, [0, 5]), expected);
+    }
+    for (min_isr, expected) in [(1, change(1, &[(1, -1)])), (2, None)] {
+        let leader = leader_with_minimum(&[1, 2], min_isr);
+        assert_eq!(replicate_with_delays(leader, [5, 300]), expected);
+    }
+}
+
+#[test]
+fn a_follower_with_a_backlog_joins_when_it_advances_beyond_the_high_watermark() {
+    // The high watermark stays at zero, because the ISR is below the minimum.
+    let mut leader = leader_with_minimum(&[1], 2);
+    assert_eq!(fetched(&mut leader, 2, 3, SECOND), None);
+    assert_eq!(fetched(&mut leader, 2, 3, 2 * SECOND), None, "it is stuck");
+    let joined = change(1, &[(1, -1), (2, 42)]);
+    assert_eq!(fetched(&mut leader, 2, 4, 3 * SECOND), joined);
+    leader.handle_assignment(assignment(2, &[1, 2]), Moment(3 * SECOND), &mut Vec::new());
+    assert_eq!(leader.high_watermark(), Offset(4));
+    assert_eq!(timeout(&mut leader, 33 * SECOND), None);
 }
 
 #[test]
