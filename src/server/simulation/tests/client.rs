@@ -116,6 +116,11 @@ impl Client {
         self.invalidate_on_error(&Target::Partition(topic, partition), error);
     }
 
+    /// Treats metadata that still lists this topic as stale.
+    pub(super) fn note_deleted(&self, topic: Topic) {
+        self.0.note_deleted(topic.id);
+    }
+
     /// Requests a producer id for an idempotent producer.
     pub(super) async fn new_producer(&self) -> Result<ProducerId, CallError> {
         let request = message!(InitProducerIdRequest {

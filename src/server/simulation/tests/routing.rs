@@ -4,7 +4,7 @@
 //! Invariant: a failed request invalidates the cache entry that it used.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +34,8 @@ pub(super) struct Router {
     leaders: RefCell<BTreeMap<Target, (usize, i32)>>,
     /// The highest leader epoch seen for each partition. Metadata with a lower one is stale.
     epochs: RefCell<BTreeMap<(TopicId, i32), i32>>,
+    /// The topics that the client has deleted. Metadata that lists one is stale too.
+    deleted: RefCell<BTreeSet<TopicId>>,
     /// The broker for the next lookup: one of the first three, which never leave the cluster.
     current: Cell<usize>,
 }
@@ -59,6 +61,7 @@ impl Router {
             connections: hosts.iter().map(connect).collect(),
             leaders: RefCell::default(),
             epochs: RefCell::default(),
+            deleted: RefCell::default(),
             current: Cell::new(0),
         }
     }
@@ -95,6 +98,12 @@ impl Router {
     /// Removes the cached leader of `target`, so that the next request looks it up again.
     pub(super) fn invalidate(&self, target: &Target) {
         self.leaders.borrow_mut().remove(target);
+    }
+
+    /// Ignores this topic's leaders from now on. They may be followers of a new topic of the same
+    /// name, and would serve its fetches with an outdated high watermark.
+    pub(super) fn note_deleted(&self, topic: TopicId) {
+        self.deleted.borrow_mut().insert(topic);
     }
 
     fn rotate(&self) {
@@ -154,11 +163,10 @@ impl Router {
         else {
             return Ok((-1, -1));
         };
+        let id = model_uuid(topic.topic_id);
         let mut epochs = self.epochs.borrow_mut();
-        let newest = epochs
-            .entry((model_uuid(topic.topic_id), partition))
-            .or_insert(found.leader_epoch);
-        if found.leader_epoch < *newest {
+        let newest = epochs.entry((id, partition)).or_insert(found.leader_epoch);
+        if found.leader_epoch < *newest || self.deleted.borrow().contains(&id) {
             return Ok((-1, -1));
         }
         *newest = found.leader_epoch;

@@ -62,6 +62,7 @@ pub(super) async fn churn_topic(trial: &Trial, name: &'static str) {
             trial.now()
         );
         delete(trial, &client, topic).await;
+        client.note_deleted(topic);
     }
 }
 
