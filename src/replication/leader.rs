@@ -19,7 +19,7 @@ const ISR_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 const REPEATS_MAX: u8 = 3;
 
 /// A replica is far ahead of a follower if the follower lacks this many times as many records.
-const FAR_AHEAD_FACTOR: i64 = 10;
+const FAR_AHEAD_FACTOR: i64 = 100;
 
 /// The leader's view of one follower.
 #[derive(Debug, Clone, Copy)]

@@ -128,7 +128,7 @@ fn replicate_with_delays(mut leader: Partition, delays: [i64; 2]) -> Option<IsrC
 fn followers_with_a_lasting_backlog_stay_unless_their_delay_exceeds_the_limit() {
     let replicate = |delays| replicate_with_delays(leader(&[1, 2, 3]), delays);
     assert_eq!(replicate([3, 3]), None);
-    assert_eq!(replicate([3, 25]), None);
+    assert_eq!(replicate([1, 25]), None);
     assert_eq!(replicate([5, 31]), change(1, &[(1, -1), (2, 42)]));
 }
 
