@@ -30,7 +30,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .cluster_wide()
         .doc("The rate at which each broker copies new replicas in a rebalance that `milena.balance.enable` starts, in bytes per second; 0 for no limit. It must exceed the rate at which the moving partitions are written."),
     long("replica.lag.time.max.ms", "30000")
-        .doc("How long a follower may go without catching up with the leader before it is removed from the ISR, in milliseconds. A slow follower can delay `acks=all` requests for this long.")
+        .doc("How long a follower may go without catching up with the leader before it is removed from the ISR, in milliseconds. A slow follower can delay `acks=all` requests for up to twice this time.")
         .deviates(SEVERAL_NODES),
     int("replica.socket.timeout.ms", "30000")
         .doc("How long a follower waits for a response from the leader, in milliseconds. Keep it above `replica.fetch.wait.max.ms`.")
