@@ -128,7 +128,7 @@ pub async fn send_isr_changes(
     }
 }
 
-/// Logs each follower that a change removes from the ISR.
+/// Logs each follower that a requested change would remove from the ISR.
 fn log_removals(
     broker: BrokerId,
     change: &IsrChange,
@@ -145,7 +145,7 @@ fn log_removals(
     }
     for follower in partition.isr.iter().filter(|id| !stays(id)) {
         warnings.warn(format_args!(
-            "removing broker {follower} from the ISR of {}-{}: it has not caught up within replica.lag.time.max.ms",
+            "requesting the removal of broker {follower} from the ISR of {}-{}: it has not caught up within replica.lag.time.max.ms",
             topic.name, change.partition
         ));
     }

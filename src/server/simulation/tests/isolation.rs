@@ -144,7 +144,7 @@ fn a_leader_logs_the_follower_that_it_removes_from_the_isr() {
         assert_eq!(error, ErrorCode::None);
         scenario.pass_seconds(40).await;
         let lines = warnings::containing("from the ISR of letters");
-        let expected = format!("removing broker 2 from the ISR of letters-{partition}:");
+        let expected = format!("removal of broker 2 from the ISR of letters-{partition}:");
         assert!(
             lines.len() == 1 && lines[0].contains(&expected),
             "{lines:?}"
