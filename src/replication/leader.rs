@@ -18,8 +18,8 @@ const ISR_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// How often a follower may refetch the same batches before they are suspected to be corrupt.
 const REPEATS_MAX: u8 = 3;
 
-/// A replica is far ahead of a follower if the follower lacks this many times as many records.
-const FAR_AHEAD_FACTOR: i64 = 100;
+/// A replica outpaces a follower if the follower lacks this many times as many records.
+const OUTPACING_FACTOR: i64 = 100;
 
 /// The leader's view of one follower.
 #[derive(Debug, Clone, Copy)]
@@ -203,7 +203,10 @@ impl Followers {
         now: Moment,
     ) {
         let is_member = assignment.isr.contains(&fetch.follower);
-        let keeps_pace = is_member && !self.is_outpaced(assignment, fetch.offset, log_end, min_isr);
+        let is_behind = |follower: &Follower| fetch.offset < follower.last_fetch.1;
+        let may_copy_backlog = is_member
+            && self.states.get(&fetch.follower).is_some_and(is_behind)
+            && !self.is_outpaced(assignment, fetch.offset, log_end, min_isr);
         let Some(follower) = self.states.get_mut(&fetch.follower) else {
             return;
         };
@@ -217,13 +220,13 @@ impl Followers {
             follower.caught_up_at = Some(now);
             follower.backlog_end = None;
         }
-        if keeps_pace && fetch.offset < follower.last_fetch.1 {
+        if may_copy_backlog {
             follower.backlog_end.get_or_insert(log_end);
         }
     }
 
-    /// Whether the replicas that are far ahead of `offset` could continue alone: they are at least
-    /// `min_isr`, and half of the ISR.
+    /// Whether the replicas that outpace a follower at `offset` could continue alone: they are at
+    /// least `min_isr`, and half of the ISR.
     fn is_outpaced(
         &self,
         assignment: &Assignment,
@@ -234,8 +237,8 @@ impl Followers {
         let lacking = |end: Offset| log_end.0.saturating_sub(end.0);
         let followers = assignment.isr.iter().filter_map(|id| self.states.get(id));
         let ends = followers.map(|follower| follower.log_end).chain([log_end]);
-        let far_ahead = ends.filter(|end| lacking(*end) <= lacking(offset) / FAR_AHEAD_FACTOR);
-        far_ahead.count() >= min_isr.max(assignment.isr.len().div_ceil(2))
+        let outpacing = ends.filter(|end| lacking(*end) <= lacking(offset) / OUTPACING_FACTOR);
+        outpacing.count() >= min_isr.max(assignment.isr.len().div_ceil(2))
     }
 
     /// Records a follower's progress from its fetch request.

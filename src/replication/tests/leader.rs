@@ -133,6 +133,21 @@ fn followers_with_a_lasting_backlog_stay_unless_their_delay_exceeds_the_limit() 
 }
 
 #[test]
+fn followers_that_keep_advancing_leave_once_a_backlog_takes_too_long() {
+    let mut leader = leader_with_minimum(&[1, 2, 3], 2);
+    // They copy half of what is appended, so each backlog takes twice as long as the previous one.
+    let removal = (1..300).find_map(|second: i64| {
+        let (end, now) = (10 + 10 * second, second.unsigned_abs() * SECOND);
+        leader.handle_appended(Offset(end - 10), Offset(end), false, None, &mut Vec::new());
+        let change = fetched(&mut leader, 2, 10 + 5 * second, now)
+            .or_else(|| fetched(&mut leader, 3, 10 + 5 * second, now))?;
+        Some((second, change.isr))
+    });
+    // The backlogs end after 6, 12, 24 and 48 s, and the next one would take 48 s.
+    assert_eq!(removal, Some((48 + 31, vec![(BrokerId(1), -1)])));
+}
+
+#[test]
 fn an_outpaced_follower_leaves_unless_the_minimum_needs_it() {
     let left = change(1, &[(1, -1), (2, 42)]);
     for (min_isr, expected) in [(1, left.clone()), (2, left), (3, None)] {
