@@ -12,6 +12,7 @@ pub mod delayed_fetch;
 mod delayed_fetches;
 pub(crate) mod epoch_skip;
 mod follower;
+pub mod handover;
 pub mod host;
 pub mod isr_changes;
 mod leader_epochs;

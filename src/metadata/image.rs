@@ -53,6 +53,11 @@ impl PartitionImage {
         self.special.as_deref().unwrap_or(&NO_SPECIAL_REPLICAS)
     }
 
+    /// Returns the candidates of a clean election: the ISR and the eligible leader replicas.
+    pub fn electable(&self) -> impl Iterator<Item = BrokerId> {
+        self.isr.iter().chain(&self.special().eligible).copied()
+    }
+
     /// Returns the state of the remote tier, if one was ever committed.
     pub fn remote(&self) -> Option<&RemoteLog> {
         self.remote.as_deref()

@@ -301,6 +301,11 @@ impl Followers {
             .all(|id| self.states.get(id).is_some_and(|it| it.log_end >= end))
     }
 
+    /// Whether `id` is a follower that has not stored all records before `end`.
+    pub(super) fn is_behind(&self, id: BrokerId, end: Offset) -> bool {
+        self.states.get(&id).is_some_and(|it| it.log_end < end)
+    }
+
     /// Returns the lowest log start offset among the live followers.
     pub(super) fn log_start(&self) -> Offset {
         self.states

@@ -33,6 +33,10 @@ pub struct Partition {
     followers: Option<Followers>,
     /// On a leader: the first epoch of its uninterrupted leadership.
     leads_since: LeaderEpoch,
+    /// On a leader: the end of its latest write with `acks=1`.
+    acknowledged_end: Offset,
+    /// Whether the broker has begun a clean shutdown.
+    is_stopping: bool,
     /// On a follower: the offsets that the leader last reported.
     leader_offsets: LeaderOffsets,
     /// The partition epoch in which this replica requested to leave the ISR.
@@ -66,6 +70,8 @@ impl Partition {
             transactions: Transactions::default(),
             followers,
             leader_offsets: LeaderOffsets::default(),
+            acknowledged_end: Offset::ZERO,
+            is_stopping: false,
             leave_requested_in: None,
             purgatory: Purgatory::default(),
         };
@@ -134,7 +140,7 @@ impl Partition {
             .map_err(|_| AppendRefusal::NotLeader)?;
         let in_sync = self.assignment.isr.len();
         let required = self.effective_min_isr();
-        if acks == Acks::All && in_sync < required {
+        if self.effective_acks(acks) == Acks::All && in_sync < required {
             return Err(AppendRefusal::NotEnoughReplicas { in_sync, required });
         }
         Ok(self.assignment.leader_epoch)
@@ -172,6 +178,14 @@ impl Partition {
             // The delayed writes of that epoch got the same response when it ended.
             return effects.push(Effect::Respond(ticket, WriteOutcome::LeaderChanged));
         }
+        if acks == Acks::Leader && self.is_stopping && self.is_below_min_isr() {
+            // The write was admitted before the shutdown, which it would delay until its timeout.
+            return effects.push(Effect::Respond(ticket, WriteOutcome::TooFewReplicas));
+        }
+        let acks = self.effective_acks(acks);
+        if acks == Acks::Leader {
+            self.acknowledged_end = self.acknowledged_end.max(end);
+        }
         let (need, reached) = match acks {
             Acks::None | Acks::Leader => (Need::Stored(end), self.stored_end_offset()),
             Acks::All => (Need::Committed(end), self.high_watermark),
@@ -183,6 +197,25 @@ impl Partition {
         } else {
             self.purgatory.push(need, ticket, deadline);
         }
+    }
+
+    /// Treats `acks=1` as `acks=all` from now on, because another broker is about to lead.
+    pub fn handle_stopping(&mut self) {
+        self.is_stopping = true;
+    }
+
+    fn effective_acks(&self, acks: Acks) -> Acks {
+        match acks {
+            Acks::Leader if self.is_stopping => Acks::All,
+            other => other,
+        }
+    }
+
+    /// Whether `follower` lacks uncommitted records that this leader has acknowledged.
+    pub fn lacks_acknowledged(&self, follower: BrokerId) -> bool {
+        let end = self.acknowledged_end;
+        let is_behind = |followers: &Followers| followers.is_behind(follower, end);
+        self.high_watermark < end && self.followers.as_ref().is_some_and(is_behind)
     }
 
     /// Whether a write that was accepted in `epoch` is certain to stay in the log. A coordinator's
@@ -465,6 +498,7 @@ impl Partition {
             // waiting.
             if !(led && leads) {
                 self.leads_since = self.assignment.leader_epoch;
+                self.acknowledged_end = Offset::ZERO;
                 let responses = self
                     .purgatory
                     .drain()

@@ -20,6 +20,7 @@ use self::gauges::HostGauges;
 use self::metadata::PendingPartition;
 use self::requests::{AwaitOpen, ToPartitions};
 use super::PartitionActor;
+use super::handover::{PrepareHandover, prepare_all};
 use super::leader_lease::LeaderLease;
 use super::messages::{GetView, PartitionKey, PartitionRequest, View};
 use super::opener::{HostedPartition, PartitionOpener};
@@ -32,7 +33,7 @@ use milena_metadata::Image;
 use milena_random::SplitMix64;
 use milena_storage::StorageError;
 use milena_tier::reader::TierReader;
-use milena_wire::model::{DirectoryId, LeaderEpoch};
+use milena_wire::model::{DirectoryId, LeaderEpoch, TopicPartition};
 
 /// Opens, updates and closes the partitions of one arbiter, and forwards requests to them.
 pub struct PartitionHost {
@@ -136,6 +137,19 @@ impl PartitionHost {
 
 impl Actor for PartitionHost {
     type Context = Context<Self>;
+}
+
+impl Handler<PrepareHandover> for PartitionHost {
+    type Result = ResponseFuture<Vec<TopicPartition>>;
+
+    fn handle(&mut self, _: PrepareHandover, _: &mut Context<Self>) -> Self::Result {
+        let mut partitions = Vec::from_iter(&self.partitions);
+        partitions.sort_unstable_by_key(|(key, _)| **key);
+        let actors = partitions
+            .iter()
+            .map(|(_, hosted)| hosted.partition.clone());
+        Box::pin(prepare_all(actors.collect()))
+    }
 }
 
 /// Flushes and closes all logs of this host for a clean shutdown. Logs that are being opened are

@@ -120,8 +120,9 @@ impl LeaderLease {
 
     /// Returns the other replicas that the controller could elect.
     fn successors<'a>(&'a self, partition: &'a PartitionImage) -> impl Iterator<Item = BrokerId> {
-        let electable = partition.isr.iter().chain(&partition.special().eligible);
-        electable.copied().filter(|replica| *replica != self.broker)
+        partition
+            .electable()
+            .filter(|replica| *replica != self.broker)
     }
 
     /// Whether the metadata names this broker as the leader of a partition that another broker may

@@ -353,3 +353,53 @@ fn eligible_leaders_keep_the_isr_below_the_minimum() {
     };
     assert_eq!([minimum(2, 0), minimum(2, 1), minimum(0, 1)], [2, 3, 2]);
 }
+
+/// Appends one record with `acks=1`, and returns the outcome unless the write is delayed.
+fn write_with_acks_1(leader: &mut Partition) -> Option<WriteOutcome> {
+    let start = leader.log_end_offset();
+    let caller = WaitingWrite {
+        ticket: Ticket(start.0.unsigned_abs()),
+        acks: Acks::Leader,
+        deadline: Moment(30 * SECOND),
+        epoch: leader.leader_epoch(),
+    };
+    let mut effects = Vec::new();
+    leader.handle_appended(
+        start,
+        Offset(start.0 + 1),
+        false,
+        Some(caller),
+        &mut effects,
+    );
+    effects.into_iter().find_map(|effect| match effect {
+        Effect::Respond(_, outcome) => Some(outcome),
+        _ => None,
+    })
+}
+
+#[test]
+fn a_stopping_leader_acknowledges_only_replicated_writes() {
+    let mut leader = leader(&[1, 2]);
+    assert!(!leader.lacks_acknowledged(BrokerId(2)));
+    assert_eq!(write_with_acks_1(&mut leader), Some(WriteOutcome::Done));
+    leader.handle_stopping();
+    assert_eq!(write_with_acks_1(&mut leader), None);
+    assert!(leader.lacks_acknowledged(BrokerId(2)));
+    fetched(&mut leader, 2, 11, SECOND);
+    assert!(!leader.lacks_acknowledged(BrokerId(2)));
+    let mut effects = Vec::new();
+    leader.handle_follower_fetched(&fetch(2, 12), Moment(SECOND), &mut effects);
+    assert!(effects.contains(&Effect::Respond(Ticket(11), WriteOutcome::Done)));
+}
+
+#[test]
+fn a_stopping_leader_below_the_minimum_delays_no_write() {
+    let mut leader = leader_with_minimum(&[1], 2);
+    assert!(leader.handle_append(Acks::Leader, None).is_ok());
+    leader.handle_stopping();
+    assert_eq!(
+        write_with_acks_1(&mut leader),
+        Some(WriteOutcome::TooFewReplicas)
+    );
+    assert!(leader.handle_append(Acks::Leader, None).is_err());
+}

@@ -34,6 +34,7 @@ use milena_actors::groups::router::GroupRouter;
 use milena_actors::log::device::Device;
 use milena_actors::log_dir::reporter::Registered;
 use milena_actors::mover::{Resume, StopMoves, UnfinishedCopy};
+use milena_actors::partition::handover::wait_for_followers;
 use milena_actors::partition::host::{CloseAll, PartitionRouter};
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::clock::Clock;
@@ -332,6 +333,9 @@ impl Running {
             self.shutdown.begin();
         }
         if let Some(heartbeats) = &self.quorum.heartbeats {
+            if ending == Ending::Stop {
+                wait_for_followers(&self.router, self.shutdown_timeout).await;
+            }
             heartbeats.leave().await;
         }
         probe::reach(Point::BrokerStopping);

@@ -18,6 +18,7 @@ mod failover;
 mod faults;
 mod follower_reads;
 mod group_workload;
+mod handover;
 #[path = "../../../tests/it/history/mod.rs"]
 mod history;
 mod isolation;

@@ -120,7 +120,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates(MILENA_SPECIFIC),
     int("milena.shutdown.timeout.ms", "30000")
         .at_least(1)
-        .doc("How long a shutdown waits for in-flight requests before it closes their connections, in milliseconds.")
+        .doc("How long a shutdown waits for in-flight requests before it closes their connections, in milliseconds. Before that, a leader waits up to this time for its followers to copy the records that were written with `acks=1`.")
         .deviates(MILENA_SPECIFIC),
     string("milena.http.listener", "127.0.0.1:9404")
         .doc("The `host:port` of the HTTP endpoint for metrics (`/metrics`), health checks (`/health/live`, `/health/ready`) and Burrow's lag routes (`/v3/kafka`); empty disables it. The endpoint has no authentication. By default its port is that of the first listener plus 312. If the port cannot be bound, the broker logs that, keeps running and retries. An embedded broker opens the endpoint only if this key is set.")

@@ -111,6 +111,11 @@ impl Scenario {
         }
     }
 
+    /// Takes the handle of the broker with the highest id, so that the caller can stop it.
+    pub(super) fn take_last_broker(&mut self) -> BrokerHandle {
+        self.brokers.pop().unwrap()
+    }
+
     pub(super) fn node(&mut self, id: i32) -> &mut Node {
         &mut self.nodes[usize::try_from(id - 1).unwrap()]
     }

@@ -1,0 +1,93 @@
+//! Lets followers copy the records that were acknowledged with `acks=1`, before a stopping broker
+//! hands over its leaderships.
+//!
+//! From the first check on, each partition treats `acks=1` as `acks=all`, so no further records are
+//! at risk. Invariant: the wait ends at a deadline, or when the broker has lost the controller.
+
+use std::time::Duration;
+
+use actix::prelude::*;
+use tokio::time::{Instant, sleep};
+
+use super::PartitionActor;
+use super::host::PartitionRouter;
+use super::lookup::find;
+use milena_wire::model::TopicPartition;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Prepares the recipient's partitions for a clean shutdown. Returns those in which a possible next
+/// leader lacks acknowledged records.
+#[derive(Message)]
+#[rtype(result = "Vec<TopicPartition>")]
+pub(super) struct PrepareHandover;
+
+impl Handler<PrepareHandover> for PartitionActor {
+    type Result = Vec<TopicPartition>;
+
+    fn handle(&mut self, _: PrepareHandover, _: &mut Context<Self>) -> Self::Result {
+        self.partition.handle_stopping();
+        let image = self.latest_image.load();
+        let is_at_risk = find(&image, &self.key).is_some_and(|(_, partition)| {
+            partition
+                .electable()
+                .filter(|id| image.brokers.get(id).is_some_and(|it| !it.fenced))
+                .any(|id| self.partition.lacks_acknowledged(id))
+        });
+        Vec::from_iter(is_at_risk.then(|| self.name.clone()))
+    }
+}
+
+/// Sends [`PrepareHandover`] to all `actors` at once, and joins their results.
+pub(super) async fn prepare_all<A>(actors: Vec<Addr<A>>) -> Vec<TopicPartition>
+where
+    A: Actor<Context = Context<A>> + Handler<PrepareHandover>,
+{
+    let replies = actors.iter().map(|actor| actor.send(PrepareHandover));
+    let mut at_risk = Vec::new();
+    for reply in Vec::from_iter(replies) {
+        // An actor that has stopped serves no followers.
+        at_risk.extend(reply.await.unwrap_or_default());
+    }
+    at_risk
+}
+
+/// Waits, for at most `limit`, until other brokers can lead without losing an acknowledged record.
+pub async fn wait_for_followers(router: &PartitionRouter, limit: Duration) {
+    let mut at_risk = Vec::new();
+    let replicated = async {
+        at_risk = prepare_all(router.hosts().to_vec()).await;
+        if !at_risk.is_empty() {
+            log::info!(
+                "waiting up to {} ms for followers to copy records that were written with acks=1",
+                limit.as_millis()
+            );
+        }
+        while !at_risk.is_empty() {
+            sleep(POLL_INTERVAL).await;
+            at_risk = prepare_all(router.hosts().to_vec()).await;
+        }
+    };
+    let deadline = Instant::now() + limit;
+    let cause = async {
+        loop {
+            sleep(POLL_INTERVAL).await;
+            if router.lease().is_expired() {
+                return "no controller responds";
+            } else if Instant::now() >= deadline {
+                return "milena.shutdown.timeout.ms has passed";
+            }
+        }
+    };
+    let cause = tokio::select! {
+        biased;
+        () = replicated => return,
+        cause = cause => cause,
+    };
+    if let Some(first) = at_risk.first() {
+        log::warn!(
+            "stopping although followers lack records that were written with acks=1, because {cause}; a new leader will not serve them (partitions affected: {}, including {first})",
+            at_risk.len()
+        );
+    }
+}
