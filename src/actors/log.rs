@@ -6,7 +6,8 @@
 //! Flushes, retention, closing and deletion run on the disk threads.
 //!
 //! Invariant: the [`Log`] is either held by the actor, which then drains its queue by the end of
-//! the turn, or lent to exactly one disk job, which returns it.
+//! the turn, or lent to exactly one disk job, which returns it. After a truncation, it counts as
+//! lent until the checkpoint is written.
 
 pub mod compaction;
 pub mod device;
@@ -21,6 +22,7 @@ pub mod repair;
 pub mod requests;
 pub mod tiering;
 mod truncation;
+mod truncation_checkpoint;
 mod write_back;
 
 use std::collections::VecDeque;
@@ -36,11 +38,12 @@ use self::follower::{Step, StepResult};
 use self::gauges::PartitionGauges;
 use self::hanging_transactions::HangingTransaction;
 use self::messages::{
-    AppendToLog, Appended, ChangeRole, FromLog, MoveLogStart, Reconfigure, ReportTo,
+    AppendMarker, AppendToLog, Appended, ChangeRole, FromLog, MoveLogStart, Reconfigure, ReportTo,
     transactions_of,
 };
 use self::requests::{Append, AppendInfo, DescribedProducer, ListProducers, WriteError};
 use self::tiering::LocalRetention;
+use self::truncation_checkpoint::ends_with_truncation;
 use self::write_back::DirtyShare;
 use crate::runtime::clock::Clock;
 use crate::runtime::disk_threads::JobFailure;
@@ -62,6 +65,7 @@ pub(crate) enum Ownership {
 /// An operation that is queued for the log.
 enum Queued {
     Append(AppendToLog),
+    Marker(AppendMarker),
     Step(Step),
     Other(Box<dyn FnOnce(&mut Log) + Send>),
 }
@@ -104,7 +108,9 @@ pub struct LogActor {
     hanging: Arc<HangingTransaction>,
     /// The log was closed or deleted, and accepts no more writes.
     pub(crate) retired: bool,
-    /// After [`messages::CheckpointFailed`]: the device's count of checkpoints at that time.
+    /// The log, while its truncation is being checkpointed.
+    paused: Option<Box<Log>>,
+    /// If that has failed: the device's count of checkpoints at that time.
     stale_checkpoint: Option<u64>,
     watch: PanicWatch,
 }
@@ -142,6 +148,7 @@ impl LogActor {
             dirty: DirtyShare::default(),
             written_to: true,
             retired: false,
+            paused: None,
             stale_checkpoint: None,
             watch,
         }
@@ -175,7 +182,8 @@ impl LogActor {
         self.gathered_bytes = 0;
         while let (Ownership::Here(log), Some(first)) = (&mut self.ownership, self.queue.front()) {
             let now = self.clock.wall();
-            if let Queued::Append(first) = first
+            if let Queued::Append(first) | Queued::Marker(AppendMarker { marker: first, .. }) =
+                first
                 && (!self.device.keeps_up() || log.makes_files(&first.append.batch.header, now))
             {
                 return self.lend_to_disk_thread(ctx);
@@ -195,7 +203,7 @@ impl LogActor {
         self.lend_to_disk_thread(ctx);
     }
 
-    /// Lends the log to a disk thread, which runs all queued operations in order.
+    /// Lends the log to a disk thread, which runs the queued operations up to a truncation.
     fn lend_to_disk_thread(&mut self, ctx: &mut Context<Self>) {
         let Ownership::Here(mut log) =
             std::mem::replace(&mut self.ownership, Ownership::DiskThread)
@@ -213,15 +221,20 @@ impl LogActor {
                 log.flush_failed();
             }
             let mut done = Vec::new();
-            while !queue.is_empty() {
+            while !queue.is_empty() && !ends_with_truncation(&done) {
                 done.append(&mut step(&mut log, &mut queue, &gauges, now));
             }
-            (log, done)
+            (log, done, queue)
         };
         let threads = self.device.threads().clone();
         let job = async move { threads.run(job).await }.into_actor(self);
         ctx.spawn(job.map(|result, actor, ctx| match result {
-            Ok((log, done)) => actor.take_back(log, done, ctx),
+            Ok((log, done, rest)) => {
+                for queued in rest.into_iter().rev() {
+                    actor.queue.push_front(queued);
+                }
+                actor.take_back(log, done, ctx);
+            }
             Err(failure) => actor.handle_job_failure(failure, ctx),
         }));
     }
@@ -238,6 +251,10 @@ impl LogActor {
     }
 
     fn take_back(&mut self, log: Box<Log>, done: Vec<Done>, ctx: &mut Context<Self>) {
+        if ends_with_truncation(&done) {
+            self.paused = Some(log);
+            return self.report_results(done, ctx);
+        }
         self.ownership = Ownership::Here(log);
         self.report_results(done, ctx);
         self.resume(ctx);
@@ -438,6 +455,11 @@ fn step(
 ) -> Vec<Done> {
     let Some(Queued::Append(first)) = queue.front() else {
         return match queue.pop_front() {
+            Some(Queued::Marker(AppendMarker { marker, is_raised })) => {
+                let batch = &marker.append.batch;
+                let result = log.append_marker_as_leader(batch, is_raised, marker.epoch, now);
+                vec![Done::Written(written(log, marker, result, gauges))]
+            }
             Some(Queued::Step(step)) => vec![Done::StepResult(step(log))],
             Some(Queued::Other(action)) => {
                 action(log);
@@ -475,7 +497,7 @@ fn step(
         .drain(..results.len())
         .filter_map(|queued| match queued {
             Queued::Append(append) => Some(append),
-            Queued::Step(_) | Queued::Other(_) => None,
+            Queued::Marker(_) | Queued::Step(_) | Queued::Other(_) => None,
         })
         .zip(results)
         .map(|(append, result)| Done::Written(written(log, append, result, gauges)))

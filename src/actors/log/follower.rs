@@ -10,14 +10,14 @@ use actix::prelude::*;
 
 use super::lifecycle::unlink_later;
 use super::messages::{
-    CheckpointFailed, FollowerReply, FromLog, NotFollowed, ReadPosition, Replicate, Replicated,
-    Truncate, transactions_of,
+    FollowerReply, FromLog, NotFollowed, ReadPosition, Replicate, Replicated, Truncate,
+    transactions_of,
 };
-use super::{Done, LogActor, Ownership, Queued, Written, publish_gauges, truncation};
+use super::truncation_checkpoint::resuming;
+use super::{LogActor, Ownership, Queued, publish_gauges, truncation};
 use crate::runtime::gather::Slot;
 
 use milena_replication::{Leadership, Role, Transactions, Truncation};
-use milena_storage::checkpoint::RECOVERY_POINT_CHECKPOINT;
 use milena_storage::{AppendError, DeletedFiles, Log, StorageError};
 use milena_telemetry::topic_metrics::TopicCount;
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
@@ -28,7 +28,6 @@ pub(super) type Step = Box<dyn FnOnce(&mut Log) -> StepResult + Send>;
 
 /// The result of a [`Step`].
 pub(super) enum StepResult {
-    Written(Box<Written>),
     Led(LeaderEpoch, Offset),
     /// The log ends at this offset.
     Position(Offset, Slot<FollowerReply>),
@@ -86,7 +85,6 @@ impl LogActor {
             actix_rt::spawn(unlink_later(std::mem::take(deleted), device, delay));
         }
         match stepped {
-            StepResult::Written(written) => self.report_results(vec![Done::Written(*written)], ctx),
             StepResult::Led(epoch, end) => self.notify_partition(FromLog::Led { epoch, end }),
             StepResult::Position(end, slot) => {
                 self.notify_partition(FromLog::Position { end, slot })
@@ -135,6 +133,7 @@ impl LogActor {
                 slot,
             } => {
                 self.notify_partition(FromLog::Transactions(transactions));
+                let slot = resuming(ctx.address(), slot);
                 self.notify_partition(FromLog::Truncated { end, slot });
                 self.count_truncation(end, ctx);
             }
@@ -154,28 +153,6 @@ impl Handler<ReadPosition> for LogActor {
             Err(error) => StepResult::Failed(error, slot),
         };
         self.take_step(false, Box::new(step), ctx);
-    }
-}
-
-impl Handler<CheckpointFailed> for LogActor {
-    type Result = ();
-
-    fn handle(&mut self, _: CheckpointFailed, _: &mut Context<Self>) {
-        self.stale_checkpoint = Some(self.device.checkpoints());
-    }
-}
-
-impl LogActor {
-    /// Fails like a write to a full disk while the checkpoint predates a truncation. After a power
-    /// loss, recovery would otherwise trust batches that were never flushed.
-    pub(super) fn check_checkpoint(&mut self) -> Result<(), AppendError> {
-        self.stale_checkpoint
-            .take_if(|count| *count != self.device.checkpoints());
-        if self.stale_checkpoint.is_none() {
-            return Ok(());
-        }
-        let path = self.device.path().join(RECOVERY_POINT_CHECKPOINT);
-        Err(StorageError::OutOfSpace { path }.into())
     }
 }
 

@@ -154,12 +154,6 @@ pub struct Reconfigure(pub Arc<LogConfig>);
 #[rtype(result = "()")]
 pub struct ChangeRole(pub Leadership);
 
-/// Reports that the checkpoint still has the recovery point from before a truncation. The log
-/// rejects appends until its directory has written a checkpoint.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub struct CheckpointFailed;
-
 /// Registers the partition that receives the log's events.
 #[derive(Message)]
 #[rtype(result = "()")]

@@ -9,7 +9,7 @@ use actix::prelude::*;
 use super::PartitionActor;
 use super::messages::{FetchedBy, LogStartMoved};
 use crate::log::messages::{
-    CheckpointFailed, FollowerReply, MoveLogStart, ReadPosition, Replicate, Replicated, Truncate,
+    FollowerReply, MoveLogStart, ReadPosition, Replicate, Replicated, Truncate,
 };
 use crate::runtime::gather::Slot;
 use crate::runtime::probe::{self, Event, Point};
@@ -131,16 +131,7 @@ impl PartitionActor {
         }
         // Checkpoint the lowered recovery point first, or recovery would skip the records appended
         // next.
-        let log = self.log.clone();
-        let checkpointed = Slot::calling(move |reply: Option<FollowerReply>| {
-            if !matches!(reply, Some(Ok(_))) {
-                log.do_send(CheckpointFailed);
-            }
-            if let Some(reply) = reply {
-                slot.reply(reply);
-            }
-        });
-        self.reply_after_checkpoint(self.position(end), checkpointed);
+        self.reply_after_checkpoint(self.position(end), slot);
         self.apply_effects(ctx);
     }
 

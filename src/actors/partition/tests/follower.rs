@@ -293,6 +293,31 @@ async fn nothing_is_appended_until_a_truncation_is_checkpointed() {
 }
 
 #[actix::test]
+async fn a_write_that_is_queued_behind_a_truncation_waits_for_the_checkpoint() {
+    tokio::time::pause();
+    for space in [None, Some(0)] {
+        let disk = FaultyDisk::new(memory());
+        let mut fixture = follower(Arc::new(disk.clone()), &[("flush.messages", "1")]).await;
+        let _taken = replicate(&fixture, 1, sent(0, &["a", "b", "c"]), 0);
+        fixture.work_all().await;
+        fixture.dir.logs.write_checkpoints(false).unwrap();
+        let _cut = truncate(&fixture, 1, Truncation::To(Offset(1)));
+        let _elected = fixture.send_change(&[elect(NODE)]);
+        let written = fixture.append(1, batch("B", EPOCH));
+        let log_end = || fixture.dir.logs.list()[0].1.reader.log_end_offset();
+        while log_end() == Offset(3) {
+            assert!(fixture.work().await > 0);
+        }
+        disk.limit_space(space);
+        assert_eq!(fixture.work().await, 1, "only the checkpoint is written");
+        assert_eq!(log_end(), Offset(1));
+        disk.limit_space(None);
+        fixture.work_all().await;
+        assert_eq!(outcome(written).await.is_ok(), space.is_none());
+    }
+}
+
+#[actix::test]
 async fn a_follower_replies_when_the_flush_policy_is_met() {
     tokio::time::pause();
     let fixture = follower(memory(), &[("flush.messages", "1")]).await;
