@@ -103,7 +103,7 @@ pub fn open_directories(
     let (check, _) = OwnershipCheck::read_and_check(disk, configured, node)?;
     let (locks, mut unusable) = lock_all(disk, configured.metadata, check.owners)?;
     // Check again under the locks: another broker may have run in the meantime.
-    let (check, cluster) = OwnershipCheck::read_and_check(disk, configured, node)?;
+    let (mut check, cluster) = OwnershipCheck::read_and_check(disk, configured, node)?;
     check.warn_of_kafka_metadata();
     unusable.extend(check.unusable);
     if check.is_new_cluster {
@@ -113,6 +113,16 @@ pub fn open_directories(
         // Create this before formatting: a formatted directory without a quorum directory counts as
         // foreign.
         disk.create_dir_all(&configured.metadata.join(QUORUM_DIRECTORY))?;
+    }
+    if let Some(id) = removed_metadata_directory(disk, configured, &check.owners)?
+        && !check.known.removed.contains(&id)
+        && !check.known.gone.contains(&id)
+    {
+        // From here on, it is treated like any other directory that has left `log.dirs`.
+        check
+            .known
+            .by_path
+            .insert(configured.metadata.to_owned(), id);
     }
     let mut opener = Opener {
         disk,
@@ -142,6 +152,26 @@ pub fn open_directories(
         unusable: opener.unusable,
         metadata_lock: opener.locks.remove(configured.metadata),
     })
+}
+
+/// Returns the id of the metadata directory if it has partitions, but is not in `log.dirs`.
+fn removed_metadata_directory(
+    disk: &dyn Disk,
+    configured: ConfiguredDirectories<'_>,
+    owners: &[(PathBuf, Owner)],
+) -> Result<Option<DirectoryId>, StorageError> {
+    let Some((path, owner)) = owners
+        .first()
+        .filter(|(path, _)| !configured.log_dirs.contains(path))
+    else {
+        return Ok(None);
+    };
+    let partitions = log_dir::list(disk, path)?.partitions;
+    let has_logs = partitions
+        .iter()
+        .any(|(_, it)| it.role == DirectoryRole::Current);
+    let id = owner.properties.as_ref().and_then(|it| it.directory_id);
+    Ok(id.filter(|_| has_logs))
 }
 
 type Locks = BTreeMap<PathBuf, Arc<dyn DiskFile>>;
@@ -201,7 +231,7 @@ fn known_directories(
     if !known.removed.is_empty() || taken.len() < configured.log_dirs.len() {
         let was_absent = |dir: &&OpenedDirectory| {
             !dir.is_new
-                && dir.path != configured.metadata
+                && (dir.path != configured.metadata || before.removed.contains(&dir.id))
                 && !before.by_path.values().any(|id| *id == dir.id)
         };
         let returned = taken.iter().filter(was_absent).map(|dir| dir.id);

@@ -175,6 +175,22 @@ fn a_removed_directory_is_remembered_until_it_returns_or_is_marked_as_lost() {
 }
 
 #[test]
+fn a_metadata_directory_with_partitions_counts_as_removed_when_it_leaves_log_dirs() {
+    let disk = MemoryDisk::new();
+    let id = take_at(&disk, "/a,/b,/c").unwrap().taken[0].id;
+    assert!(take_at(&disk, "/b,/c@/a").unwrap().known.removed.is_empty());
+    put(&disk, &format!("/a/t-0/{SEGMENT}"), "records");
+    assert_eq!(take_at(&disk, "/b,/c@/a").unwrap().absent, [id]);
+    assert_eq!(
+        take_at(&disk, "/b,/c@/a").unwrap().known.removed,
+        [id].into()
+    );
+    assert_eq!(take_at(&disk, "/a,/b").unwrap().known.stale, [id].into());
+    put(&disk, "/a/milena-log-dirs", &format!("{id} gone\n"));
+    assert!(take_at(&disk, "/b,/c@/a").unwrap().absent.is_empty());
+}
+
+#[test]
 fn a_directory_counts_as_stale_until_no_other_is_missing() {
     let disk = MemoryDisk::new();
     let id = take_at(&disk, "/a,/b,/c").unwrap().taken[1].id;
