@@ -48,6 +48,8 @@ pub struct LogDirs {
     locations: Mutex<Locations>,
     /// Whether the broker has registered. Partitions that appear after that are new.
     is_started: AtomicBool,
+    /// Whether the latest attempt to mark directories as stale has failed.
+    are_marks_missing: AtomicBool,
     reporter: OnceLock<Recipient<ReplicasPlaced>>,
 }
 
@@ -147,6 +149,18 @@ pub(crate) enum OfflineReason {
         "their logs may be outdated copies, because the log directory {0} is missing; restore it, or add the line `{0} gone` to the file milena-log-dirs in the metadata directory to use the copies, and restart the broker"
     )]
     FoundOutside(DirectoryId),
+    /// A failed directory may have an earlier log of it, which would not be known to be outdated.
+    #[error(
+        "a failed log directory could not be marked as stale in the file milena-log-dirs; free space in the metadata directory"
+    )]
+    MarksMissing,
+}
+
+impl OfflineReason {
+    /// Whether it can end without a restart.
+    pub(crate) fn is_transient(self) -> bool {
+        self == OfflineReason::MarksMissing
+    }
 }
 
 /// The directories of replicas, to be reported to the controller.
@@ -177,6 +191,7 @@ impl LogDirs {
             known: KnownDirectories::default(),
             locations: Mutex::new(locations),
             is_started: AtomicBool::new(false),
+            are_marks_missing: AtomicBool::new(false),
             reporter: OnceLock::new(),
         }
     }
@@ -200,6 +215,16 @@ impl LogDirs {
     /// The directories that were opened at startup, including any that have failed since.
     pub fn all(&self) -> &[Arc<LogDir>] {
         &self.dirs
+    }
+
+    /// The directories whose logs may have been outdated at startup.
+    pub(super) fn stale(&self) -> &BTreeSet<DirectoryId> {
+        &self.known.stale
+    }
+
+    /// Records whether stale directories are not marked on disk. Returns the previous value.
+    pub(crate) fn set_marks_missing(&self, are_missing: bool) -> bool {
+        self.are_marks_missing.swap(are_missing, Ordering::AcqRel)
     }
 
     /// The directories that could not be opened at startup.
@@ -334,6 +359,10 @@ impl LogDirs {
                 };
             }
             return self.take_found(&mut locations, name, place);
+        }
+        let is_new_copy = expected == Ok(None) && !other_replicas.rely_on_local_replica();
+        if is_new_copy && self.are_marks_missing.load(Ordering::Acquire) {
+            return Err(OfflineReason::MarksMissing.into());
         }
         let index = expected?
             .or_else(|| self.emptiest(&mut locations, name, incoming_bytes))
@@ -608,13 +637,11 @@ impl LogDirs {
         locations.awaited.remove(name);
     }
 
-    /// Forgets an offline partition that is no longer assigned, unless a new partition has already
-    /// claimed its name.
-    pub(crate) fn forget_offline(&self, name: &TopicPartition) {
-        let place = self.locations().by_name.get(name).copied();
-        if place.is_some_and(|place| !place.is_taken) {
-            self.forget(name);
-        }
+    /// Claims the name of an offline partition, unless a new partition has already done so.
+    pub(super) fn take_offline(&self, name: &TopicPartition) -> Option<Location> {
+        let mut locations = self.locations();
+        let place = *locations.by_name.get(name).filter(|it| !it.is_taken)?;
+        self.take_found(&mut locations, name, place).ok()
     }
 
     /// Forgets a partition, frees its name and cancels its move.

@@ -195,7 +195,9 @@ impl LogLoader {
             }
             // No partition claimed it at startup, so it is left from a topic that was deleted while
             // this broker was down.
-            Err(StorageError::Corrupt { .. }) if !self.is_of_last_run() && !is_ours => None,
+            Err(StorageError::Corrupt { .. }) | Ok(None) if !self.is_of_last_run() && !is_ours => {
+                None
+            }
             Err(StorageError::Corrupt { detail, .. }) => {
                 return self.write_topic_id(path, &detail).map(|()| true);
             }

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use super::assignment::{LogDirs, ReplicasPlaced};
 use crate::control_plane::ControllerRequest;
 use crate::control_plane::MetadataChanged;
-use crate::log::device::{Device, DirectoryFailed, lock};
+use crate::log::device::{DirectoryFailed, lock};
 use crate::runtime::panic_watch::PanicWatch;
 use crate::runtime::probe::{self, Point};
 use milena_metadata::Image;
@@ -131,24 +131,39 @@ impl LogDirReporter {
             .collect()
     }
 
-    /// Marks a failed directory as stale, because its partitions may be replicated to another one
-    /// before it returns. The file is read again, as the operator may have edited it.
-    fn mark_stale(&self, device: &Device) {
-        let (id, disk) = (device.id(), Arc::clone(device.disk()));
+    /// Marks the failed directories as stale, because their partitions may be replicated to others
+    /// before they return. A failed write is retried.
+    fn mark_stale(&self, ctx: &mut Context<Self>) {
+        let Some(dir) = self.dirs.all().iter().find(|dir| !dir.device.is_offline()) else {
+            return;
+        };
+        let disk = Arc::clone(dir.device.disk());
         let metadata = self.failures.metadata.clone();
         let file = Arc::clone(&self.known_file);
+        let stale = self.dirs.stale() | &self.failed;
         let mark = move || {
             let _held = lock(&file);
-            let marked = KnownDirectories::read(disk.as_ref(), &metadata).and_then(|mut known| {
-                known.stale.insert(id);
-                known.write(disk.as_ref(), &metadata)
-            });
-            if let Err(error) = marked {
-                log::warn!("could not record that the log directory {id} has failed: {error}");
+            // The operator may have edited the file.
+            let mut known = KnownDirectories::read(disk.as_ref(), &metadata)?;
+            if known.stale.is_superset(&stale) {
+                return Ok(());
             }
+            known.stale.extend(stale);
+            known.write(disk.as_ref(), &metadata)
         };
-        let threads = device.threads().clone();
-        actix_rt::spawn(async move { threads.run(mark).await });
+        let threads = dir.device.threads().clone();
+        let marked = async move { threads.run(mark).await }.into_actor(self);
+        ctx.spawn(marked.map(|result, reporter, ctx| {
+            let is_retry = reporter
+                .dirs
+                .set_marks_missing(!matches!(result, Ok(Ok(()))));
+            if let Ok(Err(error)) = result {
+                if !is_retry {
+                    log::warn!("could not mark a log directory as stale, retrying: {error}");
+                }
+                ctx.run_later(RETRY, |reporter, ctx| reporter.mark_stale(ctx));
+            }
+        }));
     }
 
     /// Sends the next request, if there is something to report and none is in flight.
@@ -260,6 +275,13 @@ fn assignments(placed: &BTreeMap<PartitionKey, DirectoryId>) -> Assignments {
 
 impl Actor for LogDirReporter {
     type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        // The disk may have been too full for the marks of this start.
+        if !self.dirs.stale().is_empty() {
+            self.mark_stale(ctx);
+        }
+    }
 }
 
 /// Sets the controller to report to.
@@ -351,7 +373,7 @@ impl Handler<DirectoryFailed> for LogDirReporter {
                 let path = path.display();
                 (self.failures.end)(format!("the metadata directory {path} has failed"));
             } else {
-                self.mark_stale(&dir.device);
+                self.mark_stale(ctx);
             }
         }
         if dirs.iter().all(|dir| dir.device.is_offline()) {

@@ -1,15 +1,16 @@
 //! Cleans up partitions that were deleted or reassigned while this broker was down (Kafka's stray
-//! logs).
+//! logs), or while they were offline.
 //!
-//! Called once, after startup. Invariant: missing metadata never affects a directory. It is set
-//! aside only if the metadata assigns its partition to other brokers, and deleted only if a
-//! metadata record shows that its topic id was deleted.
+//! Invariant: missing metadata never affects a directory. It is set aside only if the metadata has
+//! taken its partition from this broker, and deleted only if a metadata record shows that its topic
+//! id was deleted.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::assignment::{LogDirs, partition_named};
 use crate::log::device::Device;
+use crate::runtime::disk_threads::DiskThreads;
 use milena_metadata::Image;
 use milena_storage::StorageError;
 use milena_storage::log_dir::{DirectoryRole, current_directory_name, rename_partition};
@@ -32,13 +33,8 @@ impl LogDirs {
             let dirs = Arc::clone(self);
             let unique = Uuid::from_random(random());
             let threads = dir.device.threads().clone();
-            threads.run_unwatched(move || {
-                let disk = dir.device.disk().as_ref();
-                let path = dir.device.path();
-                let old = current_directory_name(&name);
-                let role = DirectoryRole::Stray;
-                let renamed = rename_partition(disk, path, &old, &name, role, unique);
-                match renamed.and_then(|aside| disk.sync_dir(path).map(|()| aside)) {
+            run_in_background(threads, move || {
+                match set_aside(&dir.device, &name, unique) {
                     Ok(aside) => {
                         log::warn!(
                             "{name} is no longer assigned to this broker; its log was set aside as {aside}"
@@ -46,12 +42,43 @@ impl LogDirs {
                         dirs.forget(&name);
                     }
                     Err(error) => {
-                        log::warn!("{name} is no longer assigned to this broker, but its log could not be set aside: {error}");
+                        log::warn!(
+                            "{name} is no longer assigned to this broker, but its log could not be set aside: {error}"
+                        );
                         dirs.release(&name);
                     }
                 }
             });
         }
+    }
+
+    /// Forgets an offline partition that is no longer assigned. Its logs without a topic id are set
+    /// aside first, because a new topic of that name could not tell them from its own.
+    pub(crate) fn forget_offline(
+        self: &Arc<Self>,
+        name: TopicPartition,
+        random: &dyn Fn() -> [u8; 16],
+    ) {
+        let Some(location) = self.take_offline(&name) else {
+            return;
+        };
+        if location.dir.device.is_offline() {
+            return self.forget(&name);
+        }
+        let dirs = Arc::clone(self);
+        let unique = Uuid::from_random(random());
+        let threads = location.dir.device.threads().clone();
+        run_in_background(threads, move || {
+            let copies = location.duplicates.iter().chain([&location.dir]);
+            for dir in copies.filter(|dir| !dir.device.is_offline()) {
+                if let Err(error) = set_aside_if_unidentified(&dir.device, &name, unique) {
+                    log::warn!(
+                        "{name} is no longer assigned to this broker, but its log could not be set aside: {error}"
+                    );
+                }
+            }
+            dirs.forget(&name);
+        });
     }
 
     /// Deletes the remaining partitions of the `deleted` topics, one at a time, on disk threads.
@@ -79,6 +106,48 @@ impl LogDirs {
             );
         }
     }
+}
+
+/// Runs a job that holds a partition's name. It waits for a full queue, because a dropped job would
+/// never free the name.
+fn run_in_background(threads: DiskThreads, job: impl FnOnce() + Send + 'static) {
+    actix_rt::spawn(async move { threads.run(job).await });
+}
+
+/// Renames a partition's directory to `-stray`, and returns its new name. Blocks.
+fn set_aside(device: &Device, name: &TopicPartition, unique: Uuid) -> Result<String, StorageError> {
+    let disk = device.disk().as_ref();
+    let old = current_directory_name(name);
+    let aside = rename_partition(
+        disk,
+        device.path(),
+        &old,
+        name,
+        DirectoryRole::Stray,
+        unique,
+    )?;
+    disk.sync_dir(device.path())?;
+    Ok(aside)
+}
+
+/// Sets a partition's directory aside if it has no readable topic id. Blocks.
+fn set_aside_if_unidentified(
+    device: &Device,
+    name: &TopicPartition,
+    unique: Uuid,
+) -> Result<(), StorageError> {
+    let disk = device.disk().as_ref();
+    let path = device.path().join(current_directory_name(name));
+    if disk.look(&path)?.is_some_and(|found| found.is_directory)
+        && let Ok(None) | Err(StorageError::Corrupt { .. }) = read_partition_metadata(disk, &path)
+    {
+        let aside = set_aside(device, name, unique)?;
+        log::warn!(
+            "{} has no readable topic id; it was set aside as {aside}",
+            path.display()
+        );
+    }
+    Ok(())
 }
 
 /// Deletes a partition's directory if its topic id is in `deleted`, and returns whether it did.

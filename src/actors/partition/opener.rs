@@ -26,7 +26,7 @@ use crate::log::gauges::PartitionGauges;
 use crate::log::lifecycle::{Abandon, Close, Delete};
 use crate::log::messages::{FromLog, Reconfigure, ReportTo};
 use crate::log_dir::LogDir;
-use crate::log_dir::assignment::{LogDirs, NotLocated};
+use crate::log_dir::assignment::{LogDirs, NotLocated, OfflineReason};
 use crate::log_dir::loader::LogLoader;
 use crate::log_dir::open_logs::OpenLog;
 use crate::runtime::clock::Clock;
@@ -108,7 +108,7 @@ pub(super) enum NotOpened {
 pub(super) struct Openings {
     pub(super) jobs: Vec<OpeningJob>,
     /// The partitions whose directory is missing or has failed.
-    pub(super) offline: Vec<PartitionKey>,
+    pub(super) offline: Vec<(PartitionKey, OfflineReason)>,
     /// The partitions that must wait until an earlier one of the same name is deleted.
     pub(super) later: Vec<(PartitionKey, Finished)>,
 }
@@ -335,7 +335,7 @@ impl PartitionOpener {
                 }
                 Err(NotLocated::Offline(why)) => {
                     offline.add(key, &name, recorded, why);
-                    openings.offline.push(key);
+                    openings.offline.push((key, why));
                     continue;
                 }
             };

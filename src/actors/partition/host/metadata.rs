@@ -108,7 +108,7 @@ impl PartitionHost {
                 pending.change = PendingChange::Gone;
                 pending.awaited.push(unfinished.clone());
             } else {
-                self.opener.dirs.forget_offline(&name);
+                self.opener.dirs.forget_offline(name, &*self.opener.random);
                 self.gauges.remove_offline(&key);
             }
         }
@@ -217,7 +217,12 @@ impl PartitionHost {
             awaited: awaited.to_vec(),
         };
         let openings = self.opener.plan(keys, image);
-        self.gauges.add_offline(openings.offline);
+        for (key, why) in openings.offline {
+            self.gauges.add_offline([key]);
+            if why.is_transient() {
+                self.schedule_retry(key, ctx);
+            }
+        }
         for (key, free) in openings.later {
             self.pending.insert(key, pending());
             let free = free.wait().into_actor(self);
@@ -242,6 +247,12 @@ impl PartitionHost {
         }
     }
 
+    fn schedule_retry(&mut self, key: PartitionKey, ctx: &Context<Self>) {
+        if self.retries.insert(key) {
+            actix_rt::spawn(retry_later(ctx.address().downgrade(), key));
+        }
+    }
+
     fn open_if_wanted(
         &mut self,
         key: PartitionKey,
@@ -261,7 +272,7 @@ impl PartitionHost {
         if change == PendingChange::Gone {
             match hosted {
                 Ok(hosted) => self.delete(vec![hosted], awaited.clone(), ctx),
-                Err(_) => self.opener.dirs.forget_offline(&name),
+                Err(_) => self.opener.dirs.forget_offline(name, &*self.opener.random),
             }
             return self.open_if_wanted(key, &awaited, ctx);
         }
@@ -269,8 +280,8 @@ impl PartitionHost {
             Ok(hosted) => hosted,
             Err(NotOpened::Elsewhere) => return self.open_if_wanted(key, &awaited, ctx),
             Err(why) => {
-                if why == NotOpened::Transient && self.retries.insert(key) {
-                    actix_rt::spawn(retry_later(ctx.address().downgrade(), key));
+                if why == NotOpened::Transient {
+                    self.schedule_retry(key, ctx);
                 }
                 return self.gauges.add_offline([key]);
             }

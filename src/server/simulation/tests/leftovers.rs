@@ -260,3 +260,52 @@ fn a_log_without_a_topic_id_is_not_adopted_if_its_checkpoint_is_of_an_earlier_to
         cluster.assert_waits_for_log(&simulation, None).await;
     });
 }
+
+#[test]
+fn a_copy_without_a_topic_id_does_not_affect_a_recreated_topic() {
+    Simulation::run(1, async |simulation| {
+        let mut cluster = Stopped::prepare(&simulation, true).await;
+        cluster.restore_earlier_topic("/one/letters-0/0");
+        let node = &mut cluster.nodes[1];
+        let broker = restart(&simulation, node, None).await;
+        assert_eq!(letters(&broker).leader, BrokerId::NONE);
+        broker.delete_topic("letters").await.unwrap();
+        create(&connect(&simulation, "broker-1"), &[1]).await;
+        broker.partition("letters", 0).send("new").await.unwrap();
+        let broker = restart(&simulation, node, None).await;
+        let offsets = broker.partition("letters", 0).offsets().await.unwrap();
+        assert_eq!(offsets.end, Offset(1));
+    });
+}
+
+#[test]
+fn a_new_topic_does_not_adopt_a_directory_without_a_topic_id() {
+    Simulation::run(1, async |simulation| {
+        let mut cluster = Stopped::prepare(&simulation, true).await;
+        cluster.restore(&cluster.earlier_topic, "/one/letters-0/0", "/one/new-0/0");
+        let broker = restart(&simulation, &mut cluster.nodes[1], None).await;
+        create_named(&connect(&simulation, "broker-1"), "new", &[1]).await;
+        let offsets = broker.partition("new", 0).offsets().await.unwrap();
+        assert_eq!(offsets.end, Offset::ZERO);
+    });
+}
+
+#[test]
+fn a_directory_that_fails_on_a_full_disk_is_marked_as_stale_when_space_returns() {
+    Simulation::run(1, async |simulation| {
+        warnings::capture();
+        let (nodes, _handles) = start_without_follower(&simulation).await;
+        let is_marked = || {
+            nodes[1].files().iter().any(|(path, text)| {
+                path.ends_with("milena-log-dirs") && text.ends_with(b" stale\n")
+            })
+        };
+        nodes[1].limit_space(Some(0));
+        nodes[1].fail_directory("/one");
+        simulation.pass(SETTLE).await;
+        assert_eq!(warnings::containing("could not mark").len(), 1);
+        nodes[1].limit_space(None);
+        simulation.pass(SETTLE).await;
+        assert!(is_marked());
+    });
+}

@@ -437,3 +437,22 @@ fn an_only_replica_that_is_marked_as_lost_waits_while_a_directory_is_removed() {
         assert_eq!(located.is_ok(), removed.is_none());
     }
 }
+
+#[test]
+fn no_replica_is_added_while_a_failed_directory_is_not_marked_as_stale() {
+    let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+    let name = TopicPartition::new("t", 0);
+    let dirs = LogDirs::new(vec![other(&disk).0], BTreeMap::new());
+    for are_missing in [true, false] {
+        dirs.set_marks_missing(are_missing);
+        let located = dirs.locate(
+            &name,
+            topic_id(1),
+            Uuid::ZERO,
+            &[],
+            OtherReplicas::Complete,
+            0,
+        );
+        assert_eq!(located.is_err(), are_missing);
+    }
+}
