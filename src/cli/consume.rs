@@ -24,7 +24,7 @@ pub(super) use self::format::Formatter;
 use self::watchdog::{Interruption, Watchdog, partitions_of};
 use super::selection::{missing, select};
 use super::session::{self, Done, Failure, Session, SessionArguments};
-use super::signals::StopSignals;
+use super::signals::{StopSignals, unless_interrupted};
 use crate::client_properties::properties_of;
 use crate::registry::RegistryArguments;
 use milena_client::{ClientError, Consumer, TopicDescription};
@@ -245,7 +245,7 @@ pub(super) fn run(arguments: &ConsumeArguments) -> ExitCode {
             .map_or_else(Failure::is_stop, |is_open| *is_open)
             && !reader.is_printing.get()
         {
-            consumer.close().await?;
+            unless_interrupted(consumer.close()).await??;
         } else {
             drop(tokio::time::timeout(LEAVE_TIMEOUT, consumer.abandon()).await);
         }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::consume::{AUTO_CREATE, Formatter, FormatterArguments, find_topic, is_still_open};
 use super::session::{self, Done, Failure, Session, SessionArguments};
-use super::signals::StopSignals;
+use super::signals::{StopSignals, unless_interrupted};
 use super::warn;
 use milena_client::{AcknowledgeType, ClientError, ShareConsumer, ShareRecord};
 use milena_wire::model::ErrorCode;
@@ -70,7 +70,7 @@ pub(super) fn run(arguments: &ShareConsumeArguments) -> ExitCode {
             result = arguments.print_all(&consumer, &formatter, &mut count) => result,
         };
         // Closing acknowledges the printed records and releases the others.
-        let closed = consumer.close().await;
+        let closed = unless_interrupted(consumer.close()).await?;
         session.note(&format!("Processed a total of {count} messages"));
         result?;
         Ok(closed?)

@@ -1,11 +1,31 @@
 //! Listens for the signals that stop a long-running command.
 
+use std::time::Duration;
+
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::host;
+use super::session::Failure;
 
 /// The signal sent when a terminal closes, or by a service manager to request a reload.
 pub(super) const HANGUP: &str = "SIGHUP";
+
+/// How long further signals count as copies of the first, as when its process group gets one too.
+const REPEAT_DELAY: Duration = Duration::from_secs(1);
+
+/// Runs a consumer's last requests. If they are slow, a signal ends them.
+pub(super) async fn unless_interrupted<T>(closing: impl Future<Output = T>) -> Result<T, Failure> {
+    let interrupted = async {
+        tokio::time::sleep(REPEAT_DELAY).await;
+        let mut signals = StopSignals::listen().ok()?;
+        Some(signals.next().await)
+    };
+    tokio::select! {
+        biased;
+        closed = closing => Ok(closed),
+        Some((_, status)) = interrupted => Err(Failure::stopped(status)),
+    }
+}
 
 /// Listeners for SIGTERM, SIGINT and, unless it is ignored as under `nohup`, SIGHUP.
 pub(super) struct StopSignals {

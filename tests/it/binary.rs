@@ -81,7 +81,7 @@ pub(crate) fn run(mut command: Command) -> (Option<i32>, String) {
     (output.status.code(), errors)
 }
 
-fn signal(id: u32, signal: Signal) {
+pub(crate) fn signal(id: u32, signal: Signal) {
     let id = i32::try_from(id).ok().and_then(Pid::from_raw);
     kill_process(id.expect("an id"), signal).expect("send the signal");
 }

@@ -7,8 +7,9 @@ use std::process::{Child, Command, Output, Stdio};
 
 use milena::client::{Client, ProducerRecord};
 use milena::testing::TestBroker;
+use rustix::process::Signal;
 
-use crate::binary::wait_until;
+use crate::binary::{Server, signal, wait_until};
 use crate::commands::Cluster;
 use crate::workspace::{MILENA, Outcome, Workspace};
 
@@ -538,4 +539,32 @@ fn share_consume_acknowledges_what_it_prints_and_reports_a_refused_session() {
             !output.status.success() && error(&output).contains("group.share.max.share.sessions");
         is_refused.then_some(())
     });
+}
+
+#[test]
+fn a_second_signal_stops_a_consumer_whose_broker_does_not_respond() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path(), &["group.initial.rebalance.delay.ms=0"]);
+    let address = server.address("PLAINTEXT").to_string();
+    let variables = [("MILENA_BOOTSTRAP_SERVER", address.as_str())];
+    let mut producer = spawn(&variables, "produce letters");
+    producer.stdin.take().unwrap().write_all(b"a\n").unwrap();
+    assert!(producer.wait().unwrap().success());
+    let mut consumer = spawn(
+        &variables,
+        "consume letters --group readers --from-beginning",
+    );
+    consumer
+        .stdout
+        .as_mut()
+        .unwrap()
+        .read_exact(&mut [0; 2])
+        .unwrap();
+    server.signal(Signal::STOP);
+    let status = wait_until("the consumer to exit", || {
+        signal(consumer.id(), Signal::TERM);
+        consumer.try_wait().unwrap()
+    });
+    // A commit that runs into its timeout would end with an error instead.
+    assert_eq!(status.code(), Some(143));
 }
