@@ -38,6 +38,8 @@ struct Follower {
     caught_up_at: Option<Moment>,
     /// An earlier log end offset of the leader, which an ISR member needs several fetches to reach.
     backlog_end: Option<Offset>,
+    /// When it was last more than one fetch behind.
+    behind_at: Option<Moment>,
 }
 
 impl Follower {
@@ -52,6 +54,9 @@ impl Follower {
             _ => None,
         };
         self.caught_up_at = self.caught_up_at.max(caught_up);
+        if fetch.offset < end_before {
+            self.behind_at = Some(now);
+        }
         self.repeats = if self.log_end == fetch.offset && end_before > fetch.offset {
             self.repeats.saturating_add(1)
         } else {
@@ -170,6 +175,7 @@ impl Followers {
                 last_fetch: (now, log_end),
                 caught_up_at: in_sync.then_some(now),
                 backlog_end: None,
+                behind_at: None,
                 repeats: 0,
             });
             // After its removal from the ISR, a follower is not waited for until it has caught up
@@ -193,7 +199,8 @@ impl Followers {
     /// overload. Call it before [`record_fetch`](Followers::record_fetch).
     ///
     /// An ISR member counts as caught up whenever it has copied its backlog, unless other replicas
-    /// outpace it. Any other follower does when it advances beyond the committed records.
+    /// outpace it: they have kept up since it last caught up, or lack far fewer records. Any other
+    /// follower does when it advances beyond the committed records.
     pub(super) fn record_backlog(
         &mut self,
         assignment: &Assignment,
@@ -202,43 +209,48 @@ impl Followers {
         min_isr: usize,
         now: Moment,
     ) {
-        let is_member = assignment.isr.contains(&fetch.follower);
-        let is_behind = |follower: &Follower| fetch.offset < follower.last_fetch.1;
-        let may_copy_backlog = is_member
-            && self.states.get(&fetch.follower).is_some_and(is_behind)
-            && !self.is_outpaced(assignment, fetch.offset, log_end, min_isr);
-        let Some(follower) = self.states.get_mut(&fetch.follower) else {
+        let Some(mut follower) = self.states.get(&fetch.follower).copied() else {
             return;
         };
-        let target = if is_member {
-            follower.backlog_end
-        } else {
-            self.epoch_start.map(|start| start.max(high_watermark))
+        let has_reached =
+            |end| !follower.is_inactive && fetch.offset > follower.log_end && fetch.offset >= end;
+        let has_kept_up = |other: &Follower| {
+            other.log_end > fetch.offset && other.behind_at < follower.caught_up_at
         };
-        let has_advanced = !follower.is_inactive && fetch.offset > follower.log_end;
-        if has_advanced && target.is_some_and(|target| fetch.offset >= target) {
+        let is_member = assignment.isr.contains(&fetch.follower);
+        let has_caught_up = if is_member {
+            follower.backlog_end.is_some_and(has_reached)
+                && !self.could_continue(assignment, min_isr, has_kept_up)
+        } else {
+            self.epoch_start
+                .is_some_and(|start| has_reached(start.max(high_watermark)))
+        };
+        if has_caught_up {
             follower.caught_up_at = Some(now);
             follower.backlog_end = None;
         }
-        if may_copy_backlog {
+        let lacking = |end: Offset| log_end.0.saturating_sub(end.0);
+        let lacks_little =
+            |other: &Follower| lacking(other.log_end) <= lacking(fetch.offset) / OUTPACING_FACTOR;
+        if !is_member || fetch.offset >= follower.last_fetch.1 {
+            follower.backlog_end = None;
+        } else if !self.could_continue(assignment, min_isr, lacks_little) {
             follower.backlog_end.get_or_insert(log_end);
         }
+        self.states.insert(fetch.follower, follower);
     }
 
-    /// Whether the replicas that outpace a follower at `offset` could continue alone: they are at
-    /// least `min_isr`, and half of the ISR.
-    fn is_outpaced(
+    /// Whether the leader and the selected ISR members could continue alone: they are at least
+    /// `min_isr`, and half of the ISR.
+    fn could_continue(
         &self,
         assignment: &Assignment,
-        offset: Offset,
-        log_end: Offset,
         min_isr: usize,
+        is_selected: impl Fn(&Follower) -> bool,
     ) -> bool {
-        let lacking = |end: Offset| log_end.0.saturating_sub(end.0);
         let followers = assignment.isr.iter().filter_map(|id| self.states.get(id));
-        let ends = followers.map(|follower| follower.log_end).chain([log_end]);
-        let outpacing = ends.filter(|end| lacking(*end) <= lacking(offset) / OUTPACING_FACTOR);
-        outpacing.count() >= min_isr.max(assignment.isr.len().div_ceil(2))
+        let replicas = 1 + followers.filter(|it| is_selected(it)).count();
+        replicas >= min_isr.max(assignment.isr.len().div_ceil(2))
     }
 
     /// Records a follower's progress from its fetch request.

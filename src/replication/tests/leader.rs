@@ -128,7 +128,7 @@ fn replicate_with_delays(mut leader: Partition, delays: [i64; 2]) -> Option<IsrC
 fn followers_with_a_lasting_backlog_stay_unless_their_delay_exceeds_the_limit() {
     let replicate = |delays| replicate_with_delays(leader(&[1, 2, 3]), delays);
     assert_eq!(replicate([3, 3]), None);
-    assert_eq!(replicate([1, 25]), None);
+    assert_eq!(replicate([2, 25]), None);
     assert_eq!(replicate([5, 31]), change(1, &[(1, -1), (2, 42)]));
 }
 
@@ -151,8 +151,11 @@ fn followers_that_keep_advancing_leave_once_a_backlog_takes_too_long() {
 fn an_outpaced_follower_leaves_unless_the_minimum_needs_it() {
     let left = change(1, &[(1, -1), (2, 42)]);
     for (min_isr, expected) in [(1, left.clone()), (2, left), (3, None)] {
-        let leader = leader_with_minimum(&[1, 2, 3], min_isr);
-        assert_eq!(replicate_with_delays(leader, [0, 5]), expected);
+        // Follower 2 keeps up, also if it always has one fetch in flight.
+        for delays in [[0, 5], [1, 5]] {
+            let leader = leader_with_minimum(&[1, 2, 3], min_isr);
+            assert_eq!(replicate_with_delays(leader, delays), expected);
+        }
     }
     for (min_isr, expected) in [(1, change(1, &[(1, -1)])), (2, None)] {
         let leader = leader_with_minimum(&[1, 2], min_isr);
