@@ -16,30 +16,40 @@ use milena_wire::model::TopicPartition;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Prepares the recipient's partitions for a clean shutdown. Returns those in which a possible next
-/// leader lacks acknowledged records.
+/// A partition in which a possible next leader lacks acknowledged records.
+pub(super) struct AtRisk {
+    name: TopicPartition,
+    /// Whether such a replica is running, so that it can still copy them.
+    can_catch_up: bool,
+}
+
+/// Prepares the recipient's partitions for a clean shutdown.
 #[derive(Message)]
-#[rtype(result = "Vec<TopicPartition>")]
+#[rtype(result = "Vec<AtRisk>")]
 pub(super) struct PrepareHandover;
 
 impl Handler<PrepareHandover> for PartitionActor {
-    type Result = Vec<TopicPartition>;
+    type Result = Vec<AtRisk>;
 
     fn handle(&mut self, _: PrepareHandover, _: &mut Context<Self>) -> Self::Result {
         self.partition.handle_stopping();
         let image = self.latest_image.load();
-        let is_at_risk = find(&image, &self.key).is_some_and(|(_, partition)| {
+        let can_catch_up = find(&image, &self.key).and_then(|(_, partition)| {
             partition
                 .electable()
-                .filter(|id| image.brokers.get(id).is_some_and(|it| !it.fenced))
-                .any(|id| self.partition.lacks_acknowledged(id))
+                .filter(|id| self.partition.lacks_acknowledged(*id))
+                .map(|id| image.brokers.get(&id).is_some_and(|it| !it.fenced))
+                .max()
         });
-        Vec::from_iter(is_at_risk.then(|| self.name.clone()))
+        Vec::from_iter(can_catch_up.map(|can_catch_up| AtRisk {
+            name: self.name.clone(),
+            can_catch_up,
+        }))
     }
 }
 
 /// Sends [`PrepareHandover`] to all `actors` at once, and joins their results.
-pub(super) async fn prepare_all<A>(actors: Vec<Addr<A>>) -> Vec<TopicPartition>
+pub(super) async fn prepare_all<A>(actors: Vec<Addr<A>>) -> Vec<AtRisk>
 where
     A: Actor<Context = Context<A>> + Handler<PrepareHandover>,
 {
@@ -57,13 +67,13 @@ pub async fn wait_for_followers(router: &PartitionRouter, limit: Duration) {
     let mut at_risk = Vec::new();
     let replicated = async {
         at_risk = prepare_all(router.hosts().to_vec()).await;
-        if !at_risk.is_empty() {
+        if at_risk.iter().any(|it| it.can_catch_up) {
             log::info!(
                 "waiting up to {} ms for followers to copy records that were written with acks=1",
                 limit.as_millis()
             );
         }
-        while !at_risk.is_empty() {
+        while at_risk.iter().any(|it| it.can_catch_up) {
             sleep(POLL_INTERVAL).await;
             at_risk = prepare_all(router.hosts().to_vec()).await;
         }
@@ -81,13 +91,14 @@ pub async fn wait_for_followers(router: &PartitionRouter, limit: Duration) {
     };
     let cause = tokio::select! {
         biased;
-        () = replicated => return,
+        () = replicated => "those followers are down (start this broker before them)",
         cause = cause => cause,
     };
     if let Some(first) = at_risk.first() {
         log::warn!(
-            "stopping although followers lack records that were written with acks=1, because {cause}; a new leader will not serve them (partitions affected: {}, including {first})",
-            at_risk.len()
+            "stopping although followers lack records that were written with acks=1, because {cause}; a new leader will not serve them (partitions affected: {}, including {})",
+            at_risk.len(),
+            first.name
         );
     }
 }

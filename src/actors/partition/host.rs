@@ -20,7 +20,7 @@ use self::gauges::HostGauges;
 use self::metadata::PendingPartition;
 use self::requests::{AwaitOpen, ToPartitions};
 use super::PartitionActor;
-use super::handover::{PrepareHandover, prepare_all};
+use super::handover::{AtRisk, PrepareHandover, prepare_all};
 use super::leader_lease::LeaderLease;
 use super::messages::{GetView, PartitionKey, PartitionRequest, View};
 use super::opener::{HostedPartition, PartitionOpener};
@@ -33,7 +33,7 @@ use milena_metadata::Image;
 use milena_random::SplitMix64;
 use milena_storage::StorageError;
 use milena_tier::reader::TierReader;
-use milena_wire::model::{DirectoryId, LeaderEpoch, TopicPartition};
+use milena_wire::model::{DirectoryId, LeaderEpoch};
 
 /// Opens, updates and closes the partitions of one arbiter, and forwards requests to them.
 pub struct PartitionHost {
@@ -140,7 +140,7 @@ impl Actor for PartitionHost {
 }
 
 impl Handler<PrepareHandover> for PartitionHost {
-    type Result = ResponseFuture<Vec<TopicPartition>>;
+    type Result = ResponseFuture<Vec<AtRisk>>;
 
     fn handle(&mut self, _: PrepareHandover, _: &mut Context<Self>) -> Self::Result {
         let mut partitions = Vec::from_iter(&self.partitions);

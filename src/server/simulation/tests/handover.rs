@@ -87,3 +87,17 @@ fn a_leader_stops_with_a_warning_if_its_followers_stay_unreachable() {
         });
     }
 }
+
+#[test]
+fn a_leader_warns_if_an_eligible_replica_that_is_down_lacks_acknowledged_records() {
+    Simulation::run(1, async |simulation| {
+        warnings::capture();
+        let (mut scenario, _node, _controller) = with_dedicated_controller(&simulation).await;
+        write_unreplicated(&scenario).await;
+        for follower in [1, 2] {
+            scenario.node(follower).kill().await;
+        }
+        scenario.take_last_broker().stop().await.unwrap();
+        assert_eq!(warnings::containing("those followers are down").len(), 1);
+    });
+}
