@@ -95,7 +95,7 @@ fn a_node_that_restarts_while_it_copies_the_metadata_does_not_elect_itself() {
 #[test]
 fn a_deposed_leader_does_not_commit_under_a_min_isr_that_was_lowered_later() {
     // Whether both changes arrive in one image depends on the timing.
-    (0..8).for_each(lower_min_isr_behind_a_paused_leader);
+    seeds(8).for_each(lower_min_isr_behind_a_paused_leader);
 }
 
 fn lower_min_isr_behind_a_paused_leader(seed: u64) {
