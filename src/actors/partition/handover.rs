@@ -91,7 +91,7 @@ pub async fn wait_for_followers(router: &PartitionRouter, limit: Duration) {
     };
     let cause = tokio::select! {
         biased;
-        () = replicated => "those followers are down (start this broker before them)",
+        () = replicated => "those followers are down (keep them down until this broker is ready again)",
         cause = cause => cause,
     };
     if let Some(first) = at_risk.first() {
