@@ -273,7 +273,9 @@ final class AdminSuite extends Data {
     private static void records(Admin admin) {
         TopicPartition where = new TopicPartition("ja-records", 0);
         Checks.check("admin: listOffsets with every specification", () -> {
-            Checks.get(admin.createTopics(List.of(new NewTopic("ja-records", 2, (short) 1))).all());
+            // The checks of the log directories ask the first broker.
+            List<Integer> first = List.of(Checks.get(admin.describeCluster().nodes()).iterator().next().id());
+            Checks.get(admin.createTopics(List.of(new NewTopic("ja-records", Map.of(0, first, 1, first)))).all());
             produce("ja-records", 0, "none", List.of(record("a", BASE), record("b", BASE + 5000),
                 record("c", BASE + 3000)));
             Checks.equal(offset(admin, where, OffsetSpec.earliest()).offset(), 0L, "earliest");
