@@ -9,6 +9,10 @@ from checks import equal, true
 from harness import Node, form, start, wait_until
 
 TEXT = (harness.ROOT / "docs/runbooks.md").read_text()
+# A loop, or a line with its continuation lines.
+COMMAND = re.compile(r"for (?s:.*?)\n *done.*|\S(?:.*\\\n)*.*")
+# The settings that pause retention and compaction.
+PAUSE = re.findall(r"### Pausing retention.*?```properties\n(.*?)```", (harness.ROOT / "docs/operating.md").read_text(), flags=re.DOTALL)[0]
 PARTITIONS = 3
 PLAIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="root" password="secret" user_root="secret";'
 LOGINS = {"listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms": "PLAIN",
@@ -23,12 +27,12 @@ SETTINGS = {"default.replication.factor": "3", "min.insync.replicas": "2", "offs
 
 
 def commands_by_section() -> dict[str, list[str]]:
-    """Return the lines of the shell blocks, and the commands in tables, under each heading."""
+    """Return the commands of the shell blocks and tables under each heading."""
     sections = re.split(r"^#+ (.*)$", TEXT, flags=re.MULTILINE)
     found = {}
     for heading, text in zip(sections[1::2], sections[2::2], strict=True):
         blocks = re.findall(r"```sh\n(.*?)```", text, flags=re.DOTALL)
-        lines = [line.strip() for block in blocks for line in block.splitlines() if line.strip()]
+        lines = [command for block in blocks for command in COMMAND.findall(block)]
         found[heading] = lines + re.findall(r"\| `(milena [^`]*)` \|$", text, flags=re.MULTILINE)
     return found
 

@@ -13,7 +13,7 @@ from confluent_kafka import Producer
 
 from checks import check, equal, finish, has, true
 from harness import Node, start, wait_until
-from runbook import COMMANDS, PARTITIONS, TYPED, Site, lose_power, restart, typed
+from runbook import COMMANDS, PARTITIONS, PAUSE, TYPED, Site, lose_power, restart, typed
 
 OFFLINE = "A partition is offline"
 FULL = "A disk is full"
@@ -27,6 +27,9 @@ COMBINED = ["broker,controller"] * 3
 DEDICATED = ["broker"] * 3 + ["controller"] * 3
 UNAVAILABLE = "milena topics --describe --unavailable-partitions"
 EXAMPLE_PATH = "/var/lib/milena/truncated/orders-0.99-100.1798366000000.committed"
+STORE = os.path.abspath("store")
+QUICK_EXPIRY = {"log.retention.ms": "1000", "log.retention.check.interval.ms": "200", "remote.log.storage.system.enable": "true",
+                "milena.tier.directory": STORE, "remote.log.manager.task.interval.ms": "500"}
 
 
 @contextlib.contextmanager
@@ -187,6 +190,57 @@ with check("the quorum is recovered from a broker after all controllers and a br
         restart(controller)
     start(*(node for node in site.nodes if node.has_exited()))
     finish_recovery(site)
+
+os.mkdir(STORE)
+with check("retention deletes nothing after a recovery from a log that lacks a topic and a longer retention"), \
+        cluster("outdated", COMBINED, QUICK_EXPIRY) as site:
+    one, two, three = site.nodes
+    extend = "milena configs --alter --topic extended --add-config retention.ms=-1"
+    site.shell("milena topics --create --topic extended --replica-assignment 3")
+    wait_until("node 1 knows the topic", lambda: "extended" in site.shell(f"milena topics --bootstrap-server {one.bootstrap}"))
+    one.stop()
+    site.shell(extend)
+    site.shell("milena topics --create --topic orders --replica-assignment 3,3,3 --config retention.ms=-1"
+               " --config remote.storage.enable=true --config local.retention.ms=500 --config segment.ms=1000")
+    site.produce(100)
+    site.wait_for("milena offsets --topic orders --time earliest-local", "orders:0:100")
+    site.shell("milena configs --alter --topic orders --delete-config local.retention.ms,segment.ms")
+    site.shell("milena produce --topic extended", stdin="kept\n")
+    site.produce(100, 1)
+    three.stop()
+    two.lose_disk()
+
+    site.type(MAJORITY, "server.properties --execute", one, stdin="yes\n")
+    site.type(METADATA_DISK, "--rejoin --execute", three, stdin="yes\n")
+    for node in site.nodes:
+        node.config.write_text(node.config.read_text() + PAUSE)
+    start(*site.nodes)
+    site.wait_until_healthy()
+    # Without the pause, retention would run ten times.
+    time.sleep(2)
+    site.shell(extend)
+    for node in site.nodes:
+        node.config.write_text(node.config.read_text().removesuffix(PAUSE))
+        restart(node)
+        site.wait_until_healthy()
+
+    three.stop()
+    site.shell(f"mkdir originals && mv {three.data_dir}/orders-* originals")
+    start(three)
+    site.type(MAJORITY, "retention.bytes=-1")
+    three.stop()
+    site.shell(f"cp -r originals/* {three.data_dir} && rm {three.data_dir}/orders-*/partition.metadata")
+    start(three)
+    topic_id = site.shell("cat originals/orders-0/partition.metadata").split()[-1]
+    site.type(MAJORITY, "mkdir orders-0")
+    site.type(MAJORITY, "> tiered.json", values={"topics/TOPIC_ID": f"{STORE}/topics/{topic_id}"})
+    site.type(TRUNCATED, "< truncated.json", values={"truncated.json": "tiered.json"})
+
+    # The expiry of a newer record shows that retention has run.
+    site.shell("milena topics --create --topic expiring --replica-assignment 3 && echo expired | milena produce --topic expiring")
+    site.wait_for("milena offsets --topic expiring --time earliest", "expiring:0:1")
+    has(site.shell("milena consume --topic extended --from-beginning --until-end"), "kept")
+    site.verify()
 
 with check("a node that loses its metadata disk keeps the partitions of its other disk"), cluster("metadata", COMBINED, disks=("a", "b")) as site:
     three = site.nodes[2]
