@@ -25,7 +25,7 @@ pub use context::RecoveryOptions;
 pub(crate) use index_builder::{IndexBuilder, later};
 pub(crate) use recovered::{ActiveSegmentState, Recovered};
 pub use recovered::{RecoveryInput, RecoveryReport};
-pub(crate) use segments::rebuild_indexes;
+pub(crate) use segments::{TRUNCATION_MARK_BYTES, rebuild_indexes};
 
 use milena_wire::model::{Offset, Timestamp};
 

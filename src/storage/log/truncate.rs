@@ -243,11 +243,15 @@ impl Log {
             let name = FileName::live(base, FileKind::TransactionIndex).to_string();
             self.note_unflushed(&self.shared.directory.join(name));
         }
-        log.truncate(position)?;
         // Otherwise a power loss could restore the truncated bytes over the new leader's data, or
         // their index entries, which recovery trusts below the recovery point.
         index.sync_data()?;
         times.sync_data()?;
+        if position < segment.size {
+            log.truncate(position + recovery::TRUNCATION_MARK_BYTES)?;
+            log.sync_data()?;
+        }
+        log.truncate(position)?;
         log.sync_data()
     }
 

@@ -25,6 +25,11 @@ use super::recovered::{ActiveSegmentState, RecoveryInput, RecoveryReport};
 /// The number of scanned bytes between two progress reports.
 const PROGRESS_INTERVAL_BYTES: u64 = 8 << 20;
 
+/// How much of the first removed batch a truncation keeps until it is durable. If the process ends
+/// before that, this incomplete batch makes recovery flush the file, which would otherwise look
+/// intact.
+pub(crate) const TRUNCATION_MARK_BYTES: u64 = 1;
+
 /// Loads the segments of one log.
 pub(super) struct Loader<'a> {
     pub(super) context: &'a RecoveryContext<'a>,
@@ -411,6 +416,9 @@ impl Loader<'_> {
     ) -> Result<(), StorageError> {
         let bytes = length - size;
         log::warn!("truncating {bytes} bytes at position {size} of segment {base_offset}: {why}");
+        if bytes == TRUNCATION_MARK_BYTES {
+            log.sync_data()?;
+        }
         log.truncate(size)?;
         // Otherwise a second power loss could restore the truncated bytes over newer appends.
         log.sync_data()?;

@@ -279,3 +279,17 @@ fn largest_timestamp_is_found_after_a_full_disk_has_emptied_the_time_index() {
 fn zeros_are_not_taken_for_an_aborted_transaction_of_producer_0() {
     assert_eq!(run(&script(673_783_289_156), InjectedBug::Nothing), Ok(()));
 }
+
+#[test]
+fn truncation_that_a_crash_interrupted_is_not_undone_by_a_power_loss() {
+    for (disk, calls) in (0..4).flat_map(|disk| (0..30).map(move |calls| (disk, calls))) {
+        let mut steps = vec![append(0, 0, 3); 10];
+        steps.extend([
+            CleanStop { together: false },
+            CrashAfter { calls, end: Kill },
+            Truncate { log: 0, share: 60 },
+            Crash(PowerLoss),
+        ]);
+        assert_passes(disk, SETTINGS, &steps);
+    }
+}
