@@ -5,12 +5,14 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
-use milena::broker::{Broker, Environment};
+use milena::broker::{Broker, EmbeddedCluster, Environment};
 use milena::config::ServerConfig;
-use milena::model::Timestamp;
+use milena::model::{BrokerId, Timestamp};
 use milena::record::{BatchBuilder, Scratch, batches, records};
 use milena::storage::disk::{Disk, MemoryDisk};
+use milena::testing::{Faults, spawn_cluster};
 use tokio::sync::oneshot;
 
 use crate::binary::{Client, array, text};
@@ -262,4 +264,34 @@ async fn a_feature_is_enabled_only_when_every_node_has_reported_support() {
 
     cluster.start_again(3);
     set_level(1, UpgradeType::Upgrade).await.expect("enabled");
+}
+
+#[tokio::test]
+async fn a_cluster_has_started_only_when_every_broker_lists_the_others() {
+    let faults = Faults::default();
+    // The isolation must not fence broker 1.
+    let settings = [("broker.session.timeout.ms", "60000")];
+    let cluster = spawn_cluster(3, &settings, &faults).await;
+    let mut cluster = cluster.expect("start the cluster");
+    let registration_of_3 = |cluster: &EmbeddedCluster, at| {
+        let image = cluster.broker(at).expect("a running broker").image();
+        let known = &image.brokers[&BrokerId(3)];
+        (known.broker_epoch, known.fenced)
+    };
+    cluster.stop_broker(3).await.expect("stop broker 3");
+
+    faults.isolate(1);
+    let reconnect = async {
+        tokio::time::sleep(Duration::from_secs(4)).await;
+        faults.reconnect(1);
+    };
+    let start = async {
+        cluster.start_all().await.expect("start broker 3");
+        assert_eq!(
+            registration_of_3(&cluster, 1),
+            registration_of_3(&cluster, 3)
+        );
+    };
+    tokio::join!(reconnect, start);
+    cluster.stop().await.expect("stop the cluster");
 }

@@ -6,7 +6,7 @@
 use std::io;
 use std::path::Path;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 
 use super::broker_thread::BrokerThread;
 use super::{BrokerHandle, Environment, StartError, StopError, World};
@@ -128,8 +128,8 @@ impl EmbeddedCluster {
     pub const REGISTRY_ON_FREE_PORT: (&str, &str) = ("milena.registry.listener", "127.0.0.1:0");
 
     /// Starts `brokers` brokers with these `server.properties` settings, and returns once all of
-    /// them serve requests. `environment` is called once per broker, for example
-    /// [`Environment::in_memory`].
+    /// them serve requests and list each other. `environment` is called once per broker, for
+    /// example [`Environment::in_memory`].
     ///
     /// # Errors
     /// Fails if a setting is invalid or a broker does not start. Brokers that did start are
@@ -236,7 +236,15 @@ impl EmbeddedCluster {
             // The start error is the one to report.
             let _ = self.stop_all().await;
         }
+        self.wait_for_newest_metadata().await;
         outcome
+    }
+
+    /// A broker is ready when it sees itself unfenced, which the others may learn later.
+    async fn wait_for_newest_metadata(&self) {
+        if let Some(newest) = self.running().map(|it| it.image().version).max() {
+            join_all(self.running().map(|it| it.wait_for_metadata(newest))).await;
+        }
     }
 
     /// Returns the value for a client's `bootstrap.servers`. It lists all brokers, including

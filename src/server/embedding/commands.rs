@@ -19,6 +19,11 @@ pub(crate) enum Command {
         address: String,
         reply_tx: oneshot::Sender<Result<SocketAddr, AddListenerError>>,
     },
+    /// Reply once this version of the metadata is published, or after a timeout.
+    AwaitMetadata {
+        version: u64,
+        reply_tx: oneshot::Sender<()>,
+    },
     /// Notify the components that the configuration file was reloaded.
     NotifyReloaded,
     /// Shut down cleanly.

@@ -85,6 +85,15 @@ impl BrokerHandle {
         self.image.load_full()
     }
 
+    /// Waits until [`BrokerHandle::image`] has at least this version, the broker stops, or a timeout
+    /// expires. The timer is the broker's, because the caller may have no runtime.
+    pub(crate) async fn wait_for_metadata(&self, version: u64) {
+        let (reply_tx, published) = oneshot::channel();
+        let command = Command::AwaitMetadata { version, reply_tx };
+        let _ = self.commands.send(command);
+        let _ = published.await;
+    }
+
     /// Opens an in-process connection, which carries Kafka's wire protocol without a socket.
     ///
     /// It counts towards `max.connections`, and closes when it is dropped or the broker stops. Any
