@@ -197,6 +197,11 @@ fn version_of(versions: &NodeVersions, node: BrokerId) -> String {
 }
 
 async fn list_versions(session: &Session) -> Done {
+    if session.is_to_controllers() {
+        let hint =
+            "only brokers report versions, also those of the controllers; use --bootstrap-server";
+        return Err(hint.into());
+    }
     let versions = session.admin.node_versions().await?;
     let mut table = Table::new(&[("ID", 10), ("VERSION", 10)]);
     for node in versions.keys() {

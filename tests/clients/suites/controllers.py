@@ -70,6 +70,7 @@ with check("combined: the cluster and the quorum"):
     combined.both("brokers", "list-endpoints", "controller", str(int(port) + 1))
     has(combined.ours("quorum", "describe --status"), "LeaderId:")
     has(combined.ours("topics", "--list", status=1), "connect to a broker")
+    has(combined.ours("brokers", "versions", status=1), "use --bootstrap-server")
 
 with check("combined: reassignments are listed and cancelled"):
     at_broker("topics --create --topic moving --replica-assignment 1")
