@@ -83,6 +83,7 @@ mod metadata_listeners;
 #[doc(hidden)]
 pub mod object_store;
 mod quorum;
+mod registrations;
 mod registry;
 mod running;
 mod share_partitions;

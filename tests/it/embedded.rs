@@ -7,7 +7,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use milena::broker::{Broker, EmbeddedCluster, Environment};
+use milena::broker::{Broker, BrokerHandle, Environment};
 use milena::config::ServerConfig;
 use milena::model::{BrokerId, Timestamp};
 use milena::record::{BatchBuilder, Scratch, batches, records};
@@ -15,7 +15,7 @@ use milena::storage::disk::{Disk, MemoryDisk};
 use milena::testing::{Faults, spawn_cluster};
 use tokio::sync::oneshot;
 
-use crate::binary::{Client, array, text};
+use crate::binary::{Client, TIMEOUT, array, text};
 
 const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
@@ -269,29 +269,24 @@ async fn a_feature_is_enabled_only_when_every_node_has_reported_support() {
 #[tokio::test]
 async fn a_cluster_has_started_only_when_every_broker_lists_the_others() {
     let faults = Faults::default();
-    // The isolation must not fence broker 1.
-    let settings = [("broker.session.timeout.ms", "60000")];
-    let cluster = spawn_cluster(3, &settings, &faults).await;
+    let cluster = spawn_cluster(3, &[("broker.session.timeout.ms", "3000")], &faults).await;
     let mut cluster = cluster.expect("start the cluster");
-    let registration_of_3 = |cluster: &EmbeddedCluster, at| {
-        let image = cluster.broker(at).expect("a running broker").image();
-        let known = &image.brokers[&BrokerId(3)];
-        (known.broker_epoch, known.fenced)
-    };
-    cluster.stop_broker(3).await.expect("stop broker 3");
+    let lists_3 = |broker: &BrokerHandle| !broker.image().brokers[&BrokerId(3)].fenced;
 
-    faults.isolate(1);
-    let reconnect = async {
-        tokio::time::sleep(Duration::from_secs(4)).await;
-        faults.reconnect(1);
+    faults.isolate(3);
+    let fenced = async {
+        while cluster.running().take(2).any(lists_3) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
     };
-    let start = async {
-        cluster.start_all().await.expect("start broker 3");
-        assert_eq!(
-            registration_of_3(&cluster, 1),
-            registration_of_3(&cluster, 3)
-        );
-    };
-    tokio::join!(reconnect, start);
+    let fenced = tokio::time::timeout(TIMEOUT, fenced).await;
+    fenced.expect("broker 3 is fenced");
+    faults.reconnect(3);
+    cluster.start_all().await.expect("start the cluster");
+    assert!(cluster.running().all(lists_3), "after an isolation");
+
+    cluster.stop_broker(3).await.expect("stop broker 3");
+    cluster.start_broker(3).await.expect("start broker 3");
+    assert!(cluster.running().all(lists_3), "after a restart");
     cluster.stop().await.expect("stop the cluster");
 }

@@ -236,15 +236,21 @@ impl EmbeddedCluster {
             // The start error is the one to report.
             let _ = self.stop_all().await;
         }
-        self.wait_for_newest_metadata().await;
+        self.wait_until_listed().await;
         outcome
     }
 
-    /// A broker is ready when it sees itself unfenced, which the others may learn later.
-    async fn wait_for_newest_metadata(&self) {
-        if let Some(newest) = self.running().map(|it| it.image().version).max() {
-            join_all(self.running().map(|it| it.wait_for_metadata(newest))).await;
-        }
+    /// Waits until the brokers that are not isolated list each other. A broker is ready when it sees
+    /// itself unfenced, which the others may learn later.
+    async fn wait_until_listed(&self) {
+        let reachable = || self.members.iter().filter_map(Member::reachable);
+        let images = reachable().map(BrokerHandle::image);
+        let Some(newest) = images.max_by_key(|image| image.version) else {
+            return;
+        };
+        let nodes = reachable().map(|node| node.in_process.broker);
+        let brokers = Vec::from_iter(nodes.filter(|id| newest.brokers.contains_key(id)));
+        join_all(reachable().map(|it| it.wait_for_brokers(newest.version, brokers.clone()))).await;
     }
 
     /// Returns the value for a client's `bootstrap.servers`. It lists all brokers, including
@@ -320,6 +326,7 @@ impl EmbeddedCluster {
         let member = &mut self.members[index];
         if member.running.is_none() {
             member.running = Some(member.begin()?.finish().await?);
+            self.wait_until_listed().await;
         }
         Ok(())
     }
@@ -346,6 +353,13 @@ impl EmbeddedCluster {
 }
 
 impl Member {
+    /// Returns the broker if it is running and not isolated.
+    fn reachable(&self) -> Option<&BrokerHandle> {
+        let id = self.config.node.id.0;
+        let is_isolated = self.faults.as_ref().is_some_and(|it| it.is_isolated(id));
+        self.running.as_ref().filter(|_| !is_isolated)
+    }
+
     fn begin(&self) -> Result<BrokerThread, StartError> {
         let world = match &self.faults {
             Some(faults) => World::with_faults(faults.of_node(self.config.node.id.0)),

@@ -22,6 +22,7 @@ use super::disks::Disks;
 use super::http_server::Sites;
 use super::listeners::Listeners;
 use super::quorum::Quorum;
+use super::registrations::wait_for_brokers;
 use super::tls::Tls;
 use super::{Environment, Fatal, StopError, World};
 use crate::embedding::{AddListenerError, Command};
@@ -52,15 +53,13 @@ use milena_config::ServerConfig;
 use milena_metadata::Image;
 use milena_metadata::controller::BrokerRegistration;
 use milena_net::{ConnectionQuota, Shutdown};
-use milena_quorum::metadata::{AwaitPublished, FileReloaded, MetadataActor};
+use milena_quorum::metadata::{FileReloaded, MetadataActor};
 use milena_wire::model::{BrokerId, TopicId};
 
 /// How long a stop waits for idle actors to exit.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 /// How often it checks for that.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// How long [`Command::AwaitMetadata`] waits.
-const METADATA_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// All components of a running broker.
 pub(super) struct Running {
@@ -160,12 +159,14 @@ async fn serve_commands(
             Some(Command::AddListener { address, reply_tx }) => {
                 let _ = reply_tx.send(running.add_listener(&address).await);
             }
-            Some(Command::AwaitMetadata { version, reply_tx }) => {
-                let published = running.metadata.send(AwaitPublished(version));
+            Some(Command::AwaitBrokers {
+                version,
+                brokers,
+                reply_tx,
+            }) => {
+                let (image, metadata) = (Arc::clone(&running.image), running.metadata.clone());
                 actix_rt::spawn(async move {
-                    if published.timeout(METADATA_TIMEOUT).await.is_err() {
-                        log::warn!("the broker's metadata has not reached version {version}");
-                    }
+                    wait_for_brokers(&image, &metadata, version, &brokers).await;
                     let _ = reply_tx.send(());
                 });
             }

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
 use super::disks::Disks;
+use super::registrations::wait_for_registration;
 use super::running::Running;
 use super::{Environment, Fatal, listeners, tiering};
 use crate::monitoring::{Health, Stage};
@@ -25,9 +25,9 @@ use milena_actors::runtime::placement::Placement;
 use milena_actors::runtime::probe::{self, Point};
 use milena_config::ServerConfig;
 use milena_metadata::controller::BrokerRegistration;
-use milena_metadata::{BrokerImage, ConfigTables, EffectiveConfig, Image, TopicSettings};
+use milena_metadata::{BrokerImage, ConfigTables, EffectiveConfig, TopicSettings};
 use milena_net::listener::Listener;
-use milena_quorum::metadata::{AwaitPublished, BrokerStarted, MetadataActor};
+use milena_quorum::metadata::{BrokerStarted, MetadataActor};
 use milena_settings::key;
 use milena_wire::model::{BrokerId, Uuid};
 
@@ -177,90 +177,5 @@ async fn run_step<T>(health: &Health, until: &'static str, step: impl Future<Out
             Ok(done) => return done,
             Err(_) => log::info!("the broker is starting and waits until {until}"),
         }
-    }
-}
-
-/// Waits until the broker's published registration satisfies the predicate. There is no timeout:
-/// listeners that opened earlier would advertise partitions that are not open.
-async fn wait_for_registration(
-    image: &ArcSwap<Image>,
-    metadata: &Addr<MetadataActor>,
-    broker: BrokerId,
-    is_expected: impl Fn(&BrokerImage) -> bool,
-) -> Result<(), String> {
-    loop {
-        let seen = image.load_full();
-        let known = seen.brokers.get(&broker);
-        if known.is_some_and(|known| is_expected(known)) {
-            return Ok(());
-        }
-        metadata
-            .send(AwaitPublished(seen.version.saturating_add(1)))
-            .await
-            .map_err(|_| "the metadata actor has stopped".to_owned())?;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use milena_actors::control_plane::MetadataChanged;
-    use milena_actors::runtime::panic_watch::PanicWatch;
-    use milena_metadata::MetadataRecord;
-    use milena_quorum::messages::Committed;
-
-    /// A listener that takes two minutes to open its partitions.
-    struct SlowHost;
-
-    impl Actor for SlowHost {
-        type Context = Context<Self>;
-    }
-
-    impl Handler<MetadataChanged> for SlowHost {
-        type Result = ResponseFuture<()>;
-
-        fn handle(&mut self, changed: MetadataChanged, _: &mut Context<Self>) -> Self::Result {
-            Box::pin(async move {
-                tokio::time::sleep(Duration::from_secs(120)).await;
-                drop(changed.unfinished);
-            })
-        }
-    }
-
-    #[actix::test]
-    async fn startup_waits_for_partitions_to_open_without_a_timeout() {
-        tokio::time::pause();
-        let image: Arc<ArcSwap<Image>> = Arc::default();
-        let stages = vec![vec![SlowHost.start().recipient()]];
-        let watch = PanicWatch::new("metadata", Arc::new(|_| {}));
-        let metadata = MetadataActor::new(Arc::clone(&image), stages, watch).start();
-        // An existing topic, followed by the registration.
-        let commit = |index, records: Vec<MetadataRecord>| {
-            let records = records.into();
-            metadata.do_send(Committed { index, records });
-        };
-        let topic = MetadataRecord::Topic {
-            name: "t".to_owned(),
-            id: Uuid([1; 16]),
-        };
-        commit(1, vec![topic]);
-        commit(
-            2,
-            vec![MetadataRecord::RegisterBroker {
-                id: BrokerId(1),
-                broker_epoch: 7,
-                incarnation: Uuid([2; 16]),
-                endpoints: Vec::new(),
-                rack: None,
-                directories: Vec::new(),
-            }],
-        );
-        let begun = tokio::time::Instant::now();
-        let is_expected = |known: &BrokerImage| known.broker_epoch == 7;
-        wait_for_registration(&image, &metadata, BrokerId(1), is_expected)
-            .await
-            .unwrap();
-        assert_eq!(image.load().version, 2);
-        assert_eq!(begun.elapsed().as_secs(), 120);
     }
 }

@@ -6,6 +6,7 @@ use tokio::sync::oneshot;
 
 use super::errors::AddListenerError;
 use milena_metadata::controller::{ControllerUnavailable, Reply, Request};
+use milena_wire::model::BrokerId;
 
 /// A command from the handle to the running broker.
 pub(crate) enum Command {
@@ -19,9 +20,11 @@ pub(crate) enum Command {
         address: String,
         reply_tx: oneshot::Sender<Result<SocketAddr, AddListenerError>>,
     },
-    /// Reply once this version of the metadata is published, or after a timeout.
-    AwaitMetadata {
+    /// Reply once the metadata has at least this version and lists these brokers as unfenced, or
+    /// after a timeout.
+    AwaitBrokers {
         version: u64,
+        brokers: Vec<BrokerId>,
         reply_tx: oneshot::Sender<()>,
     },
     /// Notify the components that the configuration file was reloaded.

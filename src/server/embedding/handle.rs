@@ -21,7 +21,7 @@ use milena_client::{Client, ClientError};
 use milena_metadata::{ConfigTables, Image};
 use milena_net::Shutdown;
 use milena_security::Principal;
-use milena_wire::model::ClusterId;
+use milena_wire::model::{BrokerId, ClusterId};
 
 /// A running broker. Dropping the handle stops the broker like [`BrokerHandle::stop`], but in the
 /// background: if the process exits right away, the next start recovers the logs.
@@ -85,13 +85,17 @@ impl BrokerHandle {
         self.image.load_full()
     }
 
-    /// Waits until [`BrokerHandle::image`] has at least this version, the broker stops, or a timeout
-    /// expires. The timer is the broker's, because the caller may have no runtime.
-    pub(crate) async fn wait_for_metadata(&self, version: u64) {
-        let (reply_tx, published) = oneshot::channel();
-        let command = Command::AwaitMetadata { version, reply_tx };
-        let _ = self.commands.send(command);
-        let _ = published.await;
+    /// Executes [`Command::AwaitBrokers`]. The timer is the broker's, because the caller may have no
+    /// runtime.
+    pub(crate) async fn wait_for_brokers(&self, version: u64, brokers: Vec<BrokerId>) {
+        let (reply_tx, listed) = oneshot::channel();
+        // A broker that has stopped has nothing to wait for.
+        let _ = self.commands.send(Command::AwaitBrokers {
+            version,
+            brokers,
+            reply_tx,
+        });
+        let _ = listed.await;
     }
 
     /// Opens an in-process connection, which carries Kafka's wire protocol without a socket.
