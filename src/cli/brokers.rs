@@ -198,8 +198,7 @@ fn version_of(versions: &NodeVersions, node: BrokerId) -> String {
 
 async fn list_versions(session: &Session) -> Done {
     if session.is_to_controllers() {
-        let hint =
-            "only brokers report versions, also those of the controllers; use --bootstrap-server";
+        let hint = "use --bootstrap-server with a broker's address; a broker also reports the controllers' versions";
         return Err(hint.into());
     }
     let versions = session.admin.node_versions().await?;
