@@ -183,13 +183,26 @@ fn recover(node: &Node, arguments: &RecoverQuorumArguments) -> Result<String, Er
     )?;
     Ok(format!(
         "Node {} is now the only voter. Next:\n  \
-         1. Start this node.\n  \
-         2. On every other node that has kept its disk, run this command with --rejoin={} --execute, and start that node.\n  \
-         3. Start the nodes that have lost their disks.\n  \
-         4. For partitions that stay offline, run: milena elect-leaders --election-type unclean --all-topic-partitions --dry-run\n",
+         1. Add these settings to every broker, because an outdated topic configuration can delete records. Keep the producers of tiered topics stopped until the end.\n{PAUSE_SETTINGS}\n  \
+         2. Start this node.\n  \
+         3. On every other node that has kept its disk, run this command with --rejoin={} --execute, and start that node.\n  \
+         4. Start the nodes that have lost their disks.\n  \
+         5. For partitions that stay offline, run: milena elect-leaders --election-type unclean --all-topic-partitions --dry-run\n  \
+         6. Check and correct each topic's retention and cleanup.policy, which this prints: milena configs --describe --entity-type topics --all\n  \
+         7. Remove the settings of step 1, and restart the brokers.\n\
+         The runbook \"The quorum is lost\" has further checks for a log that may be outdated.\n",
         node.id, log.position
     ))
 }
+
+/// The settings that pause retention, compaction and changes to tiered storage.
+const PAUSE_SETTINGS: &str = "
+       log.initial.task.delay.ms=86400000
+       log.retention.check.interval.ms=86400000
+       producer.id.expiration.check.interval.ms=86400000
+       log.cleaner.enable=false
+       milena.tier.read.only=true
+";
 
 const DRY_RUN: &str = "Dry run: nothing was changed. To execute this plan, add --execute.\n";
 
@@ -450,7 +463,7 @@ fn rejoin(
     }
     confirm(arguments)?;
     set_log_aside(&*node.disk, &node.metadata, &node.backup)?;
-    Ok("Start this node after the recovered controller.\n".to_owned())
+    Ok("Start this node after the recovered controller. If the other brokers have settings that pause retention, add them here first.\n".to_owned())
 }
 
 /// Creates an empty metadata log, without which a node that has partitions refuses to start.

@@ -210,7 +210,7 @@ with check("retention deletes nothing after a recovery from a log that lacks a t
     three.stop()
     two.lose_disk()
 
-    site.type(MAJORITY, "server.properties --execute", one, stdin="yes\n")
+    has(site.type(MAJORITY, "server.properties --execute", one, stdin="yes\n"), *PAUSE.splitlines(), typed(MAJORITY, "topics --all"))
     site.type(METADATA_DISK, "--rejoin --execute", three, stdin="yes\n")
     for node in site.nodes:
         node.config.write_text(node.config.read_text() + PAUSE)
@@ -218,6 +218,7 @@ with check("retention deletes nothing after a recovery from a log that lacks a t
     site.wait_until_healthy()
     # Without the pause, retention would run ten times.
     time.sleep(2)
+    has(site.type(MAJORITY, "topics --all"), "extended", " retention.ms=1000 ")
     site.shell(extend)
     for node in site.nodes:
         node.config.write_text(node.config.read_text().removesuffix(PAUSE))
@@ -227,6 +228,7 @@ with check("retention deletes nothing after a recovery from a log that lacks a t
     three.stop()
     site.shell(f"mkdir originals && mv {three.data_dir}/orders-* originals")
     start(three)
+    has(site.type(MAJORITY, "tail -n 1", values={"orders-0": "orders-1"}), "lastOffset: 99 ", "partitionLeaderEpoch: ")
     site.type(MAJORITY, "retention.bytes=-1")
     three.stop()
     site.shell(f"cp -r originals/* {three.data_dir} && rm {three.data_dir}/orders-*/partition.metadata")
