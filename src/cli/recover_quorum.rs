@@ -189,7 +189,8 @@ fn recover(node: &Node, arguments: &RecoverQuorumArguments) -> Result<String, Er
          4. Start the nodes that have lost their disks.\n  \
          5. For partitions that stay offline, run: milena elect-leaders --election-type unclean --all-topic-partitions --dry-run\n  \
          6. Check and correct each topic's retention and cleanup.policy, which this prints: milena configs --describe --entity-type topics --all\n  \
-         7. Remove the settings of step 1, and restart the brokers.\n\
+         7. Do the same for the defaults of single brokers: milena configs --describe --entity-type brokers\n  \
+         8. Remove the settings of step 1, and restart the brokers.\n\
          The runbook \"The quorum is lost\" has further checks for a log that may be outdated.\n",
         node.id, log.position
     ))

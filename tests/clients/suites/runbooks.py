@@ -196,6 +196,7 @@ with check("retention deletes nothing after a recovery from a log that lacks a t
         cluster("outdated", COMBINED, QUICK_EXPIRY) as site:
     one, two, three = site.nodes
     extend = "milena configs --alter --topic extended --add-config retention.ms=-1"
+    site.shell("milena configs --alter --broker 3 --add-config log.retention.bytes=1000000")
     site.shell("milena topics --create --topic extended --replica-assignment 3")
     wait_until("node 1 knows the topic", lambda: "extended" in site.shell(f"milena topics --bootstrap-server {one.bootstrap}"))
     one.stop()
@@ -219,6 +220,7 @@ with check("retention deletes nothing after a recovery from a log that lacks a t
     # Without the pause, retention would run ten times.
     time.sleep(2)
     has(site.type(MAJORITY, "topics --all"), "extended", " retention.ms=1000 ")
+    has(site.type(MAJORITY, "--entity-type brokers"), "log.retention.bytes=1000000")
     site.shell(extend)
     for node in site.nodes:
         node.config.write_text(node.config.read_text().removesuffix(PAUSE))
