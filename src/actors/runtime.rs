@@ -3,6 +3,7 @@
 
 pub mod alarm;
 pub mod byte_throttle;
+pub mod cancellable;
 pub mod clock;
 pub mod compute_threads;
 pub mod connection;

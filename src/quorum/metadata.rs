@@ -26,6 +26,7 @@ use self::history::HistoryRecorder;
 use self::publications::Publications;
 use super::messages::{Committed, SnapshotInstalled};
 use milena_actors::control_plane::MetadataChanged;
+use milena_actors::runtime::cancellable::CancellableResponse;
 use milena_actors::runtime::panic_watch::PanicWatch;
 use milena_actors::runtime::probe::{self, Point};
 use milena_actors::runtime::unfinished::{Finished, unfinished};
@@ -327,7 +328,7 @@ impl Handler<FileReloaded> for MetadataActor {
 }
 
 impl Handler<AwaitPublished> for MetadataActor {
-    type Result = ResponseFuture<()>;
+    type Result = CancellableResponse<()>;
 
     fn handle(
         &mut self,
@@ -336,7 +337,7 @@ impl Handler<AwaitPublished> for MetadataActor {
     ) -> Self::Result {
         let (sender, published) = oneshot::channel();
         self.publications.wait_for(index, sender);
-        Box::pin(async move {
+        CancellableResponse::new(async move {
             // An error means that this actor stopped; the caller has its own timeout.
             let _ = published.await;
         })

@@ -51,6 +51,7 @@ use types::broker_id;
 pub use types::{QuorumTypes, Records};
 
 use crate::messages::{CheckFreeSpace, Propose, ProposeError, Subscriber};
+use milena_actors::runtime::cancellable::CancellableResponse;
 use milena_actors::runtime::disk_threads::DiskThreads;
 use milena_actors::runtime::panic_watch::PanicWatch;
 use milena_actors::runtime::unfinished::{Finished, unfinished};
@@ -366,7 +367,7 @@ impl Handler<QuorumStatus> for QuorumActor {
 }
 
 impl Handler<AwaitLeaderChange> for QuorumActor {
-    type Result = ResponseFuture<()>;
+    type Result = CancellableResponse<()>;
 
     fn handle(
         &mut self,
@@ -374,7 +375,7 @@ impl Handler<AwaitLeaderChange> for QuorumActor {
         _: &mut Context<Self>,
     ) -> Self::Result {
         let raft = self.raft.clone();
-        Box::pin(async move {
+        CancellableResponse::new(async move {
             if let Some(raft) = raft {
                 engine::wait_for_leader_change(raft, leader).await;
             }
