@@ -5,7 +5,7 @@
 //! next poll. Invariant: if a poll arrives without the expected response, the request fails
 //! immediately.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -73,7 +73,8 @@ struct ObserverQueue {
     waiting_polls: usize,
     last_poll: Option<Instant>,
     next_ticket: u64,
-    waiting: VecDeque<(u64, Bytes)>,
+    /// The requests that no poller has taken yet, by ticket.
+    waiting: BTreeMap<u64, Bytes>,
     callers: BTreeMap<u64, oneshot::Sender<Bytes>>,
     /// The ticket of the request that each poller holds.
     in_flight: BTreeMap<u8, u64>,
@@ -98,20 +99,11 @@ impl ObserverQueue {
         Ok(())
     }
 
-    /// Hands this poller the next request whose caller is still waiting.
+    /// Hands this poller the next request.
     fn next(&mut self, poller: u8) -> Option<(u64, Bytes)> {
-        while let Some((ticket, request)) = self.waiting.pop_front() {
-            if self
-                .callers
-                .get(&ticket)
-                .is_some_and(|caller| !caller.is_closed())
-            {
-                self.in_flight.insert(poller, ticket);
-                return Some((ticket, request));
-            }
-            self.callers.remove(&ticket);
-        }
-        None
+        let (ticket, request) = self.waiting.pop_first()?;
+        self.in_flight.insert(poller, ticket);
+        Some((ticket, request))
     }
 }
 
@@ -131,6 +123,19 @@ impl Drop for PollGuard<'_> {
     }
 }
 
+/// A guard that removes the request with this ticket when its caller stops waiting. An observer
+/// that is down would never take it.
+struct RequestGuard<'a>(&'a ObserverRequests, BrokerId, u64);
+
+impl Drop for RequestGuard<'_> {
+    fn drop(&mut self) {
+        if let Some(queue) = self.0.lock().get_mut(&self.1) {
+            queue.waiting.remove(&self.2);
+            queue.callers.remove(&self.2);
+        }
+    }
+}
+
 impl ObserverRequests {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<BrokerId, ObserverQueue>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
@@ -139,17 +144,17 @@ impl ObserverRequests {
     /// Queues a request for an observer that has polled before. Returns `None` if there is no
     /// response.
     pub(super) async fn send_request(&self, node: BrokerId, request: Bytes) -> Option<Bytes> {
-        let response = {
+        let (ticket, response) = {
             let mut observer_requests = self.lock();
             let queue = observer_requests.get_mut(&node)?;
             let (caller, response) = oneshot::channel();
             queue.next_ticket += 1;
-            queue.callers.retain(|_, caller| !caller.is_closed());
             queue.callers.insert(queue.next_ticket, caller);
-            queue.waiting.push_back((queue.next_ticket, request));
+            queue.waiting.insert(queue.next_ticket, request);
             queue.notify.notify_one();
-            response
+            (queue.next_ticket, response)
         };
+        let _guard = RequestGuard(self, node, ticket);
         response.await.ok()
     }
 
@@ -206,6 +211,22 @@ mod tests {
             let written = encode_poll_response(request.clone());
             assert_eq!(decode_poll_response(written.into()), request);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_has_timed_out_is_not_kept() {
+        let observer_requests = ObserverRequests::default();
+        let node = BrokerId(4);
+        let poll = ObserverPoll {
+            poller: 0,
+            response: None,
+        };
+        let polled = observer_requests.poll(node, Uuid([1; 16]), poll).await;
+        assert_eq!(polled, Ok(None));
+        let entries = Bytes::from(vec![0; 100]);
+        let response = observer_requests.send_request(node, entries.clone());
+        assert!(tokio::time::timeout(POLL_TIMEOUT, response).await.is_err());
+        assert!(entries.is_unique());
     }
 
     #[tokio::test(start_paused = true)]
