@@ -85,6 +85,22 @@ struct Topics {
     by_name: BTreeMap<Arc<str>, Arc<TopicCounters>>,
     /// The final values of topics that were removed.
     removed: TopicSums,
+    /// The number of topics at which the next one causes a pruning, if no snapshot does so first.
+    prune_at: usize,
+}
+
+impl Topics {
+    /// Removes the topics whose counters are no longer held elsewhere.
+    fn prune(&mut self) {
+        self.by_name.retain(|_, counters| {
+            let is_used = Arc::strong_count(counters) > 1;
+            if !is_used {
+                add(&mut self.removed, &counters.sums());
+            }
+            is_used
+        });
+        self.prune_at = 2 * self.by_name.len();
+    }
 }
 
 /// A snapshot of the topic counters.
@@ -103,6 +119,9 @@ impl TopicMetrics {
         if let Some(known) = topics.by_name.get(topic) {
             return Arc::clone(known);
         }
+        if topics.by_name.len() >= topics.prune_at {
+            topics.prune();
+        }
         let counters = Arc::<TopicCounters>::default();
         let kept = Arc::clone(&counters);
         topics.by_name.insert(Arc::clone(topic), kept);
@@ -112,23 +131,17 @@ impl TopicMetrics {
     /// Returns a snapshot, and removes the topics whose counters are no longer held elsewhere.
     pub fn look(&self) -> TopicFigures {
         let mut topics = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let Topics { by_name, removed } = &mut *topics;
-        let mut figures = TopicFigures::default();
-        by_name.retain(|topic, counters| {
-            let sums = counters.sums();
-            let is_used = Arc::strong_count(counters) > 1;
-            if is_used {
-                figures.by_topic.push((Arc::clone(topic), sums))
-            } else {
-                add(removed, &sums)
-            }
-            is_used
-        });
-        figures.all = *removed;
-        for (_, sums) in &figures.by_topic {
-            add(&mut figures.all, sums);
+        topics.prune();
+        let by_topic: Vec<_> = topics
+            .by_name
+            .iter()
+            .map(|(topic, counters)| (Arc::clone(topic), counters.sums()))
+            .collect();
+        let mut all = topics.removed;
+        for (_, sums) in &by_topic {
+            add(&mut all, sums);
         }
-        figures
+        TopicFigures { by_topic, all }
     }
 }
 
@@ -158,6 +171,17 @@ mod tests {
             assert_eq!((after.by_topic.len(), bytes(&after)), (1, 13));
             assert_eq!(&*after.by_topic[0].0, "kept");
         }
+    }
+
+    #[test]
+    fn deleted_topics_do_not_accumulate_without_snapshots() {
+        let metrics = TopicMetrics::default();
+        for number in 0..100 {
+            let counters = metrics.of(&Arc::from(format!("topic-{number}")));
+            counters.add(TopicCount::BytesIn, 1);
+        }
+        assert_eq!(metrics.0.lock().unwrap().by_name.len(), 1);
+        assert_eq!(metrics.look().all[TopicCount::BytesIn as usize], 100);
     }
 
     #[test]
