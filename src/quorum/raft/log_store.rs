@@ -25,6 +25,9 @@ use milena_wire::codec::{decode, encode};
 
 /// The size of the entry cache. The newest entry is cached regardless of its size.
 const CACHE_BYTES: usize = 4 << 20;
+/// The approximate memory of a cached entry beyond its encoded size. It dominates for empty entries,
+/// which each health check of the cluster appends.
+const ENTRY_OVERHEAD_BYTES: usize = 200;
 /// The size limit of one read for replication; openraft itself requests the whole range.
 const READ_BYTES_MAX: usize = 8 << 20;
 
@@ -35,7 +38,8 @@ struct Cache {
 }
 
 impl Cache {
-    fn push(&mut self, entry: Entry, bytes: usize) {
+    fn push(&mut self, entry: Entry, encoded_bytes: usize) {
+        let bytes = encoded_bytes.saturating_add(ENTRY_OVERHEAD_BYTES);
         self.bytes = self.bytes.saturating_add(bytes);
         self.entries.insert(entry.log_id.index, (entry, bytes));
     }
