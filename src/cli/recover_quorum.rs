@@ -205,6 +205,9 @@ const PAUSE_SETTINGS: &str = "
        milena.tier.read.only=true
 ";
 
+const PAUSE_REMINDER: &str =
+    "If the other brokers have settings that pause retention, add them here first.";
+
 const DRY_RUN: &str = "Dry run: nothing was changed. To execute this plan, add --execute.\n";
 
 impl Node {
@@ -443,7 +446,9 @@ fn rejoin(
     }
     let loss = match SurvivingLog::read(&node.disk, &node.metadata) {
         Ok(None) if node.has_log()? => {
-            return Ok("This node's metadata log is already empty. Start the node.\n".to_owned());
+            return Ok(format!(
+                "This node's metadata log is already empty. Start the node. {PAUSE_REMINDER}\n"
+            ));
         }
         // The metadata disk is new, or an earlier run was interrupted after it had moved the log.
         Ok(None) => return rejoin_without_log(node, arguments),
@@ -464,7 +469,9 @@ fn rejoin(
     }
     confirm(arguments)?;
     set_log_aside(&*node.disk, &node.metadata, &node.backup)?;
-    Ok("Start this node after the recovered controller. If the other brokers have settings that pause retention, add them here first.\n".to_owned())
+    Ok(format!(
+        "Start this node after the recovered controller. {PAUSE_REMINDER}\n"
+    ))
 }
 
 /// Creates an empty metadata log, without which a node that has partitions refuses to start.
@@ -480,7 +487,7 @@ fn rejoin_without_log(node: &Node, arguments: &RecoverQuorumArguments) -> Result
     }
     confirm(arguments)?;
     set_log_aside(&*node.disk, &node.metadata, &node.backup)?;
-    Ok("Start this node.\n".to_owned())
+    Ok(format!("Start this node. {PAUSE_REMINDER}\n"))
 }
 
 /// Describes what is lost by setting `log` aside, or refuses to do that.
