@@ -206,7 +206,7 @@ const PAUSE_SETTINGS: &str = "
 ";
 
 const PAUSE_REMINDER: &str =
-    "If the other brokers have settings that pause retention, add them here first.";
+    "If the other brokers have settings that pause retention, add them to this node.";
 
 const DRY_RUN: &str = "Dry run: nothing was changed. To execute this plan, add --execute.\n";
 
@@ -447,7 +447,7 @@ fn rejoin(
     let loss = match SurvivingLog::read(&node.disk, &node.metadata) {
         Ok(None) if node.has_log()? => {
             return Ok(format!(
-                "This node's metadata log is already empty. Start the node. {PAUSE_REMINDER}\n"
+                "This node's metadata log is already empty. {PAUSE_REMINDER} Then start it.\n"
             ));
         }
         // The metadata disk is new, or an earlier run was interrupted after it had moved the log.
@@ -470,7 +470,7 @@ fn rejoin(
     confirm(arguments)?;
     set_log_aside(&*node.disk, &node.metadata, &node.backup)?;
     Ok(format!(
-        "Start this node after the recovered controller. {PAUSE_REMINDER}\n"
+        "{PAUSE_REMINDER} Then start it, after the recovered controller.\n"
     ))
 }
 
@@ -487,7 +487,7 @@ fn rejoin_without_log(node: &Node, arguments: &RecoverQuorumArguments) -> Result
     }
     confirm(arguments)?;
     set_log_aside(&*node.disk, &node.metadata, &node.backup)?;
-    Ok(format!("Start this node. {PAUSE_REMINDER}\n"))
+    Ok(format!("{PAUSE_REMINDER} Then start it.\n"))
 }
 
 /// Describes what is lost by setting `log` aside, or refuses to do that.

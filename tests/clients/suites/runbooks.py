@@ -261,7 +261,7 @@ with check("a node that loses its metadata disk keeps the partitions of its othe
     three.spawn()
     wait_until("it refuses to start", three.has_exited)
     has(three.output(), "--rejoin")
-    site.type(METADATA_DISK, "--rejoin --execute", three, stdin="yes\n")
+    has(site.type(METADATA_DISK, "--rejoin --execute", three, stdin="yes\n"), "settings that pause retention")
     equal(typed(METADATA_DISK, "milena server.properties"), "milena server.properties")
     start(three)
     restart(three)
