@@ -85,7 +85,7 @@ struct Topics {
     by_name: BTreeMap<Arc<str>, Arc<TopicCounters>>,
     /// The final values of topics that were removed.
     removed: TopicSums,
-    /// The number of topics at which the next one causes a pruning, if no snapshot does so first.
+    /// Adding a topic prunes the map once it has this many entries.
     prune_at: usize,
 }
 

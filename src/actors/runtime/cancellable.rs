@@ -7,7 +7,7 @@ use actix::dev::{MessageResponse, OneshotSender};
 use actix::{Actor, Message, ResponseFuture};
 
 /// A future that runs only while the sender of the message awaits its result. It must have no
-/// effect that needs to complete.
+/// effect that needs to complete. After `do_send`, it is never polled.
 pub struct CancellableResponse<T>(ResponseFuture<T>);
 
 impl<T> CancellableResponse<T> {
