@@ -404,13 +404,16 @@ async fn read(workload: Rc<TransactionWorkload>, partition: i32, to_the_end: boo
     let wait = Duration::from_millis(if to_the_end { 500 } else { 15_000 });
     let mut next = 0;
     let mut waited = 0;
+    let (mut last_epoch, mut last_high_watermark) = (0, 0);
+    let mut stale_observers = BTreeMap::new();
     while to_the_end || !workload.is_stopping.get() {
-        let response = client.fetch_isolated((workload.topic, partition), next, wait, 1);
-        let Some(response) = response
-            .await
-            .ok()
-            .filter(|response| response.error_code == 0)
-        else {
+        let fetched = async {
+            let leader_epoch = client.leader_epoch((TOPIC, partition)).await.ok()?;
+            let response = client.fetch_isolated((workload.topic, partition), next, wait, 1);
+            let response = response.await.ok()?;
+            (response.error_code == 0).then_some((leader_epoch, response))
+        };
+        let Some((leader_epoch, response)) = fetched.await else {
             workload.simulation.pass(Duration::from_millis(500)).await;
             continue;
         };
@@ -421,7 +424,20 @@ async fn read(workload: Rc<TransactionWorkload>, partition: i32, to_the_end: boo
             high_watermark: response.high_watermark,
             log_end: None,
         };
-        workload.record(process, Outcome::Ok, Action::Offsets(key, offsets));
+        // An open transaction keeps this consumer behind, so a new leader can serve it records with
+        // a stale high watermark. Such responses are compared only within their leader epoch.
+        let is_stale = leader_epoch > last_epoch
+            && next_offset > next
+            && offsets.high_watermark < last_high_watermark;
+        let observer = if is_stale {
+            *stale_observers
+                .entry(leader_epoch)
+                .or_insert_with(|| workload.new_process())
+        } else {
+            (last_epoch, last_high_watermark) = (leader_epoch, offsets.high_watermark);
+            process
+        };
+        workload.record(observer, Outcome::Ok, Action::Offsets(key, offsets));
         if !found.is_empty() {
             let read = found.into_iter().map(|(at, value)| (key, at, value));
             let parts = vec![Part::Poll(read.collect())];
