@@ -47,6 +47,8 @@ class Api:
         while queue:
             module, prefix = queue.popleft()
             for name, key in self._children(module):
+                if not is_promised(f"{prefix}::{name}"):
+                    continue
                 self.paths.setdefault(key, []).append(f"{prefix}::{name}")
                 if "module" in self.items.get(key, {}).get("inner", {}):
                     queue.append((key, f"{prefix}::{name}"))
@@ -74,9 +76,9 @@ class Api:
                 yield from self._children(self.key(crate, use["id"]))
 
     def path(self, key: str) -> str:
-        """Return a path to an item, preferring a promised one. Raises KeyError for an item that programs cannot name."""
+        """Return a path to an item. Raises KeyError for an item of Milena without a promised path."""
         if key in self.paths:
-            return min(self.paths[key], key=lambda path: not is_promised(path))
+            return self.paths[key][0]
         path = self.canonical[key]
         if path.startswith("milena"):
             raise KeyError(path)
@@ -265,8 +267,7 @@ def impl_checks(printer: Printer, numbers: list[int]) -> Iterator[str]:
                 bound = printer.path(block["trait"])
             except KeyError:
                 continue  # A trait or argument that programs cannot name.
-            if all(map(is_promised, re.findall(r"milena::\w+", printer.self_type + " " + bound))):
-                bounds.setdefault(printer.self_type, []).append(bound)
+            bounds.setdefault(printer.self_type, []).append(bound)
     for name, traits in bounds.items():
         # A bound without parameters is an error when it does not hold.
         predicate = re.sub(r"'\w+", "'static", f"{name}: {' + '.join(traits)}")
@@ -346,10 +347,9 @@ def main() -> None:
     print("//!\n//! A compile error here means that a change breaks programs written against that release.\n")
     print("#![allow(warnings, clippy::all)]")
     for key, paths in sorted(api.paths.items(), key=lambda entry: api.path(entry[0])):
-        if promised := [path for path in paths if is_promised(path)]:
-            print("\n" + " ".join(f"use {path} as _;" for path in promised))
-            for check in checks(api, key) if key in api.items else ():
-                print(f"const _: () = {{ {check} }};")
+        print("\n" + " ".join(f"use {path} as _;" for path in paths))
+        for check in checks(api, key) if key in api.items else ():
+            print(f"const _: () = {{ {check} }};")
 
 
 if __name__ == "__main__":
