@@ -7,4 +7,6 @@
 mod api_41ceba59;
 #[rustfmt::skip]
 mod api_71b5cd2;
+#[rustfmt::skip]
+mod api_b5f6a862;
 mod program_71b5cd2;
