@@ -6,5 +6,71 @@
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
+    install_release_hook();
     milena::cli::main()
+}
+
+/// Lets pool threads return their empty pages. mimalloc frees those only while their thread
+/// allocates, so a mostly idle thread would keep a resident page for each block size.
+#[allow(unsafe_code, reason = "the mimalloc crate does not wrap this call")]
+fn install_release_hook() {
+    // SAFETY: any thread may call this at any time. It frees only pages without allocated blocks.
+    let collect = || unsafe { libmimalloc_sys::mi_collect(true) };
+    milena_actors::runtime::allocator::set_release_hook(collect);
+}
+
+/// This test measures the resident memory of its process, so no other may run beside it.
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use std::hint::black_box;
+    use std::sync::{Arc, Barrier};
+    use std::time::Duration;
+
+    use milena_actors::runtime::disk_threads::DiskThreads;
+
+    const THREADS: usize = 16;
+
+    fn resident_kib() -> usize {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap();
+        let (_, rest) = status.split_once("RssAnon:").unwrap();
+        rest.split_whitespace().next().unwrap().parse().unwrap()
+    }
+
+    /// Allocates and frees 1 MiB on each thread, in blocks of several sizes. Returns the resident memory
+    /// while all blocks exist.
+    fn use_memory(threads: &DiskThreads) -> usize {
+        let barrier = Arc::new(Barrier::new(THREADS + 1));
+        for _ in 0..THREADS {
+            let barrier = Arc::clone(&barrier);
+            threads.run_unwatched(move || {
+                let blocks = [16, 24, 40, 48].map(|kib| vec![vec![1_u8; kib << 10]; 8]);
+                black_box(&blocks);
+                barrier.wait();
+                barrier.wait();
+            });
+        }
+        barrier.wait();
+        let peak = resident_kib();
+        barrier.wait();
+        peak
+    }
+
+    #[test]
+    fn pool_threads_return_memory_while_small_jobs_continue_and_when_idle() {
+        super::install_release_hook();
+        let threads = DiskThreads::start("test", THREADS).unwrap();
+        let before = resident_kib();
+        for small_jobs in [THREADS, 0] {
+            let peak = use_memory(&threads);
+            assert!(peak > before + THREADS * 1000, "{before} to {peak} KiB");
+            let has_returned = (0..600).any(|_| {
+                (0..small_jobs).for_each(|_| threads.run_unwatched(|| {}));
+                std::thread::sleep(Duration::from_millis(100));
+                resident_kib() < before + (peak - before) / 4
+            });
+            let after = resident_kib();
+            assert!(has_returned, "{before}, {peak} and then {after} KiB");
+        }
+    }
 }

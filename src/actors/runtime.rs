@@ -2,6 +2,7 @@
 //! detection.
 
 pub mod alarm;
+pub mod allocator;
 pub mod byte_throttle;
 pub mod cancellable;
 pub mod clock;

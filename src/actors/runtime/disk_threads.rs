@@ -11,12 +11,14 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Sender, unbounded};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use tokio::sync::{Semaphore, oneshot};
 
 use milena_storage::disk::Disk;
+
+use super::allocator;
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -27,6 +29,8 @@ type Worker = (oneshot::Receiver<()>, JoinHandle<()>);
 const JOBS_MAX: usize = 1024;
 /// The queue length above which fire-and-forget jobs are dropped.
 const QUEUED_MAX: usize = 2 * JOBS_MAX;
+/// The minimum time between a thread's releases of unused memory. Each release costs page faults.
+const RELEASE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Returns the duration of the next job in a simulation.
 pub type Pace = Arc<dyn Fn() -> Duration + Send + Sync>;
@@ -339,6 +343,8 @@ impl std::fmt::Debug for DiskThreads {
     }
 }
 
+/// Runs jobs until the pool stops, and releases the memory that they have freed. The release waits
+/// for an empty queue. A thread that has had no job since its last release does not wake up.
 #[expect(
     clippy::needless_pass_by_value,
     reason = "the queue closes when the last thread has dropped its end"
@@ -346,6 +352,16 @@ impl std::fmt::Debug for DiskThreads {
 fn run_worker(queue: Receiver<Option<Job>>) {
     while let Ok(Some(job)) = queue.recv() {
         run_job(job);
+        #[allow(clippy::disallowed_methods, reason = "a simulation has no threads")]
+        let deadline = Instant::now() + RELEASE_INTERVAL;
+        loop {
+            match queue.recv_deadline(deadline) {
+                Ok(Some(job)) => run_job(job),
+                Err(RecvTimeoutError::Timeout) => break,
+                Ok(None) | Err(RecvTimeoutError::Disconnected) => return,
+            }
+        }
+        allocator::release_unused();
     }
 }
 
