@@ -11,7 +11,8 @@ fn main() -> std::process::ExitCode {
 }
 
 /// Lets pool threads return their empty pages. mimalloc frees those only while their thread
-/// allocates, so a mostly idle thread would keep a resident page for each block size.
+/// allocates, so a mostly idle thread would keep a resident page for each block size. Only a forced
+/// collection frees them at once. It also purges the free memory that all threads share.
 #[allow(unsafe_code, reason = "the mimalloc crate does not wrap this call")]
 fn install_release_hook() {
     // SAFETY: any thread may call this at any time. It frees only pages without allocated blocks.
