@@ -167,12 +167,18 @@ class KafkaTraffic(Traffic):
         if backlog_records:
             # The consumer looks up the end of the log after its assignment. It would skip earlier records.
             time.sleep(2)
+        self.start_producer()
+
+    def start_producer(self) -> None:
+        """Start producing, also after `finish`. Return once records arrive."""
+        workload = self.workload
+        received = self.totals["received"]
         transactional = {"transactional.id": workload.name} if workload.transaction_records else {}
         self.producer = self.spawn(self.command(
             "produce", rate=workload.rate, producers=workload.producers, keys=workload.keys,
             transaction_records=workload.transaction_records,
             **{"linger.ms": 5, "compression.type": workload.codec or "none", **transactional}))
-        self.wait_until("the first record", lambda: self.totals["received"] > 0)
+        self.wait_until("the first record", lambda: self.totals["received"] > received)
         self.start_window()
 
     def start_drain(self) -> None:
@@ -180,8 +186,10 @@ class KafkaTraffic(Traffic):
 
     def finish(self) -> None:
         """Stop producing, and check that every group has received as many records as were sent."""
+        sent = self.totals["sent"]
         self.producer.stdin.close()
-        self.wait_until("the last records", lambda: 0 < self.totals["sent"] * self.copies <= self.totals["received"])
+        self.wait_until("the producer's total", lambda: self.totals["sent"] > sent)
+        self.wait_until("the last records", lambda: self.totals["sent"] * self.copies <= self.totals["received"])
         # Duplicates could still arrive.
         time.sleep(1)
         if self.totals["sent"] * self.copies != self.totals["received"]:
