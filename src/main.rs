@@ -15,8 +15,13 @@ fn main() -> std::process::ExitCode {
 /// collection frees them at once. It also purges the free memory that all threads share.
 #[allow(unsafe_code, reason = "the mimalloc crate does not wrap this call")]
 fn install_release_hook() {
-    // SAFETY: any thread may call this at any time. It frees only pages without allocated blocks.
-    let collect = || unsafe { libmimalloc_sys::mi_collect(true) };
+    // mimalloc skips the purge while another thread purges, and an idle thread does not try again.
+    static COLLECTING: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    let collect = || {
+        let _guard = COLLECTING.lock();
+        // SAFETY: any thread may call this at any time. It frees only empty pages.
+        unsafe { libmimalloc_sys::mi_collect(true) };
+    };
     milena_actors::runtime::allocator::set_release_hook(collect);
 }
 
