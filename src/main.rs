@@ -1,5 +1,7 @@
 //! The `milena` binary. Process-wide state is set only here and in `cli`.
 
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
 /// Actor messages are many small allocations that are often freed on another thread. With mimalloc
 /// they measured 35% cheaper than with the system allocator.
 #[global_allocator]
@@ -13,16 +15,29 @@ fn main() -> std::process::ExitCode {
 /// Lets pool threads return their empty pages. mimalloc frees those only while their thread
 /// allocates, so a mostly idle thread would keep a resident page for each block size. Only a forced
 /// collection frees them at once. It also purges the free memory that all threads share.
-#[allow(unsafe_code, reason = "the mimalloc crate does not wrap this call")]
 fn install_release_hook() {
-    // mimalloc skips the purge while another thread purges, and an idle thread does not try again.
-    static COLLECTING: std::sync::Mutex<()> = std::sync::Mutex::new(());
-    let collect = || {
-        let _guard = COLLECTING.lock();
+    milena_actors::runtime::allocator::set_release_hook(collect);
+}
+
+/// Forces a collection. mimalloc skips the purge while another thread purges, so the last of several
+/// concurrent callers repeats it. With a lock, a starved low-priority thread would delay flushes.
+#[allow(unsafe_code, reason = "the mimalloc crate does not wrap this call")]
+fn collect() {
+    const ATTEMPTS_MAX: usize = 4;
+    static CALLERS: AtomicUsize = AtomicUsize::new(0);
+    static HAS_OVERLAPPED: AtomicBool = AtomicBool::new(false);
+
+    for _ in 0..ATTEMPTS_MAX {
+        if CALLERS.fetch_add(1, Ordering::SeqCst) > 0 {
+            HAS_OVERLAPPED.store(true, Ordering::SeqCst);
+        }
         // SAFETY: any thread may call this at any time. It frees only empty pages.
         unsafe { libmimalloc_sys::mi_collect(true) };
-    };
-    milena_actors::runtime::allocator::set_release_hook(collect);
+        let is_last = CALLERS.fetch_sub(1, Ordering::SeqCst) == 1;
+        if !is_last || !HAS_OVERLAPPED.swap(false, Ordering::SeqCst) {
+            return;
+        }
+    }
 }
 
 /// This test measures the resident memory of its process, so no other may run beside it.
