@@ -39,6 +39,7 @@ class Window:
     p99_ms: float
     max_ms: float
     resident_mib: float
+    anonymous_mib: float
     open_files: int
     drained_per_second: float
 
@@ -123,6 +124,7 @@ class Traffic:
                       cpu_us=(self.cpu_ns - cpu_ns) / 1e3 / max(records, 1),
                       p50_ms=percentile_ms(buckets, 0.5), p99_ms=percentile_ms(buckets, 0.99), max_ms=percentile_ms(buckets, 1),
                       resident_mib=sum(node.resident_kib() for node in self.nodes) / 1024,
+                      anonymous_mib=sum(node.anonymous_kib() for node in self.nodes) / 1024,
                       open_files=sum(node.open_files() for node in self.nodes),
                       drained_per_second=(self.drained - drained) / (self.started - started))
 

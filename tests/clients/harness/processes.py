@@ -111,5 +111,8 @@ class Process:
     def resident_kib(self) -> int:
         return proc_status(self.child.pid)["VmRSS"]
 
+    def anonymous_kib(self) -> int:
+        return proc_status(self.child.pid)["RssAnon"]
+
     def open_files(self) -> int:
         return len(os.listdir(self.proc_dir / "fd"))
