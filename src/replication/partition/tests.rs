@@ -310,13 +310,15 @@ fn a_transaction_holds_committed_readers_back_until_its_marker_is_committed() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Under random writes, follower progress, flushes and timeouts, the high watermark is
-    /// monotonic and never passes an ISR member, and each write gets exactly one response.
+    /// Under random writes, follower progress, flushes, timeouts and new epochs of the same leader,
+    /// the high watermark is monotonic and never passes an ISR member, and each write gets exactly
+    /// one response.
     #[test]
     fn the_high_watermark_is_monotonic_and_each_write_gets_one_response(
-        steps in prop::collection::vec((0u8..5, 1i64..5), 1..80),
+        steps in prop::collection::vec((0u8..6, 1i64..5), 1..80),
     ) {
         let mut partition = three(&[1, 2]);
+        let mut epoch = 5;
         let mut end = 0i64;
         let mut flushed = 0i64;
         let mut follower = 0i64;
@@ -344,6 +346,14 @@ proptest! {
                 3 => {
                     flushed = end;
                     partition.handle_flushed(Offset(end), &mut effects);
+                }
+                4 => {
+                    epoch += 1;
+                    let renewed = assignment(epoch, &[1, 2]);
+                    partition.handle_assignment(renewed, Moment(now), &mut effects);
+                    prop_assert!(partition.high_watermark() >= before);
+                    let epoch = LeaderEpoch(epoch);
+                    partition.handle_epoch_started(epoch, Offset(end), Moment(now), &mut effects);
                 }
                 _ => {
                     now += amount.unsigned_abs();
