@@ -30,6 +30,7 @@ use jobs::{Candidate, Cleaned, CleanerPool, Outcome, ScannedLog};
 use milena_metadata::{Image, ResourceKind};
 use milena_storage::CleaningStats;
 use milena_telemetry::cleaner_metrics::CleanerMetrics;
+use milena_wire::CollectTree as _;
 use milena_wire::model::TopicPartition;
 use schedule::{Dirt, Schedule};
 use settings::{CleanerSettings, CleanerSettingsSource};
@@ -176,7 +177,7 @@ impl CleanerActor {
             })
             .collect();
         if self.schedule.has_pauses() {
-            let names: BTreeSet<_> = logs.iter().map(|log| &log.name).collect();
+            let names: BTreeSet<_> = logs.iter().map(|log| &log.name).collect_tree();
             self.schedule.forget_unless(|name| names.contains(name));
         }
         self.publish_uncleanable();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
+use milena_wire::CollectTree as _;
 use milena_wire::protocol::api_key;
 
 /// The requests whose handlers yield while they hold a large part of the state.
@@ -34,6 +35,6 @@ pub struct DescriptionTurns(pub(super) BTreeMap<i16, Arc<Semaphore>>);
 impl Default for DescriptionTurns {
     fn default() -> DescriptionTurns {
         let turns = |key: &i16| (*key, Arc::new(Semaphore::new(CONCURRENT_MAX)));
-        DescriptionTurns(DESCRIPTIONS.iter().map(turns).collect())
+        DescriptionTurns(DESCRIPTIONS.iter().map(turns).collect_tree())
     }
 }

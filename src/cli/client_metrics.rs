@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 use super::session::{self, Done, Failure, Session, SessionArguments};
 use milena_client::{AlterConfigOp, ConfigResource, ConfigResourceType};
 use milena_server::broker::Environment;
+use milena_wire::CollectTree as _;
 use milena_wire::model::Uuid;
 
 /// The keys of a subscription.
@@ -63,7 +64,7 @@ impl ClientMetricsArguments {
                 value if value.is_empty() => (key.to_owned(), AlterConfigOp::Delete),
                 value => (key.to_owned(), AlterConfigOp::Set(value)),
             })
-            .collect()
+            .collect_tree()
     }
 }
 

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::partition_files;
 use super::session::{self, Done, Failure, Session, SessionArguments};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{Offset, TopicPartition};
 
 /// The arguments of `milena delete-records`.
@@ -92,7 +93,7 @@ async fn of_topic(
     Ok(numbers
         .into_iter()
         .map(|number| (TopicPartition::new(topic, number), offset))
-        .collect())
+        .collect_tree())
 }
 
 async fn delete(session: &Session, before: BTreeMap<TopicPartition, Offset>) -> Done {

@@ -12,6 +12,7 @@ use serde_json::json;
 use super::partition_files;
 use super::session::{self, Done, Failure, Session, SessionArguments};
 use milena_client::ElectionType;
+use milena_wire::CollectTree as _;
 use milena_wire::model::{ErrorCode, TopicPartition};
 
 /// The arguments of `milena elect-leaders`.
@@ -56,7 +57,7 @@ impl ElectLeadersArguments {
         }
         if let Some(path) = &self.path_to_json_file {
             let entries = partition_files::read(path)?.into_iter();
-            return Ok(Some(entries.map(|entry| entry.tp).collect()));
+            return Ok(Some(entries.map(|entry| entry.tp).collect_tree()));
         }
         if self.all_topic_partitions {
             Ok(None)

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::session::{self, Done, Failure, Session, SessionArguments};
 use milena_client::{FeatureUpdate, UpgradeType};
+use milena_wire::CollectTree as _;
 
 /// The only feature whose levels have names.
 const METADATA_VERSION: &str = "metadata.version";
@@ -112,7 +113,7 @@ pub(super) fn run(arguments: &FeaturesArguments) -> ExitCode {
                 update(session, versions.levels()?, down(options), options.dry_run).await
             }
             Some(Action::Disable { feature, options }) => {
-                let levels = feature.iter().map(|name| (name.clone(), 0)).collect();
+                let levels = feature.iter().map(|name| (name.clone(), 0)).collect_tree();
                 update(session, levels, down(options), options.dry_run).await
             }
         }
@@ -167,7 +168,7 @@ pub(super) fn of_release(release: &str) -> Result<BTreeMap<String, i16>, String>
         ((*name).to_owned(), step.map_or(0, |(_, version)| *version))
     });
     let metadata = [(METADATA_VERSION.to_owned(), level)];
-    Ok(others.chain(metadata).collect())
+    Ok(others.chain(metadata).collect_tree())
 }
 
 /// Formats a level as Kafka's tool does.
@@ -228,7 +229,9 @@ async fn update(
         };
         (name.clone(), update)
     });
-    let updated = session.admin.update_features(updates.collect(), is_dry_run);
+    let updated = session
+        .admin
+        .update_features(updates.collect_tree(), is_dry_run);
     let (done, would) = match upgrade_type {
         UpgradeType::Upgrade => ("was upgraded", "can be upgraded"),
         _ => ("was downgraded", "can be downgraded"),

@@ -23,6 +23,7 @@ use milena_storage::disk::Disk;
 use milena_storage::log_dir::{
     MetaProperties, QUORUM_DIRECTORY, read_meta_properties, write_meta_properties,
 };
+use milena_wire::CollectTree as _;
 use milena_wire::model::{Uuid, shown};
 
 /// The arguments of `milena storage format`.
@@ -160,7 +161,7 @@ fn check_initial_controllers(controllers: &[String], config: &ServerConfig) -> R
     let configured: BTreeSet<i32> = if quorum.names_only_itself() {
         BTreeSet::from([config.node.id.0])
     } else {
-        quorum.voters.keys().map(|id| id.0).collect()
+        quorum.voters.keys().map(|id| id.0).collect_tree()
     };
     if ids.is_empty() || ids == configured {
         return Ok(());

@@ -7,6 +7,7 @@ use std::path::Path;
 use milena_security::sasl::{JaasFile, Mechanism};
 use milena_settings::properties::encoding;
 use milena_settings::properties::providers::read_file;
+use milena_wire::CollectTree as _;
 
 const LOGIN_CONFIG: &str = "java.security.auth.login.config";
 const CLIENT_SECTION: &str = "KafkaClient";
@@ -61,7 +62,7 @@ fn system_properties(options: &str) -> BTreeMap<String, String> {
         .filter_map(|option| option.trim_start_matches(QUOTES).strip_prefix("-D"))
         .filter_map(|property| property.split_once('='))
         .map(|(name, value)| (name.to_owned(), value.trim_matches(QUOTES).to_owned()))
-        .collect()
+        .collect_tree()
 }
 
 /// Java also accepts a `file:` URL, and a second `=` that excludes its default files.

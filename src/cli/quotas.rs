@@ -9,6 +9,7 @@ use super::session::{Done, Failure, Session};
 use super::users;
 use milena_client::{AlterConfigOp, QuotaFilter};
 use milena_security::{QuotaEntity, QuotaName};
+use milena_wire::CollectTree as _;
 
 /// Shorthand options that select a quota entity. A user and a client id can be combined.
 #[derive(Debug, Args)]
@@ -112,7 +113,10 @@ pub(super) async fn describe(session: &Session, named: Named) -> Done {
             .map(|(key, value)| format!("{key}={value:?}"))
             .collect();
         text += &format!("Quota configs for {entity} are {}\n", written.join(", "));
-        let values: BTreeMap<_, _> = values.iter().map(|(k, v)| (k, quota_json(*v))).collect();
+        let values: BTreeMap<_, _> = values
+            .iter()
+            .map(|(k, v)| (k, quota_json(*v)))
+            .collect_tree();
         all.push(json!({"entity": entity, "quotas": values}));
     }
     if let Some(name) = users {

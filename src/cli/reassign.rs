@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use self::plan::{Directories, Plan, Replicas, spread, to_json};
 use super::session::{self, Done, Failure, Session, SessionArguments, read_json};
 use milena_client::{LogDirDescription, PartitionReassignment, TopicPartitionInfo};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
 
 /// The retry interval for a log directory move whose replica does not exist yet.
@@ -113,7 +114,7 @@ async fn list(session: &Session) -> Done {
     let moving = session.admin.list_partition_reassignments(None).await?;
     if session.is_json() {
         let replicas = moving.into_iter().map(|(tp, moving)| (tp, moving.replicas));
-        session.print_json(&to_json(&replicas.collect(), &Directories::new()));
+        session.print_json(&to_json(&replicas.collect_tree(), &Directories::new()));
         return Ok(());
     }
     if moving.is_empty() {
@@ -148,7 +149,7 @@ async fn described(
     session: &Session,
     topics: impl IntoIterator<Item = String>,
 ) -> Result<BTreeMap<String, Vec<TopicPartitionInfo>>, Failure> {
-    let topics: BTreeSet<String> = topics.into_iter().collect();
+    let topics: BTreeSet<String> = topics.into_iter().collect_tree();
     let described = session.admin.describe_topics(topics.into_iter().collect());
     let mut found = BTreeMap::new();
     for (name, topic) in described.await? {
@@ -168,7 +169,7 @@ fn replicas(topics: &BTreeMap<String, Vec<TopicPartitionInfo>>) -> Replicas {
                 .iter()
                 .map(move |info| (tp(info), info.replicas.clone()))
         })
-        .collect()
+        .collect_tree()
 }
 
 /// Returns the rollback file for the current assignment. Log directories that a broker does not
@@ -252,7 +253,7 @@ async fn execute(session: &Session, arguments: &ReassignArguments, plan: Plan) -
         .replicas
         .iter()
         .map(|(tp, ids)| (tp.clone(), Some(ids.clone())))
-        .collect();
+        .collect_tree();
     throttle(session, arguments, &current, &plan).await?;
     let may_change = !arguments.disallow_replication_factor_change;
     let mut started = Vec::new();
@@ -296,7 +297,7 @@ async fn throttle(
     }
     if directories >= 0 {
         let brokers = plan.directories.keys().map(|(broker, _)| *broker);
-        throttles::between_directories(session, brokers.collect(), directories).await?;
+        throttles::between_directories(session, brokers.collect_tree(), directories).await?;
     }
     Ok(())
 }
@@ -338,7 +339,7 @@ async fn cancel(session: &Session, arguments: &ReassignArguments, plan: Plan) ->
         .keys()
         .filter(|tp| moving.contains_key(tp))
         .map(|tp| (tp.clone(), None))
-        .collect();
+        .collect_tree();
     if moves.is_empty() {
         session.print("None of the specified partition reassignments are active.\n");
         return Ok(());
@@ -382,7 +383,11 @@ async fn verify_directories(session: &Session, plan: &Plan) -> Result<bool, Fail
     if plan.directories.is_empty() {
         return Ok(false);
     }
-    let brokers: BTreeSet<BrokerId> = plan.directories.keys().map(|(broker, _)| *broker).collect();
+    let brokers: BTreeSet<BrokerId> = plan
+        .directories
+        .keys()
+        .map(|(broker, _)| *broker)
+        .collect_tree();
     let brokers = Some(brokers.into_iter().collect());
     let found = session.admin.describe_log_dirs(brokers).await?;
     let mut is_moving = false;

@@ -41,6 +41,7 @@ use milena_storage::disk::{Disk as _, SystemDisk};
 use milena_storage::log_dir::{MetaProperties, QUORUM_DIRECTORY, write_meta_properties};
 use milena_storage::{AppendError, StorageError};
 use milena_tier::{BackupKind, Tier, TierError};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, TopicPartition, Uuid, is_internal, shown};
 
 /// The prefixes of the keys that the temporary broker takes from the user's configuration. It has
@@ -328,7 +329,7 @@ async fn commit_offsets(broker: &BrokerHandle, contents: &Contents) -> Result<()
         check(
             group,
             admin
-                .alter_share_group_offsets(group, offsets.collect())
+                .alter_share_group_offsets(group, offsets.collect_tree())
                 .await,
         )?;
     }

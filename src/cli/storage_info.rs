@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use super::sources::SourceArguments;
 use milena_storage::disk::SystemDisk;
 use milena_storage::log_dir::{MetaProperties, read_meta_properties};
+use milena_wire::CollectTree as _;
 
 /// Prints the report. The status is 1 if it lists a problem.
 pub(super) fn run(sources: &SourceArguments) -> ExitCode {
@@ -15,7 +16,7 @@ pub(super) fn run(sources: &SourceArguments) -> ExitCode {
         Ok(config) => config.log_dirs,
         Err(message) => return super::fail(&message),
     };
-    let mut directories: BTreeSet<PathBuf> = log_dirs.absolute().into_iter().collect();
+    let mut directories: BTreeSet<PathBuf> = log_dirs.absolute().into_iter().collect_tree();
     directories.insert(log_dirs.absolute_metadata());
     let mut found = Vec::new();
     let mut problems = Vec::new();
@@ -39,7 +40,10 @@ pub(super) fn run(sources: &SourceArguments) -> ExitCode {
     }
     let metadata = first.map_or_else(String::new, |meta| {
         let text = meta.to_text();
-        let lines: BTreeSet<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
+        let lines: BTreeSet<&str> = text
+            .lines()
+            .filter(|line| !line.starts_with('#'))
+            .collect_tree();
         format!(
             "Found metadata: {{{}}}\n\n",
             Vec::from_iter(lines).join(", ")

@@ -12,6 +12,7 @@ use milena_client::{
     ClientError, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource, NewPartitions,
     NewTopic, PartitionReassignment, TopicDescription, TopicPartitionInfo,
 };
+use milena_wire::CollectTree as _;
 use milena_wire::model::{
     BrokerId, ErrorCode, TopicPartition, has_collision_characters, validate_topic_name,
 };
@@ -280,7 +281,7 @@ async fn describe(session: &Session, arguments: &TopicsArguments) -> Done {
     let reassignments = session.admin.list_partition_reassignments(None).await;
     let filter = Filter {
         reports: &arguments.reports,
-        live: cluster.nodes.into_iter().map(|node| node.id).collect(),
+        live: cluster.nodes.into_iter().map(|node| node.id).collect_tree(),
         reassignments: reassignments.unwrap_or_default(),
     };
     let mut text = String::new();
@@ -460,7 +461,7 @@ impl Filter<'_> {
             "topic": topic.name,
             "topicId": topic.id.to_string(),
             "isInternal": topic.is_internal,
-            "configs": described.overrides().collect::<BTreeMap<_, _>>(),
+            "configs": described.overrides().collect_tree::<BTreeMap<_, _>>(),
             "partitions": partitions.collect::<Vec<_>>(),
         })
     }

@@ -18,6 +18,7 @@ use milena_metadata::EffectiveConfig;
 use milena_server::backup::{self, ClusterBackup, GroupBackup, PartitionBackup, TopicBackup};
 use milena_settings::key;
 use milena_tier::{BackupKind, Depth, PartitionTier, StoredSnapshots, Tier, TierError};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{TopicId, shown};
 
 const SNAPSHOT_INTERVAL: &str = "milena.tier.snapshot.interval.ms";
@@ -116,14 +117,14 @@ async fn verify(config: ServerConfig, depth: Depth) -> Result<Tally, RestoreErro
     let mut tally = Tally::default();
     let topics = verify_backups(tier, &mut tally).await?;
     let tiered = topics.values().filter(|it| it.is_tiered).map(|it| it.id);
-    let ids: BTreeSet<TopicId> = tiered.chain(tier.topic_ids().await?).collect();
+    let ids: BTreeSet<TopicId> = tiered.chain(tier.topic_ids().await?).collect_tree();
     for topic_id in ids {
         let topic = topics.get(&topic_id);
         let (name, indexes) = match topic {
             Some(topic) => (topic.name.clone(), topic.stored_partitions(tier).await?),
             None => (
                 topic_id.to_string(),
-                tier.partitions(topic_id).await?.into_iter().collect(),
+                tier.partitions(topic_id).await?.into_iter().collect_tree(),
             ),
         };
         for index in indexes {
@@ -196,7 +197,7 @@ async fn verify_backups(
         tally.report("backup", error);
     }
     let topics = cluster.topics.into_iter();
-    Ok(topics.map(|topic| (topic.id, topic)).collect())
+    Ok(topics.map(|topic| (topic.id, topic)).collect_tree())
 }
 
 async fn verify_partition(

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{Admin, ClientError, IsolationLevel, OffsetSpec};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{Offset, TopicPartition};
 
 /// An offset for each partition.
@@ -57,14 +58,14 @@ impl Admin {
                     .into_iter()
                     .filter(|tp| !committed.contains_key(tp));
                 known.extend(
-                    self.find_offsets(unknown.collect(), OffsetSpec::Latest)
+                    self.find_offsets(unknown.collect_tree(), OffsetSpec::Latest)
                         .await?,
                 );
                 known
             }
             ResetTarget::Offset(offset) => {
                 let wanted = partitions.into_iter().map(|tp| (tp, offset));
-                return self.clamp_offsets(wanted.collect()).await;
+                return self.clamp_offsets(wanted.collect_tree()).await;
             }
             ResetTarget::Shift(count) => {
                 let wanted = partitions.into_iter().map(|tp| match committed.get(&tp) {
@@ -83,7 +84,7 @@ impl Admin {
     /// Clamps each offset to its partition's range.
     #[doc(hidden)]
     pub async fn clamp_offsets(&self, wanted: Offsets) -> Result<ResetPlan, ResetError> {
-        let all: BTreeSet<TopicPartition> = wanted.keys().cloned().collect();
+        let all: BTreeSet<TopicPartition> = wanted.keys().cloned().collect_tree();
         let first = self.find_offsets(all.clone(), OffsetSpec::Earliest).await?;
         let end = self.find_offsets(all, OffsetSpec::Latest).await?;
         let mut plan = ResetPlan::default();
@@ -107,7 +108,7 @@ impl Admin {
         partitions: BTreeSet<TopicPartition>,
         spec: OffsetSpec,
     ) -> Result<Offsets, ResetError> {
-        let requested = partitions.into_iter().map(|tp| (tp, spec)).collect();
+        let requested = partitions.into_iter().map(|tp| (tp, spec)).collect_tree();
         let mut found = Offsets::new();
         let mut without = BTreeSet::new();
         for (tp, listed) in self

@@ -31,6 +31,7 @@ use milena_metadata::ConfigTables;
 use milena_metadata::config_check::{CORDONED_LOG_DIRS, check_cordoned};
 use milena_security::StandardAuthorizer;
 use milena_settings::key;
+use milena_wire::CollectTree as _;
 use milena_wire::model::BrokerId;
 
 /// The identity of this node.
@@ -425,7 +426,7 @@ fn limits(values: &StaticValues) -> Result<LimitsConfig, ConfigError> {
     let overrides = overrides_per_ip(&overrides)?
         .into_iter()
         .map(|(address, count)| (address, usize::try_from(count).unwrap_or(usize::MAX)))
-        .collect();
+        .collect_tree();
     Ok(LimitsConfig {
         connections_max: values.number(key!("max.connections"))?,
         connections_per_ip_max: values.number(key!("max.connections.per.ip"))?,

@@ -13,6 +13,7 @@ use milena_metadata::config_layers::in_units;
 use milena_security::redaction::redact_url;
 use milena_settings::config_key::{ConfigKey, ConfigTable, ConfigType};
 use milena_settings::keys::KeyName;
+use milena_wire::CollectTree as _;
 
 /// The source of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -97,7 +98,7 @@ impl StaticValues {
             .of_listeners
             .iter()
             .map(|(name, value)| (name.clone(), value.text.clone()));
-        general.chain(of_listeners).collect()
+        general.chain(of_listeners).collect_tree()
     }
 
     /// Returns a shared handle to the explicit values, which a running broker can reload.

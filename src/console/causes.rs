@@ -11,6 +11,7 @@ use crate::format;
 use crate::host::{Impairment, TopicSummary};
 use crate::params::link;
 use crate::widgets::{self, Tone, badge};
+use milena_wire::CollectTree as _;
 use milena_wire::model::health::{Problem, Severity, kind};
 use milena_wire::model::{BrokerId, is_internal, shown};
 
@@ -210,7 +211,7 @@ pub(crate) fn group(
         let names = affected.topics.keys().map(|topic| topic.to_string());
         let Some(broker) = broker else {
             others.push(Cause {
-                topics: names.collect(),
+                topics: names.collect_tree(),
                 ..finding.into()
             });
             continue;

@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::context::Context;
 use crate::error::Result;
 use milena_client::{Consumer, IsolationLevel, OffsetSpec};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{Offset, TopicPartition};
 use milena_wire::record::ConsumerRecord;
 
@@ -55,12 +56,12 @@ async fn offsets(
         .map(|index| (TopicPartition::new(topic, *index), spec));
     let listed = cx
         .admin()?
-        .list_offsets(request.collect(), isolation)
+        .list_offsets(request.collect_tree(), isolation)
         .await?;
     let found = listed
         .into_iter()
         .filter_map(|(name, listed)| Some((name.partition, listed.ok()?.offset?.0)));
-    Ok(found.collect())
+    Ok(found.collect_tree())
 }
 
 /// Returns the offsets that each available partition holds.
@@ -77,7 +78,7 @@ pub(crate) async fn log_ranges(
     let ranges = ends
         .into_iter()
         .filter_map(|(index, end)| Some((index, end.min(*starts.get(&index)?)..end)));
-    Ok(ranges.collect())
+    Ok(ranges.collect_tree())
 }
 
 /// Reads ranges of one topic. The records of each partition are in offset order.
@@ -131,7 +132,7 @@ impl RangeReader {
     pub(crate) fn pending(&self) -> BTreeSet<i32> {
         self.passes()
             .flat_map(|pass| pass.pending.keys().copied())
-            .collect()
+            .collect_tree()
     }
 
     pub(crate) fn is_done(&self) -> bool {
@@ -194,7 +195,7 @@ async fn open_transactions(
         .map(|index| TopicPartition::new(topic, *index));
     let described = cx
         .admin()?
-        .describe_producers(partitions.collect(), None)
+        .describe_producers(partitions.collect_tree(), None)
         .await?;
     let open = described.into_iter().flat_map(|(name, producers)| {
         producers.into_iter().flatten().filter_map(move |producer| {
@@ -204,7 +205,7 @@ async fn open_transactions(
             ))
         })
     });
-    Ok(open.collect())
+    Ok(open.collect_tree())
 }
 
 /// A consumer without a group that reads ranges at one isolation level.

@@ -14,6 +14,7 @@ use crate::context::Context;
 use crate::error::{PageError, Result};
 use crate::range_reader::{RangeReader, Ranges, Status};
 use crate::record_filter::Filter;
+use milena_wire::CollectTree as _;
 use milena_wire::model::Timestamp;
 use milena_wire::record::ConsumerRecord;
 
@@ -140,14 +141,14 @@ pub(crate) async fn scan<T>(
     let mut partitions: BTreeMap<i32, PartitionScan<T>> = ranges
         .into_iter()
         .map(|(index, unread)| (index, PartitionScan::new(unread)))
-        .collect();
+        .collect_tree();
     let mut scan = Scan::new();
     let mut wanted = Vec::from_iter(partitions.keys().copied());
     loop {
         let windows: Ranges = wanted
             .iter()
             .map(|index| (*index, partitions[index].window(width, direction)))
-            .collect();
+            .collect_tree();
         reader.start(cx, windows.clone()).await?;
         let mut found: BTreeMap<i32, VecDeque<Match<T>>> = BTreeMap::new();
         let collect = async |record: &ConsumerRecord, status| {
@@ -311,5 +312,5 @@ fn take_page<T>(
     let positions = partitions
         .iter()
         .map(|(index, it)| (*index, it.position(direction)));
-    (items, has_more.then(|| positions.collect()))
+    (items, has_more.then(|| positions.collect_tree()))
 }

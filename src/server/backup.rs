@@ -21,6 +21,7 @@ use milena_metadata::{ConfigTables, Image, ResourceKind, TopicImage, TopicSettin
 use milena_security::{Acl, QuotaEntity, QuotaValue};
 use milena_settings::config_key::ConfigType;
 use milena_tier::{BackupKind, Manifest, Tier, TierError};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, Offset, Timestamp, TopicId, TopicPartition};
 
 type Configs = BTreeMap<String, String>;
@@ -147,7 +148,7 @@ impl ClusterBackup {
                 .filter(|(resource, _)| resource.kind == kind);
             resources
                 .map(|(resource, values)| (resource.name.clone(), Configs::clone(values)))
-                .collect()
+                .collect_tree()
         };
         let quotas = image.security.quotas.iter();
         let quotas = quotas.map(|(entity, values)| (entity.clone(), BTreeMap::clone(values)));
@@ -187,7 +188,7 @@ impl TopicBackup {
             .zip(&self.partitions)
             .filter(|(_, it)| !it.offsets().is_empty());
         let found = tier.partitions(self.id).await?;
-        Ok(expected.map(|(index, _)| index).chain(found).collect())
+        Ok(expected.map(|(index, _)| index).chain(found).collect_tree())
     }
 
     /// Returns the partitions that have snapshots or should have one.
@@ -270,13 +271,13 @@ fn read_quotas<'de, D: Deserializer<'de>>(json: D) -> Result<Quotas<QuotaValue>,
     let quota = |(key, value): (_, Option<f64>)| (key, QuotaValue(value.unwrap_or(f64::INFINITY)));
     let quotas = Quotas::deserialize(json)?.into_iter();
     Ok(quotas
-        .map(|(entity, values)| (entity, values.into_iter().map(quota).collect()))
+        .map(|(entity, values)| (entity, values.into_iter().map(quota).collect_tree()))
         .collect())
 }
 
 /// Returns the replication factor of each topic, or the one that an earlier restore left pending.
 fn replication_factors(image: &Image) -> BTreeMap<String, usize> {
-    let pending: BTreeMap<&str, u16> = pending_factors(image).collect();
+    let pending: BTreeMap<&str, u16> = pending_factors(image).collect_tree();
     let factor = |topic: &TopicImage| {
         let pending = pending.get(&*topic.name).map_or(0, |it| usize::from(*it));
         (
@@ -284,7 +285,11 @@ fn replication_factors(image: &Image) -> BTreeMap<String, usize> {
             topic.replication_factor().max(pending),
         )
     };
-    image.topics.values().map(|topic| factor(topic)).collect()
+    image
+        .topics
+        .values()
+        .map(|topic| factor(topic))
+        .collect_tree()
 }
 
 /// Returns the names of the dynamic broker settings that are not among `defaults`.

@@ -7,7 +7,10 @@
 
 pub mod assignment;
 pub mod codec;
+mod collect;
 pub mod model;
 pub mod protocol;
 pub mod record;
 pub mod release;
+
+pub use collect::CollectTree;

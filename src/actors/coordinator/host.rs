@@ -25,6 +25,7 @@ use crate::partition::messages::PartitionKey;
 use crate::runtime::probe::{self, Point};
 use crate::runtime::unfinished::{Finished, Unfinished, unfinished};
 use milena_metadata::{Delta, Image};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, LeaderEpoch, Uuid};
 
 /// How often a host checks for shards that have panicked.
@@ -136,7 +137,7 @@ impl<C: Coordinator> ShardHost<C> {
                 (index, led)
             })
             .filter(|(_, led)| self.host_index.has(&led.key))
-            .collect()
+            .collect_tree()
     }
 
     /// Stops the shards whose leader epoch has ended, and starts shards for new epochs.

@@ -20,6 +20,7 @@ use crate::share_state::ShareStateClient;
 use milena_coordination::group::offsets::CommittedOffsets;
 use milena_coordination::lag::share_progress;
 use milena_metadata::Image;
+use milena_wire::CollectTree as _;
 use milena_wire::model::{Offset, Timestamp, TopicPartition};
 use milena_wire::protocol::consumer_offsets::share::StateTopics;
 
@@ -193,7 +194,7 @@ impl Handler<ReadGroupCommits> for GroupActor {
         let mut commits = read_group(id, committed, &topics, &read.budget.claimed);
         let unsubscribed = committed.topics().filter(|it| !topics.contains_key(*it));
         for topic in unsubscribed.filter_map(|name| image.topic(name)) {
-            let known = committed.partitions(&topic.name).collect();
+            let known = committed.partitions(&topic.name).collect_tree();
             commits.add_unclaimed(&topic.name, topic.partitions.len(), &known, &read.budget);
         }
         commits.sort();

@@ -33,6 +33,7 @@ use milena_coordination::transaction::messages::TransactionError;
 use milena_coordination::work::Work;
 use milena_coordination::{GroupStep, Step, Ticket};
 use milena_metadata::Image;
+use milena_wire::CollectTree as _;
 use milena_wire::model::{CONSUMER_OFFSETS, Explanation, Moment, Offset, shown};
 use milena_wire::protocol::consumer_offsets::share::{ShareRecord, StateTopics};
 use milena_wire::protocol::consumer_offsets::{GroupRecord, Record, streams};
@@ -128,7 +129,7 @@ impl GroupActor {
                 let partitions = image.topic(&name)?.partitions.len();
                 Some((name, partitions))
             })
-            .collect()
+            .collect_tree()
     }
 
     /// Returns the partitions of a share group, and the client that reads their state.

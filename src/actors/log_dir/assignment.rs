@@ -26,6 +26,7 @@ use milena_metadata::{Image, PartitionImage};
 use milena_replication::PartitionKey;
 use milena_replication::data_loss::{MissingDirectory, OtherReplicas};
 use milena_storage::log_dir::{KnownDirectories, current_directory_name};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{DirectoryId, LOST_DIRECTORY, TopicId, TopicPartition};
 
 /// The maximum number of preferred directories kept for partitions that do not exist here yet.
@@ -180,7 +181,7 @@ impl LogDirs {
             by_name: found
                 .into_iter()
                 .map(|(name, index)| (name, Place::of(index)))
-                .collect(),
+                .collect_tree(),
             counts,
             ..Locations::default()
         };
@@ -619,7 +620,7 @@ impl LogDirs {
 
     /// Returns the partitions that are being moved.
     pub(crate) fn moving(&self) -> BTreeSet<TopicPartition> {
-        self.locations().moves.keys().cloned().collect()
+        self.locations().moves.keys().cloned().collect_tree()
     }
 
     /// Returns the number of partitions in each directory.

@@ -12,6 +12,7 @@ use super::open_logs::OpenLogs;
 use crate::log::device::{Device, lock};
 use milena_storage::checkpoint_topics::{self, CheckpointTopics};
 use milena_storage::{Checkpoints, StorageError};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{Offset, TopicPartition};
 
 impl OpenLogs {
@@ -54,7 +55,7 @@ impl OpenLogs {
             .high_watermarks
             .keys()
             .filter_map(topic_of)
-            .collect();
+            .collect_tree();
         drop(open_logs);
         if topics == *written {
             return Ok(());

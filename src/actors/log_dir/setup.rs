@@ -16,6 +16,7 @@ use milena_storage::log_dir::{
     self, CleanShutdown, DirectoryRole, KnownDirectories, MetaProperties, Owner, QUORUM_DIRECTORY,
 };
 use milena_storage::{Checkpoints, StorageError};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, ClusterId, DirectoryId, TopicPartition, Uuid};
 
 /// A log directory that is locked and ready for use.
@@ -235,7 +236,7 @@ fn known_directories(
                 && !before.by_path.values().any(|id| *id == dir.id)
         };
         let returned = taken.iter().filter(was_absent).map(|dir| dir.id);
-        known.stale = returned.chain(before.stale.clone()).collect();
+        known.stale = returned.chain(before.stale.clone()).collect_tree();
         // The partitions of an unusable directory may be replicated to another one during this run.
         let is_unusable = |id: &&DirectoryId| taken.iter().all(|dir| dir.id != **id);
         known

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use milena_metadata::{Delta, Image, ResourceKind, ThrottledReplicas};
 use milena_storage::rate_limiter::RateLimiter;
+use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, Moment};
 
 /// How far traffic may run ahead of the rate, because fetches arrive in bursts.
@@ -111,7 +112,7 @@ impl Throttles {
             state.replicas = listed
                 .into_iter()
                 .map(|(topic, replicas)| (topic, ThrottledReplicas::Listed(replicas)))
-                .collect();
+                .collect_tree();
         });
     }
 }

@@ -13,6 +13,7 @@ use crate::partition::messages::PartitionKey;
 use milena_coordination::share_state::STORED_EPOCHS_MAX;
 use milena_coordination::share_state::truncation::LogCheck;
 use milena_metadata::Image;
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::share::EpochStarts;
 use milena_wire::model::{BrokerId, LeaderEpoch, Offset};
@@ -82,7 +83,11 @@ async fn find_epochs_with(
     find_ends: impl AsyncFn(BTreeSet<Query>) -> BTreeMap<Query, EpochEnd>,
 ) -> BTreeMap<LeaderLog, EpochStarts> {
     let searches = leaders.values().map(|logs| search(logs, &find_ends));
-    join_all(searches).await.into_iter().flatten().collect()
+    join_all(searches)
+        .await
+        .into_iter()
+        .flatten()
+        .collect_tree()
 }
 
 /// Each round of queries finds where the oldest known epoch starts, and which one precedes it.
@@ -133,7 +138,7 @@ pub(super) async fn find_ends(
             request(context, image, leader, &queries).await
         }
     });
-    join_all(ends).await.into_iter().flatten().collect()
+    join_all(ends).await.into_iter().flatten().collect_tree()
 }
 
 fn by_leader<T>(

@@ -29,6 +29,7 @@ use crate::runtime::panic_watch::PanicWatch;
 use milena_coordination::share_state::ShareStates;
 use milena_coordination::share_state::messages::{Request, Response, StateError};
 use milena_coordination::share_state::truncation::LogCheck;
+use milena_wire::CollectTree as _;
 use milena_wire::model::share::SharePartitionKey;
 use milena_wire::model::{BrokerId, Moment, Offset, SHARE_GROUP_STATE, shown};
 use milena_wire::protocol::share_group_state::{Record, decode, encode};
@@ -216,7 +217,7 @@ impl ShareStateShard {
         }
         self.looks_up_epochs = true;
         let resets = std::mem::take(&mut self.resets);
-        let logs = resets.iter().map(|(_, log, _)| *log).collect();
+        let logs = resets.iter().map(|(_, log, _)| *log).collect_tree();
         let context = Rc::clone(&self.context);
         let found = async move { find_epochs(&context, logs).await };
         ctx.spawn(found.into_actor(self).map(|found, shard, ctx| {
@@ -260,7 +261,7 @@ impl ShareStateShard {
             let (_, partition) = find(&image, &(key.topic_id, key.partition))?;
             (partition.leader != BrokerId::NONE).then_some(partition.leader_epoch)
         });
-        let queries = checks.iter().map(Query::of).collect();
+        let queries = checks.iter().map(Query::of).collect_tree();
         let context = Rc::clone(&self.context);
         let ends = async move { find_ends(&context, queries).await };
         ctx.spawn(ends.into_actor(self).map(move |ends, shard, ctx| {

@@ -13,6 +13,7 @@ use super::{Tiering, TieringError};
 use milena_metadata::Image;
 use milena_metadata::controller::Request;
 use milena_tier::TierError;
+use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, TopicId};
 
 /// Removes the objects of deleted topics until the broker stops.
@@ -29,7 +30,12 @@ pub async fn delete_topics(tiering: Weak<Tiering>, broker: BrokerId, image: Arc<
                 deleted_at.get(id).copied().unwrap_or_else(Instant::now),
             )
         };
-        deleted_at = image.load().remote_deletions.iter().map(since).collect();
+        deleted_at = image
+            .load()
+            .remote_deletions
+            .iter()
+            .map(since)
+            .collect_tree();
         // The delay lets the former leaders cancel their uploads.
         tokio::time::sleep(interval).await;
         let Some(tiering) = tiering.upgrade() else {

@@ -13,6 +13,7 @@ use crate::request_context::{
     authorized_operations,
 };
 use milena_metadata::{Image, TopicImage};
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::{ErrorCode, is_internal, validate_topic_name};
 use milena_wire::protocol::messages::describe_topic_partitions_request::Cursor as Start;
@@ -39,7 +40,7 @@ pub(crate) async fn handle(
         .topics
         .iter()
         .map(|topic| Arc::from(topic.name.as_str()))
-        .collect();
+        .collect_tree();
     if let Some(cursor) = &start
         && (cursor.partition_index < 0 || (!all && !named.contains(first)))
     {

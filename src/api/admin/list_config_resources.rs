@@ -9,6 +9,7 @@ use crate::gateway::Gateway;
 use crate::handler::stored_text;
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_metadata::{Image, ResourceKind};
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::ErrorCode;
 use milena_wire::protocol::messages::list_config_resources_response::ConfigResource;
@@ -73,19 +74,19 @@ fn names(image: &Image, kind: ResourceType) -> BTreeSet<StrBytes> {
             .keys()
             .filter(|resource| resource.kind == kind)
             .map(|resource| stored_text(&resource.name))
-            .collect()
+            .collect_tree()
     };
     match kind {
         ResourceType::Topic => image
             .topic_ids
             .keys()
             .map(|name| (&**name).into())
-            .collect(),
+            .collect_tree(),
         ResourceType::Broker | ResourceType::BrokerLogger => image
             .brokers
             .keys()
             .map(|id| id.to_string().into())
-            .collect(),
+            .collect_tree(),
         ResourceType::ClientMetrics => configured(ResourceKind::ClientMetrics),
         ResourceType::Group => configured(ResourceKind::Group),
     }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use crate::data_path::{current_leader, find_topic};
 use crate::gateway::Gateway;
 use milena_metadata::Image;
+use milena_wire::CollectTree as _;
 use milena_wire::model::ErrorCode;
 use milena_wire::protocol::{CurrentLeader, NodeEndpoint, TopicKey};
 
@@ -32,7 +33,10 @@ pub(crate) fn endpoints(
     listener: &str,
     leaders: impl IntoIterator<Item = CurrentLeader>,
 ) -> Vec<NodeEndpoint> {
-    let ids: BTreeSet<_> = leaders.into_iter().map(|leader| leader.leader_id).collect();
+    let ids: BTreeSet<_> = leaders
+        .into_iter()
+        .map(|leader| leader.leader_id)
+        .collect_tree();
     if ids.is_empty() {
         return Vec::new();
     }

@@ -7,6 +7,7 @@ use log::Level;
 
 use milena_telemetry::kafka_loggers::{KAFKA_LOGGERS, module_of};
 use milena_telemetry::log_levels::LogLevels;
+use milena_wire::CollectTree as _;
 
 /// The loggers whose levels BROKER_LOGGER resources show and change. The root is called `root`.
 pub trait Loggers {
@@ -37,7 +38,7 @@ impl Loggers for Levels {
             .chain(ours);
         // A disabled logger is shown as ERROR, because Kafka's tools have no OFF level.
         all.map(|(name, level)| (name, level.to_level().unwrap_or(Level::Error)))
-            .collect()
+            .collect_tree()
     }
 
     fn set(&self, logger: &str, level: Option<Level>) {

@@ -13,6 +13,7 @@ use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_metadata::controller::{Reply, Request, ScramChange};
 use milena_security::sasl::{ITERATIONS_MAX, ITERATIONS_MIN};
 use milena_security::{ScramCredential, ScramMechanism};
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::ErrorCode;
 use milena_wire::protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
@@ -41,11 +42,11 @@ pub(crate) async fn describe(
     let known = &image.security.scram;
     let requested = request.users.unwrap_or_default();
     let repeated = repeated(requested.iter().map(|user| &user.name));
-    let repeated: BTreeSet<&str> = repeated.iter().map(|user| &**user).collect();
+    let repeated: BTreeSet<&str> = repeated.iter().map(|user| &**user).collect_tree();
     let users: BTreeSet<&str> = if requested.is_empty() {
-        known.keys().map(|(user, _)| &**user).collect()
+        known.keys().map(|(user, _)| &**user).collect_tree()
     } else {
-        requested.iter().map(|user| &*user.name).collect()
+        requested.iter().map(|user| &*user.name).collect_tree()
     };
     let results = users.into_iter().map(|user| {
         let credential = |mechanism: ScramMechanism| {

@@ -5,6 +5,7 @@ use crate::errors::transaction_code;
 use crate::gateway::Gateway;
 use crate::request_context::{Operation, RequestContext, Resource, authorize_quietly};
 use milena_coordination::transaction::Filter;
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::{ErrorCode, ProducerId};
 use milena_wire::protocol::messages::list_transactions_response::TransactionState as Listed;
@@ -41,7 +42,7 @@ pub(crate) async fn handle(
     let states = request.state_filters.iter().filter_map(named).collect();
     let producer_ids = request.producer_id_filters.into_iter().map(ProducerId);
     let filter = Filter {
-        producer_ids: producer_ids.collect(),
+        producer_ids: producer_ids.collect_tree(),
         states: (!request.state_filters.is_empty()).then_some(states),
         duration_ms: request.duration_filter,
         pattern,

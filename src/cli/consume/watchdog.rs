@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use crate::session::{Failure, Session};
 use crate::warn;
 use milena_client::{Consumer, TopicDescription};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{ErrorCode, TopicPartition, shown};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -108,7 +109,7 @@ impl Watchdog<'_> {
             let offline = topic.partitions.iter().filter(|it| it.leader.is_none());
             offline.map(|it| TopicPartition::new(&*topic.name, it.partition))
         });
-        offline.filter(|it| selected.contains(it)).collect()
+        offline.filter(|it| selected.contains(it)).collect_tree()
     }
 
     /// Returns whether the consumer's group has settled without giving it a partition. Fails if the

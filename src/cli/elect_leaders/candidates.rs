@@ -8,6 +8,7 @@ use serde_json::json;
 use crate::session::{Done, Session};
 use crate::table::{NOTHING, Table};
 use milena_client::ClientError;
+use milena_wire::CollectTree as _;
 use milena_wire::model::election::{Candidate, ElectionPlan, ElectionPlans, ReplicaState};
 use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
 
@@ -44,7 +45,10 @@ pub(super) async fn note(session: &Session, selection: Selection<'_>) {
 
 /// Fails for an unknown partition, which would otherwise look like one with a leader.
 async fn check_exist(session: &Session, partitions: &BTreeSet<TopicPartition>) -> Done {
-    let names: BTreeSet<String> = partitions.iter().map(|it| it.topic.to_string()).collect();
+    let names: BTreeSet<String> = partitions
+        .iter()
+        .map(|it| it.topic.to_string())
+        .collect_tree();
     for (name, topic) in session
         .admin
         .describe_topics(names.into_iter().collect())
@@ -68,7 +72,7 @@ async fn fetch(session: &Session, selection: Selection<'_>) -> Result<ElectionPl
     let Some(selection) = selection else {
         return session.admin.plan_elections(None).await;
     };
-    let topics: BTreeSet<&str> = selection.iter().map(|it| &*it.topic).collect();
+    let topics: BTreeSet<&str> = selection.iter().map(|it| &*it.topic).collect_tree();
     let only_topic = topics.first().filter(|_| topics.len() == 1);
     let only_topic = only_topic.map(ToString::to_string);
     let mut plans = session.admin.plan_elections(only_topic).await?;
@@ -108,7 +112,7 @@ fn advice(plans: &ElectionPlans) -> String {
         let brokers: BTreeSet<BrokerId> = candidates
             .filter(|it| applies(&it.state))
             .map(|it| it.broker)
-            .collect();
+            .collect_tree();
         let lines = brokers
             .iter()
             .map(|id| format!("Broker {id} may have more records. {advice}\n"));

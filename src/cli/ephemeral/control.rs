@@ -16,6 +16,7 @@ use milena_net::LocalBoxFuture;
 use milena_net::http::{self, Body, Request, Response, Site, StatusCode, header};
 use milena_server::broker::EmbeddedCluster;
 use milena_server::testing::{self, Faults, RequestFailure};
+use milena_wire::CollectTree as _;
 use milena_wire::model::ErrorCode;
 
 const ROUTES: &str = "GET /, GET /leader, POST /topics, POST /nodes/ID/{kill,stop,start,isolate,reconnect}, POST /delay, POST /fail and POST /reset";
@@ -118,7 +119,7 @@ impl Control {
         let query = Query(
             query
                 .map(|(name, value)| (name.into(), value.into()))
-                .collect(),
+                .collect_tree(),
         );
         let path: Vec<&str> = request.uri().path().split('/').skip(1).collect();
         match (request.method().as_str(), &path[..]) {

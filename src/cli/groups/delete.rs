@@ -8,6 +8,7 @@ use super::{GroupCommand, Kind, partitions, streams};
 use crate::session::Done;
 use crate::table::Table;
 use milena_client::ClientError;
+use milena_wire::CollectTree as _;
 use milena_wire::model::TopicPartition;
 
 impl GroupCommand<'_> {
@@ -110,7 +111,7 @@ impl GroupCommand<'_> {
         if let Some(topic) = topics.iter().find(|topic| topic.contains(':')) {
             return Err(format!("--topic {topic}: a share group's offsets are deleted for whole topics; omit the partitions").into());
         }
-        let topics = topics.iter().cloned().collect();
+        let topics = topics.iter().cloned().collect_tree();
         let mut table = Table::new(&[("TOPIC", 15), ("STATUS", 0)]);
         for (topic, result) in self
             .session

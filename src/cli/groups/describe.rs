@@ -10,6 +10,7 @@ use super::{Group, GroupCommand, Kind, streams, words};
 use crate::session::{Done, Failure};
 use milena_client::lag::Position;
 use milena_client::{IsolationLevel, MemberDescription, OffsetSpec};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{Explained, LeaderEpoch, TopicPartition, shell_operand, shown};
 
 /// A partition for which a group has an offset, or which it has been assigned.
@@ -110,7 +111,7 @@ impl GroupCommand<'_> {
         let lookup = async |spec: OffsetSpec, is_needed: bool| {
             let mut found = BTreeMap::new();
             if is_needed {
-                let requested = positions.keys().map(|tp| (tp.clone(), spec)).collect();
+                let requested = positions.keys().map(|tp| (tp.clone(), spec)).collect_tree();
                 found = admin
                     .list_offsets(requested, IsolationLevel::default())
                     .await?;

@@ -7,6 +7,7 @@ use milena_client::lag::Position;
 use milena_client::{
     Admin, ClientError, ConsumerGroupDescription, Each, GroupListing, StreamsGroupDescription,
 };
+use milena_wire::CollectTree as _;
 use milena_wire::model::{LeaderEpoch, TopicPartition};
 
 /// A group's position in each partition, with the leader epoch if that is known.
@@ -54,7 +55,7 @@ impl Kind {
         fn convert<T>(each: Each<String, T>, group: fn(T) -> Group) -> Each<String, Group> {
             each.into_iter()
                 .map(|(id, result)| (id, result.map(group)))
-                .collect()
+                .collect_tree()
         }
         let plain = |common| Group {
             common,
@@ -82,14 +83,14 @@ impl Kind {
             let offsets = only(admin.list_share_group_offsets(ids).await?)?.into_iter();
             return Ok(offsets
                 .map(|(tp, info)| (tp, (Position::Share(info), info.leader_epoch)))
-                .collect());
+                .collect_tree());
         }
         let offsets = only(admin.list_consumer_group_offsets(ids).await?)?.into_iter();
         let positions = offsets.map(|(tp, committed)| {
             let epoch = Some(committed.leader_epoch).filter(|epoch| *epoch != LeaderEpoch::NONE);
             (tp, (Position::Committed(Some(committed.offset)), epoch))
         });
-        Ok(positions.collect())
+        Ok(positions.collect_tree())
     }
 
     /// Returns the positions that Kafka's tool shows: the stored ones and, except in a share group,

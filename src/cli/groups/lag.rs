@@ -12,6 +12,7 @@ use crate::session::Session;
 use crate::table::NOTHING;
 use milena_client::lag::{Backlog, Estimate, LogBounds, NextRecord, OpenTransaction, Position};
 use milena_client::{Admin, ClientError};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{ErrorCode, Offset, Timestamp, TopicPartition};
 
 /// The maximum number of partitions or transactions that a note names.
@@ -49,17 +50,17 @@ impl GroupLag {
         let mut positions = positions
             .iter()
             .map(|(tp, it)| (tp.clone(), it.0))
-            .collect();
+            .collect_tree();
         let is_partial = !add_other_partitions(admin, &mut positions).await || has_hidden_topics;
         let bounds = admin
-            .log_bounds(positions.keys().cloned().collect())
+            .log_bounds(positions.keys().cloned().collect_tree())
             .await?;
         let unread = positions.iter().filter_map(|(partition, position)| {
             let bounds = *bounds.get(partition)?;
             let first = first_unread(*position, bounds);
             (has_ages && first < bounds.end).then(|| (partition.clone(), (first, bounds)))
         });
-        let next = admin.next_records(unread.collect()).await?;
+        let next = admin.next_records(unread.collect_tree()).await?;
         let now = Timestamp(Utc::now().timestamp_millis());
         let partitions: BTreeMap<_, _> = positions
             .into_iter()
@@ -68,9 +69,11 @@ impl GroupLag {
                 let lag = PartitionLag::new(position, bounds, next.get(&partition), now);
                 (partition, lag)
             })
-            .collect();
+            .collect_tree();
         let blocked = partitions.iter().filter(|(_, lag)| lag.is_blocked);
-        let blocked = blocked.map(|(partition, _)| partition.clone()).collect();
+        let blocked = blocked
+            .map(|(partition, _)| partition.clone())
+            .collect_tree();
         let transactions = admin.open_transactions(blocked).await?;
         Ok(GroupLag {
             partitions,
@@ -290,7 +293,10 @@ async fn add_other_partitions(
     admin: &Admin,
     positions: &mut BTreeMap<TopicPartition, Position>,
 ) -> bool {
-    let names: BTreeSet<String> = positions.keys().map(|it| it.topic.to_string()).collect();
+    let names: BTreeSet<String> = positions
+        .keys()
+        .map(|it| it.topic.to_string())
+        .collect_tree();
     let Ok(topics) = admin.describe_topics(names.into_iter().collect()).await else {
         return false;
     };

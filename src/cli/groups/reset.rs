@@ -14,6 +14,7 @@ use crate::session::{Done, Failure, Session};
 use crate::table::Table;
 use milena_client::offset_reset::{Offsets, ResetError, ResetPlan, ResetTarget};
 use milena_client::{ClientError, OffsetAndMetadata, OffsetSpec};
+use milena_wire::CollectTree as _;
 use milena_wire::model::parse_iso_duration;
 use milena_wire::model::{ErrorCode, Offset, Timestamp, shown};
 
@@ -178,12 +179,12 @@ impl GroupCommand<'_> {
         let committed: Offsets = stored
             .iter()
             .filter_map(|(tp, (position, _))| Some((tp.clone(), position.offset()?)))
-            .collect();
+            .collect_tree();
         let all = if arguments.all_topics {
             stored
                 .into_keys()
                 .filter(|tp| !skipped_topics.contains(&&*tp.topic))
-                .collect()
+                .collect_tree()
         } else if arguments.topic.is_empty() {
             return Err(self.no_topic());
         } else {
@@ -203,7 +204,7 @@ impl GroupCommand<'_> {
                 .iter()
                 .map(|(tp, offset)| (tp.clone(), OffsetAndMetadata::from(*offset)));
             admin
-                .alter_consumer_group_offsets(id, offsets.collect())
+                .alter_consumer_group_offsets(id, offsets.collect_tree())
                 .await?
         };
         for (tp, result) in results {

@@ -10,6 +10,7 @@ use super::{Group, GroupCommand};
 use crate::session::{Failure, Session};
 use crate::table::{NOTHING, Table};
 use milena_client::{StreamsGroupDescription, TaskAssignment};
+use milena_wire::CollectTree as _;
 use milena_wire::model::ErrorCode;
 
 /// The endings of the names that Kafka Streams gives to internal topics.
@@ -87,7 +88,7 @@ pub(super) async fn delete_topics(
     session: &Session,
     topics: &InternalTopics,
 ) -> Result<bool, Failure> {
-    let names: BTreeSet<String> = topics.values().flatten().cloned().collect();
+    let names: BTreeSet<String> = topics.values().flatten().cloned().collect_tree();
     if names.is_empty() {
         return Ok(true);
     }
@@ -112,7 +113,7 @@ pub(super) fn source_topics(group: &StreamsGroupDescription) -> BTreeSet<&str> {
     subtopologies
         .flat_map(|it| &it.source_topics)
         .map(String::as_str)
-        .collect()
+        .collect_tree()
 }
 
 /// Formats tasks as `ACTIVE: 0:[0,1]; 1:[0];`, with `prefix` before each role.

@@ -11,6 +11,7 @@ use milena_storage::StorageError;
 use milena_storage::checkpoint::{LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT, read_offsets};
 use milena_storage::disk::{Disk, DiskFile, SystemDisk};
 use milena_storage::log_dir::{MetaProperties, read_meta_properties};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{Offset, TopicPartition};
 
 /// The checkpoint files with the log start offsets and Kafka's recovery points.
@@ -73,7 +74,7 @@ pub(super) fn inspect(directories: &[PathBuf], lock: Lock) -> Result<Source, Str
             properties.node_id
         ));
     }
-    let known: BTreeSet<TopicPartition> = cluster.partitions().collect();
+    let known: BTreeSet<TopicPartition> = cluster.partitions().collect_tree();
     for offsets in &mut offsets {
         offsets.retain(|partition, _| known.contains(partition));
     }

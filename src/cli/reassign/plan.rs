@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::partition_files::{self, Entry};
 use milena_metadata::balance::{self, Broker, Partition, Role, Scope};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, TopicPartition};
 
 /// The `log_dirs` entry that lets the broker choose.
@@ -54,7 +55,7 @@ impl Plan {
         let replicas = replicas
             .filter(|ids| !ids.is_empty())
             .ok_or("needs a non-empty `replicas` array of broker ids")?;
-        if replicas.iter().collect::<BTreeSet<_>>().len() < replicas.len() {
+        if replicas.iter().collect_tree::<BTreeSet<_>>().len() < replicas.len() {
             return Err("lists a broker twice");
         }
         let directories = entry.field("log_dirs").and_then(Value::as_array);
@@ -102,7 +103,7 @@ pub(super) fn spread(current: &Replicas, brokers: &[BrokerRack]) -> Result<Repli
     if without > 0 && without < brokers.len() {
         return Err("only some of these brokers have a rack; add --disable-rack-aware".to_owned());
     }
-    let distinct: BTreeSet<&BrokerRack> = brokers.iter().collect();
+    let distinct: BTreeSet<&BrokerRack> = brokers.iter().collect_tree();
     let brokers: Vec<Broker> = distinct
         .into_iter()
         .map(|(id, rack)| Broker {
@@ -137,7 +138,7 @@ pub(super) fn spread(current: &Replicas, brokers: &[BrokerRack]) -> Result<Repli
         partitions[index].replicas = replicas;
     }
     let planned = partitions.into_iter().map(|partition| partition.replicas);
-    Ok(current.keys().cloned().zip(planned).collect())
+    Ok(current.keys().cloned().zip(planned).collect_tree())
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Replicas;
 use crate::session::{Done, Session};
 use milena_client::{AlterConfigOp, ConfigResource, ConfigResourceType};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, TopicPartition};
 
 const LEADER_RATE: &str = "leader.replication.throttled.rate";
@@ -51,7 +52,7 @@ pub(super) async fn between_brokers(
         let lists = lists.map(|(key, list)| (key.to_owned(), set(&list.join(","))));
         (resource, BTreeMap::from(lists))
     });
-    alter(session, brokers.chain(topics).collect()).await?;
+    alter(session, brokers.chain(topics).collect_tree()).await?;
     session.print(&format!(
         "The inter-broker throttle limit was set to {rate} B/s\n"
     ));
@@ -66,7 +67,7 @@ pub(super) async fn between_directories(
 ) -> Done {
     let rates = BTreeMap::from([(DIRECTORY_RATE.to_owned(), set(&rate))]);
     let changes = brokers.into_iter().map(|id| (of_broker(id), rates.clone()));
-    alter(session, changes.collect()).await?;
+    alter(session, changes.collect_tree()).await?;
     session.print(&format!(
         "The replica-alter-dir throttle limit was set to {rate} B/s\n"
     ));
@@ -76,12 +77,15 @@ pub(super) async fn between_directories(
 /// Clears the throttles of all brokers and of the topics of `partitions`.
 pub(super) async fn clear(session: &Session, partitions: &Replicas) -> Done {
     let cluster = session.admin.describe_cluster(false).await?;
-    let brokers: BTreeSet<BrokerId> = cluster.nodes.iter().map(|node| node.id).collect();
-    let topics: BTreeSet<String> = partitions.keys().map(|tp| tp.topic.to_string()).collect();
+    let brokers: BTreeSet<BrokerId> = cluster.nodes.iter().map(|node| node.id).collect_tree();
+    let topics: BTreeSet<String> = partitions
+        .keys()
+        .map(|tp| tp.topic.to_string())
+        .collect_tree();
     let deleted = |keys: &[&str]| {
         keys.iter()
             .map(|key| ((*key).to_owned(), AlterConfigOp::Delete))
-            .collect::<BTreeMap<_, _>>()
+            .collect_tree::<BTreeMap<_, _>>()
     };
     let ids: Vec<String> = brokers.iter().map(ToString::to_string).collect();
     let names: Vec<&str> = topics.iter().map(String::as_str).collect();
@@ -99,7 +103,7 @@ pub(super) async fn clear(session: &Session, partitions: &Replicas) -> Done {
         let resource = ConfigResource::new(ConfigResourceType::Topic, topic);
         (resource, lists.clone())
     });
-    alter(session, brokers.chain(topics).collect()).await
+    alter(session, brokers.chain(topics).collect_tree()).await
 }
 
 fn set(value: &impl ToString) -> AlterConfigOp {

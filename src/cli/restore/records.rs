@@ -8,6 +8,7 @@ use milena_client::OffsetAndMetadata;
 use milena_metadata::controller::PENDING_FACTOR;
 use milena_metadata::{ConfigResource, MetadataRecord, ResourceKind};
 use milena_server::backup::{GroupBackup, OffsetBackup};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, Offset, TopicPartition, UNASSIGNED_DIRECTORY, is_internal};
 
 /// The leader epochs and producer ids that are skipped, because the old cluster may have used them
@@ -131,7 +132,7 @@ pub(super) fn group_offsets(
         .topics
         .iter()
         .map(|topic| (topic.topic.name.as_str(), topic))
-        .collect();
+        .collect_tree();
     let mut groups: BTreeMap<&str, BTreeMap<_, _>> = BTreeMap::new();
     for group in &contents.groups {
         for committed in select(group) {

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::session::{Failure, Session};
 use milena_client::{ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource, GroupFilter};
+use milena_wire::CollectTree as _;
 use milena_wire::model::BrokerId;
 
 /// A directory or a file in the tree.
@@ -16,7 +17,7 @@ pub(super) enum Node {
 }
 
 fn directory(entries: impl IntoIterator<Item = (String, Node)>) -> Node {
-    Node::Directory(entries.into_iter().collect())
+    Node::Directory(entries.into_iter().collect_tree())
 }
 
 fn file(value: impl Into<Value>) -> Node {

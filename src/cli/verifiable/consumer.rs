@@ -12,6 +12,7 @@ use super::print_event;
 use crate::session::{self, Done, Failure, SessionArguments};
 use crate::signals::StopSignals;
 use milena_client::{Consumer, ConsumerRebalanceListener, OffsetAndMetadata};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{Offset, TopicPartition};
 use milena_wire::record::ConsumerRecord;
 
@@ -193,7 +194,7 @@ fn consumed(records: &[ConsumerRecord], is_verbose: bool) -> BTreeMap<TopicParti
     partitions
         .into_iter()
         .map(|(tp, (_, _, last))| (tp, last + 1))
-        .collect()
+        .collect_tree()
 }
 
 async fn commit(consumer: &Consumer, ends: BTreeMap<TopicPartition, Offset>) {

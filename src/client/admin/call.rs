@@ -16,6 +16,7 @@ use crate::ClientError;
 use crate::cluster::{Cluster, CoordinatorType, Purpose, Topics, failure, send_with_versions};
 use crate::error::is_retriable;
 use milena_net::connector::{CallError, Connector};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
 use milena_wire::protocol::messages::{Request, RequestResponsePair};
 use milena_wire::protocol::{api_key, supported_versions};
@@ -362,7 +363,7 @@ impl Call {
             }
         };
         let mut results: Each<TopicPartition, T> =
-            partitions.map(|tp| (tp, Err(omitted()))).collect();
+            partitions.map(|tp| (tp, Err(omitted()))).collect_tree();
         let timeout_ms = self.timeout_ms();
         let response = self.send_to(leader, intent, move |_| build(requested, timeout_ms));
         match response.await {

@@ -7,6 +7,7 @@ use std::fmt;
 use super::call::{Call, Intent};
 use super::{Admin, Each};
 use crate::ClientError;
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::BrokerId;
 use milena_wire::protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -349,7 +350,7 @@ async fn describe(
         let entries = item.configs.into_iter().map(entry).collect();
         Some((resource, results.map(|()| entries)))
     });
-    Ok(results.collect())
+    Ok(results.collect_tree())
 }
 
 fn entry(found: DescribeConfigsResourceResult) -> ConfigEntry {

@@ -6,6 +6,7 @@ use super::brokers::api_versions;
 use super::call::Call;
 use super::{Admin, Each};
 use crate::ClientError;
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::protocol::messages::update_features_request::FeatureUpdateKey;
 use milena_wire::protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
@@ -76,9 +77,9 @@ impl Admin {
             });
             let epoch = response.finalized_features_epoch;
             Ok(FeatureMetadata {
-                finalized: finalized.collect(),
+                finalized: finalized.collect_tree(),
                 finalized_epoch: (epoch >= 0).then_some(epoch),
-                supported: supported.collect(),
+                supported: supported.collect_tree(),
             })
         })
         .await
@@ -116,8 +117,10 @@ impl Admin {
             // Newer brokers return only a top-level error, which applies to every feature.
             let all =
                 ClientError::check_mutation(response.error_code, response.error_message.as_deref());
-            let mut results: Each<_, _> =
-                names.into_iter().map(|name| (name, all.clone())).collect();
+            let mut results: Each<_, _> = names
+                .into_iter()
+                .map(|name| (name, all.clone()))
+                .collect_tree();
             results.extend(response.results.into_iter().map(|item| {
                 let result =
                     ClientError::check_mutation(item.error_code, item.error_message.as_deref());

@@ -8,6 +8,7 @@ use super::call::{Call, Intent};
 use super::{Admin, Each};
 use crate::ClientError;
 use crate::cluster::CoordinatorType;
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
 use milena_wire::protocol::consumer_protocol::MemberAssignment;
@@ -322,7 +323,7 @@ fn classic_member(
         client_id: member.client_id.to_string(),
         host: member.client_host.to_string(),
         member_epoch: None,
-        assignment: partitions.collect(),
+        assignment: partitions.collect_tree(),
         target_assignment: None,
         is_upgraded: None,
     }
@@ -370,7 +371,7 @@ fn assigned(found: consumer_group_describe_response::Assignment) -> BTreeSet<Top
             let tp = move |number| TopicPartition::new(Arc::clone(&name), number);
             topic.partitions.into_iter().map(tp)
         })
-        .collect()
+        .collect_tree()
 }
 
 async fn delete(call: Call, group_id: String) -> Result<(), ClientError> {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{AbortTransactionSpec, Admin, ProducerState, TransactionFilter};
 use crate::ClientError;
+use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, Offset, Timestamp, TopicPartition};
 
 impl Admin {
@@ -26,7 +27,7 @@ impl Admin {
         }
         if !open.is_empty() {
             let ids = open.iter().map(|(_, producer)| producer.producer_id);
-            let coordinated = self.coordinated_partitions(ids.collect()).await?;
+            let coordinated = self.coordinated_partitions(ids.collect_tree()).await?;
             open.retain(|(tp, producer)| {
                 let known = coordinated.get(&producer.producer_id);
                 !known.is_some_and(|partitions| partitions.contains(tp))
@@ -60,7 +61,7 @@ impl Admin {
         let described = described
             .into_iter()
             .filter_map(|(id, described)| Some((*ids.get(&id)?, described.ok()?.partitions)));
-        Ok(described.collect())
+        Ok(described.collect_tree())
     }
 
     /// Aborts the transaction that starts at offset `start`. Returns `false` if there is none.

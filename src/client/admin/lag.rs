@@ -10,6 +10,7 @@ use super::{Admin, IsolationLevel, OffsetSpec, TransactionFilter};
 use crate::ClientError;
 use crate::lag::{LogBounds, NextRecord, OpenTransaction};
 use milena_net::connector::EncodedRequest;
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::{Offset, TopicPartition};
 use milena_wire::protocol::fetch::{FetchResponse, FetchedPartition};
@@ -54,7 +55,7 @@ impl Admin {
                 };
                 Some((partition, bounds))
             });
-            Ok(bounds.collect())
+            Ok(bounds.collect_tree())
         })
         .await
     }
@@ -78,7 +79,7 @@ impl Admin {
             let found = found
                 .into_iter()
                 .filter_map(|(partition, next)| Some((partition, next.ok()?)));
-            Ok(found.collect())
+            Ok(found.collect_tree())
         })
         .await
     }
@@ -121,7 +122,7 @@ impl Admin {
             .flatten()
             .flatten()
             .map(|listing| (listing.producer_id, listing.transactional_id))
-            .collect();
+            .collect_tree();
         for transaction in open.values_mut() {
             transaction.transactional_id = ids.get(&transaction.producer_id).cloned();
         }
@@ -139,11 +140,11 @@ async fn offsets(
     let call = call.clone().within(timeout.min(LEADER_TIMEOUT));
     let requested = partitions.map(|partition| (partition.clone(), spec));
     let build = move |requested, timeout_ms| to_list(requested, isolation, timeout_ms);
-    call.send_to_leaders(requested.collect(), Intent::ReadOnly, build, listed)
+    call.send_to_leaders(requested.collect_tree(), Intent::ReadOnly, build, listed)
         .await
         .into_iter()
         .filter_map(|(partition, listed)| Some((partition, listed.ok()?.offset?)))
-        .collect()
+        .collect_tree()
 }
 
 async fn next_record(

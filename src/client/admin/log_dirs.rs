@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::call::{Call, Intent, by_topic};
 use super::{Admin, Each};
 use crate::ClientError;
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
 use milena_wire::protocol::messages::alter_replica_log_dirs_request::{
@@ -85,7 +86,7 @@ impl Admin {
                     .into_iter()
                     .map(move |(tp, result)| ((broker, tp), result))
             });
-            Ok(results.collect())
+            Ok(results.collect_tree())
         })
         .await
     }
@@ -117,7 +118,7 @@ fn directory(found: DescribeLogDirsResult) -> LogDirDescription {
         total_bytes: u64::try_from(found.total_bytes).ok(),
         usable_bytes: u64::try_from(found.usable_bytes).ok(),
         is_cordoned: found.is_cordoned,
-        replicas: replicas.collect(),
+        replicas: replicas.collect_tree(),
     }
 }
 
@@ -149,7 +150,12 @@ async fn alter(call: &Call, broker: BrokerId, paths: ByPath) -> Each<TopicPartit
     };
     let response = match call.send_to_broker(broker, Intent::Mutation, build).await {
         Ok(response) => response,
-        Err(error) => return all.into_iter().map(|tp| (tp, Err(error.clone()))).collect(),
+        Err(error) => {
+            return all
+                .into_iter()
+                .map(|tp| (tp, Err(error.clone())))
+                .collect_tree();
+        }
     };
     response
         .results
@@ -160,5 +166,5 @@ async fn alter(call: &Call, broker: BrokerId, paths: ByPath) -> Each<TopicPartit
                 (tp, ClientError::check_mutation(found.error_code, None))
             })
         })
-        .collect()
+        .collect_tree()
 }

@@ -6,6 +6,7 @@ use super::call::{Call, Intent, by_topic};
 use super::{Admin, Each};
 use crate::cluster::CoordinatorType;
 use crate::{ClientError, OffsetAndMetadata};
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::{LeaderEpoch, Offset, TopicPartition};
 use milena_wire::protocol::messages::offset_commit_request::{
@@ -65,7 +66,7 @@ impl Admin {
                     (tp, ClientError::check_mutation(found.error_code, None))
                 })
             });
-            Ok(results.collect())
+            Ok(results.collect_tree())
         })
         .await
     }
@@ -103,7 +104,7 @@ impl Admin {
                     (tp, ClientError::check_mutation(found.error_code, None))
                 })
             });
-            Ok(results.collect())
+            Ok(results.collect_tree())
         })
         .await
     }

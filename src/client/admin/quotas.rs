@@ -6,6 +6,7 @@ use super::Admin;
 use super::call::Call;
 use crate::ClientError;
 use milena_security::{QuotaEntity, QuotaName};
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use milena_wire::protocol::messages::describe_client_quotas_request::ComponentData;
@@ -69,9 +70,9 @@ impl Admin {
                         .values
                         .into_iter()
                         .map(|value| (value.key.into_string(), value.value));
-                    (entity, values.collect())
+                    (entity, values.collect_tree())
                 });
-            Ok(entries.collect())
+            Ok(entries.collect_tree())
         })
         .await
     }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::call::{Call, by_topic};
 use super::{Admin, Each};
 use crate::ClientError;
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::{BrokerId, TopicPartition};
 use milena_wire::protocol::messages::alter_partition_reassignments_request::{
@@ -81,7 +82,7 @@ impl Admin {
                     (tp, outcome)
                 })
             });
-            Ok(results.collect())
+            Ok(results.collect_tree())
         })
         .await
     }
@@ -116,7 +117,7 @@ impl Admin {
                     (tp, reassignment)
                 })
             });
-            Ok(found.collect())
+            Ok(found.collect_tree())
         })
         .await
     }
@@ -161,7 +162,7 @@ impl Admin {
                         (tp, outcome)
                     })
                 });
-            Ok(results.collect())
+            Ok(results.collect_tree())
         })
         .await
     }

@@ -9,6 +9,7 @@ use super::groups::node;
 use super::{Admin, ConsumerGroupDescription, Each, MemberDescription};
 use crate::ClientError;
 use crate::cluster::CoordinatorType;
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::{LeaderEpoch, Offset, TopicPartition};
 use milena_wire::protocol::messages::alter_share_group_offsets_request::{
@@ -145,7 +146,7 @@ fn member(found: share_group_describe_response::Member) -> MemberDescription {
         client_id: found.client_id.to_string(),
         host: found.client_host.to_string(),
         member_epoch: Some(found.member_epoch),
-        assignment: assignment.collect(),
+        assignment: assignment.collect_tree(),
         target_assignment: None,
         is_upgraded: None,
     }
@@ -233,7 +234,7 @@ async fn alter_offsets(
             )
         })
     });
-    Ok(results.collect())
+    Ok(results.collect_tree())
 }
 
 async fn delete_offsets(
@@ -264,5 +265,5 @@ async fn delete_offsets(
         let result = ClientError::check_mutation(topic.error_code, topic.error_message.as_deref());
         (topic.topic_name.to_string(), result)
     });
-    Ok(results.collect())
+    Ok(results.collect_tree())
 }

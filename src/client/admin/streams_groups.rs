@@ -9,6 +9,7 @@ use super::groups::{ConsumerGroupDescription, MemberDescription, node};
 use super::{Admin, Each};
 use crate::ClientError;
 use crate::cluster::CoordinatorType;
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::TopicPartition;
 use milena_wire::protocol::messages::streams_group_describe_response as wire;
@@ -185,7 +186,7 @@ async fn describe(call: Call, group_id: String) -> Result<StreamsGroupDescriptio
             .iter()
             .flatten()
             .map(subtopology)
-            .collect(),
+            .collect_tree(),
         members: group.members.iter().map(member).collect(),
     })
 }
@@ -222,7 +223,7 @@ fn assignment(found: &wire::Assignment) -> TaskAssignment {
         tasks
             .iter()
             .map(|ids| (ids.subtopology_id.to_string(), ids.partitions.clone()))
-            .collect()
+            .collect_tree()
     };
     TaskAssignment {
         active: tasks(&found.active_tasks),

@@ -6,6 +6,7 @@ use super::call::Call;
 use super::{Admin, Each};
 use crate::ClientError;
 use crate::cluster::{TopicView, Topics};
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch, TopicId};
 use milena_wire::protocol::messages::create_partitions_request::{
@@ -286,7 +287,7 @@ impl Admin {
                     ClientError::check_mutation(topic.error_code, topic.error_message.as_deref());
                 (topic.name.to_string(), outcome.map(|()| created))
             });
-            Ok(results.collect())
+            Ok(results.collect_tree())
         })
         .await
     }
@@ -322,7 +323,7 @@ impl Admin {
                     ClientError::check_mutation(topic.error_code, topic.error_message.as_deref());
                 (name, outcome)
             });
-            Ok(results.collect())
+            Ok(results.collect_tree())
         })
         .await
     }
@@ -356,7 +357,7 @@ impl Admin {
                     ClientError::check_mutation(topic.error_code, topic.error_message.as_deref());
                 (topic.name.to_string(), outcome)
             });
-            Ok(results.collect())
+            Ok(results.collect_tree())
         })
         .await
     }
@@ -504,7 +505,7 @@ async fn describe_by_metadata(
         };
         (name, outcome)
     };
-    Ok(names.into_iter().map(describe).collect())
+    Ok(names.into_iter().map(describe).collect_tree())
 }
 
 fn from_view(name: String, topic: &TopicView) -> TopicDescription {

@@ -7,6 +7,7 @@ use super::call::{ByTopic, Call, Intent, by_topic};
 use super::{Admin, Each};
 use crate::ClientError;
 use crate::cluster::CoordinatorType;
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::{BrokerId, Offset, TopicPartition};
 use milena_wire::protocol::messages::describe_producers_request::TopicRequest;
@@ -147,7 +148,7 @@ impl Admin {
             let requested = partitions.into_iter().map(|tp| (tp, ()));
             let Some(broker) = broker else {
                 let build = |requested, _| producers_request(requested);
-                let requested = requested.collect();
+                let requested = requested.collect_tree();
                 return Ok(call
                     .send_to_leaders(requested, Intent::ReadOnly, build, producers)
                     .await);
@@ -155,7 +156,7 @@ impl Admin {
             let requested = by_topic(requested);
             let build = move |_| producers_request(requested);
             let response = call.send_to_broker(broker, Intent::ReadOnly, build).await?;
-            Ok(producers(response).into_iter().collect())
+            Ok(producers(response).into_iter().collect_tree())
         })
         .await
     }
@@ -276,7 +277,7 @@ async fn describe(
         producer_epoch: found.producer_epoch,
         timeout_ms: found.transaction_timeout_ms,
         start_time_ms: (start >= 0).then_some(start),
-        partitions: partitions.collect(),
+        partitions: partitions.collect_tree(),
     })
 }
 

@@ -8,6 +8,7 @@ use super::{Admin, Each};
 use crate::ClientError;
 use milena_security::ScramMechanism;
 use milena_security::sasl::new_salt;
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -130,7 +131,7 @@ impl Admin {
                 });
                 (result.user.to_string(), outcome.map(|()| infos.collect()))
             });
-            Ok(results.collect())
+            Ok(results.collect_tree())
         })
         .await
     }
@@ -177,7 +178,7 @@ impl Admin {
                     ClientError::check_mutation(result.error_code, result.error_message.as_deref());
                 (result.user.to_string(), outcome)
             });
-            Ok(results.collect::<BTreeMap<_, _>>())
+            Ok(results.collect_tree::<BTreeMap<_, _>>())
         })
         .await
     }

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::{Cluster, Topics};
 use crate::ClientError;
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp, TopicPartition};
 use milena_wire::protocol::messages::ListOffsetsRequest;
@@ -70,7 +71,7 @@ pub(crate) async fn list_offsets(
     deadline: Instant,
 ) -> Result<FoundOffsets, ClientError> {
     let mut found = BTreeMap::new();
-    let mut missing: BTreeMap<_, _> = lookups.into_iter().collect();
+    let mut missing: BTreeMap<_, _> = lookups.into_iter().collect_tree();
     let mut retry = cluster.retry(deadline);
     while !missing.is_empty() {
         refresh_leaders(cluster, missing.keys(), deadline).await?;
@@ -200,7 +201,7 @@ fn results(
                 .iter()
                 .map(|found| ((&*topic.name, found.partition_index), found))
         })
-        .collect();
+        .collect_tree();
     let offset = |partition: &TopicPartition| {
         let found = by_partition.get(&(&*partition.topic, partition.partition));
         let found = found.ok_or_else(|| ClientError::Refused {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch, TopicId};
 use milena_wire::protocol::messages::metadata_response::{
     MetadataResponsePartition, MetadataResponseTopic,
@@ -73,7 +74,7 @@ impl ClusterView {
             };
             Some((BrokerId(found.node_id), node))
         });
-        self.brokers = brokers.collect();
+        self.brokers = brokers.collect_tree();
         let mut before = if is_complete {
             std::mem::take(&mut self.topics)
         } else {
@@ -102,7 +103,7 @@ impl ClusterView {
             };
             Some((BrokerId(found.broker_id), node))
         });
-        self.brokers = controllers.collect();
+        self.brokers = controllers.collect_tree();
     }
 
     /// Records a broker's address, keeping its known rack.
@@ -170,7 +171,7 @@ impl TopicView {
             error: code(topic.error_code),
             id,
             is_internal: topic.is_internal,
-            partitions: partitions.collect(),
+            partitions: partitions.collect_tree(),
         }
     }
 }

@@ -9,6 +9,7 @@ use super::partitions::Start;
 use super::progress::Position;
 use crate::cluster::{FoundOffsets, OffsetSpec, list_offsets};
 use crate::{ClientError, OffsetAndMetadata};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicPartition};
 
 /// The first record at or after a timestamp, as returned by [`Consumer::offsets_for_times`].
@@ -129,7 +130,7 @@ impl Consumer {
         &self,
         offsets: impl IntoIterator<Item = (TopicPartition, OffsetAndMetadata)>,
     ) -> Result<(), ClientError> {
-        let offsets: BTreeMap<_, _> = offsets.into_iter().collect();
+        let offsets: BTreeMap<_, _> = offsets.into_iter().collect_tree();
         let offsets = Some(offsets.into_iter().collect());
         self.execute(|actor, ctx, reply| actor.commit(offsets, reply, ctx))
             .await
@@ -183,7 +184,7 @@ impl Consumer {
             });
             (partition, found)
         });
-        Ok(found.collect())
+        Ok(found.collect_tree())
     }
 
     /// Returns the log start offset of each partition.
@@ -218,7 +219,7 @@ impl Consumer {
         let found = self.list(lookups.collect()).await?.into_iter();
         Ok(found
             .filter_map(|(partition, found)| Some((partition, found?.offset)))
-            .collect())
+            .collect_tree())
     }
 
     async fn list(

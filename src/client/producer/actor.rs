@@ -29,6 +29,7 @@ use crate::ClientError;
 use crate::cluster::Cluster;
 use milena_net::LocalBoxFuture;
 use milena_net::connector::{CallError, EncodedRequest, EncodedResponse};
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::{ProducerEpoch, ProducerId};
 use milena_wire::protocol::api_key;
@@ -402,7 +403,7 @@ impl ProducerActor {
         if response.is_err() {
             // The leaders may have changed.
             let topics = keys.iter().map(|key| Arc::clone(&key.partition.topic));
-            self.metadata.want(topics.collect());
+            self.metadata.want(topics.collect_tree());
         }
         let responses = self
             .cluster

@@ -23,6 +23,7 @@ use super::settings::ShareSettings;
 use crate::cluster::{Cluster, CoordinatorType, Purpose, Topics, send};
 use crate::consumer::poll_timer::PollTimer;
 use crate::{ClientError, Each};
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode, TopicId, TopicPartition, Uuid};
 use milena_wire::protocol::messages::{
@@ -247,7 +248,7 @@ impl Member {
             for (partition, result) in pending {
                 results.push((partition, result.await.unwrap_or(Err(ClientError::Closed))));
             }
-            let _ = reply.send(results.into_iter().collect());
+            let _ = reply.send(results.into_iter().collect_tree());
         });
     }
 
@@ -348,7 +349,7 @@ impl Member {
             let id = model_uuid(topic.topic_id);
             topic.partitions.into_iter().map(move |index| (id, index))
         });
-        self.assignment.replace(partitions.collect());
+        self.assignment.replace(partitions.collect_tree());
         if !self.update_routes() {
             self.stale_metadata.notify_one();
         }

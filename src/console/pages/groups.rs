@@ -16,6 +16,7 @@ use crate::layout::Page;
 use crate::widgets::{self, name, stat, table};
 use milena_client::lag::{Lag, Position};
 use milena_client::{ConsumerGroupDescription, GroupFilter, MemberDescription};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{Offset, TopicPartition};
 
 pub(crate) async fn list(cx: &Context) -> Result<Page> {
@@ -77,14 +78,14 @@ pub(super) async fn committed(
         let offsets = share_groups::offsets(cx, group).await?.into_iter();
         return Ok(offsets
             .filter_map(|(partition, info)| Some((partition, info.start_offset?.0)))
-            .collect());
+            .collect_tree());
     }
     let id = group.group_id.clone();
     let offsets = single(cx.admin()?.list_consumer_group_offsets(vec![id]).await?)?;
     Ok(offsets
         .into_iter()
         .map(|(partition, committed)| (partition, committed.offset.0))
-        .collect())
+        .collect_tree())
 }
 
 pub(crate) async fn detail(cx: &Context) -> Result<Page> {
@@ -106,7 +107,7 @@ async fn consumer_detail(cx: &Context, group: &ConsumerGroupDescription) -> Resu
                 .iter()
                 .map(move |partition| (partition, member))
         })
-        .collect();
+        .collect_tree();
     let sample = Sample::load(cx, &group.group_id).await;
     // During a rebalance, only the sample has the subscribed partitions.
     let subscribed = sample.partitions().filter(|_| !group.members.is_empty());

@@ -10,6 +10,7 @@ use crate::layout::Page;
 use crate::params::link;
 use crate::widgets::{self, Tone, badge, field, stat, table};
 use milena_security::acl::AclOperation;
+use milena_wire::CollectTree as _;
 use milena_wire::model::health::ClusterHealth;
 use milena_wire::model::{BrokerId, shown};
 
@@ -105,7 +106,7 @@ pub(crate) async fn strays(cx: &Context) -> Result<Page> {
         let with_broker = |list: Vec<_>| list.into_iter().map(|it| (broker, it)).collect();
         (broker, list.map(with_broker))
     });
-    let (strays, notices) = widgets::merge(lists.collect());
+    let (strays, notices) = widgets::merge(lists.collect_tree());
     let (shown_strays, pager) = widgets::paginate(cx, &strays);
     let may_delete = cx.offers_on_cluster(AclOperation::Alter);
     let rows = html! { @for (broker, stray) in shown_strays { tr {

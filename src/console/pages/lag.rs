@@ -12,6 +12,7 @@ use crate::format;
 use crate::params::link;
 use crate::widgets::{self, Tone, badge, stat};
 use milena_client::lag::{Estimate, Lag, LogBounds, OpenTransaction, Position, Verdict};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{TopicPartition, shown};
 
 /// The headings of the columns of [`cells`].
@@ -82,8 +83,8 @@ pub(super) fn with_other_partitions<'a>(
     cx: &Context,
     partitions: impl Iterator<Item = &'a TopicPartition>,
 ) -> Vec<TopicPartition> {
-    let mut all: BTreeSet<TopicPartition> = partitions.cloned().collect();
-    let names: BTreeSet<_> = all.iter().map(|it| Arc::clone(&it.topic)).collect();
+    let mut all: BTreeSet<TopicPartition> = partitions.cloned().collect_tree();
+    let names: BTreeSet<_> = all.iter().map(|it| Arc::clone(&it.topic)).collect_tree();
     for topic in cx.state.host.topics() {
         if let Some(name) = names
             .get(topic.name.as_str())
@@ -148,7 +149,7 @@ pub(super) async fn open_transactions(
     cx: &Context,
     partitions: impl Iterator<Item = TopicPartition>,
 ) -> BTreeMap<TopicPartition, OpenTransaction> {
-    let partitions: BTreeSet<_> = partitions.take(TRANSACTIONS_MAX).collect();
+    let partitions: BTreeSet<_> = partitions.take(TRANSACTIONS_MAX).collect_tree();
     match cx.admin() {
         Ok(admin) if !partitions.is_empty() => admin
             .open_transactions(partitions)
@@ -303,7 +304,7 @@ pub(super) async fn bounds(
     let Ok(admin) = cx.admin() else {
         return BTreeMap::new();
     };
-    let found = admin.log_bounds(partitions.cloned().collect()).await;
+    let found = admin.log_bounds(partitions.cloned().collect_tree()).await;
     found.unwrap_or_default()
 }
 

@@ -14,6 +14,7 @@ use crate::params::link;
 use crate::widgets::{self, field, table};
 use milena_client::offset_reset::{ResetError, ResetTarget};
 use milena_client::{OffsetAndMetadata, OffsetSpec};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{Offset, TopicPartition};
 
 pub(crate) async fn form(cx: &Context) -> Result<Page> {
@@ -22,7 +23,7 @@ pub(crate) async fn form(cx: &Context) -> Result<Page> {
     let topics: BTreeSet<&str> = committed
         .keys()
         .map(|partition| &*partition.topic)
-        .collect();
+        .collect_tree();
     let topics = [("", "All topics")]
         .into_iter()
         .chain(topics.into_iter().map(|topic| (topic, topic)));
@@ -81,10 +82,10 @@ async fn preview(
     let current = committed
         .iter()
         .map(|(partition, offset)| (partition.clone(), Offset(*offset)))
-        .collect();
+        .collect_tree();
     let plan = cx
         .admin()?
-        .plan_offset_reset(partitions.cloned().collect(), &current, target(cx)?)
+        .plan_offset_reset(partitions.cloned().collect_tree(), &current, target(cx)?)
         .await;
     let plan = plan.map_err(|error| match error {
         ResetError::Client(error) | ResetError::Partition(_, error) => error.into(),
@@ -140,7 +141,7 @@ pub(crate) async fn commit(cx: &Context) -> Result<String> {
             .into_iter()
             .map(|(partition, offset)| (partition, OffsetAndMetadata::from(offset)));
         admin
-            .alter_consumer_group_offsets(&group.group_id, commits.collect())
+            .alter_consumer_group_offsets(&group.group_id, commits.collect_tree())
             .await?
     })?;
     Ok(link(

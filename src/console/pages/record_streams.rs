@@ -22,6 +22,7 @@ use crate::response::{self, Body};
 use crate::scan::{self, Cursor};
 use crate::{audit, proxy};
 use milena_client::{IsolationLevel, record_json};
+use milena_wire::CollectTree as _;
 use milena_wire::model::shown;
 
 /// The time after which a stream ends. The browser then resumes a tail at its last position.
@@ -70,7 +71,7 @@ pub(crate) async fn tail(cx: &Rc<Context>, last_event: Option<&str>) -> Result<R
             .ranges
             .iter()
             .map(|(index, range)| (*index, position(index, range.end)))
-            .collect(),
+            .collect_tree(),
         reader: RangeReader::new(cx, &topic.name)?,
         filter: Filter::of(cx)?,
         undecided: scan::parse_cursor(cx.params.get("undecided"))?,

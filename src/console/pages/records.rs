@@ -14,6 +14,7 @@ use crate::widgets::{self, Tone, badge, field, table};
 use crate::{format, record_filter, record_text};
 use milena_client::{OffsetSpec, TopicDescription};
 use milena_security::acl::{AclOperation, ResourceType};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{TopicPartition, shown};
 use milena_wire::record::ConsumerRecord;
 
@@ -131,7 +132,7 @@ async fn start_at_time(cx: &Context, topic: &str, ranges: &mut Ranges) -> Result
     let mut failed = Vec::new();
     for (partition, listed) in cx
         .admin()?
-        .list_offsets(request.collect(), Default::default())
+        .list_offsets(request.collect_tree(), Default::default())
         .await?
     {
         if listed.is_err() {
@@ -184,7 +185,7 @@ async fn results(cx: &Context, topic: &TopicDescription) -> Result<Markup> {
         .ranges
         .iter()
         .map(|(index, it)| (*index, it.end))
-        .collect();
+        .collect_tree();
     let missing = [&selection.unavailable[..], &scan.timed_out].concat();
     let to = |path, cursor| {
         cx.params

@@ -12,6 +12,7 @@ use crate::params::link;
 use crate::widgets::{self, field};
 use crate::{format, units};
 use milena_client::{NewPartitions, NewTopic};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{Offset, TopicPartition};
 
 /// The offset that DeleteRecords interprets as the high watermark.
@@ -119,7 +120,7 @@ pub(crate) async fn delete_records(cx: &Context) -> Result<String> {
     let request = partitions
         .into_iter()
         .map(|index| (TopicPartition::new(name, index), before));
-    all_applied(cx.admin()?.delete_records(request.collect()).await?)?;
+    all_applied(cx.admin()?.delete_records(request.collect_tree()).await?)?;
     Ok(done(cx, "records-deleted"))
 }
 

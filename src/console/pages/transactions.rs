@@ -10,6 +10,7 @@ use crate::params::link;
 use crate::widgets::{self, field, name, table};
 use milena_client::TransactionFilter;
 use milena_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{Offset, ShortDuration, Timestamp, TopicPartition};
 
 /// The maximum number of partitions in a search of all topics.
@@ -118,7 +119,7 @@ async fn find_hanging(cx: &Context) -> Result<Markup> {
         Timestamp(cx.now().0 - i64::from(cx.params.number::<u32>("minutes")?) * 60_000);
     let hanging = cx
         .admin()?
-        .find_hanging_transactions(partitions.collect(), None, idle_since)
+        .find_hanging_transactions(partitions.collect_tree(), None, idle_since)
         .await?;
     if hanging.is_empty() {
         return Ok(widgets::empty(

@@ -19,6 +19,7 @@ use super::node::{Contact, QuorumNode};
 use super::node_messages::Introduction;
 use super::rejections::PeerError;
 use milena_config::Address;
+use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, ClusterId, Uuid};
 
 /// The delay between rounds of requests.
@@ -134,7 +135,7 @@ fn founders(node: &QuorumNode, round: &Round) -> BTreeSet<BrokerId> {
         .iter()
         .map(|peer| peer.node)
         .chain([node.id])
-        .collect()
+        .collect_tree()
 }
 
 /// Returns the id of this node's cluster, which is `drawn` if this node creates it. Fails with the
@@ -271,7 +272,10 @@ pub fn initial_voters(node: &QuorumNode) -> BTreeMap<BrokerId, String> {
             .map(|address| address.to_string())
             .unwrap_or_default(),
     };
-    founders.into_iter().map(|id| (id, address(id))).collect()
+    founders
+        .into_iter()
+        .map(|id| (id, address(id)))
+        .collect_tree()
 }
 
 /// Fails if this node is a cluster by itself although its configuration names nodes of another

@@ -15,6 +15,7 @@ use super::node_messages::RequestKind;
 use crate::metadata::GetImage;
 use milena_metadata::Refusal;
 use milena_metadata::controller::{FEATURES, FeatureUpdate, Request};
+use milena_wire::CollectTree as _;
 use milena_wire::codec::encode;
 use milena_wire::model::BrokerId;
 
@@ -36,7 +37,7 @@ impl QuorumNode {
         let levels = FEATURES
             .iter()
             .map(|(name, _, highest)| ((*name).to_owned(), *highest));
-        let Ok(payload) = encode(&levels.collect::<Levels>()) else {
+        let Ok(payload) = encode(&levels.collect_tree::<Levels>()) else {
             return;
         };
         let sent = self.send_request(leader, RequestKind::Features, payload.into());
@@ -64,7 +65,7 @@ impl QuorumNode {
                 .iter()
                 .filter(|(_, address)| !address.is_empty());
             let nodes = controllers.map(|(id, _)| id).chain(image.brokers.keys());
-            let others = nodes.copied().filter(|id| *id != self.id).collect();
+            let others = nodes.copied().filter(|id| *id != self.id).collect_tree();
             // The controller itself rejects the levels that this release does not know.
             let is_upgrade = |update: &&FeatureUpdate| {
                 let current = image.features.get(&update.feature).copied().unwrap_or(0);

@@ -22,6 +22,7 @@ use milena_actors::log_dir::stalled::StalledDirectories;
 use milena_config::{Address, QuorumNodes};
 use milena_net::Network;
 use milena_net::connector::Random;
+use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, ClusterId, Uuid};
 
 /// The local actors that handle the requests of peers.
@@ -112,7 +113,7 @@ impl QuorumNode {
     ) -> QuorumNode {
         let founders = match nodes.voters.is_empty() {
             _ if !nodes.roles.controller => None,
-            false => Some(nodes.voters.keys().copied().collect()),
+            false => Some(nodes.voters.keys().copied().collect_tree()),
             true if nodes.names_only_itself() => Some(BTreeSet::from([id])),
             true => None,
         };
@@ -273,7 +274,7 @@ impl QuorumNode {
         self.state().is_dispensable = 2 * others.count() > status.voters.len();
         let observers = status.observers.iter().map(|observer| observer.id);
         let nowhere = |id: &BrokerId| status.addresses.get(id).is_some_and(String::is_empty);
-        self.state().without_listener = observers.filter(nowhere).collect();
+        self.state().without_listener = observers.filter(nowhere).collect_tree();
         status
     }
 

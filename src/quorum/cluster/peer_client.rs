@@ -22,6 +22,7 @@ use milena_actors::control_plane::ControllerUnavailable;
 use milena_config::Address;
 use milena_metadata::controller::Request;
 use milena_net::connector::{CallError, EncodedRequest};
+use milena_wire::CollectTree as _;
 use milena_wire::codec::{decode, encode};
 use milena_wire::model::BrokerId;
 use milena_wire::model::health::NodeVersions;
@@ -148,7 +149,7 @@ impl QuorumNode {
                 requests.spawn_local(async move { (id, node.version_of(id, limit).await) });
             }
         }
-        requests.join_all().await.into_iter().collect()
+        requests.join_all().await.into_iter().collect_tree()
     }
 
     async fn version_of(&self, node: BrokerId, limit: Duration) -> Option<String> {

@@ -23,6 +23,7 @@ use super::state::State;
 use super::state_machine::{Raft, StateMachine};
 use super::types::broker_id;
 use super::{QuorumConfig, QuorumDescription, QuorumReplica, elections, reconciler, voter_id};
+use milena_wire::CollectTree as _;
 use milena_wire::model::BrokerId;
 
 const ENGINE_PANICKED: &str = "the Raft engine panicked";
@@ -139,7 +140,7 @@ async fn initialize_or_elect(
         .voters
         .iter()
         .map(|(id, address)| (voter_id(*id), BasicNode::new(address)))
-        .collect();
+        .collect_tree();
     if !voters.contains_key(&own_id) {
         return Ok(true);
     }
@@ -237,10 +238,10 @@ pub(super) fn describe(raft: &Raft) -> QuorumDescription {
         observers: members.learner_ids().map(replica).collect(),
         addresses: nodes
             .map(|(id, node)| (broker_id(*id), node.addr.clone()))
-            .collect(),
+            .collect_tree(),
         silent_ms: last_ack
             .map(|(id, last_ack)| (broker_id(*id), last_ack.elapsed().as_millis()))
             .map(|(id, silent)| (id, u64::try_from(silent).unwrap_or(u64::MAX)))
-            .collect(),
+            .collect_tree(),
     }
 }

@@ -27,6 +27,7 @@ use milena_storage::StorageError;
 use milena_storage::disk::Disk;
 use milena_storage::log_dir::QUORUM_DIRECTORY;
 use milena_storage::quorum_log::QuorumLog;
+use milena_wire::CollectTree as _;
 use milena_wire::codec::{CodecError, decode, encode};
 use milena_wire::model::{BrokerId, Timestamp};
 
@@ -175,11 +176,11 @@ impl SurvivingLog {
     }
 
     fn set_members(&mut self, members: &Membership) {
-        self.voters = members.voter_ids().map(broker_id).collect();
+        self.voters = members.voter_ids().map(broker_id).collect_tree();
         self.members = members
             .nodes()
             .map(|(id, node)| (broker_id(*id), node.addr.clone()))
-            .collect();
+            .collect_tree();
     }
 
     /// Replaces the log in `metadata` with a snapshot of this one in which `node` is the only
@@ -206,7 +207,7 @@ impl SurvivingLog {
             .members
             .iter()
             .map(|(id, address)| (voter_id(*id), BasicNode::new(address)))
-            .collect();
+            .collect_tree();
         nodes.insert(own_id, BasicNode::new(address));
         let members = Membership::new(vec![BTreeSet::from([own_id])], nodes)
             .map_err(|error| DiskFailure(error.to_string()))?;

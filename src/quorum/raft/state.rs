@@ -23,6 +23,7 @@ use crate::messages::{Committed, LeadershipChanged, SnapshotInstalled, Subscribe
 use milena_actors::runtime::probe::{self, Point};
 use milena_metadata::Image;
 use milena_metadata::controller::records_level;
+use milena_wire::CollectTree as _;
 
 /// Makes the actor trigger a snapshot.
 #[derive(Debug, Clone, Copy, actix::Message)]
@@ -95,7 +96,7 @@ impl State {
     /// Applies a membership. A removed voter is no longer a candidate for promotion, even if
     /// another leader removed it.
     fn set_members(&self, members: StoredMembership) {
-        let voters: BTreeSet<u64> = members.voter_ids().collect();
+        let voters: BTreeSet<u64> = members.voter_ids().collect_tree();
         let before = self.members.replace(members);
         for id in before.voter_ids().filter(|id| !voters.contains(id)) {
             self.unmark_for_promotion(id);

@@ -15,6 +15,7 @@ use super::types::{
     Entry, LeaderId, LogId, Membership, Records, SnapshotMeta, StoredMembership, Vote,
 };
 use milena_metadata::MetadataRecord;
+use milena_wire::CollectTree as _;
 use milena_wire::codec::{CodecError, decode, encode};
 
 /// An entry's index and the leader that wrote it.
@@ -89,7 +90,7 @@ impl From<&Membership> for StoredMembers {
             addresses: members
                 .nodes()
                 .map(|(id, node)| (*id, node.addr.clone()))
-                .collect(),
+                .collect_tree(),
         }
     }
 }
@@ -103,7 +104,7 @@ impl From<StoredMembers> for Membership {
         let nodes: BTreeMap<u64, BasicNode> = addresses
             .into_iter()
             .map(|(id, addr)| (id, BasicNode { addr }))
-            .collect();
+            .collect_tree();
         // openraft rejects a membership without voters; its default stands for "no membership".
         Membership::new(members.voters, nodes).unwrap_or_default()
     }

@@ -10,6 +10,7 @@ use super::keywords::{Draft, is_schema, members};
 use super::model::{abbreviate, quote};
 use crate::format::{Budget, SchemaError, Validation};
 use crate::json::Json;
+use milena_wire::CollectTree as _;
 
 /// The limit on resolved identifiers, each of which can repeat a long base URI.
 const IDENTIFIER_BYTES_MAX: usize = 4_000_000;
@@ -267,7 +268,7 @@ impl<'a> Resolver<'a> {
                 Json::Object(entries) if entries.len() > 16 => *self
                     .indexes
                     .entry(at.json)
-                    .or_insert_with(|| members(Some(at.json)).collect())
+                    .or_insert_with(|| members(Some(at.json)).collect_tree())
                     .get(name.as_str())?,
                 other => other.get(&name)?,
             };

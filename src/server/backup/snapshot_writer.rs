@@ -24,6 +24,7 @@ use milena_metadata::{ConfigTables, Image, TopicSettings};
 use milena_storage::CleaningHold;
 use milena_telemetry::tier_metrics::TierMetrics;
 use milena_tier::{PartitionTier, Snapshot, Throttle as _, Tier, TierError};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, LeaderEpoch, Offset, Timestamp, TopicId, shown};
 
 /// The bytes that are read for one part.
@@ -391,7 +392,11 @@ impl SnapshotWriter {
             })
         };
         let noticed = |id| (id, since.get(&id).copied().unwrap_or_else(Instant::now));
-        *since = ids.into_iter().filter(is_obsolete).map(noticed).collect();
+        *since = ids
+            .into_iter()
+            .filter(is_obsolete)
+            .map(noticed)
+            .collect_tree();
         for (id, at) in since {
             if at.elapsed() >= self.delete_delay {
                 self.tier.delete_snapshots(*id).await?;

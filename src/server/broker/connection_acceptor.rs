@@ -67,6 +67,7 @@ use milena_telemetry::connection_metrics::ConnectionMetrics;
 use milena_telemetry::log_levels::LogLevels;
 use milena_telemetry::metrics::Metrics;
 use milena_telemetry::warnings::RateLimitedWarnings;
+use milena_wire::CollectTree as _;
 
 /// The timeout of a request to a partition actor.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -345,7 +346,7 @@ pub(super) fn authenticators(parts: &AcceptorParts) -> BTreeMap<String, Rc<Authe
             };
             (listener.clone(), Rc::new(authenticator))
         })
-        .collect()
+        .collect_tree()
 }
 
 impl Actor for ConnectionAcceptor {

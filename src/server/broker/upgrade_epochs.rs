@@ -14,6 +14,7 @@ use milena_quorum::raft::recovery::{RecoveryError, SurvivingLog};
 use milena_storage::StorageError;
 use milena_storage::disk::Disk;
 use milena_storage::log_dir::UPGRADE_EPOCHS_FILE;
+use milena_wire::CollectTree as _;
 use milena_wire::model::{LeaderEpoch, SHARE_GROUP_STATE, TopicId, shown_path};
 
 const FILE_BYTES_MAX: usize = 64 << 20;
@@ -70,7 +71,7 @@ fn current_epochs(
             let epochs = topic.partitions.iter().map(|it| it.leader_epoch);
             (topic.id, epochs.collect())
         })
-        .collect())
+        .collect_tree())
 }
 
 /// Returns one line per topic: its id, and the epoch of each partition.

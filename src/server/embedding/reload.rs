@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::BrokerHandle;
 use super::commands::Command;
 use milena_config::ServerConfig;
+use milena_wire::CollectTree as _;
 
 /// The keys whose values a reload changed, added or removed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,7 +37,7 @@ impl BrokerHandle {
     pub fn reload(&self, config: &ServerConfig) -> Reloaded {
         let before = self.tables.static_broker.load();
         let after = config.values.explicit();
-        let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
+        let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect_tree();
         let mut reloaded = Reloaded::default();
         let mut values = (*before).clone();
         for name in names {

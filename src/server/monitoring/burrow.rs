@@ -15,6 +15,7 @@ use milena_client::lag::{Lag, Verdict};
 use milena_coordination::lag::COMMITS;
 use milena_net::http::{self, Body, Response, StatusCode};
 use milena_net::http_client::percent_decode;
+use milena_wire::CollectTree as _;
 
 /// The prefix of all routes.
 pub(super) const PREFIX: &str = "/v3/kafka";
@@ -72,7 +73,8 @@ impl Routes<'_> {
             ),
             [_, "topic"] => {
                 let image = self.view.image.load();
-                let names: BTreeSet<&str> = image.topics.values().map(|it| &*it.name).collect();
+                let names: BTreeSet<&str> =
+                    image.topics.values().map(|it| &*it.name).collect_tree();
                 found("topic list returned", "topics", json!(names))
             }
             [_, "topic", topic] => self.end_offsets(topic).await,
@@ -102,7 +104,10 @@ impl Routes<'_> {
             return Err((StatusCode::NOT_FOUND, "cluster or topic not found"));
         };
         let reports = self.collect(Query::EndOffsets(topic.to_owned())).await;
-        let ends: BTreeMap<i32, i64> = reports.into_iter().flat_map(|it| it.end_offsets).collect();
+        let ends: BTreeMap<i32, i64> = reports
+            .into_iter()
+            .flat_map(|it| it.end_offsets)
+            .collect_tree();
         if ends.len() < known.partitions.len() {
             let message = "the leader of a partition did not respond; retry later";
             return Err((StatusCode::SERVICE_UNAVAILABLE, message));
@@ -125,7 +130,7 @@ impl Routes<'_> {
             .flat_map(|report| &report.lags)
             .filter(|lag| topic.is_none_or(|topic| topic == &*lag.topic))
             .map(|lag| &*lag.group)
-            .collect();
+            .collect_tree();
         Ok(json!(groups))
     }
 

@@ -23,6 +23,7 @@ use milena_config::ServerConfig;
 use milena_metadata::EffectiveConfig;
 use milena_settings::key;
 use milena_storage::disk::{Disk, DiskFile};
+use milena_wire::CollectTree as _;
 
 /// The number of probes per stall timeout.
 const PROBES_PER_TIMEOUT: u32 = 4;
@@ -56,7 +57,7 @@ impl DiskWatchdog {
         let by_directory: BTreeMap<&Path, _> = locks
             .iter()
             .filter_map(|lock| Some((lock.path().parent()?, lock)))
-            .collect();
+            .collect_tree();
         for (path, lock) in by_directory {
             let log_dir = log_dirs.iter().find(|dir| dir.device.path() == path);
             let thread = threads.start(disk, "milena-probe", 1)?;

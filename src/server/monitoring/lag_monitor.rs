@@ -24,6 +24,7 @@ use milena_actors::groups::router::GroupRouter;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::gather::gather;
 use milena_metadata::Image;
+use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, Offset, TopicPartition};
 
 /// The timeout for reading the committed offsets from the coordinator's shards, and for each query
@@ -124,7 +125,7 @@ impl LagMonitor {
     /// Returns the state of the groups' partitions, without those whose leader does not respond.
     async fn logs(&self, groups: &[GroupCommits]) -> Logs {
         let partitions = groups.iter().flat_map(|group| &group.partitions);
-        let names: BTreeSet<&TopicPartition> = partitions.map(|(name, _)| name).collect();
+        let names: BTreeSet<&TopicPartition> = partitions.map(|(name, _)| name).collect_tree();
         let targets = names.into_iter().map(|it| Target::new(it, Offset::NONE));
         let responses = self.query(targets.collect(), Query::Logs, |report| report.logs);
         let Responses {
@@ -140,7 +141,7 @@ impl LagMonitor {
             .into_iter()
             .filter_map(|(target, state)| Some((target.name(), state?)))
             .chain(of_older_releases)
-            .collect()
+            .collect_tree()
     }
 
     /// Sends each target to the leader of its partition. The leaders are queried concurrently.
@@ -162,7 +163,7 @@ impl LagMonitor {
                         break;
                     };
                     if report.is_unsupported {
-                        responses.unsupported = targets.iter().map(Target::name).collect();
+                        responses.unsupported = targets.iter().map(Target::name).collect_tree();
                         break;
                     }
                     let results = chunk.iter().cloned().zip(results(report));

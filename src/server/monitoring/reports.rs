@@ -36,6 +36,7 @@ use milena_net::connector::{Connector, EncodedRequest, NODE_REPORT};
 use milena_telemetry::metrics::Metrics;
 use milena_telemetry::tier_metrics::TierGauge;
 use milena_telemetry::topic_metrics::TopicCount;
+use milena_wire::CollectTree as _;
 use milena_wire::model::health::StatusRequest;
 use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, ErrorCode, Offset, TopicPartition};
 
@@ -90,7 +91,7 @@ impl Report {
         reports: impl IntoIterator<Item = &'a Report>,
         image: &Image,
     ) -> bool {
-        let measured: BTreeSet<_> = reports.into_iter().flat_map(|it| &it.shards).collect();
+        let measured: BTreeSet<_> = reports.into_iter().flat_map(|it| &it.shards).collect_tree();
         let topic = image.topic(CONSUMER_OFFSETS);
         measured.len() >= topic.map_or(0, |topic| topic.partitions.len())
     }
@@ -240,7 +241,7 @@ impl Reporter {
                 };
                 (topic, report)
             })
-            .collect();
+            .collect_tree();
         for dir in view.log_dirs.all() {
             for (name, log) in dir.logs.list() {
                 if let Some(LogState { bounds, .. }) =

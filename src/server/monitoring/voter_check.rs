@@ -12,6 +12,7 @@ use super::BrokerView;
 use milena_actors::control_plane::ControllerRequest;
 use milena_metadata::controller::Request;
 use milena_quorum::raft::QuorumDescription;
+use milena_wire::CollectTree as _;
 use milena_wire::model::BrokerId;
 
 /// How long a voter may take to store the entry.
@@ -63,5 +64,5 @@ pub(super) async fn stalled_voters(view: &BrokerView) -> BTreeSet<BrokerId> {
 fn voters_up_to(quorum: &QuorumDescription, end: u64) -> BTreeSet<BrokerId> {
     let voters = quorum.voters.iter();
     let behind = voters.filter(|voter| voter.log_end_offset.is_none_or(|own| own <= end));
-    behind.map(|voter| voter.id).collect()
+    behind.map(|voter| voter.id).collect_tree()
 }

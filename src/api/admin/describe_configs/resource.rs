@@ -12,6 +12,7 @@ use milena_metadata::{
     ConfigLayers, ConfigSource, ConfigSynonym, ConfigValues, Image, ResourceKind,
 };
 use milena_settings::config_key::{ConfigKey, ConfigTable, ConfigType, UpdateMode};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{ErrorCode, validate_topic_name};
 
 /// `ConfigSource.DYNAMIC_BROKER_LOGGER_CONFIG` on the wire.
@@ -167,7 +168,7 @@ fn describe_broker(
         .flat_map(|values| values.keys())
         .chain(file.keys().filter(|key| key.starts_with(LISTENER_PREFIX)))
         .filter(|key| tables.broker.get(key).is_none())
-        .collect();
+        .collect_tree();
     entries.extend(others.into_iter().map(|name| {
         match (tables.broker_key(name), tables.listener_key(name)) {
             (Some(key), _) => describe(key),

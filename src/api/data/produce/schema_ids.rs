@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::registry_link::{Call, Missing, RegistryLink, SchemaUse};
 use milena_metadata::TopicSettings;
 use milena_metadata::topic_settings::{SchemaValidation, SubjectStrategy};
+use milena_wire::CollectTree as _;
 use milena_wire::record::schema_id::{Part, SchemaId};
 use milena_wire::record::{InvalidBatch, RecordError, Scratch, ValidBatch, records};
 
@@ -90,7 +91,7 @@ impl Rules {
                 index,
             )
         };
-        Ok(found.into_iter().map(complete).collect())
+        Ok(found.into_iter().map(complete).collect_tree())
     }
 }
 

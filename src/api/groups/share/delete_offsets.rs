@@ -5,6 +5,7 @@ use crate::errors::ApiError;
 use crate::gateway::Gateway;
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_coordination::group::share::messages::{ShareReply, ShareRequest};
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::{ErrorCode, TopicId};
 use milena_wire::protocol::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic as ResponseTopic;
@@ -51,7 +52,7 @@ async fn delete(
         .into_iter()
         .map(|topic| (resolve(&topic.topic_name), topic.topic_name))
         .collect();
-    let ids = topics.iter().filter_map(|(id, _)| id.ok()).collect();
+    let ids = topics.iter().filter_map(|(id, _)| id.ok()).collect_tree();
     let deleted = send(
         gateway,
         &request.group_id,

@@ -14,6 +14,7 @@ use crate::request_context::{Operation, RequestContext, Resource, authorize, aut
 use milena_coordination::group::share::messages::{ShareReply, ShareRequest};
 use milena_coordination::lag::share_lag;
 use milena_metadata::{Image, TopicImage};
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::share::{SharePartitionKey, StateSummary};
 use milena_wire::model::{ErrorCode, Offset, TopicId, TopicPartition};
@@ -107,7 +108,11 @@ async fn describe(
                 .iter()
                 .filter(|(_, summary)| summary.start_offset.is_some());
             source
-                .find(started.map(|(partition, _)| partition.clone()).collect())
+                .find(
+                    started
+                        .map(|(partition, _)| partition.clone())
+                        .collect_tree(),
+                )
                 .await
         }
         _ => BTreeMap::new(),

@@ -10,6 +10,7 @@ use crate::groups::common::{client, owned, owned_option};
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_coordination::group::streams::TASKS_MAX;
 use milena_coordination::group::streams::messages::{Heartbeat, TaskOffsets};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{ErrorCode, is_internal, shown, validate_topic_name};
 use milena_wire::protocol::consumer_offsets::streams::{
     CopartitionGroup, Endpoint, InternalTopic, Pairs, Role, Subtopology, Task, Tasks, Topology,
@@ -62,7 +63,7 @@ pub(super) fn heartbeat(
 
 /// Checks that the topology's topics have valid names, and that the client may describe them.
 fn check_topics(topology: &Topology, context: &RequestContext) -> Result<(), ApiError> {
-    let names: BTreeSet<&str> = topology.topics().map(|name| &**name).collect();
+    let names: BTreeSet<&str> = topology.topics().map(|name| &**name).collect_tree();
     let list = |include: fn(&str) -> bool| {
         let names = names.iter().filter(|name| include(name));
         let listed: Vec<String> = names
@@ -202,7 +203,7 @@ fn pairs(pairs: &[wire::KeyValue]) -> Pairs {
     pairs
         .iter()
         .map(|pair| (owned(&pair.key), owned(&pair.value)))
-        .collect()
+        .collect_tree()
 }
 
 fn owned_tasks(request: &StreamsGroupHeartbeatRequest) -> Tasks {
@@ -224,5 +225,5 @@ fn task_offsets(offsets: &[wire::TaskOffset]) -> TaskOffsets {
     offsets
         .iter()
         .map(|task| ((owned(&task.subtopology_id), task.partition), task.offset))
-        .collect()
+        .collect_tree()
 }

@@ -16,6 +16,7 @@ use crate::consumer::group::{
     Subscribed,
 };
 use crate::consumer::settings::Strategy;
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::{ErrorCode, TopicId, TopicPartition};
 use milena_wire::protocol::consumer_protocol::Subscription;
@@ -140,7 +141,7 @@ impl Coordinator {
             .iter()
             .flat_map(|member| &member.subscription.topics)
             .cloned()
-            .collect();
+            .collect_tree();
         let names = topics.iter().map(ToString::to_string).collect();
         let cluster = &self.0.cluster;
         cluster
@@ -163,7 +164,7 @@ impl Coordinator {
         });
         Ok(LeaderView {
             members,
-            partitions: partitions.collect(),
+            partitions: partitions.collect_tree(),
         })
     }
 
@@ -318,7 +319,7 @@ impl Coordinator {
             .topics
             .iter()
             .map(|(name, topic)| (topic.id, name))
-            .collect();
+            .collect_tree();
         let mut named = Vec::new();
         for (id, partitions) in topics {
             let name: Arc<str> = Arc::from(names.get(id)?.as_str());

@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use super::MemberOfGroup;
 use crate::consumer::settings::Strategy;
+use milena_wire::CollectTree as _;
 use milena_wire::assignment::{Assignor, SubscribedTopic, Subscriber, Subscriptions};
 use milena_wire::model::{TopicId, TopicPartition, Uuid};
 use milena_wire::protocol::ProtocolError;
@@ -70,7 +71,7 @@ fn owned(members: &[MemberOfGroup]) -> Vec<Assigned> {
                         .iter()
                         .map(|partition| TopicPartition::new(Arc::clone(topic), *partition))
                 })
-                .collect()
+                .collect_tree()
         })
         .collect()
 }
@@ -154,7 +155,7 @@ fn by_assignor(
             .topics
             .iter()
             .filter_map(index_of)
-            .collect();
+            .collect_tree();
         Subscriber {
             member_id: &member.member_id,
             instance_id: member.instance_id.as_deref(),

@@ -18,6 +18,7 @@ use super::{
 };
 use crate::consumer::settings::{GroupSettings, Strategy};
 use crate::{ClientError, ConsumerGroupMetadata};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{ErrorCode, TopicPartition};
 use milena_wire::protocol::consumer_protocol::{self, MemberAssignment, Subscription};
 
@@ -222,8 +223,8 @@ impl ClassicMember {
 
     fn handle_synced(&mut self, assigned: Vec<TopicPartition>, now: Instant) {
         self.heartbeat_at = now + self.settings.heartbeat_interval;
-        let assigned: BTreeSet<_> = assigned.into_iter().collect();
-        let revoked: BTreeSet<_> = self.owned.difference(&assigned).cloned().collect();
+        let assigned: BTreeSet<_> = assigned.into_iter().collect_tree();
+        let revoked: BTreeSet<_> = self.owned.difference(&assigned).cloned().collect_tree();
         let new: Vec<_> = assigned.difference(&self.owned).cloned().collect();
         if revoked.is_empty() {
             self.phase = Phase::Stable;

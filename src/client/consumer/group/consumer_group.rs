@@ -16,6 +16,7 @@ use super::{
 };
 use crate::consumer::settings::GroupSettings;
 use crate::{ClientError, ConsumerGroupMetadata};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{ErrorCode, TopicId, TopicPartition};
 
 /// The member epoch used to join the group.
@@ -152,7 +153,7 @@ impl ConsumerProtocolMember {
 
     fn next_request(&mut self) -> Option<GroupRequest> {
         let subscribed = self.subscribed.clone()?;
-        let owned: BTreeSet<_> = self.owned.keys().cloned().collect();
+        let owned: BTreeSet<_> = self.owned.keys().cloned().collect_tree();
         let (sent_subscribed, sent_owned) = match &self.last_sent {
             Some((subscribed, owned)) => (Some(subscribed), Some(owned)),
             None => (None, None),
@@ -180,7 +181,7 @@ impl ConsumerProtocolMember {
         }
         if let Some(assigned) = response.assigned {
             let assigned = assigned.into_iter().map(|(id, partition)| (partition, id));
-            self.target = Some(assigned.collect());
+            self.target = Some(assigned.collect_tree());
         }
         self.reconcile(now);
     }

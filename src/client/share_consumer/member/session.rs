@@ -16,6 +16,7 @@ use super::{Member, PartitionId};
 use crate::ClientError;
 use crate::cluster::{Purpose, send};
 use crate::share_consumer::deliveries::{Acks, Fetched, Source};
+use milena_wire::CollectTree as _;
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode, TopicId, TopicPartition};
 use milena_wire::protocol::messages::{
@@ -214,7 +215,7 @@ impl Session {
         acks: RequestAcks,
     ) -> bool {
         let request = self.fetch_request(wanted, &acks);
-        self.partitions = wanted.keys().copied().collect();
+        self.partitions = wanted.keys().copied().collect_tree();
         let wait = self.member.settings.fetch.wait_max;
         let response = self.call(request, wait, |response| {
             ClientError::check_mutation(response.error_code, response.error_message.as_deref())
@@ -238,7 +239,7 @@ impl Session {
         acks: &RequestAcks,
     ) -> ShareFetchRequest {
         let added = wanted.keys().filter(|id| !self.partitions.contains(id));
-        let listed: BTreeSet<&PartitionId> = added.chain(acks.keys()).collect();
+        let listed: BTreeSet<&PartitionId> = added.chain(acks.keys()).collect_tree();
         let partitions = listed.iter().map(|&id| {
             let batches = acks.get(id).into_iter();
             let batches = batches.flat_map(|queued| batches!(fetch::AcknowledgementBatch, queued));
@@ -254,7 +255,8 @@ impl Session {
                 partitions: partitions,
             })
         });
-        let known: BTreeSet<&PartitionId> = self.partitions.iter().chain(acks.keys()).collect();
+        let known: BTreeSet<&PartitionId> =
+            self.partitions.iter().chain(acks.keys()).collect_tree();
         let removed = known.into_iter().filter(|id| !wanted.contains_key(id));
         let forgotten = by_topic(removed.copied()).map(|(id, partitions)| {
             message!(fetch::ForgottenTopic {

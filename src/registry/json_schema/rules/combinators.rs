@@ -12,6 +12,7 @@ use crate::json_schema::model::Combinator::{AllOf, AnyOf, OneOf, Siblings};
 use crate::json_schema::model::{Branch, Graph, Node, NodeId};
 use crate::json_schema::problem::Problem;
 use crate::json_schema::solver::Pair;
+use milena_wire::CollectTree as _;
 
 /// An assignment of the writer's alternatives to distinct alternatives of the reader, by index.
 struct Matching {
@@ -251,7 +252,11 @@ fn alternatives(graph: &Graph, node: NodeId) -> Vec<Branch> {
 }
 
 fn by_fingerprint(branches: &[Branch]) -> BTreeMap<u32, usize> {
-    branches.iter().map(|it| it.fingerprint).zip(0..).collect()
+    branches
+        .iter()
+        .map(|it| it.fingerprint)
+        .zip(0..)
+        .collect_tree()
 }
 
 fn unassigned(branches: &[Branch], counterparts: &[Option<usize>]) -> Vec<NodeId> {

@@ -22,6 +22,7 @@ use milena_console::{
 use milena_metadata::{Image, TopicImage};
 use milena_net::connector::Random;
 use milena_security::acl::{AclOperation, Action, ResourceType};
+use milena_wire::CollectTree as _;
 use milena_wire::model::health::ClusterHealth;
 use milena_wire::model::{BrokerId, Timestamp, TopicPartition};
 
@@ -168,7 +169,7 @@ impl Host for BrokerHost {
             Some(GroupLag {
                 partitions: partitions
                     .map(|row| (TopicPartition::new(row.topic, row.partition), row.lag))
-                    .collect(),
+                    .collect_tree(),
                 is_partial: group.left_out > 0,
             })
         })

@@ -12,6 +12,7 @@ use super::trend::{Totals, Trend};
 use milena_actors::groups::commits::{GroupCommits, Progress};
 use milena_client::lag::{Backlog, Estimate, Lag, LogBounds, NextRecord, Verdict};
 use milena_coordination::lag::{LagStatus, LagWindow};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{Offset, Timestamp, TopicId, TopicPartition};
 
 /// A transaction blocks a group once it has been open for this many intervals.
@@ -147,7 +148,10 @@ impl Tracker {
 
 /// Replaces each offset below the log start with the one in `later`, which was read after `logs`.
 pub(crate) fn confirm_deletions(groups: &mut [GroupCommits], later: &[GroupCommits], logs: &Logs) {
-    let later: BTreeMap<_, _> = later.iter().map(|it| (&it.group, &it.partitions)).collect();
+    let later: BTreeMap<_, _> = later
+        .iter()
+        .map(|it| (&it.group, &it.partitions))
+        .collect_tree();
     for group in groups {
         let later = later.get(&group.group).map_or(&[][..], |it| it.as_slice());
         for (name, progress) in &mut group.partitions {

@@ -23,6 +23,7 @@ use milena_metadata::{EffectiveConfig, Image, min_isr};
 use milena_quorum::raft::{QuorumDescription, QuorumReplica, QuorumStatus};
 use milena_settings::key;
 use milena_storage::log_dir::truncated;
+use milena_wire::CollectTree as _;
 use milena_wire::model::health::{ClusterHealth, NodeVersions};
 use milena_wire::model::{BrokerId, TopicPartition};
 use milena_wire::release;
@@ -85,7 +86,7 @@ async fn collect(reports: Rc<ClusterReports>, request: Collect) {
         .into_iter()
         .filter_map(|(id, report)| Some((id, report?.status)));
     // The caller may have timed out.
-    let _ = request.reply.send(statuses.collect());
+    let _ = request.reply.send(statuses.collect_tree());
 }
 
 impl Reporter {
@@ -345,6 +346,6 @@ fn quorum_facts(quorum: &QuorumDescription) -> QuorumFacts {
     QuorumFacts {
         leader: quorum.leader,
         committed: quorum.high_watermark.saturating_sub(1),
-        voters: quorum.voters.iter().map(voter).collect(),
+        voters: quorum.voters.iter().map(voter).collect_tree(),
     }
 }
