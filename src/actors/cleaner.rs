@@ -347,7 +347,7 @@ impl CleanerActor {
         }
         if !same_pool && let Some(pool) = self.pool.take() {
             pool.throttle.stop();
-            actix_rt::spawn(async move { pool.threads.end().await });
+            milena_net::spawn(async move { pool.threads.end().await });
         }
         if !self.scanning {
             self.scan(ctx);
@@ -365,7 +365,7 @@ impl CleanerActor {
         }
         let pool = self.pool.take();
         let waiting = std::mem::take(ending);
-        actix_rt::spawn(async move {
+        milena_net::spawn(async move {
             if let Some(pool) = pool {
                 pool.threads.end().await;
             }

@@ -33,7 +33,6 @@ use super::runtime::panic_watch::PanicWatch;
 use super::runtime::placement::Placement;
 use crate::control_plane::MetadataChanged;
 use milena_metadata::{Delta, Image};
-use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, LeaderEpoch};
 
 /// A leader, and the index of one of its fetchers.
@@ -139,7 +138,7 @@ impl ReplicaFetchers {
             .partitions_changed
             .iter()
             .map(|changed| (changed.topic.id, changed.partition));
-        let mut keys: BTreeSet<_> = of_topics.chain(changed).collect_tree();
+        let mut keys: BTreeSet<_> = of_topics.chain(changed).collect();
         for broker in &delta.brokers_changed {
             let address = self.address_of(image, *broker);
             if self.leaders.get(broker) == address.as_ref() {
@@ -341,7 +340,7 @@ impl Actor for ReplicaFetchers {
         let begun = self
             .repairers
             .drain(..)
-            .map(|repairer| RepairTask(actix_rt::spawn(repairer.run())));
+            .map(|repairer| RepairTask(milena_net::spawn(repairer.run())));
         self.repairs = begun.collect();
     }
 }

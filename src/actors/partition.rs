@@ -274,7 +274,7 @@ impl PartitionActor {
             (Some(Caller::Writer(slot, _)), other) => slot.reply(Err(WriteError::Ended(other))),
             (Some(Caller::PendingDelete(slot, start)), WriteOutcome::Done) => {
                 if let Some(dir) = self.dirs.directory_of(&self.name) {
-                    actix_rt::spawn(reply_after_log_start_checkpoint(dir, start, slot));
+                    milena_net::spawn(reply_after_log_start_checkpoint(dir, start, slot));
                 }
             }
             (Some(Caller::PendingDelete(slot, _)), WriteOutcome::LeaderChanged) => {

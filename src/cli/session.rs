@@ -12,6 +12,7 @@ use std::fmt::Display;
 use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::rc::Rc;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -23,6 +24,7 @@ use crate::client_properties::{CONTROLLERS, SERVERS, address, last_value};
 use crate::client_properties::{properties_of, read_file, warn_about_ignored};
 use crate::profiles::{self, AddressSource};
 use milena_client::{Admin, Client, ClientError};
+use milena_net::LocalBoxFuture;
 use milena_registry::client::Error as RegistryError;
 use milena_security::sasl::Mechanism;
 use milena_settings::properties::encoding;
@@ -303,7 +305,12 @@ pub(super) fn run_waiting(
     wait: Duration,
     command: impl AsyncFnOnce(&Session) -> Done,
 ) -> ExitCode {
-    execute(arguments, more, Some(wait.max(CONNECT_TIMEOUT)), command)
+    execute(
+        arguments,
+        more,
+        Some(wait.max(CONNECT_TIMEOUT)),
+        boxed(command),
+    )
 }
 
 /// Like [`run`], for a command that needs no broker.
@@ -311,14 +318,21 @@ pub(super) fn run_unconnected(
     arguments: &SessionArguments,
     command: impl AsyncFnOnce(&Session) -> Done,
 ) -> ExitCode {
-    execute(arguments, &[], None, command)
+    execute(arguments, &[], None, boxed(command))
+}
+
+/// A command behind a box, so that all commands share one copy of the runtime's loop.
+type Command<'a> = Box<dyn FnOnce(Rc<Session>) -> LocalBoxFuture<'a, Done> + 'a>;
+
+fn boxed<'a>(command: impl AsyncFnOnce(&Session) -> Done + 'a) -> Command<'a> {
+    Box::new(|session| Box::pin(async move { command(&session).await }))
 }
 
 fn execute(
     arguments: &SessionArguments,
     more: &[(&str, String)],
     wait: Option<Duration>,
-    command: impl AsyncFnOnce(&Session) -> Done,
+    command: Command<'_>,
 ) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -328,8 +342,8 @@ fn execute(
         Err(error) => return fail(&format!("cannot start the async runtime: {error}")),
     };
     let ended = runtime.block_on(async {
-        let session = arguments.connect(more, wait).await?;
-        let done = command(&session).await;
+        let session = Rc::new(arguments.connect(more, wait).await?);
+        let done = command(Rc::clone(&session)).await;
         done.map_err(|failure| session.adjust_status(failure))?;
         Ok(session.status.get())
     });

@@ -105,27 +105,28 @@ impl Client {
 
 impl Admin {
     /// Runs an operation on the client thread, which owns the connections.
-    async fn call<T, F>(
+    ///
+    /// This method and its callers are not `async`, so that the operations are compiled once, in
+    /// this crate, instead of in every crate that awaits them.
+    fn call<T, F>(
         &self,
-        begin: impl FnOnce(Call) -> F + Send + 'static,
-    ) -> Result<T, ClientError>
+        begin: impl FnOnce(Call) -> F + Send + Sync + 'static,
+    ) -> impl Future<Output = Result<T, ClientError>>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, ClientError>> + 'static,
     {
-        self.cluster
-            .run(move |cluster| begin(Call::begin(cluster)))
-            .await
+        self.cluster.run(move |cluster| begin(Call::begin(cluster)))
     }
 
     /// Runs `query` for each key. Fails as a whole if no broker responds.
-    async fn call_each<K, T, F>(
+    fn call_each<K, T, F>(
         &self,
         keys: Vec<K>,
-        query: impl Fn(Call, K) -> F + Send + 'static,
-    ) -> Result<Each<K, T>, ClientError>
+        query: impl Fn(Call, K) -> F + Send + Sync + 'static,
+    ) -> impl Future<Output = Result<Each<K, T>, ClientError>>
     where
-        K: Ord + Clone + Send + 'static,
+        K: Ord + Clone + Send + Sync + 'static,
         T: Send + 'static,
         F: Future<Output = Result<T, ClientError>> + 'static,
     {
@@ -133,6 +134,5 @@ impl Admin {
             call.brokers().await?;
             Ok(call.each(keys, query).await)
         })
-        .await
     }
 }

@@ -97,7 +97,7 @@ impl Client {
         let poll_timer = Arc::clone(&handle.poll_timer);
         self.context.thread.arbiter().spawn_fn(move || {
             let cluster = Cluster::new(context, common);
-            actix_rt::spawn(member::run(cluster, settings, inbox, poll_timer, receiver));
+            milena_net::spawn(member::run(cluster, settings, inbox, poll_timer, receiver));
         });
         Ok(ShareConsumer(Arc::new(handle)))
     }

@@ -106,24 +106,29 @@ impl Console {
     }
 
     /// Periodically collects the brokers' reports, and renews sessions. Never returns.
-    pub async fn run(self) {
+    pub fn run(self) -> LocalFuture<'static, ()> {
         let state = self.0;
-        tokio::task::spawn_local(pages::single_sign_on::renew_sessions(Rc::clone(&state)));
-        loop {
-            let (reports, staleness) = tokio::join!(state.host.reports(), state.host.staleness());
-            state.activity.borrow_mut().staleness = staleness;
-            let now = state.host.now();
-            state.activity.borrow_mut().record(reports, now);
-            state.clients.borrow_mut().expire(now);
-            let interval = state.activity.borrow().interval();
-            tokio::time::sleep(interval).await;
-        }
+        Box::pin(async move {
+            tokio::task::spawn_local(pages::single_sign_on::renew_sessions(Rc::clone(&state)));
+            loop {
+                let (reports, staleness) =
+                    tokio::join!(state.host.reports(), state.host.staleness());
+                state.activity.borrow_mut().staleness = staleness;
+                let now = state.host.now();
+                state.activity.borrow_mut().record(reports, now);
+                state.clients.borrow_mut().expire(now);
+                let interval = state.activity.borrow().interval();
+                tokio::time::sleep(interval).await;
+            }
+        })
     }
 
     /// Serves one request from the browser or proxy at `peer`.
-    pub async fn handle(&self, request: Request<Bytes>, peer: IpAddr) -> Response<Body> {
-        let mut response = Box::pin(routes::serve(&self.0, &request, peer)).await;
-        guard::add_security_headers(response.headers_mut());
-        proxy::adapt(&self.0.settings.base_path, response)
+    pub fn handle(&self, request: Request<Bytes>, peer: IpAddr) -> LocalFuture<'_, Response<Body>> {
+        Box::pin(async move {
+            let mut response = Box::pin(routes::serve(&self.0, &request, peer)).await;
+            guard::add_security_headers(response.headers_mut());
+            proxy::adapt(&self.0.settings.base_path, response)
+        })
     }
 }

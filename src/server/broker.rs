@@ -117,7 +117,7 @@ use milena_api::throttling::ConnectionRateLimiter;
 use milena_config::ServerConfig;
 use milena_metadata::Image;
 use milena_net::listener::Listener;
-use milena_net::{Network, Shutdown};
+use milena_net::{LocalBoxFuture, Network, Shutdown};
 use milena_quorum::metadata::{MetadataActor, TakeDeletedTopics};
 
 pub use crate::embedding::{
@@ -164,6 +164,17 @@ struct Started {
     stop_result_tx: StopResultSender,
 }
 
+impl Started {
+    /// Runs the broker in a task of its own.
+    fn detach(self) -> BrokerHandle {
+        milena_net::spawn(async move {
+            let outcome = run_until_stopped(self.running, self.commands, self.fatal).await;
+            self.stop_result_tx.send(outcome);
+        });
+        self.handle
+    }
+}
+
 impl Broker {
     /// Starts a broker in the current thread's actix `System`, and returns once it serves requests.
     /// If the `System` ends before the broker is stopped, the effect is that of a crash.
@@ -195,11 +206,7 @@ impl Broker {
             return Err(StartError::NoSystem);
         }
         let started = Broker::begin(World::system(), config, environment).await?;
-        actix_rt::spawn(async move {
-            let outcome = run_until_stopped(started.running, started.commands, started.fatal).await;
-            started.stop_result_tx.send(outcome);
-        });
-        Ok(started.handle)
+        Ok(started.detach())
     }
 
     /// Starts a broker on a new thread with its own actix `System`, and returns once it serves
@@ -227,7 +234,16 @@ impl Broker {
             .await
     }
 
-    async fn begin(
+    /// Starts the components. The box keeps their code in this crate.
+    fn begin(
+        world: World,
+        config: ServerConfig,
+        environment: Environment,
+    ) -> LocalBoxFuture<'static, Result<Started, StartError>> {
+        Box::pin(Broker::start_components(world, config, environment))
+    }
+
+    async fn start_components(
         world: World,
         config: ServerConfig,
         environment: Environment,
@@ -507,7 +523,7 @@ impl Running {
         // The dynamic settings may be stricter than the file, so they apply before the first
         // handshake.
         tls.renew(&image.load());
-        actix_rt::spawn(Arc::clone(&tls).follow(image, shutdown.clone()));
+        milena_net::spawn(Arc::clone(&tls).follow(image, shutdown.clone()));
         let mut listeners = Listeners::new(config, network, tls, acceptors, quota, shutdown);
         for (named, listener) in config.listeners.open.iter().zip(bound) {
             listeners.open(&named.name, listener);

@@ -140,7 +140,7 @@ impl Monitoring {
                 key: "milena.http.listener",
             };
             let server = serve(port, site, monitoring.shutdown.clone());
-            monitoring.server_task = Some(actix_rt::spawn(server));
+            monitoring.server_task = Some(milena_net::spawn(server));
         }
         monitoring
     }
@@ -179,7 +179,7 @@ impl Monitoring {
                 status::run_collector(reporter, collections).await;
             }
         };
-        self.watch_task = Some(actix_rt::spawn(async move {
+        self.watch_task = Some(milena_net::spawn(async move {
             tokio::select! {
                 biased;
                 () = shutdown.begun() => {}

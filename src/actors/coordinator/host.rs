@@ -230,7 +230,7 @@ impl Started {
             return;
         }
         let partitions = partitions.clone();
-        actix_rt::spawn(async move {
+        milena_net::spawn(async move {
             for key in self.keys {
                 partitions.opened(key).await;
             }

@@ -79,7 +79,7 @@ impl<T> Peers<T> {
         if !is_connected {
             let connector = self.connect(broker, &endpoint.host, endpoint.port);
             let (queue, receiver) = mpsc::unbounded_channel();
-            actix_rt::spawn(task(connector, receiver));
+            milena_net::spawn(task(connector, receiver));
             let peer = Peer {
                 host: endpoint.host.clone(),
                 port: endpoint.port,

@@ -201,7 +201,7 @@ impl ShardLog {
         let predecessor = self.predecessor.take().map(|predecessor| {
             let alive = self.alive.clone();
             // The task outlives this shard, because the successor must wait for both.
-            actix_rt::spawn(async move {
+            milena_net::spawn(async move {
                 predecessor.wait().await;
                 drop(alive);
             })

@@ -166,7 +166,7 @@ impl ReplicaFetcher {
         } else if self.fetcher.should_wake_fetch(now) {
             let connector = self.connector.clone();
             let timeout = self.parts.timeout;
-            actix_rt::spawn(async move {
+            milena_net::spawn(async move {
                 // The response is empty. If the request fails, the pending fetch just waits for its
                 // timeout.
                 let _ = connector
@@ -187,7 +187,7 @@ impl ReplicaFetcher {
         let slot = Slot::calling(move |decoded: Option<_>| {
             fetcher.do_send(Fetched(decoded.unwrap_or(Err(FollowError::Dropped))));
         });
-        actix_rt::spawn(async move {
+        milena_net::spawn(async move {
             let response = connector.send_encoded(request, timeout).await;
             slot.reply(requests::decode_fetch(response));
         });
@@ -213,7 +213,7 @@ impl ReplicaFetcher {
                 position,
             });
         });
-        actix_rt::spawn(async move { slot.reply(copy.run(&task).await) });
+        milena_net::spawn(async move { slot.reply(copy.run(&task).await) });
     }
 
     /// Builds the partition request for an append task, or returns `None` for other tasks. The

@@ -86,7 +86,7 @@ impl Handler<ReplaceSegments> for LogActor {
         Box::pin(async move {
             let deleted = replaced.await.unwrap_or(Ok(Vec::new()))?;
             if !deleted.is_empty() {
-                actix_rt::spawn(unlink_later(deleted, device, delay));
+                milena_net::spawn(unlink_later(deleted, device, delay));
             }
             Ok(())
         })

@@ -82,7 +82,7 @@ impl LogActor {
         {
             let delay = self.file_delete_delay();
             let device = Arc::clone(&self.device);
-            actix_rt::spawn(unlink_later(std::mem::take(deleted), device, delay));
+            milena_net::spawn(unlink_later(std::mem::take(deleted), device, delay));
         }
         match stepped {
             StepResult::Led(epoch, end) => self.notify_partition(FromLog::Led { epoch, end }),

@@ -152,7 +152,7 @@ impl Handler<ApplyRetention> for LogActor {
                     .metrics()
                     .segments_deleted
                     .inc_by(deleted.len() as u64);
-                actix_rt::spawn(unlink_later(deleted, device, delay));
+                milena_net::spawn(unlink_later(deleted, device, delay));
             }
             if may_have_more {
                 // The log may have been truncated in the meantime.
@@ -265,7 +265,7 @@ impl Handler<Delete> for LogActor {
                     path.display()
                 ),
                 Some(path) => {
-                    actix_rt::spawn(remove_later(path, device, delay));
+                    milena_net::spawn(remove_later(path, device, delay));
                 }
                 None => {}
             }

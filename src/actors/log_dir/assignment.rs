@@ -26,7 +26,6 @@ use milena_metadata::{Image, PartitionImage};
 use milena_replication::PartitionKey;
 use milena_replication::data_loss::{MissingDirectory, OtherReplicas};
 use milena_storage::log_dir::{KnownDirectories, current_directory_name};
-use milena_wire::CollectTree as _;
 use milena_wire::model::{DirectoryId, LOST_DIRECTORY, TopicId, TopicPartition};
 
 /// The maximum number of preferred directories kept for partitions that do not exist here yet.
@@ -181,7 +180,7 @@ impl LogDirs {
             by_name: found
                 .into_iter()
                 .map(|(name, index)| (name, Place::of(index)))
-                .collect_tree(),
+                .collect(),
             counts,
             ..Locations::default()
         };
@@ -620,7 +619,7 @@ impl LogDirs {
 
     /// Returns the partitions that are being moved.
     pub(crate) fn moving(&self) -> BTreeSet<TopicPartition> {
-        self.locations().moves.keys().cloned().collect_tree()
+        self.locations().moves.keys().cloned().collect()
     }
 
     /// Returns the number of partitions in each directory.

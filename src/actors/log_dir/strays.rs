@@ -111,7 +111,7 @@ impl LogDirs {
 /// Runs a job that holds a partition's name. It waits for a full queue, because a dropped job would
 /// never free the name.
 fn run_in_background(threads: DiskThreads, job: impl FnOnce() + Send + 'static) {
-    actix_rt::spawn(async move { threads.run(job).await });
+    milena_net::spawn(async move { threads.run(job).await });
 }
 
 /// Renames a partition's directory to `-stray`, and returns its new name. Blocks.

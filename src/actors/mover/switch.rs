@@ -191,7 +191,7 @@ impl LogActor {
         }
         if let Some(path) = left {
             let from = Arc::clone(&from.device);
-            actix_rt::spawn(remove_later(path, from, self.file_delete_delay()));
+            milena_net::spawn(remove_later(path, from, self.file_delete_delay()));
         }
     }
 }

@@ -155,7 +155,7 @@ impl PartitionActor {
     fn reply_after_checkpoint(&mut self, position: Position, slot: Slot<FollowerReply>) {
         self.checkpointed_start = position.log_start;
         let dir = self.dirs.directory_of(&self.name);
-        actix_rt::spawn(async move {
+        milena_net::spawn(async move {
             let kept = match dir {
                 Some(dir) => dir.logs.checkpoint_bounds().await,
                 None => Ok(()),

@@ -278,7 +278,7 @@ impl PartitionOpener {
             .map(|site| (site.key, site.log.name.clone()))
             .collect();
         let dirs = Arc::clone(&self.dirs);
-        let opened = actix_rt::spawn(async move { self.open_some(job.dir, job.sites).await });
+        let opened = milena_net::spawn(async move { self.open_some(job.dir, job.sites).await });
         let mut opened = opened.await.unwrap_or_else(|error| {
             log::error!("partitions are offline: opening them failed: {error}");
             HashMap::new()

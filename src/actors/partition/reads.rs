@@ -291,7 +291,7 @@ impl PartitionActor {
     fn verify_batches(&self, from: Offset, bytes_max: usize) {
         let reader = self.reader.clone();
         let threads = self.threads.clone();
-        actix_rt::spawn(async move {
+        milena_net::spawn(async move {
             // The threads stop only when the broker shuts down.
             let _ = threads.run(move || reader.check(from, bytes_max)).await;
         });

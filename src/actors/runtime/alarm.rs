@@ -77,7 +77,7 @@ impl Alarm {
             }
             timer.abort();
         }
-        let timer = actix_rt::spawn(self.clone().run_timer(at));
+        let timer = milena_net::spawn(self.clone().run_timer(at));
         waiters.armed = Some((at, timer));
     }
 

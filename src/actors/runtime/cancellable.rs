@@ -21,7 +21,7 @@ impl<A: Actor, M: Message> MessageResponse<A, M> for CancellableResponse<M::Resu
         let Some(mut reply_tx) = reply_tx else {
             return;
         };
-        actix_rt::spawn(async move {
+        milena_net::spawn(async move {
             tokio::select! {
                 biased;
                 result = self.0 => {

@@ -118,7 +118,7 @@ impl Simulated {
     fn begin(&self, job: Job) {
         let turns = Arc::clone(&self.turns);
         let pace = Arc::clone(&self.pace);
-        actix_rt::spawn(async move {
+        milena_net::spawn(async move {
             let Ok(_turn) = turns.acquire_owned().await else {
                 return;
             };

@@ -88,7 +88,7 @@ macro_rules! spawn_requests {
                     topics: topics.collect()
                 });
                 let connector = $connector.clone();
-                actix_rt::spawn(async move {
+                milena_net::spawn(async move {
                     let response = match connector.send(request).await {
                         Ok(response) => response,
                         Err(error) => return fail_all(slots.into_values(), &error),

@@ -120,7 +120,7 @@ impl Markers {
     pub(super) fn write(&self, mut job: Job) {
         probe::reach(Point::TransactionDecided);
         let markers = self.clone();
-        actix_rt::spawn(async move {
+        milena_net::spawn(async move {
             probe::stall(Point::TransactionDecided).await;
             let mut backoff = RETRY_BACKOFF;
             loop {

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use milena_actors::partition::session_watch::SessionWatch;
-use milena_wire::CollectTree as _;
 use milena_wire::model::{ErrorCode, LeaderEpoch, Moment, Offset, TopicId};
 use milena_wire::protocol::TopicKey;
 
@@ -142,7 +141,7 @@ impl Session {
     /// Makes every partition due, whether or not it has reported a change.
     pub(super) fn refresh(&mut self, now: Moment) {
         if self.watch.is_some() {
-            self.due = self.entries.keys().copied().collect_tree();
+            self.due = self.entries.keys().copied().collect();
         }
         self.refreshed = now;
     }

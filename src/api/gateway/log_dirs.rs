@@ -135,7 +135,7 @@ impl LogDirClient for Directories {
                 .map(|dir| {
                     let dirs = Arc::clone(&self.dirs);
                     let dir = Arc::clone(dir);
-                    actix_rt::spawn(async move { report(&dirs, &dir).await })
+                    milena_net::spawn(async move { report(&dirs, &dir).await })
                 })
                 .collect();
             let mut reports = Vec::new();

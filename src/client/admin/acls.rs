@@ -21,7 +21,10 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if no broker responds or the cluster has no authorizer.
-    pub async fn describe_acls(&self, filter: AclFilter) -> Result<Vec<Acl>, ClientError> {
+    pub fn describe_acls(
+        &self,
+        filter: AclFilter,
+    ) -> impl Future<Output = Result<Vec<Acl>, ClientError>> {
         self.call(async |call: Call| {
             let build = move |_| {
                 let filter = to_wire(&filter);
@@ -53,17 +56,16 @@ impl Admin {
             });
             Ok(found.collect())
         })
-        .await
     }
 
     /// Creates ACLs and returns one result for each, in the same order.
     ///
     /// # Errors
     /// The call fails if no broker is reachable. An individual ACL fails if it is invalid.
-    pub async fn create_acls(
+    pub fn create_acls(
         &self,
         acls: Vec<Acl>,
-    ) -> Result<Vec<Result<(), ClientError>>, ClientError> {
+    ) -> impl Future<Output = Result<Vec<Result<(), ClientError>>, ClientError>> {
         self.call(async |call: Call| {
             let build = move |_| {
                 let creation = |acl: Acl| {
@@ -93,7 +95,6 @@ impl Admin {
                 })
                 .collect())
         })
-        .await
     }
 
     /// Deletes the ACLs that match `filters` and returns the deleted ACLs for each filter.
@@ -101,10 +102,10 @@ impl Admin {
     /// # Errors
     /// The call fails if no broker is reachable. An individual filter fails if the broker rejects
     /// it; nothing is deleted for that filter.
-    pub async fn delete_acls(
+    pub fn delete_acls(
         &self,
         filters: Vec<AclFilter>,
-    ) -> Result<Vec<Result<Vec<Acl>, ClientError>>, ClientError> {
+    ) -> impl Future<Output = Result<Vec<Result<Vec<Acl>, ClientError>>, ClientError>> {
         self.call(async |call: Call| {
             let build = move |_| {
                 message!(DeleteAclsRequest {
@@ -131,7 +132,6 @@ impl Admin {
             });
             Ok(results.collect())
         })
-        .await
     }
 }
 

@@ -77,9 +77,8 @@ impl Admin {
     /// # Errors
     /// Returns [`ClientError::Unreachable`], with the addresses tried, if no broker responds within
     /// the given time.
-    pub async fn connect(&self, within: Duration) -> Result<(), ClientError> {
+    pub fn connect(&self, within: Duration) -> impl Future<Output = Result<(), ClientError>> {
         self.call(async move |call: Call| call.within(within).brokers().await.map(|_| ()))
-            .await
     }
 
     /// Returns the cluster id and the brokers, optionally including fenced brokers. With
@@ -87,10 +86,10 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if no broker responds or the request is rejected.
-    pub async fn describe_cluster(
+    pub fn describe_cluster(
         &self,
         include_fenced_brokers: bool,
-    ) -> Result<ClusterDescription, ClientError> {
+    ) -> impl Future<Output = Result<ClusterDescription, ClientError>> {
         self.call(async move |call: Call| {
             let mut request = call.cluster().describe_cluster_request();
             request.include_fenced_brokers = include_fenced_brokers;
@@ -115,7 +114,6 @@ impl Admin {
                 nodes,
             })
         })
-        .await
     }
 
     /// Returns the API versions that each broker supports, sorted by API key.
@@ -123,16 +121,20 @@ impl Admin {
     /// # Errors
     /// The call fails if no broker responds. A broker's entry fails if that broker does not
     /// respond.
-    pub async fn api_versions(&self) -> Result<Each<BrokerId, Vec<ApiVersion>>, ClientError> {
+    pub fn api_versions(
+        &self,
+    ) -> impl Future<Output = Result<Each<BrokerId, Vec<ApiVersion>>, ClientError>> {
         self.call(async |call: Call| call.for_each_broker(None, api_versions_of).await)
-            .await
     }
 
     /// Unregisters a broker that has been permanently removed from the cluster.
     ///
     /// # Errors
     /// Fails if no broker is reachable or the request is rejected.
-    pub async fn unregister_broker(&self, broker: BrokerId) -> Result<(), ClientError> {
+    pub fn unregister_broker(
+        &self,
+        broker: BrokerId,
+    ) -> impl Future<Output = Result<(), ClientError>> {
         self.call(async move |call: Call| {
             let build = move |_| {
                 message!(UnregisterBrokerRequest {
@@ -143,14 +145,16 @@ impl Admin {
             let response = call.mutate(build, error).await?;
             ClientError::check_mutation(response.error_code, response.error_message.as_deref())
         })
-        .await
     }
 
     /// Unregisters a stopped controller that is no longer a voter.
     ///
     /// # Errors
     /// Fails if no node is reachable or the request is rejected.
-    pub async fn unregister_controller(&self, controller: BrokerId) -> Result<(), ClientError> {
+    pub fn unregister_controller(
+        &self,
+        controller: BrokerId,
+    ) -> impl Future<Output = Result<(), ClientError>> {
         self.call(async move |call: Call| {
             let build = move |_| {
                 message!(UnregisterControllerRequest {
@@ -161,7 +165,6 @@ impl Admin {
             let response = call.mutate(build, error).await?;
             ClientError::check_mutation(response.error_code, response.error_message.as_deref())
         })
-        .await
     }
 }
 

@@ -419,7 +419,7 @@ impl Call {
             let start = |key: &K| {
                 (
                     key.clone(),
-                    actix_rt::spawn(query(self.clone(), key.clone())),
+                    milena_net::spawn(query(self.clone(), key.clone())),
                 )
             };
             let tasks: Vec<_> = chunk.iter().map(start).collect();

@@ -189,10 +189,10 @@ impl Admin {
     /// # Errors
     /// The call fails if a broker id is not a number. A resource fails if it does not exist or its
     /// broker does not respond.
-    pub async fn describe_configs(
+    pub fn describe_configs(
         &self,
         resources: Vec<ConfigResource>,
-    ) -> Result<Each<ConfigResource, Vec<ConfigEntry>>, ClientError> {
+    ) -> impl Future<Output = Result<Each<ConfigResource, Vec<ConfigEntry>>, ClientError>> {
         let describe = async |call: Call| {
             let responses = call.each(by_broker(resources)?, describe).await;
             let mut results = Each::new();
@@ -207,7 +207,7 @@ impl Admin {
             }
             Ok(results)
         };
-        self.call(describe).await
+        self.call(describe)
     }
 
     /// Applies operations to individual keys and leaves all other keys unchanged. With
@@ -216,11 +216,11 @@ impl Admin {
     /// # Errors
     /// The call fails if a broker id is not a number. A resource fails if no broker is reachable,
     /// or if a value is invalid, in which case none of its keys is changed.
-    pub async fn incremental_alter_configs(
+    pub fn incremental_alter_configs(
         &self,
         changes: BTreeMap<ConfigResource, BTreeMap<String, AlterConfigOp>>,
         validate_only: bool,
-    ) -> Result<Each<ConfigResource, ()>, ClientError> {
+    ) -> impl Future<Output = Result<Each<ConfigResource, ()>, ClientError>> {
         let alter = async move |call: Call| {
             let mut results = Each::new();
             for (broker, resources) in by_broker(changes.keys().cloned().collect())? {
@@ -269,17 +269,17 @@ impl Admin {
             }
             Ok(results)
         };
-        self.call(alter).await
+        self.call(alter)
     }
 
     /// Lists the resources of the given types that have their own configuration.
     ///
     /// # Errors
     /// Fails if no broker responds or the request is rejected.
-    pub async fn list_config_resources(
+    pub fn list_config_resources(
         &self,
         types: Vec<ConfigResourceType>,
-    ) -> Result<Vec<ConfigResource>, ClientError> {
+    ) -> impl Future<Output = Result<Vec<ConfigResource>, ClientError>> {
         let list = async move |call: Call| {
             let types: Vec<i8> = types.into_iter().map(|item| item as i8).collect();
             let build = move |version| match version {
@@ -297,7 +297,7 @@ impl Admin {
                 .filter_map(|item| parse_resource(item.resource_type, &item.resource_name))
                 .collect())
         };
-        self.call(list).await
+        self.call(list)
     }
 }
 

@@ -57,12 +57,12 @@ impl Admin {
     /// # Errors
     /// Fails if no broker is reachable or the request is rejected. The client must be
     /// authenticated, and not with a delegation token.
-    pub async fn create_delegation_token(
+    pub fn create_delegation_token(
         &self,
         owner: Option<Principal>,
         renewers: Vec<Principal>,
         lifetime: Option<Duration>,
-    ) -> Result<DelegationToken, ClientError> {
+    ) -> impl Future<Output = Result<DelegationToken, ClientError>> {
         let principals = renewers.iter().map(|item| {
             message!(CreatableRenewers {
                 principal_type: (&*item.kind).into(),
@@ -96,7 +96,6 @@ impl Admin {
                 ends: Timestamp(response.max_timestamp_ms),
             })
         })
-        .await
     }
 
     /// Renews a token for `period` from now, or for the longest period that the brokers allow.
@@ -105,46 +104,46 @@ impl Admin {
     /// # Errors
     /// Fails if no broker is reachable, the token is unknown or expired, or the caller is neither
     /// its owner nor a renewer.
-    pub async fn renew_delegation_token(
+    pub fn renew_delegation_token(
         &self,
         hmac: &str,
         period: Option<Duration>,
-    ) -> Result<Timestamp, ClientError> {
-        let request = message!(RenewDelegationTokenRequest {
-            hmac: decode_hmac(hmac)?,
-            renew_period_ms: milliseconds(period),
-        });
+    ) -> impl Future<Output = Result<Timestamp, ClientError>> {
+        let hmac = decode_hmac(hmac);
         self.call(async move |call: Call| {
+            let request = message!(RenewDelegationTokenRequest {
+                hmac: hmac?,
+                renew_period_ms: milliseconds(period),
+            });
             let response = call
                 .mutate(move |_| request, |response| Some(response.error_code))
                 .await?;
             ClientError::check_mutation(response.error_code, None)?;
             Ok(Timestamp(response.expiry_timestamp_ms))
         })
-        .await
     }
 
     /// Expires a token after `after`, or immediately if `None`. Returns the new expiry time.
     ///
     /// # Errors
     /// The same as for [`Admin::renew_delegation_token`].
-    pub async fn expire_delegation_token(
+    pub fn expire_delegation_token(
         &self,
         hmac: &str,
         after: Option<Duration>,
-    ) -> Result<Timestamp, ClientError> {
-        let request = message!(ExpireDelegationTokenRequest {
-            hmac: decode_hmac(hmac)?,
-            expiry_time_period_ms: milliseconds(after),
-        });
+    ) -> impl Future<Output = Result<Timestamp, ClientError>> {
+        let hmac = decode_hmac(hmac);
         self.call(async move |call: Call| {
+            let request = message!(ExpireDelegationTokenRequest {
+                hmac: hmac?,
+                expiry_time_period_ms: milliseconds(after),
+            });
             let response = call
                 .mutate(move |_| request, |response| Some(response.error_code))
                 .await?;
             ClientError::check_mutation(response.error_code, None)?;
             Ok(Timestamp(response.expiry_timestamp_ms))
         })
-        .await
     }
 
     /// Returns the tokens of `owners`, or of all owners if it is empty. Only tokens that the caller
@@ -152,10 +151,10 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if no broker responds or the request is rejected.
-    pub async fn describe_delegation_tokens(
+    pub fn describe_delegation_tokens(
         &self,
         owners: Vec<Principal>,
-    ) -> Result<Vec<DelegationToken>, ClientError> {
+    ) -> impl Future<Output = Result<Vec<DelegationToken>, ClientError>> {
         let principals = owners.iter().map(|item| {
             message!(DescribeDelegationTokenOwner {
                 principal_type: (&*item.kind).into(),
@@ -170,7 +169,6 @@ impl Admin {
             ClientError::check_response(response.error_code, None)?;
             Ok(response.tokens.iter().map(described).collect())
         })
-        .await
     }
 }
 

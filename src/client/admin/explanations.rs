@@ -26,7 +26,10 @@ impl Admin {
     /// # Errors
     /// Fails if the subject does not exist, its broker is unreachable, or the broker is not Milena.
     #[doc(hidden)]
-    pub async fn explain(&self, explained: Explained) -> Result<Explanation, ClientError> {
+    pub fn explain(
+        &self,
+        explained: Explained,
+    ) -> impl Future<Output = Result<Explanation, ClientError>> {
         self.call(async move |call: Call| {
             let call = call.within(TIMEOUT);
             let coordinator_type = match &explained {
@@ -36,7 +39,6 @@ impl Admin {
             };
             explain_on_coordinator(&call, coordinator_type, &explained).await
         })
-        .await
     }
 }
 

@@ -57,7 +57,7 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if no broker responds.
-    pub async fn describe_features(&self) -> Result<FeatureMetadata, ClientError> {
+    pub fn describe_features(&self) -> impl Future<Output = Result<FeatureMetadata, ClientError>> {
         self.call(async |call: Call| {
             let response = call.query(api_versions).await?;
             ClientError::check_response(response.error_code, None)?;
@@ -82,7 +82,6 @@ impl Admin {
                 supported: supported.collect_tree(),
             })
         })
-        .await
     }
 
     /// Updates finalized feature versions atomically. With `validate_only` the updates are checked
@@ -90,11 +89,11 @@ impl Admin {
     ///
     /// # Errors
     /// The call fails if no broker is reachable. A feature fails if the version is not allowed.
-    pub async fn update_features(
+    pub fn update_features(
         &self,
         updates: BTreeMap<String, FeatureUpdate>,
         validate_only: bool,
-    ) -> Result<Each<String, ()>, ClientError> {
+    ) -> impl Future<Output = Result<Each<String, ()>, ClientError>> {
         self.call(async move |call: Call| {
             let timeout_ms = call.timeout_ms();
             let names: Vec<String> = updates.keys().cloned().collect();
@@ -128,6 +127,5 @@ impl Admin {
             }));
             Ok(results)
         })
-        .await
     }
 }

@@ -120,10 +120,10 @@ impl Admin {
     /// # Errors
     /// The call fails if no broker responds. A broker's entry fails if that broker does not
     /// respond.
-    pub async fn list_groups(
+    pub fn list_groups(
         &self,
         filter: GroupFilter,
-    ) -> Result<Each<BrokerId, Vec<GroupListing>>, ClientError> {
+    ) -> impl Future<Output = Result<Each<BrokerId, Vec<GroupListing>>, ClientError>> {
         self.call(async move |call| {
             let list = |call: Call, broker| {
                 let filter = filter.clone();
@@ -131,7 +131,6 @@ impl Admin {
             };
             call.for_each_broker(None, list).await
         })
-        .await
     }
 
     /// Describes consumer groups that use either the classic or the KIP-848 protocol.
@@ -139,32 +138,31 @@ impl Admin {
     /// # Errors
     /// The call fails if no broker responds. A group fails if it does not exist or is not a
     /// consumer group.
-    pub async fn describe_consumer_groups(
+    pub fn describe_consumer_groups(
         &self,
         group_ids: Vec<String>,
-    ) -> Result<Each<String, ConsumerGroupDescription>, ClientError> {
-        self.call_each(group_ids, describe).await
+    ) -> impl Future<Output = Result<Each<String, ConsumerGroupDescription>, ClientError>> {
+        self.call_each(group_ids, describe)
     }
 
     /// Describes a classic group of any protocol type, such as the workers of Kafka Connect.
     #[doc(hidden)]
-    pub async fn describe_classic_group(
+    pub fn describe_classic_group(
         &self,
         group_id: String,
-    ) -> Result<ConsumerGroupDescription, ClientError> {
+    ) -> impl Future<Output = Result<ConsumerGroupDescription, ClientError>> {
         self.call(async move |call| describe_classic(&call, group_id, Protocols::Any).await)
-            .await
     }
 
     /// Deletes empty groups and their committed offsets.
     ///
     /// # Errors
     /// A group fails if it does not exist or still has members.
-    pub async fn delete_consumer_groups(
+    pub fn delete_consumer_groups(
         &self,
         group_ids: Vec<String>,
-    ) -> Result<Each<String, ()>, ClientError> {
-        self.call_each(group_ids, delete).await
+    ) -> impl Future<Output = Result<Each<String, ()>, ClientError>> {
+        self.call_each(group_ids, delete)
     }
 
     /// Removes `members` from a group, or all members if the list is empty. A removed consumer that
@@ -173,11 +171,12 @@ impl Admin {
     /// # Errors
     /// The call fails if the coordinator is unreachable or rejects the request. A member fails if
     /// it is not in the group.
-    pub async fn remove_members_from_consumer_group(
+    pub fn remove_members_from_consumer_group(
         &self,
         group_id: &str,
         members: Vec<MemberToRemove>,
-    ) -> Result<Vec<(MemberToRemove, Result<(), ClientError>)>, ClientError> {
+    ) -> impl Future<Output = Result<Vec<(MemberToRemove, Result<(), ClientError>)>, ClientError>>
+    {
         let group_id = group_id.to_owned();
         self.call(async move |call| {
             let members = if members.is_empty() {
@@ -187,7 +186,6 @@ impl Admin {
             };
             remove(&call, group_id, members).await
         })
-        .await
     }
 }
 

@@ -28,7 +28,7 @@ impl Admin {
     /// # Errors
     /// Fails if no broker responds, or if none supports or permits the request.
     #[doc(hidden)]
-    pub async fn cluster_health(&self) -> Result<ClusterHealth, ClientError> {
+    pub fn cluster_health(&self) -> impl Future<Output = Result<ClusterHealth, ClientError>> {
         self.call(async move |call: Call| {
             let mut results = Vec::new();
             for (host, port) in call.cluster().candidates() {
@@ -50,7 +50,6 @@ impl Admin {
             });
             best.unwrap_or_else(|| Err(ClientError::Unreachable("no known brokers".to_owned())))
         })
-        .await
     }
 
     /// Returns the version of each node, according to the first broker that reports them.
@@ -58,7 +57,7 @@ impl Admin {
     /// # Errors
     /// Fails if no broker responds, or if none supports or permits the request.
     #[doc(hidden)]
-    pub async fn node_versions(&self) -> Result<NodeVersions, ClientError> {
+    pub fn node_versions(&self) -> impl Future<Output = Result<NodeVersions, ClientError>> {
         self.call(async move |call: Call| {
             let mut result = Err(ClientError::Unreachable("no known brokers".to_owned()));
             for (host, port) in call.cluster().candidates() {
@@ -77,7 +76,6 @@ impl Admin {
             }
             result
         })
-        .await
     }
 
     /// Returns why the metadata of the broker that this client queries first may be outdated.
@@ -85,7 +83,7 @@ impl Admin {
     /// # Errors
     /// Fails if that broker does not respond, or does not support the request.
     #[doc(hidden)]
-    pub async fn staleness(&self) -> Result<Option<String>, ClientError> {
+    pub fn staleness(&self) -> impl Future<Output = Result<Option<String>, ClientError>> {
         self.call(async move |call: Call| {
             let Some((host, port)) = call.cluster().candidates().into_iter().next() else {
                 return Ok(None);
@@ -93,7 +91,6 @@ impl Admin {
             let connector = call.cluster().connector_to(Purpose::General, &host, port);
             send(&connector, &StatusRequest::Staleness, STALENESS_TIMEOUT).await
         })
-        .await
     }
 
     /// Returns the candidates of the partitions without a leader, of one topic or of all, and the
@@ -102,10 +99,10 @@ impl Admin {
     /// # Errors
     /// Fails if no broker responds, or if it or the controller does not support the request.
     #[doc(hidden)]
-    pub async fn plan_elections(
+    pub fn plan_elections(
         &self,
         topic: Option<String>,
-    ) -> Result<ElectionPlans, ClientError> {
+    ) -> impl Future<Output = Result<ElectionPlans, ClientError>> {
         self.call(async move |call: Call| {
             let mut result = Err(ClientError::Unreachable("no live brokers".to_owned()));
             for broker in call.brokers().await? {
@@ -117,7 +114,6 @@ impl Admin {
             }
             result
         })
-        .await
     }
 
     /// Returns the partition directories that these brokers, or all live ones, do not use.
@@ -126,16 +122,15 @@ impl Admin {
     /// The call fails if no broker responds. A broker's entry fails if that broker does not
     /// respond or rejects the request.
     #[doc(hidden)]
-    pub async fn list_stray_directories(
+    pub fn list_stray_directories(
         &self,
         brokers: Option<Vec<BrokerId>>,
-    ) -> Result<Each<BrokerId, Vec<StrayDirectory>>, ClientError> {
+    ) -> impl Future<Output = Result<Each<BrokerId, Vec<StrayDirectory>>, ClientError>> {
         self.call(async move |call: Call| {
             let live = call.brokers().await?;
             let list = |call, broker| send_to(call, broker, StatusRequest::ListStrays);
             Ok(call.each(brokers.unwrap_or(live), list).await)
         })
-        .await
     }
 
     /// Permanently deletes a directory that [`Admin::list_stray_directories`] has returned.
@@ -143,16 +138,15 @@ impl Admin {
     /// # Errors
     /// Fails if the path is not a stray directory of the broker, or if it cannot be deleted.
     #[doc(hidden)]
-    pub async fn remove_stray_directory(
+    pub fn remove_stray_directory(
         &self,
         broker: BrokerId,
         path: String,
-    ) -> Result<(), ClientError> {
+    ) -> impl Future<Output = Result<(), ClientError>> {
         self.call(async move |call: Call| {
             call.brokers().await?;
             send_to(call, broker, StatusRequest::RemoveStray(path)).await
         })
-        .await
     }
 }
 

@@ -36,10 +36,10 @@ impl Admin {
     /// # Errors
     /// Fails if the client is closed.
     #[doc(hidden)]
-    pub async fn log_bounds(
+    pub fn log_bounds(
         &self,
         partitions: BTreeSet<TopicPartition>,
-    ) -> Result<BTreeMap<TopicPartition, LogBounds>, ClientError> {
+    ) -> impl Future<Output = Result<BTreeMap<TopicPartition, LogBounds>, ClientError>> {
         self.call(async move |call: Call| {
             let all = IsolationLevel::ReadUncommitted;
             let committed = IsolationLevel::ReadCommitted;
@@ -57,7 +57,6 @@ impl Admin {
             });
             Ok(bounds.collect_tree())
         })
-        .await
     }
 
     /// Finds the first record at or after an offset in each partition, by fetching its batch. This
@@ -66,10 +65,10 @@ impl Admin {
     /// # Errors
     /// Fails if the client is closed.
     #[doc(hidden)]
-    pub async fn next_records(
+    pub fn next_records(
         &self,
         from: BTreeMap<TopicPartition, (Offset, LogBounds)>,
-    ) -> Result<BTreeMap<TopicPartition, NextRecord>, ClientError> {
+    ) -> impl Future<Output = Result<BTreeMap<TopicPartition, NextRecord>, ClientError>> {
         self.call(async move |call: Call| {
             let search = |call: Call, partition: TopicPartition| {
                 let (offset, bounds) = from[&partition];
@@ -81,7 +80,6 @@ impl Admin {
                 .filter_map(|(partition, next)| Some((partition, next.ok()?)));
             Ok(found.collect_tree())
         })
-        .await
     }
 
     /// Returns the oldest open transaction of each partition that has one. This needs Read

@@ -51,12 +51,11 @@ impl Admin {
     /// # Errors
     /// The call fails if no broker responds. A broker's entry fails if that broker does not
     /// respond.
-    pub async fn describe_log_dirs(
+    pub fn describe_log_dirs(
         &self,
         brokers: Option<Vec<BrokerId>>,
-    ) -> Result<Each<BrokerId, Vec<LogDirDescription>>, ClientError> {
+    ) -> impl Future<Output = Result<Each<BrokerId, Vec<LogDirDescription>>, ClientError>> {
         self.call(async |call| call.for_each_broker(brokers, describe).await)
-            .await
     }
 
     /// Moves replicas to another log directory of the same broker. Returns as soon as the moves
@@ -65,10 +64,10 @@ impl Admin {
     /// # Errors
     /// A replica fails if its broker does not respond, or the replica or the directory does not
     /// exist.
-    pub async fn alter_replica_log_dirs(
+    pub fn alter_replica_log_dirs(
         &self,
         moves: BTreeMap<(BrokerId, TopicPartition), String>,
-    ) -> Result<Each<(BrokerId, TopicPartition), ()>, ClientError> {
+    ) -> impl Future<Output = Result<Each<(BrokerId, TopicPartition), ()>, ClientError>> {
         self.call(async |call| {
             let mut brokers = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
             for ((broker, tp), path) in moves {
@@ -88,7 +87,6 @@ impl Admin {
             });
             Ok(results.collect_tree())
         })
-        .await
     }
 }
 

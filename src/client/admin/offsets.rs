@@ -25,12 +25,13 @@ impl Admin {
     ///
     /// # Errors
     /// A group fails if its coordinator is unreachable or rejects the request.
-    pub async fn list_consumer_group_offsets(
+    pub fn list_consumer_group_offsets(
         &self,
         group_ids: Vec<String>,
-    ) -> Result<Each<String, BTreeMap<TopicPartition, OffsetAndMetadata>>, ClientError> {
+    ) -> impl Future<
+        Output = Result<Each<String, BTreeMap<TopicPartition, OffsetAndMetadata>>, ClientError>,
+    > {
         self.call(async |call| Ok(call.each(group_ids, committed).await))
-            .await
     }
 
     /// Overwrites the committed offsets of an empty group. The group is created if it does not
@@ -39,11 +40,11 @@ impl Admin {
     /// # Errors
     /// The call fails if the coordinator is unreachable. A partition fails if it does not exist or
     /// the group has members.
-    pub async fn alter_consumer_group_offsets(
+    pub fn alter_consumer_group_offsets(
         &self,
         group_id: &str,
         offsets: BTreeMap<TopicPartition, OffsetAndMetadata>,
-    ) -> Result<Each<TopicPartition, ()>, ClientError> {
+    ) -> impl Future<Output = Result<Each<TopicPartition, ()>, ClientError>> {
         let group_id = group_id.to_owned();
         self.call(async move |call| {
             let name = group_id.clone();
@@ -68,7 +69,6 @@ impl Admin {
             });
             Ok(results.collect_tree())
         })
-        .await
     }
 
     /// Deletes a group's committed offsets for `partitions`.
@@ -76,11 +76,11 @@ impl Admin {
     /// # Errors
     /// The call fails if the coordinator is unreachable or the group does not exist. A partition
     /// fails if a member is subscribed to its topic.
-    pub async fn delete_consumer_group_offsets(
+    pub fn delete_consumer_group_offsets(
         &self,
         group_id: &str,
         partitions: BTreeSet<TopicPartition>,
-    ) -> Result<Each<TopicPartition, ()>, ClientError> {
+    ) -> impl Future<Output = Result<Each<TopicPartition, ()>, ClientError>> {
         let group_id = group_id.to_owned();
         self.call(async move |call| {
             let name = group_id.clone();
@@ -106,7 +106,6 @@ impl Admin {
             });
             Ok(results.collect_tree())
         })
-        .await
     }
 }
 

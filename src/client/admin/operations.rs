@@ -32,7 +32,10 @@ impl Admin {
     /// # Errors
     /// Fails if no broker is reachable, the operation is rejected, or the cluster is not Milena.
     #[doc(hidden)]
-    pub async fn operate(&self, operation: Operation) -> Result<OperationResponse, ClientError> {
+    pub fn operate(
+        &self,
+        operation: Operation,
+    ) -> impl Future<Output = Result<OperationResponse, ClientError>> {
         self.call(async move |call: Call| {
             let mut retry = call.cluster().retry(call.deadline());
             loop {
@@ -46,7 +49,6 @@ impl Admin {
                 }
             }
         })
-        .await
     }
 }
 

@@ -68,7 +68,9 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if no broker responds or the quorum is unavailable.
-    pub async fn describe_metadata_quorum(&self) -> Result<QuorumInfo, ClientError> {
+    pub fn describe_metadata_quorum(
+        &self,
+    ) -> impl Future<Output = Result<QuorumInfo, ClientError>> {
         self.call(async |call: Call| {
             let build = |_| {
                 let topic = message!(TopicData {
@@ -102,19 +104,18 @@ impl Admin {
                 observers: found.observers.into_iter().map(&replica).collect(),
             })
         })
-        .await
     }
 
     /// Promotes an observer controller to a voter (KIP-853).
     ///
     /// # Errors
     /// Fails if no broker is reachable or the quorum rejects the change.
-    pub async fn add_raft_voter(
+    pub fn add_raft_voter(
         &self,
         voter: BrokerId,
         directory_id: DirectoryId,
         endpoints: Vec<VoterEndpoint>,
-    ) -> Result<(), ClientError> {
+    ) -> impl Future<Output = Result<(), ClientError>> {
         self.call(async move |call: Call| {
             let timeout_ms = call.timeout_ms();
             let build = move |_| {
@@ -136,18 +137,17 @@ impl Admin {
             let response = call.mutate(build, error).await?;
             ClientError::check_mutation(response.error_code, response.error_message.as_deref())
         })
-        .await
     }
 
     /// Removes a controller from the set of voters (KIP-853).
     ///
     /// # Errors
     /// Fails if no broker is reachable or the quorum rejects the change.
-    pub async fn remove_raft_voter(
+    pub fn remove_raft_voter(
         &self,
         voter: BrokerId,
         directory_id: DirectoryId,
-    ) -> Result<(), ClientError> {
+    ) -> impl Future<Output = Result<(), ClientError>> {
         self.call(async move |call: Call| {
             let build = move |_| {
                 message!(RemoveRaftVoterRequest {
@@ -159,7 +159,6 @@ impl Admin {
             let response = call.mutate(build, error).await?;
             ClientError::check_mutation(response.error_code, response.error_message.as_deref())
         })
-        .await
     }
 }
 

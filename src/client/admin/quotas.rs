@@ -35,11 +35,12 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if no broker responds or the request is rejected.
-    pub async fn describe_client_quotas(
+    pub fn describe_client_quotas(
         &self,
         filters: Vec<QuotaFilter>,
         strict: bool,
-    ) -> Result<BTreeMap<QuotaEntity, BTreeMap<String, f64>>, ClientError> {
+    ) -> impl Future<Output = Result<BTreeMap<QuotaEntity, BTreeMap<String, f64>>, ClientError>>
+    {
         self.call(async move |call: Call| {
             let build = move |_| {
                 message!(DescribeClientQuotasRequest {
@@ -74,7 +75,6 @@ impl Admin {
                 });
             Ok(entries.collect_tree())
         })
-        .await
     }
 
     /// Sets the quotas of an entity. A value of `None` removes that quota.
@@ -82,11 +82,11 @@ impl Admin {
     /// # Errors
     /// Fails if no broker is reachable, or if a value is invalid, in which case no quota is
     /// changed.
-    pub async fn alter_client_quotas(
+    pub fn alter_client_quotas(
         &self,
         entity: QuotaEntity,
         values: BTreeMap<String, Option<f64>>,
-    ) -> Result<(), ClientError> {
+    ) -> impl Future<Output = Result<(), ClientError>> {
         self.call(async move |call: Call| {
             let build = move |_| {
                 let parts = [
@@ -126,7 +126,6 @@ impl Admin {
                 ClientError::check_mutation(entry.error_code, entry.error_message.as_deref())
             })
         })
-        .await
     }
 }
 

@@ -52,11 +52,11 @@ impl Admin {
     /// # Errors
     /// The call fails if no broker is reachable or the whole request is rejected. A partition fails
     /// if it, or one of the brokers, does not exist.
-    pub async fn alter_partition_reassignments(
+    pub fn alter_partition_reassignments(
         &self,
         reassignments: BTreeMap<TopicPartition, Option<Vec<BrokerId>>>,
         allow_replication_factor_change: bool,
-    ) -> Result<Each<TopicPartition, ()>, ClientError> {
+    ) -> impl Future<Output = Result<Each<TopicPartition, ()>, ClientError>> {
         self.call(async move |call: Call| {
             let timeout_ms = call.timeout_ms();
             let build = move |version| {
@@ -84,17 +84,17 @@ impl Admin {
             });
             Ok(results.collect_tree())
         })
-        .await
     }
 
     /// Returns the reassignments in progress for `partitions`, or for all partitions if `None`.
     ///
     /// # Errors
     /// Fails if no broker responds or the request is rejected.
-    pub async fn list_partition_reassignments(
+    pub fn list_partition_reassignments(
         &self,
         partitions: Option<BTreeSet<TopicPartition>>,
-    ) -> Result<BTreeMap<TopicPartition, PartitionReassignment>, ClientError> {
+    ) -> impl Future<Output = Result<BTreeMap<TopicPartition, PartitionReassignment>, ClientError>>
+    {
         self.call(async move |call: Call| {
             let timeout_ms = call.timeout_ms();
             let build = move |_| {
@@ -119,7 +119,6 @@ impl Admin {
             });
             Ok(found.collect_tree())
         })
-        .await
     }
 
     /// Triggers a leader election for `partitions`, or for all partitions that need one if `None`.
@@ -129,11 +128,11 @@ impl Admin {
     /// # Errors
     /// The call fails if no broker is reachable or the whole request is rejected. A partition fails
     /// if it has no eligible leader.
-    pub async fn elect_leaders(
+    pub fn elect_leaders(
         &self,
         election_type: ElectionType,
         partitions: Option<BTreeSet<TopicPartition>>,
-    ) -> Result<Each<TopicPartition, ()>, ClientError> {
+    ) -> impl Future<Output = Result<Each<TopicPartition, ()>, ClientError>> {
         self.call(async move |call: Call| {
             let timeout_ms = call.timeout_ms();
             let build = move |version| {
@@ -164,7 +163,6 @@ impl Admin {
                 });
             Ok(results.collect_tree())
         })
-        .await
     }
 }
 

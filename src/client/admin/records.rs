@@ -80,18 +80,17 @@ impl Admin {
     ///
     /// # Errors
     /// A partition fails if it does not exist or its leader does not respond.
-    pub async fn list_offsets(
+    pub fn list_offsets(
         &self,
         partitions: BTreeMap<TopicPartition, OffsetSpec>,
         isolation: IsolationLevel,
-    ) -> Result<Each<TopicPartition, ListedOffset>, ClientError> {
+    ) -> impl Future<Output = Result<Each<TopicPartition, ListedOffset>, ClientError>> {
         self.call(async move |call| {
             let build = move |requested, timeout_ms| to_list(requested, isolation, timeout_ms);
             Ok(call
                 .send_to_leaders(partitions, Intent::ReadOnly, build, listed)
                 .await)
         })
-        .await
     }
 
     /// Deletes the records before the given offset in each partition and returns the new log start
@@ -100,16 +99,15 @@ impl Admin {
     /// # Errors
     /// A partition fails if it does not exist, the offset is out of range, or deletion is not
     /// permitted.
-    pub async fn delete_records(
+    pub fn delete_records(
         &self,
         before: BTreeMap<TopicPartition, Offset>,
-    ) -> Result<Each<TopicPartition, Offset>, ClientError> {
+    ) -> impl Future<Output = Result<Each<TopicPartition, Offset>, ClientError>> {
         self.call(async move |call| {
             Ok(call
                 .send_to_leaders(before, Intent::Mutation, to_delete, deleted)
                 .await)
         })
-        .await
     }
 }
 

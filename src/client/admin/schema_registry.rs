@@ -17,12 +17,12 @@ impl Admin {
     /// Fails if no broker responds, or with UNSUPPORTED_VERSION if none has a registry. A request
     /// that `may_change` something is not repeated after an unknown outcome.
     #[doc(hidden)]
-    pub async fn call_registry(
+    pub fn call_registry(
         &self,
         line: &str,
         body: &str,
         may_change: bool,
-    ) -> Result<Result<Vec<u8>, Vec<u8>>, ClientError> {
+    ) -> impl Future<Output = Result<Result<Vec<u8>, Vec<u8>>, ClientError>> {
         let request = Bytes::from(format!("{line}\n{body}"));
         let unknown = if may_change {
             ClientError::Undecided
@@ -49,6 +49,5 @@ impl Admin {
                 message: Some("the cluster has no schema registry; start Milena with --registry, or give this command --registry URL".to_owned()),
             }))
         })
-        .await
     }
 }

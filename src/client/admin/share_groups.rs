@@ -42,22 +42,27 @@ impl Admin {
     /// # Errors
     /// The call fails if no broker responds. A group fails if it does not exist or is not a share
     /// group.
-    pub async fn describe_share_groups(
+    pub fn describe_share_groups(
         &self,
         group_ids: Vec<String>,
-    ) -> Result<Each<String, ConsumerGroupDescription>, ClientError> {
-        self.call_each(group_ids, describe).await
+    ) -> impl Future<Output = Result<Each<String, ConsumerGroupDescription>, ClientError>> {
+        self.call_each(group_ids, describe)
     }
 
     /// Lists the start offsets and the lag of share groups. A group that does not exist has none.
     ///
     /// # Errors
     /// The call fails if no broker responds. A group fails if its coordinator rejects the request.
-    pub async fn list_share_group_offsets(
+    pub fn list_share_group_offsets(
         &self,
         group_ids: Vec<String>,
-    ) -> Result<Each<String, BTreeMap<TopicPartition, SharePartitionOffsetInfo>>, ClientError> {
-        self.call_each(group_ids, list_offsets).await
+    ) -> impl Future<
+        Output = Result<
+            Each<String, BTreeMap<TopicPartition, SharePartitionOffsetInfo>>,
+            ClientError,
+        >,
+    > {
+        self.call_each(group_ids, list_offsets)
     }
 
     /// Sets the start offsets of an empty share group, and discards the acknowledgements and
@@ -66,14 +71,13 @@ impl Admin {
     /// # Errors
     /// The call fails if the coordinator is unreachable, or the group has members or another type.
     /// A partition fails if it does not exist.
-    pub async fn alter_share_group_offsets(
+    pub fn alter_share_group_offsets(
         &self,
         group_id: &str,
         offsets: BTreeMap<TopicPartition, Offset>,
-    ) -> Result<Each<TopicPartition, ()>, ClientError> {
+    ) -> impl Future<Output = Result<Each<TopicPartition, ()>, ClientError>> {
         let group_id = group_id.to_owned();
         self.call(async move |call| alter_offsets(&call, group_id, offsets).await)
-            .await
     }
 
     /// Deletes the offsets that an empty share group has for `topics`. Its next member starts at
@@ -82,14 +86,13 @@ impl Admin {
     /// # Errors
     /// The call fails if the coordinator is unreachable, or the group does not exist or has members.
     /// A topic fails if the group has no offsets for it.
-    pub async fn delete_share_group_offsets(
+    pub fn delete_share_group_offsets(
         &self,
         group_id: &str,
         topics: BTreeSet<String>,
-    ) -> Result<Each<String, ()>, ClientError> {
+    ) -> impl Future<Output = Result<Each<String, ()>, ClientError>> {
         let group_id = group_id.to_owned();
         self.call(async move |call| delete_offsets(&call, group_id, topics).await)
-            .await
     }
 
     /// Deletes empty share groups and their offsets. Like Kafka's call of this name, it also deletes

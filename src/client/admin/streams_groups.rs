@@ -151,11 +151,11 @@ impl Admin {
     /// # Errors
     /// The call fails if no broker responds. A group fails if it does not exist or is not a streams
     /// group.
-    pub async fn describe_streams_groups(
+    pub fn describe_streams_groups(
         &self,
         group_ids: Vec<String>,
-    ) -> Result<Each<String, StreamsGroupDescription>, ClientError> {
-        self.call_each(group_ids, describe).await
+    ) -> impl Future<Output = Result<Each<String, StreamsGroupDescription>, ClientError>> {
+        self.call_each(group_ids, describe)
     }
 }
 

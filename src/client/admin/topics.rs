@@ -171,7 +171,7 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if no broker responds or the request is rejected.
-    pub async fn list_topics(&self) -> Result<Vec<TopicListing>, ClientError> {
+    pub fn list_topics(&self) -> impl Future<Output = Result<Vec<TopicListing>, ClientError>> {
         self.call(async |call| {
             call.cluster()
                 .update_metadata(Topics::All, call.deadline())
@@ -184,29 +184,29 @@ impl Admin {
             });
             Ok(topics.collect())
         })
-        .await
     }
 
     /// Describes topics and their partitions.
     ///
     /// # Errors
     /// The call fails if no broker responds. A topic fails if it does not exist.
-    pub async fn describe_topics(
+    pub fn describe_topics(
         &self,
         names: Vec<String>,
-    ) -> Result<Each<String, TopicDescription>, ClientError> {
-        // A broker would describe all topics for an empty list.
-        if names.is_empty() {
-            return Ok(Each::new());
-        }
-        self.call(async |call| match describe(&call, &names).await {
-            // Brokers before Kafka 3.8 do not support DescribeTopicPartitions.
-            Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => {
-                describe_by_metadata(&call, names).await
+    ) -> impl Future<Output = Result<Each<String, TopicDescription>, ClientError>> {
+        self.call(async |call| {
+            // A broker would describe all topics for an empty list.
+            if names.is_empty() {
+                return Ok(Each::new());
             }
-            described => described,
+            match describe(&call, &names).await {
+                // Brokers before Kafka 3.8 do not support DescribeTopicPartitions.
+                Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => {
+                    describe_by_metadata(&call, names).await
+                }
+                described => described,
+            }
         })
-        .await
     }
 
     /// Creates one topic.
@@ -259,11 +259,11 @@ impl Admin {
     ///
     /// # Errors
     /// The call fails if no broker is reachable. A topic fails if it already exists or is invalid.
-    pub async fn create_topics(
+    pub fn create_topics(
         &self,
         topics: Vec<NewTopic>,
         validate_only: bool,
-    ) -> Result<Each<String, CreatedTopic>, ClientError> {
+    ) -> impl Future<Output = Result<Each<String, CreatedTopic>, ClientError>> {
         self.call(async move |call| {
             let timeout_ms = call.timeout_ms();
             let build = move |_| {
@@ -289,7 +289,6 @@ impl Admin {
             });
             Ok(results.collect_tree())
         })
-        .await
     }
 
     /// Deletes topics and all their records.
@@ -297,7 +296,10 @@ impl Admin {
     /// # Errors
     /// The call fails if no broker is reachable. A topic fails if it does not exist or deletion is
     /// not permitted.
-    pub async fn delete_topics(&self, names: Vec<String>) -> Result<Each<String, ()>, ClientError> {
+    pub fn delete_topics(
+        &self,
+        names: Vec<String>,
+    ) -> impl Future<Output = Result<Each<String, ()>, ClientError>> {
         self.call(async move |call| {
             let timeout_ms = call.timeout_ms();
             let build = move |version| {
@@ -325,7 +327,6 @@ impl Admin {
             });
             Ok(results.collect_tree())
         })
-        .await
     }
 
     /// Increases the partition count of topics. This changes the partition that a record key maps
@@ -334,11 +335,11 @@ impl Admin {
     /// # Errors
     /// The call fails if no broker is reachable. A topic fails if the new count is not greater than
     /// the current one.
-    pub async fn create_partitions(
+    pub fn create_partitions(
         &self,
         topics: BTreeMap<String, NewPartitions>,
         validate_only: bool,
-    ) -> Result<Each<String, ()>, ClientError> {
+    ) -> impl Future<Output = Result<Each<String, ()>, ClientError>> {
         self.call(async move |call| {
             let timeout_ms = call.timeout_ms();
             let build = move |_| {
@@ -359,7 +360,6 @@ impl Admin {
             });
             Ok(results.collect_tree())
         })
-        .await
     }
 }
 

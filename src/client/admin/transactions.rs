@@ -108,10 +108,10 @@ impl Admin {
     /// # Errors
     /// The call fails if no broker responds. A broker's entry fails if that broker does not respond
     /// or does not recognize a state in the filter.
-    pub async fn list_transactions(
+    pub fn list_transactions(
         &self,
         filter: TransactionFilter,
-    ) -> Result<Each<BrokerId, Vec<TransactionListing>>, ClientError> {
+    ) -> impl Future<Output = Result<Each<BrokerId, Vec<TransactionListing>>, ClientError>> {
         self.call(async move |call: Call| {
             let list = |call: Call, broker| {
                 let filter = filter.clone();
@@ -119,19 +119,17 @@ impl Admin {
             };
             call.for_each_broker(None, list).await
         })
-        .await
     }
 
     /// Describes the current transaction of each transactional id.
     ///
     /// # Errors
     /// A transactional id fails if it does not exist or its coordinator does not respond.
-    pub async fn describe_transactions(
+    pub fn describe_transactions(
         &self,
         transactional_ids: Vec<String>,
-    ) -> Result<Each<String, TransactionDescription>, ClientError> {
+    ) -> impl Future<Output = Result<Each<String, TransactionDescription>, ClientError>> {
         self.call(async |call: Call| Ok(call.each(transactional_ids, describe).await))
-            .await
     }
 
     /// Returns the active producers of each partition, from `broker` or, if `None`, from the
@@ -139,11 +137,11 @@ impl Admin {
     ///
     /// # Errors
     /// A partition fails if it does not exist or its broker does not respond.
-    pub async fn describe_producers(
+    pub fn describe_producers(
         &self,
         partitions: BTreeSet<TopicPartition>,
         broker: Option<BrokerId>,
-    ) -> Result<Each<TopicPartition, Vec<ProducerState>>, ClientError> {
+    ) -> impl Future<Output = Result<Each<TopicPartition, Vec<ProducerState>>, ClientError>> {
         self.call(async move |call: Call| {
             let requested = partitions.into_iter().map(|tp| (tp, ()));
             let Some(broker) = broker else {
@@ -158,7 +156,6 @@ impl Admin {
             let response = call.send_to_broker(broker, Intent::ReadOnly, build).await?;
             Ok(producers(response).into_iter().collect_tree())
         })
-        .await
     }
 
     /// Aborts a hanging transaction, which its coordinator no longer tracks, by writing an abort
@@ -166,7 +163,10 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if the partition leader is unreachable or rejects the marker.
-    pub async fn abort_transaction(&self, spec: AbortTransactionSpec) -> Result<(), ClientError> {
+    pub fn abort_transaction(
+        &self,
+        spec: AbortTransactionSpec,
+    ) -> impl Future<Output = Result<(), ClientError>> {
         self.call(async move |call: Call| {
             let producer = (
                 spec.producer_id,
@@ -180,7 +180,6 @@ impl Admin {
                 .await;
             outcome.into_values().collect()
         })
-        .await
     }
 
     /// Fences the producers with these transactional ids and aborts their open transactions.
@@ -188,12 +187,11 @@ impl Admin {
     ///
     /// # Errors
     /// A transactional id fails if its coordinator is unreachable or rejects the request.
-    pub async fn fence_producers(
+    pub fn fence_producers(
         &self,
         transactional_ids: Vec<String>,
-    ) -> Result<Each<String, (i64, i16)>, ClientError> {
+    ) -> impl Future<Output = Result<Each<String, (i64, i16)>, ClientError>> {
         self.call(async |call: Call| Ok(call.each(transactional_ids, fence).await))
-            .await
     }
 
     /// Aborts the open transaction of a transactional id and fences its producer.

@@ -107,10 +107,10 @@ impl Admin {
     ///
     /// # Errors
     /// The call fails if no broker responds. A user fails if it has no credentials.
-    pub async fn describe_user_scram_credentials(
+    pub fn describe_user_scram_credentials(
         &self,
         users: Vec<String>,
-    ) -> Result<Each<String, Vec<ScramCredentialInfo>>, ClientError> {
+    ) -> impl Future<Output = Result<Each<String, Vec<ScramCredentialInfo>>, ClientError>> {
         self.call(async move |call: Call| {
             let name = |name: String| message!(UserName { name: name.into() });
             let users: Vec<UserName> = users.into_iter().map(name).collect();
@@ -133,7 +133,6 @@ impl Admin {
             });
             Ok(results.collect_tree())
         })
-        .await
     }
 
     /// Creates, replaces and deletes SCRAM credentials.
@@ -141,10 +140,10 @@ impl Admin {
     /// # Errors
     /// The call fails if no broker is reachable or a mechanism is unknown. A user fails if the
     /// broker rejects the change.
-    pub async fn alter_user_scram_credentials(
+    pub fn alter_user_scram_credentials(
         &self,
         alterations: Vec<UserScramCredentialAlteration>,
-    ) -> Result<Each<String, ()>, ClientError> {
+    ) -> impl Future<Output = Result<Each<String, ()>, ClientError>> {
         self.call(async move |call: Call| {
             let mut request = AlterUserScramCredentialsRequest::default();
             for alteration in alterations {
@@ -180,6 +179,5 @@ impl Admin {
             });
             Ok(results.collect_tree::<BTreeMap<_, _>>())
         })
-        .await
     }
 }

@@ -19,7 +19,7 @@ struct ClusterActor(Cluster);
 /// An operation to run with the connections.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Task(Box<dyn FnOnce(Cluster) -> LocalBoxFuture<'static, ()> + Send>);
+struct Task(Box<dyn FnOnce(Cluster) -> LocalBoxFuture<'static, ()> + Send + Sync>);
 
 impl Actor for ClusterActor {
     type Context = Context<Self>;
@@ -52,11 +52,12 @@ impl ClusterHandle {
         ClusterHandle { actor, context }
     }
 
-    /// Runs an operation on the client thread and returns its result.
-    pub(crate) async fn run<T, F>(
+    /// Runs an operation on the client thread and returns its result. The operation starts when the
+    /// future is first polled.
+    pub(crate) fn run<T, F>(
         &self,
-        begin: impl FnOnce(Cluster) -> F + Send + 'static,
-    ) -> Result<T, ClientError>
+        begin: impl FnOnce(Cluster) -> F + Send + Sync + 'static,
+    ) -> impl Future<Output = Result<T, ClientError>>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, ClientError>> + 'static,
@@ -68,6 +69,14 @@ impl ClusterHandle {
                 let _ = sender.send(begin(cluster).await);
             })
         }));
+        self.submit(task, receiver)
+    }
+
+    async fn submit<T>(
+        &self,
+        task: Task,
+        receiver: oneshot::Receiver<Result<T, ClientError>>,
+    ) -> Result<T, ClientError> {
         self.actor.do_send(task);
         receiver.await.map_err(|_| ClientError::Closed)?
     }

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use tokio::task::spawn_local;
 use tokio::time::Instant;
 
 use super::{Cluster, Topics};
@@ -88,7 +87,7 @@ pub(crate) async fn list_offsets(
             .into_iter()
             .map(|(leader, lookups)| {
                 let cluster = cluster.clone();
-                spawn_local(async move {
+                milena_net::spawn(async move {
                     let request = request(&lookups, committed_only);
                     let response = cluster.send(leader, timeout, |_| request).await;
                     results(lookups, response.map_err(ClientError::from))

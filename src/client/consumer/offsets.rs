@@ -143,7 +143,7 @@ impl Consumer {
         let (reply, receiver) = tokio::sync::oneshot::channel();
         self.command(move |actor, ctx| {
             actor.commit(None, reply, ctx);
-            actix_rt::spawn(
+            milena_net::spawn(
                 async move { then(receiver.await.unwrap_or(Err(ClientError::Closed))) },
             );
         });
@@ -229,7 +229,7 @@ impl Consumer {
         self.execute(move |actor, _, reply| {
             let (cluster, committed_only) = actor.cluster();
             let deadline = Instant::now() + cluster.settings().api_timeout;
-            actix_rt::spawn(async move {
+            milena_net::spawn(async move {
                 let found = list_offsets(&cluster, lookups, committed_only, deadline).await;
                 // The caller may have stopped waiting.
                 let _ = reply.send(found);

@@ -123,8 +123,8 @@ pub(super) async fn run(
         resubscribed: Notify::new(),
         stale_metadata: Notify::new(),
     });
-    let heartbeats = actix_rt::spawn(Rc::clone(&member).send_heartbeats());
-    let metadata = actix_rt::spawn(Rc::clone(&member).refresh_metadata());
+    let heartbeats = milena_net::spawn(Rc::clone(&member).send_heartbeats());
+    let metadata = milena_net::spawn(Rc::clone(&member).refresh_metadata());
     let closed = loop {
         match commands.recv().await {
             Some(Command::Subscribe(topics)) => member.subscribe(topics),
@@ -214,7 +214,7 @@ impl Member {
         self.fetch_until.set(fetch_until);
         self.changed.notify_waiters();
         let member = Rc::clone(self);
-        actix_rt::spawn(async move {
+        milena_net::spawn(async move {
             let arrived = async {
                 while member.inbox().is_empty() && !member.is_closing.get() {
                     member.changed.notified().await;
@@ -243,7 +243,7 @@ impl Member {
                 (partition, result)
             })
             .collect();
-        actix_rt::spawn(async move {
+        milena_net::spawn(async move {
             let mut results = Vec::new();
             for (partition, result) in pending {
                 results.push((partition, result.await.unwrap_or(Err(ClientError::Closed))));
@@ -443,7 +443,7 @@ impl Member {
             self.sessions
                 .borrow_mut()
                 .entry(broker)
-                .or_insert_with(|| actix_rt::spawn(Session::new(Rc::clone(self), broker).run()));
+                .or_insert_with(|| milena_net::spawn(Session::new(Rc::clone(self), broker).run()));
         }
         let routed: usize = routes.values().map(BTreeMap::len).sum();
         self.inbox()

@@ -24,7 +24,7 @@ const RETRY: Duration = Duration::from_millis(100);
 pub fn spawn(node: &Arc<QuorumNode>, shutdown: &Shutdown) {
     let announcing = Arc::clone(node);
     let end = shutdown.clone();
-    actix_rt::spawn(async move {
+    milena_net::spawn(async move {
         tokio::select! {
             biased;
             () = end.begun() => {}
@@ -37,7 +37,7 @@ pub fn spawn(node: &Arc<QuorumNode>, shutdown: &Shutdown) {
     for poller in 0..POLLERS {
         let polling = Arc::clone(node);
         let end = shutdown.clone();
-        actix_rt::spawn(async move {
+        milena_net::spawn(async move {
             tokio::select! {
                 biased;
                 () = end.begun() => {}

@@ -128,7 +128,7 @@ impl Heartbeats {
             let task = sender
                 .clone()
                 .run(self.times, lease, Arc::clone(&self.on_fatal));
-            (sender, actix_rt::spawn(task))
+            (sender, milena_net::spawn(task))
         });
     }
 

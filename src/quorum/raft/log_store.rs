@@ -243,7 +243,7 @@ impl RaftLogStorage<QuorumTypes> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let written = self.write(entries.into_iter().collect())?;
-        actix::spawn(async move {
+        milena_net::spawn(async move {
             callback.io_completed(written.await.map_err(io::Error::from));
         });
         Ok(())

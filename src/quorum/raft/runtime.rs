@@ -47,7 +47,9 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        Seeded::spawn(future)
+        // Tasks with the same output then share their machine code.
+        let boxed: milena_net::LocalBoxFuture<'static, T::Output> = Box::pin(future);
+        Seeded::spawn(boxed)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

@@ -80,7 +80,7 @@ pub(super) async fn store_at_startup(
             users.path.display()
         );
         let shutdown = running.shutdown.clone();
-        actix_rt::spawn(users.retry(shutdown));
+        milena_net::spawn(users.retry(shutdown));
     }
 }
 

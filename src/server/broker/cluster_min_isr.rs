@@ -53,7 +53,7 @@ pub(super) async fn start(running: &Running, tables: ConfigTables) {
         reported: None,
     };
     task.check().await;
-    actix_rt::spawn(task.run(running.shutdown.clone()));
+    milena_net::spawn(task.run(running.shutdown.clone()));
 }
 
 /// Whether the cluster has topics, and this node is new. A node with replicas has only replaced

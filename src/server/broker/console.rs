@@ -83,7 +83,7 @@ pub(super) fn start(
             Rc::new(BrokerHost::new(parts, in_process, provider)),
             settings,
         );
-        tokio::task::spawn_local(console.clone().run());
+        milena_net::spawn(console.clone().run());
         Rc::new(ConsoleSite(console))
     };
     server.start(options, shutdown, || site);

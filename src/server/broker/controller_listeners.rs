@@ -245,7 +245,7 @@ fn listen(
         };
         let quota = quota.clone();
         let shutdown = shutdown.clone();
-        actix_rt::spawn(async move { listener.run(quota, shutdown, warnings, serve).await })
+        milena_net::spawn(async move { listener.run(quota, shutdown, warnings, serve).await })
     };
     let accepting = listeners.iter().zip(bound).map(accept).collect();
     Listening {

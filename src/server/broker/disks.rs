@@ -260,7 +260,7 @@ impl Disks {
         let dirs = Arc::clone(&self.log_dirs);
         dirs.set_strays_aside(&image, broker, &*self.random);
         let unique = Uuid::from_random((self.random)());
-        actix_rt::spawn(async move {
+        milena_net::spawn(async move {
             dirs.delete_remains(&image, deleted, unique).await;
             let what = "belongs to no topic of this cluster and is ignored";
             warn_about_paths(&dirs.unknown(&image), what);

@@ -30,7 +30,7 @@ pub(super) fn channel(
 ) -> (watch::Sender<Option<Fatal>>, watch::Receiver<Option<Fatal>>) {
     let (sender, mut receiver) = watch::channel(None);
     let (owner_tx, owner) = watch::channel(None);
-    actix_rt::spawn(async move {
+    milena_net::spawn(async move {
         let Ok(fatal) = receiver
             .wait_for(Option::is_some)
             .await

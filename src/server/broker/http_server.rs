@@ -121,7 +121,7 @@ impl HttpServer {
         };
         let listener = endpoint.port.bind();
         if endpoint.is_simulated {
-            actix_rt::spawn(endpoint.serve(listener, options, shutdown, prepare));
+            milena_net::spawn(endpoint.serve(listener, options, shutdown, prepare));
             return;
         }
         let Names { short, purpose, .. } = endpoint.names;
@@ -177,7 +177,7 @@ impl Endpoint {
         };
         if let Some((acceptor, settings)) = self.tls {
             options.tls = Some(Arc::clone(&acceptor));
-            tokio::task::spawn_local(reload_tls(self.names.purpose, acceptor, settings));
+            milena_net::spawn(reload_tls(self.names.purpose, acceptor, settings));
         }
         let site = site(listener.address());
         http::serve(listener, site, options, shutdown).await;

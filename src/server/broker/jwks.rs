@@ -44,7 +44,7 @@ pub(super) fn begin(
             keys,
         };
         let shutdown = shutdown.clone();
-        actix_rt::spawn(async move {
+        milena_net::spawn(async move {
             tokio::select! {
                 biased;
                 () = shutdown.begun() => {}

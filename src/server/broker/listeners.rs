@@ -73,7 +73,7 @@ impl Listeners {
     pub(super) fn open(&mut self, name: &str, listener: Listener) {
         self.listening.add(name, listener.address());
         self.accepting
-            .push(actix_rt::spawn(connection_acceptor::accept(
+            .push(milena_net::spawn(connection_acceptor::accept(
                 listener,
                 Arc::from(name),
                 self.tls.acceptor(name),

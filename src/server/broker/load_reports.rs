@@ -38,7 +38,7 @@ pub(super) fn begin(running: &Running) {
         running.quorum.controller.clone(),
     );
     let shutdown = running.shutdown.clone();
-    actix_rt::spawn(async move {
+    milena_net::spawn(async move {
         tokio::select! {
             biased;
             () = shutdown.begun() => {}

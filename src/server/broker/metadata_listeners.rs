@@ -67,13 +67,13 @@ impl ControllerTasks {
     /// Starts the tasks, and those of tiered storage.
     pub(super) fn start(self, quorum: &Quorum, opening: &PartitionOpener) {
         tiering::connect(quorum, opening);
-        actix_rt::spawn(send_isr_changes(
+        milena_net::spawn(send_isr_changes(
             opening.broker,
             Arc::clone(&opening.latest_image),
             quorum.controller.downgrade(),
             self.isr_wanted,
         ));
-        actix_rt::spawn(self.share_state_topic.run(quorum.controller.downgrade()));
+        milena_net::spawn(self.share_state_topic.run(quorum.controller.downgrade()));
     }
 }
 

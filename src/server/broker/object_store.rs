@@ -135,6 +135,6 @@ fn round_robin(threads: &DataThreads) -> Spawn {
     let next = AtomicUsize::new(0);
     Arc::new(move |task| {
         let index = next.fetch_add(1, Ordering::Relaxed) % placements.len();
-        placements[index].run(move || drop(actix_rt::spawn(task)));
+        placements[index].run(move || drop(milena_net::spawn(task)));
     })
 }

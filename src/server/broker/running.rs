@@ -148,7 +148,7 @@ async fn serve_commands(
         match commands.recv().await {
             Some(Command::Controller { request, reply_tx }) => {
                 let pending = running.quorum.controller.send(ControllerRequest(request));
-                actix_rt::spawn(async move {
+                milena_net::spawn(async move {
                     let reply = pending
                         .await
                         .unwrap_or(Err(ControllerUnavailable::Undecided));
@@ -165,7 +165,7 @@ async fn serve_commands(
                 reply_tx,
             }) => {
                 let (image, metadata) = (Arc::clone(&running.image), running.metadata.clone());
-                actix_rt::spawn(async move {
+                milena_net::spawn(async move {
                     wait_for_brokers(&image, &metadata, version, &brokers).await;
                     let _ = reply_tx.send(());
                 });

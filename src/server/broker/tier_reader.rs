@@ -50,7 +50,7 @@ pub(super) fn start(
         limits(tables, config.node.id, Arc::clone(image)),
         environment.metrics.tier.clone(),
     );
-    actix_rt::spawn(downloader.run());
+    milena_net::spawn(downloader.run());
     Some(reader)
 }
 

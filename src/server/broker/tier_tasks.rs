@@ -30,7 +30,7 @@ pub(super) fn start_tasks(
         return;
     }
     let guard = TierGuard::new(tier.clone(), running, config, environment);
-    actix_rt::spawn(guard.run(running.shutdown.clone()));
+    milena_net::spawn(guard.run(running.shutdown.clone()));
     let tables = config.tables();
     let file = EffectiveConfig::of_file(&tables);
     let interval = file.millis(key!("milena.tier.backup.interval.ms"));
@@ -69,7 +69,7 @@ pub(super) fn start_tasks(
 
 fn spawn_until_shutdown(running: &Running, task: impl Future<Output = ()> + 'static) {
     let shutdown = running.shutdown.clone();
-    actix_rt::spawn(async move {
+    milena_net::spawn(async move {
         tokio::select! {
             biased;
             () = shutdown.begun() => {}

@@ -57,6 +57,6 @@ pub(super) fn connect(quorum: &Quorum, opener: &PartitionOpener) {
     tiering.connect(quorum.controller.downgrade());
     if tiering.tier().is_some() {
         let image = Arc::clone(&opener.latest_image);
-        actix_rt::spawn(delete_topics(Arc::downgrade(tiering), opener.broker, image));
+        milena_net::spawn(delete_topics(Arc::downgrade(tiering), opener.broker, image));
     }
 }

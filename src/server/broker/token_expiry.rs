@@ -26,7 +26,7 @@ pub(super) fn begin(running: &Running, config: &ServerConfig, clock: Clock) {
     let image = Arc::clone(&running.image);
     let shutdown = running.shutdown.clone();
     let controller = running.quorum.controller.clone();
-    actix_rt::spawn(async move {
+    milena_net::spawn(async move {
         loop {
             tokio::select! {
                 biased;

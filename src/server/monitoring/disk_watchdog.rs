@@ -69,7 +69,9 @@ impl DiskWatchdog {
                 limit,
                 stalled: watchdog.stalled.clone(),
             };
-            watchdog.probes.push((actix_rt::spawn(probe.run()), thread));
+            watchdog
+                .probes
+                .push((milena_net::spawn(probe.run()), thread));
         }
         Ok(watchdog)
     }

@@ -93,7 +93,7 @@ impl EndOffsets {
         let requested = remote.into_iter().filter_map(|(leader, partitions)| {
             let connector = self.leaders.borrow_mut().get(&view.peers, image, leader)?;
             let request = request(&partitions);
-            Some(actix_rt::spawn(async move {
+            Some(milena_net::spawn(async move {
                 connector.send_within(request, TIMEOUT).await
             }))
         });

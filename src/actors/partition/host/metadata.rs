@@ -249,7 +249,7 @@ impl PartitionHost {
 
     fn schedule_retry(&mut self, key: PartitionKey, ctx: &Context<Self>) {
         if self.retries.insert(key) {
-            actix_rt::spawn(retry_later(ctx.address().downgrade(), key));
+            milena_net::spawn(retry_later(ctx.address().downgrade(), key));
         }
     }
 
@@ -342,7 +342,7 @@ fn keys_of(topic: &TopicImage) -> impl Iterator<Item = PartitionKey> + '_ {
 async fn delete_all(retired: Vec<HostedPartition>, opener: PartitionOpener) {
     let deletions: Vec<_> = retired
         .into_iter()
-        .map(|hosted| actix_rt::spawn(hosted.delete(Uuid::from_random((opener.random)()))))
+        .map(|hosted| milena_net::spawn(hosted.delete(Uuid::from_random((opener.random)()))))
         .collect();
     let mut dirs: BTreeMap<DirectoryId, Arc<LogDir>> = BTreeMap::new();
     for deletion in deletions {

@@ -30,7 +30,6 @@ use milena_coordination::share_partition::{AcquireMode, AcquireRequest};
 use milena_net::{LocalBoxFuture, Reply};
 use milena_storage::{ReadPlan, StorageError};
 use milena_telemetry::topic_metrics::TopicCount;
-use milena_wire::CollectTree as _;
 use milena_wire::model::{ErrorCode, Moment, shown};
 use milena_wire::protocol::messages::{ShareFetchRequest, model_uuid};
 use milena_wire::protocol::share_fetch::{ShareFetchOutput, SharePartitionResponse};
@@ -178,12 +177,12 @@ fn update_session(
         let partitions = topic.partitions.iter();
         partitions.map(move |partition| (topic_id, partition.partition_index))
     });
-    let requested: BTreeSet<PartitionKey> = requested.collect_tree();
+    let requested: BTreeSet<PartitionKey> = requested.collect();
     let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
         let topic_id = model_uuid(topic.topic_id);
         topic.partitions.iter().map(move |index| (topic_id, *index))
     });
-    let forgotten: BTreeSet<PartitionKey> = forgotten.collect_tree();
+    let forgotten: BTreeSet<PartitionKey> = forgotten.collect();
     let shares = &gateway.shares;
     match request.share_session_epoch {
         INITIAL_EPOCH => shares.open(&context.connection.share_sessions, session, &requested),

@@ -10,7 +10,6 @@ use crate::groups::common::{client, owned, owned_option};
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_coordination::group::streams::TASKS_MAX;
 use milena_coordination::group::streams::messages::{Heartbeat, TaskOffsets};
-use milena_wire::CollectTree as _;
 use milena_wire::model::{ErrorCode, is_internal, shown, validate_topic_name};
 use milena_wire::protocol::consumer_offsets::streams::{
     CopartitionGroup, Endpoint, InternalTopic, Pairs, Role, Subtopology, Task, Tasks, Topology,
@@ -63,7 +62,7 @@ pub(super) fn heartbeat(
 
 /// Checks that the topology's topics have valid names, and that the client may describe them.
 fn check_topics(topology: &Topology, context: &RequestContext) -> Result<(), ApiError> {
-    let names: BTreeSet<&str> = topology.topics().map(|name| &**name).collect_tree();
+    let names: BTreeSet<&str> = topology.topics().map(|name| &**name).collect();
     let list = |include: fn(&str) -> bool| {
         let names = names.iter().filter(|name| include(name));
         let listed: Vec<String> = names
@@ -203,7 +202,7 @@ fn pairs(pairs: &[wire::KeyValue]) -> Pairs {
     pairs
         .iter()
         .map(|pair| (owned(&pair.key), owned(&pair.value)))
-        .collect_tree()
+        .collect()
 }
 
 fn owned_tasks(request: &StreamsGroupHeartbeatRequest) -> Tasks {
@@ -225,5 +224,5 @@ fn task_offsets(offsets: &[wire::TaskOffset]) -> TaskOffsets {
     offsets
         .iter()
         .map(|task| ((owned(&task.subtopology_id), task.partition), task.offset))
-        .collect_tree()
+        .collect()
 }

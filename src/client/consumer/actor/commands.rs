@@ -112,7 +112,7 @@ impl ConsumerActor {
             return;
         };
         let deadline = self.deadline(Instant::now());
-        actix_rt::spawn(async move {
+        milena_net::spawn(async move {
             // The caller may have stopped waiting.
             let _ = reply.send(coordinator.committed(partitions, deadline).await);
         });

@@ -70,7 +70,7 @@ pub(in crate::broker) fn start(
             link,
         });
         let site = Rc::clone(&service);
-        tokio::task::spawn_local(async move {
+        milena_net::spawn(async move {
             tokio::select! {
                 biased;
                 () = shutdown.begun() => {}

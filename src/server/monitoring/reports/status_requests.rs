@@ -49,7 +49,7 @@ async fn remove_stray(view: &BrokerView, path: PathBuf) -> Result<(), Refused> {
     let image = view.image.load_full();
     let unique = Uuid::from_random((view.peers.random)());
     // A task, so that the removal continues after a timeout.
-    let removal = actix_rt::spawn(async move {
+    let removal = milena_net::spawn(async move {
         log_dirs.remove_stray(&image, &path, unique).await?;
         let path = shown_path(&path);
         log::warn!("deleted the stray directory {path} at the request of an operator");

@@ -110,7 +110,7 @@ fn lower_min_isr_behind_a_paused_leader(seed: u64) {
         let partition = brokers[1].partition("letters", 0);
         // The pending fetch of broker 3 times out, so that the next record cannot reach it.
         simulation.pass(Duration::from_secs(1)).await;
-        let sent = tokio::task::spawn_local(async move { partition.send("dear Milena").await });
+        let sent = milena_net::spawn(async move { partition.send("dear Milena").await });
         simulation.pass(SESSION).await;
         assert_eq!(*letters(&brokers[1]).isr, [BrokerId(2)]);
         nodes[1].pause();
@@ -119,7 +119,7 @@ fn lower_min_isr_behind_a_paused_leader(seed: u64) {
             simulation.pass(Duration::from_secs(1)).await;
             let client = Client::of(&simulation, "admin", "broker-1", 9092);
             let setting = ("log.retention.ms", 1_000_000 + unrelated);
-            tokio::task::spawn_local(async move { set_config(&client, None, setting).await });
+            milena_net::spawn(async move { set_config(&client, None, setting).await });
         }
         simulation.pass(SESSION).await;
         assert_eq!(letters(&brokers[0]).leader, BrokerId(3));

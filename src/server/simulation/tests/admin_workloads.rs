@@ -303,7 +303,7 @@ impl Machines {
         log::info!("setting {setting:?} for {topic:?}");
         for id in 1..=self.plan.brokers() {
             let client = Client::of(simulation, "operator", &host(id), 9092);
-            tokio::task::spawn_local(async move { set_config(&client, topic, setting).await });
+            milena_net::spawn(async move { set_config(&client, topic, setting).await });
         }
         simulation
             .pass(Duration::from_millis(simulation.below(1000)))

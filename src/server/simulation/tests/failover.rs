@@ -282,7 +282,7 @@ fn a_rolling_restart_loses_no_records_and_causes_only_retriable_errors() {
             topic,
             Rc::clone(&is_stopping),
         );
-        let producer = tokio::task::spawn_local(producer);
+        let producer = milena_net::spawn(producer);
         for id in [2, 3, 1] {
             simulation.pass(Duration::from_secs(1)).await;
             let stopping = cluster.brokers.borrow_mut()[id - 1].take().unwrap();

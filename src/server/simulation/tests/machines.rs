@@ -121,7 +121,7 @@ impl Machine {
             return None;
         };
         let stopped = async move { handle.stop().await.is_ok() };
-        Some(tokio::task::spawn_local(stopped))
+        Some(milena_net::spawn(stopped))
     }
 
     pub(super) async fn stop(&mut self) {

@@ -39,7 +39,7 @@ async fn start_with_slow_leader(
     letters.send("committed").await.unwrap();
     simulation.pass(Duration::from_secs(2)).await;
     nodes[0].slow_disk(DISK_JOB..=DISK_JOB);
-    tokio::task::spawn_local(async move { letters.send("waits for the disk").await });
+    milena_net::spawn(async move { letters.send("waits for the disk").await });
     simulation.pass(Duration::from_millis(10)).await;
     // The job that has begun still takes its time.
     nodes[0].repair_disk();

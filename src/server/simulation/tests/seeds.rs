@@ -88,7 +88,7 @@ fn a_panic_in_a_detached_task_fails_the_seed() {
     let run = |panics: bool| {
         run_catching_panics(0, move || {
             Simulation::run(0, async |_| {
-                let _ = actix_rt::spawn(async move { assert!(!panics) }).await;
+                let _ = milena_net::spawn(async move { assert!(!panics) }).await;
             });
         })
     };
